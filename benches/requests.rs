@@ -112,7 +112,8 @@ fn say(line: &str) {
 fn measure(address: SocketAddr, cores: u16) {
     connect(address).ask(&request("PUT", "/bucket", b""));
     let connections = CONNECTIONS.max(cores.into());
-    let dealt = core_assignment::deal(&[vec![NodeIndex(0); 16]], NodeIndex(0), cores.into());
+    let dealt =
+        core_assignment::assign_owners(&[vec![NodeIndex(0); 16]], NodeIndex(0), cores.into());
     let owners = cores_among(&dealt[0]).len() as u64;
     for (bytes, names, requests) in SIZES {
         let body = vec![b'x'; bytes];

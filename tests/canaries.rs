@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::Once;
 use std::time::Duration;
 
-use basalt_cluster::format::Found;
+use basalt_cluster::format::LocationContents;
 use basalt_engine::Error;
 use basalt_engine::request::{Digest, Reply, Request, SetMap};
 use basalt_engine::sim::WallSkew;
@@ -303,8 +303,8 @@ struct Forgetful {
 }
 
 impl Tamper for Forgetful {
-    fn found(&self, found: Found) -> Found {
-        let Found::Ours(mut identity) = found else { return found };
+    fn found(&self, found: LocationContents) -> LocationContents {
+        let LocationContents::Ours(mut identity) = found else { return found };
         let mut first = self.first.borrow_mut();
         let first = first.entry(identity.set).or_insert_with(|| identity.map.clone());
         if identity.map.epoch < first.epoch {
@@ -314,7 +314,7 @@ impl Tamper for Forgetful {
         if first.drives[usize::from(identity.position.0)].drive == identity.drive {
             identity.map = first.clone();
         }
-        Found::Ours(identity)
+        LocationContents::Ours(identity)
     }
     fn request(&self, host: &SimHost, _: DriveIndex, mut request: Request) -> Request {
         if let Some(map) = host.map()

@@ -9,15 +9,15 @@ use basalt_engine::units::{
     SetIndex, Slot, VersionId,
 };
 use basalt_net::exchange::{Exchange, Step};
-use basalt_net::lookup::Found;
-use basalt_net::proposer::{Ended, Ground, Proposal, Value};
+use basalt_net::lookup::FoundHead;
+use basalt_net::proposer::{Proposal, ProposalContext, ProposalError, Value};
 use basalt_net::quorum::Quorums;
-use basalt_net::update::{Outcome, Update, Wish};
+use basalt_net::update::{Outcome, Update, WriteIntent};
 use bytes::Bytes;
 
-fn ground(drives: usize) -> Ground {
+fn ground(drives: usize) -> ProposalContext {
     let (quorums, epoch) = (Quorums::of(drives), Epoch(1));
-    Ground {
+    ProposalContext {
         set: SetIndex(0),
         quorums,
         voting: DriveSet::all(drives),
@@ -125,7 +125,7 @@ fn nothing_is_proposed_while_the_drives_of_the_copies_are_gone() {
         let step = proposal.on_reply(DriveIndex(drive), promised());
         assert!(!matches!(step, Step::Send(_)), "{step:?}");
     }
-    assert!(matches!(proposal.on_deadline(), Step::Done(Err(Ended::Short(_)))));
+    assert!(matches!(proposal.on_deadline(), Step::Done(Err(ProposalError::Short(_)))));
     assert!(!proposal.may_be_accepted());
 }
 
@@ -162,12 +162,12 @@ fn other_bytes_under_the_name_of_a_write_leave_its_outcome_open() {
     let held = || Reply::Promised { accepted: Some((Ballot::FAST, other.clone())), copy: None };
     let mut steps = (0..4).map(|drive| proposal.on_reply(DriveIndex(drive), held()));
     let ended = steps.find(|step| !matches!(step, Step::Wait | Step::Linger));
-    assert!(matches!(ended, Some(Step::Done(Err(Ended::Unknown)))), "{ended:?}");
+    assert!(matches!(ended, Some(Step::Done(Err(ProposalError::Unknown)))), "{ended:?}");
 }
 
-fn update() -> Update<impl Fn(Option<&basalt_net::reader::Head>) -> Wish> {
-    let found = Found { head: None, generation: 1, answered: DriveSet::all(4) };
-    Update::new(ground(4), key(), value(1), &found, |_| Wish::Write)
+fn update() -> Update<impl Fn(Option<&basalt_net::reader::Head>) -> WriteIntent> {
+    let found = FoundHead { head: None, generation: 1, answered: DriveSet::all(4) };
+    Update::new(ground(4), key(), value(1), &found, |_| WriteIntent::Write)
 }
 
 fn passed(sequence: u32, operation: u128) -> Reply {
@@ -185,7 +185,7 @@ fn a_write_whose_slot_nobody_remembers_is_not_known() {
         update.on_reply(DriveIndex(drive), passed(3, 9));
     }
     let step = update.on_reply(DriveIndex(3), passed(3, 9));
-    assert!(matches!(step, Step::Done(Outcome::Ended(Ended::Unknown))), "{step:?}");
+    assert!(matches!(step, Step::Done(Outcome::Ended(ProposalError::Unknown))), "{step:?}");
 }
 
 #[test]
@@ -218,11 +218,11 @@ fn a_write_that_counts_its_copies_hears_of_a_newer_map() {
     }
     assert!(own.certificate().is_some());
     let step = own.on_reply(DriveIndex(0), newer());
-    assert!(matches!(step, Step::Done(Err(Ended::OtherMap(_)))), "{step:?}");
+    assert!(matches!(step, Step::Done(Err(ProposalError::OtherMap(_)))), "{step:?}");
 
     let mut by_another = update();
     by_another.start();
     assert!(matches!(by_another.on_reply(DriveIndex(3), passed(1, 1)), Step::Send(_)));
     let step = by_another.on_reply(DriveIndex(0), newer());
-    assert!(matches!(step, Step::Done(Outcome::Ended(Ended::OtherMap(_)))), "{step:?}");
+    assert!(matches!(step, Step::Done(Outcome::Ended(ProposalError::OtherMap(_)))), "{step:?}");
 }

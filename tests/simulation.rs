@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use basalt_cluster::workers::eviction::Limits;
-use basalt_config::pacing::UploadRest;
+use basalt_config::pacing::UploadExpiry;
 use basalt_engine::sim::{Prng, WallSkew, check_seeds, check_seeds_on_all_cores};
 use basalt_net::quorum::Quorums;
 use basalt_tests::world::degraded::{self, Scenario};
@@ -331,7 +331,7 @@ fn forgotten_uploads_end() {
     hold("forgotten_uploads_end", FORGETFUL, |seed| {
         world::run_cluster_with(seed, None, Quorums::of, |options| {
             let (age, interval) = (Duration::from_secs(60), Duration::from_secs(5));
-            options.workload.upload_rest = Some(UploadRest { age, interval });
+            options.workload.upload_expiry = Some(UploadExpiry { age, interval });
             options.workload.weights.multipart = 12;
             options.skews.fill(WallSkew::default());
             // An upload from the future rests until then.

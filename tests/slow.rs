@@ -11,7 +11,7 @@ use basalt_engine::seam::Clock;
 use basalt_engine::sim::{Latency, SimRuntime, Simulation, WallSkew};
 use basalt_net::quorum::Quorums;
 use basalt_store::error::SourceError;
-use basalt_store::{Body, Checksum, Condition, Put, Source, Span, StorageClass, Sums};
+use basalt_store::{Body, BodyDigests, Checksum, Condition, Put, Source, Span, StorageClass};
 use basalt_tests::world::clients::{Shared, Workload};
 use basalt_tests::world::fleet::{self, Fleet, Spread};
 use basalt_tests::world::mailbox::{Wire, Wires};
@@ -139,7 +139,7 @@ fn run(state: State) -> Latencies {
         compare_interval: basalt_cluster::workers::comparison::INTERVAL,
         eviction: Default::default(),
         lost_after: Duration::from_secs(3600),
-        upload_rest: None,
+        upload_expiry: None,
         growth: Growth::default(),
     };
     let measured = Rc::new(Cell::new(None));
@@ -237,7 +237,7 @@ impl Source for Zeros {
     async fn next(&mut self) -> Result<Option<Bytes>, SourceError> {
         Ok(self.0.take())
     }
-    fn finish(&mut self, _sums: &Sums) -> Result<Vec<Checksum>, SourceError> {
+    fn finish(&mut self, _sums: &BodyDigests) -> Result<Vec<Checksum>, SourceError> {
         Ok(Vec::new())
     }
 }

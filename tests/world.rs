@@ -42,7 +42,7 @@ use std::time::Duration;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::sim::{Latency, Prng, SimRuntime, Simulation};
 use basalt_net::quorum::Quorums;
-use basalt_store::{Error, Exempt, Versioning};
+use basalt_store::{Error, Versioning, VersioningExclusions};
 
 use clients::{Client, Shared};
 use fleet::{Fleet, Spread};
@@ -259,7 +259,7 @@ fn machine(
         purge_pause: options.purge_pause,
         eviction: options.eviction,
         lost_after: options.lost_after,
-        upload_rest: options.workload.upload_rest,
+        upload_expiry: options.workload.upload_expiry,
         growth: options.growth,
     }
 }
@@ -394,7 +394,8 @@ async fn make_buckets(shared: &Rc<Shared>) {
     }
     let start = node.cores[0].now();
     let bucket = clients::BUCKETS[versions::KEEPS];
-    let keep = || store.set_versioning(bucket, Versioning::Enabled, Exempt::default());
+    let keep =
+        || store.set_versioning(bucket, Versioning::Enabled, VersioningExclusions::default());
     let mut kept = keep().await;
     while let Err(Error::Unknown { .. } | Error::Conflict) = kept {
         kept = keep().await;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use basalt_engine::Error;
 use basalt_engine::drive::inspect::Inspection;
-use basalt_engine::drive::{Drive, Format};
+use basalt_engine::drive::{Drive, FormatOptions};
 use basalt_engine::request::{
     Certificate, ListRequest, Member, Reply, Request, SetMap, SmallShard,
 };
@@ -51,7 +51,7 @@ pub(crate) fn measure(plan: &Plan) {
 
 async fn grow(runtime: &GlommioRuntime, path: &Path, plan: &Plan) {
     let storage = DirectStorage::create(runtime, path, LENGTH_MAX).await.expect("a new file");
-    let format = Format {
+    let format = FormatOptions {
         drive: DriveId(1),
         deployment: DeploymentId(1),
         set: SetIndex(0),

@@ -1,6 +1,6 @@
 //! Small objects as a data lake has them: long names, written into many folders at once.
 
-use basalt_engine::record::{Annex, Etag, Fields, Kind, Layout, PayloadForm, Record};
+use basalt_engine::record::{Etag, Fields, Kind, Layout, PayloadForm, Record, RecordExtension};
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, PayloadId, VersionId};
 use bytes::Bytes;
 
@@ -41,7 +41,7 @@ pub(crate) fn tombstone(number: u64) -> Record {
         payloads: Vec::new(),
         checksums: Bytes::new(),
         metadata: Bytes::new(),
-        annex: Annex::default(),
+        annex: RecordExtension::default(),
     })
 }
 
@@ -71,6 +71,6 @@ pub(crate) fn record(number: u64) -> Record {
         payloads: vec![layout],
         checksums: [&[3, 0][..], &mixed(number << 20).to_le_bytes()].concat().into(),
         metadata: Bytes::from_static(b"content-type: application/octet-stream"),
-        annex: Annex::default(),
+        annex: RecordExtension::default(),
     })
 }

@@ -13,7 +13,7 @@
 //! lose a certificate, but the decision remains true. The drive handles epochs, closing buckets and
 //! durability.
 //!
-//! `KeyState::flaw` and [`KeyState::broken_rule`] check these rules independently of the
+//! `KeyState::flaw` and [`KeyState::violated_invariant`] check these rules independently of the
 //! transitions. A state that violates one is rejected on read and never becomes durable.
 
 mod compact;
@@ -42,7 +42,7 @@ impl SlotState {
     }
 
     /// The rule that is broken where this follows `before` in the same slot.
-    fn broken_rule(&self, before: &Self) -> Option<&'static str> {
+    fn violated_invariant(&self, before: &Self) -> Option<&'static str> {
         if self.promised < before.promised {
             return Some("the promised ballot decreased");
         }
@@ -77,7 +77,7 @@ pub struct KeyState {
 /// The bytes are not a key's state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("malformed key state: {0}")]
-pub struct Malformed(pub &'static str);
+pub struct MalformedKeyState(pub &'static str);
 
 impl KeyState {
     /// Promises `ballot` in `slot`; answers what was accepted there.
@@ -246,10 +246,10 @@ impl KeyState {
 
     /// The invariant, if any, that the transition from the possibly durable state `before`
     /// violates.
-    pub fn broken_rule(&self, before: &Self) -> Option<&'static str> {
+    pub fn violated_invariant(&self, before: &Self) -> Option<&'static str> {
         let head = self.certified().map(|head| head.slot);
         let in_slot = |was: &SlotState| match self.slots.iter().find(|now| now.slot == was.slot) {
-            Some(now) => now.broken_rule(was),
+            Some(now) => now.violated_invariant(was),
             None if head > Some(was.slot) => None,
             None => Some("a slot was dropped without being superseded"),
         };
@@ -426,12 +426,14 @@ impl KeyState {
         }
     }
 
-    pub fn decode(mut bytes: &[u8]) -> Result<Self, Malformed> {
+    pub fn decode(mut bytes: &[u8]) -> Result<Self, MalformedKeyState> {
         let mut slots: SmallVec<[SlotState; 1]> = SmallVec::new();
         while !bytes.is_empty() {
-            let (head, rest) = bytes.split_at_checked(SLOT_BYTES).ok_or(Malformed("length"))?;
+            let (head, rest) =
+                bytes.split_at_checked(SLOT_BYTES).ok_or(MalformedKeyState("length"))?;
             let length = read_u32(head, 36) as usize;
-            let (record, rest) = rest.split_at_checked(length).ok_or(Malformed("length"))?;
+            let (record, rest) =
+                rest.split_at_checked(length).ok_or(MalformedKeyState("length"))?;
             bytes = rest;
             let ballot =
                 |at| Ballot { round: read_u32(head, at), proposer: read_u64(head, at + 4) };
@@ -441,19 +443,19 @@ impl KeyState {
                 (0, 0) => None,
                 (1, _) => {
                     let record = bytes::Bytes::copy_from_slice(record);
-                    let record = Record::decode(record).map_err(|_| Malformed("record"))?;
+                    let record = Record::decode(record).map_err(|_| MalformedKeyState("record"))?;
                     Some((ballot(20), record))
                 }
-                _ => return Err(Malformed("flags")),
+                _ => return Err(MalformedKeyState("flags")),
             };
             if flags >= 8 {
-                return Err(Malformed("flags"));
+                return Err(MalformedKeyState("flags"));
             }
             let (certified, settled) = (flags & 2 != 0, flags & 4 != 0);
             slots.push(SlotState { slot, promised: ballot(8), accepted, certified, settled });
         }
         let state = Self { slots };
-        state.flaw().map_or(Ok(state), |flaw| Err(Malformed(flaw)))
+        state.flaw().map_or(Ok(state), |flaw| Err(MalformedKeyState(flaw)))
     }
 }
 

@@ -220,12 +220,12 @@ pub struct Arena {
 struct ArenaInner {
     region: &'static Region,
     slabs: RefCell<Slabs>,
-    line: RefCell<Line>,
+    line: RefCell<BufferWaitQueue>,
 }
 
 /// The FIFO queue of tasks waiting for a buffer.
 #[derive(Default)]
-struct Line {
+struct BufferWaitQueue {
     waiting: VecDeque<(u64, Waker)>,
     next_ticket: u64,
 }
@@ -276,7 +276,7 @@ impl Arena {
         if let Some(buffer) = self.take(count) {
             return buffer;
         }
-        let mut place = PlaceInLine { arena: self, ticket: None };
+        let mut place = BufferWaiter { arena: self, ticket: None };
         poll_fn(|context| {
             place.stand(context.waker());
             if !place.is_first() {
@@ -357,12 +357,12 @@ impl Arena {
 }
 
 /// A position in the wait queue, released on drop.
-struct PlaceInLine<'a> {
+struct BufferWaiter<'a> {
     arena: &'a Arena,
     ticket: Option<u64>,
 }
 
-impl PlaceInLine<'_> {
+impl BufferWaiter<'_> {
     fn stand(&mut self, waker: &Waker) {
         let mut line = self.arena.inner.line.borrow_mut();
         match self.ticket {
@@ -385,7 +385,7 @@ impl PlaceInLine<'_> {
     }
 }
 
-impl Drop for PlaceInLine<'_> {
+impl Drop for BufferWaiter<'_> {
     fn drop(&mut self) {
         self.arena.inner.line.borrow_mut().waiting.retain(|(other, _)| Some(*other) != self.ticket);
         // There may be room for the next, whom nobody else would tell.

@@ -4,7 +4,7 @@
 //! superblock points to two chains with the same content. Format 1 has a different manifest,
 //! defined in a submodule.
 
-pub mod former;
+pub mod format1;
 
 use crate::buffer::Buffer;
 use crate::error::{Class, Error, Result};
@@ -13,7 +13,7 @@ use crate::format::{
     decode_frame_header, frame_body,
 };
 use crate::seam::Storage;
-use crate::superblock::ManifestPlace;
+use crate::superblock::ManifestLocation;
 use crate::tree::run::Runs;
 
 /// Read attempts for corrupt or unreadable data. A single failure may be a transport fault.
@@ -21,26 +21,26 @@ pub const TRIES: usize = 3;
 const LINK_BYTES: usize = 24;
 
 /// The body of a frame that holds `part` of a manifest, and is followed by `next`.
-pub fn linked(part: &[u8], next: Option<ManifestPlace>) -> Vec<u8> {
+pub fn encode_manifest_link(part: &[u8], next: Option<ManifestLocation>) -> Vec<u8> {
     let link = next.map(|next| [next.extent.start.0, next.extent.length.0, next.body_crc]);
     [link.unwrap_or_default().map(u64::to_le_bytes).as_flattened(), part].concat()
 }
 
-/// The opposite of [`linked`].
-pub fn unlinked(
+/// The opposite of [`encode_manifest_link`].
+pub fn decode_manifest_link(
     body: &[u8],
     checkpoint: u64,
-) -> std::result::Result<(&[u8], Option<ManifestPlace>), MalformedEntry> {
+) -> std::result::Result<(&[u8], Option<ManifestLocation>), MalformedEntry> {
     let (link, part) = body.split_at_checked(LINK_BYTES).ok_or(MalformedEntry("length"))?;
     if link == [0; LINK_BYTES] {
         return Ok((part, None));
     }
     let mut link = Fields::of(link);
-    Ok((part, Some(ManifestPlace { checkpoint, extent: link.extent()?, body_crc: link.u64()? })))
+    Ok((part, Some(ManifestLocation { checkpoint, extent: link.extent()?, body_crc: link.u64()? })))
 }
 
 /// A manifest as its two copies give it.
-pub struct Read {
+pub struct LoadedManifest {
     pub runs: Runs,
     /// The frames of the copies that could be read. The blocks of another one are free.
     pub frames: Vec<Extent>,
@@ -54,20 +54,20 @@ pub struct Read {
 pub async fn read_copies<S: Storage>(
     storage: &S,
     owner: FrameOwner,
-    first: ManifestPlace,
-    copy: Option<ManifestPlace>,
-) -> Result<Read> {
+    first: ManifestLocation,
+    copy: Option<ManifestLocation>,
+) -> Result<LoadedManifest> {
     let first = read_runs(storage, owner, first).await;
     let Some(copy) = copy else {
-        return first.map(|(runs, frames)| Read { runs, frames, fault: None });
+        return first.map(|(runs, frames)| LoadedManifest { runs, frames, fault: None });
     };
     match (first, read_runs(storage, owner, copy).await) {
         (Err(error), _) | (_, Err(error)) if error.class() != Class::Drive => Err(error),
         (Ok((runs, frames)), Ok((_, more))) => {
-            Ok(Read { runs, frames: [frames, more].concat(), fault: None })
+            Ok(LoadedManifest { runs, frames: [frames, more].concat(), fault: None })
         }
         (Ok((runs, frames)), Err(fault)) | (Err(fault), Ok((runs, frames))) => {
-            Ok(Read { runs, frames, fault: Some(fault) })
+            Ok(LoadedManifest { runs, frames, fault: Some(fault) })
         }
         (Err(error), Err(_)) => Err(error),
     }
@@ -77,14 +77,14 @@ pub async fn read_copies<S: Storage>(
 pub async fn read_runs<S: Storage>(
     storage: &S,
     owner: FrameOwner,
-    first: ManifestPlace,
+    first: ManifestLocation,
 ) -> Result<(Runs, Vec<Extent>)> {
     let corrupt = |_| Error::Corrupt { what: "manifest", at: first.extent.start };
     let (mut bytes, mut frames, mut next) = (Vec::new(), Vec::new(), Some(first));
     while let Some(place) = next {
         let is_meant = |header: &FrameHeader| header.body_crc == place.body_crc;
         let body = read_frame(storage, owner, FrameKind::Runs, place.extent, is_meant).await?;
-        let (part, following) = unlinked(&body, first.checkpoint).map_err(corrupt)?;
+        let (part, following) = decode_manifest_link(&body, first.checkpoint).map_err(corrupt)?;
         bytes.extend_from_slice(part);
         frames.push(place.extent);
         next = following;

@@ -73,13 +73,14 @@ fn block_crc(block: &[u8]) -> u64 {
 /// The checksum of a shard (or copy) that is stored in the journal.
 pub fn small_shard(payload: PayloadId, shard: usize, bytes: &[u8]) -> u64 {
     assert!(bytes.len() as u64 <= SMALL_SHARD_BYTES_MAX, "a small shard of {} bytes", bytes.len());
-    crc64(bytes) ^ Place::new(payload, shard).mix(SMALL_SHARD_BLOCK)
+    crc64(bytes) ^ ShardBinding::new(payload, shard).mix(SMALL_SHARD_BLOCK)
 }
 
 /// Whether `checksum` is that of a small shard, whichever of its payload's it is.
 pub fn is_small_shard(payload: PayloadId, bytes: &[u8], checksum: u64) -> bool {
     let mixed = crc64(bytes) ^ checksum;
-    (0..SET_DRIVES_MAX).any(|shard| Place::new(payload, shard).mix(SMALL_SHARD_BLOCK) == mixed)
+    (0..SET_DRIVES_MAX)
+        .any(|shard| ShardBinding::new(payload, shard).mix(SMALL_SHARD_BLOCK) == mixed)
 }
 
 /// Fills in the checksum block of a run: `buffer` holds one block of space for it and then the
@@ -104,7 +105,7 @@ pub fn seal_blocks(
     if blocks.start == 0 {
         head.fill(0);
     }
-    let place = Place::new(payload, shard);
+    let place = ShardBinding::new(payload, shard);
     for at in blocks.clone() {
         let block = &data[at * BLOCK_BYTES..][..BLOCK_BYTES];
         let checksum = place.checksum(block, run * RUN_BLOCKS + at as u64);
@@ -145,7 +146,7 @@ pub fn verify_crcs(
     mut crcs: impl Iterator<Item = u64>,
     checksums: &[u64],
 ) -> Result<(), usize> {
-    let place = Place::new(payload, shard);
+    let place = ShardBinding::new(payload, shard);
     for (at, (checksum, index)) in checksums.iter().zip(first_block..).enumerate() {
         if crcs.next() != Some(checksum ^ place.mix(index)) {
             return Err(at);
@@ -228,7 +229,7 @@ impl<'a> RunChecksums<'a> {
     }
     /// The plain CRCs of the data blocks, without what binds them to their place.
     pub fn crcs(&self, range: Range<u64>) -> impl Iterator<Item = u64> {
-        let place = Place::new(self.payload(), self.shard());
+        let place = ShardBinding::new(self.payload(), self.shard());
         let first = self.run() * RUN_BLOCKS;
         let checksums = self.checksums(range.clone());
         range.zip(checksums).map(move |(at, checksum)| checksum ^ place.mix(first + at))
@@ -286,9 +287,9 @@ pub fn split_by_run(blocks: Range<u64>) -> impl Iterator<Item = Range<u64>> {
 
 /// A shard, ready to be mixed with block indexes. The result is stored: it never changes.
 #[derive(Clone, Copy)]
-struct Place(u64);
+struct ShardBinding(u64);
 
-impl Place {
+impl ShardBinding {
     fn new(payload: PayloadId, shard: usize) -> Self {
         let low = avalanche(payload.0 as u64);
         let high = avalanche(low ^ (payload.0 >> 64) as u64);

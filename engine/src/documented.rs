@@ -10,20 +10,20 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::acceptor::KeyState;
 use crate::buffer::Buffer;
-use crate::checkpoint::former::{Manifest, Run};
+use crate::checkpoint::format1::{Manifest, Run};
 use crate::checksum::{RunChecksums, seal_run, small_shard};
+use crate::drive_key::{DriveKey, DriveKeys, veiled_keys};
 use crate::format::{
-    Entry, Extent, FrameKind, FrameOwner, Origin, Stored, decode_frame_header, encode_frame,
-    frame_body,
+    Entry, Extent, FrameKind, FrameOwner, Origin, StoredLocation, decode_frame_header,
+    encode_frame, frame_body,
 };
 use crate::record::{Etag, Fields, Kind, Layout, Lineage, PayloadForm, Record};
 use crate::request::{Certificate, Member, SetMap};
-use crate::superblock::{ManifestPlace, Regions, Root, SetCount, Superblock};
+use crate::superblock::{ManifestLocation, Regions, Root, SetCount, Superblock};
 use crate::units::{
     Ballot, BlockCount, BlockIndex, DeploymentId, DriveId, Epoch, Incarnation, Key, Keyspace,
     OperationId, PayloadId, SET_DRIVES_MAX, SetIndex, Slot, VersionId,
 };
-use crate::veil::{Veil, Veils, veiled_keys};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/internals/format.md");
 const OWNER: FrameOwner = FrameOwner { drive: DriveId(7), salt: 0x5a17 };
@@ -129,7 +129,7 @@ fn record() -> Record {
 
 fn veiled_entry() -> Entry {
     let ([key, _], mut covered) = (veiled_keys(), Vec::new());
-    Veil([0x7e; 32]).cover(&key, b"state", &mut covered);
+    DriveKey([0x7e; 32]).cover(&key, b"state", &mut covered);
     Entry::KeyVeiled { key, covered: covered.into() }
 }
 
@@ -145,7 +145,7 @@ fn the_superblock() {
         sets: SetCount { founded: 1, formed: 2 },
         forming: true,
         salt: OWNER.salt,
-        veils: Veils::default(),
+        veils: DriveKeys::default(),
         regions: Regions {
             journal: extent(256, 8192),
             segments_start: BlockIndex(8448),
@@ -153,7 +153,7 @@ fn the_superblock() {
         },
         life: 4,
         root: Root {
-            manifest: Some(ManifestPlace {
+            manifest: Some(ManifestLocation {
                 checkpoint: 6,
                 extent: extent(8500, 1),
                 body_crc: 0x1122_3344_5566_7788,
@@ -168,7 +168,7 @@ fn the_superblock() {
     };
     let shown = check("superblock", &superblock.encode(1));
     assert_eq!(Superblock::decode(&shown, 1), Some(superblock.clone()));
-    let veils = Veils { present: Some(Veil([1; 32])), former: Some(Veil([2; 32])) };
+    let veils = DriveKeys { present: Some(DriveKey([1; 32])), former: Some(DriveKey([2; 32])) };
     let veiled = Superblock { format: 3, veils, ..superblock }.encode(1);
     assert_eq!((&veiled[464..496], &veiled[496..528]), (&[1; 32][..], &[2; 32][..]));
     assert!(page().contains("| 464..496, 496..528 |"));
@@ -197,7 +197,10 @@ fn each_kind_of_entry() {
             Entry::Placed {
                 payload: PAYLOAD,
                 origin: origin(),
-                stored: Stored::Runs { data_blocks: 25, extents: [extent(8600, 26)].into() },
+                stored: StoredLocation::Runs {
+                    data_blocks: 25,
+                    extents: [extent(8600, 26)].into(),
+                },
             },
         ),
         (
@@ -205,7 +208,7 @@ fn each_kind_of_entry() {
             Entry::Placed {
                 payload: PAYLOAD,
                 origin: origin(),
-                stored: Stored::Packed {
+                stored: StoredLocation::Packed {
                     checksum: 0x88,
                     at: BlockIndex(8700),
                     offset: 9,
@@ -321,14 +324,17 @@ fn a_record() {
 
 #[test]
 fn a_record_with_an_annex() {
-    use crate::record::{Annex, GivenId, Pending, Protection, Retention, RetentionMode, Transform};
+    use crate::record::{
+        ExternalVersionId, ObjectLockState, PendingFlags, RecordExtension, Retention,
+        RetentionMode, Transform,
+    };
     let retention = Retention { mode: RetentionMode::Compliance, until_ms: 1_900_000_000_000 };
-    let annex = Annex {
+    let annex = RecordExtension {
         transform: Transform::Encrypted,
         wrapped_key: Bytes::from_static(b"wrapped"),
-        given_id: GivenId::new(b"01G65Z755AFWAKHE12NY0CQ9FH"),
-        protection: Protection { retention: Some(retention), is_held: true },
-        pending: Pending::REPLICATION.with(Pending::EVENT),
+        given_id: ExternalVersionId::new(b"01G65Z755AFWAKHE12NY0CQ9FH"),
+        protection: ObjectLockState { retention: Some(retention), is_held: true },
+        pending: PendingFlags::REPLICATION.with(PendingFlags::EVENT),
     };
     let lineage = record().lineage().map(|lineage| Lineage { has_given_ids: true, ..lineage });
     let record = Record::encode(&Fields { annex, lineage, ..record().fields() });

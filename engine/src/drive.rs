@@ -14,30 +14,30 @@
 //! - An unreadable index page fails only the requests that need it, so the drive never votes on a
 //!   key whose state it cannot read.
 
-mod at_once;
 mod checkpointing;
 mod compaction;
+mod deferred_segments;
 mod dispatch;
+mod fast_path;
 mod files;
-mod former;
+mod format1;
+mod free_space;
 pub mod inspect;
 mod opening;
 mod packing;
+mod page_loader;
 mod pages;
 mod panics;
 mod payload;
 mod protocol;
 mod purge;
+mod read_leases;
 mod read_only;
-mod readers;
-mod reading;
 mod rebuild;
-mod room;
 mod runs;
 mod salvage;
 mod scan;
 mod scrub;
-mod set_aside;
 mod staging;
 mod truncation;
 mod verify;
@@ -47,11 +47,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use crate::abort_guard::AbortGuard;
 use crate::error::{Error, Result};
 use crate::flush::{Flushes, as_flush_failure};
 use crate::format::Extent;
-use crate::index::memory::Needs;
-use crate::index::{Freed, Index, Place};
+use crate::index::memory::RequiredRows;
+use crate::index::{FreedPayloads, Index, PayloadLocation};
 use crate::journal::{Journal, Mutation, Reservation};
 use crate::progress::Progress;
 use crate::request::{Digest, SetMap};
@@ -59,23 +60,23 @@ use crate::seam::{Moment, Runtime, Storage};
 use crate::segment::Segments;
 use crate::superblock::{Copies, Superblock};
 use crate::superseded::Superseded;
-use crate::tree::piece::Missing;
+use crate::tree::piece::MissingPage;
 use crate::tree::run::Runs;
-use crate::turns::AT_ONCE;
-use crate::unfinished::Unfinished;
 use crate::units::{BlockIndex, DriveId, DriveIndex, Incarnation, Key, OperationId, PayloadId};
-pub use at_once::{Begun, Pending};
-use former::Former;
-pub use opening::Format;
-pub use readers::KEPT_FOR;
-use readers::Readers;
-use reading::Reader;
-pub use rebuild::{KeyRange, LostRanges, Peers, Rebuilt};
-pub use salvage::Salvaged;
-pub use scan::Selection;
+use crate::yielding::ITEMS_PER_YIELD;
+use format1::Format1State;
+use page_loader::Reader;
+use read_leases::Readers;
 use scrub::Scrub;
-pub use scrub::{Pace, Scrubbed, Unsound};
 use staging::Staging;
+
+pub use fast_path::{FastPathResult, PendingReply};
+pub use opening::FormatOptions;
+pub use read_leases::READ_GRACE_PERIOD;
+pub use rebuild::{KeyRange, LostRanges, Peers, RebuildReport};
+pub use salvage::SalvageProgress;
+pub use scan::Selection;
+pub use scrub::{CorruptShard, ScrubOutcome, ScrubRate};
 
 /// Looks at the superblock until it is taken for overwritten.
 const SUPERBLOCK_LOOKS: usize = 3;
@@ -92,20 +93,20 @@ pub struct Drive<R: Runtime, S: Storage> {
     state: RefCell<State>,
     /// The newest map that is durable, and whose members the superblock has, too.
     installed: RefCell<SetMap>,
-    growth: Attempts,
+    growth: JobAttempts,
     /// When it was last asked how much room the machine has.
     measured_at: Cell<Moment>,
-    checkpoints: Attempts,
+    checkpoints: JobAttempts,
     /// Held while the superblock is replaced.
     superblock_turn: futures_util::lock::Mutex<()>,
     /// A checkpoint will come, if none does by itself.
     will_tidy: Cell<bool>,
-    merges: Attempts,
+    merges: JobAttempts,
     merge_steps: Progress,
     /// By which changes are ahead of the merge that has to make room for them.
     ahead_bytes: Cell<u64>,
-    discards: Attempts,
-    compactions: Attempts,
+    discards: JobAttempts,
+    compactions: JobAttempts,
 }
 
 /// The drive's in-memory state.
@@ -120,10 +121,10 @@ pub(crate) struct State {
     /// The number that the last checkpoint was given.
     checkpoints: u64,
     /// While the drive is of format 1.
-    former: Option<Former>,
+    former: Option<Format1State>,
     /// Where something is missing that the drive once held; and the page, if it is one.
     damage: Option<Error>,
-    lost_page: Option<Missing>,
+    lost_page: Option<MissingPage>,
     /// Damaged, but every key that it can read is current ([`read_only`]).
     is_read_only: bool,
     staging: BTreeMap<PayloadId, Staging>,
@@ -150,7 +151,7 @@ impl State {
         let empty = opening::index_of(&self.superblock, Runs::default(), 0);
         let (mut index, clock) = (std::mem::replace(&mut self.index, empty), runtime.clone());
         runtime.spawn(async move {
-            while index.forget(AT_ONCE) {
+            while index.forget(ITEMS_PER_YIELD) {
                 clock.sleep(Duration::ZERO).await;
             }
         });
@@ -166,14 +167,14 @@ impl State {
 
 /// The state of a background job that runs at most once at a time.
 #[derive(Default)]
-struct Attempts {
+struct JobAttempts {
     running: Cell<bool>,
     finished: Progress,
     finished_at: Cell<Moment>,
     failure: RefCell<Option<(Error, Moment)>>,
 }
 
-impl Attempts {
+impl JobAttempts {
     fn finish<T>(&self, result: Result<T>, now: Moment) {
         *self.failure.borrow_mut() = result.err().map(|error| (error, now));
         self.running.set(false);
@@ -232,8 +233,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Whether the drive is in format 1 and no map has triggered its upgrade yet.
-    pub fn keeps_former_format(&self) -> bool {
-        self.state.borrow().superblock.format == crate::format::FORMER_FORMAT
+    pub fn keeps_legacy_format(&self) -> bool {
+        self.state.borrow().superblock.format == crate::format::LEGACY_FORMAT
             && self.map().generation == 0
     }
 
@@ -289,7 +290,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Whether a local record references the payload and the payload is missing or not yet durable.
     pub fn lacks(&self, payload: PayloadId) -> bool {
         let mut state = self.state.borrow_mut();
-        if !state.index.recall_at_once(&Needs::payload(&payload)) {
+        if !state.index.recall_cached(&RequiredRows::payload(&payload)) {
             // What stands in runs alone is durable.
             return false;
         }
@@ -340,12 +341,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Sees to it that everything is at hand that `needs` names, until the caller waits for something else.
-    async fn recall(&self, needs: &Needs<'_>) -> Result<()> {
+    async fn recall(&self, needs: &RequiredRows<'_>) -> Result<()> {
         self.reader().recall(needs).await
     }
 
     async fn recall_payload(&self, payload: PayloadId) -> Result<()> {
-        self.recall(&Needs::payload(&payload)).await
+        self.recall(&RequiredRows::payload(&payload)).await
     }
 
     /// Whether it was formatted and not yet marked as formed.
@@ -404,7 +405,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// afterwards, until the caller waits for something else.
     async fn reserve(
         self: &Rc<Self>,
-        needs: &Needs<'_>,
+        needs: &RequiredRows<'_>,
         bound: impl Fn(&State) -> (usize, usize),
     ) -> Result<Reservation<R, S>> {
         let mut in_line = None;
@@ -416,7 +417,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 return Ok(reservation);
             }
             if in_line.is_none() {
-                in_line = Some(self.journal.stand_in_line(entries, bytes)?);
+                in_line = Some(self.journal.queue_for_space(entries, bytes)?);
             }
             if let Some(error) = self.checkpoints.recent_failure(self.runtime.now()) {
                 return Err(error);
@@ -432,7 +433,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// deletions may make room.
     fn try_reserve(
         &self,
-        needs: &Needs<'_>,
+        needs: &RequiredRows<'_>,
         entries: usize,
         bytes: usize,
     ) -> Result<Option<Reservation<R, S>>> {
@@ -468,7 +469,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// panics, the drive is fenced: others wait for it.
     fn run_once(
         self: &Rc<Self>,
-        attempts: fn(&Self) -> &Attempts,
+        attempts: fn(&Self) -> &JobAttempts,
         work: impl Future<Output = Result<()>> + 'static,
     ) {
         if attempts(self).running.replace(true) {
@@ -476,7 +477,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
         let drive = Rc::clone(self);
         self.runtime.spawn(async move {
-            let unfinished = Unfinished::new(|| {
+            let unfinished = AbortGuard::new(|| {
                 attempts(&drive).running.set(false);
                 drive.fence(Error::Unavailable { reason: "a task of the drive failed" });
             });
@@ -485,7 +486,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             let result = work.await;
             unfinished.done();
             attempts(&drive).finish(result, drive.runtime.now());
-            drive.journal.announce_room();
+            drive.journal.notify_space_freed();
         });
     }
 
@@ -505,9 +506,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
 impl State {
     /// Gives up the room of what was freed, once mutation `freed_by` is durable.
-    fn release(&mut self, freed: Freed, freed_by: u64) {
+    fn release(&mut self, freed: FreedPayloads, freed_by: u64) {
         for (_, held) in freed {
-            if let Place::Stored(stored) = held.place {
+            if let PayloadLocation::Stored(stored) = held.place {
                 self.release_stored(&stored, freed_by);
             }
         }

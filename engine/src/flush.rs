@@ -4,10 +4,10 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use crate::abort_guard::AbortGuard;
 use crate::error::{Error, Result};
 use crate::progress::Progress;
 use crate::seam::{Runtime, Storage};
-use crate::unfinished::Unfinished;
 
 pub struct Flushes<R: Runtime, S: Storage> {
     runtime: R,
@@ -43,7 +43,7 @@ impl<R: Runtime, S: Storage> Flushes<R, S> {
     }
 
     async fn run(self: Rc<Self>) {
-        let unfinished = Unfinished::new(|| {
+        let unfinished = AbortGuard::new(|| {
             self.running.set(false);
             self.fail(Error::Unavailable { reason: "flushing the drive failed" });
         });

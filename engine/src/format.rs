@@ -13,9 +13,9 @@ mod compact;
 mod entry;
 mod frame;
 
-pub use compact::{put_counted, put_id, put_number};
+pub use compact::{put_id, put_length_prefixed, put_number};
 pub use entry::{
-    ENTRY_FIXED_BYTES_MAX, Entry, Extent, Fields, MalformedEntry, Origin, Span, Stored,
+    ENTRY_FIXED_BYTES_MAX, Entry, Extent, Fields, MalformedEntry, Origin, Span, StoredLocation,
     byte_position, map_bytes, put_map,
 };
 pub use frame::{
@@ -29,6 +29,6 @@ pub const FORMAT: u16 = 3;
 /// else.
 pub const SEVERAL_FILES_FORMAT: u16 = 4;
 /// The format that differs only in having no drive key.
-pub const UNVEILED_FORMAT: u16 = 2;
+pub const FORMAT_WITHOUT_DRIVE_KEY: u16 = 2;
 /// The format of the earliest pre-release builds.
-pub const FORMER_FORMAT: u16 = 1;
+pub const LEGACY_FORMAT: u16 = 1;

@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 
-use crate::record::{Annex, Etag, Fields, Kind, PayloadForm, Record};
+use crate::record::{Etag, Fields, Kind, PayloadForm, Record, RecordExtension};
 use crate::request::{Member, SetMap};
 use crate::units::{DriveId, Incarnation, Key, Keyspace, OperationId, Slot, VersionId};
 
@@ -62,7 +62,7 @@ pub fn bridge(operation: OperationId, slot: Slot, head: Option<&(Slot, Record)>)
         class: 0,
         incarnation: Incarnation::default(),
         lineage: None,
-        annex: Annex::default(),
+        annex: RecordExtension::default(),
         modified_ms: 0,
         size: 0,
         etag: Etag::default(),
@@ -75,26 +75,26 @@ pub fn bridge(operation: OperationId, slot: Slot, head: Option<&(Slot, Record)>)
 
 /// The slot in which a key's log continues.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Next {
+pub struct NextSlot {
     pub slot: Slot,
     /// Nothing new but a bridge may be proposed there.
     pub needs_bridge: bool,
 }
 
 /// What follows `head`, as it was read under `generation`.
-pub fn next(key: &Key, head: Option<&(Slot, Record)>, generation: u32) -> Next {
+pub fn next(key: &Key, head: Option<&(Slot, Record)>, generation: u32) -> NextSlot {
     let steady = steady(generation);
     let slot = match head {
         // The slots of an archive are numbered by those of its object.
         Some((slot, record)) if !is_end(record) || key.space() == Keyspace::Versions => {
-            return Next { slot: slot.next(), needs_bridge: false };
+            return NextSlot { slot: slot.next(), needs_bridge: false };
         }
         None => Slot::first(steady),
         Some((slot, _)) if slot.generation < steady => Slot::first(steady),
         Some((slot, record)) if is_bridge(record) => Slot::first(slot.generation + TURN),
         Some((slot, _)) => slot.next(),
     };
-    Next { slot, needs_bridge: is_turning(generation) && slot.generation == steady }
+    NextSlot { slot, needs_bridge: is_turning(generation) && slot.generation == steady }
 }
 
 /// Whether `drive`, whose map has generation `had`, may hold keys that the erasure set of `map` has

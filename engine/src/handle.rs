@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::Either;
 
 use crate::runtime::{CoreId, GlommioRuntime};
-use crate::seam::{Aside, Clock, Moment, Random, Spawn, WallMs};
+use crate::seam::{Clock, Moment, Random, Spawn, SpawnBlocking, WallMs};
 use crate::sim::SimRuntime;
 
 /// The runtime of the current core, in production or in a simulation.
@@ -67,8 +67,8 @@ impl Clock for RuntimeHandle {
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> {
         forward!(async self.sleep(duration))
     }
-    fn lull(&self) -> impl Future<Output = ()> {
-        forward!(async self.lull())
+    fn idle_point(&self) -> impl Future<Output = ()> {
+        forward!(async self.idle_point())
     }
 }
 
@@ -90,7 +90,7 @@ impl Spawn for RuntimeHandle {
     }
 }
 
-impl Aside for RuntimeHandle {
+impl SpawnBlocking for RuntimeHandle {
     fn aside<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

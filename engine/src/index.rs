@@ -24,37 +24,38 @@
 
 pub mod audit;
 pub mod counts;
-pub mod journaled;
+pub mod journal_overlay;
 pub mod list;
 pub mod memory;
-mod names;
 pub mod range;
-mod recent;
+mod references;
 mod replay;
+mod row_cache;
 pub mod rows;
-mod veiling;
+mod state_encryption;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use counts::Counts;
-use names::{may_be_kept, names, superseding};
-pub use names::{payloads_here, tells_of};
-use recent::Recent;
-pub use rows::{Held, Payload, Place};
-use rows::{Marks, marks_of_key, payload_name, table_of};
 use smallvec::SmallVec;
-use veiling::Veiling;
 
 use crate::acceptor::KeyState;
-use crate::format::Stored;
+use crate::format::StoredLocation;
 use crate::record::Record;
 use crate::request::{Digest, SmallShard};
 use crate::superblock::Regions;
 use crate::tree::memtable::Memtable;
 use crate::tree::{Table, Tree};
 use crate::units::{BLOCK_BYTES, Incarnation, Key, Keyspace, PayloadId, SetIndex};
+use counts::Counts;
+use references::{may_be_kept, names, superseding};
+use row_cache::RowCache;
+use rows::{SecondaryRows, marks_of_key, payload_name, table_of};
+use state_encryption::StateEncryption;
+
+pub use references::{marks_relocated, payloads_here};
+pub use rows::{Payload, PayloadLocation, StoredPayload};
 
 struct KeyEntry {
     /// Empty where the key is not there.
@@ -64,13 +65,13 @@ struct KeyEntry {
 }
 
 /// Payloads that a change removed from the index and whose space must be freed.
-pub type Freed = Vec<(PayloadId, Held)>;
+pub type FreedPayloads = Vec<(PayloadId, StoredPayload)>;
 
 /// What a change of a key did.
-pub struct Updated<T> {
+pub struct KeyUpdate<T> {
     pub result: T,
     pub changed: bool,
-    pub freed: Freed,
+    pub freed: FreedPayloads,
 }
 
 pub struct Index {
@@ -80,9 +81,9 @@ pub struct Index {
     /// Rows are set here alone; others write and merge its runs, and read its pages.
     pub tree: Tree,
     pub counts: Counts,
-    pub veiling: Veiling,
-    keys: Recent<Key, KeyEntry>,
-    payloads: Recent<PayloadId, Payload>,
+    pub veiling: StateEncryption,
+    keys: RowCache<Key, KeyEntry>,
+    payloads: RowCache<PayloadId, Payload>,
     /// Payloads whose only place is the journal, with the mutations that put them there; and their bytes.
     in_journal: BTreeMap<PayloadId, (u64, SmallShard)>,
     in_journal_bytes: u64,
@@ -110,9 +111,9 @@ impl Index {
             position,
             regions,
             counts: Counts::default(),
-            veiling: Veiling::default(),
-            keys: Recent::new(tree.salt()),
-            payloads: Recent::new(tree.salt()),
+            veiling: StateEncryption::default(),
+            keys: RowCache::new(tree.salt()),
+            payloads: RowCache::new(tree.salt()),
             tree,
             in_journal: BTreeMap::new(),
             in_journal_bytes: 0,
@@ -139,29 +140,33 @@ impl Index {
     }
 
     /// Changes the state of `key` and everything that follows from it.
-    pub fn update<T>(&mut self, key: &Key, change: impl FnOnce(&mut KeyState) -> T) -> Updated<T> {
+    pub fn update<T>(
+        &mut self,
+        key: &Key,
+        change: impl FnOnce(&mut KeyState) -> T,
+    ) -> KeyUpdate<T> {
         let before = &self.keys.recalled(key).state;
         let mut state = before.clone();
         let result = change(&mut state);
         if *before == state {
-            return Updated { result, changed: false, freed: Freed::new() };
+            return KeyUpdate { result, changed: false, freed: FreedPayloads::new() };
         }
-        if let Some(rule) = state.broken_rule(before) {
+        if let Some(rule) = state.violated_invariant(before) {
             panic!("{rule}: {key:?} would become {state:?} after {before:?}");
         }
-        Updated { result, changed: true, freed: self.replace(key, state) }
+        KeyUpdate { result, changed: true, freed: self.replace(key, state) }
     }
 
     /// Removes the key. Its payloads become orphans.
-    pub fn purge(&mut self, key: &Key) -> Freed {
+    pub fn purge(&mut self, key: &Key) -> FreedPayloads {
         self.replace(key, KeyState::default())
     }
 
-    fn replace(&mut self, key: &Key, state: KeyState) -> Freed {
+    fn replace(&mut self, key: &Key, state: KeyState) -> FreedPayloads {
         let old = &self.keys.recalled(key).state;
         if old.records().eq(state.records()) {
             self.set_key(key, state);
-            return Freed::new();
+            return FreedPayloads::new();
         }
         self.veiling.note_other_records(key);
         let before = names(old, self.set, self.position);
@@ -172,7 +177,7 @@ impl Index {
         self.set_key(key, state);
         let mut added: SmallVec<[PayloadId; 2]> =
             after.iter().flat_map(|named| named.payloads.iter().copied()).collect();
-        let mut freed = Freed::new();
+        let mut freed = FreedPayloads::new();
         for named in &before {
             let superseded = superseding.is_some_and(|slot| named.slot < slot);
             let decided =
@@ -240,7 +245,11 @@ impl Index {
             self.in_journal_bytes -= shard.bytes.len() as u64;
         }
         match &entry.held {
-            Some(Held { place: Place::Journal { checksum, bytes }, mutation, .. }) => {
+            Some(StoredPayload {
+                place: PayloadLocation::Journal { checksum, bytes },
+                mutation,
+                ..
+            }) => {
                 self.in_journal_bytes += bytes.len() as u64;
                 let shard = SmallShard { checksum: *checksum, bytes: bytes.clone() };
                 self.in_journal.insert(payload, (*mutation, shard));
@@ -252,7 +261,7 @@ impl Index {
     }
 
     /// One record of `key` less names `payload`. Gives it out where that frees it.
-    fn unname(&mut self, payload: PayloadId, key: &Key, decided: bool) -> Option<Held> {
+    fn unname(&mut self, payload: PayloadId, key: &Key, decided: bool) -> Option<StoredPayload> {
         self.change_payload(payload, |entry| {
             let name = entry.names.iter().position(|name| name == key).expect("it was named");
             entry.names.remove(name);
@@ -266,8 +275,10 @@ impl Index {
         self.held(payload).is_some_and(|held| self.is_told(held))
     }
 
-    fn is_told(&self, Held { origin, .. }: &Held) -> bool {
-        self.keys.get(&origin.key).is_some_and(|entry| tells_of(&entry.state, origin.operation))
+    fn is_told(&self, StoredPayload { origin, .. }: &StoredPayload) -> bool {
+        self.keys
+            .get(&origin.key)
+            .is_some_and(|entry| marks_relocated(&entry.state, origin.operation))
     }
 
     /// `payload` was relocated, as a key says that need not be cached.
@@ -278,7 +289,7 @@ impl Index {
     }
 
     /// The key prefix of the noncurrent versions of `key`, if it can have any.
-    pub fn archives_prefix(&self, key: &Key) -> Option<Key> {
+    pub fn noncurrent_key_prefix(&self, key: &Key) -> Option<Key> {
         let has_some = |state: &KeyState| state.records().any(|record| record.lineage().is_some());
         let wanted = key.space() == Keyspace::Objects && self.key(key).is_some_and(has_some);
         let prefix = || Key::new(Keyspace::Versions, key.bucket(), &[key.name(), &[0]].concat());
@@ -288,11 +299,11 @@ impl Index {
     pub fn payload(&self, payload: PayloadId) -> &Payload {
         self.payloads.recalled(&payload)
     }
-    pub fn held(&self, payload: PayloadId) -> Option<&Held> {
+    pub fn held(&self, payload: PayloadId) -> Option<&StoredPayload> {
         self.payload(payload).held.as_ref()
     }
     /// The payload, if stored and not marked corrupt.
-    pub fn sound(&self, payload: PayloadId) -> Option<&Held> {
+    pub fn sound(&self, payload: PayloadId) -> Option<&StoredPayload> {
         self.held(payload).filter(|_| !self.is_doubted(payload))
     }
     pub fn is_doubted(&self, payload: PayloadId) -> bool {
@@ -307,23 +318,23 @@ impl Index {
     }
 
     /// Records `payload` as stored and returns the entry it replaces.
-    pub fn hold(&mut self, payload: PayloadId, held: Held) -> Option<Held> {
+    pub fn hold(&mut self, payload: PayloadId, held: StoredPayload) -> Option<StoredPayload> {
         self.doubted.remove(&payload);
         self.change_payload(payload, |entry| entry.held.replace(held))
     }
 
     /// Gives up `payload`, which no record may name (I13).
-    pub fn free(&mut self, payload: PayloadId) -> Option<Held> {
+    pub fn free(&mut self, payload: PayloadId) -> Option<StoredPayload> {
         assert!(!self.is_named(payload), "payload {payload} is to be freed, and a record names it");
         self.change_payload(payload, |entry| entry.held.take())
     }
 
     /// The payload that mutation `mutation` put into the journal now is stored at `stored`. Returns
     /// whether it was still there.
-    pub fn repack(&mut self, payload: PayloadId, mutation: u64, stored: Stored) -> bool {
+    pub fn repack(&mut self, payload: PayloadId, mutation: u64, stored: StoredLocation) -> bool {
         let found = self.in_journal.get(&payload).filter(|(by, _)| *by == mutation);
         let Some((_, shard)) = found else { return false };
-        let is_same = matches!(stored, Stored::Packed { checksum, bytes, .. }
+        let is_same = matches!(stored, StoredLocation::Packed { checksum, bytes, .. }
             if checksum == shard.checksum && bytes as usize == shard.bytes.len());
         assert!(is_same, "payload {payload} was packed as something else: {stored:?}");
         self.set_place(payload, stored);
@@ -332,7 +343,12 @@ impl Index {
 
     /// The payload that was at `before` now is stored at `stored`. Returns whether it still was
     /// there.
-    pub fn move_to(&mut self, payload: PayloadId, before: &Stored, stored: Stored) -> bool {
+    pub fn move_to(
+        &mut self,
+        payload: PayloadId,
+        before: &StoredLocation,
+        stored: StoredLocation,
+    ) -> bool {
         if self.payload(payload).stored() != Some(before) {
             return false;
         }
@@ -345,9 +361,9 @@ impl Index {
         true
     }
 
-    fn set_place(&mut self, payload: PayloadId, stored: Stored) {
+    fn set_place(&mut self, payload: PayloadId, stored: StoredLocation) {
         self.change_payload(payload, |entry| {
-            entry.held.as_mut().expect("it is here").place = Place::Stored(stored);
+            entry.held.as_mut().expect("it is here").place = PayloadLocation::Stored(stored);
         });
     }
 
@@ -421,7 +437,7 @@ impl Index {
     }
 }
 
-fn set_marks(tree: &mut Tree, before: &Marks, after: &Marks) {
+fn set_marks(tree: &mut Tree, before: &SecondaryRows, after: &SecondaryRows) {
     for mark in before.iter().filter(|mark| !after.contains(mark)) {
         tree.set(mark, true, None);
     }

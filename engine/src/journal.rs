@@ -24,6 +24,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
+use crate::abort_guard::AbortGuard;
 use crate::buffer::Buffer;
 use crate::error::{Error, Result};
 use crate::flush::as_flush_failure;
@@ -33,7 +34,6 @@ use crate::format::{
 };
 use crate::progress::Progress;
 use crate::seam::{Runtime, Storage, WriteSync};
-use crate::unfinished::Unfinished;
 use crate::units::{BlockCount, BlockIndex};
 
 /// Longest batch.
@@ -87,17 +87,17 @@ pub struct Reservation<R: Runtime, S: Storage> {
 impl<R: Runtime, S: Storage> Drop for Reservation<R, S> {
     fn drop(&mut self) {
         self.journal.ring.borrow_mut().reserved.0 -= self.blocks.0;
-        self.journal.announce_room();
+        self.journal.notify_space_freed();
     }
 }
 
 /// A position in the queue for journal space.
-pub struct InLine<'a> {
+pub struct SpaceWaiter<'a> {
     waiting_bytes: &'a Cell<u64>,
     bytes: u64,
 }
 
-impl Drop for InLine<'_> {
+impl Drop for SpaceWaiter<'_> {
     fn drop(&mut self) {
         self.waiting_bytes.set(self.waiting_bytes.get() - self.bytes);
     }
@@ -110,7 +110,7 @@ pub struct Boundary {
     pub sequence: u64,
 }
 
-struct Waiting {
+struct QueuedMutation {
     number: u64,
     mutation: Mutation,
     bytes: usize,
@@ -124,7 +124,7 @@ struct Ring {
     tail: BlockIndex,
     /// Blocks promised to mutations that stand in no batch yet.
     reserved: BlockCount,
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<QueuedMutation>,
     /// Number of the last mutation appended.
     last: u64,
     writing: bool,
@@ -230,14 +230,14 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
     }
 
     /// Joins the queue for journal space. The sizes are as in [`Self::try_reserve`].
-    pub fn stand_in_line(&self, entries: usize, bytes: usize) -> Result<InLine<'_>> {
+    pub fn queue_for_space(&self, entries: usize, bytes: usize) -> Result<SpaceWaiter<'_>> {
         let bytes = (entries * ENTRY_FIXED_BYTES_MAX + bytes) as u64;
         let waiting = self.waiting_bytes.get() + bytes;
         if waiting > self.region.length.bytes() {
             return Err(Error::Unavailable { reason: "its journal write queue is full" });
         }
         self.waiting_bytes.set(waiting);
-        Ok(InLine { waiting_bytes: &self.waiting_bytes, bytes })
+        Ok(SpaceWaiter { waiting_bytes: &self.waiting_bytes, bytes })
     }
 
     /// Resolves when room became free after `seen` was read from [`Self::room_seen`].
@@ -248,7 +248,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
         self.room.reached()
     }
     /// Wakes all tasks that wait for journal space.
-    pub fn announce_room(&self) {
+    pub fn notify_space_freed(&self) {
         self.room.advance(self.room.reached() + 1);
     }
 
@@ -286,7 +286,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
         ring.last += 1;
         ring.reserved.0 += blocks.0;
         let number = ring.last;
-        ring.waiting.push_back(Waiting { number, mutation, bytes, blocks });
+        ring.waiting.push_back(QueuedMutation { number, mutation, bytes, blocks });
         number
     }
 
@@ -341,7 +341,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
             assert!(is_written, "a checkpoint covers batches to come: {boundary:?}, {ring:?}");
             ring.tail = boundary.at;
         }
-        self.announce_room();
+        self.notify_space_freed();
     }
 
     fn start_writing(self: &Rc<Self>) {
@@ -355,7 +355,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
     }
 
     async fn write_batches(self: Rc<Self>) {
-        let unfinished = Unfinished::new(|| {
+        let unfinished = AbortGuard::new(|| {
             self.fail(Error::Unavailable { reason: "writing the journal failed" });
             self.ring.borrow_mut().writing = false;
         });
@@ -367,7 +367,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
                 break;
             }
             self.durable.advance(last);
-            self.announce_room();
+            self.notify_space_freed();
         }
         unfinished.done();
         self.start_idle_timer();
@@ -376,7 +376,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
     /// What the core still has in hand goes into the same write.
     async fn next_batch(&self) -> Option<(BlockIndex, Buffer, u64)> {
         if !self.ring.borrow().waiting.is_empty() {
-            self.runtime.lull().await;
+            self.runtime.idle_point().await;
         }
         self.compose()
     }
@@ -398,7 +398,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
                 bytes <= room
             })
             .count();
-        let batch: Vec<Waiting> = ring.waiting.drain(..taken).collect();
+        let batch: Vec<QueuedMutation> = ring.waiting.drain(..taken).collect();
         let reserved: u64 = batch.iter().map(|waiting| waiting.blocks.0).sum();
         let bytes = batch.iter().map(|waiting| waiting.bytes).sum();
         let length = frame_blocks(bytes);
@@ -437,7 +437,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
         if journal.check().is_err() {
             return;
         }
-        let unfinished = Unfinished::new(|| {
+        let unfinished = AbortGuard::new(|| {
             journal.fail(Error::Unavailable { reason: "writing the journal failed" });
         });
         let quiet = {

@@ -7,6 +7,7 @@
 //!
 //! The engine opens no S3 socket, parses no S3 request, and handles one drive at a time.
 
+pub mod abort_guard;
 pub mod acceptor;
 pub mod buffer;
 pub mod checkpoint;
@@ -15,6 +16,7 @@ pub mod codec;
 #[cfg(test)]
 mod documented;
 pub mod drive;
+pub mod drive_key;
 pub mod error;
 pub mod flush;
 pub mod format;
@@ -34,10 +36,8 @@ pub mod subset;
 pub mod superblock;
 pub mod superseded;
 pub mod tree;
-pub mod turns;
-pub mod unfinished;
 pub mod units;
 pub mod usage;
-pub mod veil;
+pub mod yielding;
 
 pub use error::{Class, Error, Result};

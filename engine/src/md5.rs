@@ -52,9 +52,9 @@ pub struct Streams {
 
 /// A stream that was taken out of [`Streams`], to be hashed on any thread.
 #[derive(Clone)]
-pub struct Lent(Stream);
+pub struct DetachedStream(Stream);
 
-impl Lent {
+impl DetachedStream {
     /// With all that was pushed hashed.
     #[must_use]
     pub fn hashed(self) -> Self {
@@ -123,11 +123,11 @@ impl Streams {
     }
 
     /// Nothing may be pushed until it is taken back.
-    pub fn lend(&mut self, id: StreamId) -> Lent {
-        Lent(std::mem::replace(self.stream(id), Stream::new()))
+    pub fn lend(&mut self, id: StreamId) -> DetachedStream {
+        DetachedStream(std::mem::replace(self.stream(id), Stream::new()))
     }
 
-    pub fn take_back(&mut self, id: StreamId, lent: Lent) {
+    pub fn take_back(&mut self, id: StreamId, lent: DetachedStream) {
         let meanwhile = std::mem::replace(self.stream(id), lent.0);
         assert_eq!(meanwhile.length, 0, "nothing is pushed to a stream that is lent");
     }

@@ -5,17 +5,19 @@
 //! Invariants: a [`Record`] has passed [`Record::decode`] or came from [`Record::encode`]; its
 //! accessors therefore never fail. It uses version 2 only if version 1 cannot represent it.
 
-mod annex;
 mod compact;
+mod extension;
 mod layout;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-pub use self::annex::{
-    Annex, GivenId, Pending, Protection, Retention, RetentionMode, Transform, WRAPPED_KEY_BYTES_MAX,
-};
-pub use self::layout::Layout;
 use crate::units::{Incarnation, OperationId, Slot, VersionId};
+
+pub use self::layout::Layout;
+pub use extension::{
+    ExternalVersionId, ObjectLockState, PendingFlags, RecordExtension, Retention, RetentionMode,
+    Transform, WRAPPED_KEY_BYTES_MAX,
+};
 
 const HEADER_BYTES: usize = 96;
 const PAYLOAD_BYTES: usize = 56;
@@ -25,7 +27,7 @@ pub const PAYLOADS_INLINE_MAX: usize = 16;
 /// top, so that every record can be given one.
 pub const RECORD_BYTES_MAX: usize = 16 * 1024;
 /// Extra bytes allowed for a [`Kind::Moved`] record, which describes another record.
-pub const SEAL_BYTES_MAX: usize = 64;
+pub const FORWARDING_BYTES_MAX: usize = 64;
 
 /// Objects up to this size are stored as whole copies that travel with the record ("co-staged").
 pub const COPY_BYTES_MAX: u64 = 8 * 1024;
@@ -88,7 +90,7 @@ pub struct Lineage {
     pub keeps_predecessor: bool,
     /// The slot in which the version was first decided, where the record describes it anew.
     pub origin: Option<Slot>,
-    /// This version or one before it has a [`GivenId`], which does not tell its slot.
+    /// This version or one before it has a [`ExternalVersionId`], which does not tell its slot.
     pub has_given_ids: bool,
 }
 
@@ -153,7 +155,7 @@ pub struct Fields {
     pub checksums: Bytes,
     /// User metadata and content headers, or a system value; opaque here.
     pub metadata: Bytes,
-    pub annex: Annex,
+    pub annex: RecordExtension,
 }
 
 /// An encoded record.
@@ -247,7 +249,7 @@ impl Record {
             return Err(Malformed("length"));
         }
         if annex != [0; 3] || end < bytes.len() {
-            Annex::decode(annex, bytes.slice(end..))?;
+            RecordExtension::decode(annex, bytes.slice(end..))?;
         }
         let form_fits = match bytes[3] {
             0 => payloads == 0,
@@ -353,12 +355,12 @@ impl Record {
     pub fn format(&self) -> u8 {
         self.0[0]
     }
-    pub fn annex(&self) -> Annex {
+    pub fn annex(&self) -> RecordExtension {
         if self.format() == 1 {
-            return Annex::default();
+            return RecordExtension::default();
         }
         let tail = self.0.slice(metadata_range(&self.0).end..);
-        Annex::decode([self.0[93], self.0[94], self.0[95]], tail)
+        RecordExtension::decode([self.0[93], self.0[94], self.0[95]], tail)
             .expect("checked when the record was made")
     }
     /// Whether the record has pending work. For a forwarding record, that work is done where the
@@ -406,7 +408,7 @@ impl Lineage {
 /// Longest encoded record of a kind.
 fn bytes_max(kind: u8) -> usize {
     match kind == Kind::Moved as u8 {
-        true => RECORD_BYTES_MAX + SEAL_BYTES_MAX,
+        true => RECORD_BYTES_MAX + FORWARDING_BYTES_MAX,
         false => RECORD_BYTES_MAX,
     }
 }

@@ -20,18 +20,18 @@
 //!   neither spawns nor ends tasks as one expects. See [`tasks`].
 //! - A task may have at most 32 767 wakers at a time.
 
-mod aside;
+pub mod balancer;
+mod blocking;
+pub mod core_queue;
 pub mod cores;
 mod doorbell;
 pub mod files;
+mod idle_point;
 pub mod limits;
-mod lull;
 pub mod net;
-pub mod post;
 mod ring;
 mod shrinking;
 pub mod signals;
-pub mod spread;
 pub mod storage;
 mod tasks;
 mod watchdog;
@@ -45,13 +45,13 @@ use std::time::Duration;
 
 use glommio::timer::Timer;
 
-pub use cores::{CoreFailure, CoreId, Options, Running, StartError, start};
-pub use post::{Inlet, Outbox, outbox};
-pub use storage::DirectStorage;
-
 use crate::buffer::Arena;
 use crate::seam::{Clock, Moment, Random, Spawn, WallMs};
 use doorbell::Core;
+
+pub use core_queue::{CoreReceiver, Outbox, outbox};
+pub use cores::{CoreFailure, CoreId, Options, RunningCores, StartError, start};
+pub use storage::DirectStorage;
 
 /// One core, as the tasks that run on it see it. It never leaves its core.
 #[derive(Clone)]
@@ -105,8 +105,8 @@ impl Clock for GlommioRuntime {
         }
     }
 
-    async fn lull(&self) {
-        self.core.lulls.next().await;
+    async fn idle_point(&self) {
+        self.core.idle_points.next().await;
     }
 }
 

@@ -40,7 +40,7 @@ pub trait Clock {
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()>;
 
     /// Resolves when the core has nothing else to do, or soon all the same. Where work takes no time, that is at once.
-    fn lull(&self) -> impl Future<Output = ()> {
+    fn idle_point(&self) -> impl Future<Output = ()> {
         std::future::ready(())
     }
 }
@@ -64,7 +64,7 @@ pub trait Spawn {
     }
 }
 
-pub trait Aside {
+pub trait SpawnBlocking {
     /// Runs what would hold up a core, by waiting or by computing, where it does not. For what is seldom.
     fn aside<T: Send + 'static>(
         &self,
@@ -82,8 +82,8 @@ pub trait Aside {
 }
 
 /// A core as everything above sees it.
-pub trait Runtime: Clock + Random + Spawn + Aside + Clone + 'static {}
-impl<T: Clock + Random + Spawn + Aside + Clone + 'static> Runtime for T {}
+pub trait Runtime: Clock + Random + Spawn + SpawnBlocking + Clone + 'static {}
+impl<T: Clock + Random + Spawn + SpawnBlocking + Clone + 'static> Runtime for T {}
 
 /// When a write counts as complete.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -66,7 +66,7 @@ impl Segment {
 
 /// The result of an allocation.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Room<T> {
+pub enum AllocationResult<T> {
     Here(T),
     /// Only growth of the storage can make room.
     Grow,
@@ -176,18 +176,18 @@ impl Segments {
         length: BlockCount,
         reserve: BlockCount,
         durable: u64,
-    ) -> Result<Room<Extent>> {
+    ) -> Result<AllocationResult<Extent>> {
         if length > self.length {
             return Err(Error::Limit { what: "extent length in blocks", limit: self.length.0 });
         }
         self.collect(durable);
         if self.available(stream).0 < length.0 + reserve.0 {
-            return Ok(Room::Full);
+            return Ok(AllocationResult::Full);
         }
         match self.open_with_room(stream, length.0) {
-            Room::Here(index) => Ok(Room::Here(self.take(index, length.0))),
-            Room::Grow => Ok(Room::Grow),
-            Room::Full => Ok(Room::Full),
+            AllocationResult::Here(index) => Ok(AllocationResult::Here(self.take(index, length.0))),
+            AllocationResult::Grow => Ok(AllocationResult::Grow),
+            AllocationResult::Full => Ok(AllocationResult::Full),
         }
     }
 
@@ -198,7 +198,7 @@ impl Segments {
         data_blocks: u64,
         reserve: BlockCount,
         durable: u64,
-    ) -> Result<Room<Box<[Extent]>>> {
+    ) -> Result<AllocationResult<Box<[Extent]>>> {
         let longest = extent_blocks(BlockCount(data_blocks.min(RUN_BLOCKS)));
         if longest > self.length {
             return Err(Error::Limit { what: "extent length in blocks", limit: self.length.0 });
@@ -206,17 +206,21 @@ impl Segments {
         self.collect(durable);
         let total = extent_blocks(BlockCount(data_blocks));
         if self.available(Stream::Payload).0 < total.0 + reserve.0 {
-            return Ok(Room::Full);
+            return Ok(AllocationResult::Full);
         }
         let mut extents = Vec::new();
         let mut left = data_blocks;
         while left > 0 {
             let run = extent_blocks(BlockCount(left.min(RUN_BLOCKS))).0;
             let index = match self.open_with_room(Stream::Payload, run) {
-                Room::Here(index) => index,
+                AllocationResult::Here(index) => index,
                 other => {
                     extents.into_iter().for_each(|extent| self.release_extent(extent, 0));
-                    return Ok(if other == Room::Grow { Room::Grow } else { Room::Full });
+                    return Ok(if other == AllocationResult::Grow {
+                        AllocationResult::Grow
+                    } else {
+                        AllocationResult::Full
+                    });
                 }
             };
             let room = self.length.0 - self.table[index].filled;
@@ -229,7 +233,7 @@ impl Segments {
             extents.push(self.take(index, extent_blocks(BlockCount(data)).0));
             left -= data;
         }
-        Ok(Room::Here(extents.into_boxed_slice()))
+        Ok(AllocationResult::Here(extents.into_boxed_slice()))
     }
 
     /// `bytes` bytes of the segment that holds `at` are no longer live once mutation `freed_by` is
@@ -383,17 +387,17 @@ impl Segments {
     }
 
     /// The open segment of `stream`, or another in its place, with room for `blocks`.
-    fn open_with_room(&mut self, stream: Stream, blocks: u64) -> Room<usize> {
+    fn open_with_room(&mut self, stream: Stream, blocks: u64) -> AllocationResult<usize> {
         if let Some(index) = self.open[stream as usize] {
             let segment = &self.table[index];
             if !segment.spoiled && self.length.0 - segment.filled >= blocks {
-                return Room::Here(index);
+                return AllocationResult::Here(index);
             }
         }
         let fits = |&index: &usize| self.length.0 - self.table[index].filled >= blocks;
         let next = self.partial.iter().copied().find(fits).or_else(|| self.empty.first().copied());
         let Some(next) = next else {
-            return if self.can_grow() { Room::Grow } else { Room::Full };
+            return if self.can_grow() { AllocationResult::Grow } else { AllocationResult::Full };
         };
         self.partial.remove(&next);
         self.empty.remove(&next);
@@ -403,7 +407,7 @@ impl Segments {
             self.note_partial(index);
         }
         self.table[next].open = true;
-        Room::Here(next)
+        AllocationResult::Here(next)
     }
 
     fn take(&mut self, index: usize, blocks: u64) -> Extent {
@@ -453,9 +457,9 @@ mod tests {
         segments
     }
 
-    fn here<T>(room: Result<Room<T>>) -> T {
+    fn here<T>(room: Result<AllocationResult<T>>) -> T {
         match room {
-            Ok(Room::Here(extent)) => extent,
+            Ok(AllocationResult::Here(extent)) => extent,
             Ok(_) => panic!("no room"),
             Err(error) => panic!("{error}"),
         }
@@ -484,13 +488,13 @@ mod tests {
     fn a_segment_is_reused_only_when_all_is_over() {
         let mut segments = segments(1, 1);
         let first = here(segments.allocate_runs(500, NO_RESERVE, 0));
-        assert_eq!(segments.allocate_runs(500, NO_RESERVE, 0), Ok(Room::Full));
+        assert_eq!(segments.allocate_runs(500, NO_RESERVE, 0), Ok(AllocationResult::Full));
         segments.pin(first[0].start);
         for extent in &first {
             segments.release_extent(*extent, 7);
         }
-        assert_eq!(segments.allocate_runs(500, NO_RESERVE, 6), Ok(Room::Full));
-        assert_eq!(segments.allocate_runs(500, NO_RESERVE, 7), Ok(Room::Full));
+        assert_eq!(segments.allocate_runs(500, NO_RESERVE, 6), Ok(AllocationResult::Full));
+        assert_eq!(segments.allocate_runs(500, NO_RESERVE, 7), Ok(AllocationResult::Full));
         segments.unpin(first[0].start);
         assert_eq!(here(segments.allocate_runs(500, NO_RESERVE, 7)), first);
     }
@@ -499,10 +503,10 @@ mod tests {
     fn growth_is_asked_for_and_the_reserve_is_kept() {
         let mut segments = segments(1, 3);
         here(segments.allocate_runs(590, NO_RESERVE, 0));
-        assert_eq!(segments.allocate_runs(100, NO_RESERVE, 0), Ok(Room::Grow));
+        assert_eq!(segments.allocate_runs(100, NO_RESERVE, 0), Ok(AllocationResult::Grow));
         assert_eq!(segments.grown_length(1), BlockCount(1300));
         segments.set_capacity(BlockCount(1300), BlockCount(1900));
-        assert_eq!(segments.allocate_runs(100, BlockCount(1200), 0), Ok(Room::Full));
+        assert_eq!(segments.allocate_runs(100, BlockCount(1200), 0), Ok(AllocationResult::Full));
         here(segments.allocate_runs(100, BlockCount(600), 0));
     }
 
@@ -535,10 +539,10 @@ mod tests {
             segments.allocate(Stream::Index, BlockCount(600), NO_RESERVE, 0)
         };
         segments.release(BlockIndex(1300), byte(1), 0);
-        assert_eq!(next(&mut segments), Ok(Room::Grow));
+        assert_eq!(next(&mut segments), Ok(AllocationResult::Grow));
         segments.set_capacity(BlockCount(1900), BlockCount(1900));
         assert_eq!([(); 2].map(|()| here(next(&mut segments)).start.0), [700, 1300]);
-        assert_eq!(next(&mut segments), Ok(Room::Full));
+        assert_eq!(next(&mut segments), Ok(AllocationResult::Full));
         segments.release(BlockIndex(100), byte(1), 0);
         assert_eq!(here(next(&mut segments)).start.0, 100);
     }

@@ -22,10 +22,10 @@ mod seeds;
 mod storage;
 
 pub use disk::SimDisk;
-pub use executor::{Ended, Simulation};
+pub use executor::{RunEnd, Simulation};
 pub use faults::{Faults, Latency};
 pub use prng::Prng;
-pub use recording::{Recording, Walk};
+pub use recording::{Recording, RecordingCursor};
 pub use runtime::{SimRuntime, WallSkew};
 pub use seeds::{check_seeds, check_seeds_on_all_cores};
 pub use storage::SimStorage;

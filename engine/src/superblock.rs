@@ -7,9 +7,10 @@
 
 use crate::buffer::Buffer;
 use crate::checksum::{RUN_BLOCKS, crc64, extent_blocks};
+use crate::drive_key::{DRIVE_KEY_BYTES, DriveKey, DriveKeys};
 use crate::error::{Error, Result};
 use crate::format::{
-    Extent, FORMAT, FORMER_FORMAT, Fields, FrameOwner, SEVERAL_FILES_FORMAT, Span, Stored,
+    Extent, FORMAT, Fields, FrameOwner, LEGACY_FORMAT, SEVERAL_FILES_FORMAT, Span, StoredLocation,
     map_bytes, put_map,
 };
 use crate::record::{read_u16, read_u32, read_u64, read_u128};
@@ -18,7 +19,6 @@ use crate::seam::{Storage, WriteSync};
 use crate::units::{
     BLOCK_BYTES, BlockCount, BlockIndex, DeploymentId, DriveId, SET_DRIVES_MAX, SetIndex,
 };
-use crate::veil::{VEIL_BYTES, Veil, Veils};
 
 /// Where the copies are stored.
 pub const COPIES: [BlockIndex; 4] =
@@ -33,7 +33,7 @@ const LENGTH: usize = MAP_AT + map_bytes(SET_DRIVES_MAX);
 /// Of the map. Zeros stand there on drives of releases that know no generations.
 const GENERATION_AT: usize = LENGTH.next_multiple_of(4);
 /// The present one and the former one; zeros where there is none.
-const VEILS_AT: [usize; 2] = [GENERATION_AT + 4, GENERATION_AT + 4 + VEIL_BYTES];
+const VEILS_AT: [usize; 2] = [GENERATION_AT + 4, GENERATION_AT + 4 + DRIVE_KEY_BYTES];
 /// Of [`Files`]. Releases that do not know these fields ignore them, and write zeros.
 const LENGTH_AT: usize = 1024;
 const TRUNCATED_AT: usize = LENGTH_AT + 8;
@@ -46,7 +46,7 @@ const BLOCKS_MAX: u64 = 1 << 50;
 const CRC_AT: usize = BLOCK_BYTES - 8;
 const FORMING: u8 = 1;
 
-const _: () = assert!(VEILS_AT[1] + VEIL_BYTES <= LENGTH_AT);
+const _: () = assert!(VEILS_AT[1] + DRIVE_KEY_BYTES <= LENGTH_AT);
 const _: () = assert!(COPIES[3].0 < REGION_END.0);
 
 /// Where the regions of a drive are stored; fixed when it is formatted.
@@ -66,7 +66,7 @@ impl Regions {
     }
 
     /// Whether the location is valid within these regions.
-    pub fn have(&self, stored: &Stored) -> bool {
+    pub fn have(&self, stored: &StoredLocation) -> bool {
         stored.spans().all(|span| self.segment_of(span).is_some()) && holds_its_runs(stored)
     }
 
@@ -78,8 +78,8 @@ impl Regions {
 }
 
 /// Whether the extents of a shard are as long as its runs, and are cut only between runs.
-fn holds_its_runs(stored: &Stored) -> bool {
-    let Stored::Runs { data_blocks, extents } = stored else { return true };
+fn holds_its_runs(stored: &StoredLocation) -> bool {
+    let StoredLocation::Runs { data_blocks, extents } = stored else { return true };
     let Some((_, before_last)) = extents.split_last() else { return false };
     let blocks = extents.iter().try_fold(0u64, |sum, extent| sum.checked_add(extent.length.0));
     *data_blocks < BLOCKS_MAX
@@ -102,16 +102,16 @@ pub struct Files {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Root {
     /// The manifest of the last checkpoint; `None` before the first.
-    pub manifest: Option<ManifestPlace>,
+    pub manifest: Option<ManifestLocation>,
     /// The same manifest in other blocks. `None` in format 1, and where an earlier release wrote the checkpoint.
-    pub manifest_copy: Option<ManifestPlace>,
+    pub manifest_copy: Option<ManifestLocation>,
     /// The first batch that the checkpoint does not cover.
     pub journal_at: BlockIndex,
     pub journal_sequence: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ManifestPlace {
+pub struct ManifestLocation {
     pub checkpoint: u64,
     pub extent: Extent,
     pub body_crc: u64,
@@ -143,7 +143,7 @@ pub struct Superblock {
     pub forming: bool,
     /// Mixed into the checksums of frames; see `format`.
     pub salt: u64,
-    pub veils: Veils,
+    pub veils: DriveKeys,
     pub regions: Regions,
     /// Starts of the process that the root covers.
     pub life: u64,
@@ -212,7 +212,7 @@ impl Superblock {
         put(MAP_AT, &map);
         put(GENERATION_AT, &self.map.generation.to_le_bytes());
         for (at, veil) in VEILS_AT.into_iter().zip([self.veils.present, self.veils.former]) {
-            put(at, &veil.map_or([0; VEIL_BYTES], |veil| veil.0));
+            put(at, &veil.map_or([0; DRIVE_KEY_BYTES], |veil| veil.0));
         }
         put(LENGTH_AT, &self.files.length.0.to_le_bytes());
         put(TRUNCATED_AT, &self.files.truncated_at.map_or(0, |at| at.0).to_le_bytes());
@@ -233,7 +233,7 @@ impl Superblock {
         }
         let are_several = read_u16(block, 8) == SEVERAL_FILES_FORMAT;
         let format = read_u16(block, if are_several { BASE_FORMAT_AT } else { 8 });
-        if !(FORMER_FORMAT..=FORMAT).contains(&format) {
+        if !(LEGACY_FORMAT..=FORMAT).contains(&format) {
             return None;
         }
         let extent = |at| Fields::of(&block[at..at + 16]).extent().ok();
@@ -241,17 +241,21 @@ impl Superblock {
             0 => None,
             checkpoint => {
                 let body_crc = read_u64(block, 144);
-                Some(ManifestPlace { checkpoint, extent: extent(128)?, body_crc })
+                Some(ManifestLocation { checkpoint, extent: extent(128)?, body_crc })
             }
         };
         let manifest_copy = manifest.zip(extent(MANIFEST_COPY_AT)).map(|(first, extent)| {
-            ManifestPlace { extent, body_crc: read_u64(block, MANIFEST_COPY_AT + 16), ..first }
+            ManifestLocation { extent, body_crc: read_u64(block, MANIFEST_COPY_AT + 16), ..first }
         });
         let segment_length = BlockCount(read_u64(block, 104));
         let journal = extent(80)?;
         let journal_at = BlockIndex(read_u64(block, 152));
         let [present, former] = VEILS_AT.map(|at| {
-            block[at..].first_chunk().copied().filter(|veil| *veil != [0; VEIL_BYTES]).map(Veil)
+            block[at..]
+                .first_chunk()
+                .copied()
+                .filter(|veil| *veil != [0; DRIVE_KEY_BYTES])
+                .map(DriveKey)
         });
         let superblock = Self {
             format,
@@ -263,7 +267,7 @@ impl Superblock {
             sets: SetCount { founded: read_u16(block, 68), formed: read_u16(block, 70) },
             forming: block[11] & FORMING != 0,
             salt: read_u64(block, 72),
-            veils: Veils { present, former },
+            veils: DriveKeys { present, former },
             regions: Regions {
                 journal,
                 segments_start: BlockIndex(read_u64(block, 96)),
@@ -434,7 +438,9 @@ mod tests {
             sets: SetCount { founded: 2, formed: 11 },
             forming: true,
             salt: 5,
-            veils: Veils::default().exchanged([1; VEIL_BYTES]).exchanged([2; VEIL_BYTES]),
+            veils: DriveKeys::default()
+                .exchanged([1; DRIVE_KEY_BYTES])
+                .exchanged([2; DRIVE_KEY_BYTES]),
             regions: Regions {
                 journal: Extent { start: REGION_END, length: BlockCount(64) },
                 segments_start: BlockIndex(320),
@@ -442,12 +448,12 @@ mod tests {
             },
             life: 6,
             root: Root {
-                manifest: Some(ManifestPlace {
+                manifest: Some(ManifestLocation {
                     checkpoint: 7,
                     extent: Extent { start: BlockIndex(330), length: BlockCount(1) },
                     body_crc: 8,
                 }),
-                manifest_copy: Some(ManifestPlace {
+                manifest_copy: Some(ManifestLocation {
                     checkpoint: 7,
                     extent: Extent { start: BlockIndex(360), length: BlockCount(1) },
                     body_crc: 12,
@@ -513,8 +519,10 @@ mod tests {
         let have = |data_blocks, lengths: &[u64]| {
             let extent =
                 |length: &u64| Extent { start: BlockIndex(320), length: BlockCount(*length) };
-            regions
-                .have(&Stored::Runs { data_blocks, extents: lengths.iter().map(extent).collect() })
+            regions.have(&StoredLocation::Runs {
+                data_blocks,
+                extents: lengths.iter().map(extent).collect(),
+            })
         };
         assert!(have(300, &[302]) && have(300, &[257, 45]));
         assert!(!have(300, &[301]) && !have(300, &[200, 102]) && !have(300, &[]));

@@ -18,16 +18,16 @@ pub const REMEMBERED_MAX: usize = 256;
 pub struct Superseded(VecDeque<(Key, Slot, Record)>);
 
 /// What a drive knew to be decided before a change of the key.
-pub type Before = SmallVec<[(Slot, Record); 2]>;
+pub type DecidedRecords = SmallVec<[(Slot, Record); 2]>;
 
-pub fn before(state: &KeyState) -> Before {
+pub fn before(state: &KeyState) -> DecidedRecords {
     let held = state.held().filter(|(_, certified, _)| *certified);
     held.map(|(slot, _, record)| (slot, record.clone())).collect()
 }
 
 impl Superseded {
     /// Remembers the records that went with a change.
-    pub fn note(&mut self, key: &Key, before: Before, now: Option<&KeyState>) {
+    pub fn note(&mut self, key: &Key, before: DecidedRecords, now: Option<&KeyState>) {
         for (slot, record) in before {
             if now.is_none_or(|now| now.held().all(|(held, ..)| held != slot)) {
                 self.remember(key.clone(), slot, record);

@@ -1,7 +1,7 @@
 //! A log-structured merge tree: ordered tables of any size in fixed memory.
 //!
 //! The tree does not interpret rows ([`crate::index`] does) and never waits. If it needs a page, it
-//! returns [`Missing`], and the caller reads the page and retries. Every result is therefore
+//! returns [`MissingPage`], and the caller reads the page and retries. Every result is therefore
 //! current when it is returned. A row's key is called its *subject*.
 //!
 //! Changes collect in a [`memtable`], which a checkpoint freezes and writes as a [`run`]. Runs are
@@ -22,7 +22,6 @@ pub mod cache;
 pub mod filter;
 mod gaps;
 pub mod leaf;
-mod leap;
 pub mod lost;
 pub mod memtable;
 pub mod merge;
@@ -30,20 +29,21 @@ pub mod page;
 pub mod piece;
 pub mod run;
 pub mod scan;
+mod skip;
 
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use cache::{Cache, Lent};
-use gaps::Gaps;
-use lost::Losses;
-use memtable::Memtable;
-use piece::{Built, Missing, Piece};
-use run::{Run, Runs};
 use smallvec::SmallVec;
 
 use crate::format::{Extent, MalformedEntry};
 use crate::units::{BlockCount, BlockIndex};
+use cache::{Cache, PinnedPages};
+use gaps::Gaps;
+use lost::LostPages;
+use memtable::Memtable;
+use piece::{BuiltPiece, MissingPage, Piece};
+use run::{Run, Runs};
 
 /// A row's key: its table number and a name within that table.
 pub type Subject = SmallVec<[u8; INLINE_BYTES]>;
@@ -118,14 +118,14 @@ impl<'a> Row<'a> {
 
 /// The reason a lookup cannot complete.
 #[derive(Debug)]
-pub enum Lack {
-    Page(Missing),
+pub enum TreeLookupError {
+    Page(MissingPage),
     /// Something has passed its checksum and makes no sense.
     Sense(MalformedEntry),
 }
 
-impl Lack {
-    pub fn page(&self) -> Option<&Missing> {
+impl TreeLookupError {
+    pub fn page(&self) -> Option<&MissingPage> {
         match self {
             Self::Page(page) => Some(page),
             Self::Sense(_) => None,
@@ -133,7 +133,7 @@ impl Lack {
     }
 }
 
-impl From<MalformedEntry> for Lack {
+impl From<MalformedEntry> for TreeLookupError {
     fn from(malformed: MalformedEntry) -> Self {
         Self::Sense(malformed)
     }
@@ -149,7 +149,7 @@ pub struct Tree {
     gaps: RefCell<Gaps>,
     /// Where pieces stood that the runs do not have any more, and a manifest may.
     retired: Vec<Extent>,
-    pub losses: Losses,
+    pub losses: LostPages,
 }
 
 impl Tree {
@@ -163,7 +163,7 @@ impl Tree {
             cache,
             gaps: RefCell::default(),
             retired: Vec::new(),
-            losses: Losses::default(),
+            losses: LostPages::default(),
         }
     }
 
@@ -194,9 +194,9 @@ impl Tree {
     pub fn get<T>(
         &self,
         subject: &[u8],
-        lent: &Lent,
+        lent: &PinnedPages,
         decode: impl FnOnce(&[u8]) -> Result<T, MalformedEntry>,
-    ) -> Result<Option<T>, Lack> {
+    ) -> Result<Option<T>, TreeLookupError> {
         assert!(is_sought(subject), "filters know nothing of table {}", subject[0]);
         if let Some(row) = self.memtables().find_map(|memtable| memtable.get(subject)) {
             return Ok(row.value.map(decode).transpose()?);
@@ -230,7 +230,7 @@ impl Tree {
     }
 
     /// Registers a written piece and offers its pages to the cache.
-    pub fn place(&mut self, built: Built, at: BlockIndex) -> Rc<Piece> {
+    pub fn place(&mut self, built: BuiltPiece, at: BlockIndex) -> Rc<Piece> {
         let (piece, pages) = built.placed(at);
         self.cache.offer(&piece, &pages);
         piece

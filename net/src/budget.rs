@@ -8,18 +8,18 @@ const BURST: usize = 200;
 
 /// The budget of one core. It begins with the burst.
 #[derive(Clone, Copy, Debug)]
-pub struct Budget {
+pub struct HedgeBudget {
     /// Extra requests that are left, in parts of `1 / SHARE`.
     left: usize,
 }
 
-impl Default for Budget {
+impl Default for HedgeBudget {
     fn default() -> Self {
         Self { left: BURST * SHARE }
     }
 }
 
-impl Budget {
+impl HedgeBudget {
     /// Adds budget for required requests.
     pub fn earn(&mut self, requests: usize) {
         self.left = (self.left + requests).min(BURST * SHARE);
@@ -39,7 +39,7 @@ mod tests {
 
     #[test]
     fn after_the_burst_one_request_in_twenty_may_be_extra() {
-        let mut budget = Budget::default();
+        let mut budget = HedgeBudget::default();
         budget.earn(1_000);
         assert!(budget.spend(BURST));
         assert!(!budget.spend(1));

@@ -19,9 +19,9 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 
-use crate::holdup::Holdup;
-use crate::mailbox::{Answers, Mailbox, Replies};
+use crate::mailbox::{Mailbox, Replies, ReplySender};
 use crate::node::NodeIndex;
+use crate::queueing_delay::QueueingDelay;
 
 thread_local! {
     static MESSAGES: Cell<u64> = const { Cell::new(0) };
@@ -53,16 +53,16 @@ enum Content {
 }
 
 /// A drive's immediate or deferred reply.
-pub enum Served {
+pub enum DriveResponse {
     Now(Reply),
     Later(LocalBoxFuture<'static, Reply>),
 }
 
 /// Serves the requests to a drive that this core owns. It may do so within the call.
-pub type Serve = Rc<dyn Fn(SetIndex, DriveIndex, Request) -> Served>;
+pub type Serve = Rc<dyn Fn(SetIndex, DriveIndex, Request) -> DriveResponse>;
 
 /// Sends requests for the drives that another node has of a set.
-pub type Forward = Rc<dyn Fn(NodeIndex, SetIndex, Vec<(DriveIndex, Request)>, Answers)>;
+pub type Forward = Rc<dyn Fn(NodeIndex, SetIndex, Vec<(DriveIndex, Request)>, ReplySender)>;
 
 /// The core or node that serves a drive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -97,11 +97,11 @@ struct Shared {
     owners: Owners,
     /// By set.
     is_divided: Vec<bool>,
-    holdup: Rc<Holdup>,
+    queueing_delay: Rc<QueueingDelay>,
     outbox: Outbox<Envelope>,
     serve: Serve,
     forward: Forward,
-    tickets: RefCell<Tickets>,
+    tickets: RefCell<PendingBatches>,
     /// Requests to drives, wherever they are.
     asked: Cell<u64>,
 }
@@ -117,7 +117,7 @@ impl CoreMailbox {
         let shared = Shared {
             core: runtime.core(),
             is_divided: owners.iter().map(|owners| cores_among(owners).len() > 1).collect(),
-            holdup: Rc::default(),
+            queueing_delay: Rc::default(),
             tickets: RefCell::default(),
             asked: Cell::new(0),
             runtime,
@@ -166,7 +166,7 @@ impl CoreMailbox {
             Content::Answers { waited, replies } => {
                 if self.shared.is_divided[usize::from(set.0)] {
                     let now = self.shared.runtime.now();
-                    self.shared.holdup.note(waited + now.since(sent), now);
+                    self.shared.queueing_delay.note(waited + now.since(sent), now);
                 }
                 let mut tickets = self.shared.tickets.borrow_mut();
                 for (drive, reply) in replies {
@@ -227,8 +227,8 @@ impl CoreMailbox {
         let mut later = None;
         for (drive, request) in requests {
             match (self.shared.serve)(set, drive, request) {
-                Served::Now(reply) => now(drive, reply),
-                Served::Later(reply) => later
+                DriveResponse::Now(reply) => now(drive, reply),
+                DriveResponse::Later(reply) => later
                     .get_or_insert_with(FuturesUnordered::new)
                     .push(reply.map(move |reply| (drive, reply))),
             }
@@ -237,7 +237,12 @@ impl CoreMailbox {
     }
 
     /// Gives each request to the owner of its drive, with all others that go there.
-    fn hand_out(&self, set: SetIndex, mut requests: Vec<(DriveIndex, Request)>, answers: &Answers) {
+    fn hand_out(
+        &self,
+        set: SetIndex,
+        mut requests: Vec<(DriveIndex, Request)>,
+        answers: &ReplySender,
+    ) {
         let owners = &self.shared.owners[usize::from(set.0)];
         while let Some((first, _)) = requests.first() {
             let owner = owners[usize::from(first.0)];
@@ -256,7 +261,7 @@ impl CoreMailbox {
         }
     }
 
-    fn send_here(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>, answers: Answers) {
+    fn send_here(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>, answers: ReplySender) {
         let later = self.serve_all(set, requests, &mut |drive, reply| answers.send(drive, reply));
         let Some(mut later) = later else { return };
         self.shared.runtime.spawn(async move {
@@ -272,7 +277,7 @@ impl CoreMailbox {
         owner: CoreId,
         set: SetIndex,
         requests: Vec<(DriveIndex, Request)>,
-        answers: Answers,
+        answers: ReplySender,
     ) {
         let expected = requests.len();
         let ticket = self.shared.tickets.borrow_mut().issue(answers, expected);
@@ -318,27 +323,27 @@ impl Mailbox for CoreMailbox {
         replies
     }
 
-    fn holdup(&self) -> Rc<Holdup> {
-        Rc::clone(&self.shared.holdup)
+    fn queueing_delay(&self) -> Rc<QueueingDelay> {
+        Rc::clone(&self.shared.queueing_delay)
     }
 }
 
 /// The waiters for outstanding request batches.
 #[derive(Default)]
-struct Tickets {
-    waiting: Vec<Option<Waiting>>,
+struct PendingBatches {
+    waiting: Vec<Option<PendingBatch>>,
     free: Vec<u32>,
 }
 
-struct Waiting {
-    answers: Answers,
+struct PendingBatch {
+    answers: ReplySender,
     outstanding: usize,
 }
 
-impl Tickets {
-    fn issue(&mut self, answers: Answers, outstanding: usize) -> u32 {
+impl PendingBatches {
+    fn issue(&mut self, answers: ReplySender, outstanding: usize) -> u32 {
         assert!(outstanding > 0, "a question asks something");
-        let waiting = Some(Waiting { answers, outstanding });
+        let waiting = Some(PendingBatch { answers, outstanding });
         match self.free.pop() {
             Some(ticket) => {
                 self.waiting[ticket as usize] = waiting;

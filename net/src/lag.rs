@@ -33,7 +33,7 @@ const TRY_AGAIN: Duration = Duration::from_secs(16);
 /// An erasure set's latency and back-off state, from earlier requests and from work other than
 /// reads.
 #[derive(Clone, Copy, Debug)]
-pub struct Repute {
+pub struct LatencyBaseline {
     /// What such a read takes.
     pub usual: Duration,
     /// For these, one strike is enough.
@@ -78,7 +78,13 @@ impl Lag {
         }
     }
 
-    pub fn answered(&mut self, drive: DriveIndex, sent: Moment, repute: Repute, now: Moment) {
+    pub fn answered(
+        &mut self,
+        drive: DriveIndex,
+        sent: Moment,
+        repute: LatencyBaseline,
+        now: Moment,
+    ) {
         let (reads, took) = (self.of(drive), now.since(sent));
         *reads =
             Reads { owed: reads.owed - 1, silent_since: now, took, has_failed: false, ..*reads };
@@ -101,7 +107,13 @@ impl Lag {
     }
 
     /// These drives were waited for in vain from `since` on.
-    pub fn waited(&mut self, drives: DriveSet, since: Moment, repute: Repute, now: Moment) {
+    pub fn waited(
+        &mut self,
+        drives: DriveSet,
+        since: Moment,
+        repute: LatencyBaseline,
+        now: Moment,
+    ) {
         if now.since(since) < self.limit(repute, now) {
             return;
         }
@@ -116,7 +128,7 @@ impl Lag {
 
     /// The current threshold for a late reply. Up to half of the drives may be slow without
     /// affecting it.
-    pub fn limit(&self, repute: Repute, now: Moment) -> Duration {
+    pub fn limit(&self, repute: LatencyBaseline, now: Moment) -> Duration {
         let allows = |reads: &Reads| {
             let silent =
                 if reads.owed > 0 { now.since(reads.silent_since) } else { Duration::ZERO };
@@ -156,7 +168,8 @@ impl Lag {
 mod tests {
     use super::*;
 
-    const REPUTE: Repute = Repute { usual: Duration::from_millis(1), resting: DriveSet::EMPTY };
+    const REPUTE: LatencyBaseline =
+        LatencyBaseline { usual: Duration::from_millis(1), resting: DriveSet::EMPTY };
     const LAST: DriveIndex = DriveIndex(3);
 
     fn at(millis: u64) -> Moment {

@@ -2,7 +2,7 @@
 //! the frames.
 //!
 //! Outgoing frames are queued, and one task writes them with as few system calls as possible.
-//! Queued replies share a frame. An idle side sends a heartbeat every [`ALIVE_INTERVAL`], and a
+//! Queued replies share a frame. An idle side sends a heartbeat every [`HEARTBEAT_INTERVAL`], and a
 //! side that receives nothing for [`SILENCE_MAX`] closes the connection. Time during which this
 //! core was not running does not count, because data may be waiting unread.
 //!
@@ -33,13 +33,13 @@ use futures_util::task::AtomicWaker;
 use crate::wire::Malformed;
 use crate::wire::frame::{HEADER_BYTES, Header, Kind};
 use crate::wire::message::{
-    self, ArrivedAnswers, ArrivedAsk, Asked, Body, Call, CallAnswer, Packed,
+    self, Body, Call, CallAnswer, EncodedMessage, ReceivedReplies, ReceivedRequests, RequestBatch,
 };
 
 /// The time without input after which the peer counts as disconnected.
 pub const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// The idle time after which a heartbeat is sent.
-pub const ALIVE_INTERVAL: Duration = Duration::from_millis(500);
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// Between two looks at the clock.
 const LOOK: Duration = Duration::from_millis(250);
 /// Received and not yet looked at.
@@ -103,7 +103,7 @@ pub(crate) async fn write_all(stream: &impl Stream, mut bytes: &[u8]) -> io::Res
 
 /// Why a connection ended.
 #[derive(Debug, thiserror::Error)]
-pub enum End {
+pub enum LinkError {
     #[error("{0}")]
     Io(#[from] io::Error),
     #[error("the peer sent a malformed message: {0}")]
@@ -114,7 +114,7 @@ pub enum End {
 
 /// A received frame.
 pub enum Frame {
-    Ask(Asked),
+    Ask(RequestBatch),
     Answers(Vec<(u32, DriveIndex, Reply)>),
     Call(u32, Call),
     CallAnswer(u32, CallAnswer),
@@ -145,7 +145,7 @@ struct Shared<R> {
 }
 
 enum Outgoing {
-    Frame(Kind, Packed),
+    Frame(Kind, EncodedMessage),
     Answer(u32, DriveIndex, Reply),
 }
 
@@ -172,7 +172,7 @@ impl<R: Runtime> Link<R> {
     }
 
     /// Queues a frame. Nothing is sent any more once [`Self::run`] has ended.
-    pub fn send(&self, kind: Kind, packed: Packed) {
+    pub fn send(&self, kind: Kind, packed: EncodedMessage) {
         self.queue(Outgoing::Frame(kind, packed));
     }
 
@@ -205,7 +205,7 @@ impl<R: Runtime> Link<R> {
         &self,
         stream: &S,
         take: impl FnMut(Frame) -> Result<(), Malformed>,
-    ) -> End {
+    ) -> LinkError {
         let reading = std::pin::pin!(self.read_all(stream, take));
         let writing = std::pin::pin!(self.write_all(stream));
         let watching = std::pin::pin!(self.watch());
@@ -219,7 +219,7 @@ impl<R: Runtime> Link<R> {
         end
     }
 
-    async fn watch(&self) -> End {
+    async fn watch(&self) -> LinkError {
         let shared = &self.shared;
         loop {
             shared.runtime.sleep(LOOK).await;
@@ -227,20 +227,20 @@ impl<R: Runtime> Link<R> {
             shared.heard.set(shared.heard.get().plus(self.overslept()).min(now));
             shared.looked.set(now);
             if self.silent_for() > SILENCE_MAX {
-                return End::Silent;
+                return LinkError::Silent;
             }
-            if now.since(shared.said.get()) >= ALIVE_INTERVAL {
-                let nothing = Packed { body: Body::new(), payload: Vec::new() };
+            if now.since(shared.said.get()) >= HEARTBEAT_INTERVAL {
+                let nothing = EncodedMessage { body: Body::new(), payload: Vec::new() };
                 self.send(Kind::Alive, nothing);
             }
         }
     }
 
-    async fn write_all<S: Stream>(&self, stream: &S) -> End {
+    async fn write_all<S: Stream>(&self, stream: &S) -> LinkError {
         loop {
             let parts = self.gathered().await;
             if let Err(error) = self.write(stream, &parts).await {
-                return End::Io(error);
+                return LinkError::Io(error);
             }
         }
     }
@@ -293,12 +293,12 @@ impl<R: Runtime> Link<R> {
         &self,
         stream: &S,
         mut take: impl FnMut(Frame) -> Result<(), Malformed>,
-    ) -> End {
+    ) -> LinkError {
         let mut incoming = Incoming::new(stream, &self.shared);
         loop {
             let taken = match incoming.next_frame(self.shared.version).await {
                 Ok(None) => continue,
-                Ok(Some(frame)) => take(frame).map_err(End::from),
+                Ok(Some(frame)) => take(frame).map_err(LinkError::from),
                 Err(end) => Err(end),
             };
             if let Err(end) = taken {
@@ -347,7 +347,7 @@ fn listed_length(entry: &ListEntry) -> usize {
 }
 
 /// Adds the parts of a frame and says how long it is.
-fn push_frame(parts: &mut Vec<Bytes>, kind: Kind, version: u8, packed: Packed) -> usize {
+fn push_frame(parts: &mut Vec<Bytes>, kind: Kind, version: u8, packed: EncodedMessage) -> usize {
     let mut crc = Crc64::default();
     for part in &packed.payload {
         // What was read may have rotted, which is no fault of the connection.
@@ -390,7 +390,7 @@ impl<'a, R: Runtime, S: Stream> Incoming<'a, R, S> {
     }
 
     /// The next frame; `None` for one that only says that the other side lives.
-    async fn next_frame(&mut self, version: u8) -> Result<Option<Frame>, End> {
+    async fn next_frame(&mut self, version: u8) -> Result<Option<Frame>, LinkError> {
         let mut header = [0; HEADER_BYTES];
         self.fill(&mut header).await?;
         let header = Header::decode(&header, version)?;
@@ -409,12 +409,12 @@ impl<'a, R: Runtime, S: Stream> Incoming<'a, R, S> {
         Ok(Some(match header.kind {
             Kind::Alive => return Ok(None),
             Kind::Ask => {
-                let arrived = ArrivedAsk::check(body, payload_bytes)?;
+                let arrived = ReceivedRequests::check(body, payload_bytes)?;
                 let (buffers, _) = self.payload(arrived.segments(), &header).await?;
                 Frame::Ask(arrived.open(buffers)?)
             }
             Kind::Answers => {
-                let arrived = ArrivedAnswers::check(body, payload_bytes)?;
+                let arrived = ReceivedReplies::check(body, payload_bytes)?;
                 let (buffers, crcs) = self.payload(arrived.segments(), &header).await?;
                 let (mut answers, mut crcs) = (arrived.open(buffers)?, crcs.into_iter());
                 for (_, _, reply) in &mut answers {
@@ -440,7 +440,7 @@ impl<'a, R: Runtime, S: Stream> Incoming<'a, R, S> {
         &mut self,
         segments: &[BlockCount],
         header: &Header,
-    ) -> Result<(Vec<Buffer>, Vec<Box<[u64]>>), End> {
+    ) -> Result<(Vec<Buffer>, Vec<Box<[u64]>>), LinkError> {
         let mut buffers = Vec::with_capacity(segments.len());
         let mut crcs: Vec<Box<[u64]>> = Vec::with_capacity(segments.len());
         for length in segments {
@@ -458,7 +458,7 @@ impl<'a, R: Runtime, S: Stream> Incoming<'a, R, S> {
     }
 
     /// Fills `target`: first with what waits, then, where much is missing, straight from the stream.
-    async fn fill(&mut self, mut target: &mut [u8]) -> Result<(), End> {
+    async fn fill(&mut self, mut target: &mut [u8]) -> Result<(), LinkError> {
         loop {
             let ready = self.waiting.len().min(target.len());
             let (front, rest) = target.split_at_mut(ready);
@@ -480,7 +480,7 @@ impl<'a, R: Runtime, S: Stream> Incoming<'a, R, S> {
         }
     }
 
-    fn heard(&self, count: usize) -> Result<(), End> {
+    fn heard(&self, count: usize) -> Result<(), LinkError> {
         self.shared.heard.set(self.shared.runtime.now());
         RECEIVED.set(RECEIVED.get() + count as u64);
         match count {

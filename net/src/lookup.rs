@@ -12,14 +12,14 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key};
 
 use crate::exchange::{self, Exchange, Parts};
-use crate::proposer::{Ended, Ground, Proposal};
-use crate::reader::{Head, Reading, Verdict};
+use crate::proposer::{Proposal, ProposalContext, ProposalError};
+use crate::reader::{Head, QuorumRead, Verdict};
 
-pub type Outcome = Result<Found, Ended>;
+pub type Outcome = Result<FoundHead, ProposalError>;
 type Step = exchange::Step<Outcome>;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Found {
+pub struct FoundHead {
     /// Nothing above it was decided when the drives gave their digests.
     pub head: Option<Head>,
     /// Under which it was read, and at least 1.
@@ -30,7 +30,7 @@ pub struct Found {
 
 #[derive(Clone)]
 pub struct Lookup {
-    ground: Ground,
+    ground: ProposalContext,
     key: Key,
     /// The drives that are asked for a payload that travels with its record.
     copies_from: DriveSet,
@@ -40,7 +40,7 @@ pub struct Lookup {
     /// The drives that were asked.
     asked: DriveSet,
     /// What the drives said; the copies that they sent along are in it.
-    reading: Reading,
+    reading: QuorumRead,
     failed: DriveSet,
     /// Of these, the drives that have an older map than this.
     behind: DriveSet,
@@ -65,7 +65,7 @@ impl Exchange for Lookup {
         }
         match reply {
             Reply::Digest(digest) if digest.epoch > self.ground.epoch => {
-                return Step::Done(Err(Ended::NewerMapAt(drive)));
+                return Step::Done(Err(ProposalError::NewerMapAt(drive)));
             }
             Reply::Digest(digest) if digest.epoch == self.ground.epoch => {
                 self.reading.add(drive, digest);
@@ -128,19 +128,29 @@ impl Parts for Lookup {
 
 impl Lookup {
     /// A lookup that queries all drives, to learn both the head and which drives are online.
-    pub fn of_all(ground: Ground, key: Key) -> Self {
+    pub fn of_all(ground: ProposalContext, key: Key) -> Self {
         Self::new(ground, key, None, DriveSet::EMPTY)
     }
 
     /// A lookup of the head only. It starts with the drives `first`, and requests a co-staged copy
     /// from `copies_from`.
-    pub fn of_head(ground: Ground, key: Key, first: DriveSet, copies_from: DriveSet) -> Self {
+    pub fn of_head(
+        ground: ProposalContext,
+        key: Key,
+        first: DriveSet,
+        copies_from: DriveSet,
+    ) -> Self {
         assert!(copies_from.is_subset(first), "a copy is asked of a drive that is asked");
         Self::new(ground, key, Some(first), copies_from)
     }
 
-    fn new(ground: Ground, key: Key, first: Option<DriveSet>, copies_from: DriveSet) -> Self {
-        let reading = Reading::new(ground.quorums, ground.voting);
+    fn new(
+        ground: ProposalContext,
+        key: Key,
+        first: Option<DriveSet>,
+        copies_from: DriveSet,
+    ) -> Self {
+        let reading = QuorumRead::new(ground.quorums, ground.voting);
         let none = DriveSet::EMPTY;
         let (asked, failed, behind) = (none, none, none);
         Self { ground, key, copies_from, first, asked, reading, failed, behind, deciding: None }
@@ -151,7 +161,7 @@ impl Lookup {
     }
 
     /// What the drives said.
-    pub fn reading(&self) -> &Reading {
+    pub fn reading(&self) -> &QuorumRead {
         &self.reading
     }
 
@@ -212,7 +222,9 @@ impl Lookup {
         }
         let copies_came = self.copies_from.is_subset(self.reading.answered() | self.failed);
         match self.reading.verdict() {
-            Verdict::NeedMore if last => Step::Done(Err(Ended::Short(self.reading.short_by()))),
+            Verdict::NeedMore if last => {
+                Step::Done(Err(ProposalError::Short(self.reading.short_by())))
+            }
             Verdict::NeedMore if self.asked == self.all() => Step::Wait,
             Verdict::NeedMore if self.silent().is_empty() => self.ask_others(),
             Verdict::Head(head) if last || (only_head && copies_came) => self.found(head),
@@ -237,7 +249,7 @@ impl Lookup {
     }
 
     /// Goes on where the proposal ended.
-    fn go_on(&mut self, step: exchange::Step<Result<(), Ended>>) -> Step {
+    fn go_on(&mut self, step: exchange::Step<Result<(), ProposalError>>) -> Step {
         step.or_else(|outcome| {
             let deciding = self.deciding.as_ref().expect("its step");
             match outcome {
@@ -246,11 +258,11 @@ impl Lookup {
                     self.reading.know(slot, record.clone());
                     self.judge(true)
                 }
-                Err(Ended::Passed(slot, record)) => {
+                Err(ProposalError::Passed(slot, record)) => {
                     self.reading.know(slot, record);
                     self.judge(true)
                 }
-                Err(Ended::Nothing) => {
+                Err(ProposalError::Nothing) => {
                     self.reading.rule_out(deciding.slot());
                     self.judge(true)
                 }
@@ -261,7 +273,7 @@ impl Lookup {
 
     fn found(&self, head: Option<Head>) -> Step {
         let (generation, answered) = (self.reading.generation(), self.reading.answered());
-        Step::Done(Ok(Found { head, generation, answered }))
+        Step::Done(Ok(FoundHead { head, generation, answered }))
     }
 }
 
@@ -275,9 +287,9 @@ mod tests {
 
     const EPOCH: Epoch = Epoch(1);
 
-    fn ground() -> Ground {
+    fn ground() -> ProposalContext {
         let quorums = Quorums::of(4);
-        Ground {
+        ProposalContext {
             set: SetIndex(0),
             quorums,
             voting: DriveSet::all(4),
@@ -335,7 +347,7 @@ mod tests {
         let old = Digest { epoch: Epoch(0), ..Digest::default() };
         lookup.on_reply(DriveIndex(3), Reply::Digest(old));
         after_digest(&mut lookup, 0);
-        assert!(matches!(lookup.on_deadline(), Step::Done(Err(Ended::Short(1)))));
+        assert!(matches!(lookup.on_deadline(), Step::Done(Err(ProposalError::Short(1)))));
         assert_eq!((lookup.behind(), lookup.failed()), (drives([3]), drives([3])));
     }
 
@@ -354,6 +366,6 @@ mod tests {
         lookup.start();
         let step = lookup.on_deadline();
         assert!(matches!(step, Step::SendMore(_)) && asked(&step) == drives([2, 3]));
-        assert!(matches!(lookup.on_deadline(), Step::Done(Err(Ended::Short(2)))));
+        assert!(matches!(lookup.on_deadline(), Step::Done(Err(ProposalError::Short(2)))));
     }
 }

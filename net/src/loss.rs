@@ -10,13 +10,13 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Epoch, OperationId, Slot};
 
 use crate::exchange::Parts;
-use crate::lookup::Found;
-use crate::reader::{Head, Reading, Verdict};
-use crate::update::Wish;
+use crate::lookup::FoundHead;
+use crate::reader::{Head, QuorumRead, Verdict};
+use crate::update::WriteIntent;
 
 /// The newest record of a key that is decided, or else may be.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Newest {
+pub struct NewestRecord {
     pub head: Head,
     pub decided: bool,
     /// The certificate of the slot before one that is not decided.
@@ -25,10 +25,10 @@ pub struct Newest {
     answered: DriveSet,
 }
 
-impl Newest {
+impl NewestRecord {
     /// `None` where a member is silent, or has another map than the one that the members are from: what
     /// it holds is not known then.
-    pub fn of(reading: &Reading, members: DriveSet, epoch: Epoch) -> Option<Self> {
+    pub fn of(reading: &QuorumRead, members: DriveSet, epoch: Epoch) -> Option<Self> {
         let same_map = reading.digests().values().all(|digest| digest.epoch == epoch);
         if !same_map || reading.answered() != members {
             return None;
@@ -48,21 +48,21 @@ impl Newest {
     }
 
     /// Converts this into the lookup result that a write starts from.
-    pub fn found(&self) -> Found {
+    pub fn found(&self) -> FoundHead {
         let (generation, answered) = (self.generation, self.answered);
-        Found { head: Some(self.head.clone()), generation, answered }
+        FoundHead { head: Some(self.head.clone()), generation, answered }
     }
 }
 
 /// Counts the shards of payloads that drives say they hold.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Census {
+pub struct ShardCensus {
     layouts: Vec<Layout>,
     answered: DriveSet,
     shards: Vec<usize>,
 }
 
-impl Census {
+impl ShardCensus {
     pub fn of(layouts: Vec<Layout>) -> Self {
         let shards = vec![0; layouts.len()];
         Self { layouts, answered: DriveSet::EMPTY, shards }
@@ -94,7 +94,7 @@ impl Census {
     }
 }
 
-impl Parts for Census {
+impl Parts for ShardCensus {
     fn hash_part(&self, drive: Option<DriveIndex>, into: &mut impl Hasher) {
         let Self { layouts, answered, shards } = self;
         match drive {
@@ -106,13 +106,13 @@ impl Parts for Census {
 
 /// A record that was found without enough shards, and the map under which it first was.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Suspicion {
+pub struct SuspectedLoss {
     slot: Slot,
     operation: OperationId,
     pub since: Epoch,
 }
 
-impl Suspicion {
+impl SuspectedLoss {
     /// The record was found so under the map of `epoch`.
     pub fn of((slot, record): &Head, epoch: Epoch) -> Self {
         Self { slot: *slot, operation: record.operation(), since: epoch }
@@ -130,7 +130,7 @@ impl Suspicion {
 
 /// The action to take when shards are missing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Judgement {
+pub enum LossVerdict {
     /// They may turn up, or can be read in a while.
     Wait,
     /// The record may have been chosen and nothing else can stand in its slot: it is decided as it is.
@@ -141,12 +141,12 @@ pub enum Judgement {
 /// Decides how to handle a key's unreadable newest record. `is_gone`: intact and corrupt shards
 /// together are fewer than k. `is_fenced`: this was observed under an older map. `has_lasted`: the
 /// grace period before declaring a loss has passed.
-pub fn judge(decided: bool, is_gone: bool, is_fenced: bool, has_lasted: bool) -> Judgement {
+pub fn judge(decided: bool, is_gone: bool, is_fenced: bool, has_lasted: bool) -> LossVerdict {
     match () {
-        () if !is_fenced => Judgement::Wait,
-        () if !decided && (is_gone || has_lasted) => Judgement::Decide,
-        () if decided && is_gone && has_lasted => Judgement::Lost,
-        () => Judgement::Wait,
+        () if !is_fenced => LossVerdict::Wait,
+        () if !decided && (is_gone || has_lasted) => LossVerdict::Decide,
+        () if decided && is_gone && has_lasted => LossVerdict::Lost,
+        () => LossVerdict::Wait,
     }
 }
 
@@ -163,10 +163,10 @@ pub fn found_record(record: &Record, operation: OperationId) -> Record {
 }
 
 /// Allows a write only directly after the lost record.
-pub fn wish(lost: OperationId, slot: Slot, head: Option<&Head>) -> Wish {
+pub fn loss_write_intent(lost: OperationId, slot: Slot, head: Option<&Head>) -> WriteIntent {
     match head {
-        Some((at, held)) if (*at, held.operation()) == (slot, lost) => Wish::Write,
-        _ => Wish::Nothing,
+        Some((at, held)) if (*at, held.operation()) == (slot, lost) => WriteIntent::Write,
+        _ => WriteIntent::Nothing,
     }
 }
 
@@ -179,14 +179,18 @@ mod tests {
         let all = [false, true];
         for (decided, is_gone) in all.into_iter().flat_map(|one| all.map(|other| (one, other))) {
             for lasted in all {
-                assert_eq!(judge(decided, is_gone, false, lasted), Judgement::Wait, "not fenced");
+                assert_eq!(judge(decided, is_gone, false, lasted), LossVerdict::Wait, "not fenced");
             }
         }
-        assert_eq!(judge(true, true, true, false), Judgement::Wait, "gone, since a moment ago");
-        assert_eq!(judge(true, true, true, true), Judgement::Lost);
-        assert_eq!(judge(true, false, true, true), Judgement::Wait, "there, and wrong for hours");
-        assert_eq!(judge(false, true, true, false), Judgement::Decide, "others wait for its slot");
-        assert_eq!(judge(false, false, true, false), Judgement::Wait, "wrong a moment ago");
-        assert_eq!(judge(false, false, true, true), Judgement::Decide);
+        assert_eq!(judge(true, true, true, false), LossVerdict::Wait, "gone, since a moment ago");
+        assert_eq!(judge(true, true, true, true), LossVerdict::Lost);
+        assert_eq!(judge(true, false, true, true), LossVerdict::Wait, "there, and wrong for hours");
+        assert_eq!(
+            judge(false, true, true, false),
+            LossVerdict::Decide,
+            "others wait for its slot"
+        );
+        assert_eq!(judge(false, false, true, false), LossVerdict::Wait, "wrong a moment ago");
+        assert_eq!(judge(false, false, true, true), LossVerdict::Decide);
     }
 }

@@ -15,9 +15,9 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use smallvec::SmallVec;
 
-use crate::holdup::Holdup;
+use crate::latency::LatencyClass;
 use crate::node::NodeIndex;
-use crate::pace::Work;
+use crate::queueing_delay::QueueingDelay;
 
 pub trait Mailbox: Any {
     /// How many drives the set has.
@@ -35,23 +35,23 @@ pub trait Mailbox: Any {
     fn insist(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies;
 
     /// What cores add to the time of some drives of a set, and not of others.
-    fn holdup(&self) -> Rc<Holdup> {
+    fn queueing_delay(&self) -> Rc<QueueingDelay> {
         Rc::default()
     }
 }
 
 /// Observes every reply on arrival, even if no caller waits for it.
-pub trait Watch {
-    fn answered(&self, question: &Question, drive: DriveIndex, reply: &Reply);
+pub trait ReplyObserver {
+    fn answered(&self, question: &BatchInfo, drive: DriveIndex, reply: &Reply);
     /// No answer will come.
-    fn unanswered(&self, question: &Question, drive: DriveIndex);
+    fn unanswered(&self, question: &BatchInfo, drive: DriveIndex);
 }
 
 /// The properties of a request batch that affect its latency.
 #[derive(Clone, Copy, Debug)]
-pub struct Question {
+pub struct BatchInfo {
     pub set: SetIndex,
-    pub work: Work,
+    pub work: LatencyClass,
     pub sent: Moment,
     /// The drives that have not answered.
     pub open: DriveSet,
@@ -60,13 +60,13 @@ pub struct Question {
 /// Replies as they arrive.
 pub struct Replies {
     /// One for each question.
-    arrivals: SmallVec<[Rc<Arrivals>; 1]>,
+    arrivals: SmallVec<[Rc<ReplyChannel>; 1]>,
 }
 
 /// Where the replies to one question come in, all on the core that asked.
-struct Arrivals(RefCell<Arrived>);
+struct ReplyChannel(RefCell<ReplyChannelState>);
 
-struct Arrived {
+struct ReplyChannelState {
     replies: VecDeque<(DriveIndex, Reply)>,
     /// Those who may still bring some.
     answerers: usize,
@@ -75,10 +75,10 @@ struct Arrived {
     needed: bool,
     /// Nobody will look at them.
     abandoned: bool,
-    watched: Option<(Rc<dyn Watch>, Question)>,
+    watched: Option<(Rc<dyn ReplyObserver>, BatchInfo)>,
 }
 
-impl Arrived {
+impl ReplyChannelState {
     fn tell_watch(&mut self, drive: DriveIndex, reply: &Reply) {
         if let Some((watch, question)) = &mut self.watched
             && question.open.contains(drive)
@@ -97,9 +97,9 @@ impl Arrived {
 }
 
 /// The sending half of a reply channel. The channel closes when all senders are dropped.
-pub struct Answers(Rc<Arrivals>);
+pub struct ReplySender(Rc<ReplyChannel>);
 
-impl Answers {
+impl ReplySender {
     /// Delivers a reply, unless the receiver was dropped.
     pub fn send(&self, drive: DriveIndex, reply: Reply) {
         let mut arrived = self.0.0.borrow_mut();
@@ -120,14 +120,14 @@ impl Answers {
     }
 }
 
-impl Clone for Answers {
+impl Clone for ReplySender {
     fn clone(&self) -> Self {
         self.0.0.borrow_mut().answerers += 1;
         Self(Rc::clone(&self.0))
     }
 }
 
-impl Drop for Answers {
+impl Drop for ReplySender {
     fn drop(&mut self) {
         let mut arrived = self.0.0.borrow_mut();
         arrived.answerers -= 1;
@@ -143,18 +143,18 @@ impl Drop for Answers {
 
 impl Replies {
     /// Creates a channel for the given number of replies.
-    pub fn expect(count: usize) -> (Answers, Self) {
+    pub fn expect(count: usize) -> (ReplySender, Self) {
         Self::expect_for(count, false)
     }
 
     /// As [`Self::expect`], for a caller that requires the replies.
-    pub fn need(count: usize) -> (Answers, Self) {
+    pub fn need(count: usize) -> (ReplySender, Self) {
         Self::expect_for(count, true)
     }
 
-    fn expect_for(count: usize, needed: bool) -> (Answers, Self) {
+    fn expect_for(count: usize, needed: bool) -> (ReplySender, Self) {
         let replies = VecDeque::with_capacity(count);
-        let arrived = Arrived {
+        let arrived = ReplyChannelState {
             replies,
             answerers: 1,
             waiting: None,
@@ -162,8 +162,8 @@ impl Replies {
             abandoned: false,
             watched: None,
         };
-        let arrivals = Rc::new(Arrivals(RefCell::new(arrived)));
-        (Answers(Rc::clone(&arrivals)), Self { arrivals: smallvec::smallvec![arrivals] })
+        let arrivals = Rc::new(ReplyChannel(RefCell::new(arrived)));
+        (ReplySender(Rc::clone(&arrivals)), Self { arrivals: smallvec::smallvec![arrivals] })
     }
 
     /// No replies at all.
@@ -173,7 +173,7 @@ impl Replies {
 
     /// Reports this batch's replies to `watch`, including those already received.
     #[must_use]
-    pub fn watched(self, watch: Rc<dyn Watch>, question: Question) -> Self {
+    pub fn watched(self, watch: Rc<dyn ReplyObserver>, question: BatchInfo) -> Self {
         assert_eq!(self.arrivals.len(), 1, "it is one question");
         let mut arrived = self.arrivals[0].0.borrow_mut();
         arrived.watched = Some((watch, question));
@@ -307,11 +307,11 @@ mod tests {
     #[derive(Default)]
     struct Heard(RefCell<(Vec<u8>, Vec<u8>)>);
 
-    impl Watch for Heard {
-        fn answered(&self, _question: &Question, drive: DriveIndex, _reply: &Reply) {
+    impl ReplyObserver for Heard {
+        fn answered(&self, _question: &BatchInfo, drive: DriveIndex, _reply: &Reply) {
             self.0.borrow_mut().0.push(drive.0);
         }
-        fn unanswered(&self, _question: &Question, drive: DriveIndex) {
+        fn unanswered(&self, _question: &BatchInfo, drive: DriveIndex) {
             self.0.borrow_mut().1.push(drive.0);
         }
     }
@@ -319,7 +319,8 @@ mod tests {
     #[test]
     fn a_watch_hears_of_every_drive_once_whoever_waits() {
         let open = [1, 2, 3].map(DriveIndex).into_iter().collect();
-        let question = Question { set: SetIndex(0), work: Work::Look, sent: Moment(0), open };
+        let question =
+            BatchInfo { set: SetIndex(0), work: LatencyClass::Look, sent: Moment(0), open };
         for stays in [true, false] {
             let heard = Rc::new(Heard::default());
             let (answers, replies) = Replies::expect(3);

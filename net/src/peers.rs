@@ -7,9 +7,9 @@
 //! bounds the wait for a hung node.
 //!
 //! A caller that requires a node uses [`Mailbox::insist`](crate::mailbox::Mailbox::insist). Its
-//! request is held until the node is reachable or has been offline for [`GIVEN_UP_AFTER`]. When any
+//! request is held until the node is reachable or has been offline for [`RECONNECT_WAIT_MAX`]. When any
 //! local channel reconnects to the node, all others retry immediately and hold requests again
-//! ([`Reach`]).
+//! ([`Reachability`]).
 //!
 //! Each node grants a credit in bytes for unanswered requests. Requests beyond the credit wait in a
 //! bounded queue.
@@ -30,21 +30,21 @@ use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 
 use crate::link::{Frame, Link, Stream, read_exact, write_all};
-use crate::mailbox::Answers;
+use crate::mailbox::ReplySender;
 use crate::node::NodeIndex;
-use crate::reach::Reach;
+use crate::reachability::Reachability;
 use crate::service::{HANDSHAKE, draw_nonce};
 use crate::wire::Malformed;
 use crate::wire::frame::Kind;
 use crate::wire::handshake::{
-    Agreed, Connecting, HELLO_BYTES, Identity, Lane, Refusal, WELCOME_BYTES,
+    ChannelKind, Connecting, HELLO_BYTES, Identity, Negotiated, Refusal, WELCOME_BYTES,
 };
-use crate::wire::message::{Call, CallAnswer, pack_ask, pack_call};
+use crate::wire::message::{Call, CallAnswer, pack_call, pack_requests};
 
 /// A node that was silent for so long is not waited for. It says twice as often that it lives.
 const SUSPECT_AFTER: Duration = Duration::from_millis(1000);
 /// A node that was away for so long is not held anything for: it is dead, until it is connected again.
-const GIVEN_UP_AFTER: Duration = Duration::from_secs(5);
+const RECONNECT_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Between two looks at who is silent.
 const SUSPICION_LOOK: Duration = Duration::from_millis(100);
 /// Asks that wait for credit on one lane, and as many that are held for a node that is away.
@@ -78,17 +78,17 @@ struct Shared<R: Runtime, D> {
     runtime: R,
     dial: D,
     identity: Identity,
-    reach: Reach,
+    reach: Reachability,
     /// By node; that of this node is never used.
-    ways: Vec<Way<R>>,
+    ways: Vec<PeerChannels<R>>,
     /// Whether changes are told in the log: one core of a node is enough.
     tells: bool,
 }
 
 /// The channels to one node.
-struct Way<R: Runtime> {
-    steps: Line<R>,
-    payload: Line<R>,
+struct PeerChannels<R: Runtime> {
+    steps: PeerChannel<R>,
+    payload: PeerChannel<R>,
     /// Why there is no connection, as it was found out last.
     trouble: RefCell<Option<String>>,
     /// When the lane of steps was lost, or first looked for.
@@ -98,14 +98,14 @@ struct Way<R: Runtime> {
 }
 
 /// One channel, across reconnections.
-struct Line<R: Runtime> {
+struct PeerChannel<R: Runtime> {
     state: RefCell<State<R>>,
     /// Asks by those who cannot do without the node, while it is away.
-    held: RefCell<VecDeque<Waiting>>,
+    held: RefCell<VecDeque<QueuedBatch>>,
     /// Looks at the lane since the node could be asked, or came back for another lane. A time in which this
     /// core did not run is none.
     looks_away: Cell<u32>,
-    reach: Reach,
+    reach: Reachability,
     node: NodeIndex,
     /// Of the node, that this lane has taken note of.
     returns: Cell<u32>,
@@ -113,45 +113,45 @@ struct Line<R: Runtime> {
 
 enum State<R: Runtime> {
     Down,
-    Up(Up<R>),
+    Up(ConnectedChannel<R>),
 }
 
 /// The state of a connected channel.
-struct Up<R: Runtime> {
+struct ConnectedChannel<R: Runtime> {
     link: Link<R>,
     /// The node would refuse every request to a drive. It ends this connection when it has started.
     is_starting: bool,
     credit_bytes: u64,
     /// Of what was sent and not answered.
     owed_bytes: u64,
-    tickets: BTreeMap<u32, Ticket>,
+    tickets: BTreeMap<u32, InFlightBatch>,
     next_ticket: u32,
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<QueuedBatch>,
     calls: BTreeMap<u32, oneshot::Sender<CallAnswer>>,
 }
 
 /// A request batch in flight.
-struct Ticket {
+struct InFlightBatch {
     /// `None` once nobody waits for them any more.
-    answers: Option<Answers>,
+    answers: Option<ReplySender>,
     /// The drives that have not answered yet, each with what its request costs.
     open: Vec<(DriveIndex, u64)>,
 }
 
 /// A request batch waiting for credit.
-struct Waiting {
+struct QueuedBatch {
     set: SetIndex,
     requests: Vec<(DriveIndex, Request)>,
-    answers: Answers,
+    answers: ReplySender,
 }
 
 impl<R: Runtime, D: Dial> Peers<R, D> {
     /// To all nodes of a deployment, which the cores of this node reach together. Nothing is connected before
     /// [`Self::connect_all`].
-    pub fn new(runtime: R, dial: D, identity: Identity, reach: Reach, tells: bool) -> Self {
-        let way = |node| Way {
-            steps: Line::new(&reach, node),
-            payload: Line::new(&reach, node),
+    pub fn new(runtime: R, dial: D, identity: Identity, reach: Reachability, tells: bool) -> Self {
+        let way = |node| PeerChannels {
+            steps: PeerChannel::new(&reach, node),
+            payload: PeerChannel::new(&reach, node),
             trouble: RefCell::new(None),
             lost: Cell::new(runtime.now()),
             told: Cell::new(false),
@@ -161,7 +161,7 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
     }
 
     /// Maintains channels to every other node while the core runs.
-    pub fn connect_all(&self, lanes: &[Lane]) {
+    pub fn connect_all(&self, lanes: &[ChannelKind]) {
         for node in self.others() {
             for &lane in lanes {
                 self.shared.runtime.spawn(self.clone().keep_connected(node, lane));
@@ -187,8 +187,8 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
     }
 
     /// Whether every other node is connected, in `version` of the messages or a later one.
-    pub fn all_speak(&self, version: u8) -> bool {
-        self.others().all(|node| match &*self.line(node, Lane::Steps).state.borrow() {
+    pub fn all_support_version(&self, version: u8) -> bool {
+        self.others().all(|node| match &*self.line(node, ChannelKind::Steps).state.borrow() {
             State::Up(up) => up.link.version() >= version,
             State::Down => false,
         })
@@ -206,19 +206,19 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         node: NodeIndex,
         set: SetIndex,
         requests: Vec<(DriveIndex, Request)>,
-        answers: Answers,
+        answers: ReplySender,
     ) {
         let lane = match requests.iter().any(|(_, request)| carries_payload(request)) {
-            true => Lane::Payload,
-            false => Lane::Steps,
+            true => ChannelKind::Payload,
+            false => ChannelKind::Steps,
         };
-        self.line(node, lane).ask(Waiting { set, requests, answers });
+        self.line(node, lane).ask(QueuedBatch { set, requests, answers });
     }
 
     /// Asks the node itself. `None` where it is not connected, or the connection ended.
     pub async fn call(&self, node: NodeIndex, call: &Call) -> Option<CallAnswer> {
         let answer = {
-            match &mut *self.line(node, Lane::Steps).state.borrow_mut() {
+            match &mut *self.line(node, ChannelKind::Steps).state.borrow_mut() {
                 State::Up(up) => up.call(call),
                 State::Down => return None,
             }
@@ -226,7 +226,7 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         answer.await.ok()
     }
 
-    async fn keep_connected(self, node: NodeIndex, lane: Lane) {
+    async fn keep_connected(self, node: NodeIndex, lane: ChannelKind) {
         let mut pause = PAUSE;
         loop {
             let returns = self.shared.reach.returns(node);
@@ -249,9 +249,9 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
     async fn look_for(
         &self,
         node: NodeIndex,
-        lane: Lane,
+        lane: ChannelKind,
         pause: Duration,
-    ) -> Option<(D::Stream, Agreed)> {
+    ) -> Option<(D::Stream, Negotiated)> {
         match self.connect(node, lane).await {
             Ok(connected) => Some(connected),
             Err(trouble) => {
@@ -269,7 +269,11 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         }
     }
 
-    async fn connect(&self, node: NodeIndex, lane: Lane) -> Result<(D::Stream, Agreed), String> {
+    async fn connect(
+        &self,
+        node: NodeIndex,
+        lane: ChannelKind,
+    ) -> Result<(D::Stream, Negotiated), String> {
         let connecting = std::pin::pin!(self.dial_and_shake(node, lane));
         let limit = std::pin::pin!(self.shared.runtime.sleep(HANDSHAKE));
         match select(connecting, limit).await {
@@ -283,8 +287,8 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
     async fn dial_and_shake(
         &self,
         node: NodeIndex,
-        lane: Lane,
-    ) -> Result<(D::Stream, Agreed), String> {
+        lane: ChannelKind,
+    ) -> Result<(D::Stream, Negotiated), String> {
         let runtime = &self.shared.runtime;
         let stream = self.shared.dial.dial(node).await.map_err(|error| error.to_string())?;
         let identity = self.shared.reach.narrow(self.shared.identity.clone());
@@ -303,11 +307,11 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         Ok((stream, proving.welcomed(&welcome).map_err(refused)?))
     }
 
-    async fn run(&self, node: NodeIndex, lane: Lane, stream: D::Stream, agreed: Agreed) {
+    async fn run(&self, node: NodeIndex, lane: ChannelKind, stream: D::Stream, agreed: Negotiated) {
         let link = Link::new(self.shared.runtime.clone(), agreed.version);
         let _connected = self.shared.reach.connected(node);
         let line = self.line(node, lane);
-        *line.state.borrow_mut() = State::Up(Up::new(link.clone(), agreed));
+        *line.state.borrow_mut() = State::Up(ConnectedChannel::new(link.clone(), agreed));
         line.look();
         self.tell_connected(node, lane);
         let take = |frame| match &mut *line.state.borrow_mut() {
@@ -324,24 +328,24 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
     }
 
     /// Stops waiting for a node that hangs, and for one that stays away.
-    async fn watch(self, node: NodeIndex, lane: Lane) {
+    async fn watch(self, node: NodeIndex, lane: ChannelKind) {
         loop {
             self.shared.runtime.sleep(SUSPICION_LOOK).await;
             self.line(node, lane).look();
         }
     }
 
-    fn line(&self, node: NodeIndex, lane: Lane) -> &Line<R> {
+    fn line(&self, node: NodeIndex, lane: ChannelKind) -> &PeerChannel<R> {
         let way = &self.shared.ways[usize::from(node.0)];
         match lane {
-            Lane::Steps => &way.steps,
-            Lane::Payload => &way.payload,
+            ChannelKind::Steps => &way.steps,
+            ChannelKind::Payload => &way.payload,
         }
     }
 
-    fn tell_connected(&self, node: NodeIndex, lane: Lane) {
+    fn tell_connected(&self, node: NodeIndex, lane: ChannelKind) {
         let way = &self.shared.ways[usize::from(node.0)];
-        if lane != Lane::Steps {
+        if lane != ChannelKind::Steps {
             return;
         }
         *way.trouble.borrow_mut() = None;
@@ -351,8 +355,8 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
     }
 
     /// Takes note why a node is not connected, and says it once when it has been so for a while.
-    fn tell_trouble(&self, node: NodeIndex, lane: Lane, trouble: String) {
-        if lane != Lane::Steps {
+    fn tell_trouble(&self, node: NodeIndex, lane: ChannelKind, trouble: String) {
+        if lane != ChannelKind::Steps {
             return;
         }
         let way = &self.shared.ways[usize::from(node.0)];
@@ -370,8 +374,8 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
     }
 }
 
-impl<R: Runtime> Line<R> {
-    fn new(reach: &Reach, node: NodeIndex) -> Self {
+impl<R: Runtime> PeerChannel<R> {
+    fn new(reach: &Reachability, node: NodeIndex) -> Self {
         Self {
             state: RefCell::new(State::Down),
             held: RefCell::default(),
@@ -382,7 +386,7 @@ impl<R: Runtime> Line<R> {
         }
     }
 
-    fn ask(&self, ask: Waiting) {
+    fn ask(&self, ask: QueuedBatch) {
         let reason = match &mut *self.state.borrow_mut() {
             State::Up(up) if up.is_starting => "its node is starting",
             State::Up(up) if !up.is_suspect() => return up.ask(ask),
@@ -393,7 +397,7 @@ impl<R: Runtime> Line<R> {
     }
 
     /// What cannot be sent now is held for who needs it, while the node may be back in a moment.
-    fn put_off(&self, ask: Waiting, reason: &'static str) {
+    fn put_off(&self, ask: QueuedBatch, reason: &'static str) {
         let mut held = self.held.borrow_mut();
         match ask.answers.are_needed() && !self.is_given_up() && held.len() < WAITING_MAX {
             true => held.push_back(ask),
@@ -403,7 +407,7 @@ impl<R: Runtime> Line<R> {
 
     fn is_given_up(&self) -> bool {
         self.note_return();
-        SUSPICION_LOOK * self.looks_away.get() >= GIVEN_UP_AFTER
+        SUSPICION_LOOK * self.looks_away.get() >= RECONNECT_WAIT_MAX
     }
 
     /// A node that came back for another lane will be here in a moment.
@@ -436,8 +440,8 @@ impl<R: Runtime> Line<R> {
     }
 }
 
-impl<R: Runtime> Up<R> {
-    fn new(link: Link<R>, agreed: Agreed) -> Self {
+impl<R: Runtime> ConnectedChannel<R> {
+    fn new(link: Link<R>, agreed: Negotiated) -> Self {
         Self {
             link,
             is_starting: agreed.is_starting,
@@ -455,7 +459,7 @@ impl<R: Runtime> Up<R> {
     }
 
     /// What was sent may have been done; what waits for credit, and is given back, was not.
-    fn stop_waiting(&mut self) -> VecDeque<Waiting> {
+    fn stop_waiting(&mut self) -> VecDeque<QueuedBatch> {
         for ticket in self.tickets.values_mut() {
             ticket.answers = None;
         }
@@ -463,7 +467,7 @@ impl<R: Runtime> Up<R> {
         std::mem::take(&mut self.waiting)
     }
 
-    fn ask(&mut self, ask: Waiting) {
+    fn ask(&mut self, ask: QueuedBatch) {
         let in_line = !self.waiting.is_empty();
         if !in_line && self.has_credit_for(&ask) {
             self.send(ask);
@@ -475,16 +479,17 @@ impl<R: Runtime> Up<R> {
     }
 
     /// An ask beyond all credit goes alone.
-    fn has_credit_for(&self, ask: &Waiting) -> bool {
+    fn has_credit_for(&self, ask: &QueuedBatch) -> bool {
         self.owed_bytes == 0 || self.owed_bytes + ask.cost() <= self.credit_bytes
     }
 
-    fn send(&mut self, ask: Waiting) {
+    fn send(&mut self, ask: QueuedBatch) {
         let open: Vec<_> = ask.requests.iter().map(|(drive, of)| (*drive, cost(of))).collect();
         self.owed_bytes += ask.cost();
         let ticket = self.take_number();
-        self.link.send(Kind::Ask, pack_ask(self.link.version(), ticket, ask.set, ask.requests));
-        self.tickets.insert(ticket, Ticket { answers: Some(ask.answers), open });
+        self.link
+            .send(Kind::Ask, pack_requests(self.link.version(), ticket, ask.set, ask.requests));
+        self.tickets.insert(ticket, InFlightBatch { answers: Some(ask.answers), open });
     }
 
     fn take_number(&mut self) -> u32 {
@@ -547,7 +552,7 @@ impl<R: Runtime> Up<R> {
     }
 }
 
-impl Waiting {
+impl QueuedBatch {
     fn cost(&self) -> u64 {
         self.requests.iter().map(|(_, request)| cost(request)).sum()
     }

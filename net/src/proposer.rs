@@ -11,13 +11,13 @@
 //!   copy, the copies are made durable before the record is proposed;
 //! - nothing is proposed at a classic ballot unless W drives have promised: a record that cannot
 //!   win would only be left behind;
-//! - a classic ballot belongs to one proposal ([`Ground::proposer`]), and a ballot stays in one
+//! - a classic ballot belongs to one proposal ([`ProposalContext::proposer`]), and a ballot stays in one
 //!   epoch;
 //! - a proposal knows whether any drive may hold its own record ([`Proposal::may_be_accepted`]):
 //!   until the outcome of its slot is known, the record must not be proposed in another one;
 //! - nothing is abandoned unless every drive of the set promised.
 
-mod judging;
+mod evaluation;
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -35,7 +35,7 @@ pub const ROUNDS_MAX: u32 = 16;
 
 /// The erasure set configuration and proposer id under which a proposal runs.
 #[derive(Clone, Debug)]
-pub struct Ground {
+pub struct ProposalContext {
     pub set: SetIndex,
     pub quorums: Quorums,
     /// The drives that vote.
@@ -57,7 +57,7 @@ pub struct Value {
 
 /// Why a proposal ended without deciding the slot.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Ended {
+pub enum ProposalError {
     /// This slot (or a later one) was decided before.
     Passed(Slot, Record),
     /// Too few drives answer, and none has accepted.
@@ -80,7 +80,7 @@ pub enum Ended {
 }
 
 /// Decided, and the payload rule is met; or why not.
-pub type Outcome = Result<(), Ended>;
+pub type Outcome = Result<(), ProposalError>;
 type Step = exchange::Step<Outcome>;
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -94,7 +94,7 @@ enum Phase {
 
 #[derive(Clone)]
 pub struct Proposal {
-    ground: Ground,
+    ground: ProposalContext,
     key: Key,
     slot: Slot,
     base: Option<Certificate>,
@@ -191,7 +191,7 @@ impl Exchange for Proposal {
     }
 }
 
-impl Parts for Ground {
+impl Parts for ProposalContext {
     fn hash_part(&self, drive: Option<DriveIndex>, into: &mut impl Hasher) {
         let Self { set, quorums, voting, epoch, generation, proposer } = self;
         match drive {
@@ -227,7 +227,7 @@ impl Proposal {
     /// ballot 0 only if `fast` (F voting drives are expected to answer) and there is something to
     /// propose.
     pub fn new(
-        ground: Ground,
+        ground: ProposalContext,
         key: Key,
         slot: Slot,
         base: Option<Certificate>,
@@ -265,7 +265,7 @@ impl Proposal {
     }
 
     /// Makes ready to start once more, with a classic round on `ground`.
-    pub(crate) fn resume(&mut self, ground: Ground, bridge: Option<Record>) {
+    pub(crate) fn resume(&mut self, ground: ProposalContext, bridge: Option<Record>) {
         self.bridge = bridge;
         self.accepted_once = self.may_be_accepted();
         self.answers.clear();
@@ -321,7 +321,7 @@ impl Proposal {
         self.ground.quorums.drives - full < self.ground.quorums.accept
     }
 
-    /// The requests that make every drive forget what was accepted in vain: after [`Ended::Nothing`],
+    /// The requests that make every drive forget what was accepted in vain: after [`ProposalError::Nothing`],
     /// and only if every drive of the set promised.
     pub fn abandonment(&self) -> Option<Vec<(DriveIndex, Request)>> {
         let all =
@@ -424,7 +424,7 @@ impl Proposal {
         }
     }
 
-    fn take(&mut self, drive: DriveIndex, reply: Reply) -> Result<(), Ended> {
+    fn take(&mut self, drive: DriveIndex, reply: Reply) -> Result<(), ProposalError> {
         let answer = match reply {
             Reply::Promised { accepted, copy } if self.phase == Phase::Prepare => {
                 if let Some((ballot, _)) = &accepted {
@@ -445,7 +445,7 @@ impl Proposal {
         Ok(())
     }
 
-    fn take_refusal(&mut self, refusal: Refusal) -> Result<Answer, Ended> {
+    fn take_refusal(&mut self, refusal: Refusal) -> Result<Answer, ProposalError> {
         let refused = match refusal {
             Refusal::Promised(ballot) => {
                 self.round_met = self.round_met.max(ballot.round);
@@ -461,8 +461,8 @@ impl Proposal {
                 }
                 Refused::Passed
             }
-            Refusal::OldEpoch(map) => return Err(Ended::OtherMap(map)),
-            Refusal::NewEpoch(_) => return Err(Ended::NewerEpoch),
+            Refusal::OldEpoch(map) => return Err(ProposalError::OtherMap(map)),
+            Refusal::NewEpoch(_) => return Err(ProposalError::NewerEpoch),
             Refusal::BucketClosing => Refused::Closing,
             Refusal::Full => Refused::Full,
             Refusal::BaseUnknown => return Ok(Answer::Failed),

@@ -16,7 +16,7 @@ use crate::quorum::{Candidate, Holders, Quorums};
 
 /// The digests of one key as they come in.
 #[derive(Clone, Debug)]
-pub struct Reading {
+pub struct QuorumRead {
     quorums: Quorums,
     /// The drives that vote.
     voting: DriveSet,
@@ -45,7 +45,7 @@ pub enum Verdict {
     },
 }
 
-impl Parts for Reading {
+impl Parts for QuorumRead {
     fn hash_part(&self, drive: Option<DriveIndex>, into: &mut impl Hasher) {
         let Self { quorums, voting, digests, answered: _, known, vain } = self;
         match drive {
@@ -55,7 +55,7 @@ impl Parts for Reading {
     }
 }
 
-impl Reading {
+impl QuorumRead {
     pub fn new(quorums: Quorums, voting: DriveSet) -> Self {
         Self {
             quorums,

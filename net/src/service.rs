@@ -10,13 +10,13 @@ use std::time::Duration;
 use basalt_engine::seam::Runtime;
 use futures_util::future::{Either, LocalBoxFuture, select};
 
-use crate::link::{End, Frame, Link, Stream, read_exact, write_all};
+use crate::link::{Frame, Link, LinkError, Stream, read_exact, write_all};
 use crate::mailbox::Replies;
 use crate::node::NodeIndex;
 use crate::wire::Malformed;
 use crate::wire::frame::Kind;
-use crate::wire::handshake::{Accepting, Agreed, HELLO_BYTES, Identity, PROOF_BYTES, Refusal};
-use crate::wire::message::{Asked, Call, CallAnswer, pack_call_answer};
+use crate::wire::handshake::{Accepting, HELLO_BYTES, Identity, Negotiated, PROOF_BYTES, Refusal};
+use crate::wire::message::{Call, CallAnswer, RequestBatch, pack_call_answer};
 
 /// How long a handshake may take.
 pub(crate) const HANDSHAKE: Duration = Duration::from_secs(2);
@@ -24,19 +24,19 @@ pub(crate) const HANDSHAKE: Duration = Duration::from_secs(2);
 /// What a node does for its peers.
 pub trait Service: 'static {
     /// Requests to drives of this node; those to any other drive are answered as unavailable.
-    fn ask(&self, asked: Asked) -> Replies;
+    fn ask(&self, asked: RequestBatch) -> Replies;
     fn call(&self, from: NodeIndex, call: Call) -> LocalBoxFuture<'static, CallAnswer>;
 }
 
 /// Why a connection was not, or is no longer, served.
 #[derive(Debug, thiserror::Error)]
-pub enum Ended {
+pub enum PeerServeError {
     #[error("{0}")]
     Refused(#[from] Refusal),
     #[error("the handshake failed: {0}")]
     Handshake(std::io::Error),
     #[error("{0}")]
-    Lost(End),
+    Lost(LinkError),
 }
 
 /// Serves a connection until it ends, and drops `untrusted` once the peer is authenticated. Returns
@@ -48,18 +48,18 @@ pub async fn serve<R: Runtime, S: Stream>(
     credit_bytes: u32,
     service: Rc<impl Service>,
     untrusted: impl Sized,
-) -> (Option<NodeIndex>, Ended) {
+) -> (Option<NodeIndex>, PeerServeError) {
     let shaking = std::pin::pin!(shake(&runtime, &stream, identity, credit_bytes));
     let limit = std::pin::pin!(runtime.sleep(HANDSHAKE));
     let shaken = match select(shaking, limit).await {
         Either::Left((shaken, _)) => shaken,
-        Either::Right(_) => Err(Ended::Handshake(std::io::ErrorKind::TimedOut.into())),
+        Either::Right(_) => Err(PeerServeError::Handshake(std::io::ErrorKind::TimedOut.into())),
     };
     match shaken {
         Ok(agreed) => {
             drop(untrusted);
             let end = serve_trusted(&runtime, &stream, agreed, service).await;
-            (Some(agreed.peer), Ended::Lost(end))
+            (Some(agreed.peer), PeerServeError::Lost(end))
         }
         Err(ended) => (None, ended),
     }
@@ -70,18 +70,18 @@ async fn shake<R: Runtime, S: Stream>(
     stream: &S,
     identity: Identity,
     credit_bytes: u32,
-) -> Result<Agreed, Ended> {
+) -> Result<Negotiated, PeerServeError> {
     let mut hello = [0; HELLO_BYTES];
-    read_exact(stream, &mut hello).await.map_err(Ended::Handshake)?;
+    read_exact(stream, &mut hello).await.map_err(PeerServeError::Handshake)?;
     let wall_ms = runtime.wall().0;
     let nonce = draw_nonce(runtime);
     let (challenge, accepting) = Accepting::hello(identity, &hello, wall_ms, nonce, credit_bytes);
-    write_all(stream, &challenge).await.map_err(Ended::Handshake)?;
+    write_all(stream, &challenge).await.map_err(PeerServeError::Handshake)?;
     let accepting = accepting?;
     let mut proof = [0; PROOF_BYTES];
-    read_exact(stream, &mut proof).await.map_err(Ended::Handshake)?;
+    read_exact(stream, &mut proof).await.map_err(PeerServeError::Handshake)?;
     let (welcome, agreed) = accepting.proved(&proof);
-    write_all(stream, &welcome).await.map_err(Ended::Handshake)?;
+    write_all(stream, &welcome).await.map_err(PeerServeError::Handshake)?;
     Ok(agreed?)
 }
 
@@ -96,9 +96,9 @@ pub(crate) fn draw_nonce(runtime: &impl Runtime) -> [u8; 32] {
 async fn serve_trusted<R: Runtime, S: Stream>(
     runtime: &R,
     stream: &S,
-    agreed: Agreed,
+    agreed: Negotiated,
     service: Rc<impl Service>,
-) -> End {
+) -> LinkError {
     let link = Link::new(runtime.clone(), agreed.version);
     let answers = link.clone();
     let take = |frame| match frame {

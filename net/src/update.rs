@@ -13,15 +13,15 @@
 
 use std::hash::{Hash, Hasher};
 
-use basalt_engine::generation::{self, Next};
+use basalt_engine::generation::{self, NextSlot};
 use basalt_engine::record::Record;
 use basalt_engine::request::{Certificate, Refusal, Reply, Request};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, OperationId, Slot};
 
 use crate::exchange::{self, Exchange, Parts};
-use crate::lookup::Found;
-use crate::proposer::{Ended, Ground, Proposal, Value, copy_for};
+use crate::lookup::FoundHead;
+use crate::proposer::{Proposal, ProposalContext, ProposalError, Value, copy_for};
 use crate::quorum::payload_rule;
 use crate::reader::Head;
 
@@ -30,7 +30,7 @@ pub const SLOTS_MAX: u32 = 64;
 
 /// What a write wants to do after a given head.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Wish {
+pub enum WriteIntent {
     Write,
     /// The condition of the write does not hold: an answer in itself.
     Refuse,
@@ -43,17 +43,17 @@ pub enum Outcome {
     /// Decided in this slot, and the payload rule is met. Replies may go on being fed in until
     /// [`Update::everywhere`].
     Written(Slot),
-    /// [`Wish::Refuse`] or [`Wish::Nothing`], after this head.
+    /// [`WriteIntent::Refuse`] or [`WriteIntent::Nothing`], after this head.
     Refused(Option<Head>),
     Nothing,
     /// Lost too many races. This machine has written nothing.
     Busy,
-    Ended(Ended),
+    Ended(ProposalError),
 }
 
 /// The result of rereading the key for a write whose first read expired.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Fate {
+pub enum RereadOutcome {
     /// Its slot is still the next one, or has its record: the machine may be resumed.
     GoesOn,
     /// The record was not decided and never will be. It may be given to another machine.
@@ -68,7 +68,7 @@ type Step = exchange::Step<Outcome>;
 
 #[derive(Clone)]
 pub struct Update<J> {
-    ground: Ground,
+    ground: ProposalContext,
     key: Key,
     own: Value,
     judge: J,
@@ -101,7 +101,7 @@ struct Confirming {
     answered: DriveSet,
 }
 
-impl<J: Fn(Option<&Head>) -> Wish> Exchange for Update<J> {
+impl<J: Fn(Option<&Head>) -> WriteIntent> Exchange for Update<J> {
     type Outcome = Outcome;
 
     fn start(&mut self) -> Step {
@@ -109,7 +109,7 @@ impl<J: Fn(Option<&Head>) -> Wish> Exchange for Update<J> {
             Stage::Idle => self.try_next(),
             // The key may have been deleted and purged since.
             _ if generation::has_expired(self.generation, self.ground.generation) => {
-                Step::Done(Outcome::Ended(Ended::Unknown))
+                Step::Done(Outcome::Ended(ProposalError::Unknown))
             }
             Stage::Proposing(proposal) => {
                 let step = proposal.start();
@@ -133,10 +133,10 @@ impl<J: Fn(Option<&Head>) -> Wish> Exchange for Update<J> {
                 match reply {
                     Reply::Accepted { has_shards: true } => confirming.holders.insert(drive),
                     Reply::Refused { refusal: Refusal::OldEpoch(map), .. } => {
-                        return Step::Done(Outcome::Ended(Ended::OtherMap(map)));
+                        return Step::Done(Outcome::Ended(ProposalError::OtherMap(map)));
                     }
                     Reply::Refused { refusal: Refusal::NewEpoch(_), .. } => {
-                        return Step::Done(Outcome::Ended(Ended::NewerEpoch));
+                        return Step::Done(Outcome::Ended(ProposalError::NewerEpoch));
                     }
                     _ => {}
                 }
@@ -192,10 +192,10 @@ impl<J> Parts for Update<J> {
     }
 }
 
-impl<J: Fn(Option<&Head>) -> Wish> Update<J> {
+impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
     /// Writes `own` after what `seen` found, or after whatever comes in between, as long as `judge`
     /// wants it there. `judge` is asked about decided heads only.
-    pub fn new(ground: Ground, key: Key, own: Value, seen: &Found, judge: J) -> Self {
+    pub fn new(ground: ProposalContext, key: Key, own: Value, seen: &FoundHead, judge: J) -> Self {
         let votes = (seen.answered & ground.voting).len();
         Self {
             fast: votes >= ground.quorums.fast,
@@ -221,11 +221,11 @@ impl<J: Fn(Option<&Head>) -> Wish> Update<J> {
 
     /// Makes ready to start once more, after an end with [`Self::may_be_accepted`]: in the same slot, on the
     /// map in force now.
-    pub fn resume(&mut self, ground: Ground) {
+    pub fn resume(&mut self, ground: ProposalContext) {
         if let Stage::Proposing(proposal) = &mut self.stage {
             let slot = proposal.slot();
             let next = generation::next(&self.key, self.head.as_ref(), ground.generation);
-            let is_open = next == Next { slot, needs_bridge: false };
+            let is_open = next == NextSlot { slot, needs_bridge: false };
             let bridge = (!is_open)
                 .then(|| generation::bridge(self.own.record.operation(), slot, self.head.as_ref()));
             proposal.resume(ground.clone(), bridge);
@@ -234,13 +234,13 @@ impl<J: Fn(Option<&Head>) -> Wish> Update<J> {
     }
 
     /// Whether the write's read of the key has expired under `ground`.
-    pub fn has_expired(&self, ground: &Ground) -> bool {
+    pub fn has_expired(&self, ground: &ProposalContext) -> bool {
         generation::has_expired(self.generation, ground.generation)
     }
 
     /// Takes a new read of the key, after an end with [`Self::may_be_accepted`]. `may_be_chosen` is false if the drives'
     /// answers have shown that nobody can have had the record decided.
-    pub fn reread(&mut self, found: &Found, may_be_chosen: bool) -> Fate {
+    pub fn reread(&mut self, found: &FoundHead, may_be_chosen: bool) -> RereadOutcome {
         let slot = match &self.stage {
             Stage::Idle => unreachable!("nothing was proposed"),
             Stage::Proposing(proposal) => proposal.slot(),
@@ -253,7 +253,7 @@ impl<J: Fn(Option<&Head>) -> Wish> Update<J> {
             let (holders, answered) = (DriveSet::EMPTY, DriveSet::EMPTY);
             self.stage = Stage::Confirming(Confirming { slot, holders, answered });
             self.generation = found.generation;
-            return Fate::GoesOn;
+            return RereadOutcome::GoesOn;
         }
         // A key that is absent again may have been written, deleted and purged. A record that is still the head never was.
         let is_unchanged = head.is_some() && head == base;
@@ -261,14 +261,14 @@ impl<J: Fn(Option<&Head>) -> Wish> Update<J> {
         let is_taken = head.is_some_and(|(at, _)| at == slot);
         if !is_decided && is_unchanged && next == slot {
             self.generation = found.generation;
-            Fate::GoesOn
+            RereadOutcome::GoesOn
         } else if !is_decided && (is_unchanged || is_taken || !may_be_chosen) {
             // If the log goes on elsewhere after the same head, a turn has closed the slot.
-            Fate::NotWritten
-        } else if (self.judge)(found.head.as_ref()) == Wish::Nothing {
-            Fate::NothingToDo
+            RereadOutcome::NotWritten
+        } else if (self.judge)(found.head.as_ref()) == WriteIntent::Nothing {
+            RereadOutcome::NothingToDo
         } else {
-            Fate::Unknown
+            RereadOutcome::Unknown
         }
     }
 
@@ -343,16 +343,16 @@ impl<J: Fn(Option<&Head>) -> Wish> Update<J> {
     /// Proposes the record in the slot after the head.
     fn try_next(&mut self) -> Step {
         match (self.judge)(self.head.as_ref()) {
-            Wish::Write => {}
-            Wish::Refuse => return Step::Done(Outcome::Refused(self.head.clone())),
-            Wish::Nothing => return Step::Done(Outcome::Nothing),
+            WriteIntent::Write => {}
+            WriteIntent::Refuse => return Step::Done(Outcome::Refused(self.head.clone())),
+            WriteIntent::Nothing => return Step::Done(Outcome::Nothing),
         }
         if self.slots_tried == self.slots_max {
             return Step::Done(Outcome::Busy);
         }
         if self.generation != self.ground.generation {
             self.stage = Stage::Idle;
-            return Step::Done(Outcome::Ended(Ended::OtherGeneration));
+            return Step::Done(Outcome::Ended(ProposalError::OtherGeneration));
         }
         // Whoever lost a race expects company: it asks for promises, instead of colliding again.
         let fast = self.fast && self.slots_tried == u32::from(self.is_bridging);
@@ -361,7 +361,7 @@ impl<J: Fn(Option<&Head>) -> Wish> Update<J> {
             .head
             .as_ref()
             .map(|(slot, record)| Certificate { slot: *slot, operation: record.operation() });
-        let Next { slot, needs_bridge } =
+        let NextSlot { slot, needs_bridge } =
             generation::next(&self.key, self.head.as_ref(), self.generation);
         self.is_bridging = needs_bridge;
         let own = match needs_bridge {
@@ -379,7 +379,7 @@ impl<J: Fn(Option<&Head>) -> Wish> Update<J> {
     }
 
     /// Goes on where the proposal ended.
-    fn go_on(&mut self, step: exchange::Step<Result<(), Ended>>) -> Step {
+    fn go_on(&mut self, step: exchange::Step<Result<(), ProposalError>>) -> Step {
         step.or_else(|outcome| {
             let is_bridging = self.is_bridging;
             let proposal = self.proposal();
@@ -388,12 +388,12 @@ impl<J: Fn(Option<&Head>) -> Wish> Update<J> {
                     return Step::Done(Outcome::Written(proposal.slot()));
                 }
                 Ok(()) => (proposal.slot(), proposal.record().clone()),
-                Err(Ended::Passed(slot, record)) => (slot, record),
+                Err(ProposalError::Passed(slot, record)) => (slot, record),
                 Err(ended) => return Step::Done(Outcome::Ended(ended)),
             };
             if slot > proposal.slot() && self.may_be_accepted() {
                 // Nobody says any more who won the slot: this record, or another that is superseded.
-                return Step::Done(Outcome::Ended(Ended::Unknown));
+                return Step::Done(Outcome::Ended(ProposalError::Unknown));
             }
             if record.operation() == self.own.record.operation() {
                 return self.confirm(slot);
@@ -428,7 +428,7 @@ impl<J: Fn(Option<&Head>) -> Wish> Update<J> {
         let last = last || answered == self.all();
         match payload_rule(&self.own.record, self.ground.set, holders, last) {
             true => Step::Done(Outcome::Written(slot)),
-            false if last => Step::Done(Outcome::Ended(Ended::Unknown)),
+            false if last => Step::Done(Outcome::Ended(ProposalError::Unknown)),
             false => Step::Wait,
         }
     }

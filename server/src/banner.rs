@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use basalt_config::memory::Budget;
 use basalt_config::shell::quoted;
 use basalt_config::topology::capacity;
-use basalt_http::console::Site;
+use basalt_http::console::ConsoleEndpoint;
 
 use crate::config::ServerConfig;
 use crate::credentials::{Credentials, Origin};
@@ -45,7 +45,7 @@ pub fn text(config: &ServerConfig, memory: Budget) -> String {
     let endpoints = endpoints(config.scheme(), config.listen);
     if !config.output.anonymous {
         let _ = writeln!(out, "Endpoint:   {}", endpoints.join("  "));
-        if let Some(address) = config.console.as_ref().and_then(Site::listening) {
+        if let Some(address) = config.console.as_ref().and_then(ConsoleEndpoint::listening) {
             let urls = self::endpoints(config.scheme(), address);
             let _ = writeln!(out, "Console:    {}", urls.join("  "));
         }
@@ -199,13 +199,13 @@ mod tests {
     use std::net::Ipv6Addr;
     use std::path::Path;
 
-    use basalt_cluster::drives::{Drive, State, Terms};
+    use basalt_cluster::drives::{Drive, DriveRequirements, State};
     use basalt_cluster::peers::config::Cluster;
     use basalt_config::environment::Environment;
-    use basalt_config::topology::{Place, Topology};
+    use basalt_config::topology::{DriveEndpoint, Topology};
     use basalt_net::node::NodeIndex;
     use basalt_net::wire::handshake::Versions;
-    use basalt_settings::Adjustable;
+    use basalt_settings::DynamicConfig;
     use basalt_store::ClassParity;
     use basalt_store::wrapping::WrappingKeys;
 
@@ -223,7 +223,7 @@ mod tests {
     /// Of the first node that is named.
     fn config_of(origin: Origin, argument: &str) -> ServerConfig {
         let topology = Topology::parse(&[argument.to_owned()], None, Path::new("/"), 9000).unwrap();
-        let drive = |place: &Place| Drive {
+        let drive = |place: &DriveEndpoint| Drive {
             path: place.path.clone(),
             state: State::Ours,
             device: 1,
@@ -232,7 +232,7 @@ mod tests {
             space_bytes: 1 << 40,
             file_max: None,
             label: None,
-            terms: Terms { allow_buffered: false, may_be_on_root: false },
+            terms: DriveRequirements { allow_buffered: false, may_be_on_root: false },
         };
         let this = NodeIndex(0);
         let local = topology.drives().filter(|place| place.node == this).map(drive).collect();
@@ -246,11 +246,11 @@ mod tests {
             peer_address: None,
         });
         ServerConfig {
-            adjustable: Adjustable {
+            adjustable: DynamicConfig {
                 expiry: Default::default(),
                 events: Vec::new(),
                 parity: vec![ClassParity { standard: 4, reduced_redundancy: 2 }; sets.len()],
-                upload_rest: Default::default(),
+                upload_expiry: Default::default(),
                 scrub: None,
                 requests_max: None,
                 origins: Default::default(),

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use basalt_cluster::drives::DATA_FILE;
-use basalt_config::confirmation::Matter;
+use basalt_config::confirmation::StartupCheck;
 use basalt_config::environment::VARIABLES;
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
@@ -26,12 +26,12 @@ pub struct Cli {
     #[command(subcommand)]
     pub command: Command,
     #[command(flatten)]
-    pub global: Global,
+    pub global: GlobalFlags,
 }
 
 /// Flags that are accepted before or after the subcommand.
 #[derive(Args, Clone, Default, Debug)]
-pub struct Global {
+pub struct GlobalFlags {
     /// Log as JSON, one object per line
     #[arg(long, global = true)]
     pub json: bool,
@@ -101,7 +101,7 @@ pub struct Server {
     pub allow_buffered: bool,
     /// Start despite a check for a likely mistake; the error message names the check
     #[arg(long, value_name = "WORD", value_delimiter = ',')]
-    pub confirm: Vec<Matter>,
+    pub confirm: Vec<StartupCheck>,
     /// Flags of [`WITHOUT_EFFECT`] that were given.
     #[arg(skip)]
     pub without_effect: Vec<&'static str>,
@@ -248,7 +248,7 @@ mod tests {
         Cli::read(std::iter::once("basalt").chain(arguments.iter().copied()))
     }
 
-    fn server(arguments: &[&str]) -> (Server, Global) {
+    fn server(arguments: &[&str]) -> (Server, GlobalFlags) {
         match read(arguments).unwrap() {
             Cli { command: Command::Server(server), global } => (server, global),
             other => panic!("{other:?}"),

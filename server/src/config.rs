@@ -7,29 +7,28 @@ mod certificates;
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::Duration;
 
 use basalt_cluster::peers::config::Cluster;
-use basalt_config::confirmation::{self, Doubt, Matter};
+use basalt_config::confirmation::{self, LikelyMistake, StartupCheck};
 use basalt_config::environment::Environment;
-use basalt_config::error::Refusal;
+use basalt_config::error::CommandError;
 use basalt_config::memory;
-use basalt_config::topology::this_node::Surroundings;
-use basalt_config::topology::{self, Place, Topology, capacity};
-use basalt_http::console::Site;
+use basalt_config::topology::this_node::HostEnvironment;
+use basalt_config::topology::{self, DriveEndpoint, Topology, capacity};
+use basalt_http::console::ConsoleEndpoint;
 use basalt_iam::users_file::{self, User};
 use basalt_s3::protocol::virtual_hosts::Domains;
-use basalt_settings::Adjustable;
+use basalt_settings::DynamicConfig;
 use basalt_store::ClassParity;
 use basalt_store::wrapping::WrappingKeys;
-use basalt_transport::certificates::{Authorities, Certificates};
+use basalt_transport::certificates::{Certificates, TrustRoots};
 use basalt_wire::public_url::PublicUrl;
 use basalt_wire::trusted_proxies::TrustedProxies;
 
-use crate::cli::{Global, Server};
-use crate::credentials::wrapping_keys::Sealing;
+use crate::cli::{GlobalFlags, Server};
+use crate::credentials::wrapping_keys::WrappingKeyConfig;
 use crate::credentials::{self, Credentials};
-use crate::node::Seat;
+use crate::node::DriveSlot;
 use addresses::Addresses;
 
 /// The configuration before any drive is examined.
@@ -37,21 +36,21 @@ use addresses::Addresses;
 pub struct Settings {
     pub topology: Topology,
     /// What can be changed while the node runs.
-    pub adjustable: Adjustable,
+    pub adjustable: DynamicConfig,
     pub environment: Environment,
     pub listen: SocketAddr,
     /// `None`: peers connect where clients do.
     pub peer_address: Option<SocketAddr>,
-    pub surroundings: Surroundings,
+    pub surroundings: HostEnvironment,
     pub certificates: Option<Certificates>,
-    pub authorities: Authorities,
+    pub authorities: TrustRoots,
     /// `None`: it is switched off.
-    pub console: Option<Site>,
+    pub console: Option<ConsoleEndpoint>,
     /// Requests may be signed by version 2 too.
     pub takes_version_2: bool,
     /// `None`: the first start makes some. Given where there are several nodes.
     pub credentials: Option<Credentials>,
-    pub sealing: Sealing,
+    pub sealing: WrappingKeyConfig,
     /// Those beside root.
     pub users: Vec<User>,
     pub allow_buffered: bool,
@@ -63,8 +62,8 @@ pub struct Settings {
     pub output: Output,
     /// What the operator should know, and can serve with.
     pub warnings: Vec<String>,
-    pub doubts: Vec<Doubt>,
-    pub confirmed: Vec<Matter>,
+    pub doubts: Vec<LikelyMistake>,
+    pub confirmed: Vec<StartupCheck>,
 }
 
 /// What is printed, and how.
@@ -80,19 +79,19 @@ pub struct Output {
 pub struct ServerConfig {
     pub topology: Topology,
     /// By set, then by position: the topology's order.
-    pub sets: Vec<Vec<Seat>>,
+    pub sets: Vec<Vec<DriveSlot>>,
     /// `None`: this node has no peers.
     pub cluster: Option<Cluster>,
     /// What can be changed while the node runs.
-    pub adjustable: Adjustable,
+    pub adjustable: DynamicConfig,
     pub environment: Environment,
     pub credentials: Credentials,
     pub wrapping: WrappingKeys,
     pub users: Vec<User>,
     pub listen: SocketAddr,
-    pub console: Option<Site>,
+    pub console: Option<ConsoleEndpoint>,
     pub certificates: Option<Certificates>,
-    pub authorities: Authorities,
+    pub authorities: TrustRoots,
     pub takes_version_2: bool,
     pub public_metrics: bool,
     pub domains: Domains,
@@ -117,7 +116,7 @@ impl ServerConfig {
             .map(|(seats, parity)| {
                 let mut bytes: Vec<u64> = seats.iter().filter_map(usable_bytes).collect();
                 let assumed = bytes.iter().copied().min().unwrap_or(smallest);
-                let there = seats.iter().filter(|seat| matches!(seat, Seat::There(_)));
+                let there = seats.iter().filter(|seat| matches!(seat, DriveSlot::There(_)));
                 bytes.extend(there.map(|_| assumed));
                 capacity::of_set(&bytes, seats.len(), parity.standard)
             })
@@ -126,38 +125,40 @@ impl ServerConfig {
 }
 
 /// What a drive that is here and usable can hold.
-fn usable_bytes(seat: &Seat) -> Option<u64> {
+fn usable_bytes(seat: &DriveSlot) -> Option<u64> {
     match seat {
-        Seat::Here(drive) => drive.is_usable().then_some(drive.space_bytes),
-        Seat::There(_) => None,
+        DriveSlot::Here(drive) => drive.is_usable().then_some(drive.space_bytes),
+        DriveSlot::There(_) => None,
     }
 }
 
 impl Settings {
     pub fn decide(
         server: &Server,
-        global: &Global,
+        global: &GlobalFlags,
         environment: &Environment,
         working_directory: &Path,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, CommandError> {
         let mut warnings = Vec::new();
         let arguments = arguments::decide(server, environment, working_directory, &mut warnings);
         let confirmed = confirmation::confirmed(&server.confirm, environment)?;
         let set_drives = topology::wanted_set_drives(environment.get("ERASURE_SET_DRIVE_COUNT"))?;
         let Addresses { listen, console, peers } = Addresses::decide(server, environment)?;
         let topology = Topology::parse(&arguments, set_drives, working_directory, listen.port())?;
-        let set_drives: Vec<usize> = topology.sets().map(<[Place]>::len).collect();
-        let adjustable = Adjustable::decide(&set_drives, environment)?;
+        let set_drives: Vec<usize> = topology.sets().map(<[DriveEndpoint]>::len).collect();
+        let adjustable = DynamicConfig::decide(&set_drives, environment)?;
         warn_of_parity(&topology, &adjustable.parity, &mut warnings);
-        let console = Site::decide((console, listen), &topology, environment, &mut warnings);
+        let console =
+            ConsoleEndpoint::decide((console, listen), &topology, environment, &mut warnings);
         let (certificates, authorities) =
             certificates::find(global.certs_dir.as_deref(), environment.home())?;
         certificates::check_scheme(&topology, certificates.as_ref())?;
-        let mut doubts: Vec<_> =
-            arguments::doubts(&arguments, &topology).chain(environment.doubts()).collect();
+        let mut doubts: Vec<_> = arguments::argument_warnings(&arguments, &topology)
+            .chain(environment.doubts())
+            .collect();
         // Where drives are URLs, those have said which it is to be.
         if let (Some(directory), None, []) = (&global.certs_dir, &certificates, &topology.nodes[..])
-            && !confirmed.contains(&Matter::PlainHttp)
+            && !confirmed.contains(&StartupCheck::PlainHttp)
         {
             doubts.extend(certificates::check_http_is_meant(directory, &mut warnings)?);
         }
@@ -169,7 +170,7 @@ impl Settings {
             return Err(no_credentials());
         }
         warnings.extend(found.warnings);
-        let sealing = Sealing::from_environment(environment, &mut warnings);
+        let sealing = WrappingKeyConfig::from_environment(environment, &mut warnings);
         // Taken when the node starts, and refused before that.
         memory::given(environment)?;
         warn_without_effect(server, environment, &mut warnings);
@@ -181,7 +182,7 @@ impl Settings {
             environment: environment.clone(),
             listen,
             peer_address: peers,
-            surroundings: Surroundings::of(environment.is_kubernetes()),
+            surroundings: HostEnvironment::of(environment.is_kubernetes()),
             certificates,
             authorities,
             console,
@@ -201,7 +202,7 @@ impl Settings {
 }
 
 fn warn_of_parity(topology: &Topology, parity: &[ClassParity], warnings: &mut Vec<String>) {
-    let unprotected = |(set, parity): (&[Place], &ClassParity)| {
+    let unprotected = |(set, parity): (&[DriveEndpoint], &ClassParity)| {
         set.len() > 1 && (parity.standard == 0 || parity.reduced_redundancy == 0)
     };
     if topology.sets().zip(parity).any(unprotected) {
@@ -229,8 +230,8 @@ fn crowded_node(topology: &Topology, parity: &[ClassParity]) -> Option<String> {
     })
 }
 
-fn no_credentials() -> Refusal {
-    Refusal::usage(
+fn no_credentials() -> CommandError {
+    CommandError::usage(
         "a deployment of several nodes requires root credentials",
         "nodes authenticate each other with the root secret, so a node cannot generate its own",
         "set BASALT_ROOT_USER and BASALT_ROOT_PASSWORD, the same on every node",
@@ -240,11 +241,11 @@ fn no_credentials() -> Refusal {
 fn other_users(
     environment: &Environment,
     root: Option<&Credentials>,
-) -> Result<Vec<User>, Refusal> {
+) -> Result<Vec<User>, CommandError> {
     let users = users_file::from_environment(environment)?;
     match root.filter(|root| users.iter().any(|user| user.name == root.user)) {
         None => Ok(users),
-        Some(root) => Err(Refusal::usage(
+        Some(root) => Err(CommandError::usage(
             format!("the user {} is also the root user", root.user),
             "two users cannot share an access key",
             "rename the user in the users file",
@@ -253,12 +254,12 @@ fn other_users(
 }
 
 /// What is on or off.
-fn switch(environment: &Environment, name: &str, default: bool) -> Result<bool, Refusal> {
+fn switch(environment: &Environment, name: &str, default: bool) -> Result<bool, CommandError> {
     let Some(variable) = environment.get(name) else { return Ok(default) };
     match variable.value {
         "on" | "true" | "1" => Ok(true),
         "off" | "false" | "0" => Ok(false),
-        value => Err(Refusal::usage(
+        value => Err(CommandError::usage(
             format!("{}={value} is not valid", variable.name),
             "it is neither on nor off",
             "set it to on or off",
@@ -266,12 +267,12 @@ fn switch(environment: &Environment, name: &str, default: bool) -> Result<bool, 
     }
 }
 
-fn public_metrics(environment: &Environment) -> Result<bool, Refusal> {
+fn public_metrics(environment: &Environment) -> Result<bool, CommandError> {
     let Some(variable) = environment.get("PROMETHEUS_AUTH_TYPE") else { return Ok(false) };
     match variable.value {
         "public" => Ok(true),
         "jwt" => Ok(false),
-        value => Err(Refusal::usage(
+        value => Err(CommandError::usage(
             format!("{}={value} is not valid", variable.name),
             "it is neither public nor jwt",
             "set it to public to serve metrics without authentication, or leave it unset",
@@ -291,10 +292,10 @@ fn public_url(environment: &Environment, warnings: &mut Vec<String>) -> PublicUr
     })
 }
 
-fn domains(environment: &Environment) -> Result<Domains, Refusal> {
+fn domains(environment: &Environment) -> Result<Domains, CommandError> {
     let Some(variable) = environment.get("DOMAIN") else { return Ok(Domains::default()) };
     Domains::parse(variable.value).ok_or_else(|| {
-        Refusal::usage(
+        CommandError::usage(
             format!("{}={} is not valid", variable.name, variable.value),
             "it contains an invalid domain name",
             "write names separated by commas, without scheme or port: s3.example.com",
@@ -302,12 +303,12 @@ fn domains(environment: &Environment) -> Result<Domains, Refusal> {
     })
 }
 
-fn trusted_proxies(environment: &Environment) -> Result<TrustedProxies, Refusal> {
+fn trusted_proxies(environment: &Environment) -> Result<TrustedProxies, CommandError> {
     let Some(variable) = environment.get("TRUSTED_PROXIES") else {
         return Ok(TrustedProxies::default());
     };
     TrustedProxies::parse(variable.value).map_err(|entry| {
-        Refusal::usage(
+        CommandError::usage(
             format!("{}={} is not valid", variable.name, variable.value),
             format!("'{entry}' is neither an IP address nor a network"),
             "write networks or addresses separated by commas: 10.0.0.0/8,192.0.2.1",

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use basalt_cluster::drives::device;
 use basalt_config::environment::{Environment, Variable, file};
-use basalt_config::error::Refusal;
+use basalt_config::error::CommandError;
 use basalt_wire::text_encoding;
 
 const USER_CHARACTERS_MIN: usize = 3;
@@ -57,13 +57,16 @@ impl fmt::Debug for Credentials {
 
 /// What the environment says about the root user.
 #[derive(Debug)]
-pub struct Found {
+pub struct EnvCredentials {
     pub credentials: Option<Credentials>,
     pub warnings: Vec<String>,
 }
 
 /// `secrets` is where files that are named without a path are looked for as well.
-pub fn from_environment(environment: &Environment, secrets: &Path) -> Result<Found, Refusal> {
+pub fn from_environment(
+    environment: &Environment,
+    secrets: &Path,
+) -> Result<EnvCredentials, CommandError> {
     let user = value_or_file(environment, "ROOT_USER", "ROOT_USER_FILE", secrets)?;
     let secret = value_or_file(environment, "ROOT_PASSWORD", "ROOT_PASSWORD_FILE", secrets)?;
     let mut warnings = Vec::new();
@@ -76,12 +79,12 @@ pub fn from_environment(environment: &Environment, secrets: &Path) -> Result<Fou
                     user.name, secret.name
                 ));
             }
-            (old.0.map(Text::from), old.1.map(Text::from))
+            (old.0.map(SourcedValue::from), old.1.map(SourcedValue::from))
         }
         new => new,
     };
     let (user, secret) = match (user, secret) {
-        (None, None) => return Ok(Found { credentials: None, warnings }),
+        (None, None) => return Ok(EnvCredentials { credentials: None, warnings }),
         (Some(user), None) => return Err(half(&user.name, "the secret is not")),
         (None, Some(secret)) => return Err(half(&secret.name, "the user name is not")),
         (Some(user), Some(secret)) => (user, secret),
@@ -95,16 +98,16 @@ pub fn from_environment(environment: &Environment, secrets: &Path) -> Result<Fou
     }
     let (user, secret) = (user.text, secret.text);
     let credentials = Some(Credentials { user, secret, origin: Origin::Environment });
-    Ok(Found { credentials, warnings })
+    Ok(EnvCredentials { credentials, warnings })
 }
 
 /// A value, and the variable it came by.
-struct Text {
+struct SourcedValue {
     name: String,
     text: String,
 }
 
-impl From<Variable<'_>> for Text {
+impl From<Variable<'_>> for SourcedValue {
     fn from(variable: Variable<'_>) -> Self {
         Self { name: variable.name, text: variable.value.to_owned() }
     }
@@ -115,7 +118,7 @@ fn value_or_file(
     name: &str,
     file_name: &str,
     secrets: &Path,
-) -> Result<Option<Text>, Refusal> {
+) -> Result<Option<SourcedValue>, CommandError> {
     if let Some(value) = environment.get(name) {
         return Ok(Some(value.into()));
     }
@@ -126,32 +129,32 @@ fn value_or_file(
     };
     match read {
         Ok(text) if !text.trim().is_empty() => {
-            Ok(Some(Text { name: file.name, text: text.trim().to_owned() }))
+            Ok(Some(SourcedValue { name: file.name, text: text.trim().to_owned() }))
         }
         Ok(_) => Err(unusable_file(&file, "it is empty")),
         Err(error) => Err(unusable_file(&file, &error.to_string())),
     }
 }
 
-fn unusable_file(file: &Variable<'_>, cause: &str) -> Refusal {
-    Refusal::machine(
+fn unusable_file(file: &Variable<'_>, cause: &str) -> CommandError {
+    CommandError::machine(
         format!("{} names {}, which cannot be used", file.name, file.value),
         cause,
         "put the value into that file, readable for the user that the server runs as",
     )
 }
 
-fn half(given: &str, missing: &str) -> Refusal {
-    Refusal::usage(
+fn half(given: &str, missing: &str) -> CommandError {
+    CommandError::usage(
         "the root credentials are incomplete",
         format!("{given} is set, {missing}"),
         "set both BASALT_ROOT_USER and BASALT_ROOT_PASSWORD, or neither",
     )
 }
 
-fn check(user: &Text, secret: &Text) -> Result<(), Refusal> {
-    let too_short = |text: &Text, characters_min: usize| {
-        Refusal::usage(
+fn check(user: &SourcedValue, secret: &SourcedValue) -> Result<(), CommandError> {
+    let too_short = |text: &SourcedValue, characters_min: usize| {
+        CommandError::usage(
             format!("{} is too short", text.name),
             format!("it has fewer than {characters_min} characters"),
             format!("choose one of {characters_min} characters or more"),
@@ -164,7 +167,7 @@ fn check(user: &Text, secret: &Text) -> Result<(), Refusal> {
         return Err(too_short(secret, SECRET_CHARACTERS_MIN));
     }
     if user.text.contains(['=', ',']) {
-        return Err(Refusal::usage(
+        return Err(CommandError::usage(
             format!("{} contains = or ,", user.name),
             "both characters are separators in the Authorization header",
             "choose a name without them",
@@ -174,15 +177,15 @@ fn check(user: &Text, secret: &Text) -> Result<(), Refusal> {
 }
 
 /// Loads the credentials that this node generated earlier, or generates new ones.
-pub fn kept_or_made(drives: &[PathBuf]) -> Result<Credentials, Refusal> {
+pub fn load_or_generate(drives: &[PathBuf]) -> Result<Credentials, CommandError> {
     // The drive that was named first then may be any of them now.
     let keeping = drives.iter().find(|drive| file_beside(drive).exists());
     kept_or_made_beside(keeping.unwrap_or(&drives[0]))
 }
 
-fn kept_or_made_beside(first_drive: &Path) -> Result<Credentials, Refusal> {
-    if device::is_meant(first_drive) && device::is_among_devices(first_drive) {
-        return Err(Refusal::usage(
+fn kept_or_made_beside(first_drive: &Path) -> Result<Credentials, CommandError> {
+    if device::is_device_path(first_drive) && device::is_among_devices(first_drive) {
+        return Err(CommandError::usage(
             "the root credentials are not set",
             format!(
                 "{} is a device, so generated credentials cannot be stored beside it",
@@ -193,7 +196,7 @@ fn kept_or_made_beside(first_drive: &Path) -> Result<Credentials, Refusal> {
     }
     let path = file_beside(first_drive);
     let unusable = |error: &io::Error| {
-        Refusal::machine(
+        CommandError::machine(
             format!("the root credentials in {} cannot be written or read", path.display()),
             error.to_string(),
             "make its directory writable for the user that the server runs as, or set \
@@ -210,7 +213,7 @@ fn kept_or_made_beside(first_drive: &Path) -> Result<Credentials, Refusal> {
     let text = fs::read(&path).map_err(|error| unusable(&error))?;
     let mode = fs::metadata(&path).map_err(|error| unusable(&error))?.mode() & 0o777;
     if mode & 0o077 != 0 {
-        return Err(Refusal::machine(
+        return Err(CommandError::machine(
             format!("the root credentials in {} are not private", path.display()),
             format!("its mode is {mode:04o}, so others on this machine can read the secret"),
             format!(
@@ -220,7 +223,7 @@ fn kept_or_made_beside(first_drive: &Path) -> Result<Credentials, Refusal> {
         ));
     }
     parse(&text, &path).map_err(|cause| {
-        Refusal::machine(
+        CommandError::machine(
             format!("the root credentials in {} cannot be parsed", path.display()),
             cause,
             "restore the file, or delete it to generate new credentials",

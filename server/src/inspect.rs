@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::mpsc;
 
 use basalt_cluster::drives;
-use basalt_config::error::Refusal;
+use basalt_config::error::CommandError;
 use basalt_engine::drive::inspect::Inspection;
 use basalt_engine::request::Digest;
 use basalt_engine::runtime::files::{DriveStorage, Growth};
@@ -35,7 +35,7 @@ struct Target {
 
 /// What is asked of the drive, on the core that reads it.
 #[derive(Clone)]
-struct Question {
+struct InspectRequest {
     directory: PathBuf,
     target: Option<Target>,
     verify: bool,
@@ -43,22 +43,22 @@ struct Question {
 
 /// What is printed, and what is wrong with the drive.
 #[derive(Default)]
-struct Answer {
+struct InspectResult {
     text: String,
     wrong: Vec<String>,
 }
 
-pub fn run(inspect: &Inspect) -> Result<(), Refusal> {
+pub fn run(inspect: &Inspect) -> Result<(), CommandError> {
     let target = inspect.key.as_deref().map(target).transpose()?;
     drives::check_stopped(&inspect.drive)?;
     let directory = inspect.drive.clone();
-    let answer = ask(Question { directory, target, verify: inspect.verify })?;
+    let answer = ask(InspectRequest { directory, target, verify: inspect.verify })?;
     // A reader that wants no more (`| head`) is no failure.
     let _ = io::stdout().lock().write_all(answer.text.as_bytes());
     if answer.wrong.is_empty() {
         return Ok(());
     }
-    Err(Refusal::machine(
+    Err(CommandError::machine(
         format!("inspection found problems on {}", inspect.drive.display()),
         answer.wrong.join("; "),
         "the drive was not modified. Start the server with it to heal the missing data from the \
@@ -67,12 +67,12 @@ pub fn run(inspect: &Inspect) -> Result<(), Refusal> {
 }
 
 /// `BUCKET/KEY`: the bucket ends at the first slash, and the key is all that follows.
-fn target(text: &str) -> Result<Target, Refusal> {
+fn target(text: &str) -> Result<Target, CommandError> {
     match text.split_once('/') {
         Some((bucket, key)) if !bucket.is_empty() && !key.is_empty() => {
             Ok(Target { bucket: bucket.to_owned(), key: key.to_owned() })
         }
-        _ => Err(Refusal::usage(
+        _ => Err(CommandError::usage(
             format!("`{text}` does not name an object"),
             "it is not BUCKET/KEY",
             "name bucket and key: --key photos/2024/beach.jpg",
@@ -81,10 +81,10 @@ fn target(text: &str) -> Result<Target, Refusal> {
 }
 
 /// Reads the drive on a core of its own.
-fn ask(question: Question) -> Result<Answer, Refusal> {
+fn ask(question: InspectRequest) -> Result<InspectResult, CommandError> {
     let what = format!("{} cannot be read", question.directory.display());
     let remedy = "run it as the user of the server, on a machine that allows io_uring";
-    let refused = |cause: String| Refusal::machine(what.clone(), cause, remedy);
+    let refused = |cause: String| CommandError::machine(what.clone(), cause, remedy);
     let (sender, receiver) = mpsc::channel();
     let running = start(&Options::new(1, ARENA_BYTES), move |runtime| {
         let (question, sender) = (question.clone(), sender.clone());
@@ -99,17 +99,20 @@ fn ask(question: Question) -> Result<Answer, Refusal> {
     let answer = answer.map_err(|_| refused("the reader thread returned no result".to_owned()))?;
     answer.map_err(|error| match error {
         basalt_engine::Error::LaterFormat { .. } => {
-            Refusal::machine(what.clone(), error.to_string(), "inspect it with that release")
+            CommandError::machine(what.clone(), error.to_string(), "inspect it with that release")
         }
         _ => refused(error.to_string()),
     })
 }
 
-async fn read(runtime: &GlommioRuntime, question: &Question) -> basalt_engine::Result<Answer> {
+async fn read(
+    runtime: &GlommioRuntime,
+    question: &InspectRequest,
+) -> basalt_engine::Result<InspectResult> {
     let file = drives::storage_of(&question.directory);
     let storage = DriveStorage::open(runtime, &file, Growth::default()).await?;
     let inspection = Inspection::read(&storage).await?;
-    let mut answer = Answer::default();
+    let mut answer = InspectResult::default();
     if question.target.is_none() && storage.file_count() > 1 {
         answer.text.push_str(&format!("data files   {}\n", storage.file_count()));
     }
@@ -137,7 +140,7 @@ async fn read(runtime: &GlommioRuntime, question: &Question) -> basalt_engine::R
 
 async fn verify<S: Storage>(
     inspection: &Inspection<'_, S>,
-    answer: &mut Answer,
+    answer: &mut InspectResult,
 ) -> basalt_engine::Result<()> {
     let verified = inspection.verify().await?;
     answer.text.push_str(&report::verified(&verified));
@@ -151,7 +154,7 @@ async fn verify<S: Storage>(
 
 async fn describe_drive<S: Storage>(
     inspection: &Inspection<'_, S>,
-    answer: &mut Answer,
+    answer: &mut InspectResult,
 ) -> basalt_engine::Result<()> {
     let batches = inspection.batches().await;
     let copies = inspection.copies().iter().flatten().count();
@@ -169,7 +172,7 @@ async fn describe_drive<S: Storage>(
 async fn describe_object<S: Storage>(
     inspection: &Inspection<'_, S>,
     target: &Target,
-    answer: &mut Answer,
+    answer: &mut InspectResult,
 ) -> basalt_engine::Result<()> {
     let current = inspection
         .key(&bucket::bucket_key(&target.bucket))

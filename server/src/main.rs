@@ -5,11 +5,11 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{self, ExitCode};
 
-use basalt_cluster::shutdown::Ended;
+use basalt_cluster::shutdown::ExitAction;
 use basalt_config::environment::{Environment, file};
-use basalt_config::error::Refusal;
+use basalt_config::error::CommandError;
 use basalt_notify::logging;
-use basalt_server::cli::{Cli, Command, Global, Manual, Server};
+use basalt_server::cli::{Cli, Command, GlobalFlags, Manual, Server};
 use basalt_server::config::Settings;
 use basalt_server::node::systemd;
 use basalt_server::{inspect, manual, replace, start};
@@ -33,17 +33,17 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(cli: &Cli) -> Result<(), Refusal> {
+fn run(cli: &Cli) -> Result<(), CommandError> {
     let environment = Environment::load(std::env::vars_os());
     let filter = environment.as_ref().ok().and_then(|environment| environment.get("LOG"));
     logging::start(cli.global.json, filter)?;
     match &cli.command {
         Command::Server(server) => {
-            systemd::tell_status("starting");
+            systemd::notify_status("starting");
             let served =
                 environment.and_then(|environment| serve(server, &cli.global, &environment));
             served.inspect_err(|refusal| {
-                systemd::tell_status(&format!("{} ({})", refusal.what, refusal.cause));
+                systemd::notify_status(&format!("{} ({})", refusal.what, refusal.cause));
             })?;
         }
         Command::Inspect(inspect) => inspect::run(inspect)?,
@@ -59,32 +59,36 @@ fn run(cli: &Cli) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn serve(server: &Server, global: &Global, environment: &Environment) -> Result<(), Refusal> {
+fn serve(
+    server: &Server,
+    global: &GlobalFlags,
+    environment: &Environment,
+) -> Result<(), CommandError> {
     let working_directory = std::env::current_dir().map_err(|error| {
         let remedy = "start it in a directory that exists";
-        Refusal::machine("the working directory cannot be found", error.to_string(), remedy)
+        CommandError::machine("the working directory cannot be found", error.to_string(), remedy)
     })?;
     let settings = Settings::decide(server, global, environment, &working_directory)
         .map_err(|refusal| environment.locate(refusal))?;
     // Asked now: afterwards another release may stand there, which is then the one to start.
     let program = std::env::current_exe();
     match start::serve(start::prepare(settings)?)? {
-        Ended::ForGood => Ok(()),
-        Ended::ToStart => Err(start_again(program)),
+        ExitAction::ForGood => Ok(()),
+        ExitAction::ToStart => Err(start_again(program)),
     }
 }
 
 /// Puts the program in the place of this process, with its arguments and environment. Returns only where that fails.
-fn start_again(program: io::Result<PathBuf>) -> Refusal {
+fn start_again(program: io::Result<PathBuf>) -> CommandError {
     let error = match program {
         Ok(program) => process::Command::new(program).args(std::env::args_os().skip(1)).exec(),
         Err(error) => error,
     };
     let remedy = "start it by hand";
-    Refusal::machine("the server stopped and could not restart", error.to_string(), remedy)
+    CommandError::machine("the server stopped and could not restart", error.to_string(), remedy)
 }
 
-fn report(refusal: &Refusal, json: bool) {
+fn report(refusal: &CommandError, json: bool) {
     if json {
         tracing::error!(cause = refusal.cause, remedy = refusal.remedy, "{}", refusal.what);
     } else {

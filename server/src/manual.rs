@@ -7,7 +7,7 @@ use std::path::Path;
 
 use basalt_config::catalog::{Section, Setting, Subsystem, subsystems};
 use basalt_config::environment::VARIABLES;
-use basalt_config::error::Refusal;
+use basalt_config::error::CommandError;
 use clap::{Arg, CommandFactory};
 use clap_complete::Shell;
 
@@ -58,10 +58,14 @@ pub fn print_settings() {
     print(settings().as_bytes());
 }
 
-pub fn write_pages(directory: &Path) -> Result<(), Refusal> {
+pub fn write_pages(directory: &Path) -> Result<(), CommandError> {
     clap_mangen::generate_to(cli::command(), directory).map_err(|error| {
         let what = format!("cannot write man pages to {}", directory.display());
-        Refusal::machine(what, error.to_string(), "name a directory that this user may write to")
+        CommandError::machine(
+            what,
+            error.to_string(),
+            "name a directory that this user may write to",
+        )
     })
 }
 

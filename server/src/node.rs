@@ -24,42 +24,42 @@ use std::rc::Rc;
 use std::sync::{Arc, Barrier, Mutex, mpsc};
 use std::time::Duration;
 
-use basalt_admin::freeze::Frost;
-use basalt_admin::metrics::gather::{self, Gathering, Known, Question, Word};
-use basalt_admin::metrics::{Gauges, Pages};
-use basalt_admin::stream_source::Witness;
+use basalt_admin::freeze::FreezeControl;
+use basalt_admin::metrics::gather::{self, CollectorMessage, CoreCollector, CoreQuery, CoreReport};
+use basalt_admin::metrics::{Gauges, MetricPages};
+use basalt_admin::stream_source::ActivityFeed;
 use basalt_cluster::core_assignment;
 use basalt_cluster::drives::Drive;
 use basalt_cluster::format::{self, Plan};
-use basalt_cluster::health::{self, Look, Overview};
+use basalt_cluster::health::{self, Overview, SetsSnapshot};
 use basalt_cluster::peers::config::Cluster;
 use basalt_cluster::peers::nodes::Nodes;
-use basalt_cluster::shutdown::{Ended, Ending};
-use basalt_cluster::supervisor::liveness::Silences;
+use basalt_cluster::shutdown::{ExitAction, ShutdownHandle};
+use basalt_cluster::supervisor::liveness::StallDetector;
 use basalt_cluster::workers::upgrade;
 use basalt_engine::Error;
-use basalt_engine::runtime::post::{Inlet, Outbox, outbox};
+use basalt_engine::runtime::balancer::{ConnectionBalancer, ConnectionHandoff};
+use basalt_engine::runtime::core_queue::{CoreReceiver, Outbox, outbox};
 use basalt_engine::runtime::signals::Signals;
-use basalt_engine::runtime::spread::{Guest, Spread};
 use basalt_engine::runtime::{CoreId, GlommioRuntime, Options, start};
 use basalt_engine::seam::Spawn;
 use basalt_http::server;
 use basalt_net::cores::{CoreMailbox, Envelope, Owners};
 use basalt_net::link::frames_sent;
 use basalt_net::node::NodeIndex;
-use basalt_net::reach::Reach;
-use basalt_net::wire::handshake::Lane;
+use basalt_net::reachability::Reachability;
+use basalt_net::wire::handshake::ChannelKind;
 use basalt_s3::stats;
-use basalt_settings::Adjustable;
+use basalt_settings::DynamicConfig;
 use basalt_store::{Deployment, LOST_AFTER, PART_BYTES_MIN, Store};
-use basalt_transport::certificates::{Authorities, Certificates};
+use basalt_transport::certificates::{Certificates, TrustRoots};
 use futures_util::future::{Either, join_all, select};
 
 use bootstrap::{distributed, drive_paths, standalone};
-use drives::{host, keep_up, open_hosts, own_hosts, serve};
-use listener::Door;
+use drives::{open_supervised_drives, own_supervisors, serve, start_drive_workers};
+use listener::CoreListener;
 use services::{for_peers, forward, peers, serve_s3};
-use shutdown::{Stop, Stopping};
+use shutdown::{CoreShutdown, Stop};
 
 /// Messages that may wait for one core.
 const QUEUE_MESSAGES: usize = 16 * 1024;
@@ -69,12 +69,12 @@ const ADDRESS_LOOK: Duration = Duration::from_millis(20);
 
 /// A drive position, on this node or on another.
 #[derive(Clone, Debug)]
-pub enum Seat {
+pub enum DriveSlot {
     Here(Drive),
     There(NodeIndex),
 }
 
-impl Seat {
+impl DriveSlot {
     /// The drive, if it is this node's.
     pub fn here(&self) -> Option<&Drive> {
         match self {
@@ -88,7 +88,7 @@ impl Seat {
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
     /// By set, then by position.
-    pub sets: Vec<Vec<Seat>>,
+    pub sets: Vec<Vec<DriveSlot>>,
     /// What operators call the seats, in the same order.
     pub names: Vec<Vec<String>>,
     /// How many of the sets are each pool's.
@@ -100,7 +100,7 @@ pub struct NodeConfig {
     /// HTTPS in place of HTTP.
     pub certificates: Option<Certificates>,
     /// Whom errands trust.
-    pub authorities: Authorities,
+    pub authorities: TrustRoots,
     pub cores: u16,
     /// The budget of the process.
     pub memory_bytes: u64,
@@ -109,11 +109,11 @@ pub struct NodeConfig {
     pub arena_bytes: u64,
     /// Of the index of each drive.
     pub index_bytes: u64,
-    pub settings: server::Settings,
+    pub settings: server::ServerSettings,
     /// Metrics may be read by anybody.
     pub public_metrics: bool,
     /// What can be changed while the node runs, as its environment has it.
-    pub adjustable: Adjustable,
+    pub adjustable: DynamicConfig,
 }
 
 impl NodeConfig {
@@ -127,7 +127,7 @@ pub enum StartFailure {
     #[error(transparent)]
     Cores(#[from] basalt_engine::runtime::StartError),
     #[error(transparent)]
-    Formation(#[from] format::Refusal),
+    Formation(#[from] format::LayoutMismatch),
     #[error("drive {drive}: {error}")]
     Drive { drive: String, error: Error },
     #[error("cannot listen on {address}: {reason}")]
@@ -142,32 +142,32 @@ pub enum StartFailure {
 pub fn run(
     config: NodeConfig,
     ready: impl Fn(&Plan) + Send + Sync + 'static,
-) -> Result<Ended, StartFailure> {
+) -> Result<ExitAction, StartFailure> {
     let signals = Arc::new(Signals::block().map_err(StartFailure::Signals)?);
     check_address(config.address)?;
-    let Some((config, plan)) = form(&config, &signals)? else { return Ok(Ended::ForGood) };
-    let ending = Ending::default();
+    let Some((config, plan)) = form(&config, &signals)? else { return Ok(ExitAction::ForGood) };
+    let ending = ShutdownHandle::default();
     let cores = config.cores;
     let (outbox, inlets) = outbox::<Envelope>(cores, QUEUE_MESSAGES);
     let (stops, stop_inlets) = shutdown::queues(cores);
     let (words, word_inlets) = gather::queues(cores);
     let (looks, look_inlets) = health::queues(cores);
-    let owners = core_assignment::deal(
+    let owners = core_assignment::assign_owners(
         &distributed::nodes(&config, config.this()),
         config.this(),
         cores.into(),
     );
-    let spared = core_assignment::spared(&owners, cores.into());
-    let (clients, client_inlets) = Spread::new(cores, &spared);
-    let (peers, peer_inlets) = Spread::new(cores, &spared);
+    let spared = core_assignment::drive_only_cores(&owners, cores.into());
+    let (clients, client_inlets) = ConnectionBalancer::new(cores, &spared);
+    let (peers, peer_inlets) = ConnectionBalancer::new(cores, &spared);
     let guests = client_inlets.into_iter().zip(peer_inlets);
     let inlets = inlets.into_iter().zip(stop_inlets).zip(word_inlets).zip(look_inlets).zip(guests);
     let inlets = inlets.map(|((((envelopes, stop), words), looks), (clients, peers))| {
-        Some(Inlets { envelopes, stop, words, looks, clients, peers })
+        Some(CoreReceivers { envelopes, stop, words, looks, clients, peers })
     });
     let shared = Arc::new(Shared {
         owners,
-        silences: Silences::default(),
+        silences: StallDetector::default(),
         outbox,
         stops,
         words,
@@ -177,7 +177,7 @@ pub fn run(
         inlets: Mutex::new(inlets.collect()),
         opened: Barrier::new(usize::from(cores)),
         signals,
-        reach: Reach::new(config.cluster.as_ref().map_or(1, |cluster| cluster.nodes.len())),
+        reach: Reachability::new(config.cluster.as_ref().map_or(1, |cluster| cluster.nodes.len())),
         ready: Box::new(ready),
         ending: ending.clone(),
         config,
@@ -194,32 +194,32 @@ struct Shared {
     config: NodeConfig,
     plan: Plan,
     owners: Owners,
-    silences: Silences,
+    silences: StallDetector,
     outbox: Outbox<Envelope>,
     stops: Outbox<Stop>,
-    words: Outbox<Word>,
-    looks: Outbox<Look>,
+    words: Outbox<CollectorMessage>,
+    looks: Outbox<SetsSnapshot>,
     /// Connections to the address of clients, and to that of peers, where they have one.
-    clients: Spread,
-    peers: Spread,
-    inlets: Mutex<Vec<Option<Inlets>>>,
+    clients: ConnectionBalancer,
+    peers: ConnectionBalancer,
+    inlets: Mutex<Vec<Option<CoreReceivers>>>,
     /// No core asks another core's drives anything before they are open.
     opened: Barrier,
     signals: Arc<Signals>,
     /// The other nodes, as this one's cores find them.
-    reach: Reach,
+    reach: Reachability,
     ready: Box<dyn Fn(&Plan) + Send + Sync>,
-    ending: Ending,
+    ending: ShutdownHandle,
 }
 
 /// The receiving ends of one core's queues.
-struct Inlets {
-    envelopes: Inlet<Envelope>,
-    stop: Inlet<Stop>,
-    words: Inlet<Word>,
-    looks: Inlet<Look>,
-    clients: Inlet<Guest>,
-    peers: Inlet<Guest>,
+struct CoreReceivers {
+    envelopes: CoreReceiver<Envelope>,
+    stop: CoreReceiver<Stop>,
+    words: CoreReceiver<CollectorMessage>,
+    looks: CoreReceiver<SetsSnapshot>,
+    clients: CoreReceiver<ConnectionHandoff>,
+    peers: CoreReceiver<ConnectionHandoff>,
 }
 
 /// Listening sockets are shared among the cores, so a second server on the address would not be
@@ -284,7 +284,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let core = runtime.core();
     let inlets = shared.inlets.lock().expect("no core panicked here")[usize::from(core.0)].take();
     let inlets = inlets.expect("each core starts once");
-    let hosts = own_hosts(&runtime, &shared);
+    let hosts = own_supervisors(&runtime, &shared);
     let outbox = shared.outbox.clone();
     let peers = shared.config.cluster.as_ref().map(|of| peers(&runtime, &shared, of));
     let forward = forward(peers.clone());
@@ -294,7 +294,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
         let mailbox = mailbox.clone();
         move |envelope| mailbox.receive(envelope)
     });
-    open_hosts(&hosts, &shared.plan).await;
+    open_supervised_drives(&hosts, &shared.plan).await;
     shared.opened.wait();
     let deployment = Deployment {
         id: shared.plan.deployment,
@@ -307,21 +307,22 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     };
     let places = Rc::new(layout::of(&shared.config));
     let nodes = Nodes::new(&runtime, places.this, peers.clone());
-    let gathering = Gathering::new(&runtime, shared.words.clone(), shared.config.cores);
-    let witness = Witness::new(gathering.clone(), shared.plan.deployment, places.clone());
-    let frost = Frost::new(gathering.clone(), nodes.clone(), places.clone());
-    let for_peers = for_peers(&runtime, &shared, &mailbox, &nodes, (&witness, &frost));
+    let gathering = CoreCollector::new(&runtime, shared.words.clone(), shared.config.cores);
+    let witness = ActivityFeed::new(gathering.clone(), shared.plan.deployment, places.clone());
+    let freeze = FreezeControl::new(gathering.clone(), nodes.clone(), places.clone());
+    let for_peers = for_peers(&runtime, &shared, &mailbox, &nodes, (&witness, &freeze));
     let store = Store::new(mailbox.clone(), runtime.clone(), deployment);
     let adjusted = Rc::new(RefCell::new(shared.config.adjustable.clone()));
     upgrade::refuse_earlier_releases(&store, &shared.reach);
-    keep_up(&runtime, &hosts, &store.for_records(), &shared, peers.as_ref(), &adjusted);
+    start_drive_workers(&runtime, &hosts, &store.for_records(), &shared, peers.as_ref(), &adjusted);
     if let Some(peers) = &peers {
-        peers.connect_all(&[Lane::Steps, Lane::Payload]);
+        peers.connect_all(&[ChannelKind::Steps, ChannelKind::Payload]);
     }
-    let stopping = Stopping::new(&runtime, shared.stops.clone(), inlets.stop, shared.config.cores);
+    let stopping =
+        CoreShutdown::new(&runtime, shared.stops.clone(), inlets.stop, shared.config.cores);
     let stopped = stopping.begun();
     let listeners = [shared.clients.clone(), shared.peers.clone()];
-    let pages = Pages::new(
+    let pages = MetricPages::new(
         places.clone(),
         gathering.clone(),
         listeners,
@@ -335,10 +336,10 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
         let (looks, cores) = (shared.looks.clone(), shared.config.cores);
         runtime.spawn(overview.clone().watch(runtime.clone(), store.clone(), looks, cores));
     }
-    let seen = (overview.clone(), witness, frost);
+    let seen = (overview.clone(), witness, freeze);
     let server = serve_s3(&runtime, &shared, store.clone(), seen, pages);
-    drives::follow_rules(server.clone(), &store, &shared, &adjusted);
-    let telling = systemd::tell_forever(gathering.clone(), overview.clone());
+    drives::start_bucket_workers(server.clone(), &store, &shared, &adjusted);
+    let telling = systemd::notify_forever(gathering.clone(), overview.clone());
     let sampled = (gathering.clone(), overview.clone());
     runtime.spawn(settings::follow(store, overview, server.clone(), adjusted));
     gathering.attach(inlets.words, {
@@ -346,7 +347,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
             (server.clone(), hosts.clone(), shared.config.index_bytes);
         let drives = move || hosts.values().filter_map(|host| host.drive()).collect::<Vec<_>>();
         move |question| match question {
-            Question::Counts => Known::Counts(Box::new(stats::Counts {
+            CoreQuery::Counts => CoreReport::Counts(Box::new(stats::Counts {
                 drive_requests: mailbox.asked(),
                 frames: frames_sent(),
                 core_messages: basalt_net::cores::messages_received(),
@@ -354,24 +355,24 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
                 index_bytes_max: drives().len() as u64 * index_bytes_max,
                 ..server.counts()
             })),
-            Question::Traces { wanted, after, until } => {
-                Known::Lines(server.onlookers().tell(&wanted, after, until))
+            CoreQuery::Traces { wanted, after, until } => {
+                CoreReport::Lines(server.trace_subscribers().tell(&wanted, after, until))
             }
-            Question::Events { awaited, after, until } => {
-                Known::Lines(server.listeners().tell(awaited, after, until))
+            CoreQuery::Events { awaited, after, until } => {
+                CoreReport::Lines(server.listeners().tell(awaited, after, until))
             }
-            Question::Pulse => Known::Done,
-            Question::Background { wants_survey } => {
-                Known::Background(Box::new(gauges.read(wants_survey)))
+            CoreQuery::Pulse => CoreReport::Done,
+            CoreQuery::Background { wants_survey } => {
+                CoreReport::Background(Box::new(gauges.read(wants_survey)))
             }
-            Question::Freeze(is_frozen) => {
+            CoreQuery::Freeze(is_frozen) => {
                 server.freeze(is_frozen);
-                Known::Done
+                CoreReport::Done
             }
         }
     });
     let last = server.clone();
-    let door = Door::new(&runtime, &shared.config, server, for_peers, stopped.clone());
+    let door = CoreListener::new(&runtime, &shared.config, server, for_peers, stopped.clone());
     let opened = door.and_then(|door| {
         open_door(&door, &shared, inlets.clients, inlets.peers)?;
         if let (CoreId(0), Some(site)) = (core, &shared.config.settings.console) {
@@ -389,25 +390,25 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     if core == CoreId(0) {
         (shared.ready)(&shared.plan);
         select(std::pin::pin!(await_signal(&runtime, &shared)), std::pin::pin!(telling)).await;
-        systemd::tell_end(shared.ending.ended());
+        systemd::notify_stopping(shared.ending.ended());
     }
     stopped.await;
     last.freeze(false);
     // Other nodes go on writing to these drives meanwhile.
     let drives = hosts.values().filter_map(|host| host.drive());
     let shards = join_all(drives.map(|drive| drive.drain_staging()));
-    futures_util::join!(shards, join_all(door.iter().map(Door::drain)));
+    futures_util::join!(shards, join_all(door.iter().map(CoreListener::drain)));
     last.settle_webhooks().await;
     stopping.await_others().await;
-    door.iter().for_each(Door::close_to_peers);
+    door.iter().for_each(CoreListener::close_to_peers);
     join_all(hosts.values().map(|host| host.close())).await;
 }
 
 fn open_door<F: Future<Output = ()> + Clone + 'static>(
-    door: &Door<F>,
+    door: &CoreListener<F>,
     shared: &Shared,
-    clients: Inlet<Guest>,
-    peers: Inlet<Guest>,
+    clients: CoreReceiver<ConnectionHandoff>,
+    peers: CoreReceiver<ConnectionHandoff>,
 ) -> std::io::Result<()> {
     let config = &shared.config;
     door.listen(config.address, &shared.clients, clients)?;
@@ -421,5 +422,5 @@ fn open_door<F: Future<Output = ()> + Clone + 'static>(
 async fn await_signal(runtime: &GlommioRuntime, shared: &Shared) {
     shared.signals.arrived(runtime).await;
     tracing::info!("stopping: waiting for requests in flight");
-    shutdown::tell_all(&shared.stops, shared.config.cores, Stop::Begun);
+    shutdown::broadcast_stop(&shared.stops, shared.config.cores, Stop::Begun);
 }

@@ -10,18 +10,18 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use basalt_cluster::drives::device::{self, Device};
-use basalt_cluster::drives::{self, Fault, GIVEN_UP_FILE};
-use basalt_config::error::Refusal;
+use basalt_cluster::drives::{self, Fault, REPLACE_MARKER_FILE};
+use basalt_config::error::CommandError;
 
 use crate::cli::Replace;
 
-pub fn run(replace: &Replace) -> Result<(), Refusal> {
+pub fn run(replace: &Replace) -> Result<(), CommandError> {
     // All or none: the operator sees what is wrong before anything is filled.
     for place in &replace.drives {
         drives::check_vacant(place)?;
     }
     for place in &replace.drives {
-        let given_up = match device::is_meant(place) {
+        let given_up = match device::is_device_path(place) {
             true => Device::open(place).and_then(|device| device.give_up()),
             false => give_up(place).map_err(|error| Fault {
                 cause: error.to_string(),
@@ -30,7 +30,7 @@ pub fn run(replace: &Replace) -> Result<(), Refusal> {
         };
         given_up.map_err(|fault| {
             let what = format!("{} cannot be used for a replacement drive", place.display());
-            Refusal::machine(what, fault.cause, fault.remedy)
+            CommandError::machine(what, fault.cause, fault.remedy)
         })?;
         // Who reads no more has seen enough.
         let _ = writeln!(
@@ -44,7 +44,7 @@ pub fn run(replace: &Replace) -> Result<(), Refusal> {
 }
 
 fn give_up(directory: &Path) -> io::Result<()> {
-    let mut file = File::create(directory.join(GIVEN_UP_FILE))?;
+    let mut file = File::create(directory.join(REPLACE_MARKER_FILE))?;
     writeln!(
         file,
         "The previous drive is marked as lost. The server may format a replacement here."

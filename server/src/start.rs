@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use basalt_cluster::drives::{self, Drive, unmounted};
-use basalt_cluster::format::{Occasion, Refusal as FormationRefusal};
+use basalt_cluster::format::{FormatReason, LayoutMismatch as FormationRefusal};
 use basalt_cluster::peers::config::{Cluster, peer_key, topology_hash};
-use basalt_cluster::shutdown::Ended;
-use basalt_config::error::Refusal;
-use basalt_config::parse::understood;
+use basalt_cluster::shutdown::ExitAction;
+use basalt_config::error::CommandError;
+use basalt_config::parse::parse_or_warn;
 use basalt_config::topology::this_node::{self, Listening};
-use basalt_config::topology::{Place, Topology};
+use basalt_config::topology::{DriveEndpoint, Topology};
 use basalt_config::{confirmation, memory};
 use basalt_engine::Error;
 use basalt_engine::runtime::{Options, StartError};
@@ -20,15 +20,15 @@ use basalt_net::node::NodeIndex;
 use basalt_net::wire::handshake::Versions;
 use basalt_s3::auth::users;
 use basalt_s3::limits::{spool, throttle, timeouts};
-use basalt_settings::Basis;
+use basalt_settings::BaseConfig;
 use sha2::{Digest, Sha256};
 
 use crate::config::{ServerConfig, Settings};
-use crate::node::{self, NodeConfig, Seat, StartFailure};
+use crate::node::{self, DriveSlot, NodeConfig, StartFailure};
 use crate::{banner, credentials};
 
 /// Identifies this node, examines its drives and resolves the root credentials. Logs any warnings.
-pub fn prepare(settings: Settings) -> Result<ServerConfig, Refusal> {
+pub fn prepare(settings: Settings) -> Result<ServerConfig, CommandError> {
     for warning in &settings.warnings {
         tracing::warn!("{warning}");
     }
@@ -41,7 +41,7 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, Refusal> {
     if is_first_start {
         doubts.extend(unmounted::doubt(&paths));
     }
-    for warning in confirmation::weigh(doubts, &settings.confirmed, is_first_start)? {
+    for warning in confirmation::enforce_checks(doubts, &settings.confirmed, is_first_start)? {
         tracing::warn!("{warning}");
     }
     let mut examination = drives::examine(&paths, settings.allow_buffered)?;
@@ -52,7 +52,7 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, Refusal> {
     // Made while the drives are still locked, so that of two first starts only one makes them.
     let credentials = match settings.credentials {
         Some(given) => given,
-        None => credentials::kept_or_made(&paths)?,
+        None => credentials::load_or_generate(&paths)?,
     };
     let cluster = (settings.topology.nodes.len() > 1).then(|| Cluster {
         nodes: settings.topology.nodes.clone(),
@@ -85,7 +85,7 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, Refusal> {
     })
 }
 
-fn this_node(settings: &Settings) -> Result<NodeIndex, Refusal> {
+fn this_node(settings: &Settings) -> Result<NodeIndex, CommandError> {
     if settings.topology.nodes.is_empty() {
         return Ok(NodeIndex(0));
     }
@@ -94,22 +94,22 @@ fn this_node(settings: &Settings) -> Result<NodeIndex, Refusal> {
 }
 
 /// `drives` are those of `this` node, in the topology's order.
-pub fn seats(topology: &Topology, this: NodeIndex, drives: Vec<Drive>) -> Vec<Vec<Seat>> {
+pub fn seats(topology: &Topology, this: NodeIndex, drives: Vec<Drive>) -> Vec<Vec<DriveSlot>> {
     let mut drives = drives.into_iter();
-    let mut seat = |place: &Place| match place.node == this {
-        true => Seat::Here(drives.next().expect("every drive of this node was examined")),
-        false => Seat::There(place.node),
+    let mut seat = |place: &DriveEndpoint| match place.node == this {
+        true => DriveSlot::Here(drives.next().expect("every drive of this node was examined")),
+        false => DriveSlot::There(place.node),
     };
     topology.sets().map(|set| set.iter().map(&mut seat).collect()).collect()
 }
 
 /// Serves until it is told to stop.
-pub fn serve(config: ServerConfig) -> Result<Ended, Refusal> {
+pub fn serve(config: ServerConfig) -> Result<ExitAction, CommandError> {
     // Cores share the processors, if these are fewer.
     let number = |text: &str| text.parse().ok().filter(|cores: &u16| *cores > 0);
-    let cores = understood(&config.environment, "CORES", number)
+    let cores = parse_or_warn(&config.environment, "CORES", number)
         .unwrap_or_else(|| Options::for_this_machine(0).cores);
-    let here = config.sets.iter().flatten().filter(|seat| matches!(seat, Seat::Here(_)));
+    let here = config.sets.iter().flatten().filter(|seat| matches!(seat, DriveSlot::Here(_)));
     let memory = memory::Budget::of(memory::given(&config.environment)?, cores, here.count())?;
     if memory.cores < cores {
         tracing::warn!(
@@ -124,7 +124,7 @@ pub fn serve(config: ServerConfig) -> Result<Ended, Refusal> {
 
 fn node_config(config: &ServerConfig, memory: memory::Budget) -> NodeConfig {
     let set_drives = config.sets.iter().map(Vec::len).collect();
-    let basis = Basis::new(set_drives, config.environment.clone());
+    let basis = BaseConfig::new(set_drives, config.environment.clone());
     NodeConfig {
         sets: config.sets.clone(),
         names: names(&config.topology),
@@ -139,7 +139,7 @@ fn node_config(config: &ServerConfig, memory: memory::Budget) -> NodeConfig {
         connections_bytes: memory.connections_bytes(),
         arena_bytes: memory.arena_bytes,
         index_bytes: memory.index_bytes,
-        settings: server::Settings {
+        settings: server::ServerSettings {
             credentials: users::Credentials::new(
                 &config.credentials.user,
                 &config.credentials.secret,
@@ -151,7 +151,7 @@ fn node_config(config: &ServerConfig, memory: memory::Budget) -> NodeConfig {
             takes_version_2: config.takes_version_2,
             scheme: config.scheme(),
             host_id: host_id(),
-            patience: timeouts::Patience::default(),
+            patience: timeouts::ConnectionTimeouts::default(),
             request_bytes: memory.request_bytes(),
             spool: spool::Spool::default(),
             throttle: throttle::Throttle::new(
@@ -169,7 +169,7 @@ fn node_config(config: &ServerConfig, memory: memory::Budget) -> NodeConfig {
 }
 
 fn names(topology: &Topology) -> Vec<Vec<String>> {
-    let of_set = |set: &[Place]| set.iter().map(|place| topology.name(place)).collect();
+    let of_set = |set: &[DriveEndpoint]| set.iter().map(|place| topology.name(place)).collect();
     topology.sets().map(of_set).collect()
 }
 
@@ -179,41 +179,41 @@ fn host_id() -> String {
     Sha256::digest(name).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn refusal_of(failure: StartFailure) -> Refusal {
+fn refusal_of(failure: StartFailure) -> CommandError {
     let cause = failure.to_string();
     match failure {
         StartFailure::Cores(StartError::Refused(limit)) => {
-            Refusal::machine("the cores cannot start", limit.reason, limit.remedy)
+            CommandError::machine("the cores cannot start", limit.reason, limit.remedy)
         }
-        StartFailure::Cores(_) => Refusal::machine(
+        StartFailure::Cores(_) => CommandError::machine(
             "the cores cannot start",
             cause,
             "give the process more memory, processors or open files, as the cause says",
         ),
-        StartFailure::Formation(refusal) => Refusal::machine(
+        StartFailure::Formation(refusal) => CommandError::machine(
             "the drives do not match the formatted layout",
             cause,
             formation_remedy(&refusal),
         ),
         StartFailure::Drive { drive, error: Error::Refused { reason, remedy, .. } } => {
-            Refusal::machine(format!("{drive} cannot be formatted"), reason, remedy)
+            CommandError::machine(format!("{drive} cannot be formatted"), reason, remedy)
         }
-        StartFailure::Drive { drive, error } => Refusal::machine(
+        StartFailure::Drive { drive, error } => CommandError::machine(
             format!("{drive} cannot be formatted"),
             error.to_string(),
             "check the drive and its file system (see dmesg for device errors)",
         ),
-        StartFailure::Address { address, .. } => Refusal::machine(
+        StartFailure::Address { address, .. } => CommandError::machine(
             format!("cannot serve on {address}"),
             cause,
             "stop the process that uses the port, or choose another address with --address",
         ),
-        StartFailure::CoreFailed(_) => Refusal::machine(
+        StartFailure::CoreFailed(_) => CommandError::machine(
             "the node stopped unexpectedly",
             cause,
             "this is a defect: start it again, and report the log lines before this one",
         ),
-        StartFailure::Signals(_) => Refusal::machine(
+        StartFailure::Signals(_) => CommandError::machine(
             "the node cannot start",
             cause,
             "check the limits of the process (ulimit -a)",
@@ -223,11 +223,11 @@ fn refusal_of(failure: StartFailure) -> Refusal {
 
 fn formation_remedy(refusal: &FormationRefusal) -> &'static str {
     match refusal {
-        FormationRefusal::NotAllBlank { occasion: Occasion::FirstStart, .. } => {
+        FormationRefusal::NotAllBlank { occasion: FormatReason::FirstStart, .. } => {
             "fix that drive. If the drives were in use before, keep their contents: the server \
              assumes a first start only because none of them can be read"
         }
-        FormationRefusal::NotAllBlank { occasion: Occasion::NewPool, .. } => {
+        FormationRefusal::NotAllBlank { occasion: FormatReason::NewPool, .. } => {
             "name unused drives for the new pool, or start without the pool"
         }
         FormationRefusal::OtherSeat { .. } => {

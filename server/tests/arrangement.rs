@@ -2,7 +2,7 @@
 //! contents.
 
 use basalt_cluster::format::arrangement::{Move, moves};
-use basalt_cluster::format::{Found, Identity};
+use basalt_cluster::format::{Identity, LocationContents};
 use basalt_engine::request::{Member, SetMap};
 use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{DeploymentId, DriveId, DriveIndex, Epoch, SetIndex};
@@ -22,15 +22,16 @@ fn identity(number: u8) -> Identity {
     }
 }
 
-fn drive(number: u8) -> Found {
-    Found::Ours(identity(number))
+fn drive(number: u8) -> LocationContents {
+    LocationContents::Ours(identity(number))
 }
 
 /// For each seat, the number of the path that serves it.
-fn paths(found: &[Found]) -> Vec<usize> {
+fn paths(found: &[LocationContents]) -> Vec<usize> {
     let number =
         |(set, position): (SetIndex, DriveIndex)| usize::from(set.0) * 2 + usize::from(position.0);
-    let sets: Vec<Vec<Found>> = found.chunks(2).map(<[Found]>::to_vec).collect();
+    let sets: Vec<Vec<LocationContents>> =
+        found.chunks(2).map(<[LocationContents]>::to_vec).collect();
     let mut paths: Vec<usize> = (0..found.len()).collect();
     for Move { from, to, .. } in moves(&sets) {
         paths[number(to)] = number(from);
@@ -40,15 +41,20 @@ fn paths(found: &[Found]) -> Vec<usize> {
 
 #[test]
 fn every_drive_of_the_node_gets_its_seat_and_every_seat_one_path() {
-    let others = [Found::Blank, Found::Unusable("gone".to_owned()), Found::Unreached];
-    let kinds: Vec<Found> = (0..4).map(drive).chain(others).collect();
+    let others = [
+        LocationContents::Blank,
+        LocationContents::Unusable("gone".to_owned()),
+        LocationContents::Unreached,
+    ];
+    let kinds: Vec<LocationContents> = (0..4).map(drive).chain(others).collect();
     for case in 0..7usize.pow(4) {
-        let found: Vec<Found> = (0..4).map(|at| kinds[case / 7usize.pow(at) % 7].clone()).collect();
+        let found: Vec<LocationContents> =
+            (0..4).map(|at| kinds[case / 7usize.pow(at) % 7].clone()).collect();
         let paths = paths(&found);
         assert!((0..4).all(|path| paths.contains(&path)), "{paths:?} of {found:?}");
         for (seat, path) in paths.into_iter().enumerate() {
             let own = drive(seat as u8);
-            if found[seat] == Found::Unreached || found[seat] == own {
+            if found[seat] == LocationContents::Unreached || found[seat] == own {
                 assert_eq!(path, seat, "{found:?}");
             } else if found.contains(&own) {
                 assert_eq!(found[path], own, "{found:?}");
@@ -61,20 +67,21 @@ fn every_drive_of_the_node_gets_its_seat_and_every_seat_one_path() {
 fn a_replacement_wins_over_the_drive_that_it_replaced() {
     let mut new = Identity { drive: DriveId(9), ..identity(0) };
     (new.map.epoch, new.map.drives[0].drive) = (Epoch(2), DriveId(9));
-    assert_eq!(paths(&[drive(0), drive(1), Found::Ours(new), drive(3)]), [2, 1, 0, 3]);
+    assert_eq!(paths(&[drive(0), drive(1), LocationContents::Ours(new), drive(3)]), [2, 1, 0, 3]);
 }
 
 #[test]
 fn a_drive_of_another_deployment_claims_no_seat() {
-    let foreign =
-        |number| Found::Ours(Identity { deployment: DeploymentId(2), ..identity(number) });
-    assert_eq!(paths(&[Found::Blank, foreign(0), drive(2), drive(3)]), [0, 1, 2, 3]);
+    let foreign = |number| {
+        LocationContents::Ours(Identity { deployment: DeploymentId(2), ..identity(number) })
+    };
+    assert_eq!(paths(&[LocationContents::Blank, foreign(0), drive(2), drive(3)]), [0, 1, 2, 3]);
     assert_eq!(paths(&[foreign(0), drive(0), drive(2), drive(3)]), [1, 0, 2, 3]);
 }
 
 #[test]
 fn a_command_line_that_describes_other_sets_is_left_to_be_refused() {
-    let blank = || Found::Blank;
+    let blank = || LocationContents::Blank;
     let new_pool_first = [blank(), blank(), drive(2), drive(3), drive(0), drive(1)];
     assert_eq!(paths(&new_pool_first), [0, 1, 2, 3, 4, 5]);
     assert_eq!(moves(&[vec![drive(1), drive(0), drive(2), drive(3)]]), []);

@@ -16,11 +16,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use basalt_engine::drive_key::{DriveKey, veiled_keys};
 use basalt_engine::superblock::MAGIC;
 use basalt_engine::units::{BLOCK_BYTES, Key};
-use basalt_engine::veil::{Veil, veiled_keys};
 use basalt_store::wrapping::WrappingKeys;
-use basalt_wire::admin::encryption::seal;
+use basalt_wire::admin::encryption::encrypt_admin_body;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use rustix::fs::{SeekFrom, seek};
@@ -88,7 +88,7 @@ fn lifted(bytes: &[u8], key: &Key) -> Vec<Vec<u8>> {
     });
     let covered = places.filter_map(|place| bytes.get(place));
     covered
-        .flat_map(|covered| veils.iter().filter_map(|veil| Veil(*veil).lift(key, covered)))
+        .flat_map(|covered| veils.iter().filter_map(|veil| DriveKey(*veil).lift(key, covered)))
         .collect()
 }
 
@@ -118,7 +118,8 @@ fn check(former: &[u8; 32], before: &Variables, change: &Variables, after: &Vari
     let client = Client { address: format!("127.0.0.1:{port}") };
     let encrypts = before.iter().any(|(name, _)| *name == "MINIO_KMS_SECRET_KEY");
     let running = serve(place, &client, before);
-    let user = seal(SECRET, br#"{"secretKey":"the secret of alice","status":"enabled"}"#);
+    let user =
+        encrypt_admin_body(SECRET, br#"{"secretKey":"the secret of alice","status":"enabled"}"#);
     client.put("/minio/admin/v3/add-user?accessKey=alice", &user);
     if encrypts {
         client.put("/bucket", &[]);

@@ -11,9 +11,9 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Epoch, Slot};
 use basalt_net::exchange::{Exchange, Parts, Step};
 use basalt_net::lookup::{self, Lookup};
-use basalt_net::loss::{Census, Newest, Suspicion};
-use basalt_net::proposer::{self, Ended, Proposal};
-use basalt_net::reader::Reading;
+use basalt_net::loss::{NewestRecord, ShardCensus, SuspectedLoss};
+use basalt_net::proposer::{self, Proposal, ProposalError};
+use basalt_net::reader::QuorumRead;
 use basalt_net::update::{self, Update};
 
 use super::message::hasher;
@@ -43,15 +43,15 @@ pub(crate) enum Stage {
         slot: Slot,
     },
     /// What is the newest record? All drives are asked.
-    Surveying(Reading),
+    Surveying(QuorumRead),
     /// How many of its shards are left?
     Counting {
-        newest: Newest,
-        census: Census,
+        newest: NewestRecord,
+        census: ShardCensus,
     },
     /// Has a record decided whose payload is gone.
     Deciding {
-        newest: Newest,
+        newest: NewestRecord,
         proposal: Box<Proposal>,
     },
     Ended,
@@ -95,7 +95,7 @@ pub(crate) struct Client {
     pub(crate) floor: Floor,
     pub(crate) replacing: Replacing,
     /// What seems to be lost.
-    pub(crate) suspicion: Option<Suspicion>,
+    pub(crate) suspicion: Option<SuspectedLoss>,
 }
 
 /// What a machine came to.
@@ -111,18 +111,18 @@ pub(crate) enum Came {
     Taught(bool),
     Checked(bool),
     /// The newest record, where all drives told theirs.
-    Surveyed(Option<Newest>),
+    Surveyed(Option<NewestRecord>),
     /// Whether too few of its shards are left, where all drives told theirs.
-    Counted(Newest, Option<bool>),
-    Decided(Newest, proposer::Outcome),
+    Counted(NewestRecord, Option<bool>),
+    Decided(NewestRecord, proposer::Outcome),
 }
 
 impl Came {
     /// What can be seen of it from outside, whichever drives took part.
     pub(crate) fn summary(&self) -> Option<String> {
-        let ended = |ended: &Ended| match ended {
-            Ended::OtherMap(map) => format!("OtherMap({})", map.epoch.0),
-            Ended::NewerMapAt(_) => "NewerMapAt".to_owned(),
+        let ended = |ended: &ProposalError| match ended {
+            ProposalError::OtherMap(map) => format!("OtherMap({})", map.epoch.0),
+            ProposalError::NewerMapAt(_) => "NewerMapAt".to_owned(),
             other => format!("{other:?}"),
         };
         Some(match self {
@@ -210,13 +210,15 @@ impl Client {
                 Input::Reply(drive, Reply::Digest(digest)) => {
                     reading.add(drive, digest);
                     match reading.answered() == members {
-                        true => Step::Done(Came::Surveyed(Newest::of(reading, members, epoch))),
+                        true => {
+                            Step::Done(Came::Surveyed(NewestRecord::of(reading, members, epoch)))
+                        }
                         false => Step::Wait,
                     }
                 }
                 Input::Deadline => {
                     let heard = if silence_is_loss { reading.answered() } else { members };
-                    Step::Done(Came::Surveyed(Newest::of(reading, heard, epoch)))
+                    Step::Done(Came::Surveyed(NewestRecord::of(reading, heard, epoch)))
                 }
                 _ => Step::Done(Came::Surveyed(None)),
             },

@@ -281,7 +281,7 @@ impl Drive {
         let result = change(&mut self.state);
         if self.state != before {
             // As the index of a drive has it.
-            assert_eq!(self.state.broken_rule(&before), None, "{:?}", self.state);
+            assert_eq!(self.state.violated_invariant(&before), None, "{:?}", self.state);
             self.durable = self.state.clone();
             self.superseded.note(&key(), superseded::before(&before), Some(&self.state));
         }

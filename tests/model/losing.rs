@@ -6,9 +6,9 @@ use basalt_engine::record::Kind;
 use basalt_engine::request::{Certificate, Request};
 use basalt_engine::subset::DriveSet;
 use basalt_net::exchange::Step;
-use basalt_net::loss::{Census, Newest, Suspicion};
+use basalt_net::loss::{NewestRecord, ShardCensus, SuspectedLoss};
 use basalt_net::proposer::{self, Proposal, Value};
-use basalt_net::reader::Reading;
+use basalt_net::reader::QuorumRead;
 use basalt_net::update::{Outcome, Update};
 
 use super::atlas::Move;
@@ -26,7 +26,7 @@ impl Steps<'_> {
         self.stop_listening(&mut world, at);
         let went = atlas.begin(from, ("survey", world.lost), |mut client| {
             let voting = atlas.rules.voting(&atlas.map(world.lost, client.epoch));
-            client.stage = Stage::Surveying(Reading::new(atlas.rules.quorums, voting));
+            client.stage = Stage::Surveying(QuorumRead::new(atlas.rules.quorums, voting));
             let request = |drive| (drive, Request::Digest { key: key(), payload: false });
             let requests = DriveSet::all(atlas.rules.drives).iter().map(request).collect();
             (client, Step::Send(requests))
@@ -39,7 +39,7 @@ impl Steps<'_> {
         mut world: World,
         at: usize,
         from: Move,
-        newest: Option<&Newest>,
+        newest: Option<&NewestRecord>,
         trace: Trace,
     ) {
         let Some(newest) = newest.filter(|newest| newest.head.1.kind() == Kind::Data) else {
@@ -50,7 +50,8 @@ impl Steps<'_> {
         let went = atlas.begin(from, "count", |mut client| {
             let layouts: Vec<_> = newest.head.1.payloads().collect();
             let payloads: Vec<_> = layouts.iter().map(|layout| layout.payload).collect();
-            client.stage = Stage::Counting { newest: newest.clone(), census: Census::of(layouts) };
+            client.stage =
+                Stage::Counting { newest: newest.clone(), census: ShardCensus::of(layouts) };
             let request = |drive| (drive, Request::Holds { payloads: payloads.clone() });
             let requests = DriveSet::all(atlas.rules.drives).iter().map(request).collect();
             (client, Step::Send(requests))
@@ -64,12 +65,12 @@ impl Steps<'_> {
         mut world: World,
         at: usize,
         from: Move,
-        newest: &Newest,
+        newest: &NewestRecord,
         trace: Trace,
     ) {
         let atlas = self.atlas;
         let kept = atlas.kept(from.client);
-        let now = Suspicion::of(&newest.head, kept.client.epoch);
+        let now = SuspectedLoss::of(&newest.head, kept.client.epoch);
         let certain = kept.client.suspicion.is_some_and(|known| known.is_certain(&now));
         if !certain {
             if kept.client.epoch >= RENEWED {
@@ -100,7 +101,7 @@ impl Steps<'_> {
         mut world: World,
         at: usize,
         from: Move,
-        newest: &Newest,
+        newest: &NewestRecord,
         outcome: &proposer::Outcome,
         mut trace: Trace,
     ) {
@@ -114,7 +115,14 @@ impl Steps<'_> {
         self.declare(world, at, from, newest, trace);
     }
 
-    fn declare(&mut self, world: World, at: usize, from: Move, newest: &Newest, trace: Trace) {
+    fn declare(
+        &mut self,
+        world: World,
+        at: usize,
+        from: Move,
+        newest: &NewestRecord,
+        trace: Trace,
+    ) {
         let atlas = self.atlas;
         let lost = operation(&newest.head.1);
         let went = atlas.begin(from, ("declare", world.lost), |mut client| {

@@ -19,12 +19,12 @@ use basalt_engine::sim::{SimRuntime, Simulation};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Ballot, DriveIndex, Epoch, OperationId, SetIndex, Slot};
 use basalt_net::exchange::{Exchange, Step};
-use basalt_net::lookup::{Found, Lookup};
+use basalt_net::lookup::{FoundHead, Lookup};
 use basalt_net::mailbox::Replies;
-use basalt_net::proposer::{Ended, Ground, Proposal, Value};
+use basalt_net::proposer::{Proposal, ProposalContext, ProposalError, Value};
 use basalt_net::quorum::Quorums;
 use basalt_net::reader::Head;
-use basalt_net::update::{Outcome, Update, Wish};
+use basalt_net::update::{Outcome, Update, WriteIntent};
 use futures_util::future::{join_all, select};
 
 use super::rules::{Judge, always, bare, if_absent, if_live, key, operation};
@@ -142,9 +142,9 @@ impl World {
         if self.makes(Mistake::NoBridges) { turned(generation) } else { generation }
     }
 
-    fn ground(&self) -> Ground {
+    fn ground(&self) -> ProposalContext {
         let generation = self.generation.get();
-        Ground {
+        ProposalContext {
             set: SetIndex(0),
             quorums: self.quorums,
             voting: DriveSet::all(self.quorums.drives),
@@ -227,7 +227,7 @@ impl World {
         self.demand(log.iter().flatten().all(|(_, other)| *other != record), || {
             format!("I2: {record:?} is decided again")
         });
-        self.demand(plan(operation(&record)).1(last) == Wish::Write, || {
+        self.demand(plan(operation(&record)).1(last) == WriteIntent::Write, || {
             format!("I6: {slot:?} follows {last:?} against its condition")
         });
         log.push(Some((slot, record)));
@@ -289,7 +289,7 @@ impl World {
     }
 
     /// Reads the key, and judges what is found.
-    async fn look(self: &Rc<Self>) -> Option<Found> {
+    async fn look(self: &Rc<Self>) -> Option<FoundHead> {
         let floor = self.log.borrow().len() - 1;
         let mut lookup = Lookup::of_all(self.ground(), key());
         let found = self.run(&mut lookup).await.ok()?;
@@ -312,7 +312,7 @@ impl World {
         }
     }
 
-    async fn write(self: &Rc<Self>, operation: u8, mut found: Found) {
+    async fn write(self: &Rc<Self>, operation: u8, mut found: FoundHead) {
         let ((kind, judge), ground) = (plan(operation), self.ground());
         if self.makes(Mistake::WriteAfterOldRead) {
             found.generation = ground.generation;
@@ -339,7 +339,7 @@ impl World {
     }
 
     /// Settles the head that was found.
-    async fn teach(self: &Rc<Self>, found: Found) {
+    async fn teach(self: &Rc<Self>, found: FoundHead) {
         let (Some(head), ground) = (found.head, self.ground()) else { return };
         if has_expired(found.generation, ground.generation)
             && !self.makes(Mistake::TeachingAfterOldRead)
@@ -429,7 +429,7 @@ impl World {
     /// Answers whether no slot needs a bridge any more.
     async fn bridge(self: &Rc<Self>) -> bool {
         assert!(is_turning(self.generation.get()));
-        let Some(Found { head, .. }) = self.look().await else { return false };
+        let Some(FoundHead { head, .. }) = self.look().await else { return false };
         let next = generation::next(&key(), head.as_ref(), self.generation.get());
         let own = Value {
             record: generation::bridge(OperationId(self.runtime.random_u128()), next.slot, None),
@@ -444,6 +444,6 @@ impl World {
             false,
         );
         !next.needs_bridge
-            || matches!(self.run(&mut proposal).await, Ok(()) | Err(Ended::Passed(..)))
+            || matches!(self.run(&mut proposal).await, Ok(()) | Err(ProposalError::Passed(..)))
     }
 }

@@ -11,7 +11,7 @@ use basalt_engine::units::{
 use basalt_net::loss;
 use basalt_net::quorum::Quorums;
 use basalt_net::reader::Head;
-use basalt_net::update::Wish;
+use basalt_net::update::WriteIntent;
 use bytes::Bytes;
 
 use super::drive::{ADMITTED, JOINED};
@@ -20,7 +20,7 @@ use super::drive::{ADMITTED, JOINED};
 pub(crate) const DRIVES_MAX: usize = 6;
 pub(crate) const CLIENTS_MAX: usize = 4;
 
-pub(crate) type Judge = fn(Option<&Head>) -> Wish;
+pub(crate) type Judge = fn(Option<&Head>) -> WriteIntent;
 
 /// One configuration.
 #[derive(Clone)]
@@ -158,9 +158,9 @@ fn live(head: Option<&Head>) -> bool {
 pub(crate) const LOST: u8 = 3;
 
 /// Follows the record of this operation only.
-fn after<const OPERATION: u8>(head: Option<&Head>) -> Wish {
+fn after<const OPERATION: u8>(head: Option<&Head>) -> WriteIntent {
     let slot = head.map_or(Slot::default(), |(slot, _)| *slot);
-    loss::wish(OperationId(OPERATION.into()), slot, head)
+    loss::loss_write_intent(OperationId(OPERATION.into()), slot, head)
 }
 
 pub(crate) fn after_lost(operation: u8) -> Judge {
@@ -168,16 +168,16 @@ pub(crate) fn after_lost(operation: u8) -> Judge {
 }
 
 /// A PUT.
-pub(crate) fn always(_: Option<&Head>) -> Wish {
-    Wish::Write
+pub(crate) fn always(_: Option<&Head>) -> WriteIntent {
+    WriteIntent::Write
 }
 
 /// A PUT with If-None-Match: *.
-pub(crate) fn if_absent(head: Option<&Head>) -> Wish {
-    if live(head) { Wish::Refuse } else { Wish::Write }
+pub(crate) fn if_absent(head: Option<&Head>) -> WriteIntent {
+    if live(head) { WriteIntent::Refuse } else { WriteIntent::Write }
 }
 
 /// A DELETE.
-pub(crate) fn if_live(head: Option<&Head>) -> Wish {
-    if live(head) { Wish::Write } else { Wish::Nothing }
+pub(crate) fn if_live(head: Option<&Head>) -> WriteIntent {
+    if live(head) { WriteIntent::Write } else { WriteIntent::Nothing }
 }

@@ -4,7 +4,7 @@ use basalt_engine::record::{Kind, Record};
 use basalt_engine::units::OperationId;
 use basalt_net::loss::lost_record;
 use basalt_net::quorum::Quorums;
-use basalt_net::update::Wish;
+use basalt_net::update::WriteIntent;
 
 use super::rules::{
     Judge, LOST, Mistakes, Plan, Rules, always, bare, co_staged, if_absent, if_live,
@@ -134,7 +134,7 @@ pub(crate) fn everything(draw: &mut Draw, order: u64) -> Rules {
     let records = (0..3)
         .map(|operation| match rules.clients.get(usize::from(operation).wrapping_sub(1)) {
             // Who writes only where something is live deletes it.
-            Some(Plan::Write { judge, .. }) if judge(None) == Wish::Nothing => {
+            Some(Plan::Write { judge, .. }) if judge(None) == WriteIntent::Nothing => {
                 bare(operation, Kind::Tombstone)
             }
             _ if copies > 0 => co_staged(operation, copies),

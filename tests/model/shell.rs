@@ -8,8 +8,8 @@ use basalt_engine::request::{Certificate, Request};
 use basalt_engine::subset::{DriveSet, Member as _};
 use basalt_engine::units::{DriveIndex, Epoch, SetIndex, Slot};
 use basalt_net::exchange::Step;
-use basalt_net::lookup::{Found, Lookup};
-use basalt_net::proposer::{Ended, Ground, Value, copy_for};
+use basalt_net::lookup::{FoundHead, Lookup};
+use basalt_net::proposer::{ProposalContext, ProposalError, Value, copy_for};
 use basalt_net::quorum::Quorums;
 use basalt_net::reader::Head;
 use basalt_net::update::{Outcome, Update};
@@ -28,10 +28,10 @@ use super::world::{Sent, World};
 const MACHINES_MAX: u8 = 8;
 
 impl Atlas<'_> {
-    pub(crate) fn ground(&self, world: &World, client: &mut Client) -> Ground {
+    pub(crate) fn ground(&self, world: &World, client: &mut Client) -> ProposalContext {
         client.begun += 1;
         let map = self.map(world.lost, client.epoch);
-        Ground {
+        ProposalContext {
             set: SetIndex(0),
             quorums: self.rules.quorums,
             voting: self.rules.voting(&map),
@@ -63,7 +63,7 @@ impl Steps<'_> {
                     .last()
                     .map(|(slot, operation)| (slot, rules.records[usize::from(operation)].clone()));
                 let answered = DriveSet::all(rules.drives);
-                let found = Found { head, generation: 1, answered };
+                let found = FoundHead { head, generation: 1, answered };
                 self.update(world, at, from, &found, trace);
             }
             Plan::Read => {
@@ -129,7 +129,7 @@ impl Steps<'_> {
         }
     }
 
-    fn update(&mut self, world: World, at: usize, from: Move, found: &Found, trace: Trace) {
+    fn update(&mut self, world: World, at: usize, from: Move, found: &FoundHead, trace: Trace) {
         let atlas = self.atlas;
         let Plan::Write { operation, judge, .. } = atlas.rules.clients[at] else {
             unreachable!("only writers update")
@@ -273,7 +273,7 @@ impl Steps<'_> {
         mut world: World,
         at: usize,
         from: Move,
-        outcome: &Result<Found, Ended>,
+        outcome: &Result<FoundHead, ProposalError>,
         mut trace: Trace,
     ) {
         let kept = self.atlas.kept(from.client);
@@ -284,7 +284,7 @@ impl Steps<'_> {
         }
         let found = match outcome {
             Ok(found) => found,
-            Err(Ended::PayloadOutOfReach) if kept.client.replacing != Replacing::No => {
+            Err(ProposalError::PayloadOutOfReach) if kept.client.replacing != Replacing::No => {
                 return self.survey(world, at, from, trace);
             }
             Err(ended) => return self.take_newer_map(world, at, from, ended, trace),
@@ -407,11 +407,18 @@ impl Steps<'_> {
     }
 
     /// A write whose outcome is open goes on in its slot.
-    fn resume(&mut self, mut world: World, at: usize, from: Move, ended: &Ended, trace: Trace) {
+    fn resume(
+        &mut self,
+        mut world: World,
+        at: usize,
+        from: Move,
+        ended: &ProposalError,
+        trace: Trace,
+    ) {
         let atlas = self.atlas;
         let (epoch, begun) =
             atlas.with_kept(from.client, |kept| (kept.client.epoch, kept.client.begun));
-        if begun == MACHINES_MAX || *ended == Ended::NewerEpoch {
+        if begun == MACHINES_MAX || *ended == ProposalError::NewerEpoch {
             return;
         }
         let epoch = epoch.max(self.newer_map(&world, ended));
@@ -470,13 +477,20 @@ impl Steps<'_> {
             .decided
             .in_slot(before)
             .map(|operation| (before, rules.records[usize::from(operation)].clone()));
-        if judge(head.as_ref()) != basalt_net::update::Wish::Write {
+        if judge(head.as_ref()) != basalt_net::update::WriteIntent::Write {
             world.violated(|| format!("I6: written in {slot:?} against its condition"));
         }
     }
 
-    fn take_newer_map(&mut self, world: World, at: usize, from: Move, ended: &Ended, trace: Trace) {
-        if *ended == Ended::NewerEpoch {
+    fn take_newer_map(
+        &mut self,
+        world: World,
+        at: usize,
+        from: Move,
+        ended: &ProposalError,
+        trace: Trace,
+    ) {
+        if *ended == ProposalError::NewerEpoch {
             return self.install(world, at, from, trace);
         }
         let kept = self.atlas.kept(from.client);
@@ -489,10 +503,10 @@ impl Steps<'_> {
         self.look(world, at, from, trace);
     }
     /// The epoch of the map that ended a machine, if one did.
-    fn newer_map(&self, world: &World, ended: &Ended) -> Epoch {
+    fn newer_map(&self, world: &World, ended: &ProposalError) -> Epoch {
         match ended {
-            Ended::OtherMap(map) => map.epoch,
-            Ended::NewerMapAt(drive) => {
+            ProposalError::OtherMap(map) => map.epoch,
+            ProposalError::NewerMapAt(drive) => {
                 let place = world.drives[usize::from(drive.0)].place;
                 self.atlas.at(place, |place| place.drive.epoch)
             }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
-use basalt_store::{Condition, Deletion, Error, Exempt, Versioning};
+use basalt_store::{Condition, Deletion, Error, Versioning, VersioningExclusions};
 use basalt_tests::world::fleet;
 use basalt_tests::world::story::{BUCKET, Setting, Story, tell};
 use bytes::Bytes;
@@ -85,7 +85,7 @@ fn versions_are_made_and_removed_meanwhile() {
         let (store, key) = (story.store(), Bytes::from_static(b"key"));
         if store.bucket(BUCKET).await.map_err(shown)?.versioning != Versioning::Enabled {
             store
-                .set_versioning(BUCKET, Versioning::Enabled, Exempt::default())
+                .set_versioning(BUCKET, Versioning::Enabled, VersioningExclusions::default())
                 .await
                 .map_err(shown)?;
         }
@@ -94,7 +94,7 @@ fn versions_are_made_and_removed_meanwhile() {
                 key: key.clone(),
                 version,
                 condition: Condition::None,
-                may_govern: false,
+                may_bypass_governance: false,
             };
             store.delete(BUCKET, &deletion).await.map_err(shown)
         };

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_cluster::workers::healing::Healer;
-use basalt_cluster::workers::maintenance::Seats;
+use basalt_cluster::workers::maintenance::SetPositions;
 use basalt_engine::drive::Drive;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::sim::{Latency, SimDisk, SimRuntime, SimStorage};
@@ -151,7 +151,7 @@ fn full_drives_come_to_rest_and_are_made_whole_when_there_is_room() {
         }
         node.pass(60 * SECOND).await;
         let mut healer =
-            Healer::new(node.store().for_records(), SetIndex(0), Seats::all_here(DRIVES));
+            Healer::new(node.store().for_records(), SetIndex(0), SetPositions::all_here(DRIVES));
         let mut looks = Vec::new();
         for _ in 0..10 {
             node.pass(5 * SECOND).await;

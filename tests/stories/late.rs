@@ -11,8 +11,8 @@ use basalt_engine::request::{Member, Reply, Request};
 use basalt_engine::units::{DriveIndex, Keyspace, PayloadId, SetIndex};
 use basalt_store::error::SourceError;
 use basalt_store::{
-    Checksum, Condition, Deletion, Error, Exempt, NewUpload, Put, Source, StorageClass, Sums,
-    Versioning,
+    BodyDigests, Checksum, Condition, Deletion, Error, NewUpload, Put, Source, StorageClass,
+    Versioning, VersioningExclusions,
 };
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::node::Growth;
@@ -73,9 +73,9 @@ fn overtaken_by_a_move(writes: bool) -> Option<Error> {
         story.pass(10 * SECOND).await;
         let (store, mover) = (story.store(), story.store().for_records());
         mover.begin_moves().await.expect("it begins");
-        let opening = mover.present_assignment().await.expect("it is read");
+        let opening = mover.current_assignment().await.expect("it is read");
         mover.open_move(&opening, &opening.moves()[0]).await.expect("it opens");
-        let open = mover.present_assignment().await.expect("it is read");
+        let open = mover.current_assignment().await.expect("it is read");
         let name = names.find(|name| store.place(BUCKET, name.as_bytes()).set != SET);
         let name = name.expect("one of them moves");
 
@@ -95,7 +95,7 @@ fn overtaken_by_a_move(writes: bool) -> Option<Error> {
         story.pass(SECOND / 100).await;
         deaf.drives.take();
         mover.move_logs(&open.moves()[0], |_| ()).await.expect("they move");
-        while mover.follow_logs(SET, |_| ()).await.expect("payload follows").seals > 0 {}
+        while mover.rebalance_payloads(SET, |_| ()).await.expect("payload follows").seals > 0 {}
 
         let error = request.await;
         assert_eq!(story.read(&name, 1, 100).await, Ok(()));
@@ -125,8 +125,12 @@ fn a_drive_that_is_full_of_outdated_shards_is_filled_again() {
         assert!(count > 20, "{count}");
         let delete = async |number: usize| {
             let key = Bytes::from(number.to_string());
-            let deletion =
-                Deletion { key, version: None, condition: Condition::None, may_govern: false };
+            let deletion = Deletion {
+                key,
+                version: None,
+                condition: Condition::None,
+                may_bypass_governance: false,
+            };
             story.store().delete(BUCKET, &deletion).await.expect("it is deleted");
         };
         let kept = count * 3 / 4;
@@ -162,7 +166,7 @@ impl Source for Slow<'_> {
         self.1.next().await
     }
 
-    fn finish(&mut self, sums: &Sums) -> Result<Vec<Checksum>, SourceError> {
+    fn finish(&mut self, sums: &BodyDigests) -> Result<Vec<Checksum>, SourceError> {
         self.1.finish(sums)
     }
 }
@@ -178,7 +182,7 @@ fn a_body_may_outlast_turns_of_which_its_core_does_not_hear() {
         assert_eq!(put().await, None);
         let id = idle.create_upload(BUCKET, &key, NewUpload::default()).await.expect("it begins");
         assert_eq!(idle.put_part(BUCKET, &key, &id, 1, 20_000, &mut body()).await.err(), None);
-        idle.set_versioning(BUCKET, Versioning::Enabled, Exempt::default())
+        idle.set_versioning(BUCKET, Versioning::Enabled, VersioningExclusions::default())
             .await
             .expect("it is set");
         assert_eq!(put().await, None);

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::record::GivenId;
+use basalt_engine::record::ExternalVersionId;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::{DriveIndex, SetIndex};
-use basalt_store::rules::lifecycle::{Noncurrent, Rule, Rules};
+use basalt_store::rules::lifecycle::{NoncurrentExpiry, Rule, Rules};
 use basalt_store::rules::replication::{self, TargetId, Targets};
 use basalt_store::{
-    Condition, Deletion, Exempt, ListVersions, ListedVersion, Original, Pass, Versioning,
+    Condition, Deletion, LifecyclePass, ListVersions, ListedVersion, ReplicaOrigin, Versioning,
+    VersioningExclusions,
 };
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::node::Growth;
@@ -66,7 +67,8 @@ fn assert_linear_in<T: 'static>(
         tell(1, Setting { growth, tamper, ..Setting::default() }, async move |story: &Story| {
             story.pass(10 * SECOND).await;
             let store = story.store();
-            let enabled = store.set_versioning(BUCKET, Versioning::Enabled, Exempt::default());
+            let enabled =
+                store.set_versioning(BUCKET, Versioning::Enabled, VersioningExclusions::default());
             enabled.await.expect("versioning is enabled");
             let prepared = Box::pin(prepare(story, versions)).await;
             story.pass(3 * SECOND).await;
@@ -100,7 +102,7 @@ async fn begin_move(story: &Story, versions: u32) -> String {
         story.pass(10 * SECOND).await;
         let mover = story.store().for_records();
         mover.begin_moves().await.expect("it begins");
-        let opening = mover.present_assignment().await.expect("it is read");
+        let opening = mover.current_assignment().await.expect("it is read");
         mover.open_move(&opening, &opening.moves()[0]).await.expect("it opens");
     };
     let mut names = ["a", "b", "c", "d"].into_iter();
@@ -119,9 +121,9 @@ async fn begin_move(story: &Story, versions: u32) -> String {
 fn versions_move_to_a_new_pool() {
     assert_linear((15, 1), begin_move, async |story: &Story, versions, name: String| {
         let mover = story.store().for_records();
-        let open = mover.present_assignment().await.expect("it is read");
+        let open = mover.current_assignment().await.expect("it is read");
         mover.move_logs(&open.moves()[0], |_| ()).await.expect("they move");
-        while mover.follow_logs(SET, |_| ()).await.expect("payload follows").seals > 0 {}
+        while mover.rebalance_payloads(SET, |_| ()).await.expect("payload follows").seals > 0 {}
         assert_eq!(listed(story, &name).await.len() as u32, versions);
         assert_eq!(story.read(&name, 1, 100).await, Ok(()));
     });
@@ -144,9 +146,9 @@ fn versions_are_listed_and_force_deleted_while_they_move() {
 async fn replicate(story: &Story, versions: u32) {
     for number in 0..u64::from(versions) {
         let id = format!("00000000-0000-4000-8000-{number:012}");
-        let id = GivenId::new(id.as_bytes()).expect("a UUID is an id");
+        let id = ExternalVersionId::new(id.as_bytes()).expect("a UUID is an id");
         let (store, key) = (story.store(), Bytes::from_static(b"key"));
-        let original = Original { id, modified_ms: 1000 + number };
+        let original = ReplicaOrigin { id, modified_ms: 1000 + number };
         store.put_marker_replica(BUCKET, &key, original).await.expect("it is stored");
     }
 }
@@ -175,10 +177,11 @@ fn replicas_are_force_deleted() {
 #[test]
 fn replicas_expire() {
     assert_linear((100, 0), replicate, async |story: &Story, _, ()| {
-        let (store, noncurrent) = (story.store(), Some(Noncurrent { days: 0, newer: 1 }));
+        let (store, noncurrent) = (story.store(), Some(NoncurrentExpiry { days: 0, newer: 1 }));
         let rules = Rules(vec![Rule { is_enabled: true, noncurrent, ..Rule::default() }]);
         store.set_rules(BUCKET, Some(&rules)).await.expect("rules are set");
-        let mut pass = Pass::begin(&store, BUCKET).await.expect("it begins").expect("by rules");
+        let mut pass =
+            LifecyclePass::begin(&store, BUCKET).await.expect("it begins").expect("by rules");
         while !pass.step(&async |_, _| ()).await.expect("a page is done").is_last {}
         assert_eq!(listed(story, "key").await.len(), 2);
     });
@@ -217,7 +220,8 @@ fn pending_replication_is_found_and_noted_between_writes() {
             let debts = store.debts(&bucket, &key).await.expect("they are read");
             assert_eq!(debts.iter().map(|debt| debt.size).collect::<Vec<_>>(), [1, 2, 3, 4]);
             for debt in &debts {
-                let sent = store.note_debt((&bucket, &key), debt, (&debt.owed, &none), false);
+                let sent =
+                    store.record_replication((&bucket, &key), debt, (&debt.owed, &none), false);
                 sent.await.expect("it is noted");
             }
         }
@@ -245,7 +249,8 @@ fn parts_of_removed_versions_are_released() {
             for entry in listed(story, "key").await.into_iter().skip(1).step_by(2) {
                 let ListedVersion::Version { object, name, .. } = entry else { unreachable!() };
                 let (version, condition) = (Some(name), Condition::None);
-                let deletion = Deletion { key: object.key, version, condition, may_govern: false };
+                let deletion =
+                    Deletion { key: object.key, version, condition, may_bypass_governance: false };
                 story.store().delete(BUCKET, &deletion).await.expect("it is removed");
             }
             story.pass(100 * SECOND).await;
@@ -260,7 +265,8 @@ fn the_latest_replica_is_current_whichever_core_has_written_or_removed_others() 
     tell(1, Setting { cores: 2, ..Setting::default() }, async |story: &Story| {
         story.pass(10 * SECOND).await;
         let (stores, key) = (story.shared.serving()[0].stores.clone(), Bytes::from_static(b"key"));
-        let enabled = stores[0].set_versioning(BUCKET, Versioning::Enabled, Exempt::default());
+        let enabled =
+            stores[0].set_versioning(BUCKET, Versioning::Enabled, VersioningExclusions::default());
         enabled.await.expect("versioning is enabled");
         let current_ms = async || {
             let is_latest = |entry| match entry {
@@ -272,8 +278,10 @@ fn the_latest_replica_is_current_whichever_core_has_written_or_removed_others() 
         let mut stored = BTreeMap::new();
         for (step, modified_ms) in (0..60).map(|step| (step, 1000 + step as u64 * 37 % 61)) {
             let id = format!("00000000-0000-4000-8000-{step:012}");
-            let original =
-                Original { id: GivenId::new(id.as_bytes()).expect("a UUID"), modified_ms };
+            let original = ReplicaOrigin {
+                id: ExternalVersionId::new(id.as_bytes()).expect("a UUID"),
+                modified_ms,
+            };
             let (store, other) = (&stores[step / 3 % 2], &stores[1 - step / 3 % 2]);
             let put = store.put_marker_replica(BUCKET, &key, original).await.expect("it is stored");
             let again =
@@ -283,7 +291,7 @@ fn the_latest_replica_is_current_whichever_core_has_written_or_removed_others() 
             if step % 4 == 3 {
                 let (_, version) = stored.pop_last().expect("one was just stored");
                 let (key, condition) = (key.clone(), Condition::None);
-                let deletion = Deletion { key, version, condition, may_govern: false };
+                let deletion = Deletion { key, version, condition, may_bypass_governance: false };
                 other.remove_replica(BUCKET, &deletion).await.expect("it is removed");
             }
             assert_eq!(current_ms().await, stored.keys().last().copied(), "step {step}");

@@ -6,7 +6,9 @@ use basalt_engine::generation::has_expired;
 use basalt_engine::seam::Spawn;
 use basalt_engine::units::SetIndex;
 use basalt_store::error::SourceError;
-use basalt_store::{Checksum, Condition, Deletion, NewUpload, Put, Source, StorageClass, Sums};
+use basalt_store::{
+    BodyDigests, Checksum, Condition, Deletion, NewUpload, Put, Source, StorageClass,
+};
 use basalt_tests::world::mailbox::Wire;
 use basalt_tests::world::story::{BUCKET, Setting, Story, tell};
 use bytes::Bytes;
@@ -23,7 +25,7 @@ impl Source for Delaying<'_> {
         Ok(None)
     }
 
-    fn finish(&mut self, _sums: &Sums) -> Result<Vec<Checksum>, SourceError> {
+    fn finish(&mut self, _sums: &BodyDigests) -> Result<Vec<Checksum>, SourceError> {
         let (wire, slow) = (self.0.machine.wires.wire.clone(), 2 * SECOND..SECOND * 21 / 10);
         wire.replace(Wire { slow_ppm: self.1, slow, ..Wire::sound() });
         self.0.world.schedule(Duration::from_micros(1), move || *wire.borrow_mut() = Wire::sound());
@@ -52,7 +54,7 @@ fn write(seed: u64, drives: usize, slow_ppm: u32, earlier_writes: u32) -> bool {
         }
         if earlier_writes > 1 {
             let (key, condition) = (KEY.clone(), Condition::None);
-            let deletion = Deletion { key, version: None, condition, may_govern: false };
+            let deletion = Deletion { key, version: None, condition, may_bypass_governance: false };
             store.delete(BUCKET, &deletion).await.expect("it is deleted");
         }
         let (bucket, key, class) = (BUCKET.to_owned(), KEY.clone(), StorageClass::Standard);

@@ -11,8 +11,8 @@ use basalt_store::error::SourceError;
 use basalt_store::repair::schedule::Schedule;
 use basalt_store::repair::watermark::Watermark;
 use basalt_store::{
-    Checksum, Claims, Condition, Deletion, Error, Exempt, NewUpload, PartName, Put, Source,
-    StorageClass, Sums, VersionName, Versioning,
+    BodyDigests, Checksum, CompletionClaims, Condition, Deletion, Error, NewUpload, PartName, Put,
+    Source, StorageClass, VersionName, Versioning, VersioningExclusions,
 };
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::node::Growth;
@@ -73,7 +73,7 @@ async fn delete(story: &Story, key: &str, version: Option<VersionName>) -> Optio
         key: Bytes::from(key.to_owned()),
         version,
         condition: Condition::None,
-        may_govern: false,
+        may_bypass_governance: false,
     };
     story.store().delete(BUCKET, &deletion).await.expect("it is deleted").version
 }
@@ -84,7 +84,11 @@ async fn is_absent(story: &Story, key: &str) -> bool {
 }
 
 async fn set_versioning(story: &Story, versioning: Versioning) {
-    story.store().set_versioning(BUCKET, versioning, Exempt::default()).await.expect("it is set");
+    story
+        .store()
+        .set_versioning(BUCKET, versioning, VersioningExclusions::default())
+        .await
+        .expect("it is set");
 }
 
 /// An upload with one part.
@@ -231,7 +235,7 @@ impl Source for Late<'_> {
         self.1.next().await
     }
 
-    fn finish(&mut self, sums: &Sums) -> Result<Vec<Checksum>, SourceError> {
+    fn finish(&mut self, sums: &BodyDigests) -> Result<Vec<Checksum>, SourceError> {
         self.1.finish(sums)
     }
 }
@@ -286,7 +290,7 @@ fn a_completion_that_is_repeated_makes_its_object_once() {
         tell(6, Setting { tamper: Some(cut.clone()), ..hurried() }, async move |story: &Story| {
             let (store, key) = (story.store(), Bytes::from_static(b"key"));
             let (id, part) = begin_upload(story, &key).await;
-            let (parts, claims) = ([part], Claims::default());
+            let (parts, claims) = ([part], CompletionClaims::default());
             let complete =
                 || store.complete_upload(BUCKET, &key, &id, &parts, Condition::None, &claims);
             complete().await.expect_err("it is cut off");
@@ -359,7 +363,7 @@ fn no_request_fails_for_a_new_map() {
                         key,
                         version: None,
                         condition: Condition::None,
-                        may_govern: false,
+                        may_bypass_governance: false,
                     };
                     assert_eq!(
                         store.delete(BUCKET, &deletion).await.err(),

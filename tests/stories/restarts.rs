@@ -9,8 +9,8 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::DriveIndex;
 use basalt_store::error::SourceError;
 use basalt_store::{
-    Body, Checksum, Claims, Condition, NewUpload, ObjectInfo, PartName, Put, Source, Span,
-    StorageClass, Sums,
+    Body, BodyDigests, Checksum, CompletionClaims, Condition, NewUpload, ObjectInfo, PartName, Put,
+    Source, Span, StorageClass,
 };
 use basalt_tests::world::fleet;
 use basalt_tests::world::mailbox::{SimHost, Tamper};
@@ -54,7 +54,7 @@ impl<F: AsyncFn(usize)> Source for Interrupted<F> {
         Ok(Some(self.left.split_to(MIB)))
     }
 
-    fn finish(&mut self, _sums: &Sums) -> Result<Vec<Checksum>, SourceError> {
+    fn finish(&mut self, _sums: &BodyDigests) -> Result<Vec<Checksum>, SourceError> {
         Ok(Vec::new())
     }
 }
@@ -64,7 +64,7 @@ async fn put(story: &Story, mib: usize, before: impl AsyncFn(usize)) {
     let bytes = content(mib);
     let mut body = Interrupted { left: bytes.clone(), sent: 0, before };
     let written = story.store().put(put_of(&bytes), &mut body).await;
-    assert_eq!(written.map(|written| written.etag.md5), Ok(Sums::of(&bytes).md5));
+    assert_eq!(written.map(|written| written.etag.md5), Ok(BodyDigests::of(&bytes).md5));
     assert_stored(story, &bytes).await;
 }
 
@@ -231,7 +231,7 @@ fn a_part_survives_two_drives_that_drop_out_in_turn() {
         let part = store.put_part(BUCKET, &KEY, &id, 1, bytes.len() as u64, &mut body).await;
         let etag = part.expect("the part is stored").etag.to_string();
         let parts = [PartName { number: 1, etag, checksums: Vec::new() }];
-        let claims = Claims::default();
+        let claims = CompletionClaims::default();
         let completed = store.complete_upload(BUCKET, &KEY, &id, &parts, Condition::None, &claims);
         assert_eq!(completed.await.err(), None);
     });

@@ -8,9 +8,10 @@ use std::time::Duration;
 use basalt_engine::Error as DriveError;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
-use basalt_store::rules::lifecycle::{Expiration, Rule, Rules, Transition, When};
+use basalt_store::rules::lifecycle::{Expiration, Rule, Rules, Transition, TransitionTime};
 use basalt_store::{
-    Exempt, List, ListUploads, Listed, ListedUpload, NewUpload, Pass, TierSweep, Trip, Versioning,
+    LifecyclePass, List, ListUploads, Listed, ListedUpload, NewUpload, TierRequest, TierSweep,
+    Versioning, VersioningExclusions,
 };
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::node::Growth;
@@ -108,7 +109,8 @@ fn expiry_goes_on_and_returns_to_the_key() {
         let rules = Rules(vec![Rule { is_enabled: true, expiration, ..Rule::default() }]);
         store.set_rules(BUCKET, Some(&rules)).await.expect("rules are set");
         let pass = async || {
-            let mut pass = Pass::begin(&store, BUCKET).await.expect("it begins").expect("by rules");
+            let mut pass =
+                LifecyclePass::begin(&store, BUCKET).await.expect("it begins").expect("by rules");
             while !pass.step(&async |_, _| ()).await.expect("a page is done").is_last {}
         };
         corrupt.keys.replace(Some((Keyspace::Objects, name(7))));
@@ -154,16 +156,16 @@ fn a_rebalance_goes_on_and_returns_to_the_key() {
         story.pass(10 * SECOND).await;
         let mover = story.store().for_records();
         mover.begin_moves().await.expect("it begins");
-        let opening = mover.present_assignment().await.expect("it is read");
+        let opening = mover.current_assignment().await.expect("it is read");
         mover.open_move(&opening, &opening.moves()[0]).await.expect("it opens");
-        let open = mover.present_assignment().await.expect("it is read");
+        let open = mover.current_assignment().await.expect("it is read");
         mover.move_logs(&open.moves()[0], |_| ()).await.expect("they move");
         let has_moved = |name: &String| mover.place(BUCKET, name.as_bytes()).set != SET;
         let moved: Vec<String> = (0..KEYS).map(name).filter(has_moved).collect();
         let follow = async || {
             let (mut ended, mut left) = (0, 0);
             for _ in 0..3 {
-                let followed = mover.follow_logs(SET, |_| ()).await.expect("the walk ends");
+                let followed = mover.rebalance_payloads(SET, |_| ()).await.expect("the walk ends");
                 (ended, left) = (ended + followed.ended, followed.seals - followed.ended);
             }
             (ended as usize, left)
@@ -179,7 +181,8 @@ fn a_rebalance_goes_on_and_returns_to_the_key() {
 fn replication_of_existing_versions_goes_on_and_returns_to_the_key() {
     in_both_ways(Growth::default(), async |story: &Story, corrupt: &Corrupt| {
         let store = story.store();
-        let enabled = store.set_versioning(BUCKET, Versioning::Enabled, Exempt::default());
+        let enabled =
+            store.set_versioning(BUCKET, Versioning::Enabled, VersioningExclusions::default());
         enabled.await.expect("versioning is enabled");
         for number in 0..KEYS {
             story.put(&name(number), 100).await.expect("it is written");
@@ -213,17 +216,17 @@ struct Refusing {
 }
 
 impl Refusing {
-    fn answer(&mut self, trip: Trip) -> Result<Bytes, String> {
+    fn answer(&mut self, trip: TierRequest) -> Result<Bytes, String> {
         match trip {
-            Trip::Check => {}
-            Trip::Send { name, .. } | Trip::Remove { name }
+            TierRequest::Check => {}
+            TierRequest::Send { name, .. } | TierRequest::Remove { name }
                 if *self.refused.get_or_insert(name.clone()) == name =>
             {
                 return Err("access denied".to_owned());
             }
-            Trip::Send { name, bytes, .. } => drop(self.objects.insert(name, bytes)),
-            Trip::Remove { name } => drop(self.objects.remove(&name)),
-            Trip::Fetch { name, span } => {
+            TierRequest::Send { name, bytes, .. } => drop(self.objects.insert(name, bytes)),
+            TierRequest::Remove { name } => drop(self.objects.remove(&name)),
+            TierRequest::Fetch { name, span } => {
                 return Ok(self.objects[&name].slice(span.start as usize..span.end as usize));
             }
         }
@@ -240,7 +243,7 @@ fn transitions_and_the_tier_sweep_go_on_after_an_object_that_the_tier_refuses() 
         let (store, tier) =
             (story.store().for_records(), Rc::new(RefCell::new(Refusing::default())));
         let remote = Rc::clone(&tier);
-        store.carry_with(Rc::new(move |_, trip| {
+        store.set_tier_transport(Rc::new(move |_, trip| {
             std::future::ready(remote.borrow_mut().answer(trip)).boxed_local()
         }));
         for number in 0..OBJECTS {
@@ -249,7 +252,8 @@ fn transitions_and_the_tier_sweep_go_on_after_an_object_that_the_tier_refuses() 
         let pass = async |rule: Rule| {
             let rules = Rules(vec![Rule { is_enabled: true, ..rule }]);
             store.set_rules(BUCKET, Some(&rules)).await.expect("rules are set");
-            let mut pass = Pass::begin(&store, BUCKET).await.expect("it begins").expect("by rules");
+            let mut pass =
+                LifecyclePass::begin(&store, BUCKET).await.expect("it begins").expect("by rules");
             while !pass.step(&async |_, _| ()).await.expect("a page is done").is_last {}
             tier.borrow().objects.len()
         };
@@ -258,7 +262,8 @@ fn transitions_and_the_tier_sweep_go_on_after_an_object_that_the_tier_refuses() 
             while !sweep.step().await.expect("a page is done") {}
             tier.borrow().objects.len()
         };
-        let transition = Some(Transition { when: When::Days(0), tier: "COLD".to_owned() });
+        let transition =
+            Some(Transition { when: TransitionTime::Days(0), tier: "COLD".to_owned() });
         let to_tier = Rule { transition, ..Rule::default() };
         assert_eq!(pass(to_tier.clone()).await, OBJECTS - 1);
         tier.borrow_mut().refused = Some(String::new());

@@ -242,7 +242,7 @@ impl Client {
             key: key.clone(),
             version: None,
             condition: condition.clone(),
-            may_govern: false,
+            may_bypass_governance: false,
         };
         let (start, answer) = self
             .ask(move |store| async move { store.delete(BUCKETS[bucket], &deletion).await })

@@ -5,12 +5,12 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_cluster::format::{Found, Identity};
+use basalt_cluster::format::{Identity, LocationContents};
 use basalt_engine::Error;
 use basalt_engine::drive::Drive;
 use basalt_engine::drive::inspect::Inspection;
-use basalt_engine::format::Stored;
-use basalt_engine::index::Place;
+use basalt_engine::format::StoredLocation;
+use basalt_engine::index::PayloadLocation;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::{Prng, SimDisk, SimRuntime, Simulation};
@@ -127,7 +127,9 @@ async fn story(
 
 /// The watermark of a drive, and the number of sets that it is opened with.
 async fn watermark_of(host: &Rc<SimHost>) -> (SetCount, Watermark) {
-    let Found::Ours(Identity { set, position, sets, .. }) = host.found_here().await else {
+    let LocationContents::Ours(Identity { set, position, sets, .. }) =
+        host.location_contents().await
+    else {
         panic!("it is at rest")
     };
     let read = Request::Digest { key: Watermark::key(position), payload: false };
@@ -152,12 +154,12 @@ async fn rot_payload(runtime: &SimRuntime, prng: &mut Prng, disk: &SimDisk) {
 pub async fn payload_blocks(runtime: &SimRuntime, disk: &SimDisk) -> Result<Vec<u64>, Error> {
     let storage = disk.look(runtime);
     let inspection = Inspection::read(&storage).await?;
-    let blocks = |place: &Place| match place {
-        Place::Stored(Stored::Runs { extents, .. }) => {
+    let blocks = |place: &PayloadLocation| match place {
+        PayloadLocation::Stored(StoredLocation::Runs { extents, .. }) => {
             extents.iter().flat_map(|extent| extent.start.0..extent.end().0).collect()
         }
-        Place::Stored(Stored::Packed { at, .. }) => vec![at.0],
-        Place::Journal { .. } => Vec::new(),
+        PayloadLocation::Stored(StoredLocation::Packed { at, .. }) => vec![at.0],
+        PayloadLocation::Journal { .. } => Vec::new(),
     };
     let payloads = inspection.payloads(None, usize::MAX).await?;
     Ok(payloads.iter().flat_map(|(_, held)| blocks(&held.place)).collect())

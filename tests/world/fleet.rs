@@ -5,7 +5,7 @@ use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_cluster::format::initialize::Ground;
+use basalt_cluster::format::initialize::BootstrapState;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{SimDisk, SimRuntime};
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
@@ -47,7 +47,7 @@ pub struct Fleet {
 pub struct Process {
     pub group: SimRuntime,
     /// What others may do to its drives during a first start.
-    pub ground: RefCell<Ground>,
+    pub ground: RefCell<BootstrapState>,
     /// Its drives, once it has opened them.
     pub hosts: OnceCell<Hosts>,
     /// Whose connections are served while the nodes agree on a start.

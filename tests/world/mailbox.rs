@@ -11,14 +11,14 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_cluster::format::Found;
-use basalt_cluster::supervisor::Host;
+use basalt_cluster::format::LocationContents;
+use basalt_cluster::supervisor::DriveSupervisor;
 use basalt_engine::Error;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Spawn;
 use basalt_engine::sim::SimRuntime;
 use basalt_engine::units::{DriveIndex, SetIndex};
-use basalt_net::mailbox::{Answers, Mailbox, Replies};
+use basalt_net::mailbox::{Mailbox, Replies, ReplySender};
 use basalt_net::node::NodeIndex;
 
 use super::fleet::Fleet;
@@ -30,7 +30,7 @@ use super::witness::Witness;
 /// Between two looks at whether a node is back for which requests are held.
 const HELD_LOOK: Duration = Duration::from_millis(100);
 
-pub type SimHost = Host<SimBay, SimRuntime>;
+pub type SimHost = DriveSupervisor<SimBay, SimRuntime>;
 /// The drives of a node, each with the core that owns it.
 pub type Hosts = Rc<BTreeMap<(SetIndex, DriveIndex), (SimRuntime, Rc<SimHost>)>>;
 
@@ -88,7 +88,7 @@ pub trait Tamper {
         None
     }
     /// What a node that starts takes to be at a seat.
-    fn found(&self, found: Found) -> Found {
+    fn found(&self, found: LocationContents) -> LocationContents {
         found
     }
 }
@@ -150,7 +150,7 @@ impl Mailbox for SimMailbox {
 }
 
 impl SimMailbox {
-    fn hand_out(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>, answers: &Answers) {
+    fn hand_out(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>, answers: &ReplySender) {
         let mut there: BTreeMap<usize, Vec<(DriveIndex, Request)>> = BTreeMap::new();
         for (drive, request) in requests {
             let node = self.wires.fleet.seats.node(set, drive);
@@ -165,7 +165,7 @@ impl SimMailbox {
     }
 
     /// Waits for a node that is away, as long as it may be back in a moment and somebody wants to know.
-    fn hold(self, set: SetIndex, drive: DriveIndex, request: Request, answers: Answers) {
+    fn hold(self, set: SetIndex, drive: DriveIndex, request: Request, answers: ReplySender) {
         let fleet = &self.wires.fleet;
         let node = fleet.seats.node(set, drive);
         let is_held = node != self.here && fleet.network.may_return((self.here, node));
@@ -264,7 +264,7 @@ impl SimMailbox {
         node: usize,
         set: SetIndex,
         requests: Vec<(DriveIndex, Request)>,
-        answers: Answers,
+        answers: ReplySender,
     ) {
         let (wires, peers) = (self.wires.clone(), self.peers.as_ref().expect("it has some"));
         let asks = |(drive, request): &(DriveIndex, Request)| {

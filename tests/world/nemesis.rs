@@ -501,7 +501,7 @@ impl Nemesis {
                 disk.release();
                 disk.make_writable();
                 disk.fail_flushes(0);
-                disk.write_as_told();
+                disk.clear_write_faults();
             }
         }
         self.launch_all();

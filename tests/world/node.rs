@@ -6,13 +6,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_cluster::core_assignment;
-use basalt_cluster::format::{Plan, Refusal, Step};
-use basalt_cluster::supervisor::liveness::Silences;
-use basalt_cluster::supervisor::{Host, Sizes};
-use basalt_cluster::workers::maintenance::{self, Seats};
+use basalt_cluster::format::{LayoutMismatch, Plan, Step};
+use basalt_cluster::supervisor::liveness::StallDetector;
+use basalt_cluster::supervisor::{DriveSupervisor, Sizes};
+use basalt_cluster::workers::maintenance::{self, SetPositions};
 use basalt_cluster::workers::{comparison, eviction, healing, orphans, purge, rebalance, upgrade};
-use basalt_config::pacing::UploadRest;
-use basalt_engine::drive::Pace;
+use basalt_config::pacing::UploadExpiry;
+use basalt_engine::drive::ScrubRate;
 use basalt_engine::request::SetMap;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{SimRuntime, WallSkew};
@@ -20,8 +20,8 @@ use basalt_engine::units::{BlockCount, DriveIndex, SetIndex};
 use basalt_net::cores::{Owner, Owners, cores_among};
 use basalt_net::node::NodeIndex;
 use basalt_net::quorum::Quorums;
-use basalt_net::reach::Reach;
-use basalt_net::wire::handshake::Lane;
+use basalt_net::reachability::Reachability;
+use basalt_net::wire::handshake::ChannelKind;
 use basalt_store::{ClassParity, Deployment, Store};
 
 use super::fleet::Process;
@@ -58,7 +58,7 @@ pub struct Machine {
     /// For how long a version is out of reach until it counts as lost.
     pub lost_after: Duration,
     /// Uploads that have rested for longer are ended.
-    pub upload_rest: Option<UploadRest>,
+    pub upload_expiry: Option<UploadExpiry>,
     pub growth: Growth,
 }
 
@@ -73,7 +73,7 @@ pub struct Growth {
 /// What takes ten minutes outside.
 const MOUNTS_COME_LATE: Duration = Duration::from_secs(20);
 /// What takes a week outside.
-const PACE: Pace = Pace { bytes_per_second: 64 << 20, pass: Duration::from_secs(20) };
+const PACE: ScrubRate = ScrubRate { bytes_per_second: 64 << 20, pass: Duration::from_secs(20) };
 
 impl Machine {
     /// What the drive at `position` of a set takes: every third one has all of its index in memory.
@@ -138,14 +138,14 @@ impl Node {
         machine: &Machine,
         number: usize,
         process: Rc<Process>,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, LayoutMismatch> {
         let group = process.group.clone();
         let plan = start::agree(machine, number, &process).await?;
         let cores: Vec<SimRuntime> = (0..machine.cores).map(|_| group.subgroup()).collect();
         cores.iter().for_each(|core| core.set_wall(machine.skews[number]));
         let nodes = |set| machine.wires.fleet.seats.of_set(SetIndex(set as u16));
         let nodes: Vec<_> = (0..machine.places.len()).map(nodes).collect();
-        let owners = core_assignment::deal(&nodes, NodeIndex(number as u16), cores.len());
+        let owners = core_assignment::assign_owners(&nodes, NodeIndex(number as u16), cores.len());
         let mut hosts = BTreeMap::new();
         for (set, position) in machine.seats_of(number) {
             let owner = cores[core_of(&owners, set, position)].clone();
@@ -169,12 +169,12 @@ impl Node {
             lost_after: machine.lost_after,
             admitted_bytes_max: ADMITTED_BYTES_MAX,
         };
-        let reach = Reach::new(machine.nodes());
+        let reach = Reachability::new(machine.nodes());
         let store = |core: &SimRuntime| {
             let wires = machine.wires.clone();
             let peers = machine.frames.then(|| {
                 let peers = peering::peers(machine, number, core, &reach, Some(plan.deployment));
-                peers.connect_all(&[Lane::Steps, Lane::Payload]);
+                peers.connect_all(&[ChannelKind::Steps, ChannelKind::Payload]);
                 peers
             });
             let mailbox = SimMailbox::new(core.clone(), number, hosts.clone(), wires, peers);
@@ -202,7 +202,7 @@ impl Node {
             }
             let core = usize::from(cores[0].0);
             let nodes = machine.wires.fleet.seats.of_set(set);
-            let seats = Seats::new(nodes, NodeIndex(self.number as u16));
+            let seats = SetPositions::new(nodes, NodeIndex(self.number as u16));
             let (core, store) = (&self.cores[core], self.stores[core].for_records());
             core.spawn(healing::heal_forever(store.clone(), set, seats.clone()));
             core.spawn(orphans::sweep_forever(store.clone(), set, seats.clone()));
@@ -218,24 +218,24 @@ impl Node {
             }
             if let Some(pause) = machine.purge_pause {
                 let (store, seats, reach) =
-                    (store.clone(), seats.clone(), Reach::new(machine.nodes()));
+                    (store.clone(), seats.clone(), Reachability::new(machine.nodes()));
                 let limits = machine.eviction;
                 core.spawn(async move {
                     upgrade::finish(store.clone(), set, seats.clone(), reach, |_| true).await;
                     purge::purge_forever(store, set, seats, pause, limits).await;
                 });
             }
-            if let Some(rest) = machine.upload_rest {
+            if let Some(rest) = machine.upload_expiry {
                 let (store, seats) = (store.clone(), seats.clone());
                 core.spawn(maintenance::sweep_uploads_forever(store, set, seats, move || rest));
             }
             let (clock, after) = (core.clone(), machine.growth.after);
             core.spawn(async move {
                 clock.sleep(after).await;
-                rebalance::grow_forever(store, set, seats).await;
+                rebalance::rebalance_forever(store, set, seats).await;
             });
         }
-        let silences = Silences::default();
+        let silences = StallDetector::default();
         for ((set, position), (owner, host)) in self.hosts.iter() {
             let store = self.stores[core_of(owners, *set, *position)].for_records();
             owner.spawn(host.clone().watch(store.clone(), MOUNTS_COME_LATE, silences.clone()));
@@ -262,7 +262,15 @@ fn host(
 ) -> Rc<SimHost> {
     let bay = SimBay::new(machine.place(set, position).clone(), owner.clone());
     let (deployment, sets) = (plan.deployment, plan.set_count());
-    Host::new(bay, owner.clone(), deployment, sets, set, position, machine.sizes_at(position))
+    DriveSupervisor::new(
+        bay,
+        owner.clone(),
+        deployment,
+        sets,
+        set,
+        position,
+        machine.sizes_at(position),
+    )
 }
 
 async fn open(hosts: &Hosts, plan: &Plan) {

@@ -181,7 +181,7 @@ fn draw_workload(prng: &mut Prng) -> Workload {
         bytes_max: [COPY, COPY, 70_000, 700_000, 4 << 20][prng.index(5)],
         rest_max: Duration::ZERO,
         reduced_redundancy: prng.coin(),
-        upload_rest: None,
+        upload_expiry: None,
         weights,
     }
 }

@@ -10,10 +10,10 @@ use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
 use basalt_net::mailbox::Replies;
 use basalt_net::node::NodeIndex;
 use basalt_net::peers::{Dial, Peers};
-use basalt_net::reach::Reach;
+use basalt_net::reachability::Reachability;
 use basalt_net::service::{self, Service};
 use basalt_net::wire::handshake::{Identity, Secret, Versions};
-use basalt_net::wire::message::{Asked, Call, CallAnswer};
+use basalt_net::wire::message::{Call, CallAnswer, RequestBatch};
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 
@@ -39,7 +39,7 @@ pub fn peers(
     machine: &Machine,
     here: usize,
     core: &SimRuntime,
-    reach: &Reach,
+    reach: &Reachability,
     deployment: Option<DeploymentId>,
 ) -> SimPeers {
     let dial = SimDial { machine: machine.clone(), here };
@@ -93,7 +93,7 @@ struct Here {
 }
 
 impl Service for Here {
-    fn ask(&self, asked: Asked) -> Replies {
+    fn ask(&self, asked: RequestBatch) -> Replies {
         let (answers, replies) = Replies::expect(asked.requests.len());
         for (drive, request) in asked.requests {
             let wires = self.machine.wires.clone();

@@ -7,8 +7,8 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use basalt_cluster::format::{Found, Identity};
-use basalt_cluster::supervisor::Bay;
+use basalt_cluster::format::{Identity, LocationContents};
+use basalt_cluster::supervisor::DriveLocation;
 use basalt_engine::Error;
 use basalt_engine::sim::{Latency, SimDisk, SimRuntime, SimStorage};
 use basalt_engine::superblock::Copies;
@@ -160,32 +160,34 @@ impl SimBay {
     }
 }
 
-impl Bay for SimBay {
+impl DriveLocation for SimBay {
     type Storage = SimStorage;
 
     fn name(&self) -> String {
         self.place.name.clone()
     }
 
-    async fn look(&self) -> Found {
+    async fn look(&self) -> LocationContents {
         if self.place.unplugged.get() {
-            return Found::Unusable("the directory is not there".to_owned());
+            return LocationContents::Unusable("the directory is not there".to_owned());
         }
         let disk = match &*self.place.contents.borrow() {
-            Contents::Blank => return Found::Blank,
-            Contents::Foreign => return Found::Unusable("it holds foreign files".to_owned()),
+            Contents::Blank => return LocationContents::Blank,
+            Contents::Foreign => {
+                return LocationContents::Unusable("it holds foreign files".to_owned());
+            }
             Contents::Disk(disk) => disk.clone(),
         };
         let storage = disk.look(&self.runtime);
         let copies = match Copies::read(&storage).await {
             Ok(copies) => copies,
-            Err(error) => return Found::Unusable(error.to_string()),
+            Err(error) => return LocationContents::Unusable(error.to_string()),
         };
         if self.place.unplugged.get() {
-            return Found::Unusable("the directory is not there".to_owned());
+            return LocationContents::Unusable("the directory is not there".to_owned());
         }
         match copies.chosen() {
-            Some(superblock) => Found::Ours(Identity {
+            Some(superblock) => LocationContents::Ours(Identity {
                 drive: superblock.drive,
                 deployment: superblock.deployment,
                 set: superblock.set,
@@ -194,8 +196,8 @@ impl Bay for SimBay {
                 forming: superblock.forming,
                 map: superblock.map.clone(),
             }),
-            None if copies.is_blank() => Found::Blank,
-            None => Found::Unusable("it has no valid superblock".to_owned()),
+            None if copies.is_blank() => LocationContents::Blank,
+            None => LocationContents::Unusable("it has no valid superblock".to_owned()),
         }
     }
 

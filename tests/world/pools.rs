@@ -9,8 +9,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_cluster::format::{Found, Identity};
-use basalt_cluster::supervisor::Bay;
+use basalt_cluster::format::{Identity, LocationContents};
+use basalt_cluster::supervisor::DriveLocation;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::{Prng, SimRuntime, Simulation};
 use basalt_engine::superblock::SetCount;
@@ -136,7 +136,7 @@ impl Adding {
     }
 
     /// Who stands at the places of `machine`, by what their disks say.
-    async fn found(&self, machine: &Machine) -> Vec<Found> {
+    async fn found(&self, machine: &Machine) -> Vec<LocationContents> {
         let mut found = Vec::new();
         for place in machine.places.iter().flatten() {
             found.push(SimBay::new(place.clone(), self.world.clone()).look().await);
@@ -146,7 +146,7 @@ impl Adding {
 
     async fn identities(&self, machine: &Machine) -> Vec<Identity> {
         let identity = |found| match found {
-            Found::Ours(identity) => identity,
+            LocationContents::Ours(identity) => identity,
             other => panic!("no drive, but {other:?}"),
         };
         self.found(machine).await.into_iter().map(identity).collect()
@@ -159,9 +159,10 @@ impl Adding {
     async fn left(&self) -> Left {
         let old = self.all.founded().places.iter().flatten().count();
         let found = self.found(&self.all).await.split_off(old);
-        let is_marked = |found: &Found| matches!(found, Found::Ours(of) if !of.forming);
+        let is_marked =
+            |found: &LocationContents| matches!(found, LocationContents::Ours(of) if !of.forming);
         match found.iter().filter(|found| is_marked(found)).count() {
-            0 if found.iter().all(|found| *found == Found::Blank) => Left::Untouched,
+            0 if found.iter().all(|found| *found == LocationContents::Blank) => Left::Untouched,
             0 => Left::Forming,
             marked if marked < found.len() => Left::HalfMarked,
             _ => Left::Formed,

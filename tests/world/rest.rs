@@ -75,7 +75,8 @@ pub(super) async fn write_to_every_bucket(
             let written =
                 written.unwrap_or_else(|error| panic!("{} takes no writes: {error}", bucket.name));
             let condition = Condition::None;
-            let deletion = Deletion { key, version: written.name, condition, may_govern: false };
+            let deletion =
+                Deletion { key, version: written.name, condition, may_bypass_governance: false };
             store.delete(&bucket.name, &deletion).await.expect("it was there a moment ago");
         }
     })
@@ -85,7 +86,7 @@ pub(super) async fn write_to_every_bucket(
 /// Whether keys still have to move to sets that were added.
 async fn unmoved(runtime: &SimRuntime, shared: &Rc<Shared>) -> Option<String> {
     let store = |store: node::SimStore| async move {
-        let assignment = store.present_assignment().await.map_err(|error| error.to_string())?;
+        let assignment = store.current_assignment().await.map_err(|error| error.to_string())?;
         let counts = assignment.counts();
         let has_ended = assignment.moves().is_empty() && counts.len() == store.sets().count();
         let all_have = counts.iter().all(|count| *count > 0);
@@ -123,7 +124,7 @@ pub(super) async fn come_to_rest(runtime: &SimRuntime, shared: &Rc<Shared>, mach
     loop {
         let hosts = shared.hosts();
         let mut unrest =
-            inspect::unrest(&hosts, &shared.witness, machine.upload_rest.is_some()).await;
+            inspect::unrest(&hosts, &shared.witness, machine.upload_expiry.is_some()).await;
         if unrest.is_empty() && machine.purge_pause.is_some() {
             unrest = inspect::unpurged(&hosts, &shared.witness).await;
         }

@@ -12,9 +12,9 @@ use std::time::Duration;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::sim::{Prng, SimRuntime};
 use basalt_iam::identity::{
-    AccessKey, Group, Identities, Kept, NamedPolicy, Rights, Subject, User,
+    AccessKey, Group, IamRecord, Identities, NamedPolicy, Rights, Subject, User,
 };
-use basalt_iam::policy::{Action, Caller, Question, Resource, Verdict, decide};
+use basalt_iam::policy::{AccessRequest, Action, Caller, Resource, Verdict, decide};
 use basalt_store::wrapping::WrappingKeys;
 use basalt_wire::secret::Secret;
 use futures_channel::oneshot;
@@ -67,7 +67,7 @@ const BARS: [Bar; 5] =
 
 /// Writes the user, its key, its group and that one's policy, all in order but for `bar`. Whether that was done.
 async fn write(known: &Known, bar: Option<Bar>) -> bool {
-    async fn set<T: Kept + Clone>(known: &Known, name: &str, value: Option<T>) -> bool {
+    async fn set<T: IamRecord + Clone>(known: &Known, name: &str, value: Option<T>) -> bool {
         known.change(name, |_| Ok::<_, Infallible>(value.clone())).await.is_ok()
     }
     let (unless, secret) = (|which| bar != Some(which), Secret::new("alices-secret"));
@@ -98,7 +98,7 @@ fn may_read(subject: &Subject) -> bool {
     let Rights::Of(policies) = &subject.rights else { return true };
     let (caller, facts) = (&Caller::User(subject.name.clone()), &subject.facts);
     let (action, resource) = (Action::GetObject, Resource::Object("bucket", "key"));
-    let question = Question { caller, action, resource, facts };
+    let question = AccessRequest { caller, action, resource, facts };
     decide(policies.iter().map(Rc::as_ref), &question) == Verdict::Allowed
 }
 

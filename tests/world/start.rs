@@ -6,17 +6,17 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_cluster::format::initialize::{Declined, Ticket};
-use basalt_cluster::format::{self, Decision, Found, Plan, Refusal};
-use basalt_cluster::supervisor::{Bay, Host};
+use basalt_cluster::format::initialize::{BootstrapRejection, BootstrapRound};
+use basalt_cluster::format::{self, Decision, LayoutMismatch, LocationContents, Plan};
+use basalt_cluster::supervisor::{DriveLocation, DriveSupervisor};
 use basalt_engine::request::SetMap;
 use basalt_engine::seam::{Clock, Random, Spawn};
 use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
 use basalt_net::node::NodeIndex;
-use basalt_net::reach::Reach;
-use basalt_net::wire::handshake::Lane;
-use basalt_net::wire::message::{Call, CallAnswer, SeatFound};
+use basalt_net::reachability::Reachability;
+use basalt_net::wire::handshake::ChannelKind;
+use basalt_net::wire::message::{Call, CallAnswer, PositionReport};
 use futures_channel::oneshot;
 use futures_util::future::{Either, join_all, select};
 
@@ -42,14 +42,19 @@ struct Starting {
 }
 
 /// The plan by which a node opens its drives. Returns once the nodes agree on it.
-pub async fn agree(machine: &Machine, here: usize, process: &Rc<Process>) -> Result<Plan, Refusal> {
+pub async fn agree(
+    machine: &Machine,
+    here: usize,
+    process: &Rc<Process>,
+) -> Result<Plan, LayoutMismatch> {
     // Connections that are made until then end with it.
     let forming = process.group.subgroup();
     forming.set_wall(machine.skews[here]);
     process.forming.replace(Some(forming.clone()));
     let peers = machine.frames.then(|| {
-        let peers = peering::peers(machine, here, &forming, &Reach::new(machine.nodes()), None);
-        peers.connect_all(&[Lane::Steps]);
+        let peers =
+            peering::peers(machine, here, &forming, &Reachability::new(machine.nodes()), None);
+        peers.connect_all(&[ChannelKind::Steps]);
         peers
     });
     let starting = Starting { machine: machine.clone(), here, process: process.clone(), peers };
@@ -60,7 +65,7 @@ pub async fn agree(machine: &Machine, here: usize, process: &Rc<Process>) -> Res
 }
 
 impl Starting {
-    async fn plan(&self) -> Result<Plan, Refusal> {
+    async fn plan(&self) -> Result<Plan, LayoutMismatch> {
         let group = &self.process.group;
         loop {
             let ticket = group.random_u128();
@@ -81,15 +86,15 @@ impl Starting {
         }
     }
 
-    async fn decide(&self, ticket: Ticket) -> Result<Decision, Refusal> {
+    async fn decide(&self, ticket: BootstrapRound) -> Result<Decision, LayoutMismatch> {
         let nodes = (0..self.machine.nodes()).map(|node| NodeIndex(node as u16));
         let told = self.order_all(nodes, &Call::Identify { ticket }).await;
         let (machine, seats) = (&self.machine, self.machine.wires.fleet.seats);
-        let unreached = |drives: &Vec<_>| vec![Found::Unreached; drives.len()];
-        let mut found: Vec<Vec<Found>> = machine.places.iter().map(unreached).collect();
+        let unreached = |drives: &Vec<_>| vec![LocationContents::Unreached; drives.len()];
+        let mut found: Vec<Vec<LocationContents>> = machine.places.iter().map(unreached).collect();
         for answer in told {
             let Some(CallAnswer::Seats(told)) = answer else { continue };
-            for SeatFound { set, position, standing } in told {
+            for PositionReport { set, position, standing } in told {
                 let seen = match &machine.wires.tamper {
                     Some(tamper) => tamper.found(standing.into()),
                     None => standing.into(),
@@ -104,7 +109,7 @@ impl Starting {
     }
 
     /// Forms the sets that the plan wants formed.
-    async fn form(&self, ticket: Ticket, plan: &Plan) -> Result<(), String> {
+    async fn form(&self, ticket: BootstrapRound, plan: &Plan) -> Result<(), String> {
         let (deployment, founded_sets) = (plan.deployment, plan.founded_sets);
         let first = plan.forms.expect("a plan to form sets");
         let maps = plan.maps[usize::from(first.0)..].to_vec();
@@ -204,13 +209,13 @@ async fn tell(
     machine: &Machine,
     node: usize,
     process: &Rc<Process>,
-    (asker, ticket): (NodeIndex, Ticket),
-) -> Result<CallAnswer, Declined> {
+    (asker, ticket): (NodeIndex, BootstrapRound),
+) -> Result<CallAnswer, BootstrapRejection> {
     process.ground.borrow_mut().question(asker, ticket)?;
     let seats = machine.seats_of(node).zip(look(machine, node, process).await);
     let told = seats.map(|((set, position), found)| {
         let standing = found.into();
-        SeatFound { set, position, standing }
+        PositionReport { set, position, standing }
     });
     Ok(CallAnswer::Seats(told.collect()))
 }
@@ -219,10 +224,10 @@ async fn format(
     machine: &Machine,
     node: usize,
     process: &Rc<Process>,
-    ticket: Ticket,
+    ticket: BootstrapRound,
     of: (DeploymentId, SetCount),
     (first, maps): (SetIndex, Vec<SetMap>),
-) -> Result<CallAnswer, Declined> {
+) -> Result<CallAnswer, BootstrapRejection> {
     let seats = machine.seats_of(node).zip(look(machine, node, process).await);
     let (seats, found): (Vec<_>, Vec<_>) = seats.filter(|((set, _), _)| *set >= first).unzip();
     process.ground.borrow_mut().format(ticket, &found)?;
@@ -234,16 +239,16 @@ async fn format(
         all &= host.found(member.drive, map.clone()).await.is_ok();
     }
     process.ground.borrow_mut().formatted(ticket, all);
-    if all { Ok(CallAnswer::Done) } else { Err(Declined::NotBlank) }
+    if all { Ok(CallAnswer::Done) } else { Err(BootstrapRejection::NotBlank) }
 }
 
 async fn mark(
     machine: &Machine,
     node: usize,
     process: &Rc<Process>,
-    ticket: Ticket,
+    ticket: BootstrapRound,
     (deployment, first): (DeploymentId, SetIndex),
-) -> Result<CallAnswer, Declined> {
+) -> Result<CallAnswer, BootstrapRejection> {
     process.ground.borrow_mut().mark(ticket)?;
     for (set, position) in machine.seats_of(node).filter(|(set, _)| *set >= first) {
         let of = (deployment, SetCount::default());
@@ -258,12 +263,12 @@ async fn mark(
 }
 
 /// What stands at the seats of this node.
-async fn look(machine: &Machine, node: usize, process: &Rc<Process>) -> Vec<Found> {
+async fn look(machine: &Machine, node: usize, process: &Rc<Process>) -> Vec<LocationContents> {
     let mut told = Vec::new();
     for (set, position) in machine.seats_of(node) {
         let host = process.hosts.get().and_then(|hosts| hosts.get(&(set, position)));
         let found = match host {
-            Some((_, host)) => host.found_here().await,
+            Some((_, host)) => host.location_contents().await,
             None => {
                 let place = machine.place(set, position).clone();
                 SimBay::new(place, process.group.clone()).look().await
@@ -283,5 +288,5 @@ fn host(
 ) -> Rc<SimHost> {
     let group = process.group.clone();
     let bay = SimBay::new(machine.place(set, position).clone(), group.clone());
-    Host::new(bay, group, deployment, sets, set, position, machine.sizes_at(position))
+    DriveSupervisor::new(bay, group, deployment, sets, set, position, machine.sizes_at(position))
 }

@@ -12,7 +12,8 @@ use basalt_engine::sim::{Latency, SimRuntime, Simulation, WallSkew};
 use basalt_net::quorum::Quorums;
 use basalt_store::error::SourceError;
 use basalt_store::{
-    Body, Checksum, Claims, Condition, NewUpload, PartName, Put, Source, Span, StorageClass, Sums,
+    Body, BodyDigests, Checksum, CompletionClaims, Condition, NewUpload, PartName, Put, Source,
+    Span, StorageClass,
 };
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
@@ -114,7 +115,7 @@ pub fn tell<T: 'static>(
         purge_pause: setting.purge_pause,
         eviction: setting.eviction,
         lost_after: setting.lost_after,
-        upload_rest: None,
+        upload_expiry: None,
         growth,
     };
     let told = Story { world: world.clone(), machine, shared };
@@ -182,7 +183,7 @@ impl Story {
         };
         let parts: Vec<PartName> =
             stream::iter((1..=parts).map(part)).buffered(PARTS_IN_FLIGHT).collect().await;
-        let (condition, claims) = (Condition::None, Claims::default());
+        let (condition, claims) = (Condition::None, CompletionClaims::default());
         let completed = store.complete_upload(BUCKET, &key, &id, &parts, condition, &claims);
         completed.await.expect("the upload is completed");
     }
@@ -237,7 +238,7 @@ impl Source for Whole {
     async fn next(&mut self) -> Result<Option<Bytes>, SourceError> {
         Ok(self.0.take())
     }
-    fn finish(&mut self, _sums: &Sums) -> Result<Vec<Checksum>, SourceError> {
+    fn finish(&mut self, _sums: &BodyDigests) -> Result<Vec<Checksum>, SourceError> {
         Ok(Vec::new())
     }
 }

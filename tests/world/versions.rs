@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use basalt_engine::seam::{Clock, Moment};
 use basalt_store::{
-    Body, Condition, Deletion, Error, Exempt, ListVersions, ListedVersion, Span, VersionName,
-    Versioning,
+    Body, Condition, Deletion, Error, ListVersions, ListedVersion, Span, VersionName, Versioning,
+    VersioningExclusions,
 };
 use bytes::{Bytes, BytesMut};
 
@@ -220,7 +220,9 @@ impl Client {
         let client = format!("client {} sets {versioning:?}", self.number);
         let (start, answer) = self
             .ask(move |store| async move {
-                store.set_versioning(BUCKETS[KEEPS], versioning, Exempt::default()).await
+                store
+                    .set_versioning(BUCKETS[KEEPS], versioning, VersioningExclusions::default())
+                    .await
             })
             .await;
         let end = matches!(answer, Answer::Done(Ok(()))).then(|| self.runtime.now());
@@ -290,7 +292,7 @@ impl Client {
             key: key.clone(),
             version: Some(version),
             condition: Condition::None,
-            may_govern: false,
+            may_bypass_governance: false,
         };
         let (start, answer) = self
             .ask(move |store| async move { store.delete(BUCKETS[KEEPS], &deletion).await })
@@ -417,7 +419,7 @@ impl Client {
                 key: key.clone(),
                 version: name,
                 condition: Condition::None,
-                may_govern: false,
+                may_bypass_governance: false,
             };
             let (start, answer) = self
                 .ask(move |store| async move { store.delete(BUCKETS[KEEPS], &deletion).await })

@@ -229,8 +229,8 @@ fn a_broken_rule_is_named_and_a_state_that_breaks_one_is_not_read() {
     sound.certify(certificate(ONE, 1), true);
     let base = Some(certificate(ONE, 1));
     sound.accept(ONE.next(), ballot(3), base, &data(2)).expect("accepted");
-    assert_eq!(sound.broken_rule(&KeyState::default()), None);
-    assert_eq!(sound.broken_rule(&sound), None);
+    assert_eq!(sound.violated_invariant(&KeyState::default()), None);
+    assert_eq!(sound.violated_invariant(&sound), None);
 
     let of_change: [Mistake; 7] = [
         ("the head moved to an earlier slot", |key| drop(key.slots.remove(0))),
@@ -272,7 +272,7 @@ fn a_broken_rule_is_named_and_a_state_that_breaks_one_is_not_read() {
     for ((rule, harm), is_readable) in changes.chain(of_state.map(|state| (state, false))) {
         let mut harmed = sound.clone();
         harm(&mut harmed);
-        assert_eq!(harmed.broken_rule(&sound), Some(rule));
+        assert_eq!(harmed.violated_invariant(&sound), Some(rule));
         let mut bytes = BytesMut::new();
         harmed.encode(&mut bytes);
         assert_eq!(KeyState::decode(&bytes).is_ok(), is_readable, "{rule}");

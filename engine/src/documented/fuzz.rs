@@ -9,8 +9,8 @@ use bytes::BytesMut;
 use super::index::index;
 use super::{PAYLOAD, documented, key, record, state};
 use crate::acceptor::KeyState;
-use crate::checkpoint::former::Manifest;
-use crate::checkpoint::unlinked;
+use crate::checkpoint::decode_manifest_link;
+use crate::checkpoint::format1::Manifest;
 use crate::checksum::crc64;
 use crate::format::{Entry, FRAME_HEADER_BYTES, Fields};
 use crate::index::Payload;
@@ -110,7 +110,7 @@ fn decoders_take_any_bytes() {
         (written(|out| index.payload(PAYLOAD).encode(PAYLOAD, out)), &any_payload),
         (rows.end().body().to_vec(), &any_leaf),
         (body_of("runs"), &|bytes| {
-            unlinked(bytes, 6).and_then(|(part, _)| Runs::decode(part)).is_ok()
+            decode_manifest_link(bytes, 6).and_then(|(part, _)| Runs::decode(part)).is_ok()
         }),
         (body_of("manifest"), &|bytes| Manifest::decode(bytes).is_ok()),
         (documented("superblock", BLOCK_BYTES)[..512].to_vec(), &any_superblock),

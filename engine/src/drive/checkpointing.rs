@@ -19,15 +19,15 @@ use std::time::Duration;
 
 use super::{Drive, State};
 use crate::buffer::Buffer;
-use crate::checkpoint::linked;
+use crate::checkpoint::encode_manifest_link;
+use crate::drive_key::{DriveKeys, veiled_keys};
 use crate::error::Result;
 use crate::format::{Extent, FORMAT, FrameKind, body_crc, encode_frame, frame_blocks};
-use crate::index::memory::Needs;
+use crate::index::memory::RequiredRows;
 use crate::seam::{Runtime, Storage, WriteSync};
 use crate::segment::Stream;
-use crate::superblock::{self, ManifestPlace, Root, Superblock};
+use crate::superblock::{self, ManifestLocation, Root, Superblock};
 use crate::units::{BlockCount, DriveId};
-use crate::veil::{Veils, veiled_keys};
 
 /// A frame has so much of a manifest, at most, for each block of a segment: 256 KiB as a rule.
 const MANIFEST_BYTES_PER_BLOCK: usize = 16;
@@ -173,17 +173,19 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         if self.state.borrow().superblock.veils.former.is_some() {
             // Entries that wait for their batch would stand behind the boundary.
             self.journal.durable(self.journal.last()).await?;
-            let read = self.recall(&Needs { digests: &veiled_keys(), ..Needs::default() }).await;
+            let read = self
+                .recall(&RequiredRows { digests: &veiled_keys(), ..RequiredRows::default() })
+                .await;
             read.map_err(|error| self.state.borrow_mut().note_checkpoint_blocked(error))?;
-            self.state.borrow_mut().index.veil_anew();
+            self.state.borrow_mut().index.reencrypt_states();
         }
         Ok(())
     }
 
     /// Of a checkpoint in `format` whose rows are written.
-    fn next_veils(&self, format: u16) -> Veils {
+    fn next_veils(&self, format: u16) -> DriveKeys {
         let state = self.state.borrow();
-        let veils = Veils { former: None, ..state.superblock.veils };
+        let veils = DriveKeys { former: None, ..state.superblock.veils };
         let lacks_one = format == FORMAT && veils.present.is_none();
         match lacks_one || state.index.veiling.is_worn() {
             true => veils.exchanged(self.runtime.random_secret()),
@@ -206,7 +208,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self: &Rc<Self>,
         superblock: &mut Superblock,
         frames: &mut Vec<Extent>,
-    ) -> Result<(ManifestPlace, Option<ManifestPlace>)> {
+    ) -> Result<(ManifestLocation, Option<ManifestLocation>)> {
         let checkpoint = self.state.borrow_mut().next_checkpoint();
         if self.stays_former() {
             return Ok((self.write_former(checkpoint, frames).await?, None));
@@ -227,12 +229,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         checkpoint: u64,
         mut rest: &[u8],
         frames: &mut Vec<Extent>,
-    ) -> Result<ManifestPlace> {
+    ) -> Result<ManifestLocation> {
         let mut next = None;
         loop {
             let part;
             (rest, part) = rest.split_at(rest.len().saturating_sub(most));
-            let body = linked(part, next);
+            let body = encode_manifest_link(part, next);
             let place = self.write_body_in(stream, FrameKind::Runs, checkpoint, 0, &body).await?;
             frames.push(place.extent);
             if rest.is_empty() {
@@ -249,7 +251,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         checkpoint: u64,
         page: u32,
         body: &[u8],
-    ) -> Result<ManifestPlace> {
+    ) -> Result<ManifestLocation> {
         self.write_body_in(Stream::Index, kind, checkpoint, page, body).await
     }
 
@@ -260,12 +262,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         checkpoint: u64,
         page: u32,
         body: &[u8],
-    ) -> Result<ManifestPlace> {
+    ) -> Result<ManifestLocation> {
         let extent = self.room_in(stream, frame_blocks(body.len()), |_| BlockCount(0)).await?;
         let owner = self.state.borrow().superblock.owner();
         let buffer = encode_frame(owner, kind, extent.start, checkpoint, page, [body].into_iter());
         self.write_frame(extent, buffer).await?;
-        Ok(ManifestPlace { checkpoint, extent, body_crc: body_crc(owner, body) })
+        Ok(ManifestLocation { checkpoint, extent, body_crc: body_crc(owner, body) })
     }
 
     /// Writes to an extent that nobody knows of yet, and gives it up where that fails.

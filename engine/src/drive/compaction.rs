@@ -7,7 +7,7 @@
 //! A payload is verified, copied, flushed and then journaled at its new location. The old location
 //! is freed once that entry is durable. A payload that changed in the meantime is left alone. A
 //! corrupt or unreadable payload stays in place and is reported for healing
-//! ([`Drive::take_unsound`]). The rest of its segment is moved, and the segment is deferred while
+//! ([`Drive::take_corrupt_shards`]). The rest of its segment is moved, and the segment is deferred while
 //! compaction continues with others.
 
 use std::rc::Rc;
@@ -20,16 +20,16 @@ use super::{Drive, RETRY, State};
 use crate::buffer::Buffer;
 use crate::checksum::{RUN_BLOCKS, checksum_block};
 use crate::error::{Class, Error, Result};
-use crate::format::{Extent, Stored};
-use crate::index::memory::Needs;
+use crate::format::{Extent, StoredLocation};
+use crate::index::memory::RequiredRows;
 use crate::index::rows::{payload_of, segment_name};
 use crate::journal::Mutation;
 use crate::request::SmallShard;
 use crate::seam::{Runtime, Storage, WriteSync};
 use crate::tree::Table;
 use crate::tree::scan::Scan;
-use crate::turns;
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex, PayloadId};
+use crate::yielding;
 
 /// Segments that one round empties, at most.
 const SEGMENTS_AT_ONCE: usize = 4;
@@ -46,10 +46,10 @@ const WANTED_EMPTY: usize = 4;
 const NEARLY_FULL: u64 = 32;
 
 /// A copy of a payload that nothing points to yet.
-struct Copied {
+struct PayloadCopy {
     payload: PayloadId,
-    from: Stored,
-    to: Stored,
+    from: StoredLocation,
+    to: StoredLocation,
 }
 
 impl State {
@@ -173,7 +173,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     async fn move_payloads(self: &Rc<Self>, segment: Extent) -> Result<bool> {
         let number = self.state.borrow().superblock.regions.segment_of(segment.span());
         let name = segment_name(number.expect("it is a segment"));
-        let mut places = Scan::of(&[Table::Places], &name).within(&name).leaping().lenient();
+        let mut places =
+            Scan::of(&[Table::Places], &name).within(&name).skipping_deleted().lenient();
         let mut all = true;
         loop {
             self.check_sound()?;
@@ -182,10 +183,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 return Ok(all && places.lost_until().is_none());
             }
             // Side by side first. Where a page is lost, that costs only the payloads in it.
-            let are_recalled = self.reader().try_recall(&Needs::payloads(&payloads)).await?;
+            let are_recalled = self.reader().try_recall(&RequiredRows::payloads(&payloads)).await?;
             let mut lengths = Vec::new();
             for payload in payloads {
-                if are_recalled || self.reader().try_recall(&Needs::payload(&payload)).await? {
+                if are_recalled
+                    || self.reader().try_recall(&RequiredRows::payload(&payload)).await?
+                {
                     let stored = self.state.borrow().stored(payload);
                     lengths.extend(stored.map(|stored| (payload, bytes_in(&stored, segment))));
                 } else {
@@ -226,7 +229,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             let mut state = self.state.borrow_mut();
             copied.iter().for_each(|copy| state.release_beyond(&copy.to, &copy.from, 0));
         })?;
-        let (mut copies, mut turns) = (copied.into_iter(), turns::on(&self.runtime));
+        let (mut copies, mut turns) = (copied.into_iter(), yielding::on(&self.runtime));
         while let Some(copy) = copies.next() {
             turns.one_more().await;
             if let Err(error) = self.switch_place(copy).await {
@@ -243,17 +246,17 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self: &Rc<Self>,
         group: &[(PayloadId, u64)],
         segment: Extent,
-        copied: &mut Vec<Copied>,
+        copied: &mut Vec<PayloadCopy>,
     ) -> Result<bool> {
         let (mut small, mut packing, mut corrupt) = (Vec::new(), Vec::new(), Vec::new());
         let mut all = true;
         for (payload, _) in group {
-            if !self.reader().try_recall(&Needs::payload(payload)).await? {
+            if !self.reader().try_recall(&RequiredRows::payload(payload)).await? {
                 all = false;
                 continue;
             }
             let Some(from) = self.state.borrow().stored(*payload) else { continue };
-            let Stored::Runs { data_blocks, extents } = &from else {
+            let StoredLocation::Runs { data_blocks, extents } = &from else {
                 small.push((*payload, from));
                 continue;
             };
@@ -264,8 +267,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             match self.copy_runs(*payload, runs_before, extents[number]).await? {
                 Ok(copy) => {
                     let extents = [&extents[..number], &copy, &extents[number + 1..]].concat();
-                    let to = Stored::Runs { data_blocks: *data_blocks, extents: extents.into() };
-                    copied.push(Copied { payload: *payload, from, to });
+                    let to =
+                        StoredLocation::Runs { data_blocks: *data_blocks, extents: extents.into() };
+                    copied.push(PayloadCopy { payload: *payload, from, to });
                 }
                 Err(error) => corrupt.push((*payload, from, error)),
             }
@@ -291,7 +295,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             }
         }
         for (payload, from, to) in self.write_packs(packing, State::room_to_grow).await? {
-            copied.push(Copied { payload, from, to });
+            copied.push(PayloadCopy { payload, from, to });
         }
         self.flush().await.map(|()| all)
     }
@@ -346,10 +350,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Points to the copy, if the payload is still what was copied.
-    async fn switch_place(self: &Rc<Self>, copy: Copied) -> Result<()> {
-        let Copied { payload, from, to } = copy;
+    async fn switch_place(self: &Rc<Self>, copy: PayloadCopy) -> Result<()> {
+        let PayloadCopy { payload, from, to } = copy;
         let bound = |state: &State| state.placed_bound(payload, &to);
-        let reservation = match self.reserve(&Needs::payload(&payload), bound).await {
+        let reservation = match self.reserve(&RequiredRows::payload(&payload), bound).await {
             Ok(reservation) => reservation,
             Err(error) => {
                 self.state.borrow_mut().release_beyond(&to, &from, 0);
@@ -379,13 +383,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
 impl State {
     /// Where a payload stands in segments.
-    fn stored(&self, payload: PayloadId) -> Option<Stored> {
+    fn stored(&self, payload: PayloadId) -> Option<StoredLocation> {
         self.index.payload(payload).stored().cloned()
     }
 
     /// Gives up what `stored` takes and `kept` does not, once mutation `freed_by` is durable.
-    fn release_beyond(&mut self, stored: &Stored, kept: &Stored, freed_by: u64) {
-        let (Stored::Runs { extents, .. }, Stored::Runs { extents: kept, .. }) = (stored, kept)
+    fn release_beyond(&mut self, stored: &StoredLocation, kept: &StoredLocation, freed_by: u64) {
+        let (StoredLocation::Runs { extents, .. }, StoredLocation::Runs { extents: kept, .. }) =
+            (stored, kept)
         else {
             return self.release_stored(stored, freed_by);
         };
@@ -394,11 +399,11 @@ impl State {
         }
     }
 
-    fn placed_bound(&self, payload: PayloadId, stored: &Stored) -> (usize, usize) {
+    fn placed_bound(&self, payload: PayloadId, stored: &StoredLocation) -> (usize, usize) {
         let key = self.index.held(payload).map_or(0, |held| held.origin.key.as_bytes().len());
         let extents = match stored {
-            Stored::Runs { extents, .. } => extents.len(),
-            Stored::Packed { .. } => 0,
+            StoredLocation::Runs { extents, .. } => extents.len(),
+            StoredLocation::Packed { .. } => 0,
         };
         (1, key + 16 * extents)
     }
@@ -424,7 +429,7 @@ fn differing(extents: &[Extent], others: &[Extent]) -> std::ops::Range<usize> {
 }
 
 /// What is copied of a payload; for a small one at least what it takes to find it.
-fn bytes_in(stored: &Stored, segment: Extent) -> u64 {
+fn bytes_in(stored: &StoredLocation, segment: Extent) -> u64 {
     let (start, length) = segment.span();
     let within = stored.spans().filter(|(from, _)| (start..start + length).contains(from));
     within.map(|(_, bytes)| bytes).sum::<u64>().max(BLOCK_BYTES as u64 / 8)

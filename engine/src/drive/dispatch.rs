@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::{Begun, Drive, Selection};
+use super::{Drive, FastPathResult, Selection};
 use crate::error::Result;
 use crate::request::{Reply, Request};
 use crate::seam::{Runtime, Storage};
@@ -12,9 +12,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Answers a request.
     pub async fn handle(self: &Rc<Self>, request: Request) -> Reply {
         match self.begin(request) {
-            Begun::Answered(reply) => reply,
-            Begun::Until(pending) => self.finish(pending).await,
-            Begun::Later(request) => self.handle_later(request).await,
+            FastPathResult::Answered(reply) => reply,
+            FastPathResult::Until(pending) => self.finish(pending).await,
+            FastPathResult::Later(request) => self.handle_later(request).await,
         }
     }
 
@@ -107,7 +107,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             Request::Status => Ok(Reply::Status(Box::new(self.status()))),
             Request::Usage { after, limit } => Ok(self.usage(after, limit)),
         }?;
-        if self.state.borrow().index.tree.runs().are_littered() && self.unreadable_pages() == 0 {
+        if self.state.borrow().index.tree.runs().needs_full_merge() && self.unreadable_pages() == 0
+        {
             self.merge_runs();
         }
         Ok(reply)

@@ -2,15 +2,15 @@
 //! the result may show a partial update.
 
 use super::Selection;
-use super::opening::Loaded;
-use super::reading::Reader;
+use super::opening::LoadedDrive;
+use super::page_loader::Reader;
 use super::verify::verify_payload;
 use crate::error::{Error, Result};
 use crate::format::{Entry, Extent};
 use crate::index::audit::Audit;
-use crate::index::memory::Needs;
+use crate::index::memory::RequiredRows;
 use crate::index::rows::{key_of, payload_name};
-use crate::index::{Held, Index};
+use crate::index::{Index, StoredPayload};
 use crate::journal::Boundary;
 use crate::journal::replay::replay;
 use crate::request::Digest;
@@ -18,8 +18,8 @@ use crate::seam::Storage;
 use crate::superblock::{COPIES, Copies, Superblock};
 use crate::tree::scan::{Scan, Step};
 use crate::tree::{Row, Table};
-use crate::turns::Turns;
 use crate::units::{BlockCount, BlockIndex, Key, PayloadId};
+use crate::yielding::Yielder;
 
 /// Memory for the index.
 const MEMORY_BYTES: u64 = 256 << 20;
@@ -30,7 +30,7 @@ const PAYLOADS_AT_ONCE: usize = 1024;
 pub struct Inspection<'a, S> {
     storage: &'a S,
     copies: Copies,
-    loaded: Loaded,
+    loaded: LoadedDrive,
 }
 
 /// A batch of the journal that a drive which opens would replay.
@@ -51,7 +51,7 @@ pub struct SegmentUse {
 
 /// The result of verifying all payloads.
 #[derive(Clone, Default, Debug)]
-pub struct Verified {
+pub struct VerifyReport {
     pub payloads: u64,
     pub bytes: u64,
     pub faults: Vec<(PayloadId, Error)>,
@@ -79,7 +79,7 @@ impl<'a, S: Storage> Inspection<'a, S> {
                 false => Error::Corrupt { what: "superblock", at: COPIES[0] },
             });
         };
-        let loaded = Loaded::read(storage, superblock, MEMORY_BYTES, nobody).await?;
+        let loaded = LoadedDrive::read(storage, superblock, MEMORY_BYTES, nobody).await?;
         Ok(Self { storage, copies, loaded })
     }
 
@@ -142,7 +142,7 @@ impl<'a, S: Storage> Inspection<'a, S> {
             owner,
             region,
             start,
-            &mut Turns::new(nobody),
+            &mut Yielder::new(nobody),
             async |place, entry| {
                 if batches.last().is_none_or(|last| last.sequence != place.sequence) {
                     let (at, sequence) = (place.at, place.sequence);
@@ -168,14 +168,14 @@ impl<'a, S: Storage> Inspection<'a, S> {
     /// Up to `limit` keys that follow `after`.
     pub async fn keys(&self, after: Option<&Key>, limit: usize) -> Result<Vec<(Key, Digest)>> {
         let keys = self.reader().next(&mut Selection::All.after(after), limit, key_of).await?;
-        self.reader().recall(&Needs { digests: &keys, ..Needs::default() }).await?;
+        self.reader().recall(&RequiredRows { digests: &keys, ..RequiredRows::default() }).await?;
         let index = &self.loaded.state.borrow().index;
         Ok(keys.into_iter().map(|key| (key.clone(), index.digest(&key).0)).collect())
     }
 
     /// What the drive knows of one key.
     pub async fn key(&self, key: &Key) -> Result<Option<Digest>> {
-        self.reader().recall(&Needs::key(key)).await?;
+        self.reader().recall(&RequiredRows::key(key)).await?;
         let index = &self.loaded.state.borrow().index;
         Ok(index.key(key).map(|_| index.digest(key).0))
     }
@@ -185,7 +185,7 @@ impl<'a, S: Storage> Inspection<'a, S> {
         &self,
         after: Option<PayloadId>,
         limit: usize,
-    ) -> Result<Vec<(PayloadId, Held)>> {
+    ) -> Result<Vec<(PayloadId, StoredPayload)>> {
         let (name, mut found) = (after.map(payload_name), Vec::new());
         let mut rows = Scan::after(&[Table::Payloads], name.as_ref().map(|name| &name[..]));
         let mut visit = |index: &Index, row: Row<'_>| {
@@ -196,8 +196,8 @@ impl<'a, S: Storage> Inspection<'a, S> {
     }
 
     /// Where a payload is stored, if it is here.
-    pub async fn payload(&self, payload: PayloadId) -> Result<Option<Held>> {
-        self.reader().recall(&Needs::payload(&payload)).await?;
+    pub async fn payload(&self, payload: PayloadId) -> Result<Option<StoredPayload>> {
+        self.reader().recall(&RequiredRows::payload(&payload)).await?;
         Ok(self.loaded.state.borrow().index.held(payload).cloned())
     }
 
@@ -214,8 +214,8 @@ impl<'a, S: Storage> Inspection<'a, S> {
     }
 
     /// Reads everything that is stored and compares it with its checksums.
-    pub async fn verify(&self) -> Result<Verified> {
-        let (mut verified, mut after) = (Verified::default(), None);
+    pub async fn verify(&self) -> Result<VerifyReport> {
+        let (mut verified, mut after) = (VerifyReport::default(), None);
         while let some = self.payloads(after, PAYLOADS_AT_ONCE).await?
             && !some.is_empty()
         {

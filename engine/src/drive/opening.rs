@@ -7,37 +7,37 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::former::Former;
+use super::format1::Format1State;
+use super::page_loader::Reader;
 use super::panics::contained;
-use super::readers::Readers;
-use super::reading::Reader;
+use super::read_leases::Readers;
 use super::scrub::Scrub;
 use super::truncation::{Truncation, restore_length};
-use super::{Attempts, Drive, State};
+use super::{Drive, JobAttempts, State};
 use crate::buffer::Buffer;
-use crate::checkpoint::former::Manifest;
-use crate::checkpoint::{Read, read_copies};
+use crate::checkpoint::format1::Manifest;
+use crate::checkpoint::{LoadedManifest, read_copies};
+use crate::drive_key::DriveKeys;
 use crate::error::{Class, Error, Result};
 use crate::flush::Flushes;
-use crate::format::{Entry, Extent, FORMAT, FORMER_FORMAT, UNVEILED_FORMAT};
+use crate::format::{Entry, Extent, FORMAT, FORMAT_WITHOUT_DRIVE_KEY, LEGACY_FORMAT};
 use crate::index::Index;
 use crate::index::counts::Counts;
-use crate::journal::replay::{Replayed, replay};
+use crate::journal::replay::{ReplayReport, replay};
 use crate::journal::{Boundary, Journal, Mutation};
 use crate::progress::Progress;
 use crate::request::SetMap;
 use crate::seam::{Runtime, Storage, WriteSync};
 use crate::segment::Segments;
 use crate::superblock::{
-    self, Files, ManifestPlace, REGION_END, Regions, Root, SetCount, Superblock,
+    self, Files, ManifestLocation, REGION_END, Regions, Root, SetCount, Superblock,
 };
 use crate::superseded::Superseded;
 use crate::tree::run::Runs;
 use crate::tree::scan::{Scan, Step};
 use crate::tree::{Table, Tree};
-use crate::turns::Turns;
 use crate::units::{BlockCount, BlockIndex, DeploymentId, DriveId, SetIndex};
-use crate::veil::Veils;
+use crate::yielding::Yielder;
 
 /// Journal of a drive that is large enough for it.
 const JOURNAL_BLOCKS: BlockCount = BlockCount(32 << 20 >> 12);
@@ -56,7 +56,7 @@ const ENTRIES_AT_ONCE: usize = 256;
 
 /// The parameters for formatting a drive.
 #[derive(Clone, Debug)]
-pub struct Format {
+pub struct FormatOptions {
     pub drive: DriveId,
     pub deployment: DeploymentId,
     pub set: SetIndex,
@@ -70,7 +70,7 @@ pub struct Format {
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Formats `storage`, whatever it held. The drive is `forming` until [`Self::mark_formed`].
-    pub async fn format(runtime: &R, storage: &S, format: &Format) -> Result<()> {
+    pub async fn format(runtime: &R, storage: &S, format: &FormatOptions) -> Result<()> {
         let regions =
             plan_regions(storage.geometry().length_max, storage.first_file_max(), format)?;
         storage.grow(BlockCount(regions.segments_start.0)).await?;
@@ -86,7 +86,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             sets: format.sets,
             forming: true,
             salt: runtime.random_u64(),
-            veils: Veils::default().exchanged(runtime.random_secret()),
+            veils: DriveKeys::default().exchanged(runtime.random_secret()),
             regions,
             life: 0,
             root: Root {
@@ -135,7 +135,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         if found.sets.formed < sets.formed {
             superblock.sets = sets;
         }
-        if found.format == UNVEILED_FORMAT {
+        if found.format == FORMAT_WITHOUT_DRIVE_KEY {
             superblock.format = FORMAT;
             superblock.veils = found.veils.exchanged(runtime.random_secret());
         }
@@ -147,12 +147,13 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let installed = superblock.map.clone();
         let turn = async || runtime.sleep(Duration::ZERO).await;
         restore_length(&storage, &mut superblock, found.files.length).await?;
-        let mut loaded = Loaded::read(&storage, superblock.clone(), memory_bytes, turn).await?;
+        let mut loaded =
+            LoadedDrive::read(&storage, superblock.clone(), memory_bytes, turn).await?;
         // The storage may have grown since the last checkpoint, and earlier releases record no length.
         let needed = loaded.state.get_mut().segments.end();
         if needed > found.files.length && restore_length(&storage, &mut superblock, needed).await? {
             loaded.state.get_mut().forget_index(&runtime);
-            loaded = Loaded::read(&storage, superblock.clone(), memory_bytes, turn).await?;
+            loaded = LoadedDrive::read(&storage, superblock.clone(), memory_bytes, turn).await?;
         }
         loaded.make_read_only_if_alone(&runtime, &storage, superblock).await?;
         let drive = Self::of(runtime, storage, loaded);
@@ -162,7 +163,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(drive)
     }
 
-    pub(super) fn of(runtime: R, storage: S, Loaded { state, head }: Loaded) -> Rc<Self> {
+    pub(super) fn of(runtime: R, storage: S, LoadedDrive { state, head }: LoadedDrive) -> Rc<Self> {
         let (storage, superblock) = (Rc::new(storage), state.borrow().superblock.clone());
         let journal = Journal::resume(
             runtime.clone(),
@@ -179,21 +180,21 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             journal,
             state,
             installed: RefCell::default(),
-            growth: Attempts::default(),
+            growth: JobAttempts::default(),
             measured_at: Cell::default(),
-            checkpoints: Attempts::default(),
+            checkpoints: JobAttempts::default(),
             superblock_turn: Default::default(),
             will_tidy: Cell::default(),
-            merges: Attempts::default(),
+            merges: JobAttempts::default(),
             merge_steps: Progress::default(),
             ahead_bytes: Cell::default(),
-            discards: Attempts::default(),
-            compactions: Attempts::default(),
+            discards: JobAttempts::default(),
+            compactions: JobAttempts::default(),
         })
     }
 
     /// Whether a damaged drive's missing data has become readable.
-    pub async fn is_whole_by_now(self: &Rc<Self>) -> bool {
+    pub async fn is_readable_again(self: &Rc<Self>) -> bool {
         self.contain(self.reads_whole(), |_| false).await
     }
 
@@ -207,7 +208,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
         let Ok(Some(superblock)) = superblock::open(&*self.storage).await else { return false };
         let memory_bytes = self.state.borrow().index.memory_limit();
-        let loaded = Loaded::read(&*self.storage, superblock, memory_bytes, self.reader().turn);
+        let loaded =
+            LoadedDrive::read(&*self.storage, superblock, memory_bytes, self.reader().turn);
         loaded.await.is_ok_and(|loaded| {
             let mut state = loaded.state.into_inner();
             state.forget_index(&self.runtime);
@@ -258,13 +260,13 @@ pub(super) async fn zero_journal<S: Storage>(storage: &S, journal: Extent) -> Re
 }
 
 /// The state loaded from a drive.
-pub(super) struct Loaded {
+pub(super) struct LoadedDrive {
     pub(super) state: RefCell<State>,
     /// Where the journal goes on.
     pub(super) head: Boundary,
 }
 
-impl Loaded {
+impl LoadedDrive {
     /// Reads what `superblock` leads to. Whatever is missing is noted as damage, and
     /// the rest is read nevertheless. Fails where the storage cannot be reached, which is no damage.
     pub(super) async fn read<S: Storage>(
@@ -275,10 +277,10 @@ impl Loaded {
     ) -> Result<Self> {
         let (manifest, format) = (superblock.root.manifest, superblock.format);
         let state = RefCell::new(State::new(superblock, memory_bytes));
-        state.borrow_mut().former = (format == FORMER_FORMAT).then(Former::default);
+        state.borrow_mut().former = (format == LEGACY_FORMAT).then(Format1State::default);
         let reader = Reader { storage, state: &state, durable: 0, turn };
         reader.note(match manifest {
-            Some(place) if format == FORMER_FORMAT => reader.read_former(place).await,
+            Some(place) if format == LEGACY_FORMAT => reader.read_former(place).await,
             Some(place) => reader.read_checkpoint(place).await,
             None => Ok(()),
         })?;
@@ -295,10 +297,11 @@ impl Loaded {
 }
 
 impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
-    async fn read_checkpoint(&self, place: ManifestPlace) -> Result<()> {
+    async fn read_checkpoint(&self, place: ManifestLocation) -> Result<()> {
         let owner = self.state.borrow().superblock.owner();
         let copy = self.state.borrow().superblock.root.manifest_copy;
-        let Read { runs, frames, fault } = read_copies(self.storage, owner, place, copy).await?;
+        let LoadedManifest { runs, frames, fault } =
+            read_copies(self.storage, owner, place, copy).await?;
         {
             let mut state = self.state.borrow_mut();
             state.index = index_of(&state.superblock, runs, state.index.memory_limit());
@@ -313,7 +316,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
 
     /// Takes all of a checkpoint of format 1 into memory, where the release that wrote it had it too. It is frozen:
     /// the first checkpoint makes a run of it.
-    async fn read_former(&self, place: ManifestPlace) -> Result<()> {
+    async fn read_former(&self, place: ManifestLocation) -> Result<()> {
         let owner = self.state.borrow().superblock.owner();
         let manifest = Manifest::read(self.storage, owner, place).await?;
         for run in &manifest.runs {
@@ -349,8 +352,8 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
             }
             applied.is_ok()
         };
-        let mut turns = Turns::new(&self.turn);
-        let Replayed { head, damage, gone, .. } =
+        let mut turns = Yielder::new(&self.turn);
+        let ReplayReport { head, damage, gone, .. } =
             replay(self.storage, owner, region, start, &mut turns, apply).await;
         gone.map_or(Ok(()), Err)?;
         self.note(applied)?;
@@ -440,7 +443,11 @@ impl State {
 }
 
 /// Cuts `capacity` into regions. The journal stands in the `first_file`, so a format that is interrupted leaves only that.
-fn plan_regions(capacity: BlockCount, first_file: BlockCount, format: &Format) -> Result<Regions> {
+fn plan_regions(
+    capacity: BlockCount,
+    first_file: BlockCount,
+    format: &FormatOptions,
+) -> Result<Regions> {
     let scaled = |part: u64, least: BlockCount, most: BlockCount| {
         let length = BlockCount((capacity.0 / part).max(1));
         BlockCount(1 << length.0.ilog2()).clamp(least, most)

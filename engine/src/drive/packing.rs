@@ -7,13 +7,13 @@ use std::rc::Rc;
 use super::{Drive, State};
 use crate::buffer::Buffer;
 use crate::error::Result;
-use crate::format::{Stored, byte_position};
-use crate::index::memory::Needs;
+use crate::format::{StoredLocation, byte_position};
+use crate::index::memory::RequiredRows;
 use crate::request::SmallShard;
 use crate::seam::{Runtime, Storage};
 use crate::segment::Stream;
-use crate::turns::AT_ONCE;
 use crate::units::{BlockCount, PayloadId};
+use crate::yielding::ITEMS_PER_YIELD;
 
 /// Small payloads are packed into writes of about this length.
 const PACK_BYTES: usize = 1 << 20;
@@ -38,7 +38,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             let Some((last, ..)) = items.last() else { return Ok(()) };
             from = Bound::Excluded(*last);
             let mut result = Ok(());
-            for some in self.write_packs(items, |_| BlockCount(0)).await?.chunks(2 * AT_ONCE) {
+            for some in
+                self.write_packs(items, |_| BlockCount(0)).await?.chunks(2 * ITEMS_PER_YIELD)
+            {
                 result = result.and(self.note_packed(some).await);
                 self.leave_a_turn().await;
             }
@@ -46,9 +48,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
     }
 
-    async fn note_packed(&self, packed: &[(PayloadId, u64, Stored)]) -> Result<()> {
+    async fn note_packed(&self, packed: &[(PayloadId, u64, StoredLocation)]) -> Result<()> {
         let payloads: Vec<PayloadId> = packed.iter().map(|(payload, ..)| *payload).collect();
-        let recalled = self.recall(&Needs::payloads(&payloads)).await;
+        let recalled = self.recall(&RequiredRows::payloads(&payloads)).await;
         let mut state = self.state.borrow_mut();
         for (payload, mutation, stored) in packed {
             // It may have been freed meanwhile, or have come again.
@@ -65,10 +67,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self: &Rc<Self>,
         items: Vec<Packing<T>>,
         reserve: fn(&State) -> BlockCount,
-    ) -> Result<Vec<(PayloadId, T, Stored)>> {
+    ) -> Result<Vec<(PayloadId, T, StoredLocation)>> {
         let segment_bytes = self.state.borrow().segments.segment_length().bytes() as usize;
         let most = PACK_BYTES.min(segment_bytes / 2);
-        let mut packed: Vec<(PayloadId, T, Stored)> = Vec::with_capacity(items.len());
+        let mut packed: Vec<(PayloadId, T, StoredLocation)> = Vec::with_capacity(items.len());
         let mut rest = &items[..];
         while !rest.is_empty() {
             let mut bytes = 0;
@@ -95,7 +97,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self: &Rc<Self>,
         group: &[Packing<T>],
         reserve: fn(&State) -> BlockCount,
-    ) -> Result<Vec<(PayloadId, T, Stored)>> {
+    ) -> Result<Vec<(PayloadId, T, StoredLocation)>> {
         let bytes: usize = group.iter().map(|(_, _, shard)| shard.bytes.len()).sum();
         let length = BlockCount::covering(bytes.max(1) as u64);
         let extent = self.room_in(Stream::Packed, length, reserve).await?;
@@ -107,7 +109,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             let (at, offset) = byte_position(extent.start, end as u64);
             end += shard.bytes.len();
             let bytes = u32::try_from(shard.bytes.len()).expect("a small payload");
-            let stored = Stored::Packed { checksum: shard.checksum, at, offset, bytes };
+            let stored = StoredLocation::Packed { checksum: shard.checksum, at, offset, bytes };
             places.push((*payload, from.clone(), stored));
         }
         buffer[end..].fill(0);

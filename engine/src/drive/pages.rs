@@ -8,11 +8,11 @@ use super::{Drive, State};
 use crate::error::{Class, Error, Result};
 use crate::seam::{Runtime, Storage};
 use crate::segment::Stream;
-use crate::tree::cache::Lent;
-use crate::tree::piece::{Missing, Pages, Piece};
+use crate::tree::cache::PinnedPages;
+use crate::tree::piece::{MissingPage, Pages, Piece};
 
 /// All pages of a piece.
-struct Gathered {
+struct PiecePages {
     pages: Pages,
     /// Some came from memory: they are wrong where they stand.
     is_unsound: bool,
@@ -59,7 +59,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Reads one piece. Where it is wrong and is written anew, all is well.
     pub(super) async fn verify_piece(self: &Rc<Self>, piece: &Rc<Piece>) -> Result<()> {
-        let Some(Gathered { pages, is_unsound }) = self.gather(piece).await? else { return Ok(()) };
+        let Some(PiecePages { pages, is_unsound }) = self.gather(piece).await? else {
+            return Ok(());
+        };
         self.state.borrow_mut().index.tree.cache_mut().offer(piece, &pages);
         if is_unsound {
             self.copy_piece(piece, &pages).await?;
@@ -85,8 +87,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// `None` where the piece went away meanwhile.
-    async fn gather(&self, piece: &Rc<Piece>) -> Result<Option<Gathered>> {
-        let (reader, mut lent) = (self.reader(), Lent::default());
+    async fn gather(&self, piece: &Rc<Piece>) -> Result<Option<PiecePages>> {
+        let (reader, mut lent) = (self.reader(), PinnedPages::default());
         let wanted = loop {
             match piece.all_pages(&lent) {
                 _ if piece.is_retired() => return Ok(None),
@@ -94,7 +96,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 Err(lack) => reader.fetch(vec![lack], &mut lent, true).await?,
             }
         };
-        let mut all = Gathered { pages: Pages::new(), is_unsound: false };
+        let mut all = PiecePages { pages: Pages::new(), is_unsound: false };
         let (mut at, mut failure) = (0, None);
         while let Some(next) = wanted.get(at) {
             let pages = match reader.read(next).await {
@@ -132,7 +134,7 @@ impl State {
         self.index.tree.runs().pieces().cloned().collect()
     }
 
-    pub(super) fn lost_pages(&self) -> Vec<Missing> {
+    pub(super) fn lost_pages(&self) -> Vec<MissingPage> {
         self.index.tree.losses.iter().map(|lost| lost.page.clone()).collect()
     }
 }

@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 use futures_util::FutureExt;
 
-use super::{Begun, Drive, Pace, Pending, Salvaged, Scrubbed};
+use super::{Drive, FastPathResult, PendingReply, SalvageProgress, ScrubOutcome, ScrubRate};
 use crate::error::{Error, Result};
 use crate::request::{Reply, Request, SetMap};
 use crate::seam::{Runtime, Spawn, Storage};
@@ -43,13 +43,14 @@ pub(super) async fn contained<T>(
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Does as much of a request as needs no waiting.
-    pub fn begin(self: &Rc<Self>, request: Request) -> Begun {
-        catch_unwind(AssertUnwindSafe(|| self.begin_uncontained(request)))
-            .unwrap_or_else(|panic| Begun::Answered(Reply::Failed(self.fence_after(panic))))
+    pub fn begin(self: &Rc<Self>, request: Request) -> FastPathResult {
+        catch_unwind(AssertUnwindSafe(|| self.begin_uncontained(request))).unwrap_or_else(|panic| {
+            FastPathResult::Answered(Reply::Failed(self.fence_after(panic)))
+        })
     }
 
     /// Waits until what [`Self::begin`] did is durable, and answers.
-    pub fn finish(self: &Rc<Self>, pending: Pending) -> impl Future<Output = Reply> {
+    pub fn finish(self: &Rc<Self>, pending: PendingReply) -> impl Future<Output = Reply> {
         self.contain(self.finish_uncontained(pending), Reply::Failed)
     }
 
@@ -59,7 +60,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Verifies the next run or small shard. Fails where the drive itself does.
-    pub async fn scrub(self: &Rc<Self>, pace: Pace) -> Result<Scrubbed> {
+    pub async fn scrub(self: &Rc<Self>, pace: ScrubRate) -> Result<ScrubOutcome> {
         let step = async {
             match self.next_truncated_part() {
                 Some(scrubbed) => Ok(scrubbed),
@@ -80,9 +81,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         storage: S,
         id: DriveId,
         memory_bytes: u64,
-        tell: &dyn Fn(Salvaged),
+        tell: &dyn Fn(SalvageProgress),
         can_be_spared: impl AsyncFnOnce() -> bool,
-    ) -> Result<Salvaged> {
+    ) -> Result<SalvageProgress> {
         let own = runtime.clone();
         let work = Self::salvage_uncontained(own, storage, id, memory_bytes, tell, can_be_spared);
         contained(&runtime, work).await

@@ -7,16 +7,16 @@ use crate::acceptor::KeyState;
 use crate::buffer::Buffer;
 use crate::checksum::{RUN_BLOCKS, RunChecksums, checksum_block, split_by_run};
 use crate::error::{Error, Result};
-use crate::format::{Entry, Extent, Stored};
-use crate::index::memory::Needs;
-use crate::index::{Index, Place, tells_of};
+use crate::format::{Entry, Extent, StoredLocation};
+use crate::index::memory::RequiredRows;
+use crate::index::{Index, PayloadLocation, marks_relocated};
 use crate::journal::Mutation;
 use crate::request::{Reply, RunRead, SmallShard};
 use crate::seam::{Runtime, Storage};
 use crate::tree::Row;
 use crate::tree::scan::{Scan, Step};
-use crate::turns::{self, AT_ONCE};
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex, Key, PayloadId};
+use crate::yielding::{self, ITEMS_PER_YIELD};
 
 /// A gap up to this between the checksum block and the data asked for is read along.
 const READ_GAP_BLOCKS: u64 = 16;
@@ -63,10 +63,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.recall_payload(payload).await?;
         let held = self.state.borrow().index.held(payload).map(|held| held.origin.clone());
         let Some(origin) = held else { return Ok(false) };
-        self.recall(&Needs::digest(&origin.key)).await?;
-        let tells = |state: &KeyState| tells_of(state, origin.operation);
+        self.recall(&RequiredRows::digest(&origin.key)).await?;
+        let tells = |state: &KeyState| marks_relocated(state, origin.operation);
         let mut is_told = self.state.borrow().index.key(&origin.key).is_some_and(tells);
-        let prefix = self.state.borrow().index.archives_prefix(&origin.key);
+        let prefix = self.state.borrow().index.noncurrent_key_prefix(&origin.key);
         let Some(prefix) = prefix.filter(|_| !is_told) else { return Ok(is_told) };
         let archives = Scan::of(Selection::All.tables(), prefix.as_bytes());
         let mut visit = |index: &Index, row: Row<'_>| {
@@ -100,7 +100,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 true => state.free(payload, number),
                 false => Mutation::default(),
             };
-        self.change(&Needs::payload(&payload), |_| (1, 0), free).await
+        self.change(&RequiredRows::payload(&payload), |_| (1, 0), free).await
     }
 
     /// Which of `payloads` are here and sound, and the mutation that has to be durable before that is told. Looked up
@@ -109,11 +109,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let mut order: Vec<usize> = (0..payloads.len()).collect();
         order.sort_unstable_by_key(|at| payloads[*at]);
         let (mut here, mut wait_for) = (vec![false; payloads.len()], 0);
-        let mut turns = turns::on(&self.runtime);
-        for some in order.chunks(4 * AT_ONCE) {
+        let mut turns = yielding::on(&self.runtime);
+        for some in order.chunks(4 * ITEMS_PER_YIELD) {
             turns.more(some.len()).await;
             let asked: Vec<PayloadId> = some.iter().map(|at| payloads[*at]).collect();
-            self.recall(&Needs::payloads(&asked)).await?;
+            self.recall(&RequiredRows::payloads(&asked)).await?;
             let index = &self.state.borrow().index;
             for (at, held) in some.iter().filter_map(|at| Some(at).zip(index.sound(payloads[*at])))
             {
@@ -145,7 +145,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             let names = state.index.payload(payload).names.iter();
             names.chain([&key]).cloned().collect::<Vec<Key>>()
         };
-        let needs = Needs { keys: &named_by, ..Needs::payload(&payload) };
+        let needs = RequiredRows { keys: &named_by, ..RequiredRows::payload(&payload) };
         let bound = |state: &State| state.doubt_bound(&named_by);
         self.change(&needs, bound, |state, number| state.doubt(payload, &named_by, number)).await
     }
@@ -153,7 +153,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Makes a change that nobody may refuse, and answers when it is durable.
     async fn change(
         self: &Rc<Self>,
-        needs: &Needs<'_>,
+        needs: &RequiredRows<'_>,
         bound: impl Fn(&State) -> (usize, usize),
         change: impl FnOnce(&mut State, u64) -> Mutation,
     ) -> Result<Reply> {
@@ -175,16 +175,22 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             let held = state.index.held(payload).ok_or(Error::PayloadMissing { payload })?;
             let (place, mutation) = (held.place.clone(), held.mutation);
             let pin = match &place {
-                Place::Stored(Stored::Packed { at, .. }) => Some(self.pin(&mut state, *at)),
+                PayloadLocation::Stored(StoredLocation::Packed { at, .. }) => {
+                    Some(self.pin(&mut state, *at))
+                }
                 _ => None,
             };
             (place, mutation, pin)
         };
         self.durable(mutation).await?;
         let (checksum, at, offset, bytes) = match place {
-            Place::Journal { checksum, bytes } => return Ok(SmallShard { checksum, bytes }),
-            Place::Stored(Stored::Runs { .. }) => return Err(Error::PayloadMissing { payload }),
-            Place::Stored(Stored::Packed { checksum, at, offset, bytes }) => {
+            PayloadLocation::Journal { checksum, bytes } => {
+                return Ok(SmallShard { checksum, bytes });
+            }
+            PayloadLocation::Stored(StoredLocation::Runs { .. }) => {
+                return Err(Error::PayloadMissing { payload });
+            }
+            PayloadLocation::Stored(StoredLocation::Packed { checksum, at, offset, bytes }) => {
                 (checksum, at, usize::from(offset), bytes as usize)
             }
         };
@@ -207,7 +213,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             let mut state = self.state.borrow_mut();
             let held = state.index.held(payload);
             let (data_blocks, extents) = match held.map(|held| &held.place) {
-                Some(Place::Stored(Stored::Runs { data_blocks, extents })) => {
+                Some(PayloadLocation::Stored(StoredLocation::Runs { data_blocks, extents })) => {
                     (data_blocks, &extents[..])
                 }
                 _ => state.staged_run(payload, run).ok_or(Error::PayloadMissing { payload })?,
@@ -228,7 +234,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         };
         self.durable(wait_for).await?;
         let from = first_block % RUN_BLOCKS;
-        let read = RunPlace { payload, run, start, run_blocks };
+        let read = RunLocation { payload, run, start, run_blocks };
         if from <= READ_GAP_BLOCKS {
             self.read_with_checksums(read, from, blocks).await
         } else {
@@ -237,7 +243,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// One read from the checksum block to the last block asked for.
-    async fn read_with_checksums(&self, place: RunPlace, from: u64, blocks: u64) -> Result<Reply> {
+    async fn read_with_checksums(
+        &self,
+        place: RunLocation,
+        from: u64,
+        blocks: u64,
+    ) -> Result<Reply> {
         let length = BlockCount(1 + from + blocks);
         let (buffer, result) = self.storage.read(place.start, Buffer::unwritten(length)).await;
         result?;
@@ -246,7 +257,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// The checksum block and the blocks asked for, at the same time.
-    async fn read_apart(&self, place: RunPlace, from: u64, blocks: u64) -> Result<Reply> {
+    async fn read_apart(&self, place: RunLocation, from: u64, blocks: u64) -> Result<Reply> {
         let data_at = place.start.plus(BlockCount(1 + from));
         let head = self.storage.read(place.start, Buffer::unwritten(BlockCount(1)));
         let data = self.storage.read(data_at, Buffer::unwritten(BlockCount(blocks)));
@@ -264,7 +275,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
 /// A run on the drive.
 #[derive(Clone, Copy)]
-struct RunPlace {
+struct RunLocation {
     payload: PayloadId,
     run: u64,
     /// Its checksum block.
@@ -272,7 +283,7 @@ struct RunPlace {
     run_blocks: u64,
 }
 
-impl RunPlace {
+impl RunLocation {
     /// The checksums in `block`, if it is the checksum block of this run.
     fn checksums(&self, block: &[u8], from: u64, blocks: u64) -> Result<Box<[u64]>> {
         let parsed = RunChecksums::parse(block).ok().filter(|parsed| {
@@ -309,7 +320,7 @@ impl State {
         let mut mutation = Mutation::default();
         let Some(held) = self.index.free(payload) else { return mutation };
         mutation.push(&Entry::Freed { payload });
-        if let Place::Stored(stored) = held.place {
+        if let PayloadLocation::Stored(stored) = held.place {
             self.release_stored(&stored, number);
         }
         mutation
@@ -342,14 +353,14 @@ impl State {
     }
 
     /// Gives up the room of a payload, once mutation `freed_by` is durable.
-    pub(super) fn release_stored(&mut self, stored: &Stored, freed_by: u64) {
+    pub(super) fn release_stored(&mut self, stored: &StoredLocation, freed_by: u64) {
         match stored {
-            Stored::Runs { extents, .. } => {
+            StoredLocation::Runs { extents, .. } => {
                 for extent in extents {
                     self.segments.release_extent(*extent, freed_by);
                 }
             }
-            Stored::Packed { at, bytes, .. } => {
+            StoredLocation::Packed { at, bytes, .. } => {
                 self.segments.release(*at, u64::from(*bytes), freed_by);
             }
         }

@@ -7,12 +7,12 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use super::{Drive, Pending, State};
+use super::{Drive, PendingReply, State};
 use crate::acceptor::KeyState;
 use crate::error::Result;
 use crate::format::{Entry, Origin};
-use crate::index::memory::Needs;
-use crate::index::{Freed, Held, Place, Updated, payloads_here};
+use crate::index::memory::RequiredRows;
+use crate::index::{FreedPayloads, KeyUpdate, PayloadLocation, StoredPayload, payloads_here};
 use crate::journal::{Mutation, Reservation};
 use crate::record::{Kind, Layout, Record};
 use crate::request::{Certificate, Digest, Refusal, Reply, SmallShard};
@@ -22,7 +22,7 @@ use crate::units::{Ballot, Epoch, Key, Keyspace, PayloadId, Slot};
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
     pub(super) async fn digest(self: &Rc<Self>, key: &Key, payload: bool) -> Result<Reply> {
-        self.recall(&Needs::digest(key)).await?;
+        self.recall(&RequiredRows::digest(key)).await?;
         let (mut digest, wait_for) = self.state.borrow().digest(key);
         self.durable(wait_for).await?;
         if payload {
@@ -62,7 +62,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         record: Record,
         copy: Option<SmallShard>,
         fresh: bool,
-    ) -> Pending {
+    ) -> PendingReply {
         let step = Step { key: &key, epoch, record: Some(&record), copy: copy.as_ref() };
         let admit = |state: &State| state.refuse_new(&key, slot, ballot, fresh, &record);
         let accept = |state: &mut KeyState| state.accept(slot, ballot, base, &record);
@@ -73,7 +73,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 let has_shards = state.index.has_shards(&record, &wait_for);
                 drop(state);
                 let lacking = (!has_shards).then_some(record);
-                Pending { wait_for: wait_for.get(), reply: Reply::Accepted { has_shards }, lacking }
+                PendingReply {
+                    wait_for: wait_for.get(),
+                    reply: Reply::Accepted { has_shards },
+                    lacking,
+                }
             }
             Err(refusal) => {
                 if refusal == Refusal::Full {
@@ -81,7 +85,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 }
                 let (refused, wait_for) = self.refused(refusal, &key);
                 let reply = self.name_winner(refused, &key, slot).reply();
-                Pending { wait_for, reply, lacking: None }
+                PendingReply { wait_for, reply, lacking: None }
             }
         }
     }
@@ -152,7 +156,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Drops the records that a decided one supersedes. Nobody waits until that is durable.
     pub(super) async fn trim(self: &Rc<Self>, key: Key, certificate: Certificate) -> Result<Reply> {
         let bound = |state: &State| state.step_bound(&key, None, None);
-        let room = self.reserve(&Needs::key(&key), bound).await?;
+        let room = self.reserve(&RequiredRows::key(&key), bound).await?;
         let (mut mutation, number) = (Mutation::default(), self.journal.last() + 1);
         {
             let mut state = self.state.borrow_mut();
@@ -177,7 +181,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// The answer for a record that is durable here.
     pub(super) async fn accepted(&self, record: &Record) -> Result<Reply> {
-        self.recall(&Needs::record(record)).await?;
+        self.recall(&RequiredRows::record(record)).await?;
         let wait_for = Cell::new(0);
         let has_shards = self.state.borrow().index.has_shards(record, &wait_for);
         self.durable(wait_for.get()).await?;
@@ -193,7 +197,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         change: impl FnOnce(&mut KeyState) -> std::result::Result<T, Refusal>,
     ) -> Result<std::result::Result<T, Refused>> {
         let bound = |state: &State| state.step_bound(step.key, step.record, step.copy);
-        let needs = Needs { record: step.record, ..Needs::key(step.key) };
+        let needs = RequiredRows { record: step.record, ..RequiredRows::key(step.key) };
         let room = self.reserve(&needs, bound).await?;
         let key = step.key;
         let result = self.step_in(room, step, admit, change);
@@ -243,7 +247,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 }
 
-pub(super) fn push_freed(mutation: &mut Mutation, freed: &Freed) {
+pub(super) fn push_freed(mutation: &mut Mutation, freed: &FreedPayloads) {
     for (payload, _) in freed {
         mutation.push(&Entry::Freed { payload: *payload });
     }
@@ -291,7 +295,7 @@ impl State {
         key: &Key,
         clock: &impl Clock,
         change: impl FnOnce(&mut KeyState) -> T,
-    ) -> Updated<T> {
+    ) -> KeyUpdate<T> {
         let before = self.index.key(key).map(superseded::before).unwrap_or_default();
         let mut updated = self.index.update(key, change);
         updated.freed.retain(|(payload, held)| {
@@ -370,14 +374,15 @@ impl State {
             // What stands here may be sound, and nothing takes its place that is not.
             tracing::warn!(%payload, key = ?step.key, "rejected an object copy that failed its checksum");
         } else if missing {
-            let place = Place::Journal { checksum: copy.checksum, bytes: copy.bytes.clone() };
+            let place =
+                PayloadLocation::Journal { checksum: copy.checksum, bytes: copy.bytes.clone() };
             let origin = Origin {
                 key: step.key.clone(),
                 operation: record.operation(),
                 life: self.superblock.life,
             };
             mutation.push(&place.entry(payload, origin.clone()));
-            self.hold(payload, Held { origin, place, mutation: number });
+            self.hold(payload, StoredPayload { origin, place, mutation: number });
         }
     }
 

@@ -17,13 +17,12 @@ use crate::acceptor::KeyState;
 use crate::error::{Error, Result};
 use crate::format::Entry;
 use crate::generation::is_left_behind;
-
-use crate::index::memory::Needs;
+use crate::index::memory::RequiredRows;
 use crate::journal::Mutation;
 use crate::request::{Digest, Reply, ScanEntry, SetMap};
 use crate::seam::{Runtime, Storage};
-use crate::turns::AT_ONCE;
 use crate::units::{Epoch, Incarnation, Key, Slot};
+use crate::yielding::ITEMS_PER_YIELD;
 
 /// Keys of one mutation: the longest ones fit a batch of a small journal.
 const PURGED_AT_ONCE: usize = 32;
@@ -47,10 +46,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let limit = page_limit(limit);
         let (mut entries, mut more) = (Vec::new(), true);
         while more && entries.len() < limit {
-            let count = AT_ONCE.min(limit - entries.len());
+            let count = ITEMS_PER_YIELD.min(limit - entries.len());
             let keys = self.keys_of(Selection::Spent, after.as_ref(), count).await?;
             (more, after) = (keys.len() == count, keys.last().cloned());
-            self.recall(&Needs { keys: &keys, ..Needs::default() }).await?;
+            self.recall(&RequiredRows { keys: &keys, ..RequiredRows::default() }).await?;
             entries.extend(keys.into_iter().filter_map(|key| {
                 let state = self.state.borrow();
                 state.index.key(&key).filter(|known| known.is_spent())?;
@@ -96,7 +95,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             let entries = keys.iter().map(|key| 1 + state.frees_at_most(key)).sum();
             (entries, keys.iter().map(|key| key.as_bytes().len()).sum())
         };
-        let room = self.reserve(&Needs { keys, ..Needs::default() }, bound).await?;
+        let room = self.reserve(&RequiredRows { keys, ..RequiredRows::default() }, bound).await?;
         let (mut mutation, number) = (Mutation::default(), self.journal.last() + 1);
         for (at, key) in keys.iter().enumerate() {
             let mut state = self.state.borrow_mut();
@@ -145,7 +144,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let mut after = None;
         let mut has_more = is_left_behind(self.id(), self.map().generation, &map);
         if has_more {
-            self.leave_former_format().await?;
+            self.upgrade_legacy_format().await?;
         }
         while has_more {
             let Reply::Scanned { entries, more } =

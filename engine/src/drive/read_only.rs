@@ -5,16 +5,16 @@
 
 use std::time::Duration;
 
-use super::opening::Loaded;
-use super::reading::Reader;
+use super::opening::LoadedDrive;
+use super::page_loader::Reader;
 use super::rebuild::read_apart;
 use super::{Drive, State};
 use crate::error::{Class, Result};
-use crate::index::journaled::Journaled;
-use crate::index::memory::Needs;
+use crate::index::journal_overlay::JournalOverlay;
+use crate::index::memory::RequiredRows;
 use crate::seam::{Runtime, Storage};
 use crate::superblock::Superblock;
-use crate::turns::AT_ONCE;
+use crate::yielding::ITEMS_PER_YIELD;
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Whether the drive is damaged, and still answers reads of the keys whose pages it can read.
@@ -23,7 +23,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 }
 
-impl Loaded {
+impl LoadedDrive {
     /// Does nothing for a healthy drive, one that has peers, or one that has lost more than index pages.
     pub(super) async fn make_read_only_if_alone(
         &mut self,
@@ -52,9 +52,9 @@ impl Loaded {
 }
 
 impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
-    async fn overlay(&self, journaled: Journaled) -> Result<()> {
+    async fn overlay(&self, journaled: JournalOverlay) -> Result<()> {
         for key in journaled.certified_keys() {
-            if self.try_recall(&Needs::digest(key)).await? {
+            if self.try_recall(&RequiredRows::digest(key)).await? {
                 let index = &mut self.state.borrow_mut().index;
                 let state = index.key(key).cloned();
                 if let Some((key, state)) = state.and_then(|it| journaled.update(key.clone(), it)) {
@@ -77,7 +77,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
     }
 
     async fn yield_after(&self, number: usize) {
-        if (number + 1).is_multiple_of(AT_ONCE) {
+        if (number + 1).is_multiple_of(ITEMS_PER_YIELD) {
             (self.turn)().await;
         }
     }

@@ -23,29 +23,29 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 
-use super::opening::Loaded;
-use super::reading::Reader;
-use super::salvage::Old;
+use super::opening::LoadedDrive;
+use super::page_loader::Reader;
+use super::salvage::DamagedIndex;
 use super::{CLOSE_POLL, Drive, State};
 use crate::acceptor::KeyState;
 use crate::error::{Error, Result};
 use crate::format::{Entry, FORMAT};
 use crate::generation::is_left_behind;
-use crate::index::counts::Counted;
-use crate::index::journaled::Journaled;
-use crate::index::memory::Needs;
+use crate::index::counts::CounterKey;
+use crate::index::journal_overlay::JournalOverlay;
+use crate::index::memory::RequiredRows;
 use crate::index::rows::payload_of;
 use crate::index::{Index, payloads_here};
 use crate::journal::Boundary;
-use crate::journal::replay::{Replayed, replay};
+use crate::journal::replay::{ReplayReport, replay};
 use crate::record::Record;
 use crate::request::SetMap;
 use crate::seam::{Runtime, Storage};
 use crate::superblock::{self, Superblock};
 use crate::tree::Table;
 use crate::tree::scan::Scan;
-use crate::turns::{AT_ONCE, Turns};
 use crate::units::{BlockCount, DriveId, Incarnation, Key, PayloadId, Slot};
+use crate::yielding::{ITEMS_PER_YIELD, Yielder};
 
 const NOT_PRESENT_FORMAT: Error =
     Error::Unavailable { reason: "it has not been upgraded to the current format" };
@@ -87,7 +87,7 @@ pub trait Peers {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Rebuilt {
+pub struct RebuildReport {
     pub lost_pages: usize,
     /// Keys that came from the other drives.
     pub keys: u64,
@@ -101,10 +101,10 @@ struct Rebuild<'a, R: Runtime, S: Storage, T, P> {
     /// Holds the new index, and takes no requests.
     drive: &'a Rc<Drive<R, S>>,
     /// The last checkpoint, without the journal.
-    old: Old<'a, S, T>,
-    journaled: Journaled,
+    old: DamagedIndex<'a, S, T>,
+    journaled: JournalOverlay,
     peers: &'a P,
-    rebuilt: Rebuilt,
+    rebuilt: RebuildReport,
 }
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
@@ -120,19 +120,21 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         storage: S,
         memory_bytes: u64,
         peers: &impl Peers,
-    ) -> Result<Rebuilt> {
+    ) -> Result<RebuildReport> {
         let superblock = superblock::open(&storage).await?.ok_or(NOT_PRESENT_FORMAT)?;
         let turn = async || runtime.sleep(Duration::ZERO).await;
-        let (Loaded { state: old, head }, journaled) =
+        let (LoadedDrive { state: old, head }, journaled) =
             read_apart(&storage, superblock, memory_bytes / 2, turn).await?;
         let superblock = old.borrow().superblock.clone();
         let mut state = State::new(superblock, memory_bytes / 2);
         // Nothing begins by itself.
         state.closing = true;
-        let drive = Self::of(runtime.clone(), storage, Loaded { state: RefCell::new(state), head });
+        let drive =
+            Self::of(runtime.clone(), storage, LoadedDrive { state: RefCell::new(state), head });
         let reader = Reader { storage: &*drive.storage, state: &old, durable: 0, turn };
-        let rebuilt = Rebuilt::default();
-        let rebuild = Rebuild { drive: &drive, old: Old::new(reader), journaled, peers, rebuilt };
+        let rebuilt = RebuildReport::default();
+        let rebuild =
+            Rebuild { drive: &drive, old: DamagedIndex::new(reader), journaled, peers, rebuilt };
         let rebuilt = rebuild.run().await;
         old.borrow_mut().forget_index(&runtime);
         drive.fence(Error::Unavailable { reason: "the drive is closed" });
@@ -149,19 +151,20 @@ pub(super) async fn read_apart<S: Storage>(
     mut superblock: Superblock,
     memory_bytes: u64,
     turn: impl AsyncFn() + Copy,
-) -> Result<(Loaded, Journaled)> {
+) -> Result<(LoadedDrive, JournalOverlay)> {
     if superblock.format != FORMAT {
         return Err(NOT_PRESENT_FORMAT);
     }
     let (entries, head) = read_journal(storage, &superblock, turn).await?;
     (superblock.root.journal_at, superblock.root.journal_sequence) = (head.at, head.sequence);
-    let mut loaded = Loaded::read(storage, superblock, memory_bytes, turn).await?;
+    let mut loaded = LoadedDrive::read(storage, superblock, memory_bytes, turn).await?;
     let State { damage, index, .. } = loaded.state.get_mut();
     let is_of_page = |error: &Error| index.tree.losses.iter().any(|it| it.error == *error);
     if let Some(damage) = damage.clone().filter(|damage| !is_of_page(damage)) {
         return Err(damage);
     }
-    let journaled = Journaled::of(index, entries).filter(|_| loaded.head.sequence == head.sequence);
+    let journaled =
+        JournalOverlay::of(index, entries).filter(|_| loaded.head.sequence == head.sequence);
     Ok((loaded, journaled.ok_or(Error::Corrupt { what: "journal", at: head.at })?))
 }
 
@@ -177,14 +180,14 @@ async fn read_journal<S: Storage>(
         entries.push(entry);
         true
     };
-    let Replayed { head, damage, gone, .. } =
-        replay(storage, superblock.owner(), region, start, &mut Turns::new(turn), keep).await;
+    let ReplayReport { head, damage, gone, .. } =
+        replay(storage, superblock.owner(), region, start, &mut Yielder::new(turn), keep).await;
     let damage = damage.map(|at| Error::Corrupt { what: "journal", at });
     gone.or(damage).map_or(Ok((entries, head)), Err)
 }
 
 impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
-    async fn run(mut self) -> Result<Rebuilt> {
+    async fn run(mut self) -> Result<RebuildReport> {
         self.drive.measure_capacity().await;
         self.protect_old_data().await?;
         self.take_buckets_and_map().await?;
@@ -203,7 +206,7 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
         self.old.check_still_lost().await?;
         self.drive.write_checkpoint(former_id).await?;
         let lost_pages = self.old.reader.state.borrow().index.tree.losses.count();
-        Ok(Rebuilt { lost_pages, ..self.rebuilt })
+        Ok(RebuildReport { lost_pages, ..self.rebuilt })
     }
 
     fn lost(&self) -> LostRanges {
@@ -237,8 +240,8 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
         if self.has_lost_counts() {
             // A mark too many does no harm: the first write that meets it has the bucket opened again.
             let mut counts = Scan::of(&[Table::Counts], &[]).lenient();
-            for counted in self.old.reader.next(&mut counts, usize::MAX, Counted::of).await? {
-                if let Counted::Closed(bucket) = counted {
+            for counted in self.old.reader.next(&mut counts, usize::MAX, CounterKey::of).await? {
+                if let CounterKey::Closed(bucket) = counted {
                     closed.push(bucket);
                 }
             }
@@ -267,7 +270,7 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
             self.apply(entries.collect()).await?;
         }
         let journaled: Vec<&Entry> = self.journaled.payloads.values().collect();
-        for some in journaled.chunks(AT_ONCE) {
+        for some in journaled.chunks(ITEMS_PER_YIELD) {
             self.apply(some.iter().copied().cloned().collect()).await?;
         }
         Ok(())
@@ -283,7 +286,7 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
             }
         }
         let journaled: Vec<_> = self.journaled.keys.clone().into_iter().collect();
-        for some in journaled.chunks(AT_ONCE) {
+        for some in journaled.chunks(ITEMS_PER_YIELD) {
             self.take(some.to_vec()).await?;
         }
         Ok(())
@@ -319,7 +322,7 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
         }
         for table in [Table::Orphans, Table::Relocated] {
             let mut marks = Scan::of(&[table], &[]).lenient();
-            while let next = self.old.reader.next(&mut marks, AT_ONCE, payload_of).await?
+            while let next = self.old.reader.next(&mut marks, ITEMS_PER_YIELD, payload_of).await?
                 && !next.is_empty()
             {
                 self.check_dispensable(next.into_iter().map(|it| (it, None)).collect()).await?;
@@ -332,7 +335,7 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
     async fn check_dispensable(&mut self, payloads: Vec<(PayloadId, Option<usize>)>) -> Result<()> {
         let mut lost = Vec::new();
         for (payload, data_shards) in payloads {
-            let needs = Needs::payload(&payload);
+            let needs = RequiredRows::payload(&payload);
             self.drive.recall(&needs).await?;
             let is_here = self.drive.state.borrow().index.held(payload).is_some();
             if is_here || self.journaled.payloads.contains_key(&payload) {
@@ -366,7 +369,7 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
     async fn restore(&mut self, range: KeyRange) -> Result<()> {
         let mut rest = Some(range);
         while let Some(keys) = self.next_lost_keys(&mut rest).await? {
-            for lost in keys.chunks(AT_ONCE) {
+            for lost in keys.chunks(ITEMS_PER_YIELD) {
                 let heads = try_join_all(lost.iter().map(|key| self.peers.head(key))).await?;
                 let states = lost.iter().zip(heads).filter_map(|(key, head)| {
                     let ((slot, record), mut state) = (head?, KeyState::default());
@@ -389,7 +392,7 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
         for range in ranges {
             let mut rest = Some(range);
             while let Some(keys) = self.next_lost_keys(&mut rest).await? {
-                for lost in keys.chunks(AT_ONCE) {
+                for lost in keys.chunks(ITEMS_PER_YIELD) {
                     let heads = lost.iter().map(|key| self.peers.possible_heads(key));
                     let heads = try_join_all(heads).await?;
                     self.check_shards_of(heads.iter().flatten()).await?;
@@ -418,7 +421,7 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
 
     /// Whether the new index lacks `key`, and neither the journal nor the old index proves that it was absent.
     async fn is_lost(&self, key: &Key) -> Result<bool> {
-        let needs = Needs::digest(key);
+        let needs = RequiredRows::digest(key);
         self.drive.recall(&needs).await?;
         if self.drive.state.borrow().index.key(key).is_some()
             || self.journaled.keys.contains_key(key)

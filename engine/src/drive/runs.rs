@@ -13,8 +13,8 @@ use crate::format::Extent;
 use crate::seam::{Runtime, Storage, WriteSync};
 use crate::segment::Stream;
 use crate::tree::memtable::Memtable;
-use crate::tree::merge::Merging;
-use crate::tree::piece::{BLOCKS_AT_ONCE, Builder, Built, Pages, Piece};
+use crate::tree::merge::MergeStep;
+use crate::tree::piece::{BLOCKS_AT_ONCE, Builder, BuiltPiece, Pages, Piece};
 use crate::tree::scan::{ROWS_AT_ONCE, Scan};
 use crate::units::BlockCount;
 
@@ -97,7 +97,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let Some(number) = self.state.borrow_mut().index.tree.next_merge(is_full) else {
             return Ok(false);
         };
-        let (mut scan, mut merging) = (Scan::of_merge(number), Merging::new(self.builder()));
+        let (mut scan, mut merging) = (Scan::of_merge(number), MergeStep::new(self.builder()));
         scan.at_once *= 2 + self.run_count().saturating_sub(RUNS.0) / 2;
         let walked = self.reader().walk(&mut scan, &mut |_, row| Ok(merging.visit(row))).await;
         if let Err(error) = walked {
@@ -127,7 +127,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     async fn place(
         self: &Rc<Self>,
-        built: Option<Built>,
+        built: Option<BuiltPiece>,
         stream: Stream,
         reserve: fn(&State) -> BlockCount,
     ) -> Result<Option<Rc<Piece>>> {

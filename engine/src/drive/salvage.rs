@@ -15,26 +15,26 @@ use std::rc::Rc;
 
 use futures_util::future::join_all;
 
-use super::opening::{Loaded, zero_journal};
-use super::reading::Reader;
+use super::opening::{LoadedDrive, zero_journal};
+use super::page_loader::Reader;
 use super::verify::verify_payload;
 use super::{Drive, State};
 use crate::acceptor::KeyState;
 use crate::error::{Class, Error, Result};
-use crate::format::{Entry, MalformedEntry, Stored};
-use crate::index::memory::Needs;
+use crate::format::{Entry, MalformedEntry, StoredLocation};
+use crate::index::memory::RequiredRows;
 use crate::index::{Index, Payload};
 use crate::journal::Boundary;
 use crate::seam::{Runtime, Storage};
 use crate::superblock::{self, Superblock};
 use crate::tree::scan::{Scan, Step};
 use crate::tree::{Row, Subject, Table};
-use crate::turns::AT_ONCE;
 use crate::units::{DriveId, Key, PayloadId};
+use crate::yielding::ITEMS_PER_YIELD;
 
 /// Salvage progress, in keys and payloads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Salvaged {
+pub struct SalvageProgress {
     pub kept: u64,
     /// As far as the drive still knows.
     pub of: u64,
@@ -46,7 +46,7 @@ type Decode<V> = fn(&Index, Row<'_>) -> std::result::Result<Option<V>, Malformed
 const SIDE_BY_SIDE: usize = 8;
 
 /// The damaged drive.
-pub(super) struct Old<'a, S, T> {
+pub(super) struct DamagedIndex<'a, S, T> {
     pub(super) reader: Reader<'a, S, T>,
     /// Something was lacking when it was opened.
     may_be_outdated: bool,
@@ -69,13 +69,13 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         storage: S,
         id: DriveId,
         memory_bytes: u64,
-        tell: &dyn Fn(Salvaged),
+        tell: &dyn Fn(SalvageProgress),
         can_be_spared: impl AsyncFnOnce() -> bool,
-    ) -> Result<Salvaged> {
+    ) -> Result<SalvageProgress> {
         let found = superblock::open(&storage).await?;
         let found = found.ok_or(Error::Unavailable { reason: "it is not formatted" })?;
         let turn = async || runtime.sleep(std::time::Duration::ZERO).await;
-        let old = Loaded::read(&storage, found, memory_bytes / 2, turn).await?.state;
+        let old = LoadedDrive::read(&storage, found, memory_bytes / 2, turn).await?.state;
         let was = old.borrow().superblock.clone();
         let head = Boundary { at: was.regions.journal.start, sequence: 1 };
         let mut superblock = Superblock { drive: id, scrub_at: 0, ..was.clone() };
@@ -83,17 +83,20 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let mut state = State::new(superblock, memory_bytes / 2);
         // Nothing begins by itself.
         state.closing = true;
-        let drive = Self::of(runtime.clone(), storage, Loaded { state: RefCell::new(state), head });
+        let drive =
+            Self::of(runtime.clone(), storage, LoadedDrive { state: RefCell::new(state), head });
         let may_be_outdated = old.borrow().damage.is_some();
         let reader = Reader { storage: &*drive.storage, state: &old, durable: 0, turn };
-        let old = Old { may_be_outdated, skips_malformed: true, ..Old::new(reader) };
+        let old =
+            DamagedIndex { may_be_outdated, skips_malformed: true, ..DamagedIndex::new(reader) };
         drive.measure_capacity().await;
         drive.keep_clear_of(&old).await?;
         let count = |state: &RefCell<State>| {
             let totals = state.borrow().index.counts.totals();
             totals.keys + totals.held
         };
-        let salvaged = || Salvaged { kept: count(&drive.state), of: count(old.reader.state) };
+        let salvaged =
+            || SalvageProgress { kept: count(&drive.state), of: count(old.reader.state) };
         drive.take_over(&old, &|| tell(salvaged())).await?;
         let salvaged = salvaged();
         old.check_still_lost().await?;
@@ -110,7 +113,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Takes for live whatever the damaged drive has.
-    pub(super) async fn keep_clear_of(&self, old: &Old<'_, S, impl AsyncFn()>) -> Result<()> {
+    pub(super) async fn keep_clear_of(
+        &self,
+        old: &DamagedIndex<'_, S, impl AsyncFn()>,
+    ) -> Result<()> {
         let mut payloads = Scan::of(&[Table::Payloads], &[]).lenient();
         let mut spans: Vec<_> =
             old.reader.state.borrow().index_extents().map(|own| own.span()).collect();
@@ -123,7 +129,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 break;
             }
             let stored = next.iter().filter_map(|(_, entry)| entry.stored());
-            spans.extend(stored.flat_map(Stored::spans));
+            spans.extend(stored.flat_map(StoredLocation::spans));
         }
         // And what it has counted, in case that the rest is read again.
         let segments = &mut self.state.borrow_mut().segments;
@@ -138,7 +144,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     async fn take_over(
         self: &Rc<Self>,
-        old: &Old<'_, S, impl AsyncFn()>,
+        old: &DamagedIndex<'_, S, impl AsyncFn()>,
         tell: &dyn Fn(),
     ) -> Result<()> {
         for bucket in old.reader.state.borrow().index.counts.closed() {
@@ -173,7 +179,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             let index = &self.state.borrow().index;
             states.iter().flat_map(|(_, state)| index.named_by(state)).collect()
         };
-        self.recall(&Needs { keys: &keys, ..Needs::payloads(&named) }).await?;
+        self.recall(&RequiredRows { keys: &keys, ..RequiredRows::payloads(&named) }).await?;
         let index = &mut self.state.borrow_mut().index;
         states
             .into_iter()
@@ -197,7 +203,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 }
 
-impl<'a, S: Storage, T: AsyncFn()> Old<'a, S, T> {
+impl<'a, S: Storage, T: AsyncFn()> DamagedIndex<'a, S, T> {
     pub(super) fn new(reader: Reader<'a, S, T>) -> Self {
         reader.state.borrow_mut().index.tree.losses.make_final();
         Self { reader, may_be_outdated: false, skips_malformed: false }
@@ -244,7 +250,7 @@ impl<'a, S: Storage, T: AsyncFn()> Old<'a, S, T> {
         while certain.is_empty() && scan.rest().is_some() {
             let mut found: Vec<(Subject, V)> = Vec::new();
             let mut visit = |index: &Index, row: Row<'_>| {
-                if found.len() == AT_ONCE {
+                if found.len() == ITEMS_PER_YIELD {
                     return Ok(Step::Stop);
                 }
                 match decode(index, row) {

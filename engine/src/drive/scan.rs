@@ -8,17 +8,17 @@ use std::time::Duration;
 use super::{Drive, State};
 use crate::error::{Class, Error, Result};
 use crate::format::Entry;
-use crate::index::list::{PAGE_ENTRIES_MAX, Walk};
-use crate::index::memory::Needs;
-use crate::index::range::HashWalk;
+use crate::index::list::{ListPageBuilder, PAGE_ENTRIES_MAX};
+use crate::index::memory::RequiredRows;
+use crate::index::range::RangeHasher;
 use crate::index::rows::{key_of, payload_name, payload_of};
 use crate::journal::Mutation;
 use crate::request::{DriveStatus, ListPage, ListRequest, Orphan, Reply, ScanEntry, SetMap};
 use crate::seam::{Moment, Runtime, Storage};
 use crate::tree::Table;
 use crate::tree::scan::Scan;
-use crate::turns::AT_ONCE;
 use crate::units::{Incarnation, Key, OperationId, PayloadId};
+use crate::yielding::ITEMS_PER_YIELD;
 
 /// Subsets of keys that can be scanned without reading the others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,20 +42,20 @@ impl Selection {
     }
 
     pub(super) fn after(self, key: Option<&Key>) -> Scan {
-        Scan::after(self.tables(), key.map(Key::as_bytes)).leaping()
+        Scan::after(self.tables(), key.map(Key::as_bytes)).skipping_deleted()
     }
 }
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
     pub(super) async fn list(self: &Rc<Self>, request: &ListRequest) -> Result<Reply> {
-        Ok(Reply::Listed(self.walk(Walk::page(request)).await?))
+        Ok(Reply::Listed(self.walk(ListPageBuilder::page(request)).await?))
     }
 
     pub(super) async fn fingerprint(self: &Rc<Self>, request: &ListRequest) -> Result<Reply> {
-        Ok(Reply::Fingerprint(self.walk(Walk::fingerprint(request)).await?.fingerprint))
+        Ok(Reply::Fingerprint(self.walk(ListPageBuilder::fingerprint(request)).await?.fingerprint))
     }
 
-    async fn walk(self: &Rc<Self>, mut walk: Walk<'_>) -> Result<ListPage> {
+    async fn walk(self: &Rc<Self>, mut walk: ListPageBuilder<'_>) -> Result<ListPage> {
         self.reader().walk(&mut walk.scan(), &mut |index, row| walk.visit(index, row)).await?;
         let (mut page, wait_for) = walk.end();
         page.fingerprint.epoch = self.state.borrow().superblock.map.epoch;
@@ -97,13 +97,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let limit = page_limit(limit);
         let (mut entries, mut wait_for, mut read) = (Vec::new(), 0, Ok(()));
         while entries.len() < limit {
-            let count = AT_ONCE.min(limit - entries.len());
+            let count = ITEMS_PER_YIELD.min(limit - entries.len());
             let mut keys;
             (keys, read) = self.keys_until_failure(selection, after.as_ref(), count).await;
-            let recalled = self.recall(&Needs { digests: &keys, ..Needs::default() }).await;
+            let recalled =
+                self.recall(&RequiredRows { digests: &keys, ..RequiredRows::default() }).await;
             for key in &keys {
                 if recalled.is_err()
-                    && let Err(error) = self.recall(&Needs::digest(key)).await
+                    && let Err(error) = self.recall(&RequiredRows::digest(key)).await
                 {
                     read = Err(error);
                     break;
@@ -138,7 +139,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         after: Option<Key>,
         limit: u32,
     ) -> Result<Reply> {
-        let mut walk = HashWalk::new(page_limit(limit));
+        let mut walk = RangeHasher::new(page_limit(limit));
         let mut keys = Selection::All.after(after.as_ref());
         self.reader().walk(&mut keys, &mut |index, row| walk.visit(index, row)).await?;
         let (range, wait_for) = walk.end();
@@ -157,9 +158,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let (limit, sifted) = (page_limit(limit), table == Table::Orphans);
         let (mut entries, mut wait_for) = (Vec::new(), 0);
         loop {
-            let count = AT_ONCE.min(limit - entries.len());
+            let count = ITEMS_PER_YIELD.min(limit - entries.len());
             let name = after.map(payload_name);
-            let mut scan = Scan::after(&[table], name.as_ref().map(|name| &name[..])).leaping();
+            let mut scan =
+                Scan::after(&[table], name.as_ref().map(|name| &name[..])).skipping_deleted();
             let mut payloads = self.reader().next(&mut scan, count, payload_of).await?;
             if sifted {
                 payloads.extend(self.state.borrow().staged_after(after).take(count));
@@ -168,7 +170,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 payloads.truncate(count);
             }
             // Side by side, what would else be read one by one.
-            self.reader().try_recall(&Needs::payloads(&payloads)).await?;
+            self.reader().try_recall(&RequiredRows::payloads(&payloads)).await?;
             for payload in &payloads {
                 let looked_up = async {
                     let is_relocated = sifted && self.is_relocated(*payload).await?;
@@ -207,7 +209,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     pub(super) async fn close_bucket(self: &Rc<Self>, incarnation: Incarnation) -> Result<Reply> {
         // Journaled even where it changes nothing: the change may not be durable yet.
-        let reservation = self.reserve(&Needs::default(), |_| (1, 0)).await?;
+        let reservation = self.reserve(&RequiredRows::default(), |_| (1, 0)).await?;
         {
             let mut state = self.state.borrow_mut();
             state.index.set_closed(incarnation, true);
@@ -225,7 +227,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         incarnation: Incarnation,
         by: Option<OperationId>,
     ) -> Result<Reply> {
-        let reservation = self.reserve(&Needs::default(), |_| (1, 0)).await?;
+        let reservation = self.reserve(&RequiredRows::default(), |_| (1, 0)).await?;
         {
             let mut state = self.state.borrow_mut();
             let is_claimed = by.is_none() || state.claims.get(&incarnation).copied() == by;
@@ -258,10 +260,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
         if map.generation > 0 {
             // No node needs format 1 any more, and none of its releases would understand this map.
-            self.leave_former_format().await?;
+            self.upgrade_legacy_format().await?;
         }
         let bytes = crate::format::map_bytes(map.drives.len());
-        let reservation = self.reserve(&Needs::default(), |_| (1, bytes)).await?;
+        let reservation = self.reserve(&RequiredRows::default(), |_| (1, bytes)).await?;
         let mut mutation = Mutation::default();
         {
             let mut state = self.state.borrow_mut();

@@ -16,15 +16,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::deferred_segments::DeferredSegments;
 use super::payload::{Pin, block_of};
-use super::set_aside::SetAside;
 use super::verify::{small_is_sound, verified_run};
 use super::{Drive, State};
 use crate::checksum::{RUN_BLOCKS, checksum_block};
 use crate::error::{Error, Result};
-use crate::format::Stored;
-use crate::index::Place;
-use crate::index::memory::Needs;
+use crate::format::StoredLocation;
+use crate::index::PayloadLocation;
+use crate::index::memory::RequiredRows;
 use crate::index::rows::{payload_name, payload_of};
 use crate::seam::{Moment, Runtime, Storage};
 use crate::tree::Table;
@@ -45,7 +45,7 @@ const PLACE_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// How fast a drive is scrubbed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Pace {
+pub struct ScrubRate {
     /// What is read, at most.
     pub bytes_per_second: u64,
     /// A pass over everything takes no less.
@@ -54,17 +54,17 @@ pub struct Pace {
 
 /// The result of one scrub step.
 #[derive(Debug)]
-pub struct Scrubbed {
+pub struct ScrubOutcome {
     /// How long to wait before the next step.
     pub rest: Duration,
-    pub unsound: Option<Unsound>,
+    pub unsound: Option<CorruptShard>,
     /// Everything that stands here was looked at.
     pub is_end: bool,
 }
 
 /// A corrupt or unreadable shard.
 #[derive(Debug)]
-pub struct Unsound {
+pub struct CorruptShard {
     pub payload: PayloadId,
     /// The key under which it was staged.
     pub key: Key,
@@ -90,8 +90,8 @@ pub(super) struct Scrub {
     /// The pieces of the index that this pass has not read, once all payloads are behind it.
     pieces: Option<Vec<Rc<Piece>>>,
     /// Corrupt shards that were not handed to healing yet.
-    unreported: BTreeMap<PayloadId, Unsound>,
-    pub(super) set_aside: SetAside,
+    unreported: BTreeMap<PayloadId, CorruptShard>,
+    pub(super) set_aside: DeferredSegments,
 }
 
 /// The state of a scrub pass, with its start time. The current rate determines when the next
@@ -104,7 +104,7 @@ enum Pass {
 }
 
 /// What is read next: a run, or a whole small shard.
-struct Next {
+struct ScrubTarget {
     payload: PayloadId,
     run: Option<Run>,
     bytes: u64,
@@ -120,19 +120,22 @@ struct Run {
 }
 
 /// A scrub read in progress, with its location pinned.
-struct Look<R: Runtime, S: Storage> {
-    next: Next,
+struct ScrubRead<R: Runtime, S: Storage> {
+    next: ScrubTarget,
     _pin: Option<Pin<R, S>>,
 }
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Verifies the next run or small shard. Fails where the drive itself does.
-    pub(super) async fn scrub_uncontained(self: &Rc<Self>, pace: Pace) -> Result<Scrubbed> {
+    pub(super) async fn scrub_uncontained(
+        self: &Rc<Self>,
+        pace: ScrubRate,
+    ) -> Result<ScrubOutcome> {
         self.check_open()?;
         let now = self.runtime.now();
         let began = match self.state.borrow().scrub.pass {
             Pass::Ended(began) if now < began.plus(pace.pass) => {
-                return Ok(Scrubbed::nothing(began.plus(pace.pass).since(now).min(REST_MAX)));
+                return Ok(ScrubOutcome::nothing(began.plus(pace.pass).since(now).min(REST_MAX)));
             }
             Pass::Due | Pass::Ended(_) => now,
             Pass::Begun(began) => began,
@@ -142,7 +145,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             if let Some(bytes) = self.verify_next_piece().await? {
                 let took = self.runtime.now().since(now);
                 let rest = self.state.borrow().rest(bytes, took, pace);
-                return Ok(Scrubbed::nothing(rest));
+                return Ok(ScrubOutcome::nothing(rest));
             }
             return Ok(self.state.borrow_mut().end_pass(began));
         };
@@ -152,16 +155,16 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.recall_payload(look.next.payload).await?;
         let unsound = self.state.borrow_mut().note_verified(&look.next, read)?;
         self.keep_place();
-        Ok(Scrubbed { rest, unsound, is_end: false })
+        Ok(ScrubOutcome { rest, unsound, is_end: false })
     }
 
     /// Takes the corrupt shards that compaction found or that were deferred. The caller hands them to healing.
-    pub fn take_unsound(&self) -> Vec<Unsound> {
+    pub fn take_corrupt_shards(&self) -> Vec<CorruptShard> {
         std::mem::take(&mut self.state.borrow_mut().scrub.unreported).into_values().collect()
     }
 
-    /// Keeps a corrupt shard that cannot be handed to healing yet for the next [`Self::take_unsound`].
-    pub fn defer_unsound(&self, unsound: Unsound) {
+    /// Keeps a corrupt shard that cannot be handed to healing yet for the next [`Self::take_corrupt_shards`].
+    pub fn defer_corrupt_shard(&self, unsound: CorruptShard) {
         let queue = &mut self.state.borrow_mut().scrub.unreported;
         if queue.len() < UNREPORTED_MAX {
             queue.insert(unsound.payload, unsound);
@@ -178,12 +181,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.verify_piece(&next).await.map(|()| Some(next.extent().length.bytes()))
     }
 
-    async fn next_look(self: &Rc<Self>) -> Result<Option<Look<R, S>>> {
-        let mut turns = crate::turns::on(&self.runtime);
+    async fn next_look(self: &Rc<Self>) -> Result<Option<ScrubRead<R, S>>> {
+        let mut turns = crate::yielding::on(&self.runtime);
         loop {
             turns.one_more().await;
             let Some(payload) = self.next_payload().await? else { return Ok(None) };
-            let is_known = self.reader().try_recall(&Needs::payload(&payload)).await?;
+            let is_known = self.reader().try_recall(&RequiredRows::payload(&payload)).await?;
             let mut state = self.state.borrow_mut();
             let Some(next) = is_known.then(|| state.to_verify(payload)).flatten() else {
                 // It is gone, known to be wrong, or in a lost page.
@@ -191,7 +194,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 continue;
             };
             let pin = next.run.map(|run| self.pin(&mut state, run.at));
-            return Ok(Some(Look { next, _pin: pin }));
+            return Ok(Some(ScrubRead { next, _pin: pin }));
         }
     }
 
@@ -205,14 +208,15 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             }
             scrub.payload
         };
-        let mut scan = Scan::of(&[Table::Payloads], &payload_name(from)).leaping().lenient();
+        let mut scan =
+            Scan::of(&[Table::Payloads], &payload_name(from)).skipping_deleted().lenient();
         let ahead = self.reader().next(&mut scan, AHEAD, payload_of).await?;
         let next = ahead.first().copied();
         self.state.borrow_mut().scrub.ahead = ahead.into();
         Ok(next)
     }
 
-    async fn verify(self: &Rc<Self>, next: &Next) -> Result<()> {
+    async fn verify(self: &Rc<Self>, next: &ScrubTarget) -> Result<()> {
         let payload = next.payload;
         if let Some(Run { number, at, blocks, .. }) = next.run {
             return verified_run(&*self.storage, payload, number, at, blocks).await.map(drop);
@@ -237,7 +241,7 @@ fn behind(payload: PayloadId) -> PayloadId {
     PayloadId(payload.0.saturating_add(1))
 }
 
-impl Scrubbed {
+impl ScrubOutcome {
     fn nothing(rest: Duration) -> Self {
         Self { rest, unsound: None, is_end: false }
     }
@@ -256,7 +260,7 @@ impl Scrub {
             ahead: VecDeque::new(),
             pieces: None,
             unreported: BTreeMap::new(),
-            set_aside: SetAside::default(),
+            set_aside: DeferredSegments::default(),
         }
     }
 
@@ -267,11 +271,12 @@ impl Scrub {
 
 impl State {
     /// The next run of `payload`, or all of it where it is small; `None` where it is gone or known to be wrong.
-    fn to_verify(&self, payload: PayloadId) -> Option<Next> {
+    fn to_verify(&self, payload: PayloadId) -> Option<ScrubTarget> {
         let Scrub { payload: from, run: number, .. } = self.scrub;
         let held = self.index.sound(payload)?;
-        let Place::Stored(Stored::Runs { data_blocks, extents }) = &held.place else {
-            return Some(Next { payload, run: None, bytes: held.read_bytes() });
+        let PayloadLocation::Stored(StoredLocation::Runs { data_blocks, extents }) = &held.place
+        else {
+            return Some(ScrubTarget { payload, run: None, bytes: held.read_bytes() });
         };
         let runs = data_blocks.div_ceil(RUN_BLOCKS);
         // It may be another shard under the same id by now.
@@ -279,10 +284,10 @@ impl State {
         let at = block_of(extents, checksum_block(number));
         let blocks = (data_blocks - number * RUN_BLOCKS).min(RUN_BLOCKS);
         let run = Run { number, at, blocks, is_last: number + 1 == runs };
-        Some(Next { payload, run: Some(run), bytes: BlockCount(1 + blocks).bytes() })
+        Some(ScrubTarget { payload, run: Some(run), bytes: BlockCount(1 + blocks).bytes() })
     }
 
-    fn end_pass(&mut self, began: Moment) -> Scrubbed {
+    fn end_pass(&mut self, began: Moment) -> ScrubOutcome {
         let is_end = self.scrub.payload > PayloadId::default();
         // A drive that was empty is looked at again soon.
         self.scrub.pass = if is_end { Pass::Ended(began) } else { Pass::Due };
@@ -290,7 +295,7 @@ impl State {
         self.scrub.ahead.clear();
         self.scrub.pieces = None;
         let rest = if is_end { Duration::ZERO } else { REST_MAX };
-        Scrubbed { is_end, ..Scrubbed::nothing(rest) }
+        ScrubOutcome { is_end, ..ScrubOutcome::nothing(rest) }
     }
 
     fn go_on_with(&mut self, payload: PayloadId, run: u64) {
@@ -299,7 +304,7 @@ impl State {
     }
 
     /// How long to rest after `bytes` were read in `took`.
-    fn rest(&self, bytes: u64, took: Duration, pace: Pace) -> Duration {
+    fn rest(&self, bytes: u64, took: Duration, pace: ScrubRate) -> Duration {
         let all = self.index.payload_bytes().max(bytes) as f64;
         let evenly = pace.pass.mul_f64(bytes as f64 / all).min(REST_MAX);
         let within = Duration::from_secs_f64(bytes as f64 / pace.bytes_per_second as f64);
@@ -307,7 +312,11 @@ impl State {
     }
 
     /// Goes on behind what was read, if it was sound, or was wrong twice: then that is told.
-    fn note_verified(&mut self, read: &Next, result: Result<()>) -> Result<Option<Unsound>> {
+    fn note_verified(
+        &mut self,
+        read: &ScrubTarget,
+        result: Result<()>,
+    ) -> Result<Option<CorruptShard>> {
         let payload = read.payload;
         let behind = behind(payload);
         let error = match result {
@@ -330,21 +339,21 @@ impl State {
     }
 
     /// Counts a recalled payload as corrupt, unless it is gone or already known to be corrupt.
-    fn count_unsound(&mut self, payload: PayloadId, error: Error) -> Option<Unsound> {
+    fn count_unsound(&mut self, payload: PayloadId, error: Error) -> Option<CorruptShard> {
         let key = self.index.sound(payload)?.origin.key.clone();
         let is_named = self.index.is_named(payload);
         self.scrub.unsound += 1;
-        Some(Unsound { payload, key, is_named, error, count: self.scrub.unsound })
+        Some(CorruptShard { payload, key, is_named, error, count: self.scrub.unsound })
     }
 
-    /// Queues a recalled payload that failed verification for [`Drive::take_unsound`].
+    /// Queues a recalled payload that failed verification for [`Drive::take_corrupt_shards`].
     pub(super) fn report_unsound(&mut self, payload: PayloadId, error: Error) {
         let queue = &self.scrub.unreported;
         if queue.len() < UNREPORTED_MAX
             && !queue.contains_key(&payload)
             && let Some(unsound) = self.count_unsound(payload, error)
         {
-            let Unsound { key, error, .. } = &unsound;
+            let CorruptShard { key, error, .. } = &unsound;
             let (set, position) = (self.superblock.set.0, self.superblock.position);
             tracing::warn!(set, position, ?key, %payload, %error, "compaction found a corrupt shard; it is handed to healing");
             self.scrub.unreported.insert(payload, unsound);

@@ -20,9 +20,9 @@ use super::{Drive, State};
 use crate::buffer::SharedBuffer;
 use crate::checksum::RUN_BLOCKS;
 use crate::error::{Error, Result};
-use crate::format::{Extent, Origin, Stored};
-use crate::index::memory::Needs;
-use crate::index::{Held, Place};
+use crate::format::{Extent, Origin, StoredLocation};
+use crate::index::memory::RequiredRows;
+use crate::index::{PayloadLocation, StoredPayload};
 use crate::journal::{Mutation, Reservation};
 use crate::progress::Progress;
 use crate::record::SMALL_SHARD_BYTES_MAX;
@@ -61,7 +61,7 @@ pub(super) struct Staging {
 }
 
 /// The state of a staged shard when it is to be finalised.
-enum BeforeSeal {
+enum StagingStatus {
     /// Another seal came first, by this mutation.
     Sealed(u64),
     /// Writes are in flight; so many were over.
@@ -99,7 +99,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         if !(1..=SHARD_BLOCKS_MAX).contains(&length_blocks) {
             return Err(Error::Limit { what: "blocks of a shard", limit: SHARD_BLOCKS_MAX });
         }
-        self.recall(&Needs { payloads: &[payload], ..Needs::key(&key) }).await?;
+        self.recall(&RequiredRows { payloads: &[payload], ..RequiredRows::key(&key) }).await?;
         if self.state.borrow().index.sound(payload).is_some() {
             return Ok(Reply::Done);
         }
@@ -184,12 +184,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             self.recall_payload(payload).await?;
             let before = self.state.borrow_mut().before_seal(payload)?;
             match before {
-                BeforeSeal::Sealed(mutation) => {
+                StagingStatus::Sealed(mutation) => {
                     self.durable(mutation).await?;
                     return Ok(Reply::Done);
                 }
-                BeforeSeal::Writing(over, seen) => over.wait(seen + 1).await?,
-                BeforeSeal::Written => break,
+                StagingStatus::Writing(over, seen) => over.wait(seen + 1).await?,
+                StagingStatus::Written => break,
             }
         }
         let staging = self.state.borrow_mut().begin_seal(payload)?;
@@ -199,7 +199,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             let extents = staging.map_or(0, |staging| staging.extents.len());
             (1, extents * 16 + staging.map_or(0, |staging| staging.origin.key.as_bytes().len()))
         };
-        let reservation = self.reserve(&Needs::payload(&payload), bound).await?;
+        let reservation = self.reserve(&RequiredRows::payload(&payload), bound).await?;
         let number = self.journal.last() + 1;
         let mutation = {
             let mut state = self.state.borrow_mut();
@@ -248,9 +248,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                     }
                     let life = state.superblock.life;
                     let origin = Origin { key, operation, life };
-                    let place = Place::Journal { checksum: shard.checksum, bytes: shard.bytes };
+                    let place =
+                        PayloadLocation::Journal { checksum: shard.checksum, bytes: shard.bytes };
                     mutation.push(&place.entry(payload, origin.clone()));
-                    state.hold(payload, Held { origin, place, mutation: number });
+                    state.hold(payload, StoredPayload { origin, place, mutation: number });
                     number
                 }
             }
@@ -308,15 +309,15 @@ impl State {
             .ok_or(Error::PayloadMissing { payload })
     }
 
-    fn before_seal(&mut self, payload: PayloadId) -> Result<BeforeSeal> {
+    fn before_seal(&mut self, payload: PayloadId) -> Result<StagingStatus> {
         if let Some(held) = self.index.sound(payload) {
-            return Ok(BeforeSeal::Sealed(held.mutation));
+            return Ok(StagingStatus::Sealed(held.mutation));
         }
         let staging = self.staged(payload)?;
         if staging.in_flight == 0 {
-            return Ok(BeforeSeal::Written);
+            return Ok(StagingStatus::Written);
         }
-        Ok(BeforeSeal::Writing(Rc::clone(&staging.over), staging.over.reached()))
+        Ok(StagingStatus::Writing(Rc::clone(&staging.over), staging.over.reached()))
     }
 
     /// Blocks that a payload must leave free. One that a record names is repair, and so is one that comes after the
@@ -377,9 +378,11 @@ impl State {
     }
 
     /// The payload is here now. It may take the place of one that was found to be wrong.
-    pub(super) fn hold(&mut self, payload: PayloadId, held: Held) {
+    pub(super) fn hold(&mut self, payload: PayloadId, held: StoredPayload) {
         let number = held.mutation;
-        if let Some(Held { place: Place::Stored(stored), .. }) = self.index.hold(payload, held) {
+        if let Some(StoredPayload { place: PayloadLocation::Stored(stored), .. }) =
+            self.index.hold(payload, held)
+        {
             self.release_stored(&stored, number);
         }
     }
@@ -392,11 +395,12 @@ impl State {
         }
         let staging = self.staging.remove(&payload).expect("found above");
         assert_eq!(staging.in_flight, 0, "payload {payload} is sealed while it is written");
-        let stored = Stored::Runs { data_blocks: staging.data_blocks, extents: staging.extents };
-        let place = Place::Stored(stored);
+        let stored =
+            StoredLocation::Runs { data_blocks: staging.data_blocks, extents: staging.extents };
+        let place = PayloadLocation::Stored(stored);
         let mut mutation = Mutation::default();
         mutation.push(&place.entry(payload, staging.origin.clone()));
-        self.hold(payload, Held { origin: staging.origin, place, mutation: number });
+        self.hold(payload, StoredPayload { origin: staging.origin, place, mutation: number });
         Ok(mutation)
     }
 }

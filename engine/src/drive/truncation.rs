@@ -19,7 +19,7 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use super::verify::verify_payload;
-use super::{Drive, Scrubbed, State, Unsound};
+use super::{CorruptShard, Drive, ScrubOutcome, State};
 use crate::error::{Class, Result};
 use crate::index::rows::{payload_of, segment_name};
 use crate::seam::{Runtime, Storage};
@@ -40,7 +40,7 @@ pub(super) struct Truncation {
     /// Corrupt shards that may not be healed yet.
     corrupt: Vec<PayloadId>,
     /// Corrupt shards that no record names. The scrub's caller finds the multipart object that lists them.
-    parts: VecDeque<Unsound>,
+    parts: VecDeque<CorruptShard>,
 }
 
 /// Step 1, for a storage that had `length` blocks. Returns whether the drive has to be read again.
@@ -125,7 +125,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     async fn check_segment(self: &Rc<Self>, segment: u32) -> Result<()> {
         let name = segment_name(segment);
-        let mut places = Scan::of(&[Table::Places], &name).within(&name).leaping();
+        let mut places = Scan::of(&[Table::Places], &name).within(&name).skipping_deleted();
         while let payloads = self.reader().next(&mut places, PAYLOADS_AT_ONCE, payload_of).await?
             && !payloads.is_empty()
         {
@@ -155,7 +155,13 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             truncation.corrupt.push(payload);
             if !index.is_named(payload) {
                 let count = truncation.corrupt.len() as u64;
-                truncation.parts.push_back(Unsound { payload, key, is_named: false, error, count });
+                truncation.parts.push_back(CorruptShard {
+                    payload,
+                    key,
+                    is_named: false,
+                    error,
+                    count,
+                });
                 return Ok(());
             }
         }
@@ -163,9 +169,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// The next lost shard that no record names, as a finding of the scrub.
-    pub(super) fn next_truncated_part(&self) -> Option<Scrubbed> {
+    pub(super) fn next_truncated_part(&self) -> Option<ScrubOutcome> {
         let unsound = self.state.borrow_mut().truncation.parts.pop_front()?;
-        Some(Scrubbed { rest: Duration::ZERO, unsound: Some(unsound), is_end: false })
+        Some(ScrubOutcome { rest: Duration::ZERO, unsound: Some(unsound), is_end: false })
     }
 }
 

@@ -3,8 +3,8 @@
 use crate::buffer::Buffer;
 use crate::checksum::{RUN_BLOCKS, RunChecksums, checksum_block, is_small_shard};
 use crate::error::{Error, Result};
-use crate::format::Stored;
-use crate::index::Place;
+use crate::format::StoredLocation;
+use crate::index::PayloadLocation;
 use crate::request::SmallShard;
 use crate::seam::Storage;
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex, PayloadId};
@@ -15,14 +15,14 @@ use super::payload::block_of;
 pub(super) async fn verify_payload<S: Storage>(
     storage: &S,
     payload: PayloadId,
-    place: &Place,
+    place: &PayloadLocation,
 ) -> Result<u64> {
     match place {
-        Place::Journal { checksum, bytes } => {
+        PayloadLocation::Journal { checksum, bytes } => {
             let shard = SmallShard { checksum: *checksum, bytes: bytes.clone() };
             verify_small(payload, &shard, BlockIndex(0))
         }
-        Place::Stored(Stored::Packed { checksum, at, offset, bytes }) => {
+        PayloadLocation::Stored(StoredLocation::Packed { checksum, at, offset, bytes }) => {
             let (from, length) = (usize::from(*offset), *bytes as usize);
             let blocks = BlockCount::covering((from + length).max(1) as u64);
             let (buffer, result) = storage.read(*at, Buffer::unwritten(blocks)).await;
@@ -30,7 +30,7 @@ pub(super) async fn verify_payload<S: Storage>(
             let bytes = bytes::Bytes::copy_from_slice(&buffer[from..from + length]);
             verify_small(payload, &SmallShard { checksum: *checksum, bytes }, *at)
         }
-        Place::Stored(Stored::Runs { data_blocks, extents }) => {
+        PayloadLocation::Stored(StoredLocation::Runs { data_blocks, extents }) => {
             for run in 0..data_blocks.div_ceil(RUN_BLOCKS) {
                 let at = block_of(extents, checksum_block(run));
                 let blocks = (data_blocks - run * RUN_BLOCKS).min(RUN_BLOCKS);

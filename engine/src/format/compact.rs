@@ -13,14 +13,14 @@ pub fn put_number(out: &mut Vec<u8>, mut number: u64) {
 }
 
 /// Appends bytes behind their length.
-pub fn put_counted(out: &mut Vec<u8>, bytes: &[u8]) {
+pub fn put_length_prefixed(out: &mut Vec<u8>, bytes: &[u8]) {
     put_number(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }
 
 /// Appends an id without the zeros at its upper end. Whoever knows a similar one stores how they differ.
 pub fn put_id(out: &mut Vec<u8>, id: u128) {
-    put_counted(out, &id.to_le_bytes()[..16 - id.leading_zeros() as usize / 8]);
+    put_length_prefixed(out, &id.to_le_bytes()[..16 - id.leading_zeros() as usize / 8]);
 }
 
 impl<'a> Fields<'a> {
@@ -53,7 +53,7 @@ impl<'a> Fields<'a> {
         (block < 1 << 50).then_some(BlockIndex(block)).ok_or(MalformedEntry("block"))
     }
 
-    /// See [`put_counted`].
+    /// See [`put_length_prefixed`].
     #[inline(always)]
     pub fn counted(&mut self) -> Result<&'a [u8], MalformedEntry> {
         let length = self.number()?;

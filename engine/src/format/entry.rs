@@ -37,14 +37,14 @@ impl Extent {
 
 /// Where a durable payload is stored.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Stored {
+pub enum StoredLocation {
     /// In runs. Every extent but the last holds whole runs of the greatest length.
     Runs { data_blocks: u64, extents: Box<[Extent]> },
     /// Packed with others: `bytes` bytes from byte `offset` of block `at`.
     Packed { checksum: u64, at: BlockIndex, offset: u16, bytes: u32 },
 }
 
-impl Stored {
+impl StoredLocation {
     /// The bytes that it takes.
     pub fn spans(&self) -> impl Iterator<Item = Span> {
         let (extents, packed) = match self {
@@ -92,7 +92,7 @@ pub enum Entry {
         key: Key,
         state: Bytes,
     },
-    /// The same, under the drive's [`crate::veil`].
+    /// The same, under the drive's [`crate::drive_key`].
     KeyVeiled {
         key: Key,
         covered: Bytes,
@@ -108,7 +108,7 @@ pub enum Entry {
     Placed {
         payload: PayloadId,
         origin: Origin,
-        stored: Stored,
+        stored: StoredLocation,
     },
     /// A small payload that stands in this entry.
     Small {
@@ -272,9 +272,9 @@ fn put_origin(out: &mut BytesMut, origin: &Origin) {
     out.put_u64_le(origin.life);
 }
 
-fn put_stored(out: &mut BytesMut, stored: &Stored) {
+fn put_stored(out: &mut BytesMut, stored: &StoredLocation) {
     match stored {
-        Stored::Runs { data_blocks, extents } => {
+        StoredLocation::Runs { data_blocks, extents } => {
             out.put_u8(RUNS);
             out.put_u64_le(*data_blocks);
             out.put_u32_le(u32::try_from(extents.len()).expect("few extents"));
@@ -283,7 +283,7 @@ fn put_stored(out: &mut BytesMut, stored: &Stored) {
                 out.put_u64_le(extent.length.0);
             }
         }
-        Stored::Packed { checksum, at, offset, bytes } => {
+        StoredLocation::Packed { checksum, at, offset, bytes } => {
             out.put_u8(PACKED);
             out.put_u64_le(*checksum);
             out.put_u64_le(at.0);
@@ -382,7 +382,7 @@ impl<'a> Fields<'a> {
         sane.then_some(extent).ok_or(MalformedEntry("extent"))
     }
 
-    fn stored(&mut self) -> Result<Stored, MalformedEntry> {
+    fn stored(&mut self) -> Result<StoredLocation, MalformedEntry> {
         match self.u8()? {
             RUNS => {
                 let data_blocks = self.u64()?;
@@ -391,9 +391,9 @@ impl<'a> Fields<'a> {
                     return Err(MalformedEntry("extent count"));
                 }
                 let extents = (0..count).map(|_| self.extent()).collect::<Result<_, _>>()?;
-                Ok(Stored::Runs { data_blocks, extents })
+                Ok(StoredLocation::Runs { data_blocks, extents })
             }
-            PACKED => Ok(Stored::Packed {
+            PACKED => Ok(StoredLocation::Packed {
                 checksum: self.u64()?,
                 at: BlockIndex(self.u64()?),
                 offset: self.u16()?,
@@ -442,7 +442,7 @@ mod tests {
             Entry::Placed {
                 payload: PayloadId(1),
                 origin: origin.clone(),
-                stored: Stored::Runs {
+                stored: StoredLocation::Runs {
                     data_blocks: 10,
                     extents: Box::new([Extent { start: BlockIndex(77), length: BlockCount(11) }]),
                 },
@@ -450,7 +450,12 @@ mod tests {
             Entry::Placed {
                 payload: PayloadId(2),
                 origin: origin.clone(),
-                stored: Stored::Packed { checksum: 1, at: BlockIndex(2), offset: 3, bytes: 4 },
+                stored: StoredLocation::Packed {
+                    checksum: 1,
+                    at: BlockIndex(2),
+                    offset: 3,
+                    bytes: 4,
+                },
             },
             Entry::Small {
                 payload: PayloadId(3),

@@ -5,7 +5,7 @@ use super::counts::Counts;
 use super::rows::{marks_of_key, payload_name, table_of};
 use super::{Index, Payload, payloads_here};
 use crate::acceptor::KeyState;
-use crate::format::{Extent, MalformedEntry, Span, Stored};
+use crate::format::{Extent, MalformedEntry, Span, StoredLocation};
 use crate::tree::filter::hash;
 use crate::tree::{Row, Table};
 use crate::units::{Key, PayloadId};
@@ -43,7 +43,7 @@ impl Audit {
                 entry.names.iter().for_each(|key| self.find(&naming(payload, key)));
                 entry.marks(payload, &index.regions).iter().for_each(|mark| self.expect(mark));
                 self.counts.change_payload(&index.regions, &Payload::default(), &entry);
-                self.taken.extend(entry.stored().into_iter().flat_map(Stored::spans));
+                self.taken.extend(entry.stored().into_iter().flat_map(StoredLocation::spans));
             }
             Table::Counts => {}
             _ => row.value.iter().for_each(|_| self.find(row.subject)),

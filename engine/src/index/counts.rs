@@ -7,7 +7,7 @@ use std::ops::Bound;
 
 use super::rows::{Payload, segment_name};
 use crate::acceptor::KeyState;
-use crate::format::{Fields, MalformedEntry, Stored, put_number};
+use crate::format::{Fields, MalformedEntry, StoredLocation, put_number};
 use crate::superblock::Regions;
 use crate::tree::{Row, Subject, Table, Tree};
 use crate::units::{BlockCount, Incarnation, Key};
@@ -18,7 +18,7 @@ const COUNT_BYTES: u64 = 80;
 
 /// What is counted, in the order of rows.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Counted {
+pub enum CounterKey {
     /// [`Totals`].
     All,
     /// Its [`Usage`].
@@ -30,7 +30,7 @@ pub enum Counted {
 }
 
 /// Where all of them are 0, there is no row.
-type Numbers = [u64; 4];
+type CounterValues = [u64; 4];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Totals {
@@ -44,27 +44,27 @@ pub struct Totals {
 
 #[derive(Default)]
 pub struct Counts {
-    numbers: BTreeMap<Counted, Numbers>,
+    numbers: BTreeMap<CounterKey, CounterValues>,
     /// Since the last checkpoint, and whether there was a row then.
-    changed: BTreeMap<Counted, bool>,
+    changed: BTreeMap<CounterKey, bool>,
 }
 
 impl Counts {
-    fn get(&self, counted: Counted) -> Numbers {
+    fn get(&self, counted: CounterKey) -> CounterValues {
         self.numbers.get(&counted).copied().unwrap_or_default()
     }
 
-    fn change(&mut self, counted: Counted, change: impl FnOnce(Numbers) -> Numbers) {
+    fn change(&mut self, counted: CounterKey, change: impl FnOnce(CounterValues) -> CounterValues) {
         let numbers = self.numbers.entry(counted).or_default();
-        self.changed.entry(counted).or_insert(*numbers != Numbers::default());
+        self.changed.entry(counted).or_insert(*numbers != CounterValues::default());
         *numbers = change(*numbers);
-        if *numbers == Numbers::default() {
+        if *numbers == CounterValues::default() {
             self.numbers.remove(&counted);
         }
     }
 
     /// Something that added `before` adds `now`. A damaged drive may not have read what it had counted.
-    fn exchange(&mut self, counted: Counted, before: Numbers, now: Numbers) {
+    fn exchange(&mut self, counted: CounterKey, before: CounterValues, now: CounterValues) {
         if before != now {
             self.change(counted, |sum| {
                 std::array::from_fn(|at| (sum[at] + now[at]).saturating_sub(before[at]))
@@ -74,12 +74,12 @@ impl Counts {
 
     pub(super) fn change_key(&mut self, key: &Key, before: &KeyState, now: &KeyState) {
         let all = |state: &KeyState| [!state.is_empty(), !state.is_settled(), false, false];
-        self.exchange(Counted::All, all(before).map(u64::from), all(now).map(u64::from));
+        self.exchange(CounterKey::All, all(before).map(u64::from), all(now).map(u64::from));
         let usage = |state| {
             let Usage { objects, versions, markers, bytes } = Usage::of(key, state);
             [objects, versions, markers, bytes]
         };
-        self.exchange(Counted::Bucket(key.bucket()), usage(before), usage(now));
+        self.exchange(CounterKey::Bucket(key.bucket()), usage(before), usage(now));
     }
 
     pub(super) fn change_payload(&mut self, regions: &Regions, before: &Payload, now: &Payload) {
@@ -87,25 +87,25 @@ impl Counts {
             let stored = entry.held.as_ref().filter(|_| entry.stored().is_some());
             [0, 0, entry.held.is_some().into(), stored.map_or(0, |held| held.read_bytes())]
         };
-        self.exchange(Counted::All, all(before), all(now));
+        self.exchange(CounterKey::All, all(before), all(now));
         if before.stored() == now.stored() {
             return;
         }
-        let segment = |span| Counted::Segment(regions.segment_of(span).expect("it was checked"));
-        for span @ (from, bytes) in now.stored().into_iter().flat_map(Stored::spans) {
+        let segment = |span| CounterKey::Segment(regions.segment_of(span).expect("it was checked"));
+        for span @ (from, bytes) in now.stored().into_iter().flat_map(StoredLocation::spans) {
             let behind = BlockCount::covering(from + bytes).0;
             self.change(segment(span), |[live, end, ..]| [live + bytes, end.max(behind), 0, 0]);
         }
-        for span @ (_, bytes) in before.stored().into_iter().flat_map(Stored::spans) {
+        for span @ (_, bytes) in before.stored().into_iter().flat_map(StoredLocation::spans) {
             self.change(segment(span), |[live, end, ..]| match live.saturating_sub(bytes) {
-                0 => Numbers::default(),
+                0 => CounterValues::default(),
                 live => [live, end, 0, 0],
             });
         }
     }
 
     pub fn totals(&self) -> Totals {
-        let [keys, unsettled, held, stored_bytes] = self.get(Counted::All);
+        let [keys, unsettled, held, stored_bytes] = self.get(CounterKey::All);
         Totals { keys, unsettled, held, stored_bytes }
     }
 
@@ -114,38 +114,38 @@ impl Counts {
         &self,
         after: Option<Incarnation>,
     ) -> impl Iterator<Item = (Incarnation, Usage)> {
-        let from = Bound::Excluded(after.map_or(Counted::All, Counted::Bucket));
+        let from = Bound::Excluded(after.map_or(CounterKey::All, CounterKey::Bucket));
         self.numbers.range((from, Bound::Unbounded)).map_while(|(counted, numbers)| {
-            let Counted::Bucket(bucket) = counted else { return None };
+            let CounterKey::Bucket(bucket) = counted else { return None };
             let [objects, versions, markers, bytes] = *numbers;
             Some((*bucket, Usage { objects, versions, markers, bytes }))
         })
     }
 
     pub(super) fn is_closed(&self, bucket: Incarnation) -> bool {
-        self.numbers.contains_key(&Counted::Closed(bucket))
+        self.numbers.contains_key(&CounterKey::Closed(bucket))
     }
     pub(super) fn set_closed(&mut self, bucket: Incarnation, closed: bool) {
-        self.change(Counted::Closed(bucket), |_| [closed.into(), 0, 0, 0]);
+        self.change(CounterKey::Closed(bucket), |_| [closed.into(), 0, 0, 0]);
     }
     pub fn closed(&self) -> impl Iterator<Item = Incarnation> {
-        self.numbers.range(Counted::Closed(Incarnation(0))..).map_while(|(counted, _)| {
-            if let Counted::Closed(bucket) = counted { Some(*bucket) } else { None }
+        self.numbers.range(CounterKey::Closed(Incarnation(0))..).map_while(|(counted, _)| {
+            if let CounterKey::Closed(bucket) = counted { Some(*bucket) } else { None }
         })
     }
 
     /// For each segment with payload: the drive offset at which the payload ends, and its size.
     pub fn segments(&self) -> impl Iterator<Item = (u64, u64)> {
-        let segments = self.numbers.range(Counted::Segment(0)..);
+        let segments = self.numbers.range(CounterKey::Segment(0)..);
         segments.map(|(_, [live, end, ..])| (BlockCount(*end).bytes(), *live))
     }
 
     /// Something of which `recounted`, which has seen all keys and payloads, says otherwise.
-    pub(super) fn differs_from(&self, recounted: &Self) -> Option<Counted> {
+    pub(super) fn differs_from(&self, recounted: &Self) -> Option<CounterKey> {
         let mut all = self.numbers.keys().chain(recounted.numbers.keys()).copied();
         all.find(|counted| match (counted, self.get(*counted), recounted.get(*counted)) {
-            (Counted::Closed(_), ..) => false,
-            (Counted::Segment(_), kept, found) => kept[0] != found[0] || kept[1] < found[1],
+            (CounterKey::Closed(_), ..) => false,
+            (CounterKey::Segment(_), kept, found) => kept[0] != found[0] || kept[1] < found[1],
             (_, kept, found) => kept != found,
         })
     }
@@ -166,12 +166,12 @@ impl Counts {
     pub fn read_back(&mut self, row: Row<'_>) -> Result<(), MalformedEntry> {
         let Some(mut fields) = row.value.map(Fields::of) else { return Ok(()) };
         let numbers = [fields.number()?, fields.number()?, fields.number()?, fields.number()?];
-        self.numbers.insert(Counted::of(row)?, numbers);
+        self.numbers.insert(CounterKey::of(row)?, numbers);
         Ok(())
     }
 }
 
-impl Counted {
+impl CounterKey {
     fn subject(self) -> Subject {
         let name = |kind: u8, of: &[u8]| Table::Counts.subject(&[&[kind], of].concat());
         match self {

@@ -13,12 +13,12 @@ use crate::acceptor::KeyState;
 use crate::format::MalformedEntry;
 use crate::record::Record;
 use crate::request::{ListAfter, ListEntry, ListPage, ListRequest, ListedSlot, PageFingerprint};
-use crate::tree::scan::{Scan, Step, behind};
+use crate::tree::scan::{Scan, Step, successor_name};
 use crate::tree::{Row, Subject, Table};
 use crate::units::{Epoch, KEY_BYTES_MAX, Key, Keyspace, OperationId, Slot};
 
 /// Keys that are looked at, for a page of `limit` entries.
-pub fn looked_at_max(limit: u32) -> usize {
+pub fn examined_keys_max(limit: u32) -> usize {
     8 * limit as usize + 1000
 }
 
@@ -31,7 +31,7 @@ const HASHED_AT_ONCE: usize = 4096;
 pub const PAGE_ENTRIES_MAX: u32 = 2_000;
 
 /// Builds a listing page. It yields between steps, so each key reflects the moment it was visited.
-pub struct Walk<'a> {
+pub struct ListPageBuilder<'a> {
     request: &'a ListRequest,
     limit: u32,
     /// `None` where only the fingerprint is wanted.
@@ -46,7 +46,7 @@ pub struct Walk<'a> {
     next: Option<ListAfter>,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> ListPageBuilder<'a> {
     pub fn page(request: &'a ListRequest) -> Self {
         Self { entries: Some(Vec::new()), ..Self::fingerprint(request) }
     }
@@ -70,10 +70,12 @@ impl<'a> Walk<'a> {
     pub fn scan(&self) -> Scan {
         let prefix = self.request.prefix.as_bytes();
         let from = self.request.after.as_ref().map(|after| match after {
-            ListAfter::Key(key) => behind(key.as_bytes()),
+            ListAfter::Key(key) => successor_name(key.as_bytes()),
             ListAfter::Prefix(group) => behind_all(group.as_bytes()),
         });
-        Scan::of(&[Table::Keys], prefix.max(&from.unwrap_or_default())).within(prefix).leaping()
+        Scan::of(&[Table::Keys], prefix.max(&from.unwrap_or_default()))
+            .within(prefix)
+            .skipping_deleted()
     }
 
     pub fn visit(&mut self, index: &Index, row: Row<'_>) -> Result<Step, MalformedEntry> {
@@ -105,7 +107,7 @@ impl<'a> Walk<'a> {
                 false => group = None,
             }
         }
-        if self.listed >= self.limit || self.looked_at >= looked_at_max(self.limit) {
+        if self.listed >= self.limit || self.looked_at >= examined_keys_max(self.limit) {
             self.next = Some(match group {
                 Some(bytes) => ListAfter::Prefix(cut(&key_of(row)?, bytes)),
                 None => ListAfter::Key(key_of(row)?),

@@ -9,16 +9,16 @@
 
 use super::counts::Totals;
 use super::rows::{payload_name, payload_of};
-use super::{Held, Index, KeyEntry, Payload, Place, payloads_here};
+use super::{Index, KeyEntry, Payload, PayloadLocation, StoredPayload, payloads_here};
 use crate::acceptor::KeyState;
 use crate::format::MalformedEntry;
 use crate::record::Record;
-use crate::tree::cache::Lent;
+use crate::tree::cache::PinnedPages;
 use crate::tree::memtable::Memtable;
 use crate::tree::page::BODY_BYTES;
-use crate::tree::piece::Shape;
+use crate::tree::piece::PieceLimits;
 use crate::tree::scan::ROWS_AT_ONCE;
-use crate::tree::{Lack, Row, Table};
+use crate::tree::{Row, Table, TreeLookupError};
 use crate::units::{BLOCK_BYTES, Key, PayloadId};
 
 /// For recent keys, and as much for payloads: beyond that pages, which hold ten times as many, are the better use.
@@ -38,7 +38,7 @@ const LOOKED_AT_ONCE: usize = 1024;
 
 /// The rows that must be cached for a step.
 #[derive(Clone, Copy, Default, Debug)]
-pub struct Needs<'a> {
+pub struct RequiredRows<'a> {
     /// With the payloads that their records name.
     pub keys: &'a [Key],
     /// For [`Index::digest`]: what is settled is whole, without a look at its payload.
@@ -47,7 +47,7 @@ pub struct Needs<'a> {
     pub payloads: &'a [PayloadId],
 }
 
-impl<'a> Needs<'a> {
+impl<'a> RequiredRows<'a> {
     pub fn key(key: &'a Key) -> Self {
         Self { keys: std::slice::from_ref(key), ..Self::default() }
     }
@@ -68,7 +68,7 @@ impl<'a> Needs<'a> {
 impl Index {
     /// Caches the rows in `needs` until the next eviction, or reports the page that must be read
     /// first.
-    pub fn recall(&mut self, needs: &Needs<'_>, lent: &Lent) -> Vec<Lack> {
+    pub fn recall(&mut self, needs: &RequiredRows<'_>, lent: &PinnedPages) -> Vec<TreeLookupError> {
         let (set, position, mut lacks) = (self.set, self.position, Vec::new());
         let named = |record: &Record| payloads_here(record, set, position);
         let mut payloads = needs.record.map(named).unwrap_or_default();
@@ -86,11 +86,11 @@ impl Index {
     }
 
     /// As [`Self::recall`], where nothing has to be read for it. Returns whether that is so.
-    pub fn recall_at_once(&mut self, needs: &Needs<'_>) -> bool {
-        self.recall(needs, &Lent::default()).is_empty()
+    pub fn recall_cached(&mut self, needs: &RequiredRows<'_>) -> bool {
+        self.recall(needs, &PinnedPages::default()).is_empty()
     }
 
-    fn recall_key(&mut self, key: &Key, lent: &Lent) -> Result<&KeyState, Lack> {
+    fn recall_key(&mut self, key: &Key, lent: &PinnedPages) -> Result<&KeyState, TreeLookupError> {
         if !self.keys.renew(key) {
             let decode = |value: &[u8]| self.veiling.decode(key, value);
             let get = |table: Table| self.tree.get(&table.subject(key.as_bytes()), lent, decode);
@@ -103,7 +103,11 @@ impl Index {
         Ok(&self.keys.recalled(key).state)
     }
 
-    fn recall_payload(&mut self, payload: PayloadId, lent: &Lent) -> Result<(), Lack> {
+    fn recall_payload(
+        &mut self,
+        payload: PayloadId,
+        lent: &PinnedPages,
+    ) -> Result<(), TreeLookupError> {
         if !self.payloads.renew(&payload) {
             let subject = Table::Payloads.subject(&payload_name(payload));
             let found = self.tree.get(&subject, lent, |value| self.decode(payload, value))?;
@@ -121,7 +125,9 @@ impl Index {
     /// While a drive opens, a payload in the journal has no bytes until its entry has come.
     fn decode(&self, payload: PayloadId, value: &[u8]) -> Result<Payload, MalformedEntry> {
         let mut entry = Payload::decode(payload, value)?;
-        if let Some(Held { place: Place::Journal { bytes, .. }, mutation, .. }) = &mut entry.held
+        if let Some(StoredPayload {
+            place: PayloadLocation::Journal { bytes, .. }, mutation, ..
+        }) = &mut entry.held
             && let Some((by, shard)) = self.in_journal.get(&payload)
         {
             (*mutation, *bytes) = (*by, shard.bytes.clone());
@@ -207,11 +213,11 @@ impl Index {
 
     /// The size limits of a piece, which is built in memory. With very little memory, a few keys
     /// exercise every tree structure.
-    pub fn shape(&self) -> Shape {
+    pub fn shape(&self) -> PieceLimits {
         let (limit, (least, most)) = (self.memory_limit, PIECE_BYTES);
         let bytes = (limit / 32).clamp(least.min(limit), most);
         let blocks = (bytes / BLOCK_BYTES as u64).min(self.regions.segment_length.0 / 4);
         let leaf_bytes = (limit / 4).clamp(512, BODY_BYTES as u64) as usize;
-        Shape { leaf_bytes, piece_blocks: blocks.max(5) as u32 }
+        PieceLimits { leaf_bytes, piece_blocks: blocks.max(5) as u32 }
     }
 }

@@ -18,7 +18,7 @@ const LOOKED_AT_FACTOR: usize = 4;
 
 /// Hashes the next range of settled keys. Unsettled keys are still being processed and do not count
 /// as differences.
-pub struct HashWalk {
+pub struct RangeHasher {
     hash: SipHasher13,
     wait_for: Cell<u64>,
     is_settled: bool,
@@ -31,7 +31,7 @@ pub struct HashWalk {
     is_more: bool,
 }
 
-impl HashWalk {
+impl RangeHasher {
     /// Over `limit` keys.
     pub fn new(limit: usize) -> Self {
         Self {

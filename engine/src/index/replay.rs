@@ -6,7 +6,7 @@
 
 use std::cell::Cell;
 
-use super::{Held, Index, Place, payloads_here};
+use super::{Index, PayloadLocation, StoredPayload, payloads_here};
 use crate::acceptor::KeyState;
 use crate::format::Entry;
 use crate::record::{PayloadForm, Record};
@@ -60,12 +60,13 @@ impl Index {
             }
             Entry::Placed { stored, .. } if !self.regions.have(&stored) => return false,
             Entry::Placed { payload, origin, stored } => {
-                let held = Held { origin, place: Place::Stored(stored), mutation: 0 };
+                let held =
+                    StoredPayload { origin, place: PayloadLocation::Stored(stored), mutation: 0 };
                 self.hold(payload, held);
             }
             Entry::Small { payload, origin, checksum, bytes } => {
-                let place = Place::Journal { checksum, bytes };
-                self.hold(payload, Held { origin, place, mutation: 0 });
+                let place = PayloadLocation::Journal { checksum, bytes };
+                self.hold(payload, StoredPayload { origin, place, mutation: 0 });
             }
             Entry::Freed { payload } => self.change_payload(payload, |entry| entry.held = None),
             Entry::BucketClosed { incarnation } => self.set_closed(incarnation, true),

@@ -7,7 +7,8 @@ use smallvec::SmallVec;
 use crate::acceptor::KeyState;
 use crate::checksum::RUN_BLOCKS;
 use crate::format::{
-    Entry, Extent, Fields, MalformedEntry, Origin, Stored, put_counted, put_id, put_number,
+    Entry, Extent, Fields, MalformedEntry, Origin, StoredLocation, put_id, put_length_prefixed,
+    put_number,
 };
 use crate::superblock::Regions;
 use crate::tree::{Row, Subject, Table};
@@ -15,16 +16,16 @@ use crate::units::{BlockCount, KEY_PREFIX_BYTES, Key, OperationId, PayloadId};
 
 /// Where a payload is stored.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Place {
+pub enum PayloadLocation {
     /// In the journal, with a copy in memory until a checkpoint packs it.
     Journal {
         checksum: u64,
         bytes: Bytes,
     },
-    Stored(Stored),
+    Stored(StoredLocation),
 }
 
-impl Place {
+impl PayloadLocation {
     /// The entry that makes a payload stand here.
     pub fn entry(&self, payload: PayloadId, origin: Origin) -> Entry {
         match self {
@@ -38,22 +39,24 @@ impl Place {
 
 /// A payload stored on this drive.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Held {
+pub struct StoredPayload {
     pub origin: Origin,
-    pub place: Place,
+    pub place: PayloadLocation,
     /// The mutation that put it there.
     pub mutation: u64,
 }
 
-impl Held {
+impl StoredPayload {
     /// Bytes of the blocks that have to be read to verify it, about.
     pub fn read_bytes(&self) -> u64 {
         let blocks = match &self.place {
-            Place::Journal { bytes, .. } => BlockCount::covering(bytes.len().max(1) as u64).0,
-            Place::Stored(Stored::Packed { bytes, .. }) => {
+            PayloadLocation::Journal { bytes, .. } => {
+                BlockCount::covering(bytes.len().max(1) as u64).0
+            }
+            PayloadLocation::Stored(StoredLocation::Packed { bytes, .. }) => {
                 BlockCount::covering(u64::from(*bytes).max(1)).0
             }
-            Place::Stored(Stored::Runs { data_blocks, .. }) => {
+            PayloadLocation::Stored(StoredLocation::Runs { data_blocks, .. }) => {
                 data_blocks + data_blocks.div_ceil(RUN_BLOCKS)
             }
         };
@@ -66,13 +69,13 @@ impl Held {
 pub struct Payload {
     /// The keys whose records name it, one for each record.
     pub names: SmallVec<[Key; 1]>,
-    pub held: Option<Held>,
+    pub held: Option<StoredPayload>,
     /// Nothing names it, and it is known to be no orphan.
     pub is_relocated: bool,
 }
 
 /// The secondary index rows of a key or payload.
-pub(super) type Marks = SmallVec<[Subject; 2]>;
+pub(super) type SecondaryRows = SmallVec<[Subject; 2]>;
 
 /// The table that holds such a state.
 pub(super) fn table_of(state: &KeyState) -> Option<Table> {
@@ -119,16 +122,16 @@ impl Payload {
         self.names.is_empty() && self.held.is_none()
     }
 
-    pub fn stored(&self) -> Option<&Stored> {
+    pub fn stored(&self) -> Option<&StoredLocation> {
         match &self.held.as_ref()?.place {
-            Place::Stored(stored) => Some(stored),
-            Place::Journal { .. } => None,
+            PayloadLocation::Stored(stored) => Some(stored),
+            PayloadLocation::Journal { .. } => None,
         }
     }
 
-    pub(super) fn marks(&self, payload: PayloadId, regions: &Regions) -> Marks {
-        let (name, mut marks) = (payload_name(payload), Marks::new());
-        for span in self.stored().into_iter().flat_map(Stored::spans) {
+    pub(super) fn marks(&self, payload: PayloadId, regions: &Regions) -> SecondaryRows {
+        let (name, mut marks) = (payload_name(payload), SecondaryRows::new());
+        for span in self.stored().into_iter().flat_map(StoredLocation::spans) {
             let segment = regions.segment_of(span).expect("a payload stands in segments");
             let mut place = Table::Places.subject(&segment_name(segment));
             place.extend_from_slice(&name);
@@ -148,14 +151,14 @@ impl Payload {
         let origin = self.held.as_ref().map(|held| &held.origin.key);
         let by_origin = origin.is_some() && self.names.first() == origin;
         let form = self.held.as_ref().map_or(0, |held| match held.place {
-            Place::Journal { .. } => IN_JOURNAL,
-            Place::Stored(Stored::Packed { .. }) => PACKED,
-            Place::Stored(Stored::Runs { .. }) => IN_RUNS,
+            PayloadLocation::Journal { .. } => IN_JOURNAL,
+            PayloadLocation::Stored(StoredLocation::Packed { .. }) => PACKED,
+            PayloadLocation::Stored(StoredLocation::Runs { .. }) => IN_RUNS,
         });
         out.push(
             form + u8::from(self.is_relocated) * RELOCATED + u8::from(by_origin) * NAMED_BY_ORIGIN,
         );
-        if let Some(Held { origin, place, .. }) = &self.held {
+        if let Some(StoredPayload { origin, place, .. }) = &self.held {
             put_id(out, origin.operation.0 ^ payload.0);
             put_key(out, &origin.key);
             put_number(out, origin.life);
@@ -173,7 +176,7 @@ impl Payload {
             let origin = Origin { operation, key: key(&mut fields)?, life: fields.number()? };
             found.names.extend((flags & NAMED_BY_ORIGIN != 0).then(|| origin.key.clone()));
             let place = place(&mut fields, flags & IN_RUNS)?;
-            found.held = Some(Held { origin, place, mutation: 0 });
+            found.held = Some(StoredPayload { origin, place, mutation: 0 });
         }
         while !fields.is_empty() {
             found.names.push(key(&mut fields)?);
@@ -185,7 +188,7 @@ impl Payload {
 
 fn put_key(out: &mut Vec<u8>, key: &Key) {
     out.extend_from_slice(&key.as_bytes()[..KEY_PREFIX_BYTES]);
-    put_counted(out, key.name());
+    put_length_prefixed(out, key.name());
 }
 
 fn key(fields: &mut Fields<'_>) -> Result<Key, MalformedEntry> {
@@ -193,16 +196,16 @@ fn key(fields: &mut Fields<'_>) -> Result<Key, MalformedEntry> {
     Key::from_stored(stored.into()).ok_or(MalformedEntry("key"))
 }
 
-fn put_place(out: &mut Vec<u8>, place: &Place) {
+fn put_place(out: &mut Vec<u8>, place: &PayloadLocation) {
     match place {
-        Place::Journal { checksum, .. } => out.extend(checksum.to_le_bytes()),
-        Place::Stored(Stored::Packed { checksum, at, offset, bytes }) => {
+        PayloadLocation::Journal { checksum, .. } => out.extend(checksum.to_le_bytes()),
+        PayloadLocation::Stored(StoredLocation::Packed { checksum, at, offset, bytes }) => {
             out.extend(checksum.to_le_bytes());
             for number in [at.0, u64::from(*offset), u64::from(*bytes)] {
                 put_number(out, number);
             }
         }
-        Place::Stored(Stored::Runs { data_blocks, extents }) => {
+        PayloadLocation::Stored(StoredLocation::Runs { data_blocks, extents }) => {
             put_number(out, *data_blocks);
             put_number(out, extents.len() as u64);
             for extent in extents {
@@ -213,10 +216,10 @@ fn put_place(out: &mut Vec<u8>, place: &Place) {
     }
 }
 
-fn place(fields: &mut Fields<'_>, form: u8) -> Result<Place, MalformedEntry> {
+fn place(fields: &mut Fields<'_>, form: u8) -> Result<PayloadLocation, MalformedEntry> {
     Ok(match form {
-        IN_JOURNAL => Place::Journal { checksum: fields.u64()?, bytes: Bytes::new() },
-        PACKED => Place::Stored(Stored::Packed {
+        IN_JOURNAL => PayloadLocation::Journal { checksum: fields.u64()?, bytes: Bytes::new() },
+        PACKED => PayloadLocation::Stored(StoredLocation::Packed {
             checksum: fields.u64()?,
             at: fields.block()?,
             offset: fields.number()?,
@@ -229,7 +232,10 @@ fn place(fields: &mut Fields<'_>, form: u8) -> Result<Place, MalformedEntry> {
                 Ok(Extent { start, length: BlockCount(fields.number::<u32>()?.into()) })
             });
             let extents = extents.collect::<Result<_, MalformedEntry>>()?;
-            Place::Stored(Stored::Runs { data_blocks: data_blocks.into(), extents })
+            PayloadLocation::Stored(StoredLocation::Runs {
+                data_blocks: data_blocks.into(),
+                extents,
+            })
         }
     })
 }

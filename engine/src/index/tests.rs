@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::audit::Audit;
-use super::memory::Needs;
+use super::memory::RequiredRows;
 use super::*;
 use crate::format::{Entry, Extent, Origin};
 use crate::record::{Etag, Fields, Kind, Layout, PayloadForm};
@@ -20,7 +20,9 @@ fn index() -> Index {
     let regions = Regions { journal, segments_start: journal.end(), segment_length: BlockCount(8) };
     let mut index = Index::new(SetIndex(0), 0, regions, Tree::new(1, Runs::default()), u64::MAX);
     let (keys, payloads) = ([key("k")], [7, 8, 9].map(PayloadId));
-    assert!(index.recall_at_once(&Needs { keys: &keys, ..Needs::payloads(&payloads) }));
+    assert!(
+        index.recall_cached(&RequiredRows { keys: &keys, ..RequiredRows::payloads(&payloads) })
+    );
     index
 }
 
@@ -72,12 +74,12 @@ fn fields(kind: Kind, operation: u128) -> Fields {
 
 fn hold(index: &mut Index, payload: u128, key: &Key) {
     let origin = Origin { key: key.clone(), operation: OperationId(payload), life: 1 };
-    let place = Place::Journal { checksum: 0, bytes: Bytes::from_static(b"bytes") };
-    index.hold(PayloadId(payload), Held { origin, place, mutation: 0 });
+    let place = PayloadLocation::Journal { checksum: 0, bytes: Bytes::from_static(b"bytes") };
+    index.hold(PayloadId(payload), StoredPayload { origin, place, mutation: 0 });
 }
 
 fn learn(index: &mut Index, key: &Key, slot: Slot, record: &Record) -> Vec<u128> {
-    assert!(index.recall_at_once(&Needs::key(key)));
+    assert!(index.recall_cached(&RequiredRows::key(key)));
     let updated = index.update(key, |state| state.learn(slot, record));
     updated.freed.iter().map(|(payload, _)| payload.0).collect()
 }
@@ -264,7 +266,7 @@ fn a_payload_is_packed_as_what_it_was() {
     let (mut index, key) = (index(), key("k"));
     hold(&mut index, 7, &key);
     let at = BlockIndex(9);
-    let stored = Stored::Packed { checksum: 0, at, offset: 0, bytes: 4 };
+    let stored = StoredLocation::Packed { checksum: 0, at, offset: 0, bytes: 4 };
     index.repack(PayloadId(7), 0, stored);
 }
 
@@ -300,7 +302,7 @@ fn tables(index: &Index) -> Vec<Table> {
 fn a_key_is_found_by_what_is_left_to_do_and_leaves_nothing_behind() {
     let (mut index, key) = (index(), key("k"));
     let mut pending = fields(Kind::Data, 1);
-    pending.annex.pending = crate::record::Pending::EXPIRY;
+    pending.annex.pending = crate::record::PendingFlags::EXPIRY;
     learn(&mut index, &key, ONE, &Record::encode(&pending));
     assert_eq!(tables(&index), [Table::Keys, Table::Unsettled, Table::Pending]);
     settle(&mut index, &key, ONE, 1);
@@ -314,7 +316,7 @@ fn a_key_is_found_by_what_is_left_to_do_and_leaves_nothing_behind() {
 
 fn place(index: &mut Index, payload: u128, offset: u16) {
     let origin = Origin { key: key("k"), operation: OperationId(1), life: 1 };
-    let stored = Stored::Packed { checksum: 0, at: BlockIndex(9), offset, bytes: 10 };
+    let stored = StoredLocation::Packed { checksum: 0, at: BlockIndex(9), offset, bytes: 10 };
     assert!(index.apply(Entry::Placed { payload: PayloadId(payload), origin, stored }));
 }
 

@@ -12,12 +12,12 @@ use crate::format::{
 };
 use crate::journal::{BATCH_BLOCKS_MAX, Boundary};
 use crate::seam::Storage;
-use crate::turns::Turns;
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex};
+use crate::yielding::Yielder;
 
 /// What a replay found.
 #[derive(Debug)]
-pub struct Replayed {
+pub struct ReplayReport {
     /// Where the journal goes on.
     pub head: Boundary,
     pub batches: u64,
@@ -35,11 +35,11 @@ pub async fn replay<S: Storage>(
     owner: FrameOwner,
     region: Extent,
     start: Boundary,
-    turns: &mut Turns<impl AsyncFn()>,
+    turns: &mut Yielder<impl AsyncFn()>,
     mut apply: impl AsyncFnMut(Boundary, Entry) -> bool,
-) -> Replayed {
+) -> ReplayReport {
     let mut window = Window::new(storage, region);
-    let mut found = Replayed { head: start, batches: 0, entries: 0, damage: None, gone: None };
+    let mut found = ReplayReport { head: start, batches: 0, entries: 0, damage: None, gone: None };
     while let Some((at, header)) = find_batch(&mut window, owner, found.head).await {
         let blocks = window.blocks(at, header.length_blocks()).await;
         let mut body = frame_body(owner, &header, blocks).expect("checked when it was found");

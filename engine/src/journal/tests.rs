@@ -1,11 +1,11 @@
 //! The journal over a simulated disk: order, durability, wrapping around, replay.
 
-use super::replay::{Replayed, replay};
+use super::replay::{ReplayReport, replay};
 use super::*;
 use crate::seam::Clock;
 use crate::sim::{SimDisk, SimRuntime, SimStorage, Simulation};
-use crate::turns::Turns;
 use crate::units::DriveId;
+use crate::yielding::Yielder;
 
 const REGION: Extent = Extent { start: BlockIndex(10), length: BlockCount(30) };
 const OWNER: FrameOwner = FrameOwner { drive: DriveId(3), salt: 4 };
@@ -39,8 +39,8 @@ fn append(journal: &Rc<SimJournal>, life: u64, bytes: usize) -> u64 {
     journal.append(reserved.expect("there is room"), mutation, true)
 }
 
-async fn lives(storage: &SimStorage, from: Boundary) -> (Vec<u64>, Replayed) {
-    let (mut lives, mut turns) = (Vec::new(), Turns::new(async || ()));
+async fn lives(storage: &SimStorage, from: Boundary) -> (Vec<u64>, ReplayReport) {
+    let (mut lives, mut turns) = (Vec::new(), Yielder::new(async || ()));
     let replayed = replay(storage, OWNER, REGION, from, &mut turns, async |_, entry| {
         if let Entry::Start { life } = entry {
             lives.push(life);
@@ -109,7 +109,7 @@ fn room_that_was_reserved_and_not_used_comes_back() {
 #[test]
 fn who_waits_for_room_waits_with_no_more_than_the_journal_holds() {
     with_journal(|journal, _| async move {
-        let stand = || journal.stand_in_line(1, 16_000);
+        let stand = || journal.queue_for_space(1, 16_000);
         let waiting: Vec<_> = std::iter::from_fn(|| stand().ok()).collect();
         assert!((4..=7).contains(&waiting.len()), "{} wait", waiting.len());
         assert!(matches!(stand(), Err(Error::Unavailable { .. })));

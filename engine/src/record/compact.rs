@@ -4,7 +4,7 @@
 
 use super::{HEADER_BYTES, Kind, PAYLOAD_BYTES, Record, payloads_start};
 use super::{read_u16, read_u32, read_u64, read_u128};
-use crate::format::{Fields, MalformedEntry, put_counted, put_id, put_number};
+use crate::format::{Fields, MalformedEntry, put_id, put_length_prefixed, put_number};
 use crate::units::{Incarnation, OperationId};
 
 /// Numbers of four bytes in the header: version, kind, class and form; lineage and annex; parts; length of the metadata.
@@ -20,8 +20,8 @@ impl Record {
         let (header, rest) = bytes.split_at(payloads_start(bytes));
         let (layouts, rest) = rest.split_at(self.payload_count() * PAYLOAD_BYTES);
         let (checksums, tail) = rest.split_at(read_u16(bytes, 78).into());
-        put_counted(out, tail);
-        put_counted(out, &header[HEADER_BYTES..]);
+        put_length_prefixed(out, tail);
+        put_length_prefixed(out, &header[HEADER_BYTES..]);
         put_number(out, self.payload_count() as u64);
         put_number(out, checksums.len() as u64);
         WORDS.iter().for_each(|at| put_number(out, read_u32(bytes, *at).into()));

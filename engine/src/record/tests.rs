@@ -103,17 +103,17 @@ fn shards_hold_their_share_of_the_payload() {
 }
 
 /// Every combination of what an annex may have, the empty one first.
-fn annexes() -> impl Iterator<Item = Annex> {
+fn annexes() -> impl Iterator<Item = RecordExtension> {
     (0..=u8::MAX).map(|bits| {
         let has = |bit: u8| bits & bit != 0;
         let mode = if has(4) { RetentionMode::Compliance } else { RetentionMode::Governance };
         let retention = has(4 | 8).then_some(Retention { mode, until_ms: 77 });
-        Annex {
+        RecordExtension {
             transform: Transform::from_stored(bits & 3).expect("one of four"),
-            protection: Protection { retention, is_held: has(16) },
-            given_id: GivenId::new(b"an-id").filter(|_| has(32)),
+            protection: ObjectLockState { retention, is_held: has(16) },
+            given_id: ExternalVersionId::new(b"an-id").filter(|_| has(32)),
             wrapped_key: Bytes::from_static(if has(64) { b"key" } else { b"" }),
-            pending: if has(128) { Pending::EXPIRY } else { Pending::NOTHING },
+            pending: if has(128) { PendingFlags::EXPIRY } else { PendingFlags::NOTHING },
         }
     })
 }
@@ -149,7 +149,7 @@ fn no_bit_of_a_record_is_passed_over() {
 
 #[test]
 fn what_a_later_release_may_say_is_refused() {
-    let annex = Annex { pending: Pending::EVENT, ..Annex::default() };
+    let annex = RecordExtension { pending: PendingFlags::EVENT, ..RecordExtension::default() };
     let record = Record::encode(&Fields { annex, ..sample() });
     for (at, later, what) in [
         (0, 3, "format version"),

@@ -20,7 +20,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 
-use super::doorbell::{Core, Door, Signal};
+use super::doorbell::{Core, DoorbellReader, Signal};
 use super::limits::{self, Refusal};
 use super::tasks::panic_text;
 use super::{GlommioRuntime, shrinking, tasks, watchdog};
@@ -66,7 +66,7 @@ pub enum StartError {
 
 /// The cores of this process while they run. They run on if this is dropped.
 #[must_use = "a core that fails is reported by `join`"]
-pub struct Running {
+pub struct RunningCores {
     cores: u16,
     ended: mpsc::Receiver<(CoreId, Result<(), String>)>,
 }
@@ -79,7 +79,7 @@ pub struct CoreFailure {
     pub reason: String,
 }
 
-impl Running {
+impl RunningCores {
     /// Waits until every core came to its end, or one failed. After a failure the others still
     /// run; the process is then of no use and should end.
     pub fn join(self) -> Result<(), CoreFailure> {
@@ -94,7 +94,7 @@ impl Running {
 /// Starts the cores; each runs the future that `main` makes for it, and ends with it. What other
 /// tasks of a core still do at that time is dropped, except for drive operations in flight, which
 /// are waited for.
-pub fn start<F, Fut>(options: &Options, main: F) -> Result<Running, StartError>
+pub fn start<F, Fut>(options: &Options, main: F) -> Result<RunningCores, StartError>
 where
     F: Fn(GlommioRuntime) -> Fut + Clone + Send + 'static,
     Fut: Future<Output = ()> + 'static,
@@ -113,8 +113,8 @@ where
             Signal::new().map_err(|error| start_error(core, "creating its eventfd", error))?;
         let signal = Arc::new(signal);
         signals.push((core, Arc::clone(&signal)));
-        let place = Place { core, cpu, signal, report_end: report_end.clone() };
-        starting.push(Starting::spawn(place, options.clone(), main.clone())?);
+        let place = CorePlacement { core, cpu, signal, report_end: report_end.clone() };
+        starting.push(StartingCore::spawn(place, options.clone(), main.clone())?);
     }
     // All must be ready before one may go; dropping the others' `go` makes them end.
     for core in &starting {
@@ -127,25 +127,25 @@ where
     for core in starting {
         core.go.send(()).expect("a ready core waits");
     }
-    Ok(Running { cores: options.cores, ended })
+    Ok(RunningCores { cores: options.cores, ended })
 }
 
 /// Where a core runs and how it is reached.
-struct Place {
+struct CorePlacement {
     core: CoreId,
     cpu: usize,
     signal: Arc<Signal>,
     report_end: mpsc::Sender<(CoreId, Result<(), String>)>,
 }
 
-struct Starting {
+struct StartingCore {
     core: CoreId,
     ready: mpsc::Receiver<Result<(), StartError>>,
     go: mpsc::Sender<()>,
 }
 
-impl Starting {
-    fn spawn<F, Fut>(place: Place, options: Options, main: F) -> Result<Self, StartError>
+impl StartingCore {
+    fn spawn<F, Fut>(place: CorePlacement, options: Options, main: F) -> Result<Self, StartError>
     where
         F: Fn(GlommioRuntime) -> Fut + Send + 'static,
         Fut: Future<Output = ()> + 'static,
@@ -177,7 +177,7 @@ impl Starting {
     }
 }
 
-impl Place {
+impl CorePlacement {
     /// The life of a core. Panics of tasks do not come here; one of the executor or of our own
     /// tasks does, and ends the core.
     fn run<F, Fut>(&self, executor: LocalExecutor, own: Core, main: F)
@@ -199,7 +199,7 @@ impl Place {
 }
 
 /// Everything of a core that can fail, on its own thread.
-fn make(place: &Place, options: &Options) -> Result<(LocalExecutor, Core), StartError> {
+fn make(place: &CorePlacement, options: &Options) -> Result<(LocalExecutor, Core), StartError> {
     let (core, cpu, signal) = (place.core, place.cpu, Arc::clone(&place.signal));
     let failed = |what: &'static str| move |error: io::Error| start_error(core, what, error);
     pin_to(cpu).map_err(failed("pinning its thread"))?;
@@ -225,7 +225,8 @@ where
     Fut: Future<Output = ()>,
 {
     let core = Rc::new(own);
-    let door = Door::open(&core).map_err(|error| format!("its eventfd cannot be read: {error}"))?;
+    let door = DoorbellReader::open(&core)
+        .map_err(|error| format!("its eventfd cannot be read: {error}"))?;
     let runtime = GlommioRuntime::new(Rc::clone(&core));
     tasks::spawn(&core, shrinking::shrink(core.arena.clone()));
     let main = beating(&core, AssertUnwindSafe(async { main(runtime).await }).catch_unwind());

@@ -22,7 +22,7 @@ use glommio::io::BufferedFile;
 
 use super::Generator;
 use super::cores::CoreId;
-use super::lull::Lulls;
+use super::idle_point::IdlePoints;
 use super::ring::Rings;
 use super::tasks::{Tasks, panic_text};
 use crate::buffer::Arena;
@@ -33,14 +33,14 @@ const ENDED: libc::pid_t = -1;
 
 /// On a cache line of its own: the core writes it at every poll of a task, while others ring.
 #[repr(align(128))]
-struct Beats(AtomicU64);
+struct PollCounter(AtomicU64);
 
 /// The part of a core that other threads may touch.
 pub(super) struct Signal {
     bell: OwnedFd,
     rung: AtomicBool,
     /// Moves when a task of the core is polled.
-    beats: Beats,
+    beats: PollCounter,
     /// The watchdog rang and the core has not answered yet.
     asked: AtomicBool,
     /// The thread of the core while its executor runs, [`NOT_YET`] before and [`ENDED`] after.
@@ -52,7 +52,7 @@ impl Signal {
         Ok(Self {
             bell: eventfd()?,
             rung: AtomicBool::new(false),
-            beats: Beats(AtomicU64::new(0)),
+            beats: PollCounter(AtomicU64::new(0)),
             asked: AtomicBool::new(false),
             thread: AtomicI32::new(NOT_YET),
         })
@@ -151,7 +151,7 @@ pub(super) struct Core {
     pub(super) cpu: usize,
     pub(super) signal: Arc<Signal>,
     pub(super) rings: Rings,
-    pub(super) lulls: Lulls,
+    pub(super) idle_points: IdlePoints,
     pub(super) arena: Arena,
     pub(super) random: Generator,
     pub(super) tasks: Tasks,
@@ -177,7 +177,7 @@ impl Core {
             cpu,
             signal,
             rings: Rings::default(),
-            lulls: Lulls::default(),
+            idle_points: IdlePoints::default(),
             arena,
             random: Generator::from_kernel()?,
             tasks: Tasks::default(),
@@ -204,7 +204,7 @@ impl Core {
 
     /// Looks at everything that may have rung the bell.
     fn answer(&self) {
-        self.lulls.note_answer();
+        self.idle_points.note_answer();
         self.signal.rung.swap(false, Ordering::SeqCst);
         self.signal.asked.store(false, Ordering::SeqCst);
         self.rings.turn();
@@ -236,12 +236,12 @@ impl Core {
 }
 
 /// The task that waits for the bell.
-pub(super) struct Door {
+pub(super) struct DoorbellReader {
     core: Rc<Core>,
     bell: glommio::task::JoinHandle<()>,
 }
 
-impl Door {
+impl DoorbellReader {
     /// Must be called on the executor of `core`.
     pub(super) fn open(core: &Rc<Core>) -> io::Result<Self> {
         let file = file_of(&core.signal.bell)?;
@@ -251,7 +251,7 @@ impl Door {
                 pin!(answer_until_stopped(&at_bell, &file)),
                 pin!(join(
                     at_bell.rings.keep_submitting(),
-                    at_bell.lulls.keep_watching(&at_bell.signal)
+                    at_bell.idle_points.keep_watching(&at_bell.signal)
                 )),
             )
             .await;

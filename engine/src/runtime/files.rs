@@ -17,7 +17,7 @@ use futures_util::future::{join_all, try_join_all};
 use super::{DirectStorage, GlommioRuntime};
 use crate::buffer::{Buffer, SharedBuffer};
 use crate::error::{Error, Result};
-use crate::seam::{Aside, Geometry, Storage, WriteSync};
+use crate::seam::{Geometry, SpawnBlocking, Storage, WriteSync};
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex};
 
 /// Follows the name of the first file, and is followed by a block number.

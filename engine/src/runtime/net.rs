@@ -24,7 +24,7 @@ use glommio::net::TcpStream as GlommioStream;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 use super::GlommioRuntime;
-use super::spread::Place;
+use super::balancer::ConnectionCountGuard;
 use crate::seam::{Clock, Spawn};
 
 /// Connections that may wait to be accepted, per core. The kernel lowers it to its own limit.
@@ -76,7 +76,7 @@ impl Listener {
         self,
         runtime: &GlommioRuntime,
         mut serve: impl FnMut(TcpStream) + 'static,
-    ) -> Listening {
+    ) -> ListenerHandle {
         let clock = runtime.clone();
         let (ending, ended) = oneshot::channel::<()>();
         let told_to_end = Rc::new(Cell::new(false));
@@ -104,18 +104,18 @@ impl Listener {
                 }
             }
         });
-        Listening { same_socket, told_to_end, ended }
+        ListenerHandle { same_socket, told_to_end, ended }
     }
 }
 
 /// A socket that is being served.
-pub struct Listening {
+pub struct ListenerHandle {
     same_socket: Socket,
     told_to_end: Rc<Cell<bool>>,
     ended: oneshot::Receiver<()>,
 }
 
-impl Listening {
+impl ListenerHandle {
     /// Stops accepting: the kernel refuses queued and new connections. Await this before stopping a
     /// core whose address stays in use, or a connection accepted during shutdown is never served
     /// and its client hangs.
@@ -177,7 +177,7 @@ pub struct TcpStream {
     stream: RefCell<GlommioStream>,
     peer: SocketAddr,
     /// Only held: it counts the stream for its core.
-    _place: Option<Place>,
+    _place: Option<ConnectionCountGuard>,
 }
 
 impl TcpStream {
@@ -201,14 +201,14 @@ impl TcpStream {
     }
 
     /// A connection that another core accepted.
-    pub(super) fn arrive(socket: OwnedFd, place: Place) -> io::Result<Self> {
+    pub(super) fn arrive(socket: OwnedFd, place: ConnectionCountGuard) -> io::Result<Self> {
         // SAFETY: the descriptor is a connected socket, given away here.
         let stream = unsafe { GlommioStream::from_raw_fd(socket.into_raw_fd()) };
         Ok(Self { _place: Some(place), ..Self::new(stream)? })
     }
 
     /// From now on it counts for its core.
-    pub(super) fn count(&mut self, place: Place) {
+    pub(super) fn count(&mut self, place: ConnectionCountGuard) {
         self._place = Some(place);
     }
 

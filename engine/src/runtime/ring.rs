@@ -29,18 +29,19 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use super::aside::on_thread;
+use super::blocking::on_thread;
 use super::doorbell::Core;
-pub(super) use operation::{Finished, Operation};
 use operation::{Slot, Step, length_u32};
-use submitter::{Sleepers, Submitter};
+use submitter::{PendingWakeups, Submitter};
+
+pub(super) use operation::{Finished, Operation};
 
 /// Transfers of a drive in flight at a time.
 const TRANSFERS_MAX: usize = 128;
 /// For how long nothing may end before a core that ends leaves the operations in flight, and their
 /// memory, to the kernel for ever.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(10);
-const CLOSE_LOOK: Duration = Duration::from_millis(1);
+const RING_CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+const RING_CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// An open file and its operations.
 pub(super) struct Ring {
@@ -51,7 +52,7 @@ pub(super) struct Ring {
 
 struct Table {
     submitter: Submitter,
-    sleepers: Rc<Sleepers>,
+    sleepers: Rc<PendingWakeups>,
     slots: Vec<Option<Slot>>,
     free: Vec<u32>,
     /// Operations that are to be handed over.
@@ -200,7 +201,7 @@ fn wake(mut table: RefMut<'_, Table>) {
 #[derive(Default)]
 pub(super) struct Rings {
     all: RefCell<Vec<Weak<Ring>>>,
-    sleepers: Rc<Sleepers>,
+    sleepers: Rc<PendingWakeups>,
 }
 
 impl Rings {
@@ -229,11 +230,12 @@ impl Rings {
         rings.iter().for_each(|ring| ring.close());
         let in_flight = || rings.iter().map(|ring| ring.in_flight()).sum::<usize>();
         let (mut left, mut silent) = (in_flight(), Duration::ZERO);
-        while left > 0 && silent < CLOSE_PATIENCE {
-            glommio::timer::sleep(CLOSE_LOOK).await;
+        while left > 0 && silent < RING_CLOSE_TIMEOUT {
+            glommio::timer::sleep(RING_CLOSE_POLL_INTERVAL).await;
             self.turn();
             let before = std::mem::replace(&mut left, in_flight());
-            silent = if left == before { silent + CLOSE_LOOK } else { Duration::ZERO };
+            silent =
+                if left == before { silent + RING_CLOSE_POLL_INTERVAL } else { Duration::ZERO };
         }
         if left > 0 {
             tracing::error!(
@@ -245,7 +247,7 @@ impl Rings {
 }
 
 impl Table {
-    fn new(submitter: Submitter, sleepers: Rc<Sleepers>) -> Self {
+    fn new(submitter: Submitter, sleepers: Rc<PendingWakeups>) -> Self {
         Self {
             submitter,
             sleepers,

@@ -25,7 +25,7 @@ use super::GlommioRuntime;
 use super::ring::{Finished, Operation, Ring};
 use crate::buffer::{Buffer, SharedBuffer};
 use crate::error::{Error, Result};
-use crate::seam::{Aside, Geometry, Storage, WriteSync};
+use crate::seam::{Geometry, SpawnBlocking, Storage, WriteSync};
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex};
 
 /// A clone is the same open file.
@@ -38,7 +38,7 @@ struct Inner {
     runtime: GlommioRuntime,
     ring: Rc<Ring>,
     path: PathBuf,
-    place: Place,
+    place: FileIdentity,
     length: Cell<BlockCount>,
     length_max: BlockCount,
     file_max: BlockCount,
@@ -47,8 +47,8 @@ struct Inner {
 }
 
 /// File properties determined at open.
-struct Facts {
-    place: Place,
+struct FileProperties {
+    place: FileIdentity,
     length: BlockCount,
     file_max: BlockCount,
     is_device: bool,
@@ -57,7 +57,7 @@ struct Facts {
 
 /// Which file it is.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Place {
+struct FileIdentity {
     device: u64,
     inode: u64,
 }
@@ -85,7 +85,7 @@ impl DirectStorage {
         runtime: &GlommioRuntime,
         path: &Path,
         length_max: BlockCount,
-        open: fn(&Path) -> Result<(File, Facts)>,
+        open: fn(&Path) -> Result<(File, FileProperties)>,
     ) -> Result<Self> {
         let at = path.to_path_buf();
         let opened = Ring::open(&runtime.core, thread_name(path), move || open(&at)).await;
@@ -94,7 +94,7 @@ impl DirectStorage {
             let remedy = known.map_or("Check the limits of this process", |known| known.remedy);
             refused(path, format!("its io_uring ring cannot be created: {error}"), remedy)
         })??;
-        let Facts { place, length, file_max, is_device, discards } = facts;
+        let FileProperties { place, length, file_max, is_device, discards } = facts;
         Ok(Self {
             inner: Rc::new(Inner {
                 runtime: runtime.clone(),
@@ -273,7 +273,7 @@ impl Storage for DirectStorage {
             return Err(Error::Unavailable { reason: "its path is not accessible" });
         }
         let device = libc::makedev(answer.stx_dev_major, answer.stx_dev_minor);
-        if (Place { device, inode: answer.stx_ino }) != self.inner.place {
+        if (FileIdentity { device, inode: answer.stx_ino }) != self.inner.place {
             return Err(Error::Unavailable { reason: "its path now refers to a different file" });
         }
         let is_file = u32::from(answer.stx_mode) & libc::S_IFMT == libc::S_IFREG;
@@ -306,11 +306,11 @@ fn thread_name(path: &Path) -> String {
     format!("io-{}", name.to_string_lossy().replace('\0', ""))
 }
 
-fn open_present(path: &Path) -> Result<(File, Facts)> {
+fn open_present(path: &Path) -> Result<(File, FileProperties)> {
     open_file(path, OpenOptions::new().read(true).write(true))
 }
 
-fn create_durably(path: &Path) -> Result<(File, Facts)> {
+fn create_durably(path: &Path) -> Result<(File, FileProperties)> {
     let mut options = OpenOptions::new();
     let opened = open_file(path, options.read(true).write(true).create_new(true).mode(0o600))?;
     sync_directory_of(path).map_err(|error| {
@@ -320,7 +320,7 @@ fn create_durably(path: &Path) -> Result<(File, Facts)> {
     Ok(opened)
 }
 
-fn open_file(path: &Path, options: &mut OpenOptions) -> Result<(File, Facts)> {
+fn open_file(path: &Path, options: &mut OpenOptions) -> Result<(File, FileProperties)> {
     // Of what is there already, O_EXCL concerns block devices only.
     let file = options
         .custom_flags(libc::O_DIRECT | libc::O_CLOEXEC | libc::O_EXCL)
@@ -343,8 +343,8 @@ fn open_file(path: &Path, options: &mut OpenOptions) -> Result<(File, Facts)> {
         ));
     };
     check_direct_io(&file, path, length_bytes)?;
-    let facts = Facts {
-        place: Place { device: metadata.dev(), inode: metadata.ino() },
+    let facts = FileProperties {
+        place: FileIdentity { device: metadata.dev(), inode: metadata.ino() },
         length: BlockCount(length_bytes / BLOCK_BYTES as u64),
         file_max: if is_device {
             BlockCount(length_bytes / BLOCK_BYTES as u64)

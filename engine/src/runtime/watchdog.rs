@@ -40,7 +40,7 @@ const INTERRUPT: libc::c_int = libc::SIGURG;
 /// Starts the watching thread. It ends when all cores have.
 pub(super) fn watch(signals: Vec<(CoreId, Arc<Signal>)>) -> io::Result<()> {
     install_interrupt()?;
-    let mut watched: Vec<Watched> = signals.into_iter().map(Watched::new).collect();
+    let mut watched: Vec<WatchedCore> = signals.into_iter().map(WatchedCore::new).collect();
     let body = move || {
         let mut pause = TICK;
         while watched.iter().any(|core| !core.signal.has_ended()) {
@@ -56,7 +56,7 @@ pub(super) fn watch(signals: Vec<(CoreId, Arc<Signal>)>) -> io::Result<()> {
     Ok(())
 }
 
-struct Watched {
+struct WatchedCore {
     core: CoreId,
     signal: Arc<Signal>,
     beats: u64,
@@ -65,7 +65,7 @@ struct Watched {
     looks_unanswered: u32,
 }
 
-impl Watched {
+impl WatchedCore {
     fn new((core, signal): (CoreId, Arc<Signal>)) -> Self {
         let zero = Duration::ZERO;
         Self { core, signal, beats: 0, silent: zero, since_asked: zero, looks_unanswered: 0 }

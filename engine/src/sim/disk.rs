@@ -55,8 +55,8 @@ pub(super) struct State {
     pub(super) writes: WriteId,
     condition: Condition,
     /// What the next writes to complete do, in that order, each the next within its blocks.
-    write_fates: VecDeque<(Range<u64>, WriteFate)>,
-    parked: Vec<Parked>,
+    write_fates: VecDeque<(Range<u64>, WriteFault)>,
+    parked: Vec<StalledOperation>,
     recorded: Option<(Medium, Vec<Step>)>,
     reads: u64,
 }
@@ -75,13 +75,13 @@ struct Condition {
 }
 
 #[derive(Clone, Copy)]
-enum WriteFate {
+enum WriteFault {
     Lost,
     Misdirected { to: u64 },
 }
 
 /// An operation that was due while the disk was stalled.
-struct Parked {
+struct StalledOperation {
     runtime: SimRuntime,
     end: Box<dyn FnOnce(&SimDisk)>,
 }
@@ -178,7 +178,7 @@ impl SimDisk {
     }
     /// The same for the next write that lies within `blocks`.
     pub fn lose_next_write_in(&self, blocks: Range<u64>) {
-        self.state.borrow_mut().write_fates.push_back((blocks, WriteFate::Lost));
+        self.state.borrow_mut().write_fates.push_back((blocks, WriteFault::Lost));
     }
     /// The next write to complete lands at `to`.
     pub fn misdirect_next_write(&self, to: u64) {
@@ -186,14 +186,14 @@ impl SimDisk {
     }
     /// The same for the next write that lies within `blocks`.
     pub fn misdirect_next_write_in(&self, blocks: Range<u64>, to: u64) {
-        self.state.borrow_mut().write_fates.push_back((blocks, WriteFate::Misdirected { to }));
+        self.state.borrow_mut().write_fates.push_back((blocks, WriteFault::Misdirected { to }));
     }
     /// Writes that are still to be lost or misdirected.
-    pub fn fated_writes(&self) -> usize {
+    pub fn pending_write_faults(&self) -> usize {
         self.state.borrow().write_fates.len()
     }
     /// Nothing is lost or misdirected on purpose any more.
-    pub fn write_as_told(&self) {
+    pub fn clear_write_faults(&self) {
         self.state.borrow_mut().write_fates.clear();
     }
     /// Flips one bit of a block.
@@ -232,7 +232,7 @@ impl SimDisk {
             state.condition.is_stalled = false;
             mem::take(&mut state.parked)
         };
-        for Parked { runtime, end } in parked {
+        for StalledOperation { runtime, end } in parked {
             let (disk, delay) = (self.clone(), runtime.delay(RESUME));
             runtime.schedule(delay, move || end(&disk));
         }
@@ -327,7 +327,7 @@ impl SimDisk {
                         end(disk);
                     }
                 };
-                state.parked.push(Parked { runtime, end: Box::new(again) });
+                state.parked.push(StalledOperation { runtime, end: Box::new(again) });
                 return;
             }
         }
@@ -426,8 +426,8 @@ impl State {
             return Err(Error::Full { free_bytes: 0, capacity_bytes: 0 });
         }
         let step = match self.write_fate(&blocks) {
-            Some(WriteFate::Lost) => Step::Lose { id },
-            Some(WriteFate::Misdirected { to }) => Step::LandElsewhere { id, at: to },
+            Some(WriteFault::Lost) => Step::Lose { id },
+            Some(WriteFault::Misdirected { to }) => Step::LandElsewhere { id, at: to },
             None => {
                 self.condition.unreadable.retain(|block| !blocks.contains(block));
                 Step::Land { id }
@@ -447,19 +447,19 @@ impl State {
         Ok(())
     }
 
-    fn write_fate(&mut self, blocks: &Range<u64>) -> Option<WriteFate> {
-        let within = |(range, _): &(Range<u64>, WriteFate)| {
+    fn write_fate(&mut self, blocks: &Range<u64>) -> Option<WriteFault> {
+        let within = |(range, _): &(Range<u64>, WriteFault)| {
             range.start <= blocks.start && blocks.end <= range.end
         };
         if let Some(at) = self.write_fates.iter().position(within) {
             return self.write_fates.remove(at).map(|(_, fate)| fate);
         }
         if self.prng.chance(self.faults.lost_write_ppm) {
-            return Some(WriteFate::Lost);
+            return Some(WriteFault::Lost);
         }
         if self.prng.chance(self.faults.misdirected_write_ppm) {
             let places = self.medium.length() - (blocks.end - blocks.start) + 1;
-            return Some(WriteFate::Misdirected { to: self.prng.below(places) });
+            return Some(WriteFault::Misdirected { to: self.prng.below(places) });
         }
         None
     }

@@ -42,7 +42,7 @@ pub struct Simulation {
 
 /// Why a run ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Ended {
+pub enum RunEnd {
     /// The condition holds.
     Reached,
     /// The time given is over.
@@ -93,7 +93,7 @@ impl Simulation {
     /// Runs until no task can run and no event is to come.
     pub fn run(&self) {
         let ended = self.run_to(|| false, None);
-        assert_eq!(ended, Ended::Idle, "nothing else ends this run");
+        assert_eq!(ended, RunEnd::Idle, "nothing else ends this run");
     }
 
     /// Runs for `duration` of virtual time, all of which passes.
@@ -105,7 +105,7 @@ impl Simulation {
     }
 
     /// Runs until `condition` holds, which is looked at before each step.
-    pub fn run_until(&self, condition: impl FnMut() -> bool, within: Duration) -> Ended {
+    pub fn run_until(&self, condition: impl FnMut() -> bool, within: Duration) -> RunEnd {
         self.run_to(condition, Some(self.now().plus(within)))
     }
 
@@ -124,20 +124,20 @@ impl Simulation {
         });
         let ended = self.run_to(|| done.get(), None);
         let seed = self.world.state.borrow().seed;
-        assert_eq!(ended, Ended::Reached, "seed {seed}: the task waits for what never comes");
+        assert_eq!(ended, RunEnd::Reached, "seed {seed}: the task waits for what never comes");
         output.take().expect("the flag is set after the output")
     }
 
-    fn run_to(&self, mut condition: impl FnMut() -> bool, deadline: Option<Moment>) -> Ended {
+    fn run_to(&self, mut condition: impl FnMut() -> bool, deadline: Option<Moment>) -> RunEnd {
         let deadline_ns = deadline.map_or(u64::MAX, |deadline| deadline.0);
         loop {
             if condition() {
-                return Ended::Reached;
+                return RunEnd::Reached;
             }
             match self.world.step(deadline_ns) {
                 Step::Taken => {}
-                Step::Beyond => return Ended::Deadline,
-                Step::Idle => return Ended::Idle,
+                Step::Beyond => return RunEnd::Deadline,
+                Step::Idle => return RunEnd::Idle,
             }
         }
     }

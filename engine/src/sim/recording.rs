@@ -23,11 +23,11 @@ impl Recording {
         self.steps.len()
     }
 
-    pub fn walk(&self) -> Walk<'_> {
-        Walk { recording: self, medium: self.start.unshared(), point: 0 }
+    pub fn walk(&self) -> RecordingCursor<'_> {
+        RecordingCursor { recording: self, medium: self.start.unshared(), point: 0 }
     }
 
-    /// The disk after a power cut at `point`; see [`Walk::fork`]. Replays everything before it.
+    /// The disk after a power cut at `point`; see [`RecordingCursor::fork`]. Replays everything before it.
     pub fn image_at(&self, point: usize, subset_seed: u64) -> SimDisk {
         let mut walk = self.walk();
         while walk.point() < point {
@@ -38,13 +38,13 @@ impl Recording {
 }
 
 /// Stands at one point of a recording.
-pub struct Walk<'a> {
+pub struct RecordingCursor<'a> {
     recording: &'a Recording,
     medium: Medium,
     point: usize,
 }
 
-impl Walk<'_> {
+impl RecordingCursor<'_> {
     pub fn point(&self) -> usize {
         self.point
     }

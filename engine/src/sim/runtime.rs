@@ -1,4 +1,4 @@
-//! A simulated core: the seams [`Clock`], [`Random`], [`Spawn`] and [`Aside`] for one group of tasks, and the
+//! A simulated core: the seams [`Clock`], [`Random`], [`Spawn`] and [`SpawnBlocking`] for one group of tasks, and the
 //! draws that simulated devices and wires are made of.
 //!
 //! Monotonic time is the world's and the same for all. Wall time is the group's own: it can be
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use super::executor::{EventId, World};
 use super::prng::Prng;
-use crate::seam::{Aside, Clock, Moment, Random, Spawn, WallMs};
+use crate::seam::{Clock, Moment, Random, Spawn, SpawnBlocking, WallMs};
 
 /// Wall time when a simulation begins: an instant in 2023.
 const WALL_START_MS: i64 = 1_700_000_000_000;
@@ -129,7 +129,7 @@ impl Spawn for SimRuntime {
     }
 }
 
-impl Aside for SimRuntime {
+impl SpawnBlocking for SimRuntime {
     /// At once: no virtual time passes while something computes.
     async fn aside<T: Send + 'static>(
         &self,

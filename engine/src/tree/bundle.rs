@@ -19,7 +19,7 @@ const CACHE_LINE_BYTES: usize = 64;
 #[derive(Default)]
 pub(super) struct Bundle {
     /// In the order of their subjects.
-    spots: Vec<Spot>,
+    spots: Vec<RowPosition>,
     /// Each subject with its value behind it, as they came, and what has been replaced since.
     bytes: Vec<u8>,
     live_bytes: usize,
@@ -28,7 +28,7 @@ pub(super) struct Bundle {
 
 /// Where a row is stored.
 #[derive(Clone, Copy)]
-struct Spot {
+struct RowPosition {
     /// They decide most comparisons.
     initials: u32,
     at: u32,
@@ -46,7 +46,7 @@ fn spare(rows: usize) -> usize {
     SPARE.0 * rows.max(SPARE.1)
 }
 
-impl Spot {
+impl RowPosition {
     fn bytes(&self) -> usize {
         usize::from(self.subject_bytes) + self.value_bytes as usize
     }
@@ -80,7 +80,7 @@ impl Bundle {
         let own = initials(rest);
         let from = self.spots.iter().take_while(|spot| spot.initials < own).count();
         let alike = self.spots[from..].iter().take_while(|spot| spot.initials == own).count();
-        let order = |spot: &Spot| spot.row(&self.bytes).subject.cmp(subject);
+        let order = |spot: &RowPosition| spot.row(&self.bytes).subject.cmp(subject);
         let found = self.spots[from..from + alike].binary_search_by(order);
         found.map(|number| from + number).map_err(|number| from + number)
     }
@@ -100,7 +100,7 @@ impl Bundle {
         if !row.subject.starts_with(&self.bytes[..self.shared]) {
             self.share(shared(row.subject, &self.bytes[..self.shared]));
         }
-        let spot = Spot {
+        let spot = RowPosition {
             initials: initials(&row.subject[self.shared..]),
             at: u32::try_from(self.bytes.len()).expect("a bundle is short"),
             value_bytes: u32::try_from(value.len()).expect("a value is short"),
@@ -147,8 +147,8 @@ impl Bundle {
     }
 
     /// Some of its rows without anything between them, and with room for `more` bytes.
-    fn packed(&self, spots: &[Spot], more: usize) -> Self {
-        let live_bytes = spots.iter().map(Spot::bytes).sum();
+    fn packed(&self, spots: &[RowPosition], more: usize) -> Self {
+        let live_bytes = spots.iter().map(RowPosition::bytes).sum();
         let mut packed = Self {
             spots: Vec::with_capacity((2 * spots.len()).clamp(SPARE.1, ROWS_MAX + 1)),
             bytes: Vec::with_capacity(live_bytes + more + spare(spots.len())),
@@ -156,7 +156,7 @@ impl Bundle {
             shared: 0,
         };
         for spot in spots {
-            packed.spots.push(Spot { at: packed.bytes.len() as u32, ..*spot });
+            packed.spots.push(RowPosition { at: packed.bytes.len() as u32, ..*spot });
             packed.bytes.extend_from_slice(&self.bytes[spot.at as usize..][..spot.bytes()]);
         }
         if let [first, .., last] | [first @ last] = spots {

@@ -1,7 +1,7 @@
 //! The index page cache, with CLOCK eviction. Each page is attached to its piece. Leaves are
 //! evicted first, because index blocks and filters save more reads per byte.
 //!
-//! A lookup holds the pages it has read until it completes ([`Lent`]), so it makes progress at any
+//! A lookup holds the pages it has read until it completes ([`PinnedPages`]), so it makes progress at any
 //! cache size.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -26,14 +26,14 @@ fn weight(piece: &Piece, block: u32, page: &Page) -> u64 {
 
 /// The pages of one piece that are in memory.
 #[derive(Default, Debug)]
-pub(super) struct Cached {
+pub(super) struct CachedPages {
     pages: BTreeMap<u32, Rc<Page>>,
-    /// Of its leaves, by block ([`super::leap`]). They are kept for as long as the guide is.
+    /// Of its leaves, by block ([`super::skip`]). They are kept for as long as the guide is.
     balances: Box<[i16]>,
     pub(super) is_retired: bool,
 }
 
-impl Cached {
+impl CachedPages {
     pub(super) fn get(&self, block: u32) -> Option<Rc<Page>> {
         let page = self.pages.get(&block)?;
         page.used.set(true);
@@ -59,13 +59,13 @@ impl Cached {
 #[derive(Default)]
 pub struct Cache {
     limit: u64,
-    leaves: Round,
+    leaves: ClockQueue,
     /// Guides, filters, and the leaves of pieces that have neither.
-    others: Round,
+    others: ClockQueue,
 }
 
 #[derive(Default)]
-struct Round {
+struct ClockQueue {
     /// Pages of retired pieces stay in it until it is their turn.
     order: VecDeque<(Weak<Piece>, u32)>,
     pages: usize,
@@ -118,7 +118,8 @@ impl Cache {
 
     /// Lets go of all pages of `piece`, and takes none again.
     pub fn forget(&mut self, piece: &Piece) {
-        let cached = piece.cached.replace(Cached { is_retired: true, ..Cached::default() });
+        let cached =
+            piece.cached.replace(CachedPages { is_retired: true, ..CachedPages::default() });
         for (block, page) in cached.pages {
             let round = self.round_of(piece, block);
             round.count_out(weight(piece, block, &page));
@@ -140,7 +141,7 @@ impl Cache {
         self.bytes() > limit
     }
 
-    fn round_of(&mut self, piece: &Piece, block: u32) -> &mut Round {
+    fn round_of(&mut self, piece: &Piece, block: u32) -> &mut ClockQueue {
         if goes_first(piece, block) { &mut self.leaves } else { &mut self.others }
     }
 }
@@ -149,7 +150,7 @@ fn goes_first(piece: &Piece, block: u32) -> bool {
     piece.has_guide() && piece.is_leaf(block)
 }
 
-impl Round {
+impl ClockQueue {
     /// Goes on by a few pages where most are of retired pieces.
     fn drop_retired(&mut self) {
         if self.order.len() > 2 * self.pages {
@@ -163,7 +164,7 @@ impl Round {
     fn look_at_next(&mut self, stays: impl FnOnce(&Page) -> bool) {
         let Some((weak, block)) = self.order.pop_front() else { return };
         let Some(piece) = weak.upgrade() else { return };
-        let Cached { pages, balances, .. } = &mut *piece.cached.borrow_mut();
+        let CachedPages { pages, balances, .. } = &mut *piece.cached.borrow_mut();
         if pages.get(&block).is_some_and(|page| stays(page)) {
             self.order.push_back((weak, block));
         } else if let Some(page) = pages.remove(&block) {
@@ -182,9 +183,9 @@ impl Round {
 
 /// Pages held for the duration of one lookup.
 #[derive(Default)]
-pub struct Lent(BTreeMap<(u64, u32), Rc<Page>>);
+pub struct PinnedPages(BTreeMap<(u64, u32), Rc<Page>>);
 
-impl Lent {
+impl PinnedPages {
     pub fn add(&mut self, piece: &Piece, pages: Pages) {
         self.0.extend(pages.into_iter().map(|(block, page)| ((piece.id, block), page)));
     }

@@ -3,7 +3,7 @@
 //!
 //! Invariant: no name within a gap has a value in any of its tables.
 
-use super::scan::behind;
+use super::scan::successor_name;
 use super::{Subject, Table};
 
 /// Every row that is set is compared with all of them.
@@ -76,7 +76,7 @@ impl Gaps {
             let gap = self.0.swap_remove(at);
             let rows = gap.rows / 2;
             self.keep(Gap { until: name.into(), rows, ..gap.clone() });
-            self.keep(Gap { from: behind(name), rows, ..gap });
+            self.keep(Gap { from: successor_name(name), rows, ..gap });
         }
     }
 

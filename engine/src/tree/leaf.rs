@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use super::page::Page;
 use super::{Row, Table};
-use crate::format::{Fields, MalformedEntry, put_counted, put_number};
+use crate::format::{Fields, MalformedEntry, put_length_prefixed, put_number};
 use crate::record::{read_u32, read_u64};
 
 /// From one row that is whole to the next.
@@ -43,9 +43,9 @@ impl Writer {
         let flags = usize::from(row.shadows) * SHADOWS + usize::from(row.value.is_none()) * GONE;
         let start = self.body.len();
         put_number(&mut self.body, of_subject as u64);
-        put_counted(&mut self.body, &row.subject[of_subject..]);
+        put_length_prefixed(&mut self.body, &row.subject[of_subject..]);
         put_number(&mut self.body, (of_value << FLAG_BITS | flags) as u64);
-        put_counted(&mut self.body, &value[of_value..]);
+        put_length_prefixed(&mut self.body, &value[of_value..]);
         if self.bytes() + 4 * usize::from(is_whole) > bytes_max {
             self.body.truncate(start);
             return false;

@@ -6,22 +6,22 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::cache::Lent;
-use super::piece::{Missing, Piece};
+use super::cache::PinnedPages;
+use super::piece::{MissingPage, Piece};
 use super::{Subject, Table, Tree};
 use crate::error::Error;
 
 /// A leaf that cannot be read, or an index block that can neither be read nor derived from its
 /// leaves.
 #[derive(Clone, Debug)]
-pub struct Lost {
-    pub page: Missing,
+pub struct LostPage {
+    pub page: MissingPage,
     /// The page has no subject up to this one, and none behind `page.last`. Empty where no bound is known.
     after: Subject,
     pub error: Error,
 }
 
-impl Lost {
+impl LostPage {
     /// The names of `table` that the page may have: behind the first, up to the second. `None` in the pair is no bound.
     pub fn names_in(&self, table: Table) -> Option<[Option<&[u8]>; 2]> {
         let (number, last) = (table as u8, &self.page.last);
@@ -32,9 +32,9 @@ impl Lost {
 }
 
 #[derive(Default)]
-pub struct Losses {
+pub struct LostPages {
     /// By piece and block.
-    pages: BTreeMap<(u64, u32), Lost>,
+    pages: BTreeMap<(u64, u32), LostPage>,
     /// Pieces whose guide or filter had to be derived. They should be written again.
     to_rewrite: BTreeMap<u64, Rc<Piece>>,
     /// The run into which a merge cannot go on, because it needs a lost page.
@@ -43,18 +43,18 @@ pub struct Losses {
     is_final: bool,
 }
 
-fn id_of(page: &Missing) -> (u64, u32) {
+fn id_of(page: &MissingPage) -> (u64, u32) {
     (page.piece.id, page.blocks.start)
 }
 
-impl Losses {
+impl LostPages {
     pub fn count(&self) -> usize {
         self.pages.len()
     }
-    pub fn iter(&self) -> impl Iterator<Item = &Lost> {
+    pub fn iter(&self) -> impl Iterator<Item = &LostPage> {
         self.pages.values()
     }
-    pub fn has(&self, page: &Missing) -> bool {
+    pub fn has(&self, page: &MissingPage) -> bool {
         self.pages.contains_key(&id_of(page))
     }
 
@@ -62,12 +62,12 @@ impl Losses {
         self.is_final = true;
     }
     /// Why `page` is not to be read again, if it is not.
-    pub fn final_error(&self, page: &Missing) -> Option<Error> {
+    pub fn final_error(&self, page: &MissingPage) -> Option<Error> {
         self.pages.get(&id_of(page)).filter(|_| self.is_final).map(|lost| lost.error.clone())
     }
 
     /// `page` was read well.
-    pub fn clear(&mut self, page: &Missing) {
+    pub fn clear(&mut self, page: &MissingPage) {
         if !self.is_final && self.pages.remove(&id_of(page)).is_some() {
             self.stuck_merge = None;
         }
@@ -96,7 +96,7 @@ impl Losses {
 
 impl Tree {
     /// Records that `page` cannot be read. `lent` may have the index block that points to it.
-    pub fn note_lost(&mut self, page: &Missing, error: Error, lent: &Lent) {
+    pub fn note_lost(&mut self, page: &MissingPage, error: Error, lent: &PinnedPages) {
         if page.piece.is_retired() || self.losses.has(page) {
             return;
         }
@@ -109,7 +109,7 @@ impl Tree {
         let mut all = page.piece.all_pages(lent).unwrap_or_default().into_iter();
         let leaf_before = all.rfind(|leaf| page.is_leaf() && leaf.blocks.start < page.blocks.start);
         let after = leaf_before.map(|leaf| leaf.last).or_else(piece_before).unwrap_or_default();
-        self.losses.pages.insert(id_of(page), Lost { page: page.clone(), after, error });
+        self.losses.pages.insert(id_of(page), LostPage { page: page.clone(), after, error });
     }
 
     /// The merge into run `number` needs a lost page. It waits for that page, while later runs are still merged.

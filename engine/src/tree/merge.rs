@@ -1,18 +1,18 @@
 //! One step of a merge: the next piece of a run, out of the runs that are merged into it.
 
 use super::Row;
-use super::piece::{Builder, Built};
+use super::piece::{Builder, BuiltPiece};
 use super::scan::Step;
 
 /// Rows that a step looks at. Where most of them are gone it ends before its piece is full, so that others get on.
 const ROWS_MAX: usize = 1 << 18;
 
-pub struct Merging {
+pub struct MergeStep {
     builder: Builder,
     rows: usize,
 }
 
-impl Merging {
+impl MergeStep {
     pub fn new(builder: Builder) -> Self {
         Self { builder, rows: 0 }
     }
@@ -27,7 +27,7 @@ impl Merging {
         }
     }
 
-    pub fn end(self) -> Option<Built> {
+    pub fn end(self) -> Option<BuiltPiece> {
         self.builder.end()
     }
 }

@@ -6,12 +6,12 @@ use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::rc::Rc;
 
-use super::cache::{Cached, Lent};
+use super::cache::{CachedPages, PinnedPages};
 use super::filter::{self, Probe};
 use super::page::{self, Page};
-use super::{Lack, Row, Subject, is_sought, leaf};
+use super::{Row, Subject, TreeLookupError, is_sought, leaf};
 use crate::buffer::Buffer;
-use crate::format::{Extent, Fields, MalformedEntry, put_counted, put_number};
+use crate::format::{Extent, Fields, MalformedEntry, put_length_prefixed, put_number};
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex};
 
 /// Blocks per sequential read or write.
@@ -32,19 +32,19 @@ pub struct Piece {
     start: Cell<BlockIndex>,
     /// Blocks from its start on: where the leaves end, the guide, and the filter.
     pub(super) leaves_end: u32,
-    guide_end: u32,
+    index_block_end: u32,
     end: u32,
     pub(super) rows: u64,
     pub(super) shadowing: u64,
     /// A bit for each table of which it has rows.
     pub(super) tables: u16,
     pub(super) last: Subject,
-    pub(super) cached: RefCell<Cached>,
+    pub(super) cached: RefCell<CachedPages>,
 }
 
 /// A page that has to be read.
 #[derive(Clone, Debug)]
-pub struct Missing {
+pub struct MissingPage {
     pub piece: Rc<Piece>,
     pub blocks: Range<u32>,
     /// Whether those behind it will be wanted, too.
@@ -53,7 +53,7 @@ pub struct Missing {
     pub last: Subject,
 }
 
-impl Missing {
+impl MissingPage {
     pub fn is_leaf(&self) -> bool {
         self.piece.is_leaf(self.blocks.start)
     }
@@ -61,7 +61,7 @@ impl Missing {
     /// What may be used in its place, if it is a page of a filter.
     pub fn open_filter(&self) -> Option<Pages> {
         let block = self.blocks.start;
-        (block >= self.piece.guide_end).then(|| vec![(block, Rc::new(filter::open_page()))])
+        (block >= self.piece.index_block_end).then(|| vec![(block, Rc::new(filter::open_page()))])
     }
 
     /// Pages by which a scan gets past this leaf or guide, as if they had no rows. They must never get into the cache.
@@ -101,7 +101,7 @@ impl Piece {
         block < self.leaves_end
     }
     pub(super) fn has_guide(&self) -> bool {
-        self.leaves_end < self.guide_end
+        self.leaves_end < self.index_block_end
     }
 
     pub(super) fn lacks_first_leaf(&self) -> bool {
@@ -136,7 +136,11 @@ impl Piece {
     }
 
     /// The page that is wanted, if it is in memory.
-    pub fn page(self: &Rc<Self>, wanted: &Missing, lent: &Lent) -> Result<Rc<Page>, Lack> {
+    pub fn page(
+        self: &Rc<Self>,
+        wanted: &MissingPage,
+        lent: &PinnedPages,
+    ) -> Result<Rc<Page>, TreeLookupError> {
         self.page_at(wanted.blocks.clone(), &wanted.last, wanted.goes_on, lent)
     }
 
@@ -145,17 +149,25 @@ impl Piece {
         blocks: Range<u32>,
         last: &[u8],
         goes_on: bool,
-        lent: &Lent,
-    ) -> Result<Rc<Page>, Lack> {
+        lent: &PinnedPages,
+    ) -> Result<Rc<Page>, TreeLookupError> {
         let cached = self.cached.borrow().get(blocks.start);
         cached.or_else(|| lent.get(self, blocks.start)).ok_or_else(|| {
-            Lack::Page(Missing { piece: Rc::clone(self), blocks, goes_on, last: last.into() })
+            TreeLookupError::Page(MissingPage {
+                piece: Rc::clone(self),
+                blocks,
+                goes_on,
+                last: last.into(),
+            })
         })
     }
 
     /// All of its pages, in order, as they are asked for.
-    pub fn all_pages(self: &Rc<Self>, lent: &Lent) -> Result<Vec<Missing>, Lack> {
-        let page = |blocks, last: &[u8]| Missing {
+    pub fn all_pages(
+        self: &Rc<Self>,
+        lent: &PinnedPages,
+    ) -> Result<Vec<MissingPage>, TreeLookupError> {
+        let page = |blocks, last: &[u8]| MissingPage {
             piece: Rc::clone(self),
             blocks,
             goes_on: true,
@@ -169,23 +181,33 @@ impl Piece {
             all.push(page(self.leaf_in(row)?, row.subject));
             guide.pass()?;
         }
-        all.push(page(self.leaves_end..self.guide_end, &self.last));
-        all.extend((self.guide_end..self.end).map(|block| page(block..block + 1, &self.last)));
+        all.push(page(self.leaves_end..self.index_block_end, &self.last));
+        all.extend(
+            (self.index_block_end..self.end).map(|block| page(block..block + 1, &self.last)),
+        );
         Ok(all)
     }
 
     /// Whether it may have the subject with this hash.
-    pub(super) fn may_have(self: &Rc<Self>, hash: u64, lent: &Lent) -> Result<bool, Lack> {
-        if self.guide_end == self.end {
+    pub(super) fn may_have(
+        self: &Rc<Self>,
+        hash: u64,
+        lent: &PinnedPages,
+    ) -> Result<bool, TreeLookupError> {
+        if self.index_block_end == self.end {
             return Ok(true);
         }
-        let probe = Probe::new(hash, self.end - self.guide_end);
-        let block = self.guide_end + probe.page;
+        let probe = Probe::new(hash, self.end - self.index_block_end);
+        let block = self.index_block_end + probe.page;
         Ok(probe.passes(&*self.page_at(block..block + 1, &self.last, false, lent)?))
     }
 
     /// At the first row that is not before `subject`, which is not behind the last one.
-    pub(super) fn seek(self: &Rc<Self>, subject: &[u8], lent: &Lent) -> Result<Cursor, Lack> {
+    pub(super) fn seek(
+        self: &Rc<Self>,
+        subject: &[u8],
+        lent: &PinnedPages,
+    ) -> Result<Cursor, TreeLookupError> {
         let guide = self.guide(subject, lent)?;
         let (blocks, last) = match &guide {
             Some(guide) => {
@@ -205,8 +227,8 @@ impl Piece {
         self: &Rc<Self>,
         from: &[u8],
         leaves: &mut usize,
-        lent: &Lent,
-    ) -> Result<Option<Subject>, Lack> {
+        lent: &PinnedPages,
+    ) -> Result<Option<Subject>, TreeLookupError> {
         if from.is_empty() && *leaves >= self.leaves_end as usize {
             *leaves -= self.leaves_end as usize;
             return Ok(None);
@@ -226,15 +248,19 @@ impl Piece {
         self: &Rc<Self>,
         from: &[u8],
         until: &[u8],
-        lent: &Lent,
-    ) -> Result<Option<i64>, Lack> {
+        lent: &PinnedPages,
+    ) -> Result<Option<i64>, TreeLookupError> {
         let (first, before) = self.balance_before(from, lent)?;
         let (last, within) = self.balance_before(until, lent)?;
         Ok(self.cached.borrow().balance(first..last).map(|between| between - before + within))
     }
 
     /// The block of the leaf to which `subject` belongs, and the balance of the rows before it in that leaf.
-    fn balance_before(self: &Rc<Self>, subject: &[u8], lent: &Lent) -> Result<(u32, i64), Lack> {
+    fn balance_before(
+        self: &Rc<Self>,
+        subject: &[u8],
+        lent: &PinnedPages,
+    ) -> Result<(u32, i64), TreeLookupError> {
         if subject.is_empty() {
             return Ok((0, 0));
         }
@@ -246,22 +272,26 @@ impl Piece {
         Ok((block, leaf.balance()? - own))
     }
 
-    fn guide(self: &Rc<Self>, subject: &[u8], lent: &Lent) -> Result<Option<leaf::Cursor>, Lack> {
+    fn guide(
+        self: &Rc<Self>,
+        subject: &[u8],
+        lent: &PinnedPages,
+    ) -> Result<Option<leaf::Cursor>, TreeLookupError> {
         if !self.has_guide() {
             return Ok(None);
         }
-        let page = self.page_at(self.leaves_end..self.guide_end, &self.last, false, lent)?;
+        let page = self.page_at(self.leaves_end..self.index_block_end, &self.last, false, lent)?;
         Ok(Some(leaf::Cursor::seek(page, subject)?))
     }
 
     /// The read of all leaves, if the `lost` page is the index block.
-    pub fn leaves_for(&self, lost: &Missing) -> Option<Missing> {
+    pub fn leaves_for(&self, lost: &MissingPage) -> Option<MissingPage> {
         let is_guide = lost.blocks.start == self.leaves_end;
-        is_guide.then(|| Missing { blocks: 0..self.leaves_end, ..lost.clone() })
+        is_guide.then(|| MissingPage { blocks: 0..self.leaves_end, ..lost.clone() })
     }
 
     /// Derives the index block from `leaves`, if they are complete.
-    pub fn guide_to(&self, leaves: &Pages) -> Option<Pages> {
+    pub fn derive_index_block(&self, leaves: &Pages) -> Option<Pages> {
         let (mut guide, mut last) = (leaf::Writer::default(), Subject::new());
         for (block, page) in leaves {
             let mut rows = leaf::Cursor::seek(Rc::clone(page), &[]).ok()?;
@@ -290,13 +320,13 @@ impl Piece {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         out.extend(self.id.to_le_bytes());
         put_number(out, self.start.get().0);
-        for block in [self.leaves_end, self.guide_end, self.end] {
+        for block in [self.leaves_end, self.index_block_end, self.end] {
             put_number(out, block.into());
         }
         for number in [self.rows, self.shadowing, self.tables.into()] {
             put_number(out, number);
         }
-        put_counted(out, &self.last);
+        put_length_prefixed(out, &self.last);
     }
 
     pub(super) fn decode(fields: &mut Fields<'_>) -> Result<Self, MalformedEntry> {
@@ -304,7 +334,7 @@ impl Piece {
             id: fields.u64()?,
             start: Cell::new(fields.block()?),
             leaves_end: fields.number()?,
-            guide_end: fields.number()?,
+            index_block_end: fields.number()?,
             end: fields.number()?,
             rows: fields.number::<u32>()?.into(),
             shadowing: fields.number::<u32>()?.into(),
@@ -312,7 +342,7 @@ impl Piece {
             last: fields.counted()?.into(),
             cached: RefCell::default(),
         };
-        let ends = [1, piece.leaves_end, piece.guide_end, piece.end, u16::MAX.into()];
+        let ends = [1, piece.leaves_end, piece.index_block_end, piece.end, u16::MAX.into()];
         ends.is_sorted().then_some(piece).ok_or(WRONG)
     }
 }
@@ -341,7 +371,7 @@ impl Cursor {
     }
 
     /// Goes on to the next row. After a failure it is of no use.
-    pub(super) fn pass(&mut self, lent: &mut Lent) -> Result<(), Lack> {
+    pub(super) fn pass(&mut self, lent: &mut PinnedPages) -> Result<(), TreeLookupError> {
         self.leaf.pass()?;
         let (None, Some(guide)) = (self.leaf.row(), &mut self.guide) else { return Ok(()) };
         lent.give_back(&self.piece, self.block);
@@ -358,7 +388,7 @@ impl Cursor {
 
 /// How long leaves and pieces get.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape {
+pub struct PieceLimits {
     pub leaf_bytes: usize,
     pub piece_blocks: u32,
 }
@@ -368,19 +398,19 @@ pub struct Builder {
     piece: Piece,
     pages: Pages,
     salt: u64,
-    shape: Shape,
+    shape: PieceLimits,
     leaf: leaf::Writer,
     guide: leaf::Writer,
     hashes: Vec<u64>,
 }
 
 /// A finished piece that has no location yet.
-pub struct Built {
+pub struct BuiltPiece {
     pub piece: Piece,
     pub pages: Pages,
 }
 
-impl Built {
+impl BuiltPiece {
     pub(super) fn placed(self, at: BlockIndex) -> (Rc<Piece>, Pages) {
         self.piece.start.set(at);
         (Rc::new(self.piece), self.pages)
@@ -388,7 +418,7 @@ impl Built {
 }
 
 impl Builder {
-    pub fn new(id: u64, salt: u64, shape: Shape) -> Self {
+    pub fn new(id: u64, salt: u64, shape: PieceLimits) -> Self {
         let (piece, pages, hashes) = (Piece { id, ..Piece::default() }, Pages::new(), Vec::new());
         let (leaf, guide) = Default::default();
         Self { piece, pages, salt, shape, leaf, guide, hashes }
@@ -437,18 +467,18 @@ impl Builder {
     }
 
     /// The piece, if it has any rows.
-    pub fn end(mut self) -> Option<Built> {
+    pub fn end(mut self) -> Option<BuiltPiece> {
         if !self.leaf.is_empty() {
             self.end_leaf();
         }
         self.piece.last = self.leaf.last().into();
-        (self.piece.leaves_end, self.piece.guide_end) = (self.piece.end, self.piece.end);
+        (self.piece.leaves_end, self.piece.index_block_end) = (self.piece.end, self.piece.end);
         if self.pages.len() > 1 {
             let guide = self.guide.end();
             self.add(guide);
-            self.piece.guide_end = self.piece.end;
+            self.piece.index_block_end = self.piece.end;
             filter::build(&self.hashes).for_each(|page| self.add(page));
         }
-        (!self.pages.is_empty()).then_some(Built { piece: self.piece, pages: self.pages })
+        (!self.pages.is_empty()).then_some(BuiltPiece { piece: self.piece, pages: self.pages })
     }
 }

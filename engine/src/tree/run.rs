@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use super::Subject;
 use super::piece::Piece;
-use crate::format::{Fields, MalformedEntry, put_counted, put_number};
+use crate::format::{Fields, MalformedEntry, put_length_prefixed, put_number};
 use crate::units::BlockCount;
 
 /// Runs of about the same length that are merged into one: a row is written anew each time the tree grows by this.
@@ -133,7 +133,7 @@ impl Runs {
     }
 
     /// Whether all runs should be merged, for the garbage that they have.
-    pub fn are_littered(&self) -> bool {
+    pub fn needs_full_merge(&self) -> bool {
         let sum = |of: fn(&Run) -> u64| self.all.iter().map(of).sum::<u64>();
         let (rows, shadowing) = (sum(|run| run.rows), sum(|run| run.shadowing));
         let is_in_the_way = shadowing > 0 && self.passed_over.get() >= PASSED_OVER * rows;
@@ -149,7 +149,7 @@ impl Runs {
 
     /// The first of the runs from `free` on that is worth merging with all behind it.
     fn due(&self, free: usize, is_full: bool) -> Option<usize> {
-        if free == 0 && (self.are_littered() || (is_full && self.may_shrink())) {
+        if free == 0 && (self.needs_full_merge() || (is_full && self.may_shrink())) {
             return Some(0);
         }
         let last = self.all.len().checked_sub(MERGED_AT_ONCE as usize)?;
@@ -198,7 +198,7 @@ impl Runs {
         let mut out = Vec::new();
         for run in &self.all {
             put_number(&mut out, run.sources as u64);
-            put_counted(&mut out, &run.from);
+            put_length_prefixed(&mut out, &run.from);
             put_number(&mut out, run.pieces.len() as u64);
             run.pieces.iter().for_each(|piece| piece.encode(&mut out));
         }

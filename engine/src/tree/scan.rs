@@ -3,13 +3,13 @@
 
 use smallvec::SmallVec;
 
-use super::cache::Lent;
+use super::cache::PinnedPages;
 use super::gaps::Gap;
-use super::leap::Leaps;
 use super::memtable::{self, Memtable};
-use super::piece::{self, BLOCKS_AT_ONCE, Missing};
+use super::piece::{self, BLOCKS_AT_ONCE, MissingPage};
 use super::run::Run;
-use super::{Lack, Row, Subject, Table, Tree};
+use super::skip::SkipState;
+use super::{Row, Subject, Table, Tree, TreeLookupError};
 use crate::format::MalformedEntry;
 
 /// Rows per batch, which take a few hundred microseconds.
@@ -30,7 +30,7 @@ pub enum Step {
 
 pub type Visit<'a> = dyn FnMut(Row<'_>) -> Result<Step, MalformedEntry> + 'a;
 
-enum Over {
+enum ScanScope {
     /// By their names. No name has a value in two of them.
     Tables(SmallVec<[Table; 2]>),
     /// By their subjects, all rows of the runs that are merged into this one.
@@ -38,42 +38,42 @@ enum Over {
 }
 
 pub struct Scan {
-    over: Over,
+    over: ScanScope,
     /// Where it goes on; `None` at its end.
     from: Option<Vec<u8>>,
     /// It ends where names do not begin with this.
     within: Subject,
     /// `None`: it makes none.
-    leaps: Option<Leaps>,
+    leaps: Option<SkipState>,
     /// Whether it goes on past pages that cannot be read.
     is_lenient: bool,
     /// The last subject of the pages that it has passed so.
     lost_until: Option<Subject>,
     pub at_once: usize,
-    pub lent: Lent,
+    pub lent: PinnedPages,
 }
 
 /// The smallest name greater than `name`.
-pub fn behind(name: &[u8]) -> Subject {
+pub fn successor_name(name: &[u8]) -> Subject {
     name.iter().copied().chain([0]).collect()
 }
 
 impl Scan {
     pub fn of(tables: &[Table], from: &[u8]) -> Self {
-        Self::new(Over::Tables(tables.into()), from)
+        Self::new(ScanScope::Tables(tables.into()), from)
     }
 
     /// From behind a name on, or from the beginning.
     pub fn after(tables: &[Table], name: Option<&[u8]>) -> Self {
-        Self::of(tables, &name.map(behind).unwrap_or_default())
+        Self::of(tables, &name.map(successor_name).unwrap_or_default())
     }
 
     /// What is still to be merged into run `number`.
     pub fn of_merge(number: usize) -> Self {
-        Self::new(Over::Sources(number), &[])
+        Self::new(ScanScope::Sources(number), &[])
     }
 
-    fn new(over: Over, from: &[u8]) -> Self {
+    fn new(over: ScanScope, from: &[u8]) -> Self {
         let (from, within) = (Some(from.into()), Subject::new());
         Self {
             over,
@@ -83,7 +83,7 @@ impl Scan {
             is_lenient: false,
             lost_until: None,
             at_once: ROWS_AT_ONCE,
-            lent: Lent::default(),
+            lent: PinnedPages::default(),
         }
     }
 
@@ -94,13 +94,13 @@ impl Scan {
 
     /// Enables skipping of deleted rows, which may need pages far ahead.
     #[must_use]
-    pub fn leaping(self) -> Self {
-        Self { leaps: Some(Leaps::default()), ..self }
+    pub fn skipping_deleted(self) -> Self {
+        Self { leaps: Some(SkipState::default()), ..self }
     }
 
     /// Whether others may want the pages that are read for it: those of a merge are about to go.
     pub fn shares_pages(&self) -> bool {
-        matches!(self.over, Over::Tables(_))
+        matches!(self.over, ScanScope::Tables(_))
     }
 
     /// The position at which the scan resumes.
@@ -120,7 +120,7 @@ impl Scan {
     }
 
     /// A page that the scan asked for cannot be read. Returns whether the scan can go on.
-    pub fn do_without(&mut self, lost: &Missing) -> bool {
+    pub fn do_without(&mut self, lost: &MissingPage) -> bool {
         // The page may have been wanted for a leap only.
         if self.leaps.take().is_some() {
             return true;
@@ -164,7 +164,7 @@ impl Source<'_> {
         &self.row().expect("it has not ended").subject[usize::from(self.table.is_some())..]
     }
 
-    fn seek(&mut self, place: &[u8], lent: &Lent) -> Result<(), Lack> {
+    fn seek(&mut self, place: &[u8], lent: &PinnedPages) -> Result<(), TreeLookupError> {
         let subject = self.table.map_or_else(|| place.into(), |table| table.subject(place));
         match &mut self.layer {
             Layer::Memtable { memtable, at } => {
@@ -180,7 +180,7 @@ impl Source<'_> {
         Ok(())
     }
 
-    fn pass(&mut self, lent: &mut Lent) -> Result<(), Lack> {
+    fn pass(&mut self, lent: &mut PinnedPages) -> Result<(), TreeLookupError> {
         match &mut self.layer {
             Layer::Memtable { at, .. } => {
                 let (row, rows) = at.as_mut().expect("it has not ended");
@@ -208,22 +208,22 @@ fn enter(
     number: usize,
     table: Option<Table>,
     subject: &[u8],
-    lent: &Lent,
-) -> Result<Option<Box<piece::Cursor>>, Lack> {
+    lent: &PinnedPages,
+) -> Result<Option<Box<piece::Cursor>>, TreeLookupError> {
     let tables = table.map_or(u16::MAX, |table| 1 << table as u8);
     let piece = run.pieces.get(number).filter(|piece| piece.tables & tables != 0);
     piece.map(|piece| piece.seek(subject, lent).map(Box::new)).transpose()
 }
 
 /// The merge state of a scan's sources.
-struct Front<'a> {
+struct MergeCursor<'a> {
     /// Table by table, the newest layer first.
     sources: Vec<Source<'a>>,
     /// Those that have not ended, by place and then by number, the least last.
     order: Vec<usize>,
 }
 
-impl Front<'_> {
+impl MergeCursor<'_> {
     fn line_up(&mut self, number: usize) {
         if self.sources[number].row().is_some() {
             let own = (self.sources[number].place(), number);
@@ -254,9 +254,9 @@ impl Front<'_> {
 impl Tree {
     /// Passes the next batch of rows to `visit`, possibly including deleted ones. Returns whether
     /// the scan has stopped or finished.
-    pub fn go_on(&self, scan: &mut Scan, visit: &mut Visit<'_>) -> Result<bool, Lack> {
+    pub fn go_on(&self, scan: &mut Scan, visit: &mut Visit<'_>) -> Result<bool, TreeLookupError> {
         // A range in which rows were missed must not be noted as a gap.
-        let (Over::Tables(tables), Some(from), None) =
+        let (ScanScope::Tables(tables), Some(from), None) =
             (&scan.over, &mut scan.from, &scan.lost_until)
         else {
             return self.show_rows(scan, visit);
@@ -272,7 +272,7 @@ impl Tree {
             if let Some((until, rows)) = self.leap(tables, from, leaps, &scan.lent)? {
                 until[..].clone_into(from);
                 self.gaps.borrow_mut().note(gap.up_to(until, rows), 0);
-                scan.lent = Lent::default();
+                scan.lent = PinnedPages::default();
             }
             return Ok(false);
         }
@@ -291,16 +291,16 @@ impl Tree {
         &self,
         scan: &mut Scan,
         mut visit: impl FnMut(Row<'_>) -> Result<Step, MalformedEntry>,
-    ) -> Result<bool, Lack> {
+    ) -> Result<bool, TreeLookupError> {
         let Some(from) = &mut scan.from else { return Ok(true) };
-        let mut front = Front { sources: self.sources(&scan.over), order: Vec::new() };
+        let mut front = MergeCursor { sources: self.sources(&scan.over), order: Vec::new() };
         for number in 0..front.sources.len() {
             front.sources[number].seek(from, &scan.lent)?;
             front.line_up(number);
         }
         if scan.lent.pages() > 2 * BLOCKS_AT_ONCE as usize * front.sources.len() {
             // Seeks have left them behind.
-            scan.lent = Lent::default();
+            scan.lent = PinnedPages::default();
         }
         let mut done = 0;
         while done < scan.at_once {
@@ -310,7 +310,7 @@ impl Tree {
                 return Ok(true);
             };
             let step = visit(row)?;
-            if row.value.is_none() && matches!(scan.over, Over::Tables(_)) {
+            if row.value.is_none() && matches!(scan.over, ScanScope::Tables(_)) {
                 self.runs.passed_over.update(|rows| rows + count as u64);
             }
             if let Some(leaps) = &mut scan.leaps {
@@ -345,14 +345,14 @@ impl Tree {
         Ok(false)
     }
 
-    fn sources(&self, over: &Over) -> Vec<Source<'_>> {
+    fn sources(&self, over: &ScanScope) -> Vec<Source<'_>> {
         let of_run = |run| Layer::Run { run, piece: 0, at: None };
         match over {
-            Over::Sources(number) => {
+            ScanScope::Sources(number) => {
                 let runs = self.runs.sources_of(*number).iter().rev();
                 runs.map(|run| Source { table: None, layer: of_run(run) }).collect()
             }
-            Over::Tables(tables) => {
+            ScanScope::Tables(tables) => {
                 let of_table = |table: Table| {
                     let near =
                         self.memtables().map(|memtable| Layer::Memtable { memtable, at: None });

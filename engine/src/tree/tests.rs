@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::panic::catch_unwind;
 
-use super::merge::Merging;
-use super::piece::{Builder, Shape};
-use super::scan::{Scan, Step, Visit, behind};
+use super::merge::MergeStep;
+use super::piece::{Builder, PieceLimits};
+use super::scan::{Scan, Step, Visit, successor_name};
 use super::*;
 use crate::sim::{Prng, check_seeds};
 use crate::units::BLOCK_BYTES;
@@ -22,8 +22,8 @@ enum Operation {
     /// From a name on; with a seek behind all that begin like each row.
     Scan(&'static [Table], Vec<u8>, bool),
     Freeze,
-    Write(Shape),
-    Merge(Shape),
+    Write(PieceLimits),
+    Merge(PieceLimits),
     Restart,
     Cache(u64),
 }
@@ -32,7 +32,7 @@ fn draw(prng: &mut Prng) -> Operation {
     let table = [Table::Keys, Table::Spent, Table::Payloads, Table::Counts][prng.index(4)];
     let mut name = vec![b'n'; [0, 0, 0, 30, 1000][prng.index(5)]];
     (0..prng.below(4)).for_each(|_| name.push([0, 1, 0xfe, 0xff][prng.index(4)]));
-    let shape = Shape {
+    let shape = PieceLimits {
         leaf_bytes: [1, 60, 600, page::BODY_BYTES][prng.index(4)],
         piece_blocks: [1, 4, 6, 64][prng.index(4)],
     };
@@ -68,8 +68,8 @@ impl World {
         Self { tree, model, disk, drawn: 0, reads: 0, written_blocks: 0 }
     }
 
-    fn read(&mut self, lack: Lack, lent: &mut Lent) {
-        let Lack::Page(missing) = lack else { panic!("{lack:?}") };
+    fn read(&mut self, lack: TreeLookupError, lent: &mut PinnedPages) {
+        let TreeLookupError::Page(missing) = lack else { panic!("{lack:?}") };
         let blocks = if missing.goes_on { missing.with_following() } else { missing.blocks };
         let bytes = &self.disk[&missing.piece.extent().start];
         let bytes = &bytes[blocks.start as usize * BLOCK_BYTES..blocks.end as usize * BLOCK_BYTES];
@@ -87,7 +87,7 @@ impl World {
     }
 
     fn get(&mut self, subject: &[u8]) {
-        let mut lent = Lent::default();
+        let mut lent = PinnedPages::default();
         loop {
             match self.tree.get(subject, &lent, |value| Ok(value.to_vec())) {
                 Ok(found) => return assert!(found.as_ref() == self.model.get(subject)),
@@ -107,8 +107,10 @@ impl World {
     }
 
     fn scan(&mut self, tables: &[Table], from: &[u8], seeks: bool) {
-        let next = |name: &[u8]| if seeks { [name, &[0xff]].concat().into() } else { behind(name) };
-        let (mut scan, mut found) = (Scan::of(tables, from).leaping(), Vec::new());
+        let next = |name: &[u8]| {
+            if seeks { [name, &[0xff]].concat().into() } else { successor_name(name) }
+        };
+        let (mut scan, mut found) = (Scan::of(tables, from).skipping_deleted(), Vec::new());
         scan.at_once = 1 + from.len();
         self.walk(&mut scan, &mut |row| {
             let Some(value) = row.value else { return Ok(Step::Next) };
@@ -128,19 +130,19 @@ impl World {
         assert!(found == rows, "{} rows in place of {}", found.len(), rows.len());
     }
 
-    fn builder(&mut self, shape: Shape) -> Builder {
+    fn builder(&mut self, shape: PieceLimits) -> Builder {
         self.drawn += 1;
         Builder::new(self.drawn << 20, SALT, shape)
     }
 
-    fn place(&mut self, built: Option<Built>) -> Option<Rc<Piece>> {
+    fn place(&mut self, built: Option<BuiltPiece>) -> Option<Rc<Piece>> {
         let (built, at) = (built?, BlockIndex(self.written_blocks));
         self.written_blocks += built.piece.extent().length.0;
         self.disk.insert(at, built.piece.encode_pages(SALT, &built.pages).to_vec());
         Some(self.tree.place(built, at))
     }
 
-    fn write(&mut self, shape: Shape) {
+    fn write(&mut self, shape: PieceLimits) {
         let frozen = self.tree.frozen().unwrap_or_else(|| self.tree.freeze());
         let (mut rows, mut pieces) = (frozen.rows().peekable(), Vec::new());
         while rows.peek().is_some() {
@@ -152,9 +154,9 @@ impl World {
     }
 
     /// Says whether there was something to do.
-    fn merge(&mut self, shape: Shape) -> bool {
+    fn merge(&mut self, shape: PieceLimits) -> bool {
         let Some(number) = self.tree.next_merge(false) else { return false };
-        let (mut scan, mut merging) = (Scan::of_merge(number), Merging::new(self.builder(shape)));
+        let (mut scan, mut merging) = (Scan::of_merge(number), MergeStep::new(self.builder(shape)));
         self.walk(&mut scan, &mut |row| Ok(merging.visit(row)));
         let piece = self.place(merging.end());
         self.tree.note_merged(number, piece, scan.rest());
@@ -189,7 +191,7 @@ impl World {
     }
 }
 
-const USUAL: Shape = Shape { leaf_bytes: page::BODY_BYTES, piece_blocks: 64 };
+const USUAL: PieceLimits = PieceLimits { leaf_bytes: page::BODY_BYTES, piece_blocks: 64 };
 
 /// In the end everything is deleted, and nothing is left.
 fn tell(story: &[Operation]) {
@@ -317,7 +319,7 @@ fn the_first_scan_leaps_over_what_was_deleted_also_after_a_restart() {
         }
     }
     let (mut rows, before) = ([0, 0], world.reads);
-    world.walk(&mut Scan::of(&[Table::Keys], &[]).leaping(), &mut |row| {
+    world.walk(&mut Scan::of(&[Table::Keys], &[]).skipping_deleted(), &mut |row| {
         rows[usize::from(row.value.is_some())] += 1;
         Ok(Step::Next)
     });
@@ -330,7 +332,7 @@ fn the_first_scan_leaps_over_what_was_deleted_also_after_a_restart() {
 fn no_leap_passes_a_row_that_has_a_value() {
     check_seeds("no_leap_passes_a_row_that_has_a_value", 4, |seed| {
         let (mut world, mut prng) = (World::new(), Prng::new(seed));
-        let mut scan = Scan::of(&[Table::Keys], &[]).leaping();
+        let mut scan = Scan::of(&[Table::Keys], &[]).skipping_deleted();
         let mut reached = Table::Keys.subject(&[]);
         for _ in 0..150 {
             world.apply(&Operation::Cache([40_000, u64::MAX][seed as usize % 2]));

@@ -110,7 +110,7 @@ async fn work(drive: &Rc<Drive<SimRuntime, Failing>>, told: &mut Told) {
         }
         // What comes of these shows in what the drive has in the end.
         let _ = match id {
-            14 => drive.leave_former_format().await,
+            14 => drive.upgrade_legacy_format().await,
             29 => drive.compact().await,
             31 => drive.verify_index().await,
             _ if id % 6 == 0 => drive.checkpoint().await,

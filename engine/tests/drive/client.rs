@@ -3,11 +3,11 @@
 
 use std::rc::Rc;
 
+use basalt_engine::drive_key::veiled_keys;
 use basalt_engine::record::{Kind, Record};
 use basalt_engine::request::{Certificate, Refusal, Reply, Request};
 use basalt_engine::sim::Prng;
 use basalt_engine::units::{Ballot, Key, OperationId, PayloadId, Slot};
-use basalt_engine::veil::veiled_keys;
 
 use crate::model::{Model, Shape};
 use crate::support::{

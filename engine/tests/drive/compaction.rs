@@ -3,8 +3,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::format::Stored;
-use basalt_engine::index::Place;
+use basalt_engine::format::StoredLocation;
+use basalt_engine::index::PayloadLocation;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::SimDisk;
@@ -44,7 +44,7 @@ fn full_disk() -> (SimDisk, u128) {
 fn first_data_block(disk: &SimDisk, id: u128) -> u64 {
     let held = inspect(disk, async move |drive| drive.payload(PayloadId(id)).await);
     match held.expect("the index is sound").expect("the shard is here").place {
-        Place::Stored(Stored::Runs { extents, .. }) => extents[0].start.0 + 1,
+        PayloadLocation::Stored(StoredLocation::Runs { extents, .. }) => extents[0].start.0 + 1,
         other => panic!("{other:?}"),
     }
 }
@@ -69,12 +69,12 @@ fn corrupt_shards_are_reported_and_the_other_segments_are_compacted() {
         let before = free_bytes(&drive).await;
         drive.compact().await.expect("corrupt shards fail no compaction");
         assert!(free_bytes(&drive).await > before, "no space came back");
-        let reported = drive.take_unsound();
+        let reported = drive.take_corrupt_shards();
         assert!(reported.iter().map(|it| it.payload.0).eq(corrupt), "{reported:?}");
         assert!(reported.iter().all(|unsound| unsound.key == key("k")));
 
         drive.compact().await.expect("the disk is well");
-        assert!(drive.take_unsound().is_empty(), "the segments were not set aside");
+        assert!(drive.take_corrupt_shards().is_empty(), "the segments were not set aside");
 
         // The reads were wrong only for a while.
         blocks.iter().for_each(|block| device.rot(*block, 9));

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use basalt_engine::drive::Drive;
 use basalt_engine::format::FORMAT;
 use basalt_engine::request::{Digest, Reply, Request};
-use basalt_engine::sim::{Prng, Recording, SimDisk, Walk, check_seeds};
+use basalt_engine::sim::{Prng, Recording, RecordingCursor, SimDisk, check_seeds};
 use basalt_engine::units::{Key, PayloadId};
 use futures_util::future::join_all;
 
@@ -93,7 +93,7 @@ fn recorded_run(seed: u64, mix: Mix) -> (Recording, Vec<History>) {
         clients = with_drive(&disk, seed << 8 | life, move |drive, _| async move {
             let upgrade = async {
                 if life == 2 {
-                    drive.leave_former_format().await.expect("the disk is well");
+                    drive.upgrade_legacy_format().await.expect("the disk is well");
                 }
             };
             let (clients, ()) = futures_util::join!(act_all(&drive, clients, steps), upgrade);
@@ -233,7 +233,13 @@ fn cut_everywhere(name: &str, mix: Mix) {
 
 /// Checks one disk after a cut, and says which one it was if it is not sound.
 #[expect(clippy::print_stdout, reason = "a test tells its reader where it failed")]
-fn check_cut(walk: &Walk<'_>, subset: u64, twice: bool, seed: u64, histories: &Rc<Vec<History>>) {
+fn check_cut(
+    walk: &RecordingCursor<'_>,
+    subset: u64,
+    twice: bool,
+    seed: u64,
+    histories: &Rc<Vec<History>>,
+) {
     let (disk, point) = (walk.fork(subset), walk.point());
     let check = AssertUnwindSafe(|| match twice {
         true => cut_twice(&disk, subset % 1000, histories, point),

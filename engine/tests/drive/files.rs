@@ -73,7 +73,7 @@ fn a_drive_with_a_checkpoint_of_format_1_may_have_several_files() {
     };
     assert_eq!(formats(&disk), (1, SEVERAL_FILES_FORMAT));
     with_drive(&disk, 2, |drive, _| async move {
-        drive.leave_former_format().await.expect("the disk is well");
+        drive.upgrade_legacy_format().await.expect("the disk is well");
         check_run(&drive, PayloadId(1), 15).await;
     });
     assert_eq!(formats(&disk), (FORMAT, SEVERAL_FILES_FORMAT));

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::Error;
-use basalt_engine::drive::{Begun, Drive, Format};
+use basalt_engine::drive::{Drive, FastPathResult, FormatOptions};
 use basalt_engine::record::Kind;
 use basalt_engine::request::{Certificate, Refusal, Reply, Request};
 use basalt_engine::seam::Clock;
@@ -111,7 +111,7 @@ fn with_segments(
     let read = Duration::from_millis(9)..Duration::from_millis(10);
     disk.set_latency(Latency { read, slow_ppm: 0, ..Latency::default() });
     in_world(&disk, 1, |storage, runtime| async move {
-        let format = Format { segment_blocks: Some(BlockCount(blocks)), ..format() };
+        let format = FormatOptions { segment_blocks: Some(BlockCount(blocks)), ..format() };
         Drive::format(&runtime, &storage, &format).await.expect("the disk is well");
         let opened = Drive::open_within(runtime.clone(), storage, SetCount::default(), 4 << 20);
         work(&opened.await.expect("it opens"), &runtime).await;
@@ -144,7 +144,7 @@ fn deletions_and_the_system_go_on_while_a_full_drive_merges_all_of_its_index() {
         let (mut longest, mut overtaken) = (Duration::ZERO, 0);
         let is_taken_at_once = |key: Key, id| {
             let begun = drive.begin(request(&key, Slot::first(0), None, Kind::Tombstone, id));
-            !matches!(begun, Begun::Later(_))
+            !matches!(begun, FastPathResult::Later(_))
         };
         for (some, id) in objects.chunks(4).zip(1..).take(500) {
             let started = runtime.now();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use basalt_engine::drive::{Drive, KeyRange, Pace, Peers, Rebuilt};
+use basalt_engine::drive::{Drive, KeyRange, Peers, RebuildReport, ScrubRate};
 use basalt_engine::record::{Kind, Record};
 use basalt_engine::request::{Certificate, Refusal, Reply, Request, SetMap};
 use basalt_engine::sim::SimDisk;
@@ -121,7 +121,7 @@ fn with_each_block_corrupt(in_journal: usize, mut check: impl FnMut(&SimDisk, u6
     }
 }
 
-fn rebuild(disk: &SimDisk, others: &Others) -> Result<Rebuilt> {
+fn rebuild(disk: &SimDisk, others: &Others) -> Result<RebuildReport> {
     let others = others.clone();
     in_world(disk, 1, |storage, runtime| async move {
         Drive::rebuild_index(runtime, storage, MEMORY, &others).await
@@ -202,7 +202,7 @@ fn writes_checkpoints_merges_and_the_scrub_go_on_beside_a_lost_page() {
             write(drive, runtime, from..from + 30).await;
             drive.checkpoint().await.expect("a checkpoint needs no old page");
         }
-        let pace = Pace { bytes_per_second: u64::MAX, pass: std::time::Duration::ZERO };
+        let pace = ScrubRate { bytes_per_second: u64::MAX, pass: std::time::Duration::ZERO };
         while !drive.scrub(pace).await.is_ok_and(|scrubbed| scrubbed.is_end) {}
         assert_eq!((drive.damaged(), drive.unreadable_pages()), (None, 1));
         let Reply::Status(status) = drive.handle(Request::Status).await else { panic!("a status") };
@@ -236,7 +236,7 @@ fn writes_checkpoints_merges_and_the_scrub_go_on_beside_a_lost_page() {
 #[test]
 fn a_rebuild_restores_whichever_page_is_lost() {
     for in_journal in [0, 10] {
-        let mut all = Rebuilt::default();
+        let mut all = RebuildReport::default();
         with_each_block_corrupt(in_journal, |disk, block, others| {
             let rebuilt = rebuild(disk, others).unwrap_or_else(|error| panic!("{block}: {error}"));
             assert_eq!(check_rebuilt(disk, others), rebuilt.shards, "block {block}");

@@ -5,10 +5,11 @@ mod calls;
 mod client;
 mod compaction;
 mod crash;
-mod duties;
+mod drive_key;
 mod faults;
 mod files;
 mod full;
+mod guarantees;
 mod lost_pages;
 mod manifest;
 mod many;
@@ -21,7 +22,6 @@ mod scrub;
 mod space;
 mod support;
 mod truncation;
-mod veil;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -87,7 +87,7 @@ fn without_both_copies_the_drive_is_damaged_and_its_salvage_finds_nothing() {
     let disk = filled(KEYS);
     copies(&disk).iter().for_each(|extent| disk.rot(extent.start.0, 700));
     opened(&disk, async |drive, _| {
-        assert!(drive.damaged().is_some() && !drive.is_whole_by_now().await);
+        assert!(drive.damaged().is_some() && !drive.is_readable_again().await);
     });
     let salvaged = in_world(&disk, 1, |storage, runtime| async move {
         let id = basalt_engine::units::DriveId(77);

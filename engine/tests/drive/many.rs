@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::drive::{Drive, Format};
+use basalt_engine::drive::{Drive, FormatOptions};
 use basalt_engine::format::FORMAT;
 use basalt_engine::record::Kind;
 use basalt_engine::request::{Certificate, ListRequest, Reply, Request, SetMap};
@@ -31,7 +31,7 @@ pub(crate) fn disk() -> SimDisk {
     let length = JOURNAL_START + JOURNAL.0 + 40 * SEGMENT.0;
     let disk = SimDisk::new(3, BlockCount(length));
     let format =
-        Format { journal_blocks: Some(JOURNAL), segment_blocks: Some(SEGMENT), ..format() };
+        FormatOptions { journal_blocks: Some(JOURNAL), segment_blocks: Some(SEGMENT), ..format() };
     in_world(&disk, 1, |storage, runtime| async move {
         Drive::format(&runtime, &storage, &format).await.expect("the disk is well");
     });

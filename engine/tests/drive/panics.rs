@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use basalt_engine::Result;
 use basalt_engine::buffer::{Buffer, SharedBuffer};
-use basalt_engine::drive::{Drive, Pace};
+use basalt_engine::drive::{Drive, ScrubRate};
 use basalt_engine::record::Kind;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{
-    Aside, Clock, Geometry, Moment, Random, Runtime, Spawn, Storage, WallMs, WriteSync,
+    Clock, Geometry, Moment, Random, Runtime, Spawn, SpawnBlocking, Storage, WallMs, WriteSync,
 };
 use basalt_engine::sim::{SimRuntime, SimStorage};
 use basalt_engine::superblock::SetCount;
@@ -58,7 +58,7 @@ impl Spawn for Containing {
     }
 }
 
-impl Aside for Containing {
+impl SpawnBlocking for Containing {
     async fn aside<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -132,7 +132,7 @@ async fn work<R: Runtime>(drive: &Rc<Drive<R, Panicking>>, runtime: &R) -> Vec<u
             let failed = matches!(drive.handle(request).await, Reply::Failed(_));
             assert!(!failed || drive.fenced().is_some(), "only a fenced drive fails");
         }
-        let pace = Pace { bytes_per_second: 1 << 20, pass: Duration::ZERO };
+        let pace = ScrubRate { bytes_per_second: 1 << 20, pass: Duration::ZERO };
         assert!(drive.scrub(pace).await.is_ok() || drive.fenced().is_some());
     }
     idle(runtime).await;

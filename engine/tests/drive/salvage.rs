@@ -1,6 +1,6 @@
 //! Tests that salvage keeps all readable data of a damaged drive and claims no other.
 
-use basalt_engine::drive::{Drive, Salvaged};
+use basalt_engine::drive::{Drive, SalvageProgress};
 use basalt_engine::request::Request;
 use basalt_engine::sim::SimDisk;
 use basalt_engine::units::{DriveId, DriveIndex, OperationId, PayloadId};
@@ -14,7 +14,7 @@ use crate::support::{
 const KEYS: u128 = 400;
 const NEW: DriveId = DriveId(77);
 
-fn salvage(disk: &SimDisk) -> Salvaged {
+fn salvage(disk: &SimDisk) -> SalvageProgress {
     let salvaged = in_world(disk, 1, |storage, runtime| async move {
         Drive::salvage(runtime, storage, NEW, MEMORY, &|_| {}, async || true).await
     });
@@ -68,7 +68,7 @@ fn what_a_journal_had_before_its_damage_is_kept_wherever_the_salvage_is_cut() {
     disk.rot(batches[batches.len() - 2].at.0, 700);
     disk.record();
     let all = 2 * (KEYS as u64 - 1);
-    assert_eq!(salvage(&disk), Salvaged { kept: all, of: all });
+    assert_eq!(salvage(&disk), SalvageProgress { kept: all, of: all });
     let recording = disk.take_recording();
     for point in 0..=recording.points() {
         let cut = recording.image_at(point, point as u64);

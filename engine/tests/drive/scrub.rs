@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::drive::{Pace, Unsound};
+use basalt_engine::drive::{CorruptShard, ScrubRate};
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::sim::SimRuntime;
@@ -13,7 +13,7 @@ use crate::support::{
     SEGMENTS_START, SimDrive, check_run, formatted_disk, idle, key, put_ok, stage_run, with_drive,
 };
 
-const PACE: Pace = Pace { bytes_per_second: 1 << 20, pass: Duration::from_secs(20) };
+const PACE: ScrubRate = ScrubRate { bytes_per_second: 1 << 20, pass: Duration::from_secs(20) };
 
 /// Ids as they are drawn: spread over all there are.
 fn id(number: u128) -> u128 {
@@ -28,7 +28,7 @@ async fn stage(drive: &Rc<SimDrive>, number: u128) {
 
 /// Scrubs to the end of a pass. Says what was found, and when each step that read something began: the last of
 /// them reads the index, where that has pages.
-async fn pass(drive: &Rc<SimDrive>, runtime: &SimRuntime) -> (Vec<Unsound>, Vec<Moment>) {
+async fn pass(drive: &Rc<SimDrive>, runtime: &SimRuntime) -> (Vec<CorruptShard>, Vec<Moment>) {
     let (mut found, mut steps) = (Vec::new(), Vec::new());
     loop {
         let began = runtime.now();
@@ -42,7 +42,7 @@ async fn pass(drive: &Rc<SimDrive>, runtime: &SimRuntime) -> (Vec<Unsound>, Vec<
     }
 }
 
-fn payloads(found: &[Unsound]) -> Vec<u128> {
+fn payloads(found: &[CorruptShard]) -> Vec<u128> {
     found.iter().map(|unsound| unsound.payload.0).collect()
 }
 
@@ -97,7 +97,7 @@ fn it_keeps_to_its_budget_and_spreads_a_pass() {
         assert!(took < PACE.pass + Duration::from_secs(1), "{took:?}");
         let gaps = steps.windows(2).map(|pair| pair[1].since(pair[0]));
         assert!(gaps.min() >= Some(PACE.pass / 10), "it reads evenly");
-        let hasty = Pace { pass: Duration::ZERO, ..PACE };
+        let hasty = ScrubRate { pass: Duration::ZERO, ..PACE };
         let began = runtime.now();
         for _ in 0..10 {
             let scrubbed = drive.scrub(hasty).await.expect("the drive is well");
@@ -151,7 +151,7 @@ fn a_faster_pace_does_not_wait_for_the_end_of_a_slow_pass() {
             }
             false
         };
-        let slow = Pace { pass: PACE.pass * 1000, ..PACE };
+        let slow = ScrubRate { pass: PACE.pass * 1000, ..PACE };
         assert!(ends_pass(slow).await);
         runtime.sleep(PACE.pass).await;
         assert!(!ends_pass(slow).await);

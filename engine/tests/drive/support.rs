@@ -7,8 +7,9 @@ use std::time::Duration;
 use basalt_engine::buffer::Buffer;
 use basalt_engine::checksum::{RunChecksums, seal_run, small_shard};
 use basalt_engine::drive::inspect::Inspection;
-use basalt_engine::drive::{Drive, Format};
-use basalt_engine::format::FORMER_FORMAT;
+use basalt_engine::drive::{Drive, FormatOptions};
+use basalt_engine::drive_key::DriveKeys;
+use basalt_engine::format::LEGACY_FORMAT;
 use basalt_engine::record::{Etag, Fields, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::{
     Certificate, Digest, ListRequest, Member, Reply, Request, SetMap, SmallShard,
@@ -20,7 +21,6 @@ use basalt_engine::units::{
     BLOCK_BYTES, Ballot, BlockCount, DeploymentId, DriveId, Epoch, Incarnation, Key, Keyspace,
     OperationId, PayloadId, SET_DRIVES_MAX, SetIndex, Slot, VersionId,
 };
-use basalt_engine::veil::Veils;
 use bytes::Bytes;
 
 pub(crate) type SimDrive = Drive<SimRuntime, SimStorage>;
@@ -39,8 +39,8 @@ pub(crate) fn map() -> SetMap {
     SetMap { epoch: EPOCH, generation: 0, drives: vec![member(1), member(2)] }
 }
 
-pub(crate) fn format() -> Format {
-    Format {
+pub(crate) fn format() -> FormatOptions {
+    FormatOptions {
         drive: DriveId(1),
         deployment: DeploymentId(9),
         set: SetIndex(0),
@@ -63,13 +63,13 @@ pub(crate) fn formatted_disk(seed: u64) -> SimDisk {
 
 /// Makes a drive that holds nothing yet one of format 1.
 pub(crate) fn make_former(disk: &SimDisk) {
-    make_earlier(disk, FORMER_FORMAT);
+    make_earlier(disk, LEGACY_FORMAT);
 }
 
 pub(crate) fn make_earlier(disk: &SimDisk, format: u16) {
     in_world(disk, 1, move |storage, _| async move {
         let found = superblock::open(&storage).await.expect("the disk is well").expect("a drive");
-        let former = Superblock { format, veils: Veils::default(), ..found };
+        let former = Superblock { format, veils: DriveKeys::default(), ..found };
         superblock::write(&storage, &former).await.expect("the disk is well");
     });
 }

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::drive::{Drive, Pace};
+use basalt_engine::drive::{Drive, ScrubRate};
 use basalt_engine::record::Kind;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Storage;
@@ -82,7 +82,7 @@ fn heal(disk: &SimDisk, lost: &[u128]) {
         for id in 1..=SHARDS {
             assert_eq!(drive.doubts(PayloadId(id)), lost.contains(&id), "shard {id} of {lost:?}");
         }
-        let pace = Pace { bytes_per_second: 1 << 20, pass: Duration::from_secs(1000) };
+        let pace = ScrubRate { bytes_per_second: 1 << 20, pass: Duration::from_secs(1000) };
         let found = drive.scrub(pace).await.expect("the drive works").unsound;
         assert_eq!(found.map(|found| found.payload.0), lost.contains(&50).then_some(50));
         put_long(&drive, 60).await;

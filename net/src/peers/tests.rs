@@ -18,7 +18,7 @@ use super::*;
 use crate::mailbox::Replies;
 use crate::service::{self, Service};
 use crate::wire::handshake::{Secret, Versions};
-use crate::wire::message::Asked;
+use crate::wire::message::RequestBatch;
 
 /// One direction of a connection.
 #[derive(Default)]
@@ -169,7 +169,7 @@ struct Drives {
 }
 
 impl Service for Drives {
-    fn ask(&self, asked: Asked) -> Replies {
+    fn ask(&self, asked: RequestBatch) -> Replies {
         let (sender, replies) = Replies::expect(asked.requests.len());
         for (drive, request) in asked.requests {
             let sender = sender.clone();
@@ -228,7 +228,7 @@ struct World {
     /// The most that was open at the drives at a time.
     most_bytes: Rc<Cell<u64>>,
     dial: SimDial,
-    reach: Reach,
+    reach: Reachability,
 }
 
 fn world(simulation: &Simulation, theirs: Identity) -> World {
@@ -254,9 +254,9 @@ fn world(simulation: &Simulation, theirs: Identity) -> World {
         service: Rc::new(service),
         theirs: Rc::new(RefCell::new(theirs)),
     };
-    let reach = Reach::new(2);
+    let reach = Reachability::new(2);
     let peers = Peers::new(client.clone(), dial.clone(), identity(0), reach.clone(), false);
-    peers.connect_all(&[Lane::Steps, Lane::Payload]);
+    peers.connect_all(&[ChannelKind::Steps, ChannelKind::Payload]);
     World { network, peers, client, server, most_bytes, dial, reach }
 }
 
@@ -265,7 +265,7 @@ impl World {
     fn another_core(&self) -> Self {
         let (client, reach) = (self.client.clone(), self.reach.clone());
         let peers = Peers::new(client, self.dial.clone(), identity(0), reach, false);
-        peers.connect_all(&[Lane::Steps, Lane::Payload]);
+        peers.connect_all(&[ChannelKind::Steps, ChannelKind::Payload]);
         Self { peers, ..self.clone() }
     }
 
@@ -279,7 +279,7 @@ impl World {
         self.ask_by(number, Replies::need).await
     }
 
-    async fn ask_by(&self, number: u8, expect: fn(usize) -> (Answers, Replies)) -> usize {
+    async fn ask_by(&self, number: u8, expect: fn(usize) -> (ReplySender, Replies)) -> usize {
         let payload = PayloadId(u128::from(number));
         let mut buffer = Buffer::zeroed(BlockCount(1 + u64::from(number % 5)));
         buffer.fill(number);
@@ -443,7 +443,7 @@ fn who_needs_a_node_waits_until_it_is_back() {
             let clock = world.client.clone();
             clock.sleep(Duration::from_secs(1)).await;
             // Longer than a lane lives without a word, in half of the cases.
-            let (silent, away) = (2 * SUSPECT_AFTER, GIVEN_UP_AFTER - SUSPECT_AFTER);
+            let (silent, away) = (2 * SUSPECT_AFTER, RECONNECT_WAIT_MAX - SUSPECT_AFTER);
             let pause = clock.delay(silent..away);
             world.server.pause();
             clock.schedule(pause, {
@@ -456,7 +456,7 @@ fn who_needs_a_node_waits_until_it_is_back() {
             assert_eq!(clock.now(), asked, "who can do without it does not wait");
             assert_eq!(world.insist(2).await, 3);
             let waited = clock.now().since(asked);
-            assert!(waited < GIVEN_UP_AFTER, "{waited:?}");
+            assert!(waited < RECONNECT_WAIT_MAX, "{waited:?}");
         });
     });
 }
@@ -496,8 +496,8 @@ fn nobody_waits_for_the_dead() {
         let died = clock.now();
         assert_eq!(world.insist(1).await, 0);
         let waited = clock.now().since(died);
-        assert!(waited < SUSPECT_AFTER + GIVEN_UP_AFTER + 3 * SUSPICION_LOOK, "{waited:?}");
-        clock.sleep(GIVEN_UP_AFTER).await;
+        assert!(waited < SUSPECT_AFTER + RECONNECT_WAIT_MAX + 3 * SUSPICION_LOOK, "{waited:?}");
+        clock.sleep(RECONNECT_WAIT_MAX).await;
         let asked = clock.now();
         assert_eq!(world.insist(2).await, 0);
         assert_eq!(clock.now(), asked, "it was given up");
@@ -516,7 +516,7 @@ fn when_one_core_finds_a_node_back_all_do() {
             clock.sleep(Duration::from_secs(1)).await;
             one.network.is_cut.set(true);
             one.network.stall_ppm.set(1_000_000);
-            clock.sleep(clock.delay(3 * GIVEN_UP_AFTER..4 * GIVEN_UP_AFTER)).await;
+            clock.sleep(clock.delay(3 * RECONNECT_WAIT_MAX..4 * RECONNECT_WAIT_MAX)).await;
             assert_eq!((one.insist(1).await, other.insist(1).await), (0, 0), "both gave it up");
             one.network.is_cut.set(false);
             one.network.stall_ppm.set(0);

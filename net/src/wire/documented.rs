@@ -9,9 +9,11 @@ use basalt_engine::request::{Reply, Request, RunRead};
 use basalt_engine::units::{BlockCount, DeploymentId, DriveIndex, SetIndex};
 
 use super::frame::{Header, Kind};
-use super::handshake::{Connecting, Identity, Lane, Secret, Versions};
+use super::handshake::{ChannelKind, Connecting, Identity, Secret, Versions};
 use super::message::tests::{call_answers, calls, errors_in_words, replies, requests};
-use super::message::{Packed, VERSION, pack_answers, pack_ask, pack_call, pack_call_answer};
+use super::message::{
+    EncodedMessage, VERSION, pack_answers, pack_call, pack_call_answer, pack_requests,
+};
 use crate::node::NodeIndex;
 
 /// The bytes of the example called `name`.
@@ -43,7 +45,7 @@ fn the_header_of_a_frame() {
 #[test]
 fn the_body_of_an_ask() {
     let requests = [1, 2].map(|drive| (DriveIndex(drive), Request::Status)).into();
-    check("ask", &pack_ask(VERSION, 7, SetIndex(0), requests).body);
+    check("ask", &pack_requests(VERSION, 7, SetIndex(0), requests).body);
 }
 
 #[test]
@@ -62,7 +64,7 @@ fn the_hello() {
         secret: Secret::new([0; 32]),
     };
     let now_ms = 1_800_000_000_000;
-    let hello = Connecting::new(identity, NodeIndex(3), Lane::Steps, now_ms, [1; 32]);
+    let hello = Connecting::new(identity, NodeIndex(3), ChannelKind::Steps, now_ms, [1; 32]);
     check("hello", hello.hello());
 }
 
@@ -79,12 +81,12 @@ fn kind(message: &impl Debug) -> String {
 /// Whole bodies would fill pages, so the page has their checksums.
 #[test]
 fn the_body_of_each_kind_of_message() {
-    let line = |of: &str, kind: String, packed: Packed| {
+    let line = |of: &str, kind: String, packed: EncodedMessage| {
         format!("{of} {kind}: {} {:016x}", packed.body.len(), crc64(&packed.body))
     };
     let drive = DriveIndex(3);
     let asks = requests().into_iter().map(|request| {
-        line("ask", kind(&request), pack_ask(VERSION, 7, SetIndex(2), vec![(drive, request)]))
+        line("ask", kind(&request), pack_requests(VERSION, 7, SetIndex(2), vec![(drive, request)]))
     });
     let buffer = Buffer::zeroed(BlockCount(2));
     let run = Reply::Run(RunRead {

@@ -72,7 +72,7 @@ const ACCEPTING: &[u8] = b"basalt peer, accepting";
 /// What a connection is for. The numbers are sent.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
-pub enum Lane {
+pub enum ChannelKind {
     /// Steps of the protocol, calls, and whatever else is short.
     Steps = 0,
     /// Payload.
@@ -174,7 +174,7 @@ struct Hello {
     version: u16,
     from: u16,
     to: u16,
-    /// Of a [`Lane`].
+    /// Of a [`ChannelKind`].
     lane: u8,
     /// In a challenge: why not, or 0.
     refusal: u16,
@@ -294,10 +294,10 @@ pub struct Proving {
 
 /// The parameters negotiated by a successful handshake.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Agreed {
+pub struct Negotiated {
     /// The other node.
     pub peer: NodeIndex,
-    pub lane: Lane,
+    pub lane: ChannelKind,
     /// Of the messages.
     pub version: u8,
     /// Bytes that the connecting side may have sent and not have had answered.
@@ -310,7 +310,7 @@ impl Connecting {
     pub fn new(
         identity: Identity,
         to: NodeIndex,
-        lane: Lane,
+        lane: ChannelKind,
         wall_ms: u64,
         nonce: [u8; 32],
     ) -> Self {
@@ -346,7 +346,7 @@ impl Connecting {
 }
 
 impl Proving {
-    pub fn welcomed(self, welcome: &[u8; WELCOME_BYTES]) -> Result<Agreed, Refusal> {
+    pub fn welcomed(self, welcome: &[u8; WELCOME_BYTES]) -> Result<Negotiated, Refusal> {
         let (said, proof) = welcome.split_at(WELCOME_SAID_BYTES);
         let mut mac = self.identity.secret.proof(ACCEPTING, &self.hello, &self.challenge);
         mac.update(said);
@@ -355,7 +355,7 @@ impl Proving {
         let credit_bytes = u32::from_le_bytes(welcome[4..8].try_into().expect("four"));
         let lane = lane_of(hello.lane)?;
         let is_starting = Hello::decode(&self.challenge)?.deployment == 0;
-        Ok(Agreed {
+        Ok(Negotiated {
             peer: NodeIndex(hello.to),
             lane,
             version: self.version,
@@ -371,7 +371,7 @@ pub struct Accepting {
     identity: Identity,
     hello: [u8; HELLO_BYTES],
     challenge: [u8; HELLO_BYTES],
-    agreed: Agreed,
+    agreed: Negotiated,
 }
 
 impl Accepting {
@@ -392,7 +392,7 @@ impl Accepting {
             (answer.version_oldest, answer.version) = (version.into(), version.into());
             said.differs(&identity, wall_ms)?;
             let (peer, lane) = (NodeIndex(said.from), lane_of(said.lane)?);
-            Ok(Agreed { peer, lane, version, credit_bytes, is_starting: said.deployment == 0 })
+            Ok(Negotiated { peer, lane, version, credit_bytes, is_starting: said.deployment == 0 })
         });
         answer.refusal = agreed.as_ref().err().map_or(0, Refusal::code);
         let challenge = answer.encode();
@@ -403,7 +403,7 @@ impl Accepting {
     pub fn proved(
         self,
         proof: &[u8; PROOF_BYTES],
-    ) -> ([u8; WELCOME_BYTES], Result<Agreed, Refusal>) {
+    ) -> ([u8; WELCOME_BYTES], Result<Negotiated, Refusal>) {
         let mut welcome = [0; WELCOME_BYTES];
         let secret = &self.identity.secret;
         let expected = secret.proof(CONNECTING, &self.hello, &self.challenge);
@@ -420,8 +420,8 @@ impl Accepting {
     }
 }
 
-fn lane_of(number: u8) -> Result<Lane, Malformed> {
-    [Lane::Steps, Lane::Payload]
+fn lane_of(number: u8) -> Result<ChannelKind, Malformed> {
+    [ChannelKind::Steps, ChannelKind::Payload]
         .into_iter()
         .find(|lane| *lane as u8 == number)
         .ok_or(Malformed("unknown channel kind"))
@@ -450,7 +450,7 @@ mod tests {
 
     fn shake(connecting: Identity, accepting: Identity, their_ms: u64) -> (Outcome, Outcome) {
         let to = NodeIndex(1);
-        let one = Connecting::new(connecting, to, Lane::Payload, NOW, [1; 32]);
+        let one = Connecting::new(connecting, to, ChannelKind::Payload, NOW, [1; 32]);
         let (challenge, two) = Accepting::hello(accepting, one.hello(), their_ms, [2; 32], 1000);
         let (one, proof) = match one.challenged(&challenge, NOW) {
             Ok(proving) => proving,
@@ -463,20 +463,20 @@ mod tests {
         (one.welcomed(&welcome), two)
     }
 
-    type Outcome = Result<Agreed, Refusal>;
+    type Outcome = Result<Negotiated, Refusal>;
 
     #[test]
     fn nodes_that_fit_agree() {
         let (one, two) = shake(identity(0), identity(1), NOW + 299_000);
-        let agreed = Agreed {
+        let agreed = Negotiated {
             peer: NodeIndex(1),
-            lane: Lane::Payload,
+            lane: ChannelKind::Payload,
             version: VERSION,
             credit_bytes: 1000,
             is_starting: false,
         };
         assert_eq!(one, Ok(agreed));
-        assert_eq!(two, Ok(Agreed { peer: NodeIndex(0), ..agreed }));
+        assert_eq!(two, Ok(Negotiated { peer: NodeIndex(0), ..agreed }));
     }
 
     #[test]
@@ -516,7 +516,7 @@ mod tests {
         let (one, two) = shake(identity(0), other.clone(), NOW);
         assert_eq!((one, two), (Err(Refusal::Credentials), Err(Refusal::Credentials)));
 
-        let one = Connecting::new(identity(0), NodeIndex(1), Lane::Steps, NOW, [1; 32]);
+        let one = Connecting::new(identity(0), NodeIndex(1), ChannelKind::Steps, NOW, [1; 32]);
         let (challenge, two) = Accepting::hello(other, one.hello(), NOW, [2; 32], 0);
         let (_, proof) = one.challenged(&challenge, NOW).expect("so far they fit");
         let (welcome, _) = two.expect("so far they fit").proved(&proof);
@@ -525,7 +525,8 @@ mod tests {
 
     #[test]
     fn a_proof_holds_for_its_own_connection_only() {
-        let hello = |nonce| Connecting::new(identity(0), NodeIndex(1), Lane::Steps, NOW, nonce);
+        let hello =
+            |nonce| Connecting::new(identity(0), NodeIndex(1), ChannelKind::Steps, NOW, nonce);
         let accept =
             |one: &Connecting, nonce| Accepting::hello(identity(1), one.hello(), NOW, nonce, 0);
         let recorded = hello([1; 32]);
@@ -572,7 +573,7 @@ mod tests {
 
     #[test]
     fn a_changed_bit_is_noticed() {
-        let one = Connecting::new(identity(0), NodeIndex(1), Lane::Steps, NOW, [1; 32]);
+        let one = Connecting::new(identity(0), NodeIndex(1), ChannelKind::Steps, NOW, [1; 32]);
         for bit in 0..HELLO_BYTES * 8 {
             let mut hello = *one.hello();
             hello[bit / 8] ^= 1 << (bit % 8);
@@ -580,7 +581,7 @@ mod tests {
             assert!(accepting.is_err(), "bit {bit}");
         }
         for bit in 0..WELCOME_BYTES * 8 {
-            let one = Connecting::new(identity(0), NodeIndex(1), Lane::Steps, NOW, [1; 32]);
+            let one = Connecting::new(identity(0), NodeIndex(1), ChannelKind::Steps, NOW, [1; 32]);
             let (challenge, two) = Accepting::hello(identity(1), one.hello(), NOW, [2; 32], 9);
             let (one, proof) = one.challenged(&challenge, NOW).expect("they fit");
             let (mut welcome, _) = two.expect("they fit").proved(&proof);

@@ -18,7 +18,10 @@ use bytes::Bytes;
 use rkyv::rancor;
 use rkyv::util::AlignedVec;
 
-pub use call::{Awaited, Call, CallAnswer, Description, SeatFound, Standing, Told, Topic, Wanted};
+pub use call::{
+    Call, CallAnswer, Description, EventStreamFilter, PositionReport, PositionState, StreamBatch,
+    Topic, TraceStreamFilter,
+};
 
 use super::Malformed;
 use basalt_engine::request::{Reply, Request};
@@ -38,7 +41,7 @@ pub const VERSION_OLDEST: u8 = 2;
 pub type Body = AlignedVec<16>;
 
 /// A body and the payload that follows it.
-pub struct Packed {
+pub struct EncodedMessage {
     pub body: Body,
     pub payload: Vec<Bytes>,
 }
@@ -63,12 +66,12 @@ struct Answer {
 }
 
 /// `version` is what the other side speaks.
-pub fn pack_ask(
+pub fn pack_requests(
     version: u8,
     ticket: u32,
     set: SetIndex,
     requests: Vec<(DriveIndex, Request)>,
-) -> Packed {
+) -> EncodedMessage {
     let count = requests.len();
     assert!((1..=SET_DRIVES_MAX).contains(&count), "an ask of {count} requests would be refused");
     let mut payload = Vec::new();
@@ -76,10 +79,10 @@ pub fn pack_ask(
         .into_iter()
         .map(|(drive, request)| (drive.0, request::Request::pack(version, request, &mut payload)))
         .collect();
-    Packed { body: archive(&Ask { ticket, set: set.0, requests }), payload }
+    EncodedMessage { body: archive(&Ask { ticket, set: set.0, requests }), payload }
 }
 
-pub fn pack_answers(answers: Vec<(u32, DriveIndex, Reply)>) -> Packed {
+pub fn pack_answers(answers: Vec<(u32, DriveIndex, Reply)>) -> EncodedMessage {
     let mut payload = Vec::new();
     let answers = answers
         .into_iter()
@@ -88,16 +91,16 @@ pub fn pack_answers(answers: Vec<(u32, DriveIndex, Reply)>) -> Packed {
             Answer { ticket, drive: drive.0, reply }
         })
         .collect();
-    Packed { body: archive(&Answers { answers }), payload }
+    EncodedMessage { body: archive(&Answers { answers }), payload }
 }
 
 /// The number of a call, and the call.
-pub fn pack_call(number: u32, call: &Call) -> Packed {
-    Packed { body: call::pack(number, call), payload: Vec::new() }
+pub fn pack_call(number: u32, call: &Call) -> EncodedMessage {
+    EncodedMessage { body: call::pack(number, call), payload: Vec::new() }
 }
 
-pub fn pack_call_answer(number: u32, answer: &CallAnswer) -> Packed {
-    Packed { body: call::pack_answer(number, answer), payload: Vec::new() }
+pub fn pack_call_answer(number: u32, answer: &CallAnswer) -> EncodedMessage {
+    EncodedMessage { body: call::pack_answer(number, answer), payload: Vec::new() }
 }
 
 pub fn open_call(body: Body) -> Result<(u32, Call), Malformed> {
@@ -109,25 +112,25 @@ pub fn open_call_answer(body: Body) -> Result<(u32, CallAnswer), Malformed> {
 }
 
 /// A received and validated request batch whose payload is still to be read.
-pub struct ArrivedAsk {
+pub struct ReceivedRequests {
     body: Bytes,
     segments: Vec<BlockCount>,
 }
 
 /// A received and validated reply batch whose payload is still to be read.
-pub struct ArrivedAnswers {
+pub struct ReceivedReplies {
     body: Bytes,
     segments: Vec<BlockCount>,
 }
 
 /// A decoded request batch.
-pub struct Asked {
+pub struct RequestBatch {
     pub ticket: u32,
     pub set: SetIndex,
     pub requests: Vec<(DriveIndex, Request)>,
 }
 
-impl ArrivedAsk {
+impl ReceivedRequests {
     pub fn check(body: Body, payload_bytes: usize) -> Result<Self, Malformed> {
         let body = Bytes::from_owner(body);
         let ask = access::<ArchivedAsk>(&body)?;
@@ -144,7 +147,7 @@ impl ArrivedAsk {
         &self.segments
     }
 
-    pub fn open(&self, payload: Vec<Buffer>) -> Result<Asked, Malformed> {
+    pub fn open(&self, payload: Vec<Buffer>) -> Result<RequestBatch, Malformed> {
         let ask = access::<ArchivedAsk>(&self.body)?;
         let mut payload = payload.into_iter();
         let requests = ask
@@ -153,11 +156,11 @@ impl ArrivedAsk {
             .map(|each| Ok((DriveIndex(each.0), each.1.open(&self.body, &mut payload)?)))
             .collect::<Result<_, Malformed>>()?;
         let set = SetIndex(ask.set.to_native());
-        Ok(Asked { ticket: ask.ticket.to_native(), set, requests })
+        Ok(RequestBatch { ticket: ask.ticket.to_native(), set, requests })
     }
 }
 
-impl ArrivedAnswers {
+impl ReceivedReplies {
     pub fn check(body: Body, payload_bytes: usize) -> Result<Self, Malformed> {
         let body = Bytes::from_owner(body);
         let answers = access::<ArchivedAnswers>(&body)?;

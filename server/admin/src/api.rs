@@ -17,20 +17,18 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_iam::identity::Identities;
 use basalt_iam::policy::Action;
 use basalt_iam::providers::ldap;
-use basalt_net::mailbox::Mailbox;
-use basalt_notify::subscription::Look;
+use basalt_notify::subscription::PollNodes;
 use basalt_s3::auth::{Administrator, Arrival, Authorizer};
 use basalt_s3::bucket::BucketApi;
-use basalt_s3::error::{Code, Failure};
+use basalt_s3::error::{Code, S3Error};
 use basalt_s3::events::Notifier;
-use basalt_s3::limits::timeouts::Watch;
+use basalt_s3::limits::timeouts::ConnectionWatchdog;
 use basalt_s3::protocol::endpoint::Endpoint;
 use basalt_s3::protocol::incoming::Incoming;
-use basalt_s3::protocol::response::{self, Answer};
+use basalt_s3::protocol::response::{self, S3Response};
 use basalt_s3::protocol::target::{Query, Target};
 use basalt_services::replication::scheduler::Replicator;
 use basalt_services::sites::SiteReplicator;
@@ -38,21 +36,19 @@ use basalt_services::tiers::Tiers;
 use basalt_settings::Settings;
 use basalt_store::Store;
 use basalt_transport::outbound::Transport;
-use basalt_wire::admin::call::{Form, Parameters};
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::call::{BodyFormat, Parameters};
+use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::admin::paths;
-use bytes::Bytes;
 use futures_util::lock::Mutex;
 use http::{HeaderMap, Method, Uri};
-use http_body::Body;
 
 use crate::calls::providers;
-use crate::calls::streams::View;
-use crate::route::Asked;
-use crate::status::usage_cache::Census;
-use crate::status::{NodeQueries, Question, degraded, pools};
-use bodies::Sent;
-use signed::Signed;
+use crate::calls::streams::StreamView;
+use crate::route::AdminRoute;
+use crate::status::usage_cache::UsageCache;
+use crate::status::{NodeQueries, StatusQuery, degraded, pools};
+use bodies::AdminBody;
+use signed::SignedAdminRequest;
 
 /// The admin API of one core.
 pub struct AdminApi {
@@ -69,10 +65,10 @@ pub struct AdminApi {
     pub directories: Rc<ldap::Client>,
     pub errands: Rc<dyn Transport>,
     pub admin: NodeQueries,
-    pub look: Look,
+    pub look: PollNodes,
     /// The scheme and host of every webhook target, by name.
     pub endpoints: RefCell<BTreeMap<String, String>>,
-    pub census: Census,
+    pub census: UsageCache,
     /// Held while a thread encrypts or decrypts the body of an admin call.
     pub key_derivation: Arc<Mutex<()>>,
 }
@@ -84,16 +80,16 @@ impl AdminApi {
         (headers, body_sha256): (&HeaderMap, Option<&str>),
         arrival: Arrival,
         body: &mut Incoming<'_>,
-        watch: &Watch,
-    ) -> Result<Answer, Failure> {
-        let asked = Asked::of(method.as_str(), uri.path());
+        watch: &ConnectionWatchdog,
+    ) -> Result<S3Response, S3Error> {
+        let asked = AdminRoute::of(method.as_str(), uri.path());
         // Clients learn from it which version to speak, before they can know that they may.
-        if let Asked::OtherVersion(version) = asked {
+        if let AdminRoute::OtherVersion(version) = asked {
             let spoken = paths::VERSION;
             let text = format!("This server supports admin API version {spoken}, not {version:?}.");
-            return Err(Failure::new(Code::AdminVersionMismatch, text));
+            return Err(S3Error::new(Code::AdminVersionMismatch, text));
         }
-        let signed = Signed {
+        let signed = SignedAdminRequest {
             method: method.clone(),
             target: Target::parse(uri.path(), uri.query())?,
             headers: headers.clone(),
@@ -107,9 +103,9 @@ impl AdminApi {
             traced.is_signed_by(Some(administrator.signer()));
         }
         let form = let_in(&administrator, &asked, &target.query)?;
-        let sent = Sent { headers, payload: administrator.payload.clone(), body, watch };
+        let sent = AdminBody { headers, payload: administrator.payload.clone(), body, watch };
         let body = self.carried(form, sent, &administrator.secret).await?;
-        if form != Form::Nothing {
+        if form != BodyFormat::Nothing {
             administrator = self.administrator(&signed).await?;
             let_in(&administrator, &asked, &target.query)?;
         }
@@ -117,106 +113,111 @@ impl AdminApi {
             (|action, about| administrator.verdict(action, &about), &administrator.secret);
         let asking = administrator.asking_by(&verdict);
         match asked {
-            Asked::Known(Question::Info) => {
-                asking.check(Question::Info.actions())?;
+            AdminRoute::Known(StatusQuery::Info) => {
+                asking.check(StatusQuery::Info.actions())?;
                 Ok(response::json(Box::pin(self.info()).await?))
             }
-            Asked::Known(question) => {
+            AdminRoute::Known(question) => {
                 asking.check(question.actions())?;
                 Ok(response::json((self.admin)(question).await?))
             }
-            Asked::OfUnset(unset) => {
+            AdminRoute::OfUnset(unset) => {
                 asking.check(&[unset.action])?;
-                let told = unset.answer.map_err(|why| Failure::new(Code::NotImplemented, why))?;
+                let told = unset.answer.map_err(|why| S3Error::new(Code::NotImplemented, why))?;
                 Ok(response::json(told.to_owned()))
             }
-            Asked::OfRebalance { starts } => {
-                asking.check(Question::Rebalance.actions())?;
+            AdminRoute::OfRebalance { starts } => {
+                asking.check(StatusQuery::Rebalance.actions())?;
                 match (self.store.has_grown(), starts) {
-                    (true, _) => Ok(response::json((self.admin)(Question::Rebalance).await?)),
-                    (false, true) => Err(Refusal::from(Reason::RebalanceNeedless).into()),
-                    (false, false) => Err(Refusal::from(Reason::RebalanceNotStarted).into()),
+                    (true, _) => Ok(response::json((self.admin)(StatusQuery::Rebalance).await?)),
+                    (false, true) => Err(AdminError::from(Reason::RebalanceNeedless).into()),
+                    (false, false) => Err(AdminError::from(Reason::RebalanceNotStarted).into()),
                 }
             }
-            Asked::ToLookOn(sight) => {
+            AdminRoute::ToLookOn(sight) => {
                 asking.check(&[sight.action()])?;
-                let view = View::parse(sight, &parameters(&target.query))?;
+                let view = StreamView::parse(sight, &parameters(&target.query))?;
                 Ok(self.show(view, signed, sight.action()).await)
             }
-            Asked::OfScanning => {
-                asking.check(Question::Scanning { hosts: Vec::new(), is_last: true }.actions())?;
-                Ok(self.tell_of_scanning(signed))
+            AdminRoute::OfScanning => {
+                asking
+                    .check(StatusQuery::Scanning { hosts: Vec::new(), is_last: true }.actions())?;
+                Ok(self.stream_scan_status(signed))
             }
-            Asked::OfDegraded => {
-                asking.check(Question::Healing.actions())?;
+            AdminRoute::OfDegraded => {
+                asking.check(StatusQuery::Healing.actions())?;
                 let query = degraded::Query::parse(&parameters(&target.query))?;
-                Ok(response::json((self.admin)(Question::Degraded(query)).await?))
+                Ok(response::json((self.admin)(StatusQuery::Degraded(query)).await?))
             }
-            Asked::OfPool => {
-                asking.check(Question::Pools.actions())?;
-                let all = (self.admin)(Question::Pools).await?;
+            AdminRoute::OfPool => {
+                asking.check(StatusQuery::Pools.actions())?;
+                let all = (self.admin)(StatusQuery::Pools).await?;
                 Ok(response::json(pools::named(&all, &parameters(&target.query))?))
             }
-            Asked::OfService => {
+            AdminRoute::OfService => {
                 let is_dry = target.query.get("dry-run") == Some("true");
                 let question = match target.query.get("action") {
-                    Some("restart") => Question::Service { restarts: true, is_dry },
-                    Some("stop") => Question::Service { restarts: false, is_dry },
-                    Some("freeze") => Question::Freeze { is_frozen: true, is_dry },
-                    Some("unfreeze") => Question::Freeze { is_frozen: false, is_dry },
+                    Some("restart") => StatusQuery::Service { restarts: true, is_dry },
+                    Some("stop") => StatusQuery::Service { restarts: false, is_dry },
+                    Some("freeze") => StatusQuery::Freeze { is_frozen: true, is_dry },
+                    Some("unfreeze") => StatusQuery::Freeze { is_frozen: false, is_dry },
                     other => {
                         let what = format!("The service action {}", other.unwrap_or_default());
-                        return Err(Failure::not_implemented(&what));
+                        return Err(S3Error::not_implemented(&what));
                     }
                 };
                 asking.check(question.actions())?;
                 Ok(response::json((self.admin)(question).await?))
             }
-            Asked::OfWalk => {
-                let asked = heal::asked(target, &body)?;
-                Ok(response::json((self.admin)(Question::Walk(asked)).await?))
+            AdminRoute::OfWalk => {
+                let asked = heal::parse_heal_request(target, &body)?;
+                Ok(response::json((self.admin)(StatusQuery::Walk(asked)).await?))
             }
-            Asked::OfSettings(call) => self.configure((call, &target.query, &body), secret).await,
-            Asked::OfBuckets(call) => {
+            AdminRoute::OfSettings(call) => {
+                self.configure((call, &target.query, &body), secret).await
+            }
+            AdminRoute::OfBuckets(call) => {
                 let named = target.query.filled("bucket").map(str::to_owned);
                 self.move_settings((call, named, &body), secret).await
             }
-            Asked::OfTargets(call) => {
+            AdminRoute::OfTargets(call) => {
                 Box::pin(self.manage_targets(call, &target.query, &body)).await
             }
-            Asked::OfSites(call) => {
+            AdminRoute::OfSites(call) => {
                 Box::pin(self.sites.manage_sites((call, &target.query, &body), &asking)).await
             }
-            Asked::OfTiers(call) => Box::pin(self.manage_tiers(call, &target.query, &body)).await,
-            Asked::OfProviders(call) => self.provide((call, &body), secret).await,
-            Asked::OfIdentities(call) => {
+            AdminRoute::OfTiers(call) => {
+                Box::pin(self.manage_tiers(call, &target.query, &body)).await
+            }
+            AdminRoute::OfProviders(call) => self.provide((call, &body), secret).await,
+            AdminRoute::OfIdentities(call) => {
                 self.manage((call, &target.query, body), (&asking, secret), arrival.now_ms).await
             }
-            Asked::OfMasterKeys(call) => {
+            AdminRoute::OfMasterKeys(call) => {
                 let (identities, parameters) = (&self.identities, parameters(&target.query));
                 Ok(response::json(call.run(identities, &asking, &parameters).await?))
             }
-            Asked::OfAccount => {
+            AdminRoute::OfAccount => {
                 let mut account = self.account((&asking, secret), arrival.now_ms).await?;
                 account["Buckets"] = self.buckets_of(&mut administrator.asker).await?;
                 Ok(response::json(account.to_string()))
             }
-            Asked::Unknown | Asked::OtherVersion(_) => {
+            AdminRoute::Unknown | AdminRoute::OtherVersion(_) => {
                 if !asking.is_root {
-                    return Err(Refusal::from(Reason::AccessDenied).into());
+                    return Err(AdminError::from(Reason::AccessDenied).into());
                 }
                 let what = format!("The admin operation {method} {}", uri.path());
-                Err(Failure::not_implemented(&what))
+                Err(S3Error::not_implemented(&what))
             }
         }
     }
 
     pub fn administrators_refusal(
         &self,
-        failure: &Failure,
+        failure: &S3Error,
         path: &str,
         request_id: &str,
-    ) -> Answer {
+    ) -> S3Response {
         let (code, message) = (failure.code.name(), &failure.message);
         tracing::debug!(path, request_id, code, %message);
         let mut answer = response::json(failure.json(path, request_id, &self.endpoint.host_id));
@@ -229,23 +230,23 @@ impl AdminApi {
 /// comes with the call.
 fn let_in(
     administrator: &Administrator,
-    asked: &Asked<'_>,
+    asked: &AdminRoute<'_>,
     query: &Query,
-) -> Result<Form, Refusal> {
+) -> Result<BodyFormat, AdminError> {
     administrator.asking(|asking| match asked {
-        Asked::OfWalk => asking.check(&[Action::Heal]).map(|()| heal::carries(query)),
-        Asked::OfSettings(call) => {
+        AdminRoute::OfWalk => asking.check(&[Action::Heal]).map(|()| heal::heal_body_form(query)),
+        AdminRoute::OfSettings(call) => {
             crate::calls::settings::Call::check(asking).map(|()| call.carries())
         }
-        Asked::OfBuckets(call) => asking.check(&[call.action()]).map(|()| call.carries()),
-        Asked::OfTargets(call) => asking.check(&[call.action()]).map(|()| call.carries()),
-        Asked::OfSites(call) => call.check(asking).map(|()| call.line().2),
-        Asked::OfTiers(call) => asking.check(&[call.action()]).map(|()| call.carries()),
-        Asked::OfProviders(call) => providers::Call::check(asking).map(|()| call.carries()),
-        Asked::OfIdentities(call) => {
+        AdminRoute::OfBuckets(call) => asking.check(&[call.action()]).map(|()| call.carries()),
+        AdminRoute::OfTargets(call) => asking.check(&[call.action()]).map(|()| call.carries()),
+        AdminRoute::OfSites(call) => call.check(asking).map(|()| call.line().2),
+        AdminRoute::OfTiers(call) => asking.check(&[call.action()]).map(|()| call.carries()),
+        AdminRoute::OfProviders(call) => providers::Call::check(asking).map(|()| call.carries()),
+        AdminRoute::OfIdentities(call) => {
             call.check(asking, &parameters(query)).map(|()| call.carries())
         }
-        _ => Ok(Form::Nothing),
+        _ => Ok(BodyFormat::Nothing),
     })
 }
 

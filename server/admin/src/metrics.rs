@@ -13,43 +13,43 @@ use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 use std::rc::Rc;
 
-use basalt_cluster::health::progress::Work;
+use basalt_cluster::health::progress::DriveProgress;
 use basalt_cluster::health::{Overview, SetState, State};
-use basalt_cluster::layout::Places;
+use basalt_cluster::layout::DeploymentInventory;
 use basalt_engine::request::DriveStatus;
-use basalt_engine::runtime::spread::Spread;
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Spawn};
+use basalt_engine::runtime::balancer::ConnectionBalancer;
+use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::DriveIndex;
 use basalt_engine::usage::Usage;
 use basalt_net::node::NodeIndex;
 use basalt_s3::stats::{ApiCounts, BucketCounts, Counts, FIRST_BYTE_MS, Rejection};
 use basalt_store::Bucket;
 
-use gather::Gathering;
+use gather::CoreCollector;
 use process::Reading;
 
 pub use background::{Background, Gauges};
 pub(crate) use usage_scanner::Cycles;
 
 /// Name, help, and how it is read.
-type Figure<T, V = u64> = (&'static str, &'static str, fn(&T) -> V);
+type MetricSpec<T, V = u64> = (&'static str, &'static str, fn(&T) -> V);
 
 /// The sources from which one core renders metrics.
 #[derive(Clone)]
-pub struct Pages {
-    places: Rc<Places>,
-    gathering: Gathering,
-    listeners: [Spread; 2],
+pub struct MetricPages {
+    places: Rc<DeploymentInventory>,
+    gathering: CoreCollector,
+    listeners: [ConnectionBalancer; 2],
     memory_bytes: u64,
     /// Since when the node has a master key, if it has one.
     master_key: Option<Moment>,
 }
 
-impl Pages {
+impl MetricPages {
     pub fn new(
-        places: Rc<Places>,
-        gathering: Gathering,
-        listeners: [Spread; 2],
+        places: Rc<DeploymentInventory>,
+        gathering: CoreCollector,
+        listeners: [ConnectionBalancer; 2],
         memory_bytes: u64,
         has_master_key: bool,
     ) -> Self {
@@ -64,8 +64,10 @@ impl Pages {
         overview: Overview,
         used: Option<&[(Bucket, Usage)]>,
     ) -> String {
-        let teller =
-            Teller { places: &self.places, server: self.places.endpoint(self.places.this) };
+        let teller = NodeMetricsWriter {
+            places: &self.places,
+            server: self.places.endpoint(self.places.this),
+        };
         let mut text = Text::default();
         match page {
             // Before the first look at the drives all of them would seem lost.
@@ -113,7 +115,7 @@ impl Pages {
     }
 
     /// What only this node knows.
-    async fn node(&self, teller: &Teller<'_>, wants_survey: bool, text: &mut Text) {
+    async fn node(&self, teller: &NodeMetricsWriter<'_>, wants_survey: bool, text: &mut Text) {
         teller.requests(self.gathering.sum().await.as_ref(), text);
         teller.connections(&self.listeners, text);
         teller.readings(&process::process(self.memory_bytes), text);
@@ -131,13 +133,13 @@ impl Pages {
 }
 
 /// Writes this node's metrics.
-struct Teller<'a> {
-    places: &'a Places,
+struct NodeMetricsWriter<'a> {
+    places: &'a DeploymentInventory,
     /// This node.
     server: &'a str,
 }
 
-impl Teller<'_> {
+impl NodeMetricsWriter<'_> {
     fn cluster(&self, sets: &[SetState], connected: usize, text: &mut Text) {
         let online: usize = sets.iter().map(SetState::online).sum();
         let total = self.places.count(None);
@@ -187,7 +189,7 @@ impl Teller<'_> {
         let version: &dyn Display = &env!("CARGO_PKG_VERSION");
         let labels: [(&str, &dyn Display); 2] = [("server", &self.server), ("version", version)];
         text.sample("minio_software_version_info", &labels, 1);
-        let figures: [Figure<SetState>; 5] = [
+        let figures: [MetricSpec<SetState>; 5] = [
             ("online_drives", "Online drives in the erasure set.", |set| set.online() as u64),
             ("healing_drives", "Online drives in the erasure set that are healing.", |set| {
                 set.healing() as u64
@@ -220,7 +222,7 @@ impl Teller<'_> {
 
     /// Of each drive of these nodes that answers.
     fn drives(&self, nodes: &[NodeIndex], sets: &[SetState], text: &mut Text) {
-        let figures: [Figure<DriveStatus>; 10] = [
+        let figures: [MetricSpec<DriveStatus>; 10] = [
             ("minio_node_drive_total_bytes", "Bytes the drive can hold.", |one| one.capacity_bytes),
             ("minio_node_drive_free_bytes", "Bytes free for objects.", |one| one.free_bytes),
             ("minio_node_drive_used_bytes", "Bytes in use.", |one| {
@@ -252,7 +254,7 @@ impl Teller<'_> {
             let of_drive = |set: &SetState, position| set.status(position).map(value);
             self.by_drive(nodes, sets, (name, help), of_drive, text);
         }
-        let figures: [Figure<Work, Option<u64>>; 5] = [
+        let figures: [MetricSpec<DriveProgress, Option<u64>>; 5] = [
             ("basalt_drive_scrub_bytes_per_second", "Scrub rate in bytes per second.", |work| {
                 Some(work.scrub.bytes_per_second())
             }),
@@ -376,13 +378,13 @@ impl Teller<'_> {
             text.family(name, help, "gauge");
             text.sample(name, &[server], bytes);
         }
-        webhooks::tell(counts, self.server, text);
+        webhooks::write_metrics(counts, self.server, text);
     }
 
     /// By core, so that it is seen whether they are spread.
-    fn connections(&self, listeners: &[Spread], text: &mut Text) {
+    fn connections(&self, listeners: &[ConnectionBalancer], text: &mut Text) {
         let mut open: BTreeMap<u16, u32> = BTreeMap::new();
-        for (core, count) in listeners.iter().flat_map(Spread::open) {
+        for (core, count) in listeners.iter().flat_map(ConnectionBalancer::open) {
             *open.entry(core.0).or_default() += count;
         }
         let name = "basalt_core_connections";
@@ -397,7 +399,7 @@ impl Teller<'_> {
         let server: (&str, &dyn Display) = ("server", &self.server);
         let of_buckets = counts.buckets.iter().map(|(name, bucket)| (Some(name), &bucket.apis));
         apis("minio_bucket_requests", server, of_buckets, text);
-        let figures: [Figure<BucketCounts>; 2] = [
+        let figures: [MetricSpec<BucketCounts>; 2] = [
             ("minio_bucket_traffic_received_bytes", "Request body bytes received.", |one| {
                 one.received_bytes
             }),
@@ -426,7 +428,7 @@ fn apis<'a>(
     text: &mut Text,
 ) {
     let counted: Vec<_> = counted.into_iter().collect();
-    let figures: [Figure<ApiCounts>; 6] = [
+    let figures: [MetricSpec<ApiCounts>; 6] = [
         ("total", "Requests.", |api| api.requests),
         ("inflight_total", "Requests in flight.", |api| api.in_flight),
         ("canceled_total", "Requests cancelled by the client.", |api| api.canceled),

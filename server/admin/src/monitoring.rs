@@ -5,13 +5,11 @@ mod version_3;
 
 use std::rc::Rc;
 
-use basalt_cluster::health::{Health, HealthAnswer};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
+use basalt_cluster::health::{Health, HealthResponse};
 use basalt_s3::auth::{Arrival, Authorizer};
-use basalt_s3::error::Failure;
+use basalt_s3::error::S3Error;
 use basalt_s3::protocol::request::HEALTH_BUCKET;
-use basalt_s3::protocol::response::{self, Answer};
+use basalt_s3::protocol::response::{self, S3Response};
 use futures_util::future::LocalBoxFuture;
 use http::header::{CONTENT_TYPE, HeaderName};
 use http::{HeaderMap, Method, StatusCode, Uri};
@@ -22,13 +20,13 @@ use version_3::Groups;
 
 /// A health or metrics request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Question<'a> {
+pub enum MonitoringRequest<'a> {
     Health(Health),
     Metrics(MetricsPage),
     Groups(Groups<'a>),
 }
 
-impl<'a> Question<'a> {
+impl<'a> MonitoringRequest<'a> {
     pub fn of(method: &Method, uri: &'a Uri) -> Option<Self> {
         let below_root = uri.path().strip_prefix('/')?;
         let question = below_root.strip_prefix(HEALTH_BUCKET)?;
@@ -58,7 +56,7 @@ impl<'a> Question<'a> {
 /// The health and metrics endpoints.
 pub struct Monitoring {
     pub auth: Rc<Authorizer>,
-    pub health: Box<dyn Fn(Health) -> LocalBoxFuture<'static, HealthAnswer>>,
+    pub health: Box<dyn Fn(Health) -> LocalBoxFuture<'static, HealthResponse>>,
     pub metrics: Metrics,
     pub admin: NodeQueries,
 }
@@ -66,23 +64,23 @@ pub struct Monitoring {
 impl Monitoring {
     pub async fn tell(
         &self,
-        question: Question<'_>,
+        question: MonitoringRequest<'_>,
         headers: &HeaderMap,
         arrival: Arrival,
-    ) -> Result<Answer, Failure> {
-        if !matches!(question, Question::Health(_)) && !self.metrics.are_public {
+    ) -> Result<S3Response, S3Error> {
+        if !matches!(question, MonitoringRequest::Health(_)) && !self.metrics.are_public {
             self.auth.check_bearer(headers, arrival).await?;
         }
         let mut answer = response::text(match question {
-            Question::Health(health) => return Ok(self.health(health).await),
-            Question::Metrics(page) => (self.metrics.page)(page).await,
-            Question::Groups(groups) => self.metrics_of(groups).await?,
+            MonitoringRequest::Health(health) => return Ok(self.health(health).await),
+            MonitoringRequest::Metrics(page) => (self.metrics.page)(page).await,
+            MonitoringRequest::Groups(groups) => self.metrics_of(groups).await?,
         });
         response::set(&mut answer, CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8");
         Ok(answer)
     }
 
-    async fn health(&self, health: Health) -> Answer {
+    async fn health(&self, health: Health) -> S3Response {
         let told = (self.health)(health).await;
         let mut answer = response::empty(match (told.is_good, health) {
             (true, _) => StatusCode::OK,

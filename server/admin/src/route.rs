@@ -4,30 +4,22 @@
 //! has, and one query to each connected peer. No wait exceeds a second, except for the bucket list
 //! where a report needs it.
 
-use std::rc::Rc;
-
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
 use basalt_services::sites::calls;
-use basalt_wire::admin::paths::{
-    PREFIX, PREFIX_OF_MASTER_KEYS, VERSION, VERSION_OF_MASTER_KEYS, operation,
-};
-use futures_util::future::{LocalBoxFuture, join};
-use serde_json::json;
+use basalt_wire::admin::paths::{KMS_PATH_PREFIX, PREFIX, VERSION, VERSION_OF_MASTER_KEYS};
 
-use crate::calls::streams::Sight;
-use crate::calls::unsupported::Unset;
+use crate::calls::streams::StreamKind;
+use crate::calls::unsupported::UnsupportedCall;
 use crate::calls::{buckets, iam, kms, providers, settings, targets, tiers};
-use crate::status::Question;
+use crate::status::StatusQuery;
 
 /// What a request asks.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Asked<'a> {
-    Known(Question),
+pub enum AdminRoute<'a> {
+    Known(StatusQuery),
     /// About something that there is none of.
-    OfUnset(Unset),
+    OfUnset(UnsupportedCall),
     /// To look at what happens, for as long as it does.
-    ToLookOn(Sight),
+    ToLookOn(StreamKind),
     /// What the background is at, as often as the query says.
     OfScanning,
     /// For degraded objects: the query says which page.
@@ -60,9 +52,9 @@ pub enum Asked<'a> {
     OtherVersion(&'a str),
 }
 
-impl<'a> Asked<'a> {
+impl<'a> AdminRoute<'a> {
     pub fn of(method: &str, path: &'a str) -> Self {
-        if let Some(below) = path.strip_prefix(PREFIX_OF_MASTER_KEYS) {
+        if let Some(below) = path.strip_prefix(KMS_PATH_PREFIX) {
             let operation = below.strip_prefix(VERSION_OF_MASTER_KEYS).unwrap_or_default();
             let call = kms::Call::of(method, operation);
             return call.map_or(Self::Unknown, Self::OfMasterKeys);
@@ -73,20 +65,20 @@ impl<'a> Asked<'a> {
             return Self::OtherVersion(version);
         }
         match (method, operation) {
-            ("GET", "info") => Self::Known(Question::Info),
-            ("GET", "storageinfo") => Self::Known(Question::StorageInfo),
+            ("GET", "info") => Self::Known(StatusQuery::Info),
+            ("GET", "storageinfo") => Self::Known(StatusQuery::StorageInfo),
             ("POST", "service") => Self::OfService,
-            ("POST", "background-heal/status") => Self::Known(Question::Healing),
+            ("POST", "background-heal/status") => Self::Known(StatusQuery::Healing),
             ("POST", operation) if operation.starts_with("heal/") => Self::OfWalk,
             ("GET", "degraded-objects") => Self::OfDegraded,
-            ("GET", "pools/list") => Self::Known(Question::Pools),
+            ("GET", "pools/list") => Self::Known(StatusQuery::Pools),
             ("GET", "pools/status") => Self::OfPool,
             ("GET", "rebalance/status") => Self::OfRebalance { starts: false },
             ("POST", "rebalance/start") => Self::OfRebalance { starts: true },
-            ("GET", "datausageinfo") => Self::Known(Question::DataUsageInfo),
+            ("GET", "datausageinfo") => Self::Known(StatusQuery::DataUsageInfo),
             ("GET", "accountinfo") => Self::OfAccount,
             ("GET", _) if let Some(bucket) = operation.strip_prefix("scanner/status/") => {
-                Self::Known(Question::ScanningOf(bucket.to_owned()))
+                Self::Known(StatusQuery::ScanningOf(bucket.to_owned()))
             }
             ("GET", "metrics") => Self::OfScanning,
             _ => {
@@ -94,8 +86,8 @@ impl<'a> Asked<'a> {
                 let of_identities = iam::Call::of(method, operation).map(Self::OfIdentities);
                 let of_buckets = buckets::Call::of(method, operation).map(Self::OfBuckets);
                 let of_providers = providers::Call::of(method, operation).map(Self::OfProviders);
-                let of_unset = Unset::of(method, operation).map(Self::OfUnset);
-                let to_look_on = Sight::of(method, operation).map(Self::ToLookOn);
+                let of_unset = UnsupportedCall::of(method, operation).map(Self::OfUnset);
+                let to_look_on = StreamKind::of(method, operation).map(Self::ToLookOn);
                 let of_master_keys = kms::Call::of_older(method, operation).map(Self::OfMasterKeys);
                 let known = of_settings.or(of_identities).or(of_buckets).or(of_providers);
                 let known = known

@@ -17,20 +17,20 @@ pub mod usage_cache;
 use std::rc::Rc;
 
 use basalt_cluster::health::Overview;
-use basalt_cluster::shutdown::{Ending, Outcomes, end_all};
-use basalt_engine::seam::{Aside, Clock, Random, Spawn};
+use basalt_cluster::shutdown::{Outcomes, ShutdownHandle, stop_all_nodes};
+use basalt_engine::seam::Clock;
 use basalt_engine::units::DeploymentId;
 use basalt_iam::policy::action::Action;
 use basalt_store::store::Store;
 use futures_util::future::{LocalBoxFuture, join};
 use serde_json::json;
 
-use crate::freeze::Frost;
+use crate::freeze::FreezeControl;
 use crate::metrics::usage_scanner::Cycles;
-use usage_cache::Census;
+use usage_cache::UsageCache;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Question {
+pub enum StatusQuery {
     /// Nodes, drives, sets and pools.
     Info,
     /// Drives, and how they are used.
@@ -45,7 +45,7 @@ pub enum Question {
     /// How far keys have moved to pools that were added.
     Rebalance,
     /// What drives have of the versions in a bucket.
-    Walk(heal_sequence::Asked),
+    Walk(heal_sequence::HealSequenceRequest),
     /// What the background is at on these `hosts`, or else on all; `is_last` of several answers that clients read.
     Scanning {
         hosts: Vec<String>,
@@ -65,7 +65,7 @@ pub enum Question {
     },
 }
 
-impl Question {
+impl StatusQuery {
     /// The caller needs permission for one of these actions.
     pub fn actions(&self) -> &'static [Action] {
         match self {
@@ -84,33 +84,33 @@ impl Question {
 }
 
 /// JSON.
-pub type Answer = LocalBoxFuture<'static, basalt_store::Result<String>>;
+pub type ReportFuture = LocalBoxFuture<'static, basalt_store::Result<String>>;
 
 /// Fetches the cycle statistics of this node's usage scanner.
-type AskCycles = Rc<dyn Fn() -> LocalBoxFuture<'static, Cycles>>;
+type FetchScanCycles = Rc<dyn Fn() -> LocalBoxFuture<'static, Cycles>>;
 
 /// Builds status reports on one core.
 #[derive(Clone)]
-pub struct Admin {
+pub struct ClusterStatus {
     store: Store,
     overview: Overview,
     deployment: DeploymentId,
     region: Option<String>,
-    ending: Ending,
-    frost: Frost,
-    cycles: AskCycles,
-    census: Census,
+    ending: ShutdownHandle,
+    freeze: FreezeControl,
+    cycles: FetchScanCycles,
+    census: UsageCache,
 }
 
-impl Admin {
+impl ClusterStatus {
     pub fn new(
         store: Store,
         overview: Overview,
         deployment: DeploymentId,
         region: Option<String>,
-        ending: Ending,
-        frost: Frost,
-        cycles: AskCycles,
+        ending: ShutdownHandle,
+        freeze: FreezeControl,
+        cycles: FetchScanCycles,
     ) -> Self {
         Self {
             store,
@@ -118,20 +118,20 @@ impl Admin {
             deployment,
             region,
             ending,
-            frost,
+            freeze,
             cycles,
-            census: Census::default(),
+            census: UsageCache::default(),
         }
     }
 
-    pub async fn answer(self, question: Question) -> basalt_store::Result<String> {
+    pub async fn answer(self, question: StatusQuery) -> basalt_store::Result<String> {
         let places = &*self.overview.places;
         match question {
-            Question::Info => {
+            StatusQuery::Info => {
                 let nodes = self.overview.nodes.ask(places.all_nodes()).await;
                 // The rest is worth knowing when too few drives answer to say what there is.
-                let (used, region) = join(self.store.used_buckets(), self.region()).await;
-                let about = info::About {
+                let (used, region) = join(self.store.buckets_with_usage(), self.region()).await;
+                let about = info::InfoInputs {
                     nodes: &nodes,
                     deployment: self.deployment,
                     region: region.as_deref(),
@@ -139,74 +139,75 @@ impl Admin {
                 };
                 Ok(self.overview.look(|sets| info::message(places, sets, &about)).to_string())
             }
-            Question::StorageInfo => {
+            StatusQuery::StorageInfo => {
                 Ok(self.overview.look(|sets| storage::message(places, sets)).to_string())
             }
-            Question::DataUsageInfo => {
+            StatusQuery::DataUsageInfo => {
                 let known = self.census.take(&self.store).await;
                 Ok(self.overview.look(|sets| usage::message(sets, &known)).to_string())
             }
-            Question::Healing => {
+            StatusQuery::Healing => {
                 let nodes = self.overview.nodes.ask(places.all_nodes()).await;
                 Ok(self.overview.look(|sets| healing::message(places, sets, &nodes)).to_string())
             }
-            Question::Degraded(query) => {
+            StatusQuery::Degraded(query) => {
                 Ok(degraded::page(&self.store, places, query).await?.to_string())
             }
-            Question::Pools => {
+            StatusQuery::Pools => {
                 let now = self.store.runtime().wall();
                 Ok(self.overview.look(|sets| pools::message(places, sets, now)).to_string())
             }
-            Question::Rebalance => {
-                let about = rebalance::About::read(&self.store).await?;
+            StatusQuery::Rebalance => {
+                let about = rebalance::RebalanceInputs::read(&self.store).await?;
                 Ok(self.overview.look(|sets| about.message(places, sets)).to_string())
             }
-            Question::Walk(asked) => {
-                let walks = heal_sequence::Walks { store: &self.store, places };
+            StatusQuery::Walk(asked) => {
+                let walks = heal_sequence::HealSequences { store: &self.store, places };
                 Ok(walks.answer(asked).await?.to_string())
             }
-            Question::Scanning { hosts, is_last } => {
+            StatusQuery::Scanning { hosts, is_last } => {
                 let cycles = (self.cycles)().await;
                 let now = self.store.runtime().wall();
                 let message =
                     |sets: &_| scanner::message(places, (sets, &cycles), &hosts, now, is_last);
                 Ok(self.overview.look(message).to_string())
             }
-            Question::ScanningOf(bucket) => {
+            StatusQuery::ScanningOf(bucket) => {
                 self.store.bucket(&bucket).await?;
                 let now = self.store.runtime().wall();
                 Ok(self.overview.look(|sets| scanner::of_bucket(places, sets, now)).to_string())
             }
-            Question::Service { restarts, is_dry } => {
+            StatusQuery::Service { restarts, is_dry } => {
                 Ok(self.end(restarts, is_dry).await.to_string())
             }
-            Question::Freeze { is_frozen, is_dry } => {
+            StatusQuery::Freeze { is_frozen, is_dry } => {
                 Ok(self.freeze(is_frozen, is_dry).await.to_string())
             }
         }
     }
 }
 
-impl Admin {
+impl ClusterStatus {
     /// That of the environment, or else the one that is set.
     async fn region(&self) -> Option<String> {
         if self.region.is_some() {
             return self.region.clone();
         }
-        let stored = basalt_iam::identity::stored_settings::kept(&self.store).await.ok()?;
+        let stored =
+            basalt_iam::identity::stored_settings::load_stored_settings(&self.store).await.ok()?;
         stored.get("site", "region").or(stored.get("region", "name")).map(str::to_owned)
     }
 
     async fn end(&self, restarts: bool, is_dry: bool) -> serde_json::Value {
         let Overview { nodes, places, .. } = &self.overview;
-        let outcomes = end_all((nodes, places), (restarts, is_dry), &self.ending).await;
+        let outcomes = stop_all_nodes((nodes, places), (restarts, is_dry), &self.ending).await;
         self.told(if restarts { "restart" } else { "stop" }, is_dry, outcomes)
     }
 
     async fn freeze(&self, is_frozen: bool, is_dry: bool) -> serde_json::Value {
         let outcomes = match is_dry {
             true => Vec::new(),
-            false => self.frost.clone().set_all(is_frozen).await,
+            false => self.freeze.clone().set_all(is_frozen).await,
         };
         self.told(if is_frozen { "freeze" } else { "unfreeze" }, is_dry, outcomes)
     }
@@ -225,4 +226,4 @@ impl Admin {
 }
 
 /// Answers the admin calls that need the state of the node.
-pub type NodeQueries = Rc<dyn Fn(Question) -> Answer>;
+pub type NodeQueries = Rc<dyn Fn(StatusQuery) -> ReportFuture>;

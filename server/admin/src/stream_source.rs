@@ -2,37 +2,41 @@
 
 use std::rc::Rc;
 
-use basalt_cluster::layout::Places;
+use basalt_cluster::layout::DeploymentInventory;
 use basalt_cluster::peers::nodes::Nodes;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::DeploymentId;
-use basalt_net::wire::message::{Told, Topic};
+use basalt_net::wire::message::{StreamBatch, Topic};
 use basalt_notify::logging;
 use futures_util::future::join_all;
 
-use crate::metrics::gather::{Gathering, Question};
+use crate::metrics::gather::{CoreCollector, CoreQuery};
 
 /// What a node tells at once. More than that is what happened too long ago.
 const BYTES_MAX: usize = 4 << 20;
 
 #[derive(Clone)]
-pub struct Witness {
-    gathering: Gathering,
+pub struct ActivityFeed {
+    gathering: CoreCollector,
     deployment: DeploymentId,
-    places: Rc<Places>,
+    places: Rc<DeploymentInventory>,
 }
 
-impl Witness {
-    pub fn new(gathering: Gathering, deployment: DeploymentId, places: Rc<Places>) -> Self {
+impl ActivityFeed {
+    pub fn new(
+        gathering: CoreCollector,
+        deployment: DeploymentId,
+        places: Rc<DeploymentInventory>,
+    ) -> Self {
         Self { gathering, deployment, places }
     }
 
     /// This node's entries for `topic` after `after`.
-    pub async fn tell(self, topic: Topic, after: u64) -> Told {
+    pub async fn tell(self, topic: Topic, after: u64) -> StreamBatch {
         let until = self.gathering.runtime().now();
         let of_cores = async |question| match self.gathering.lines(question).await {
-            Some(lines) => Told { until: until.0, lines },
-            None => Told { until: after, lines: String::new() },
+            Some(lines) => StreamBatch { until: until.0, lines },
+            None => StreamBatch { until: after, lines: String::new() },
         };
         let mut told = match topic {
             Topic::Log => {
@@ -40,10 +44,10 @@ impl Witness {
                 logging::since(after, self.deployment, node)
             }
             Topic::Traces(wanted) => {
-                of_cores(Question::Traces { wanted, after: Moment(after), until }).await
+                of_cores(CoreQuery::Traces { wanted, after: Moment(after), until }).await
             }
             Topic::Events(awaited) => {
-                of_cores(Question::Events { awaited, after: Moment(after), until }).await
+                of_cores(CoreQuery::Events { awaited, after: Moment(after), until }).await
             }
         };
         if let Some(excess) = told.lines.len().checked_sub(BYTES_MAX) {
@@ -55,7 +59,7 @@ impl Witness {
 
     /// Every node's entries after its position in `seen`. A node that does not respond delivers
     /// them in the next call.
-    pub async fn ask_all(self, nodes: Nodes, topic: Topic, seen: Vec<u64>) -> Vec<Told> {
+    pub async fn ask_all(self, nodes: Nodes, topic: Topic, seen: Vec<u64>) -> Vec<StreamBatch> {
         let asked = self.places.all_nodes().enumerate().map(|(index, node)| {
             let (witness, nodes) = (self.clone(), nodes.clone());
             let after = seen.get(index).copied().unwrap_or_default();
@@ -64,7 +68,7 @@ impl Witness {
                     return witness.tell(topic, after).await;
                 }
                 let told = nodes.told_by(node, topic, after).await;
-                told.unwrap_or_else(|| Told { until: after, lines: String::new() })
+                told.unwrap_or_else(|| StreamBatch { until: after, lines: String::new() })
             }
         });
         join_all(asked).await

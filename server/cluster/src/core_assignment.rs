@@ -18,7 +18,7 @@ const SPARING_CORES_MIN: usize = 16;
 const CORES_OF_SPARED: usize = 4;
 
 /// Assigns the drives of node `this` to its `cores`. `sets` has the node of each drive position.
-pub fn deal(sets: &[Vec<NodeIndex>], this: NodeIndex, cores: usize) -> Owners {
+pub fn assign_owners(sets: &[Vec<NodeIndex>], this: NodeIndex, cores: usize) -> Owners {
     let here = |seats: &Vec<NodeIndex>| seats.iter().filter(|node| **node == this).count();
     let all_here = sets.iter().map(here).sum::<usize>().max(1);
     let (mut owners, mut first) = (Owners::new(), 0);
@@ -42,7 +42,7 @@ pub fn deal(sets: &[Vec<NodeIndex>], this: NodeIndex, cores: usize) -> Owners {
 }
 
 /// The cores that take no connections.
-pub fn spared(owners: &Owners, cores: usize) -> Vec<CoreId> {
+pub fn drive_only_cores(owners: &Owners, cores: usize) -> Vec<CoreId> {
     let owners: BTreeSet<CoreId> = owners.iter().flat_map(|set| cores_among(set)).collect();
     let are_enough = cores >= SPARING_CORES_MIN.max(owners.len() * CORES_OF_SPARED);
     owners.into_iter().filter(|_| are_enough).collect()
@@ -61,7 +61,7 @@ mod tests {
             Owner::Core(core) => format!("{:x}", core.0),
             Owner::Node(_) => ".".to_owned(),
         };
-        let dealt: Vec<String> = deal(&sets, NodeIndex(0), cores)
+        let dealt: Vec<String> = assign_owners(&sets, NodeIndex(0), cores)
             .iter()
             .map(|set| set.iter().map(shown).collect())
             .collect();
@@ -86,8 +86,8 @@ mod tests {
     #[test]
     fn owners_are_spared_where_three_times_as_many_cores_are_left() {
         for (cores, drives, count) in [(8, 1, 0), (16, 2, 4), (47, 6, 0), (48, 6, 12)] {
-            let owners = deal(&vec![vec![NodeIndex(0); drives]; 2], NodeIndex(0), cores);
-            assert_eq!(spared(&owners, cores), Vec::from_iter((0..count).map(CoreId)));
+            let owners = assign_owners(&vec![vec![NodeIndex(0); drives]; 2], NodeIndex(0), cores);
+            assert_eq!(drive_only_cores(&owners, cores), Vec::from_iter((0..count).map(CoreId)));
         }
     }
 

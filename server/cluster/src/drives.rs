@@ -6,7 +6,7 @@
 //!
 //! A layout error (a duplicate directory, a drive used by another process) fails every start. A
 //! fault of one drive fails only a first start: later, the node decides whether the other drives
-//! suffice, and rechecks each drive with [`look`] while it runs.
+//! suffice, and rechecks each drive with [`current_state`] while it runs.
 
 mod contents;
 pub mod device;
@@ -24,12 +24,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use basalt_config::environment::Environment;
-use basalt_config::error::Refusal;
+use basalt_config::error::CommandError;
 use basalt_engine::runtime::files::{capacity_bytes, further_files};
 use basalt_engine::units::{BLOCK_BYTES, BlockCount};
 use rustix::fs::Access;
 
-use contents::{Contents, handing_over};
+use contents::{Contents, permission_remedy};
 use device::Device;
 
 pub use label::Label;
@@ -37,7 +37,7 @@ pub use label::Label;
 /// The first data file of a drive, in its directory.
 pub const DATA_FILE: &str = "basalt.data";
 /// The marker file in an empty directory that declares its previous drive permanently lost.
-pub const GIVEN_UP_FILE: &str = "basalt.replace";
+pub const REPLACE_MARKER_FILE: &str = "basalt.replace";
 /// The least that `BASALT_FILE_SIZE_MAX` may say.
 const FILE_BYTES_MIN: u64 = 16 << 20;
 
@@ -84,14 +84,14 @@ pub struct Drive {
     pub file_max: Option<BlockCount>,
     /// Its directory was missing, and made by this start.
     pub made: bool,
-    pub terms: Terms,
+    pub terms: DriveRequirements,
     /// Of the drive that belongs here, once the node knows its deployment.
     pub label: Option<Label>,
 }
 
 /// The requirements on a drive directory, fixed while the node runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Terms {
+pub struct DriveRequirements {
     /// The operator accepts file systems that are not fit for data.
     pub allow_buffered: bool,
     /// A blank directory on the root file system may become a drive. Where drives have file systems
@@ -101,11 +101,11 @@ pub struct Terms {
 }
 
 /// The operator's limit for each data file.
-pub fn file_max(environment: &Environment) -> Result<Option<BlockCount>, Refusal> {
+pub fn file_max(environment: &Environment) -> Result<Option<BlockCount>, CommandError> {
     let Some(variable) = environment.get("FILE_SIZE_MAX") else { return Ok(None) };
     match basalt_config::memory::parse(variable.value).filter(|bytes| *bytes >= FILE_BYTES_MIN) {
         Some(bytes) => Ok(Some(BlockCount(bytes / BLOCK_BYTES as u64))),
-        None => Err(Refusal::usage(
+        None => Err(CommandError::usage(
             format!("{}={} is not valid", variable.name, variable.value),
             "it is not a size of 16MiB or more",
             "write it as 4TiB, or leave it out to use the limit of the file system",
@@ -114,14 +114,14 @@ pub fn file_max(environment: &Environment) -> Result<Option<BlockCount>, Refusal
 }
 
 /// Removes a directory that this start created.
-pub fn unmake(path: &Path) -> io::Result<()> {
+pub fn remove_created_directory(path: &Path) -> io::Result<()> {
     fs::remove_dir(path)
 }
 
 /// The current state of a drive location. Creates nothing.
-pub fn look(path: &Path, terms: Terms) -> State {
+pub fn current_state(path: &Path, terms: DriveRequirements) -> State {
     let state = || {
-        if device::is_meant(path) {
+        if device::is_device_path(path) {
             return Device::open(path)?.contents();
         }
         let directory = Directory::open(path)?;
@@ -143,7 +143,7 @@ impl Drive {
     }
 
     fn new(path: &Path, state: State, device: u64, allow_buffered: bool) -> Self {
-        let terms = Terms { allow_buffered, may_be_on_root: true };
+        let terms = DriveRequirements { allow_buffered, may_be_on_root: true };
         let path = path.to_path_buf();
         Self {
             path,
@@ -178,9 +178,9 @@ pub struct Examination {
 /// Examines the drives of this node. Missing directories are made, but only where no drive is ours
 /// yet: later a directory that is missing is a drive that is missing, and an empty one in its place
 /// would be taken for its replacement.
-pub fn examine(paths: &[PathBuf], allow_buffered: bool) -> Result<Examination, Refusal> {
+pub fn examine(paths: &[PathBuf], allow_buffered: bool) -> Result<Examination, CommandError> {
     let first_start = is_first_start(paths);
-    let open = |path: &Path| match device::is_meant(path) {
+    let open = |path: &Path| match device::is_device_path(path) {
         true => Device::open(path).map(Place::Device),
         false if first_start => Directory::open_or_make(path).map(Place::Directory),
         false => Directory::open(path).map(Place::Directory),
@@ -189,7 +189,7 @@ pub fn examine(paths: &[PathBuf], allow_buffered: bool) -> Result<Examination, R
     let opened: Vec<_> = paths.iter().map(|path| open(path)).collect();
     check_distinct(paths, &opened)?;
     let root_device = root_device();
-    let terms = Terms { allow_buffered, may_be_on_root: true };
+    let terms = DriveRequirements { allow_buffered, may_be_on_root: true };
 
     let mut drives = Vec::new();
     let mut locks = Vec::new();
@@ -233,7 +233,7 @@ pub fn is_first_start(paths: &[PathBuf]) -> bool {
 }
 
 fn holds_drive(path: &Path) -> bool {
-    match device::is_meant(path) {
+    match device::is_device_path(path) {
         true => Device::open(path).and_then(|device| device.contents()) == Ok(State::Ours),
         false => path.join(DATA_FILE).exists(),
     }
@@ -241,7 +241,7 @@ fn holds_drive(path: &Path) -> bool {
 
 /// The data file or block device of the drive at `path`.
 pub fn storage_of(path: &Path) -> PathBuf {
-    if device::is_meant(path) { path.to_owned() } else { path.join(DATA_FILE) }
+    if device::is_device_path(path) { path.to_owned() } else { path.join(DATA_FILE) }
 }
 
 enum Place {
@@ -284,22 +284,22 @@ impl Directory {
     }
 
     /// Refuses a file system that is not fit for data, or returns a warning about it.
-    fn file_system(&self, terms: Terms) -> Result<Option<String>, Fault> {
+    fn file_system(&self, terms: DriveRequirements) -> Result<Option<String>, Fault> {
         let path = self.path.display();
         let magic = rustix::fs::fstatfs(&self.file)
             .map_err(|error| unreadable(&self.path, &error.into()))?
             .f_type;
         // The field is signed on some platforms; a magic number has 32 bits.
-        match Fitness::of(magic as u32) {
-            Fitness::Proven => Ok(None),
-            Fitness::Unproven => Ok(Some(format!(
+        match FileSystemSupport::of(magic as u32) {
+            FileSystemSupport::Proven => Ok(None),
+            FileSystemSupport::Unproven => Ok(Some(format!(
                 "{path}: releases are tested on XFS and ext4, not on file system type {magic:#x}"
             ))),
-            Fitness::Unfit(name) if terms.allow_buffered => Ok(Some(format!(
+            FileSystemSupport::Unfit(name) if terms.allow_buffered => Ok(Some(format!(
                 "--allow-buffered: {path} is on {name} and may lose acknowledged data; for a trial \
                  only"
             ))),
-            Fitness::Unfit(name) => Err(Fault::new(
+            FileSystemSupport::Unfit(name) => Err(Fault::new(
                 format!(
                     "it is on {name}, which lacks the durability or direct I/O that a drive needs"
                 ),
@@ -310,7 +310,7 @@ impl Directory {
     }
 
     /// False where the file system knows no such lock; the data file is locked as well.
-    fn lock(&self) -> Result<bool, Refusal> {
+    fn lock(&self) -> Result<bool, CommandError> {
         match self.file.try_lock() {
             Ok(()) => Ok(true),
             Err(fs::TryLockError::Error(_)) => Ok(false),
@@ -327,12 +327,12 @@ impl Directory {
 }
 
 /// Refuses unless this is a drive that no process has open. For tools that read stopped drives.
-pub fn check_stopped(path: &Path) -> Result<(), Refusal> {
+pub fn check_stopped(path: &Path) -> Result<(), CommandError> {
     let refused = |fault: Fault| {
         let what = format!("{} cannot be read as a drive", path.display());
-        Refusal::machine(what, fault.cause, fault.remedy)
+        CommandError::machine(what, fault.cause, fault.remedy)
     };
-    if device::is_meant(path) {
+    if device::is_device_path(path) {
         let device = Device::open(path).map_err(refused)?;
         return match device.contents().map_err(refused)? {
             State::Ours => device.claim().map(drop).map_err(refused),
@@ -352,12 +352,12 @@ pub fn check_stopped(path: &Path) -> Result<(), Refusal> {
 }
 
 /// Refuses unless a new drive may be put into the directory, or on the device.
-pub fn check_vacant(path: &Path) -> Result<(), Refusal> {
+pub fn check_vacant(path: &Path) -> Result<(), CommandError> {
     let refused = |fault: Fault| {
         let what = format!("{} cannot be used for a replacement drive", path.display());
-        Refusal::machine(what, fault.cause, fault.remedy)
+        CommandError::machine(what, fault.cause, fault.remedy)
     };
-    let state = match device::is_meant(path) {
+    let state = match device::is_device_path(path) {
         true => Device::open(path).and_then(|device| device.contents()),
         false => Directory::open(path).and_then(|_| Contents::of(path)?.state()),
     };
@@ -371,8 +371,8 @@ pub fn check_vacant(path: &Path) -> Result<(), Refusal> {
     }
 }
 
-fn in_use(path: &Path, who: &str) -> Refusal {
-    Refusal::machine(
+fn in_use(path: &Path, who: &str) -> CommandError {
+    CommandError::machine(
         format!("drive {} is in use", path.display()),
         format!("{who} has it open"),
         "stop that process, or name other directories",
@@ -385,7 +385,7 @@ fn unreadable(path: &Path, error: &io::Error) -> Fault {
             "mount the drive or put the directory back; an empty directory in its place is \
              healed from the other drives"
         }
-        ErrorKind::PermissionDenied => &handing_over(path),
+        ErrorKind::PermissionDenied => &permission_remedy(path),
         _ => "check the drive and its file system; see dmesg for device errors",
     };
     Fault::new(format!("the directory cannot be read: {error}"), remedy)
@@ -423,14 +423,14 @@ fn make_durably(path: &Path) -> io::Result<()> {
 
 /// How suitable a file system type is for a drive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Fitness {
+enum FileSystemSupport {
     Proven,
     Unproven,
     /// Loses data on power loss, or has no direct I/O.
     Unfit(&'static str),
 }
 
-impl Fitness {
+impl FileSystemSupport {
     /// By the magic number of statfs(2).
     fn of(magic: u32) -> Self {
         match magic {
@@ -460,7 +460,7 @@ fn lock_holder(locks: &str, device: u64, inode: u64) -> Option<u32> {
     })
 }
 
-fn check_distinct(paths: &[PathBuf], opened: &[Result<Place, Fault>]) -> Result<(), Refusal> {
+fn check_distinct(paths: &[PathBuf], opened: &[Result<Place, Fault>]) -> Result<(), CommandError> {
     let mut seen = BTreeMap::new();
     for (path, place) in paths.iter().zip(opened) {
         let (kind, which) = match place {
@@ -469,7 +469,7 @@ fn check_distinct(paths: &[PathBuf], opened: &[Result<Place, Fault>]) -> Result<
             Err(_) => continue,
         };
         if let Some(other) = seen.insert(which, path) {
-            return Err(Refusal::machine(
+            return Err(CommandError::machine(
                 format!("{} and {} are the same {kind}", other.display(), path.display()),
                 format!(
                     "a link or a mount makes one {kind} appear twice; a single failure would \
@@ -507,7 +507,7 @@ fn set_terms(drives: &mut [Drive], root_device: u64) {
 }
 
 /// Where no drive is ours yet, every drive must be fit: a deployment is formed with all of them.
-fn check_first_start(drives: &[Drive]) -> Result<(), Refusal> {
+fn check_first_start(drives: &[Drive]) -> Result<(), CommandError> {
     if drives.iter().any(|drive| drive.state == State::Ours) {
         return Ok(());
     }
@@ -520,7 +520,7 @@ fn check_first_start(drives: &[Drive]) -> Result<(), Refusal> {
         0 => format!("{} cannot be a drive", drive.path.display()),
         more => format!("{} and {more} more cannot be drives", drive.path.display()),
     };
-    Err(Refusal::machine(what, fault.cause.clone(), fault.remedy.clone()))
+    Err(CommandError::machine(what, fault.cause.clone(), fault.remedy.clone()))
 }
 
 fn share_space(drives: &mut [Drive]) {
@@ -530,7 +530,7 @@ fn share_space(drives: &mut [Drive]) {
     }
     for drive in drives.iter_mut().filter(|drive| drive.is_usable()) {
         drive.sharing = sharing[&drive.device];
-        if device::is_meant(&drive.path) {
+        if device::is_device_path(&drive.path) {
             continue;
         }
         let first = drive.path.join(DATA_FILE);

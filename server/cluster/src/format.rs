@@ -32,9 +32,9 @@ use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{DeploymentId, DriveId, DriveIndex, Epoch, SetIndex};
 use basalt_net::node::NodeIndex;
 use basalt_net::quorum::Quorums;
-use basalt_net::wire::message::Standing;
+use basalt_net::wire::message::PositionState;
 
-pub use error::{Occasion, Refusal, Waiting};
+pub use error::{BootstrapWait, FormatReason, LayoutMismatch};
 
 /// The identity in a formatted drive's superblock.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -64,7 +64,7 @@ impl Identity {
 
 /// The contents of a drive location.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Found {
+pub enum LocationContents {
     Blank,
     Ours(Identity),
     /// Not usable now, and why: not there, foreign, unreadable.
@@ -74,29 +74,29 @@ pub enum Found {
 }
 
 /// For other nodes.
-impl From<Found> for Standing {
-    fn from(found: Found) -> Self {
+impl From<LocationContents> for PositionState {
+    fn from(found: LocationContents) -> Self {
         match found {
-            Found::Blank => Self::Blank,
-            Found::Ours(identity) => {
+            LocationContents::Blank => Self::Blank,
+            LocationContents::Ours(identity) => {
                 let Identity { drive, deployment, set, position, sets, forming, map } = identity;
                 Self::Drive { drive, deployment, set, position, sets, forming, map }
             }
-            Found::Unusable(reason) => Self::Unusable(reason),
-            Found::Unreached => unreachable!("every node knows its own seats"),
+            LocationContents::Unusable(reason) => Self::Unusable(reason),
+            LocationContents::Unreached => unreachable!("every node knows its own seats"),
         }
     }
 }
 
 /// What another node tells of one of its seats.
-impl From<Standing> for Found {
-    fn from(standing: Standing) -> Self {
+impl From<PositionState> for LocationContents {
+    fn from(standing: PositionState) -> Self {
         match standing {
-            Standing::Blank => Self::Blank,
-            Standing::Drive { drive, deployment, set, position, sets, forming, map } => {
+            PositionState::Blank => Self::Blank,
+            PositionState::Drive { drive, deployment, set, position, sets, forming, map } => {
                 Self::Ours(Identity { drive, deployment, set, position, sets, forming, map })
             }
-            Standing::Unusable(reason) => Self::Unusable(reason),
+            PositionState::Unusable(reason) => Self::Unusable(reason),
         }
     }
 }
@@ -138,7 +138,7 @@ impl Plan {
 }
 
 /// The node that coordinates formatting: the first on the command line.
-pub const FOUNDER: NodeIndex = NodeIndex(0);
+pub const BOOTSTRAP_COORDINATOR: NodeIndex = NodeIndex(0);
 
 /// What a node does next at its start.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -149,13 +149,17 @@ pub enum Decision {
     /// ask again.
     Form(Plan),
     /// Ask again in a while.
-    Wait(Waiting),
+    Wait(BootstrapWait),
 }
 
 /// Decides the start of a node that has all drives. `random` draws ids.
-pub fn plan(found: &[Vec<Found>], random: impl FnMut() -> u128) -> Result<Plan, Refusal> {
-    let nodes: Vec<Vec<NodeIndex>> = found.iter().map(|set| vec![FOUNDER; set.len()]).collect();
-    match decide(found, &nodes, FOUNDER, random)? {
+pub fn plan(
+    found: &[Vec<LocationContents>],
+    random: impl FnMut() -> u128,
+) -> Result<Plan, LayoutMismatch> {
+    let nodes: Vec<Vec<NodeIndex>> =
+        found.iter().map(|set| vec![BOOTSTRAP_COORDINATOR; set.len()]).collect();
+    match decide(found, &nodes, BOOTSTRAP_COORDINATOR, random)? {
         Decision::Start(plan) | Decision::Form(plan) => Ok(plan),
         Decision::Wait(waiting) => unreachable!("there is nobody to wait for: {waiting}"),
     }
@@ -164,11 +168,11 @@ pub fn plan(found: &[Vec<Found>], random: impl FnMut() -> u128) -> Result<Plan, 
 /// Decides the next step of node `here`. `found` and `nodes` are indexed by set, then by position.
 /// `random` generates ids.
 pub fn decide(
-    found: &[Vec<Found>],
+    found: &[Vec<LocationContents>],
     nodes: &[Vec<NodeIndex>],
     here: NodeIndex,
     mut random: impl FnMut() -> u128,
-) -> Result<Decision, Refusal> {
+) -> Result<Decision, LayoutMismatch> {
     if !identities(found).any(|(_, _, identity)| identity.is_of_formed_set()) {
         return form(found, nodes, here, None, &mut random);
     }
@@ -190,7 +194,7 @@ pub fn decide(
     for (set, position, identity) in identities(found) {
         let (seat, found) = ((set, position), (identity.set, identity.position));
         if identity.deployment == deployment && identity.is_of_formed_set() && seat != found {
-            return Err(Refusal::OtherSeat { seat, found });
+            return Err(LayoutMismatch::OtherSeat { seat, found });
         }
     }
     for (set, steps) in (0..).map(SetIndex).zip(&plan.steps) {
@@ -202,8 +206,10 @@ pub fn decide(
         let at = usize::from(set.0);
         let silent = unreached(found[at].iter().zip(&nodes[at]));
         return match silent.is_empty() {
-            false => Ok(Decision::Wait(Waiting::Identities { set, shown, needed, nodes: silent })),
-            true => Err(Refusal::TooFewToAdd { set, shown, needed }),
+            false => {
+                Ok(Decision::Wait(BootstrapWait::Identities { set, shown, needed, nodes: silent }))
+            }
+            true => Err(LayoutMismatch::TooFewToAdd { set, shown, needed }),
         };
     }
     form(found, nodes, here, Some(plan), &mut random)
@@ -212,49 +218,55 @@ pub fn decide(
 /// Forms the sets behind those of `formed`, or all of a new deployment, once each of their drives is there
 /// and holds nothing.
 fn form(
-    found: &[Vec<Found>],
+    found: &[Vec<LocationContents>],
     nodes: &[Vec<NodeIndex>],
     here: NodeIndex,
     formed: Option<Plan>,
     random: &mut impl FnMut() -> u128,
-) -> Result<Decision, Refusal> {
+) -> Result<Decision, LayoutMismatch> {
     let first = formed.as_ref().map_or(0, |plan| plan.maps.len());
-    let occasion = if formed.is_some() { Occasion::NewPool } else { Occasion::FirstStart };
+    let occasion = if formed.is_some() { FormatReason::NewPool } else { FormatReason::FirstStart };
     let seats = found[first..].iter().flatten().zip(nodes[first..].iter().flatten());
     let silent = unreached(seats);
     for (set, position, place) in places(found).filter(|(set, _, _)| usize::from(set.0) >= first) {
         let reason = match place {
-            Found::Unusable(reason) => reason.clone(),
-            Found::Ours(identity) if identity.is_of_formed_set() => format!(
+            LocationContents::Unusable(reason) => reason.clone(),
+            LocationContents::Ours(identity) if identity.is_of_formed_set() => format!(
                 "it contains a drive of deployment {}, set {}, position {}",
                 identity.deployment,
                 u32::from(identity.set.0) + 1,
                 identity.position.0
             ),
-            Found::Blank | Found::Ours(_) | Found::Unreached => continue,
+            LocationContents::Blank | LocationContents::Ours(_) | LocationContents::Unreached => {
+                continue;
+            }
         };
         let node = nodes[usize::from(set.0)][usize::from(position.0)];
         return match node == here {
             // Who has not answered yet may have formed drives, and then these are not to be formed.
             true if !silent.is_empty() => break,
-            true => Err(Refusal::NotAllBlank { occasion, set, position, reason }),
-            false => Ok(Decision::Wait(Waiting::Drive { occasion, set, position, node, reason })),
+            true => Err(LayoutMismatch::NotAllBlank { occasion, set, position, reason }),
+            false => {
+                Ok(Decision::Wait(BootstrapWait::Drive { occasion, set, position, node, reason }))
+            }
         };
     }
     match silent.is_empty() {
-        false => Ok(Decision::Wait(Waiting::Nodes { occasion, nodes: silent })),
-        true if here != FOUNDER => Ok(Decision::Wait(Waiting::Founder(occasion))),
+        false => Ok(Decision::Wait(BootstrapWait::Nodes { occasion, nodes: silent })),
+        true if here != BOOTSTRAP_COORDINATOR => {
+            Ok(Decision::Wait(BootstrapWait::Founder(occasion)))
+        }
         true => Ok(Decision::Form(with_new_sets(formed, &found[first..], random))),
     }
 }
 
 /// A set of which less than R drives have shown themselves, while others still may. With R, the newest
 /// map among them is at least as new as any under which something was decided on those.
-fn too_few(found: &[Vec<Found>], nodes: &[Vec<NodeIndex>]) -> Option<Waiting> {
+fn too_few(found: &[Vec<LocationContents>], nodes: &[Vec<NodeIndex>]) -> Option<BootstrapWait> {
     for ((drives, nodes), set) in found.iter().zip(nodes).zip(0u16..) {
         let set = SetIndex(set);
-        let at_its_seat = |(drive, position): &(&Found, u8)| match drive {
-            Found::Ours(identity) => {
+        let at_its_seat = |(drive, position): &(&LocationContents, u8)| match drive {
+            LocationContents::Ours(identity) => {
                 (identity.set, identity.position) == (set, DriveIndex(*position))
                     && is_member(identity, newest_map(found, set, identity.deployment))
             }
@@ -264,14 +276,18 @@ fn too_few(found: &[Vec<Found>], nodes: &[Vec<NodeIndex>]) -> Option<Waiting> {
         let needed = Quorums::of(drives.len()).read;
         let silent = unreached(drives.iter().zip(nodes));
         if shown < needed && !silent.is_empty() {
-            return Some(Waiting::Identities { set, shown, needed, nodes: silent });
+            return Some(BootstrapWait::Identities { set, shown, needed, nodes: silent });
         }
     }
     None
 }
 
 /// The newest map of a set that any of its drives shows.
-fn newest_map(found: &[Vec<Found>], set: SetIndex, deployment: DeploymentId) -> Option<&SetMap> {
+fn newest_map(
+    found: &[Vec<LocationContents>],
+    set: SetIndex,
+    deployment: DeploymentId,
+) -> Option<&SetMap> {
     identities(found)
         .filter(|(_, _, identity)| identity.set == set && identity.deployment == deployment)
         .map(|(_, _, identity)| &identity.map)
@@ -284,19 +300,28 @@ fn is_member(identity: &Identity, map: Option<&SetMap>) -> bool {
     member.is_some_and(|member| member.drive == identity.drive)
 }
 
-fn unreached<'a>(seats: impl Iterator<Item = (&'a Found, &'a NodeIndex)>) -> Vec<NodeIndex> {
-    let silent = seats.filter(|(found, _)| **found == Found::Unreached).map(|(_, node)| *node);
+fn unreached<'a>(
+    seats: impl Iterator<Item = (&'a LocationContents, &'a NodeIndex)>,
+) -> Vec<NodeIndex> {
+    let silent =
+        seats.filter(|(found, _)| **found == LocationContents::Unreached).map(|(_, node)| *node);
     BTreeSet::from_iter(silent).into_iter().collect()
 }
 
-fn identities(found: &[Vec<Found>]) -> impl Iterator<Item = (SetIndex, DriveIndex, &Identity)> {
+fn identities(
+    found: &[Vec<LocationContents>],
+) -> impl Iterator<Item = (SetIndex, DriveIndex, &Identity)> {
     places(found).filter_map(|(set, position, found)| match found {
-        Found::Ours(identity) => Some((set, position, identity)),
-        Found::Blank | Found::Unusable(_) | Found::Unreached => None,
+        LocationContents::Ours(identity) => Some((set, position, identity)),
+        LocationContents::Blank | LocationContents::Unusable(_) | LocationContents::Unreached => {
+            None
+        }
     })
 }
 
-fn places(found: &[Vec<Found>]) -> impl Iterator<Item = (SetIndex, DriveIndex, &Found)> {
+fn places(
+    found: &[Vec<LocationContents>],
+) -> impl Iterator<Item = (SetIndex, DriveIndex, &LocationContents)> {
     found.iter().zip(0u16..).flat_map(|(drives, set)| {
         drives
             .iter()
@@ -308,10 +333,10 @@ fn places(found: &[Vec<Found>]) -> impl Iterator<Item = (SetIndex, DriveIndex, &
 /// Adds a set for each of `new` to what is `formed`, or founds a deployment of them.
 fn with_new_sets(
     formed: Option<Plan>,
-    new: &[Vec<Found>],
+    new: &[Vec<LocationContents>],
     random: &mut impl FnMut() -> u128,
 ) -> Plan {
-    let set = |drives: &Vec<Found>| drives.iter().map(|_| DriveId(random())).collect();
+    let set = |drives: &Vec<LocationContents>| drives.iter().map(|_| DriveId(random())).collect();
     let sets: Vec<Vec<DriveId>> = new.iter().map(set).collect();
     let mut plan = formed.unwrap_or_else(|| Plan {
         deployment: DeploymentId(random()),
@@ -336,7 +361,7 @@ fn count(sets: usize) -> u16 {
 }
 
 /// The most that formed drives of these deployments know. A drive proves its own set and those before it.
-fn told_sets(found: &[Vec<Found>], of: impl Fn(DeploymentId) -> bool) -> SetCount {
+fn told_sets(found: &[Vec<LocationContents>], of: impl Fn(DeploymentId) -> bool) -> SetCount {
     let mut told = SetCount::default();
     for (_, _, identity) in identities(found) {
         if identity.is_of_formed_set() && of(identity.deployment) {
@@ -349,10 +374,13 @@ fn told_sets(found: &[Vec<Found>], of: impl Fn(DeploymentId) -> bool) -> SetCoun
 }
 
 /// How many sets the deployment has, if the command line can be that of its drives.
-fn count_sets(found: &[Vec<Found>], deployment: DeploymentId) -> Result<SetCount, Refusal> {
+fn count_sets(
+    found: &[Vec<LocationContents>],
+    deployment: DeploymentId,
+) -> Result<SetCount, LayoutMismatch> {
     let told = told_sets(found, |of| of == deployment);
     if usize::from(told.formed) > found.len() {
-        return Err(Refusal::FewerSets { formed: told.formed, given: found.len() });
+        return Err(LayoutMismatch::FewerSets { formed: told.formed, given: found.len() });
     }
     let own = || identities(found).filter(|(_, _, identity)| identity.deployment == deployment);
     for (drives, set) in found.iter().zip((0..).map(SetIndex)) {
@@ -360,7 +388,7 @@ fn count_sets(found: &[Vec<Found>], deployment: DeploymentId) -> Result<SetCount
         let here = || formed().filter(|(seat, _, _)| *seat == set).map(|(_, _, of)| of.set);
         let most = |other: &SetIndex| 2 * here().filter(|set| set == other).count() > drives.len();
         if let Some(found) = here().find(|other| *other != set && most(other)) {
-            return Err(Refusal::OtherOrder { set, found });
+            return Err(LayoutMismatch::OtherOrder { set, found });
         }
     }
     if told.founded > 0 {
@@ -370,24 +398,24 @@ fn count_sets(found: &[Vec<Found>], deployment: DeploymentId) -> Result<SetCount
     let sets = count(found.len());
     let unknown = (0..sets).map(SetIndex).find(|set| !own().any(|(_, _, of)| of.set == *set));
     match unknown {
-        Some(set) => Err(Refusal::Uncounted { set }),
+        Some(set) => Err(LayoutMismatch::Uncounted { set }),
         None => Ok(SetCount { founded: sets, formed: sets }),
     }
 }
 
 /// How the drives of formed sets are opened.
 fn resume(
-    found: &[Vec<Found>],
+    found: &[Vec<LocationContents>],
     deployment: DeploymentId,
     founded_sets: u16,
-) -> Result<Plan, Refusal> {
+) -> Result<Plan, LayoutMismatch> {
     let mut maps = Vec::new();
     let mut steps = Vec::new();
     for (drives, set) in found.iter().zip(0u16..).map(|(drives, set)| (drives, SetIndex(set))) {
         let map = match newest_map(found, set, deployment) {
             Some(map) if map.drives.len() != drives.len() => {
                 let (formatted, given) = (map.drives.len(), drives.len());
-                return Err(Refusal::OtherSetSize { set, formatted, given });
+                return Err(LayoutMismatch::OtherSetSize { set, formatted, given });
             }
             Some(map) => map.clone(),
             // No drive of this set is here: nothing is known, and nothing may be formatted.
@@ -396,7 +424,7 @@ fn resume(
                 SetMap { epoch: Epoch(0), generation: 0, drives: vec![nobody; drives.len()] }
             }
         };
-        let step = |(position, found): (u8, &Found)| {
+        let step = |(position, found): (u8, &LocationContents)| {
             step((deployment, set, DriveIndex(position)), found, &map)
         };
         steps.push((0u8..).zip(drives).map(step).collect());
@@ -407,7 +435,7 @@ fn resume(
 
 /// The deployment of the formed drives. Where there are several, the one that has most seats of each of its
 /// sets: the others' drives are strays.
-fn deployment(found: &[Vec<Found>]) -> Result<DeploymentId, Refusal> {
+fn deployment(found: &[Vec<LocationContents>]) -> Result<DeploymentId, LayoutMismatch> {
     let formed = identities(found).filter(|(_, _, identity)| identity.is_of_formed_set());
     let all: BTreeSet<DeploymentId> = formed.map(|(_, _, i)| i.deployment).collect();
     let has_most = |deployment: &DeploymentId| {
@@ -424,17 +452,21 @@ fn deployment(found: &[Vec<Found>]) -> Result<DeploymentId, Refusal> {
         (Some(only), None) => Ok(*only),
         (Some(&one), Some(&other)) => {
             let chosen = all.iter().find(|deployment| has_most(deployment));
-            chosen.copied().ok_or(Refusal::SeveralDeployments { one, other })
+            chosen.copied().ok_or(LayoutMismatch::SeveralDeployments { one, other })
         }
         (None, _) => unreachable!("a formed drive was found"),
     }
 }
 
-type Seat = (DeploymentId, SetIndex, DriveIndex);
+type ExpectedIdentity = (DeploymentId, SetIndex, DriveIndex);
 
 /// Describes each drive that [`arrangement`] could not assign to its position: where it is and
 /// where it belongs, using `names`.
-pub fn misplaced(found: &[Vec<Found>], plan: &Plan, names: &[Vec<String>]) -> Vec<String> {
+pub fn misplaced(
+    found: &[Vec<LocationContents>],
+    plan: &Plan,
+    names: &[Vec<String>],
+) -> Vec<String> {
     let name = |set: SetIndex, position: DriveIndex| {
         names.get(usize::from(set.0))?.get(usize::from(position.0))
     };
@@ -446,22 +478,30 @@ pub fn misplaced(found: &[Vec<Found>], plan: &Plan, names: &[Vec<String>]) -> Ve
     told.collect()
 }
 
-fn step((deployment, set, position): Seat, found: &Found, map: &SetMap) -> Step {
+fn step(
+    (deployment, set, position): ExpectedIdentity,
+    found: &LocationContents,
+    map: &SetMap,
+) -> Step {
     match found {
-        Found::Unreached => Step::Leave,
-        Found::Unusable(reason) => Step::Refuse(reason.clone()),
-        Found::Blank if map.epoch == Epoch(0) => Step::Refuse(format!(
+        LocationContents::Unreached => Step::Leave,
+        LocationContents::Unusable(reason) => Step::Refuse(reason.clone()),
+        LocationContents::Blank if map.epoch == Epoch(0) => Step::Refuse(format!(
             "all drives of set {} are missing, so this empty drive cannot be healed and is not \
              formatted. Put the drives of the set back",
             set.0 + 1
         )),
-        Found::Blank => Step::Join,
-        Found::Ours(identity) if identity.deployment != deployment => Step::Refuse(format!(
-            "this drive belongs to deployment {}, but this deployment is {deployment}. Put the \
+        LocationContents::Blank => Step::Join,
+        LocationContents::Ours(identity) if identity.deployment != deployment => {
+            Step::Refuse(format!(
+                "this drive belongs to deployment {}, but this deployment is {deployment}. Put the \
              right drive here, or replace this one with an empty drive to have it healed",
-            identity.deployment
-        )),
-        Found::Ours(identity) if (identity.set, identity.position) != (set, position) => {
+                identity.deployment
+            ))
+        }
+        LocationContents::Ours(identity)
+            if (identity.set, identity.position) != (set, position) =>
+        {
             Step::Refuse(format!(
                 "this drive belongs to set {}, position {}, but its path is for set {}, \
                  position {}. Move it to the node that has its position, or remove it if that \
@@ -472,7 +512,7 @@ fn step((deployment, set, position): Seat, found: &Found, map: &SetMap) -> Step 
                 position.0
             ))
         }
-        Found::Ours(identity) => {
+        LocationContents::Ours(identity) => {
             let member = map.drives[usize::from(position.0)];
             if member.drive == identity.drive { Step::Open(identity.drive) } else { Step::Join }
         }

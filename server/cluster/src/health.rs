@@ -18,19 +18,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use basalt_engine::runtime::post::{Inlet, Outbox, outbox};
+use basalt_engine::runtime::core_queue::{CoreReceiver, Outbox, outbox};
 use basalt_engine::runtime::{CoreId, GlommioRuntime};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::seam::Clock;
 use basalt_store::Store;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, WeakShared, join_all};
 
-use crate::layout::Places;
+use crate::layout::DeploymentInventory;
 use crate::peers::nodes::Nodes;
 use backlog::Backlog;
-use maintenance::Obstacle;
-use progress::Works;
+use maintenance::MaintenanceBlocker;
+use progress::SetProgress;
 use state_log::Redundancy;
 
 pub use state::{DriveState, SetState, State};
@@ -41,20 +40,20 @@ const REFRESH: Duration = Duration::from_secs(1);
 const QUEUE_LOOKS: usize = 4;
 
 /// The state of all erasure sets at the last poll.
-pub type Look = Arc<Vec<SetState>>;
+pub type SetsSnapshot = Arc<Vec<SetState>>;
 
-type Check = WeakShared<LocalBoxFuture<'static, Result<(), Obstacle>>>;
+type Check = WeakShared<LocalBoxFuture<'static, Result<(), MaintenanceBlocker>>>;
 
-pub fn queues(cores: u16) -> (Outbox<Look>, Vec<Inlet<Look>>) {
+pub fn queues(cores: u16) -> (Outbox<SetsSnapshot>, Vec<CoreReceiver<SetsSnapshot>>) {
     outbox(cores, QUEUE_LOOKS)
 }
 
 #[derive(Clone)]
 pub struct Overview {
-    sets: Rc<RefCell<Look>>,
+    sets: Rc<RefCell<SetsSnapshot>>,
     /// The maintenance check that runs on this core.
     check: Rc<RefCell<Option<Check>>>,
-    pub places: Rc<Places>,
+    pub places: Rc<DeploymentInventory>,
     pub nodes: Nodes,
 }
 
@@ -62,9 +61,9 @@ impl Overview {
     /// Nothing is known before the first look.
     pub fn new(
         runtime: &GlommioRuntime,
-        places: Rc<Places>,
+        places: Rc<DeploymentInventory>,
         nodes: Nodes,
-        looks: Inlet<Look>,
+        looks: CoreReceiver<SetsSnapshot>,
     ) -> Self {
         let overview = Self { sets: Rc::default(), check: Rc::default(), places, nodes };
         let sets = overview.sets.clone();
@@ -77,21 +76,23 @@ impl Overview {
         self,
         runtime: GlommioRuntime,
         store: Store,
-        looks: Outbox<Look>,
+        looks: Outbox<SetsSnapshot>,
         cores: u16,
     ) {
         let mut redundancy = Redundancy::new(self.places.clone());
         let mut backlogs: Vec<Backlog> = store.sets().map(|_| Backlog::new()).collect();
-        let (mut looked, mut works) = (runtime.now(), vec![Works::new(); store.sets().count()]);
+        let (mut looked, mut works) =
+            (runtime.now(), vec![SetProgress::new(); store.sets().count()]);
         loop {
             let sets = store.sets().zip(&mut backlogs);
             let fresh = sets.map(|(set, backlog)| probe::look(&store, &self.places, set, backlog));
             let mut fresh = join_all(fresh).await;
             let elapsed = runtime.now().since(std::mem::replace(&mut looked, runtime.now()));
             for (set, works) in fresh.iter_mut().zip(&mut works) {
-                *works = progress::look(std::mem::take(works), set, elapsed, runtime.wall());
+                *works =
+                    progress::update_progress(std::mem::take(works), set, elapsed, runtime.wall());
                 set.works.clone_from(works);
-                progress::tell(set, &self.places, elapsed);
+                progress::log_progress(set, &self.places, elapsed);
             }
             let fresh = Arc::new(fresh);
             redundancy.see(&fresh);
@@ -104,7 +105,7 @@ impl Overview {
     }
 
     /// Only the maintenance check asks drives; the other answers come from the last look.
-    pub async fn health(&self, store: &Store, question: Health) -> HealthAnswer {
+    pub async fn health(&self, store: &Store, question: Health) -> HealthResponse {
         let mut answer = self.look(|sets| health(sets, &self.places, question));
         if question == Health::ClusterWithoutNode
             && let Err(obstacle) = self.check_maintenance(store).await
@@ -116,7 +117,7 @@ impl Overview {
     }
 
     /// The question needs no credentials, so callers that overlap share one check.
-    async fn check_maintenance(&self, store: &Store) -> Result<(), Obstacle> {
+    async fn check_maintenance(&self, store: &Store) -> Result<(), MaintenanceBlocker> {
         let running = self.check.borrow().as_ref().and_then(WeakShared::upgrade);
         let check = running.unwrap_or_else(|| {
             let (store, places, slot) = (store.clone(), self.places.clone(), self.check.clone());
@@ -139,7 +140,7 @@ impl Overview {
 }
 
 /// What the last look says. A node that may be stopped has to pass [`maintenance::check`] as well.
-fn health(sets: &[SetState], places: &Places, question: Health) -> HealthAnswer {
+fn health(sets: &[SetState], places: &DeploymentInventory, question: Health) -> HealthResponse {
     let state = State::of_all(sets);
     let is_good = match question {
         Health::Live => true,
@@ -152,7 +153,7 @@ fn health(sets: &[SetState], places: &Places, question: Health) -> HealthAnswer 
     };
     let mut headers = Vec::new();
     match question {
-        Health::Live => return HealthAnswer { is_good, headers },
+        Health::Live => return HealthResponse { is_good, headers },
         Health::Ready => {
             if !is_good {
                 headers.push(("x-minio-server-status", "offline".to_owned()));
@@ -172,7 +173,7 @@ fn health(sets: &[SetState], places: &Places, question: Health) -> HealthAnswer 
     if healing > 0 {
         headers.push(("x-minio-healing-drives", healing.to_string()));
     }
-    HealthAnswer { is_good, headers }
+    HealthResponse { is_good, headers }
 }
 
 #[cfg(test)]
@@ -195,7 +196,7 @@ pub enum Health {
 
 /// The result of a health check.
 #[derive(Clone, Debug, Default)]
-pub struct HealthAnswer {
+pub struct HealthResponse {
     pub is_good: bool,
     /// What monitoring reads, by header.
     pub headers: Vec<(&'static str, String)>,

@@ -11,13 +11,13 @@ use basalt_net::node::NodeIndex;
 use basalt_store::store::ClassParity;
 
 #[derive(Clone, Debug)]
-pub struct Places {
+pub struct DeploymentInventory {
     /// At least one.
-    pub nodes: Vec<NodePlace>,
+    pub nodes: Vec<InventoryNode>,
     pub this: NodeIndex,
     /// By set, then by position.
-    pub seats: Vec<Vec<SeatPlace>>,
-    pub pools: Vec<PoolPlace>,
+    pub seats: Vec<Vec<InventoryDrive>>,
+    pub pools: Vec<InventoryPool>,
     /// Of each pool, as the operator wrote it.
     pub arguments: Vec<String>,
     /// By set, of what is written from now on. It alone may change.
@@ -25,14 +25,14 @@ pub struct Places {
 }
 
 #[derive(Clone, Debug)]
-pub struct NodePlace {
+pub struct InventoryNode {
     /// Host and port.
     pub endpoint: String,
     pub scheme: &'static str,
 }
 
 #[derive(Clone, Debug)]
-pub struct SeatPlace {
+pub struct InventoryDrive {
     pub node: NodeIndex,
     /// A path; of several nodes a URL.
     pub name: String,
@@ -41,14 +41,14 @@ pub struct SeatPlace {
 
 /// Consecutive sets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct PoolPlace {
+pub struct InventoryPool {
     pub first_set: usize,
     pub sets: usize,
     /// Drives of each set.
     pub drives: usize,
 }
 
-impl Places {
+impl DeploymentInventory {
     pub fn parity(&self, set: usize) -> ClassParity {
         self.parity.borrow()[set]
     }
@@ -65,7 +65,7 @@ impl Places {
         sets.all(|(seats, parity)| by_default(seats.len()) == Some(*parity))
     }
 
-    pub fn seat(&self, set: SetIndex, position: DriveIndex) -> &SeatPlace {
+    pub fn seat(&self, set: SetIndex, position: DriveIndex) -> &InventoryDrive {
         &self.seats[usize::from(set.0)][usize::from(position.0)]
     }
 
@@ -78,7 +78,7 @@ impl Places {
 
     /// The number of drives of a node, or of the deployment.
     pub fn count(&self, of: Option<NodeIndex>) -> usize {
-        let is_meant = |seat: &&SeatPlace| of.is_none_or(|node| seat.node == node);
+        let is_meant = |seat: &&InventoryDrive| of.is_none_or(|node| seat.node == node);
         self.seats.iter().flatten().filter(is_meant).count()
     }
 
@@ -92,10 +92,10 @@ impl Places {
     }
 }
 
-pub fn pools(pool_sets: &[usize], seats: &[Vec<SeatPlace>]) -> Vec<PoolPlace> {
+pub fn pools(pool_sets: &[usize], seats: &[Vec<InventoryDrive>]) -> Vec<InventoryPool> {
     let mut first_set = 0;
     let pool = |&sets: &usize| {
-        let pool = PoolPlace { first_set, sets, drives: seats[first_set].len() };
+        let pool = InventoryPool { first_set, sets, drives: seats[first_set].len() };
         first_set += sets;
         pool
     };
@@ -104,7 +104,7 @@ pub fn pools(pool_sets: &[usize], seats: &[Vec<SeatPlace>]) -> Vec<PoolPlace> {
     pools
 }
 
-impl NodePlace {
+impl InventoryNode {
     pub fn of(address: &NodeAddress) -> Self {
         let scheme = address.scheme.name();
         let url = address.to_string();
@@ -126,7 +126,7 @@ pub mod testing {
     use super::*;
 
     /// Two pools of one and two sets of four drives, spread over nodes in turn; here is node 0.
-    pub fn places(nodes: u16) -> Places {
+    pub fn places(nodes: u16) -> DeploymentInventory {
         let seat = |set: usize, position: u16| {
             let node = NodeIndex(position % nodes);
             let path = format!("/s{set}/d{position}");
@@ -134,12 +134,12 @@ pub mod testing {
                 1 => path.clone(),
                 _ => format!("http://n{}:9000{path}", node.0),
             };
-            SeatPlace { node, name, path }
+            InventoryDrive { node, name, path }
         };
-        let seats: Vec<Vec<SeatPlace>> =
+        let seats: Vec<Vec<InventoryDrive>> =
             (0..3).map(|set| (0..4).map(|position| seat(set, position)).collect()).collect();
-        let node = |node| NodePlace { endpoint: format!("n{node}:9000"), scheme: "http" };
-        Places {
+        let node = |node| InventoryNode { endpoint: format!("n{node}:9000"), scheme: "http" };
+        DeploymentInventory {
             nodes: (0..nodes).map(node).collect(),
             this: NodeIndex(0),
             pools: pools(&[1, 2], &seats),
@@ -162,7 +162,7 @@ mod tests {
         let places = testing::places(2);
         let of = |set| places.pool_of(SetIndex(set));
         assert_eq!([of(0), of(1), of(2)], [(0, 0), (1, 0), (1, 1)]);
-        assert_eq!(places.pools[1], PoolPlace { first_set: 1, sets: 2, drives: 4 });
+        assert_eq!(places.pools[1], InventoryPool { first_set: 1, sets: 2, drives: 4 });
         assert_eq!((places.count(None), places.count(Some(NodeIndex(1)))), (12, 6));
         assert_eq!(places.endpoint(NodeIndex(1)), "n1:9000");
     }

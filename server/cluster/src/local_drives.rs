@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use basalt_engine::runtime::GlommioRuntime;
-use basalt_engine::seam::Spawn;
 use basalt_engine::units::{DriveIndex, SetIndex};
 
-use crate::drives::location::LocalBay;
-use crate::supervisor::Host;
+use crate::drives::location::LocalDriveLocation;
+use crate::supervisor::DriveSupervisor;
 
-pub type LocalHost = Rc<Host<LocalBay, GlommioRuntime>>;
+pub type LocalSupervisor = Rc<DriveSupervisor<LocalDriveLocation, GlommioRuntime>>;
 
 /// The supervisors of one core's drives.
-pub type Hosts = Rc<BTreeMap<(SetIndex, DriveIndex), LocalHost>>;
+pub type CoreSupervisors = Rc<BTreeMap<(SetIndex, DriveIndex), LocalSupervisor>>;

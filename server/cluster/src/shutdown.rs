@@ -13,7 +13,7 @@ use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 use rustix::process::{Signal, getpid, kill_process};
 
-use crate::layout::Places;
+use crate::layout::DeploymentInventory;
 use crate::peers::nodes::{NodeState, Nodes};
 
 /// A node that is not back by then has a fault; the others stay as they are.
@@ -25,7 +25,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The action to take after the node has stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Ended {
+pub enum ExitAction {
     ForGood,
     /// The program is to be started again, as it was.
     ToStart,
@@ -33,7 +33,7 @@ pub enum Ended {
 
 /// A handle that stops this process. Clones share their state.
 #[derive(Clone, Default, Debug)]
-pub struct Ending(Arc<State>);
+pub struct ShutdownHandle(Arc<State>);
 
 #[derive(Default, Debug)]
 struct State {
@@ -42,7 +42,7 @@ struct State {
     is_at_it: AtomicBool,
 }
 
-impl Ending {
+impl ShutdownHandle {
     pub fn end(&self, restarts: bool) {
         self.0.restarts.store(restarts, Ordering::SeqCst);
         if let Err(error) = kill_process(getpid(), Signal::TERM) {
@@ -50,8 +50,12 @@ impl Ending {
         }
     }
 
-    pub fn ended(&self) -> Ended {
-        if self.0.restarts.load(Ordering::SeqCst) { Ended::ToStart } else { Ended::ForGood }
+    pub fn ended(&self) -> ExitAction {
+        if self.0.restarts.load(Ordering::SeqCst) {
+            ExitAction::ToStart
+        } else {
+            ExitAction::ForGood
+        }
     }
 }
 
@@ -61,10 +65,10 @@ pub type Outcomes = Vec<Result<(), String>>;
 /// Stops all other nodes and then this one, and returns when this node begins to stop. For a
 /// restart, each node waits until the previous one serves. A long operation continues in the
 /// background; the result then reports only offline nodes.
-pub async fn end_all(
-    (nodes, places): (&Nodes, &Places),
+pub async fn stop_all_nodes(
+    (nodes, places): (&Nodes, &DeploymentInventory),
     (restarts, is_dry): (bool, bool),
-    ending: &Ending,
+    ending: &ShutdownHandle,
 ) -> Outcomes {
     let connected = |node| nodes.is_connected(node).then_some(()).ok_or(ABSENT.to_owned());
     let foreseen: Outcomes = places.all_nodes().map(connected).collect();
@@ -73,7 +77,7 @@ pub async fn end_all(
         return foreseen;
     }
     let (tell, told) = oneshot::channel();
-    let round = Round { nodes: nodes.clone(), places: places.clone(), restarts };
+    let round = RollingStop { nodes: nodes.clone(), places: places.clone(), restarts };
     let ending = ending.clone();
     nodes.runtime().spawn(async move {
         // Who does not wait any more needs no answer.
@@ -85,14 +89,14 @@ pub async fn end_all(
     }
 }
 
-struct Round {
+struct RollingStop {
     nodes: Nodes,
-    places: Places,
+    places: DeploymentInventory,
     restarts: bool,
 }
 
-impl Round {
-    async fn run(self, ending: &Ending) -> Outcomes {
+impl RollingStop {
+    async fn run(self, ending: &ShutdownHandle) -> Outcomes {
         let Self { nodes, places, restarts } = self;
         let mut outcomes = vec![
             Err("the operation ended before it reached this node".to_owned());

@@ -22,42 +22,41 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use basalt_engine::Error;
-use basalt_engine::drive::{Begun, Drive};
+use basalt_engine::drive::{Drive, FastPathResult};
 use basalt_engine::request::{Reply, Request, SetMap};
 use basalt_engine::seam::{Moment, Runtime, Storage};
 use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{BlockCount, DeploymentId, DriveId, DriveIndex, SetIndex};
-use basalt_net::cores::Served;
-use basalt_net::mailbox::Mailbox;
+use basalt_net::cores::DriveResponse;
 use basalt_store::Store;
-use basalt_store::repair::membership::{is_taken_for_voting, map_key};
+use basalt_store::repair::membership::{is_treated_as_voting, map_key};
 use futures_util::future::{Either, select};
 
-use crate::format::{Found, Identity};
-use liveness::{LOOK_INTERVAL, NAP, Silences};
+use crate::format::{Identity, LocationContents};
+use liveness::{DRIVE_CHECK_INTERVAL, RESPONSE_POLL_STEP, StallDetector};
 use metrics::{Kind, Meter};
 use rollback::{Freshness, RollbackCheck, Screened};
 
-pub use metrics::Measured;
+pub use metrics::MeterSnapshot;
 
 /// Naps for which what a drive has in memory is kept after it fell silent: a minute.
 const NAPS_KEPT: u32 = 240;
 
 /// A drive location: a directory, a block device, or a simulation of one.
-pub trait Bay: 'static {
+pub trait DriveLocation: 'static {
     type Storage: Storage;
     /// What an operator reads: the path.
     fn name(&self) -> String;
     /// What stands here now.
-    fn look(&self) -> impl Future<Output = Found>;
-    /// Opens what [`Bay::look`] found to be ours.
+    fn look(&self) -> impl Future<Output = LocationContents>;
+    /// Opens what [`DriveLocation::look`] found to be ours.
     fn open(&self) -> impl Future<Output = Result<Self::Storage, Error>>;
     /// Makes an empty storage in a blank place.
     fn create(&self) -> impl Future<Output = Result<Self::Storage, Error>>;
     /// Whether the operator has said that the drive that stood here is gone for good.
     fn is_given_up(&self) -> impl Future<Output = bool>;
     /// Leaves word that the drive has a format which they cannot read, where the place has room for that.
-    fn warn_earlier_releases(&self) {}
+    fn write_format_notice(&self) {}
 }
 
 /// The size parameters of a drive.
@@ -76,7 +75,7 @@ impl Default for Sizes {
     }
 }
 
-pub struct Host<B: Bay, R: Runtime> {
+pub struct DriveSupervisor<B: DriveLocation, R: Runtime> {
     bay: B,
     runtime: R,
     deployment: DeploymentId,
@@ -112,7 +111,7 @@ enum State<R: Runtime, S: Storage> {
     Down(String),
 }
 
-impl<B: Bay, R: Runtime> Host<B, R> {
+impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     pub fn new(
         bay: B,
         runtime: R,
@@ -176,15 +175,15 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         }
         self.was_open.set(true);
         self.has_warned.set(false);
-        self.warn_earlier_releases(&drive);
+        self.write_format_notice(&drive);
         self.rollback.reset(freshness);
         *self.state.borrow_mut() = State::Open(drive);
         Ok(())
     }
 
-    fn warn_earlier_releases(&self, drive: &Drive<R, B::Storage>) {
-        if !drive.keeps_former_format() && !self.has_warned.replace(true) {
-            self.bay.warn_earlier_releases();
+    fn write_format_notice(&self, drive: &Drive<R, B::Storage>) {
+        if !drive.keeps_legacy_format() && !self.has_warned.replace(true) {
+            self.bay.write_format_notice();
         }
     }
 
@@ -194,9 +193,9 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     }
 
     /// The location's contents, as reported to starting peers.
-    pub async fn found_here(&self) -> Found {
+    pub async fn location_contents(&self) -> LocationContents {
         match self.drive() {
-            Some(drive) => Found::Ours(Identity {
+            Some(drive) => LocationContents::Ours(Identity {
                 drive: drive.id(),
                 deployment: self.deployment,
                 set: self.set,
@@ -211,15 +210,16 @@ impl<B: Bay, R: Runtime> Host<B, R> {
 
     pub async fn handle(self: Rc<Self>, request: Request) -> Reply {
         match self.serve(request) {
-            Served::Now(reply) => reply,
-            Served::Later(reply) => reply.await,
+            DriveResponse::Now(reply) => reply,
+            DriveResponse::Later(reply) => reply.await,
         }
     }
 
     /// Answers a request within the call, where nothing has to be waited for.
-    pub fn serve(self: Rc<Self>, mut request: Request) -> Served {
-        let unavailable =
-            |reason| Served::Now(self.meter.answered(Reply::Failed(Error::Unavailable { reason })));
+    pub fn serve(self: Rc<Self>, mut request: Request) -> DriveResponse {
+        let unavailable = |reason| {
+            DriveResponse::Now(self.meter.answered(Reply::Failed(Error::Unavailable { reason })))
+        };
         let Some(drive) = self.drive() else { return unavailable("the drive is offline") };
         if self.is_candidate(&drive) && !asks_a_candidate(self.set, self.position, &request) {
             return unavailable("the drive has not joined its set");
@@ -228,7 +228,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             Screened::Serve => {}
             Screened::Refuse(reason) => return unavailable(reason),
             Screened::Wait(checked) => {
-                return Served::Later(Box::pin(async move {
+                return DriveResponse::Later(Box::pin(async move {
                     let _ = checked.await;
                     self.handle(request).await
                 }));
@@ -239,14 +239,14 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             self.rollback.note_change();
         }
         match drive.begin(request) {
-            Begun::Answered(reply) => Served::Now(self.meter.answered(reply)),
-            Begun::Until(pending) => Served::Later(Box::pin(async move {
+            FastPathResult::Answered(reply) => DriveResponse::Now(self.meter.answered(reply)),
+            FastPathResult::Until(pending) => DriveResponse::Later(Box::pin(async move {
                 let _waits = self.meter.waits(kind, &self.runtime);
                 let reply = self.meter.answered(drive.finish(pending).await);
                 self.fence_if_failed(&drive);
                 reply
             })),
-            Begun::Later(request) => Served::Later(Box::pin(async move {
+            FastPathResult::Later(request) => DriveResponse::Later(Box::pin(async move {
                 let _waits = self.meter.waits(kind, &self.runtime);
                 let reply = self.meter.answered(drive.handle_later(request).await);
                 // The watermark may have been raised while the request waited for its turn.
@@ -259,7 +259,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         }
     }
 
-    pub fn measured(&self) -> Measured {
+    pub fn measured(&self) -> MeterSnapshot {
         self.meter.read(self.runtime.now())
     }
 
@@ -300,10 +300,10 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     /// Supervises the location while the core runs. `silences` is shared by the node. `patience` is
     /// the grace period after start-up in which an empty location may still be mounted and damage
     /// may prove transient.
-    pub async fn watch(self: Rc<Self>, store: Store, patience: Duration, silences: Silences) {
+    pub async fn watch(self: Rc<Self>, store: Store, patience: Duration, silences: StallDetector) {
         self.runtime.spawn(self.clone().guard_against_rollback(store.clone()));
         loop {
-            self.runtime.sleep(LOOK_INTERVAL).await;
+            self.runtime.sleep(DRIVE_CHECK_INTERVAL).await;
             self.report_corrupt_shards(&store);
             self.repair_index(&store, patience).await;
             match self.drive() {
@@ -325,11 +325,11 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         drive: &Rc<Drive<R, B::Storage>>,
         store: &Store,
         patience: Duration,
-        silences: &Silences,
+        silences: &StallDetector,
     ) {
-        self.warn_earlier_releases(drive);
+        self.write_format_notice(drive);
         match self.probe(drive, silences).await {
-            Ok(()) if drive.damaged().is_some() => self.look_after_damaged(drive, store, patience),
+            Ok(()) if drive.damaged().is_some() => self.recover_damaged(drive, store, patience),
             Ok(()) if self.rollback.is_out_of_date() => {
                 if let Err(reason) = self.demote(drive, store).await {
                     self.warn_not_demoted(reason);
@@ -341,7 +341,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
                     tracing::warn!(drive = self.bay.name(), %error, "drive cannot join its set yet");
                 }
             }
-            Ok(()) => self.help_into_the_set(drive, store),
+            Ok(()) => self.promote_learner(drive, store),
             Err(reason) => {
                 silences.leave(self.seat());
                 self.fence(drive, &reason);
@@ -353,12 +353,12 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     async fn probe(
         &self,
         drive: &Rc<Drive<R, B::Storage>>,
-        silences: &Silences,
+        silences: &StallDetector,
     ) -> Result<(), String> {
         let mut probe = std::pin::pin!(drive.probe());
         loop {
             let slept = self.runtime.now();
-            let nap = std::pin::pin!(self.runtime.sleep(NAP));
+            let nap = std::pin::pin!(self.runtime.sleep(RESPONSE_POLL_STEP));
             if let Either::Left((probed, _)) = select(probe.as_mut(), nap).await {
                 let silent = silences.ended(self.seat(), self.runtime.now());
                 if let Some(silent) = silent.filter(|_| probed.is_ok()) {
@@ -399,7 +399,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         self.meter.fell_silent();
         self.tell_fenced(SILENT);
         for _ in 0..NAPS_KEPT {
-            let nap = std::pin::pin!(self.runtime.sleep(NAP));
+            let nap = std::pin::pin!(self.runtime.sleep(RESPONSE_POLL_STEP));
             let Either::Left((answered, _)) = select(answer.as_mut(), nap).await else { continue };
             if !answered.map_err(|error| error.to_string())? {
                 return Err("it was written to while it did not answer".to_owned());
@@ -452,16 +452,16 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     async fn watch_down(&self, store: &Store, patience: Duration) {
         let found = self.bay.look().await;
         let now = self.runtime.now();
-        let since = self.empty_since.get().filter(|_| found == Found::Blank);
-        self.empty_since.set((found == Found::Blank).then(|| since.unwrap_or(now)));
+        let since = self.empty_since.get().filter(|_| found == LocationContents::Blank);
+        self.empty_since.set((found == LocationContents::Blank).then(|| since.unwrap_or(now)));
         let result = match found {
-            Found::Unusable(reason) => Err(reason),
-            Found::Ours(identity) => self.take_back(&identity, store).await,
-            Found::Blank => {
+            LocationContents::Unusable(reason) => Err(reason),
+            LocationContents::Ours(identity) => self.take_back(&identity, store).await,
+            LocationContents::Blank => {
                 let empty_for = since.map_or(Duration::ZERO, |since| now.since(since));
-                self.fill_vacancy(empty_for, patience, store).await
+                self.format_replacement(empty_for, patience, store).await
             }
-            Found::Unreached => unreachable!("a bay looks at what is here"),
+            LocationContents::Unreached => unreachable!("a bay looks at what is here"),
         };
         if let Err(reason) = result {
             self.note_down(reason);
@@ -491,7 +491,7 @@ fn asks_a_candidate(set: SetIndex, position: DriveIndex, request: &Request) -> b
     match request {
         Request::Accept { key, ballot, .. } => !ballot.is_fast() && *key == map_key(set),
         Request::Prepare { key, ballot, .. } => {
-            !is_taken_for_voting(*ballot, position) && *key == map_key(set)
+            !is_treated_as_voting(*ballot, position) && *key == map_key(set)
         }
         Request::Learn { key, .. } | Request::Certify { key, .. } => *key == map_key(set),
         Request::InstallMap { .. } | Request::Status => true,

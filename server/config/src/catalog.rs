@@ -1,7 +1,7 @@
 //! The catalogue of settings: their MinIO names, defaults, effects and help texts.
 
-use crate::value_format::Form;
-use crate::value_format::Form::{Count, Name, Number, OneOf, Span, Switch, Text};
+use crate::value_format::ValueFormat;
+use crate::value_format::ValueFormat::{Count, Name, Number, OneOf, Span, Switch, Text};
 
 /// The effect of a non-default value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,7 +24,7 @@ pub struct Setting {
     pub effect: Effect,
     /// It is kept sealed, and told to nobody but in an export.
     pub is_secret: bool,
-    pub form: Form,
+    pub form: ValueFormat,
     pub description: &'static str,
 }
 
@@ -465,7 +465,7 @@ impl Subsystem {
 }
 
 impl Setting {
-    const fn of(self, form: Form) -> Self {
+    const fn of(self, form: ValueFormat) -> Self {
         Self { form, ..self }
     }
 

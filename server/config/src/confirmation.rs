@@ -1,17 +1,17 @@
 //! Checks for configurations that work but are probably mistakes. They fail a first start unless
 //! `--confirm` names them.
 //!
-//! A [`Doubt`] never stops a node that has formatted drives: the node ran that way before and must
+//! A [`LikelyMistake`] never stops a node that has formatted drives: the node ran that way before and must
 //! restart after an upgrade.
 
 use clap::ValueEnum;
 
 use crate::environment::Environment;
-use crate::error::Refusal;
+use crate::error::CommandError;
 
 /// A check that the operator can override with `--confirm`.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Matter {
+pub enum StartupCheck {
     Mounts,
     Names,
     PlainHttp,
@@ -19,31 +19,34 @@ pub enum Matter {
     Secrets,
 }
 
-impl Matter {
+impl StartupCheck {
     /// Adds the `--confirm` hint to the error.
-    pub fn unconfirmed(self, refusal: Refusal) -> Refusal {
+    pub fn unconfirmed(self, refusal: CommandError) -> CommandError {
         let word = self.to_possible_value().expect("none is skipped");
         let (remedy, word) = (&refusal.remedy, word.get_name());
         let remedy = format!(
             "{remedy}. If this is intended, confirm it: --confirm {word}, or BASALT_CONFIRM={word}"
         );
-        Refusal { remedy, ..refusal }
+        CommandError { remedy, ..refusal }
     }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Doubt {
-    pub matter: Matter,
-    pub question: Refusal,
+pub struct LikelyMistake {
+    pub matter: StartupCheck,
+    pub question: CommandError,
 }
 
 /// The checks confirmed on the command line or in the environment.
-pub fn confirmed(flags: &[Matter], environment: &Environment) -> Result<Vec<Matter>, Refusal> {
+pub fn confirmed(
+    flags: &[StartupCheck],
+    environment: &Environment,
+) -> Result<Vec<StartupCheck>, CommandError> {
     let mut confirmed = flags.to_vec();
     let Some(variable) = environment.get("CONFIRM") else { return Ok(confirmed) };
     for word in variable.value.split([',', ' ']).filter(|word| !word.is_empty()) {
-        confirmed.push(Matter::from_str(word, true).map_err(|_| {
-            Refusal::usage(
+        confirmed.push(StartupCheck::from_str(word, true).map_err(|_| {
+            CommandError::usage(
                 format!("{}={} is not valid", variable.name, variable.value),
                 format!("`{word}` is not a check that can be confirmed"),
                 "use the word from the start-up error; separate several with commas",
@@ -54,13 +57,13 @@ pub fn confirmed(flags: &[Matter], environment: &Environment) -> Result<Vec<Matt
 }
 
 /// Fails a first start on an unconfirmed check. On later starts, returns warnings instead.
-pub fn weigh(
-    doubts: Vec<Doubt>,
-    confirmed: &[Matter],
+pub fn enforce_checks(
+    doubts: Vec<LikelyMistake>,
+    confirmed: &[StartupCheck],
     is_first_start: bool,
-) -> Result<Vec<String>, Refusal> {
+) -> Result<Vec<String>, CommandError> {
     let open = doubts.into_iter().filter(|doubt| !confirmed.contains(&doubt.matter));
-    open.map(|Doubt { matter, question }| match is_first_start {
+    open.map(|LikelyMistake { matter, question }| match is_first_start {
         true => Err(matter.unconfirmed(question)),
         false => Ok(format!("{} Starting anyway, although {}", question.what, question.cause)),
     })

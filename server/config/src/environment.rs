@@ -13,8 +13,8 @@ use std::path::PathBuf;
 use basalt_wire::text_encoding::BYTE_ORDER_MARK;
 
 use crate::catalog::is_variable;
-use crate::confirmation::{Doubt, Matter};
-use crate::error::Refusal;
+use crate::confirmation::{LikelyMistake, StartupCheck};
+use crate::error::CommandError;
 
 const PREFIXES: [&str; 2] = ["BASALT_", "MINIO_"];
 
@@ -85,22 +85,22 @@ pub struct Variable<'a> {
 
 /// A value of the process or of a file.
 #[derive(Clone, Debug)]
-pub struct Given {
+pub struct RawValue {
     pub text: String,
     literal: String,
     oddity: Option<&'static str>,
     line: Option<usize>,
 }
 
-impl Given {
-    fn new(read: &value::Read<'_>, literal: &str, line: Option<usize>) -> Self {
+impl RawValue {
+    fn new(read: &value::ParsedValue<'_>, literal: &str, line: Option<usize>) -> Self {
         Self { text: read.text.to_owned(), literal: literal.to_owned(), oddity: read.oddity, line }
     }
 }
 
 #[derive(Clone, Default, Debug)]
 pub struct Environment {
-    values: BTreeMap<String, Given>,
+    values: BTreeMap<String, RawValue>,
     /// The one that was read, for messages.
     file: String,
     /// What holds where no variable has a value, by its name without prefix: what it is called, and the value.
@@ -113,7 +113,7 @@ pub struct Environment {
 impl Environment {
     /// Reads the server's variables from the process and from the file named by `CONFIG_ENV_FILE`.
     /// A missing file is ignored.
-    pub fn load(process: impl Iterator<Item = (OsString, OsString)>) -> Result<Self, Refusal> {
+    pub fn load(process: impl Iterator<Item = (OsString, OsString)>) -> Result<Self, CommandError> {
         let mut environment = Self::default();
         for (name, value) in process {
             if name == "HOME" {
@@ -131,20 +131,20 @@ impl Environment {
                 continue;
             }
             let value = value.into_string().map_err(|_| {
-                Refusal::usage(
+                CommandError::usage(
                     format!("{name} cannot be read"),
                     "its value is not UTF-8",
                     "give it a value in UTF-8",
                 )
             })?;
-            let given = Given::new(&value::of_process(name, &value), &value, None);
+            let given = RawValue::new(&value::of_process(name, &value), &value, None);
             environment.values.insert(name.to_owned(), given);
         }
         environment.overlay()?;
         Ok(environment)
     }
 
-    fn overlay(&mut self) -> Result<(), Refusal> {
+    fn overlay(&mut self) -> Result<(), CommandError> {
         let Some(file) = self.get("CONFIG_ENV_FILE") else { return Ok(()) };
         let what = format!("{} names {}, which cannot be used", file.name, file.value);
         let bytes = match std::fs::read(file.value) {
@@ -152,13 +152,13 @@ impl Environment {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
             Err(error) => {
                 let remedy = "make the file readable for the user that the server runs as";
-                return Err(Refusal::machine(what, error.to_string(), remedy));
+                return Err(CommandError::machine(what, error.to_string(), remedy));
             }
         };
         let assignments = file::assignments(&bytes).map_err(|cause| {
             let remedy =
                 "write one NAME=VALUE per line; a leading `export`, quotes and comments with # are accepted";
-            Refusal::usage(what, cause, remedy)
+            CommandError::usage(what, cause, remedy)
         })?;
         self.file = file.value.to_owned();
         self.values.extend(assignments);
@@ -171,24 +171,27 @@ impl Environment {
     }
 
     /// Adds the file and line number to an error about a variable from the environment file.
-    pub fn locate(&self, refusal: Refusal) -> Refusal {
+    pub fn locate(&self, refusal: CommandError) -> CommandError {
         let mut words = refusal.what.split([' ', '=']);
         let Some(line) = words.find_map(|word| self.values.get(word)?.line) else { return refusal };
-        Refusal { cause: format!("{} (line {line} of {})", refusal.cause, self.file), ..refusal }
+        CommandError {
+            cause: format!("{} (line {line} of {})", refusal.cause, self.file),
+            ..refusal
+        }
     }
 
     /// Reports secrets in effect that seem to contain unintended characters.
-    pub fn doubts(&self) -> impl Iterator<Item = Doubt> {
+    pub fn doubts(&self) -> impl Iterator<Item = LikelyMistake> {
         self.values.iter().filter_map(|(name, given)| {
             let bare = PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix))?;
             let is_in_effect = is_known(bare) && self.get(bare)?.name == *name;
             let oddity = given.oddity.filter(|_| is_in_effect)?;
-            let question = self.locate(Refusal::usage(
+            let question = self.locate(CommandError::usage(
                 format!("is the value of {name} intended?"),
                 format!("it {oddity}, which counts as part of the value"),
                 "remove the extra characters where the variable is set",
             ));
-            Some(Doubt { matter: Matter::Secrets, question })
+            Some(LikelyMistake { matter: StartupCheck::Secrets, question })
         })
     }
 

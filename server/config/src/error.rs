@@ -15,14 +15,14 @@ pub enum Kind {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub struct Refusal {
+pub struct CommandError {
     pub kind: Kind,
     pub what: String,
     pub cause: String,
     pub remedy: String,
 }
 
-impl Refusal {
+impl CommandError {
     /// The form for API responses and the log.
     pub fn one_line(&self) -> String {
         format!("{}: {}; {}", self.what, self.cause, self.remedy)
@@ -52,7 +52,7 @@ impl Refusal {
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for CommandError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "error: {}", self.what)?;
         writeln!(f, "cause: {}", self.cause)?;

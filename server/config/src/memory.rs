@@ -8,7 +8,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::environment::{Environment, Variable};
-use crate::error::Refusal;
+use crate::error::CommandError;
 use crate::topology::capacity;
 
 /// Share of the machine's memory that a node takes, where nobody says how much that is.
@@ -45,7 +45,7 @@ pub struct Budget {
 
 impl Budget {
     /// Divides the `given` or default budget among `cores` and `drives`.
-    pub fn of(given: Option<u64>, cores: u16, drives: usize) -> Result<Self, Refusal> {
+    pub fn of(given: Option<u64>, cores: u16, drives: usize) -> Result<Self, CommandError> {
         let (cores, drives) = (u64::from(cores.max(1)), drives.max(1) as u64);
         let bytes = given.unwrap_or_else(|| match available_bytes() {
             0 => least_bytes(cores, drives),
@@ -53,7 +53,7 @@ impl Budget {
         });
         Self::within(bytes, cores, drives).ok_or_else(|| {
             let [one, all] = [1, cores].map(|cores| least_bytes(cores, drives) >> 20);
-            Refusal::usage(
+            CommandError::usage(
                 format!("BASALT_MEMORY is {}, which is too little", capacity::text(bytes)),
                 format!("with {drives} drive(s) this node needs {one} MiB, and {all} MiB to use all cores"),
                 format!("set it to {one}MiB or more, or unset it to use half of the machine's memory"),
@@ -92,13 +92,13 @@ fn least_bytes(cores: u64, drives: u64) -> u64 {
 }
 
 /// The budget that the operator has configured, if any.
-pub fn given(environment: &Environment) -> Result<Option<u64>, Refusal> {
+pub fn given(environment: &Environment) -> Result<Option<u64>, CommandError> {
     let Some(variable) = environment.get("MEMORY") else { return Ok(None) };
     parse(variable.value).map(Some).ok_or_else(|| refuse(&variable))
 }
 
-fn refuse(variable: &Variable<'_>) -> Refusal {
-    Refusal::usage(
+fn refuse(variable: &Variable<'_>) -> CommandError {
+    CommandError::usage(
         format!("{}={} is not valid", variable.name, variable.value),
         "it is not a memory size",
         "write it as 16GiB, or unset it to use half of the machine's memory",

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Random, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_wire::duration::parse_duration;
 
 use crate::environment::Environment;
-use crate::error::Refusal;
+use crate::error::CommandError;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ExpiryPace {
@@ -39,43 +39,47 @@ impl ExpiryPace {
 
 /// The idle timeout of multipart uploads and the interval between scans.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct UploadRest {
+pub struct UploadExpiry {
     pub age: Duration,
     pub interval: Duration,
 }
 
-impl Default for UploadRest {
+impl Default for UploadExpiry {
     fn default() -> Self {
         Self { age: Duration::from_secs(24 * 3600), interval: Duration::from_secs(6 * 3600) }
     }
 }
 
-pub fn upload_rest(environment: &Environment) -> Result<UploadRest, Refusal> {
+pub fn upload_expiry(environment: &Environment) -> Result<UploadExpiry, CommandError> {
     let given = |name: &str, default: Duration| match environment.get(name) {
         None => Ok(default),
         Some(variable) => parse_duration(variable.value).ok_or_else(|| {
-            Refusal::usage(
+            CommandError::usage(
                 format!("{}={} is not valid", variable.name, variable.value),
                 "it is not a duration of a second or more",
                 "write numbers with units h, m and s: 24h, or 1h30m",
             )
         }),
     };
-    let default = UploadRest::default();
-    Ok(UploadRest {
+    let default = UploadExpiry::default();
+    Ok(UploadExpiry {
         age: given("API_STALE_UPLOADS_EXPIRY", default.age)?,
         interval: given("API_STALE_UPLOADS_CLEANUP_INTERVAL", default.interval)?,
     })
 }
 
 /// Between two looks of somebody who rests at the setting that says how long.
-const GLANCE: Duration = Duration::from_secs(1);
+const SETTING_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Sleeps for `left`, or until the setting that gave this duration `has_changed`.
-pub async fn rest_for(clock: &impl Clock, mut left: Duration, has_changed: impl Fn() -> bool) {
+pub async fn sleep_unless_changed(
+    clock: &impl Clock,
+    mut left: Duration,
+    has_changed: impl Fn() -> bool,
+) {
     loop {
-        clock.sleep(left.min(GLANCE)).await;
-        left = left.saturating_sub(GLANCE);
+        clock.sleep(left.min(SETTING_POLL_INTERVAL)).await;
+        left = left.saturating_sub(SETTING_POLL_INTERVAL);
         if left.is_zero() || has_changed() {
             return;
         }

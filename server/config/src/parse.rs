@@ -1,11 +1,10 @@
 //! Parses the values of environment variables.
 
 use crate::environment::Environment;
-use basalt_engine::seam::Clock;
 
 /// Reads a variable that format 1 builds ignored. A value that `read` rejects is still ignored,
 /// with a warning, so that an upgraded node always starts.
-pub fn understood<T>(
+pub fn parse_or_warn<T>(
     environment: &Environment,
     name: &str,
     read: impl Fn(&str) -> Option<T>,

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use basalt_engine::drive::Pace;
+use basalt_engine::drive::ScrubRate;
 use basalt_wire::duration::parse_duration;
 
 use crate::environment::{Environment, Variable};
-use crate::error::Refusal;
-use crate::parse::understood;
+use crate::error::CommandError;
+use crate::parse::parse_or_warn;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -27,8 +27,9 @@ fn speed(word: &str) -> Option<(u64, u32)> {
 }
 
 /// Returns `None` if scrubbing is disabled. An explicit value overrides the speed preset.
-pub fn pace(environment: &Environment) -> Result<Option<Pace>, Refusal> {
-    let (mib_per_second, hours) = understood(environment, "SCANNER_SPEED", speed).unwrap_or(USUAL);
+pub fn pace(environment: &Environment) -> Result<Option<ScrubRate>, CommandError> {
+    let (mib_per_second, hours) =
+        parse_or_warn(environment, "SCANNER_SPEED", speed).unwrap_or(USUAL);
     let bandwidth = environment.get("SCRUB_BANDWIDTH");
     let mib_per_second = bandwidth.map_or(Ok(mib_per_second), |variable| {
         let number = variable.value.trim().parse().ok().filter(|number| *number <= 1 << 20);
@@ -45,12 +46,15 @@ pub fn pace(environment: &Environment) -> Result<Option<Pace>, Refusal> {
         (None, Some(variable)) => between_scans(&variable, HOUR * hours)?,
         (None, None) => Some(HOUR * hours),
     };
-    let pace = pass.map(|pass| Pace { bytes_per_second: mib_per_second << 20, pass });
+    let pace = pass.map(|pass| ScrubRate { bytes_per_second: mib_per_second << 20, pass });
     Ok(pace.filter(|pace| pace.bytes_per_second > 0))
 }
 
 /// As MinIO writes it: on, off, or months with the unit `m`.
-fn between_scans(variable: &Variable<'_>, when_on: Duration) -> Result<Option<Duration>, Refusal> {
+fn between_scans(
+    variable: &Variable<'_>,
+    when_on: Duration,
+) -> Result<Option<Duration>, CommandError> {
     let text = variable.value.trim();
     match text {
         "on" => return Ok(Some(when_on)),
@@ -64,8 +68,8 @@ fn between_scans(variable: &Variable<'_>, when_on: Duration) -> Result<Option<Du
     Ok(Some(MONTH * months))
 }
 
-fn refuse(variable: &Variable<'_>, cause: &str, remedy: &str) -> Refusal {
-    Refusal::usage(format!("{}={} is not valid", variable.name, variable.value), cause, remedy)
+fn refuse(variable: &Variable<'_>, cause: &str, remedy: &str) -> CommandError {
+    CommandError::usage(format!("{}={} is not valid", variable.name, variable.value), cause, remedy)
 }
 
 #[cfg(test)]
@@ -73,7 +77,7 @@ mod tests {
     use super::*;
 
     fn told(pairs: &[(&str, &str)]) -> Option<Option<(u64, u64)>> {
-        let days = |pace: Pace| (pace.bytes_per_second >> 20, pace.pass.as_secs() / 86_400);
+        let days = |pace: ScrubRate| (pace.bytes_per_second >> 20, pace.pass.as_secs() / 86_400);
         pace(&Environment::of(pairs)).ok().map(|pace| pace.map(days))
     }
 

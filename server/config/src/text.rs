@@ -66,7 +66,7 @@ impl Stored {
                 stored.0.remove(&section.name());
             }
             for key in keys {
-                known(&section, key)?;
+                find_setting(&section, key)?;
                 stored.unset(&section, key);
             }
         }
@@ -89,7 +89,7 @@ impl Stored {
     }
 
     fn add(&mut self, section: &Section<'_>, key: &str, value: String) -> Result<(), String> {
-        let setting = known(section, key)?;
+        let setting = find_setting(section, key)?;
         if setting.effect == Effect::Refused && value != setting.usual {
             return Err(format!("{} {key}={value} is not supported", section.name()));
         }
@@ -252,7 +252,7 @@ pub fn unknown(name: &str) -> String {
     }
 }
 
-pub fn known(section: &Section<'_>, key: &str) -> Result<&'static Setting, String> {
+pub fn find_setting(section: &Section<'_>, key: &str) -> Result<&'static Setting, String> {
     let unknown = || format!("unknown key {key:?} of the sub-system {}", section.subsystem.name);
     section.subsystem.setting(key).ok_or_else(unknown)
 }

@@ -19,11 +19,11 @@ use basalt_net::node::NodeIndex;
 use basalt_store::placement::PARTITIONS;
 
 use crate::environment::Variable;
-use crate::error::Refusal;
+use crate::error::CommandError;
 use ellipses::Pattern;
 use endpoint::Endpoint;
 use node_address::NodeAddress;
-use set_size::{Shape, Unsizable};
+use set_size::{SetSizeError, Shape};
 
 /// No deployment has more drives: the sets that placement can tell apart, of the largest size.
 pub const DRIVES_MAX: usize = PARTITIONS as usize * basalt_engine::units::SET_DRIVES_MAX;
@@ -39,7 +39,7 @@ pub struct Topology {
 
 /// Where a drive is.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Place {
+pub struct DriveEndpoint {
     /// The first where drives are directories.
     pub node: NodeIndex,
     pub path: PathBuf,
@@ -50,13 +50,13 @@ pub struct Place {
 pub struct Pool {
     /// As the operator wrote it.
     pub argument: String,
-    pub drives: Vec<Place>,
+    pub drives: Vec<DriveEndpoint>,
     /// Drives in each set.
     pub set_drives: usize,
 }
 
 impl Pool {
-    pub fn sets(&self) -> impl ExactSizeIterator<Item = &[Place]> {
+    pub fn sets(&self) -> impl ExactSizeIterator<Item = &[DriveEndpoint]> {
         self.drives.chunks_exact(self.set_drives)
     }
 }
@@ -69,7 +69,7 @@ impl Topology {
         set_drives: Option<usize>,
         working_directory: &Path,
         default_port: u16,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, CommandError> {
         let groups = groups(arguments)?;
         let mut endpoints = Vec::new();
         for group in &groups {
@@ -84,7 +84,7 @@ impl Topology {
         let mut places = places.into_iter();
         let mut pools = Vec::new();
         for group in groups {
-            let drives: Vec<Place> = places.by_ref().take(group.expanded.len()).collect();
+            let drives: Vec<DriveEndpoint> = places.by_ref().take(group.expanded.len()).collect();
             let set_drives = group.set_drives(&drives, set_drives)?;
             pools.push(Pool { argument: group.argument, drives, set_drives });
         }
@@ -94,7 +94,7 @@ impl Topology {
     }
 
     /// What an operator calls a drive: its path, and with several nodes its URL.
-    pub fn name(&self, place: &Place) -> String {
+    pub fn name(&self, place: &DriveEndpoint) -> String {
         let path = place.path.display();
         match self.nodes.get(usize::from(place.node.0)) {
             Some(node) if self.nodes.len() > 1 => format!("{node}{path}"),
@@ -103,21 +103,21 @@ impl Topology {
     }
 
     /// All sets in the order that numbers them.
-    pub fn sets(&self) -> impl Iterator<Item = &[Place]> {
+    pub fn sets(&self) -> impl Iterator<Item = &[DriveEndpoint]> {
         self.pools.iter().flat_map(Pool::sets)
     }
 
     /// All drives, set by set.
-    pub fn drives(&self) -> impl Iterator<Item = &Place> {
+    pub fn drives(&self) -> impl Iterator<Item = &DriveEndpoint> {
         self.pools.iter().flat_map(|pool| &pool.drives)
     }
 
-    fn check_number_of_sets(&self) -> Result<(), Refusal> {
+    fn check_number_of_sets(&self) -> Result<(), CommandError> {
         let sets = self.sets().count();
         if sets <= usize::from(PARTITIONS) {
             return Ok(());
         }
-        Err(Refusal::usage(
+        Err(CommandError::usage(
             format!("{sets} sets are too many"),
             format!("a deployment has at most {PARTITIONS}"),
             "name fewer drives, or make the sets larger with BASALT_ERASURE_SET_DRIVE_COUNT",
@@ -126,12 +126,12 @@ impl Topology {
 }
 
 /// Set size that the operator asks for; 0 asks for none.
-pub fn wanted_set_drives(variable: Option<Variable<'_>>) -> Result<Option<usize>, Refusal> {
+pub fn wanted_set_drives(variable: Option<Variable<'_>>) -> Result<Option<usize>, CommandError> {
     let Some(variable) = variable else { return Ok(None) };
     match variable.value.parse() {
         Ok(0) => Ok(None),
         Ok(size) => Ok(Some(size)),
-        Err(_) => Err(Refusal::usage(
+        Err(_) => Err(CommandError::usage(
             format!("{}={} is not a set size", variable.name, variable.value),
             "it is not a number",
             "give the number of drives in each set, 2 to 16, or leave it unset",
@@ -147,9 +147,9 @@ struct Group {
 }
 
 /// One group for each argument, if they are patterns; otherwise all of them are one group.
-fn groups(arguments: &[String]) -> Result<Vec<Group>, Refusal> {
+fn groups(arguments: &[String]) -> Result<Vec<Group>, CommandError> {
     if arguments.is_empty() {
-        return Err(Refusal::usage(
+        return Err(CommandError::usage(
             "no drive is named",
             "neither the command line nor MINIO_VOLUMES lists any drives",
             "name one directory for each drive: basalt server /mnt/drive{1...4}",
@@ -166,7 +166,7 @@ fn groups(arguments: &[String]) -> Result<Vec<Group>, Refusal> {
             .filter(|argument| !ellipses::is_pattern(argument))
             .map(String::as_str)
             .collect();
-        return Err(Refusal::usage(
+        return Err(CommandError::usage(
             "arguments with and without ellipses are mixed",
             format!(
                 "each argument with an ellipsis is a pool of its own, and these have none: {}",
@@ -178,7 +178,7 @@ fn groups(arguments: &[String]) -> Result<Vec<Group>, Refusal> {
     arguments.iter().map(|argument| group_of_pattern(argument)).collect()
 }
 
-fn group_of_pattern(argument: &str) -> Result<Group, Refusal> {
+fn group_of_pattern(argument: &str) -> Result<Group, CommandError> {
     let pattern = Pattern::parse(argument).map_err(|error| malformed_pattern(argument, &error))?;
     Ok(Group {
         argument: argument.to_owned(),
@@ -187,8 +187,8 @@ fn group_of_pattern(argument: &str) -> Result<Group, Refusal> {
     })
 }
 
-fn malformed_pattern(argument: &str, error: &ellipses::Malformed) -> Refusal {
-    Refusal::usage(
+fn malformed_pattern(argument: &str, error: &ellipses::Malformed) -> CommandError {
+    CommandError::usage(
         format!("`{argument}` cannot be expanded"),
         error.to_string(),
         "write ranges as {N...M} with exactly three dots, N and M positive whole numbers and M \
@@ -198,7 +198,11 @@ fn malformed_pattern(argument: &str, error: &ellipses::Malformed) -> Refusal {
 
 impl Group {
     /// The size of the sets that the group's places form.
-    fn set_drives(&self, places: &[Place], wanted: Option<usize>) -> Result<usize, Refusal> {
+    fn set_drives(
+        &self,
+        places: &[DriveEndpoint],
+        wanted: Option<usize>,
+    ) -> Result<usize, CommandError> {
         let drives = places.len();
         if drives == 1 && self.leftmost.is_none() && wanted.is_none_or(|wanted| wanted == 1) {
             return Ok(1);
@@ -208,31 +212,31 @@ impl Group {
         set_size::set_size(shape, wanted).map_err(|error| self.unsizable(&error))
     }
 
-    fn unsizable(&self, error: &Unsizable) -> Refusal {
+    fn unsizable(&self, error: &SetSizeError) -> CommandError {
         let what = format!("the drives of `{}` cannot be divided into erasure sets", self.argument);
         let remedy = match error {
-            Unsizable::Indivisible { drives: 1 } => {
+            SetSizeError::Indivisible { drives: 1 } => {
                 "name a single drive without an ellipsis, or two drives or more".to_owned()
             }
-            Unsizable::Indivisible { drives } => match set_size::divisible_near(*drives) {
+            SetSizeError::Indivisible { drives } => match set_size::divisible_near(*drives) {
                 (Some(below), above) => format!("name {below} or {above} drives"),
                 (None, above) => format!("name {above} drives or more"),
             },
-            Unsizable::Asymmetric { .. } => {
+            SetSizeError::Asymmetric { .. } => {
                 "change the length of the first range to one that has a divisor from 2 to 16 in \
                  common with the rest, or choose a set size with BASALT_ERASURE_SET_DRIVE_COUNT"
                     .to_owned()
             }
-            Unsizable::Impossible { .. } => {
+            SetSizeError::Impossible { .. } => {
                 "set BASALT_ERASURE_SET_DRIVE_COUNT to one of these, or leave it unset".to_owned()
             }
         };
-        Refusal::usage(what, error.to_string(), remedy)
+        CommandError::usage(what, error.to_string(), remedy)
     }
 }
 
 /// All directories, or all URLs of one scheme.
-fn check_style(endpoints: &[Endpoint]) -> Result<(), Refusal> {
+fn check_style(endpoints: &[Endpoint]) -> Result<(), CommandError> {
     let scheme = |endpoint: &Endpoint| match endpoint {
         Endpoint::Directory(_) => None,
         Endpoint::Url(node, _) => Some(node.scheme),
@@ -242,13 +246,13 @@ fn check_style(endpoints: &[Endpoint]) -> Result<(), Refusal> {
         return Ok(());
     };
     if first.is_some() && other.is_some() {
-        return Err(Refusal::usage(
+        return Err(CommandError::usage(
             "http and https are mixed",
             "all drives of a deployment are reached by one scheme",
             "use the same scheme in every URL",
         ));
     }
-    Err(Refusal::usage(
+    Err(CommandError::usage(
         "directories and URLs are mixed",
         "a deployment is either on one node, named by directories, or on several, named by URLs",
         "name every drive in the same way",
@@ -256,7 +260,9 @@ fn check_style(endpoints: &[Endpoint]) -> Result<(), Refusal> {
 }
 
 /// The nodes in the order in which they are named first, and where each drive is.
-fn numbered(endpoints: Vec<Endpoint>) -> Result<(Vec<NodeAddress>, Vec<Place>), Refusal> {
+fn numbered(
+    endpoints: Vec<Endpoint>,
+) -> Result<(Vec<NodeAddress>, Vec<DriveEndpoint>), CommandError> {
     let mut nodes = Vec::new();
     let mut numbers = BTreeMap::new();
     let mut places = Vec::new();
@@ -272,13 +278,13 @@ fn numbered(endpoints: Vec<Endpoint>) -> Result<(Vec<NodeAddress>, Vec<Place>), 
             }
         };
         let Ok(node) = u16::try_from(node) else {
-            return Err(Refusal::usage(
+            return Err(CommandError::usage(
                 "there are too many nodes",
                 format!("a deployment has at most {NODES_MAX}"),
                 "name fewer nodes, with more drives on each",
             ));
         };
-        places.push(Place { node: NodeIndex(node), path });
+        places.push(DriveEndpoint { node: NodeIndex(node), path });
     }
     Ok((nodes, places))
 }
@@ -286,12 +292,12 @@ fn numbered(endpoints: Vec<Endpoint>) -> Result<(Vec<NodeAddress>, Vec<Place>), 
 fn check_duplicates(
     arguments: &[String],
     nodes: &[NodeAddress],
-    places: &[Place],
-) -> Result<(), Refusal> {
+    places: &[DriveEndpoint],
+) -> Result<(), CommandError> {
     let mut seen_arguments = BTreeSet::new();
     let twice = arguments.iter().find(|argument| !seen_arguments.insert(*argument));
     let mut seen = BTreeSet::new();
-    let name = |place: &Place| match nodes.get(usize::from(place.node.0)) {
+    let name = |place: &DriveEndpoint| match nodes.get(usize::from(place.node.0)) {
         Some(node) => format!("{node}{}", place.path.display()),
         None => place.path.display().to_string(),
     };
@@ -299,7 +305,7 @@ fn check_duplicates(
         twice.cloned().or_else(|| places.iter().find(|place| !seen.insert(*place)).map(name));
     match twice {
         None => Ok(()),
-        Some(twice) => Err(Refusal::usage(
+        Some(twice) => Err(CommandError::usage(
             format!("`{twice}` is named more than once"),
             "each drive holds a different shard of an object, so each is named exactly once",
             "remove the repetition, also where two ellipses overlap",

@@ -4,7 +4,7 @@
 use basalt_wire::duration::nanos;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Form {
+pub enum ValueFormat {
     /// Anything, or whatever is taken where the setting has its effect.
     Text,
     /// Of a region or a site.
@@ -16,7 +16,7 @@ pub enum Form {
     OneOf(&'static [&'static str]),
 }
 
-impl Form {
+impl ValueFormat {
     /// The type name in `mc`'s help.
     pub(crate) fn name(self) -> &'static str {
         match self {

@@ -25,7 +25,7 @@ const SPARE_PORTS: (u16, u16) = (61_000, 4_000);
 
 /// The address of this node's console. Clones share the address that it listens on.
 #[derive(Clone, Debug)]
-pub struct Site {
+pub struct ConsoleEndpoint {
     /// What the operator has named.
     pub named: Option<SocketAddr>,
     /// Where S3 is served.
@@ -41,7 +41,7 @@ pub struct Site {
     listening: Arc<OnceLock<SocketAddr>>,
 }
 
-impl Site {
+impl ConsoleEndpoint {
     /// Reads the console's settings; `None` if the console is disabled.
     pub fn decide(
         (mut named, clients): (Option<SocketAddr>, SocketAddr),
@@ -136,7 +136,6 @@ pub(crate) fn host_as_sent(url: &str) -> Option<String> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::testing::site;
-    use super::*;
 
     #[test]
     fn it_never_takes_the_port_of_another_node() {

@@ -18,26 +18,23 @@ mod router;
 mod trace;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
-use std::num::NonZero;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use basalt_admin::api::AdminApi;
 use basalt_admin::monitoring::{Metrics, Monitoring};
-use basalt_admin::status::usage_cache::Census;
+use basalt_admin::status::usage_cache::UsageCache;
 use basalt_admin::status::{self, NodeQueries};
-use basalt_cluster::health::{Health, HealthAnswer};
+use basalt_cluster::health::{Health, HealthResponse};
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_iam::identity::Identities;
 use basalt_iam::providers::{ldap, openid};
 use basalt_iam::users_file::User;
 use basalt_net::mailbox::Mailbox;
 use basalt_notify::events::Listeners;
-use basalt_notify::subscription::Look;
-use basalt_notify::trace::{Audit, Onlookers};
-use basalt_notify::webhook::{Part, Webhooks};
+use basalt_notify::subscription::PollNodes;
+use basalt_notify::trace::{Audit, TraceSubscribers};
+use basalt_notify::webhook::{CoreShare, Webhooks};
 use basalt_s3::api::S3Api;
 use basalt_s3::auth::{self, Authorizer, Credentials};
 use basalt_s3::bucket::BucketApi;
@@ -46,7 +43,7 @@ use basalt_s3::events::Notifier;
 use basalt_s3::limits::memory;
 use basalt_s3::limits::spool::Spool;
 use basalt_s3::limits::throttle::{RequestLimit, Throttle};
-use basalt_s3::limits::timeouts::Patience;
+use basalt_s3::limits::timeouts::ConnectionTimeouts;
 use basalt_s3::object::ObjectApi;
 use basalt_s3::protocol::endpoint::Endpoint;
 use basalt_s3::protocol::virtual_hosts::Domains;
@@ -55,7 +52,7 @@ use basalt_services::remote::RemoteClient;
 use basalt_services::replication::scheduler::Replicator;
 use basalt_services::sites::SiteReplicator;
 use basalt_services::tiers::Tiers;
-use basalt_settings::{Adjustable, Basis};
+use basalt_settings::{BaseConfig, DynamicConfig};
 use basalt_store::Store;
 use basalt_store::wrapping::WrappingKeys;
 use basalt_transport::outbound::{Dialer, Service, Transport};
@@ -64,18 +61,18 @@ use basalt_wire::public_url::PublicUrl;
 use basalt_wire::trusted_proxies::TrustedProxies;
 use futures_util::future::{LocalBoxFuture, join};
 
-use crate::console::Site;
+use crate::console::ConsoleEndpoint;
 use crate::sts::TokenService;
 
 pub use console_api::Console;
 
 /// Operator settings for the S3 endpoint.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct ServerSettings {
     pub credentials: Credentials,
     /// What the secrets of the users who are kept in the store, and the key of encrypted objects, are sealed under.
     pub wrapping: WrappingKeys,
-    pub basis: Arc<Basis>,
+    pub basis: Arc<BaseConfig>,
     /// Those beside root.
     pub users: Vec<User>,
     /// `None`: clients may sign for any region.
@@ -85,10 +82,10 @@ pub struct Settings {
     /// How clients speak to this server: `http` or `https`.
     pub scheme: &'static str,
     pub public_url: PublicUrl,
-    pub console: Option<Site>,
+    pub console: Option<ConsoleEndpoint>,
     /// Names this server in its answers.
     pub host_id: String,
-    pub patience: Patience,
+    pub patience: ConnectionTimeouts,
     /// What the requests of one core may hold in memory, apart from object data.
     pub request_bytes: u64,
     pub spool: Spool,
@@ -101,13 +98,13 @@ pub struct Settings {
 }
 
 /// What a node does for the S3 endpoints of its cores.
-pub struct Node {
-    pub part: Part,
-    pub health: Box<dyn Fn(Health) -> LocalBoxFuture<'static, HealthAnswer>>,
+pub struct NodeServices {
+    pub part: CoreShare,
+    pub health: Box<dyn Fn(Health) -> LocalBoxFuture<'static, HealthResponse>>,
     pub metrics: Metrics,
     /// Answers administrators.
     pub admin: NodeQueries,
-    pub look: Look,
+    pub look: PollNodes,
     /// Runs what is asked of others.
     pub errands: Rc<dyn Transport>,
     /// Leads to those of them that do not speak HTTP.
@@ -125,7 +122,7 @@ struct Inner {
     administration: Rc<AdminApi>,
     monitoring: Monitoring,
     tokens: Rc<TokenService>,
-    console: Option<Site>,
+    console: Option<ConsoleEndpoint>,
 
     // Shared with these APIs.
     store: Store,
@@ -139,14 +136,14 @@ struct Inner {
     replicator: Rc<Replicator>,
     spool: Spool,
 
-    patience: Patience,
+    patience: ConnectionTimeouts,
     request_memory: memory::RequestMemory,
     origins: RefCell<Origins>,
-    tally: Rc<stats::Tally>,
-    onlookers: Rc<Onlookers>,
+    tally: Rc<stats::RequestCounters>,
+    trace_subscribers: Rc<TraceSubscribers>,
     audits: Rc<Webhooks>,
     reports: Rc<Webhooks>,
-    frost: freeze::Frost,
+    freeze: freeze::FreezeGate,
     sign_outs: console_api::SignOuts,
 }
 
@@ -157,7 +154,7 @@ impl Clone for Server {
 }
 
 impl Server {
-    pub fn new(store: Store, configured: Settings, node: Node) -> Self {
+    pub fn new(store: Store, configured: ServerSettings, node: NodeServices) -> Self {
         let runtime = store.runtime().clone();
         let auth = Rc::new(authorizer(&store, &configured));
         let identities = auth.identities.clone();
@@ -168,10 +165,10 @@ impl Server {
         );
         let webhooks = |part| Webhooks::new(runtime.clone(), Rc::clone(&node.errands), part);
         let audits = Rc::new(webhooks(node.part.clone()));
-        let reports = Rc::new(webhooks(Part { core: 0, cores: 1, ..node.part.clone() }));
+        let reports = Rc::new(webhooks(CoreShare { core: 0, cores: 1, ..node.part.clone() }));
         let api = s3_api(&auth, &settings, &configured, &node);
         let administration = Rc::new(admin_api(&api, &settings, &node));
-        store.carry_with(administration.tiers.carrier());
+        store.set_tier_transport(administration.tiers.carrier());
         let endpoint = Rc::clone(&api.objects.endpoint);
         let providers =
             basalt_transport::outbound::client(&runtime, &node.errands, Service::IdentityProvider);
@@ -183,7 +180,7 @@ impl Server {
             verifier: openid::Verifier::new(runtime.clone(), providers),
             directories: Rc::clone(&administration.directories),
         });
-        let Node { health, metrics, admin, part, .. } = node;
+        let NodeServices { health, metrics, admin, part, .. } = node;
         let inner = Inner {
             monitoring: Monitoring { auth: Rc::clone(&auth), health, metrics, admin },
             events: Rc::clone(&api.events),
@@ -206,8 +203,8 @@ impl Server {
             request_memory: memory::RequestMemory::new(configured.request_bytes),
             origins: RefCell::new(configured.origins),
             tally: Rc::default(),
-            onlookers: Rc::new(Onlookers::new(part.node)),
-            frost: freeze::Frost::default(),
+            trace_subscribers: Rc::new(TraceSubscribers::new(part.node)),
+            freeze: freeze::FreezeGate::default(),
             sign_outs: console_api::SignOuts::default(),
         };
         Self { inner: Rc::new(inner) }
@@ -256,13 +253,13 @@ impl Server {
     }
 
     /// The subscribers to this core's request traces.
-    pub fn onlookers(&self) -> &Rc<Onlookers> {
-        &self.inner.onlookers
+    pub fn trace_subscribers(&self) -> &Rc<TraceSubscribers> {
+        &self.inner.trace_subscribers
     }
 
     /// Freezes or unfreezes S3 requests.
     pub fn freeze(&self, is_frozen: bool) {
-        self.inner.frost.set(is_frozen);
+        self.inner.freeze.set(is_frozen);
     }
 
     /// What this core counted so far.
@@ -292,7 +289,7 @@ impl Server {
     }
 
     /// Applies changed settings.
-    pub fn adjust(&self, adjustable: &Adjustable) {
+    pub fn adjust(&self, adjustable: &DynamicConfig) {
         self.inner.auth.gate.set_region(adjustable.region.as_deref());
         self.inner.origins.replace(adjustable.origins.clone());
         self.inner.limit.requests_max.set(adjustable.requests_max);
@@ -302,7 +299,7 @@ impl Server {
             true => Some(Rc::new(move |trace| audits.send(&trace.entry(deployment)))),
             false => None,
         };
-        self.inner.onlookers.audit(audit);
+        self.inner.trace_subscribers.audit(audit);
         self.inner.events.targets.aim(&adjustable.events);
         let targets = adjustable.audits.iter().chain(&adjustable.reports).chain(&adjustable.events);
         self.inner
@@ -312,11 +309,11 @@ impl Server {
     }
 }
 
-fn authorizer(store: &Store, configured: &Settings) -> Authorizer {
-    let Settings { credentials, users, region, wrapping, basis, trusted_proxies, .. } =
+fn authorizer(store: &Store, configured: &ServerSettings) -> Authorizer {
+    let ServerSettings { credentials, users, region, wrapping, basis, trusted_proxies, .. } =
         configured.clone();
     let root = credentials.access_key().to_owned();
-    let gate = auth::Gate::new(credentials, users, region, configured.takes_version_2);
+    let gate = auth::Authenticator::new(credentials, users, region, configured.takes_version_2);
     store.wrap_with(wrapping.clone());
     let identities = Identities::new(
         store.clone(),
@@ -331,10 +328,11 @@ fn authorizer(store: &Store, configured: &Settings) -> Authorizer {
 fn s3_api(
     auth: &Rc<Authorizer>,
     settings: &basalt_settings::Settings,
-    configured: &Settings,
-    node: &Node,
+    configured: &ServerSettings,
+    node: &NodeServices,
 ) -> S3Api {
-    let Settings { scheme, public_url, domains, host_id, throttle, spool, .. } = configured.clone();
+    let ServerSettings { scheme, public_url, domains, host_id, throttle, spool, .. } =
+        configured.clone();
     let store = &auth.store;
     let endpoint = Rc::new(Endpoint { scheme, public_url, domains, host_id });
     let limit = Rc::new(RequestLimit { throttle, requests_max: Cell::new(None) });
@@ -362,12 +360,12 @@ fn s3_api(
         limit: Rc::clone(&limit),
         endpoint,
         spool,
-        storage_info: Box::new(move || query(status::Question::StorageInfo)),
+        storage_info: Box::new(move || query(status::StatusQuery::StorageInfo)),
     };
     S3Api { auth: Rc::clone(auth), limit, events, replication, buckets, objects }
 }
 
-fn admin_api(api: &S3Api, settings: &basalt_settings::Settings, node: &Node) -> AdminApi {
+fn admin_api(api: &S3Api, settings: &basalt_settings::Settings, node: &NodeServices) -> AdminApi {
     let (store, identities) = (&api.auth.store, &api.auth.identities);
     let client =
         RemoteClient { runtime: store.runtime().clone(), errands: Rc::clone(&node.errands) };
@@ -405,7 +403,7 @@ fn admin_api(api: &S3Api, settings: &basalt_settings::Settings, node: &Node) -> 
         admin: Rc::clone(&node.admin),
         look: Rc::clone(&node.look),
         endpoints: RefCell::default(),
-        census: Census::default(),
+        census: UsageCache::default(),
         key_derivation: Arc::default(),
     }
 }

@@ -10,19 +10,17 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_iam::identity::{Holder, Identities, Temporary};
-use basalt_iam::policy::{ACCOUNT, Flaw, Home, Policy};
+use basalt_iam::identity::{Holder, Identities, TemporaryCredentials};
+use basalt_iam::policy::{ACCOUNT, Policy, PolicyError, PolicyOwner};
 use basalt_iam::providers::{ldap, openid};
-use basalt_net::mailbox::Mailbox;
 use basalt_notify::trace::Signer;
-use basalt_s3::auth::{self, Arrival, Authorizer, Head, Payload, parse_decimal};
-use basalt_s3::error::{Code, Failure};
-use basalt_s3::limits::timeouts::Watch;
-use basalt_s3::protocol::body::{Checksums, Expected, RequestBody};
+use basalt_s3::auth::{self, Arrival, AuthHead, Authorizer, Payload, parse_decimal};
+use basalt_s3::error::{Code, S3Error};
+use basalt_s3::limits::timeouts::ConnectionWatchdog;
+use basalt_s3::protocol::body::{BodyExpectations, ChecksumScope, RequestBody};
 use basalt_s3::protocol::endpoint::Endpoint;
 use basalt_s3::protocol::incoming::Incoming;
-use basalt_s3::protocol::response::{self, Answer};
+use basalt_s3::protocol::response::{self, S3Response};
 use basalt_s3::protocol::target::{Query, Target};
 use basalt_s3::xml::Writer;
 use basalt_wire::date::iso;
@@ -40,7 +38,7 @@ const SECONDS: u64 = 3600;
 const POLICY_CHARACTERS_MAX: usize = 2048;
 
 /// Whether this is an STS request. Old clients put the form fields in the query string.
-pub(crate) fn is_meant(method: &Method, uri: &Uri, headers: &HeaderMap) -> bool {
+pub(crate) fn is_sts_request(method: &Method, uri: &Uri, headers: &HeaderMap) -> bool {
     let form = |value: &http::HeaderValue| {
         value.as_bytes().starts_with(b"application/x-www-form-urlencoded")
     };
@@ -69,10 +67,11 @@ impl TokenService {
         (headers, body_sha256): (&HeaderMap, Option<&str>),
         arrival: Arrival,
         body: &mut Incoming<'_>,
-        watch: &Watch,
-    ) -> Result<Answer, Failure> {
+        watch: &ConnectionWatchdog,
+    ) -> Result<S3Response, S3Error> {
         let target = Target::parse(uri.path(), uri.query())?;
-        let head = Head { method: "POST", target: &target, headers, body_sha256, claimant: None };
+        let head =
+            AuthHead { method: "POST", target: &target, headers, body_sha256, claimant: None };
         if auth::is_unsigned(&head) {
             let form = match names_action(uri) {
                 true => target.query,
@@ -87,7 +86,7 @@ impl TokenService {
         }
         let signer = async || {
             let claimant = self.auth.claimant(&head).await?;
-            let head = Head { claimant: claimant.as_ref(), ..head };
+            let head = AuthHead { claimant: claimant.as_ref(), ..head };
             self.auth.gate.owner_of_token(&head, arrival.now_ms)
         };
         let (owner, payload) = signer().await?;
@@ -109,7 +108,7 @@ impl TokenService {
             }
             other => return Err(unsupported(other)),
         }
-        let wanted = Wanted::read(&form)?;
+        let wanted = CredentialOptions::read(&form)?;
         let lasting = Duration::from_secs(wanted.seconds.unwrap_or(SECONDS));
         let (identities, holder) = (&self.identities, Holder::User(&owner.name));
         let made = identities.make_temporary(holder, lasting, wanted.policy).await?;
@@ -122,35 +121,35 @@ async fn read<B: Body<Data = Bytes> + Unpin>(
     payload: Payload,
     headers: &HeaderMap,
     body: &mut B,
-    watch: &Watch,
-) -> Result<Query, Failure> {
-    let expected = Expected::new(payload, headers, Checksums::BODY)?;
+    watch: &ConnectionWatchdog,
+) -> Result<Query, S3Error> {
+    let expected = BodyExpectations::new(payload, headers, ChecksumScope::BODY)?;
     let form = RequestBody::new(body, watch, expected).document().await?;
     let form =
         std::str::from_utf8(&form).map_err(|_| invalid("The request body is not valid UTF-8."))?;
     Ok(Target::parse("/", Some(form.trim_end()))?.query)
 }
 
-fn action(form: &Query) -> Result<&str, Failure> {
+fn action(form: &Query) -> Result<&str, S3Error> {
     if form.get("Version") != Some(VERSION) {
         return Err(invalid("The Version must be 2011-06-15."));
     }
     form.get("Action").ok_or_else(|| invalid("The Action parameter is missing."))
 }
 
-fn unsupported(action: &str) -> Failure {
-    Failure::not_implemented(&format!("The action {action}"))
+fn unsupported(action: &str) -> S3Error {
+    S3Error::not_implemented(&format!("The action {action}"))
 }
 
 /// The duration and session policy requested for temporary credentials.
-struct Wanted<'a> {
+struct CredentialOptions<'a> {
     seconds: Option<u64>,
     /// It has to allow things as well.
     policy: Option<&'a str>,
 }
 
-impl<'a> Wanted<'a> {
-    fn read(form: &'a Query) -> Result<Self, Failure> {
+impl<'a> CredentialOptions<'a> {
+    fn read(form: &'a Query) -> Result<Self, S3Error> {
         let seconds = |text| {
             parse_decimal(text)
                 .filter(|seconds| (SECONDS_MIN..=SECONDS_MAX).contains(seconds))
@@ -162,9 +161,14 @@ impl<'a> Wanted<'a> {
             if policy.chars().count() > POLICY_CHARACTERS_MAX {
                 return Err(invalid("The Policy has more than 2048 characters."));
             }
-            Policy::accept(policy.as_bytes(), Home::User).map_err(|Flaw { reason, .. }| {
-                Failure::new(Code::MalformedPolicy, format!("The Policy is not valid: {reason}."))
-            })?;
+            Policy::accept(policy.as_bytes(), PolicyOwner::User).map_err(
+                |PolicyError { reason, .. }| {
+                    S3Error::new(
+                        Code::MalformedPolicy,
+                        format!("The Policy is not valid: {reason}."),
+                    )
+                },
+            )?;
         }
         Ok(Self { seconds, policy })
     }
@@ -174,7 +178,7 @@ impl<'a> Wanted<'a> {
 fn document(
     root: &'static str,
     result: &str,
-    made: &Temporary,
+    made: &TemporaryCredentials,
     more: impl FnOnce(&mut Writer),
 ) -> String {
     let mut xml = Writer::document(root, Some(NAMESPACE));
@@ -210,7 +214,7 @@ fn assumed_user(xml: &mut Writer) {
 }
 
 /// Builds an error response in the STS format, which differs from S3's.
-pub(crate) fn refusal(failure: &Failure, request_id: &str) -> Answer {
+pub(crate) fn refusal(failure: &S3Error, request_id: &str) -> S3Response {
     let mut xml = Writer::document("ErrorResponse", Some(NAMESPACE));
     xml.element("Error", |xml| {
         xml.text(
@@ -226,6 +230,6 @@ pub(crate) fn refusal(failure: &Failure, request_id: &str) -> Answer {
     answer
 }
 
-fn invalid(text: impl Into<std::borrow::Cow<'static, str>>) -> Failure {
-    Failure::new(Code::InvalidParameterValue, text)
+fn invalid(text: impl Into<std::borrow::Cow<'static, str>>) -> S3Error {
+    S3Error::new(Code::InvalidParameterValue, text)
 }

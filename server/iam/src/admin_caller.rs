@@ -2,28 +2,28 @@
 //! call needs, and when callers need none because they act on themselves. Policies are evaluated
 //! elsewhere.
 
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::error::{AdminError, Reason};
 
 use crate::policy::{Action, Verdict};
-use crate::providers::Guest;
+use crate::providers::FederatedUser;
 
-pub struct Asking<'a> {
+pub struct AdminCaller<'a> {
     /// What signed the request.
     pub access_key: &'a str,
     /// Whose that is: a user's name, a guest's or root's.
     pub user: &'a str,
     /// Where a provider knows the user, not the store.
-    pub guest: Option<&'a Guest>,
+    pub guest: Option<&'a FederatedUser>,
     pub is_root: bool,
     /// The access key has a policy of its own that has to allow things as well.
     pub is_bound: bool,
     /// What all policies say about an action, bounds included.
-    pub verdict: &'a dyn Fn(Action, About) -> Verdict,
+    pub verdict: &'a dyn Fn(Action, ActionDetails) -> Verdict,
 }
 
 /// Details of an action that policy conditions can test.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum About {
+pub enum ActionDetails {
     Deployment,
     /// An access key that is to be good for so many seconds.
     Lasting(i64),
@@ -31,13 +31,13 @@ pub enum About {
     MasterKey(String),
 }
 
-impl Asking<'_> {
+impl AdminCaller<'_> {
     pub fn may(&self, action: Action) -> bool {
-        (self.verdict)(action, About::Deployment) == Verdict::Allowed
+        (self.verdict)(action, ActionDetails::Deployment) == Verdict::Allowed
     }
 
     /// Fails unless one of the actions is allowed.
-    pub fn check(&self, actions: &[Action]) -> Result<(), Refusal> {
+    pub fn check(&self, actions: &[Action]) -> Result<(), AdminError> {
         match actions.iter().any(|action| self.may(*action)) {
             true => Ok(()),
             false => Err(denied(actions)),
@@ -46,17 +46,17 @@ impl Asking<'_> {
 
     /// As [`Self::check`], for a request about all users. The error has MinIO's exact text, on
     /// which `mc` retries for its own user only.
-    pub fn check_for_all(&self, actions: &[Action]) -> Result<(), Refusal> {
+    pub fn check_for_all(&self, actions: &[Action]) -> Result<(), AdminError> {
         self.check(actions).map_err(|_| Reason::AccessDenied.into())
     }
 
     /// As [`Self::may`], for one master key.
     pub fn may_with(&self, action: Action, master_key: &str) -> bool {
-        (self.verdict)(action, About::MasterKey(master_key.to_owned())) == Verdict::Allowed
+        (self.verdict)(action, ActionDetails::MasterKey(master_key.to_owned())) == Verdict::Allowed
     }
 
     /// As [`Self::check`], for one master key.
-    pub fn check_with(&self, action: Action, master_key: &str) -> Result<(), Refusal> {
+    pub fn check_with(&self, action: Action, master_key: &str) -> Result<(), AdminError> {
         match self.may_with(action, master_key) {
             true => Ok(()),
             false => Err(denied(&[action])),
@@ -64,12 +64,17 @@ impl Asking<'_> {
     }
 
     /// As [`Self::check`], but callers may act on their own user unless a policy denies it.
-    pub fn check_about(&self, user: &str, action: Action) -> Result<(), Refusal> {
-        self.check_for(user, action, About::Deployment)
+    pub fn check_about(&self, user: &str, action: Action) -> Result<(), AdminError> {
+        self.check_for(user, action, ActionDetails::Deployment)
     }
 
     /// As [`Self::check_about`], with additional condition values.
-    pub fn check_for(&self, user: &str, action: Action, about: About) -> Result<(), Refusal> {
+    pub fn check_for(
+        &self,
+        user: &str,
+        action: Action,
+        about: ActionDetails,
+    ) -> Result<(), AdminError> {
         match (self.verdict)(action, about) {
             Verdict::Allowed => Ok(()),
             Verdict::Silent if user == self.user && !self.is_bound => Ok(()),
@@ -78,9 +83,9 @@ impl Asking<'_> {
     }
 }
 
-fn denied(actions: &[Action]) -> Refusal {
+fn denied(actions: &[Action]) -> AdminError {
     let names: Vec<String> = actions.iter().map(Action::to_string).collect();
-    Refusal::because(Reason::AccessDenied, format!("{} is not allowed", names.join(" or ")))
+    AdminError::because(Reason::AccessDenied, format!("{} is not allowed", names.join(" or ")))
 }
 
 #[cfg(test)]
@@ -92,8 +97,14 @@ mod tests {
         let ask = |user: &str, verdict, is_bound| {
             let verdict = &move |_, _| verdict;
             let (access_key, name) = ("key-of-alice", "alice");
-            let asking =
-                Asking { access_key, user: name, guest: None, is_root: false, is_bound, verdict };
+            let asking = AdminCaller {
+                access_key,
+                user: name,
+                guest: None,
+                is_root: false,
+                is_bound,
+                verdict,
+            };
             asking.check_about(user, Action::CreateServiceAccount).is_ok()
         };
         for (verdict, own, others) in [

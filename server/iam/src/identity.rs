@@ -22,21 +22,20 @@ use std::sync::Arc;
 
 use basalt_config::environment::Environment;
 use basalt_config::stored::SecretCipher;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
 use basalt_store::Store;
 use basalt_store::wrapping::WrappingKeys;
-use basalt_wire::secret::Secret;
 use bytes::Bytes;
 
-use cache::Known;
+use cache::IamCache;
 
 pub use keyring::Keys;
-pub use records::{AccessKey, DirectoryEntry, Group, Kept, NamedPolicy, RemoteTarget, Tier, User};
+pub use records::{
+    AccessKey, DirectoryEntry, Group, IamRecord, NamedPolicy, RemoteTarget, Tier, User,
+};
 pub use sessions::{Session, Sessions};
-pub use sites::{Address, Membership, SealedEntry, Site};
+pub use sites::{Address, EncryptedSiteEntry, Membership, Site};
 pub use subject::{Rights, Subject};
-pub use temporary::{Holder, SESSION_TOKEN_BYTES_MAX, Temporary};
+pub use temporary::{Holder, SESSION_TOKEN_BYTES_MAX, TemporaryCredentials};
 
 /// Longer ones are nobody's: no record could have them for its name.
 const NAME_BYTES_MAX: usize = 1000;
@@ -62,13 +61,13 @@ pub type Result<T> = std::result::Result<T, Error>;
 
 /// Why an update was not applied.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Unchanged<E> {
+pub enum IdentityUpdateError<E> {
     /// Whoever wanted the change does not want it any more, having seen what is there.
     Refused(E),
     Failed(Error),
 }
 
-impl<E, F: Into<Error>> From<F> for Unchanged<E> {
+impl<E, F: Into<Error>> From<F> for IdentityUpdateError<E> {
     fn from(error: F) -> Self {
         Self::Failed(error.into())
     }
@@ -79,15 +78,15 @@ pub struct Identities {
     store: Store,
     /// The access key of root, whose further keys have no user.
     root: Rc<str>,
-    declared: Rc<Declared>,
+    declared: Rc<FileUsers>,
     wrapping: Rc<WrappingKeys>,
     /// Says with the stored settings which providers there are.
     environment: Arc<Environment>,
-    known: Rc<Known>,
+    known: Rc<IamCache>,
 }
 
 /// The users from the users file, by access key.
-pub type Declared = BTreeMap<String, Rc<Subject>>;
+pub type FileUsers = BTreeMap<String, Rc<Subject>>;
 
 impl Clone for Identities {
     fn clone(&self) -> Self {
@@ -106,7 +105,7 @@ impl Identities {
     pub fn new(
         store: Store,
         root: &str,
-        declared: Rc<Declared>,
+        declared: Rc<FileUsers>,
         wrapping: WrappingKeys,
         environment: Arc<Environment>,
     ) -> Self {
@@ -122,7 +121,7 @@ impl Identities {
         *self.root == *name
     }
 
-    pub async fn read<T: Kept>(&self, name: &str) -> Result<Option<T>> {
+    pub async fn read<T: IamRecord>(&self, name: &str) -> Result<Option<T>> {
         if name.len() > NAME_BYTES_MAX {
             return Ok(None);
         }
@@ -133,7 +132,7 @@ impl Identities {
     }
 
     /// All records of a kind, by name. Secrets are not decrypted and are left empty.
-    pub async fn list<T: Kept>(&self) -> Result<Vec<(String, T)>> {
+    pub async fn list<T: IamRecord>(&self) -> Result<Vec<(String, T)>> {
         let (mut found, mut values) = (Vec::new(), self.store.each_value(T::FOLDER));
         while let Some((name, bytes)) = values.next(&self.store).await? {
             let (one, _) = decode(&name, &bytes, &self.root)?;
@@ -144,7 +143,7 @@ impl Identities {
 
     /// As [`Self::list`], for the records that contain one of these strings anywhere. Other records
     /// are not decoded, which keeps large lists cheap.
-    pub async fn list_with<T: Kept>(&self, texts: &[&str]) -> Result<Vec<(String, T)>> {
+    pub async fn list_with<T: IamRecord>(&self, texts: &[&str]) -> Result<Vec<(String, T)>> {
         let written = |text: &&str| serde_json::to_vec(text).expect("a text");
         // What is root's may stand under a name that it had before.
         let of_root = texts.contains(&self.root()).then_some(&records::OF_ROOT);
@@ -161,7 +160,7 @@ impl Identities {
     }
 
     /// As [`Self::list`], with their secrets.
-    pub async fn list_opened<T: Kept>(&self) -> Result<Vec<(String, T)>> {
+    pub async fn list_decrypted<T: IamRecord>(&self) -> Result<Vec<(String, T)>> {
         let (mut found, mut values) = (Vec::new(), self.store.each_value(T::FOLDER));
         while let Some((name, bytes)) = values.next(&self.store).await? {
             let one = self.open(&name, &bytes).await?;
@@ -172,14 +171,14 @@ impl Identities {
 
     /// Replaces a record with the result of `change`; `None` removes it. `change` runs again after
     /// a concurrent update.
-    pub async fn change<T: Kept, E>(
+    pub async fn change<T: IamRecord, E>(
         &self,
         name: &str,
         mut change: impl FnMut(Option<T>) -> std::result::Result<Option<T>, E>,
-    ) -> std::result::Result<(), Unchanged<E>> {
+    ) -> std::result::Result<(), IdentityUpdateError<E>> {
         if name.len() > NAME_BYTES_MAX {
             let (what, reason) = ("a name".to_owned(), "it is too long".to_owned());
-            return match change(None).map_err(Unchanged::Refused)? {
+            return match change(None).map_err(IdentityUpdateError::Refused)? {
                 None => Ok(()),
                 Some(_) => Err(Error::Unclear { what, reason }.into()),
             };
@@ -190,7 +189,7 @@ impl Identities {
                 Some(bytes) => Some(self.open(name, bytes).await?),
                 None => None,
             };
-            let bytes = match change(held).map_err(Unchanged::Refused)? {
+            let bytes = match change(held).map_err(IdentityUpdateError::Refused)? {
                 Some(value) => Some(self.close(name, value).await?),
                 None => None,
             };
@@ -202,7 +201,7 @@ impl Identities {
         Err(basalt_store::Error::Conflict.into())
     }
 
-    async fn open<T: Kept>(&self, name: &str, bytes: &Bytes) -> Result<T> {
+    async fn open<T: IamRecord>(&self, name: &str, bytes: &Bytes) -> Result<T> {
         let (mut value, sealed) = decode::<T>(name, bytes, &self.root)?;
         if let Some(sealed) = sealed {
             let what = name_of::<T>(name);
@@ -213,7 +212,7 @@ impl Identities {
         Ok(value)
     }
 
-    async fn close<T: Kept>(&self, name: &str, value: T) -> Result<Bytes> {
+    async fn close<T: IamRecord>(&self, name: &str, value: T) -> Result<Bytes> {
         let sealed = match value.secret() {
             Some(secret) => Some(self.keys().await?.seal(&name_of::<T>(name), secret)),
             None => None,
@@ -223,7 +222,7 @@ impl Identities {
 }
 
 /// With its sealed secret, where it has one.
-fn decode<T: Kept>(name: &str, bytes: &Bytes, root: &str) -> Result<(T, Option<String>)> {
+fn decode<T: IamRecord>(name: &str, bytes: &Bytes, root: &str) -> Result<(T, Option<String>)> {
     let unclear = |reason| Error::Unclear { what: name_of::<T>(name), reason };
     let (mut value, sealed) = records::decode::<T>(bytes).map_err(unclear)?;
     value.name_root(root);
@@ -231,7 +230,7 @@ fn decode<T: Kept>(name: &str, bytes: &Bytes, root: &str) -> Result<(T, Option<S
 }
 
 /// The name of the value that holds it.
-fn name_of<T: Kept>(name: &str) -> String {
+fn name_of<T: IamRecord>(name: &str) -> String {
     format!("{}{name}", T::FOLDER)
 }
 

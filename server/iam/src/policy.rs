@@ -21,11 +21,11 @@ mod principal;
 pub use action::{Action, Scope};
 pub use builtin::{BUILTIN, DENIAL};
 pub use cost::check_cost;
-pub use document::{Effect, Home, POLICY_BYTES_MAX};
-pub use error::Flaw;
+pub use document::{Effect, POLICY_BYTES_MAX, PolicyOwner};
+pub use error::PolicyError;
 pub use json::{Json, compact};
-pub use key::{Fact, Facts, Key, Kind, Name};
-pub use normalize::{combined, written};
+pub use key::{ConditionValue, ConditionValues, Key, Kind, Name};
+pub use normalize::{combined, normalize_policy};
 pub use principal::{ACCOUNT, Caller, USER_NAMES, is_user_name};
 
 use document::Statement;
@@ -60,11 +60,11 @@ impl Resource<'_> {
 
 /// The request that policies are evaluated against.
 #[derive(Debug, Clone, Copy)]
-pub struct Question<'a> {
+pub struct AccessRequest<'a> {
     pub caller: &'a Caller,
     pub action: Action,
     pub resource: Resource<'a>,
-    pub facts: &'a Facts,
+    pub facts: &'a ConditionValues,
 }
 
 /// The result of policy evaluation.
@@ -78,28 +78,28 @@ pub enum Verdict {
 
 impl Policy {
     /// The reason is a phrase that says what is wrong.
-    pub fn parse(text: &[u8], home: Home<'_>) -> Result<Self, String> {
+    pub fn parse(text: &[u8], home: PolicyOwner<'_>) -> Result<Self, String> {
         Self::examine(text, home).map_err(|flaw| flaw.reason)
     }
 
     /// As [`Self::parse`], with an error that also carries S3's message.
-    pub fn examine(text: &[u8], home: Home<'_>) -> Result<Self, Flaw> {
+    pub fn examine(text: &[u8], home: PolicyOwner<'_>) -> Result<Self, PolicyError> {
         Ok(Self { statements: document::parse(text, home)? })
     }
 
     /// As [`Self::examine`], of a policy that is submitted now and so has to pass [`check_cost`].
-    pub fn accept(text: &[u8], home: Home<'_>) -> Result<Self, Flaw> {
+    pub fn accept(text: &[u8], home: PolicyOwner<'_>) -> Result<Self, PolicyError> {
         let policy = Self::examine(text, home)?;
         check_cost(&Json::parse(text)?)?;
         Ok(policy)
     }
 
     /// As [`Self::parse`], where the policy is part of a larger document.
-    pub fn of_json(document: &Json, home: Home<'_>) -> Result<Self, Flaw> {
+    pub fn of_json(document: &Json, home: PolicyOwner<'_>) -> Result<Self, PolicyError> {
         Ok(Self { statements: document::read(document, home).map_err(|flaw| flaw.at(document))? })
     }
 
-    fn verdict(&self, question: &Question<'_>) -> Verdict {
+    fn verdict(&self, question: &AccessRequest<'_>) -> Verdict {
         let path = question.resource.path();
         let applies = |effect: Effect| {
             self.statements.iter().any(|one| one.effect == effect && one.applies(question, &path))
@@ -114,7 +114,7 @@ impl Policy {
     }
 
     /// Whether it allows something with all that MinIO takes to go with that.
-    fn allows_as_minio(&self, question: &Question<'_>) -> bool {
+    fn allows_as_minio(&self, question: &AccessRequest<'_>) -> bool {
         self.statements.iter().all(|one| one.is_read_as_by_minio)
             && self.verdict(question) == Verdict::Allowed
     }
@@ -149,7 +149,7 @@ impl Policy {
 }
 
 impl Statement {
-    fn applies(&self, question: &Question<'_>, path: &str) -> bool {
+    fn applies(&self, question: &AccessRequest<'_>, path: &str) -> bool {
         let is_meant =
             self.principals.as_ref().is_none_or(|principals| principals.include(question.caller));
         if !is_meant || !self.actions.contains(&question.action) {
@@ -175,7 +175,7 @@ impl Statement {
 /// Evaluates all applicable policies together.
 pub fn decide<'a>(
     policies: impl IntoIterator<Item = &'a Policy>,
-    question: &Question<'_>,
+    question: &AccessRequest<'_>,
 ) -> Verdict {
     decide_part(policies, question, None)
 }
@@ -185,10 +185,10 @@ pub fn decide<'a>(
 /// still applies.
 pub fn decide_part<'a>(
     policies: impl IntoIterator<Item = &'a Policy>,
-    question: &Question<'_>,
+    question: &AccessRequest<'_>,
     whole: Option<Action>,
 ) -> Verdict {
-    let whole = whole.map(|action| Question { action, ..*question });
+    let whole = whole.map(|action| AccessRequest { action, ..*question });
     let mut verdict = Verdict::Silent;
     for policy in policies {
         match policy.verdict(question) {

@@ -1,6 +1,6 @@
 //! Identity providers (OpenID Connect and LDAP) and the federated users who sign in through them.
 //!
-//! A [`Guest`] has no user record. Its session token identifies it, and its permissions are
+//! A [`FederatedUser`] has no user record. Its session token identifies it, and its permissions are
 //! resolved on each use from the enabled providers.
 
 pub mod ldap;
@@ -9,10 +9,10 @@ pub mod openid;
 use std::collections::BTreeMap;
 
 use basalt_config::environment::Environment;
-use basalt_config::error::Refusal;
+use basalt_config::error::CommandError;
 use serde::{Deserialize, Serialize};
 
-use crate::policy::{Fact, Facts, Key, Kind, Name};
+use crate::policy::{ConditionValue, ConditionValues, Key, Kind, Name};
 
 /// The enabled identity providers.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
@@ -23,12 +23,12 @@ pub struct Providers {
 
 /// A user who has signed in through an identity provider.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Guest {
+pub struct FederatedUser {
     /// By which policies and access keys know it.
     pub name: String,
     pub source: Source,
     /// What policies may ask about it, by their keys.
-    pub says: BTreeMap<String, Said>,
+    pub says: BTreeMap<String, ClaimValue>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -52,7 +52,7 @@ pub enum Source {
 
 /// The source of a federated user's policies.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Standing {
+pub enum PolicySource {
     /// Those of these names.
     Policies(Vec<String>),
     /// Those that entries of the directory have, by their distinguished names.
@@ -61,7 +61,7 @@ pub enum Standing {
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(untagged)]
-pub enum Said {
+pub enum ClaimValue {
     Text(String),
     Texts(Vec<String>),
 }
@@ -80,18 +80,18 @@ pub enum Error {
 
 impl Providers {
     /// Reads and validates the provider settings without contacting the providers.
-    pub fn decide(environment: &Environment) -> Result<Self, Refusal> {
+    pub fn decide(environment: &Environment) -> Result<Self, CommandError> {
         let (openid, ldap) =
             (openid::providers(environment)?, ldap::Directory::decide(environment)?);
         Ok(Self { openid, ldap })
     }
 
     /// The source of the user's policies; `None` if its provider no longer exists.
-    pub fn standing(&self, guest: &Guest) -> Option<Standing> {
+    pub fn standing(&self, guest: &FederatedUser) -> Option<PolicySource> {
         match &guest.source {
             Source::OpenId { provider, policies, .. } => {
                 let provider = self.openid.iter().find(|one| one.fingerprint() == *provider)?;
-                Some(Standing::Policies(match &provider.grants {
+                Some(PolicySource::Policies(match &provider.grants {
                     openid::Grants::Role { policies, .. } => policies.clone(),
                     openid::Grants::Claim(_) => policies.clone(),
                 }))
@@ -99,7 +99,7 @@ impl Providers {
             Source::Ldap { directory, groups, .. } => {
                 self.ldap.as_ref().filter(|there| there.has_user(directory, &guest.name))?;
                 let entries = std::iter::once(&guest.name).chain(groups);
-                Some(Standing::Entries(entries.cloned().collect()))
+                Some(PolicySource::Entries(entries.cloned().collect()))
             }
         }
     }
@@ -115,7 +115,7 @@ impl Source {
     }
 }
 
-impl Guest {
+impl FederatedUser {
     /// The distinguished names of the user's LDAP groups.
     pub fn groups(&self) -> &[String] {
         match &self.source {
@@ -127,22 +127,22 @@ impl Guest {
     /// How many groups, policy names and claim values it has: a measure of its size in memory.
     pub fn values(&self) -> usize {
         let said = self.says.values().map(|said| match said {
-            Said::Text(_) => 1,
-            Said::Texts(texts) => texts.len(),
+            ClaimValue::Text(_) => 1,
+            ClaimValue::Texts(texts) => texts.len(),
         });
         let (Source::OpenId { policies: names, .. } | Source::Ldap { groups: names, .. }) =
             &self.source;
         names.len() + said.sum::<usize>()
     }
 
-    pub fn facts(&self) -> Facts {
-        let mut facts = Facts::default();
+    pub fn facts(&self) -> ConditionValues {
+        let mut facts = ConditionValues::default();
         for (name, said) in &self.says {
             let Some(key) = Key::parse(name) else { continue };
             let fact = match (key.kind(), said) {
-                (Kind::Text, Said::Text(text)) => Fact::Text(text.clone()),
-                (Kind::Texts, Said::Texts(texts)) if !texts.is_empty() => {
-                    Fact::Texts(texts.clone())
+                (Kind::Text, ClaimValue::Text(text)) => ConditionValue::Text(text.clone()),
+                (Kind::Texts, ClaimValue::Texts(texts)) if !texts.is_empty() => {
+                    ConditionValue::Texts(texts.clone())
                 }
                 _ => continue,
             };
@@ -152,7 +152,7 @@ impl Guest {
             facts.set_text(Name::LdapUser, self.name.as_str());
             facts.set_text(Name::LdapUserName, user.as_str());
             if !groups.is_empty() {
-                facts.set(Key::Named(Name::LdapGroups), Fact::Texts(groups.clone()));
+                facts.set(Key::Named(Name::LdapGroups), ConditionValue::Texts(groups.clone()));
             }
         }
         let named = [Name::TokenGroups, Name::LdapGroups].map(Key::Named);
@@ -163,6 +163,6 @@ impl Guest {
     }
 }
 
-fn misconfigured(section: &str, cause: impl Into<String>, remedy: &str) -> Refusal {
-    Refusal::usage(format!("the settings of {section} cannot be used"), cause, remedy)
+fn misconfigured(section: &str, cause: impl Into<String>, remedy: &str) -> CommandError {
+    CommandError::usage(format!("the settings of {section} cannot be used"), cause, remedy)
 }

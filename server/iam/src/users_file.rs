@@ -9,9 +9,9 @@ use std::path::Path;
 use std::{fmt, fs};
 
 use basalt_config::environment::Environment;
-use basalt_config::error::Refusal;
+use basalt_config::error::CommandError;
 
-use crate::policy::{Flaw, Home, Json, Policy, USER_NAMES, is_user_name};
+use crate::policy::{Json, Policy, PolicyError, PolicyOwner, USER_NAMES, is_user_name};
 
 const SECRET_CHARACTERS_MIN: usize = 8;
 
@@ -30,17 +30,17 @@ impl fmt::Debug for User {
 }
 
 /// Reads the users file that the environment names, if any.
-pub fn from_environment(environment: &Environment) -> Result<Vec<User>, Refusal> {
+pub fn from_environment(environment: &Environment) -> Result<Vec<User>, CommandError> {
     let Some(file) = environment.get("USERS_FILE") else { return Ok(Vec::new()) };
     let what = || format!("{} names {}, which cannot be used", file.name, file.value);
     let path = Path::new(file.value);
     let read = fs::read(path).and_then(|text| Ok((text, fs::metadata(path)?.mode() & 0o777)));
     let (text, mode) = read.map_err(|error| {
         let remedy = "make the file readable for the user that the server runs as";
-        Refusal::machine(what(), error.to_string(), remedy)
+        CommandError::machine(what(), error.to_string(), remedy)
     })?;
     if mode & 0o077 != 0 {
-        return Err(Refusal::machine(
+        return Err(CommandError::machine(
             what(),
             format!("its mode is {mode:04o}, so others on this machine can read the secrets"),
             format!("chmod 600 {}", path.display()),
@@ -48,7 +48,7 @@ pub fn from_environment(environment: &Environment) -> Result<Vec<User>, Refusal>
     }
     parse(&text).map_err(|cause| {
         let remedy = "write a JSON list of {\"name\": …, \"secret\": …, \"policy\": {…}}";
-        Refusal::usage(what(), cause, remedy)
+        CommandError::usage(what(), cause, remedy)
     })
 }
 
@@ -57,25 +57,25 @@ fn parse(text: &[u8]) -> Result<Vec<User>, String> {
     users(&document).map_err(|flaw| flaw.with_line(&document, text).reason)
 }
 
-fn users(document: &Json) -> Result<Vec<User>, Flaw> {
+fn users(document: &Json) -> Result<Vec<User>, PolicyError> {
     let Json::List(listed) = document else { return Err("it is not a list".into()) };
     let mut names = BTreeSet::new();
     let mut users = Vec::with_capacity(listed.len());
     for (value, number) in listed.iter().zip(1..) {
         let user = user(value).map_err(|flaw| flaw.at(value).within(&format!("user {number}")))?;
         if !names.insert(user.name.clone()) {
-            return Err(Flaw::from(format!("the user {} occurs twice", user.name)).at(value));
+            return Err(PolicyError::from(format!("the user {} occurs twice", user.name)).at(value));
         }
         users.push(user);
     }
     Ok(users)
 }
 
-fn user(value: &Json) -> Result<User, Flaw> {
+fn user(value: &Json) -> Result<User, PolicyError> {
     let Json::Object(members) = value else { return Err("it is not an object".into()) };
     let (mut name, mut secret, mut policy) = (None, None, None);
     for (member, value) in members {
-        let wrong = |reason: String| Err(Flaw::from(reason).at(value));
+        let wrong = |reason: String| Err(PolicyError::from(reason).at(value));
         match (member.as_str(), value) {
             ("name", Json::Text(text)) if is_user_name(text) => name = Some(text.clone()),
             ("name", _) => return wrong(format!("its name must be {USER_NAMES}, in quotes")),
@@ -88,7 +88,7 @@ fn user(value: &Json) -> Result<User, Flaw> {
                 ));
             }
             ("policy", _) => {
-                let parsed = Policy::of_json(value, Home::Declared);
+                let parsed = Policy::of_json(value, PolicyOwner::Declared);
                 policy = Some(parsed.map_err(|flaw| flaw.within("its policy"))?);
             }
             (other, _) => {

@@ -23,7 +23,7 @@ use crate::trace::redact::capitalised;
 
 pub use filter::Filter;
 pub use kind::{Kind, Kinds};
-pub use listeners::{Interest, Listeners};
+pub use listeners::{ListenerFilter, Listeners};
 
 pub struct Event<'a> {
     pub kind: Kind,
@@ -31,7 +31,7 @@ pub struct Event<'a> {
     /// Empty where it is of the bucket itself.
     pub key: &'a str,
     pub version: Version,
-    pub cause: Cause<'a>,
+    pub cause: EventSource<'a>,
     pub at_ms: u64,
     /// Orders the events of a key, as far as the clocks of nodes agree.
     pub sequencer: u64,
@@ -49,7 +49,7 @@ pub struct Version {
 
 /// The requester that caused the event.
 #[derive(Default)]
-pub struct Cause<'a> {
+pub struct EventSource<'a> {
     pub user: &'a str,
     pub host: String,
     pub agent: &'a str,
@@ -96,7 +96,7 @@ impl Event<'_> {
     }
 
     fn record(&self, key: &str) -> Value {
-        let Cause { user, host, agent, request_id, endpoint, range } = &self.cause;
+        let EventSource { user, host, agent, request_id, endpoint, range } = &self.cause;
         let mut request =
             json!({ "principalId": user, "region": self.region, "sourceIPAddress": host });
         if let Some(range) = range {

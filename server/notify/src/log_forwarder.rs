@@ -15,16 +15,16 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 /// The log forwarder, which runs on one core of the node.
 #[derive(Clone)]
-pub struct Reporter(Rc<Webhooks>);
+pub struct LogForwarder(Rc<Webhooks>);
 
-impl Reporter {
+impl LogForwarder {
     /// Creates the forwarder. Lines logged during start-up are sent too.
     pub fn new(runtime: &RuntimeHandle, webhooks: Rc<Webhooks>, deployment: DeploymentId) -> Self {
         let (clock, sender) = (runtime.clone(), Rc::clone(&webhooks));
         runtime.spawn(async move {
             let mut seen = 0;
             loop {
-                let (until, troubles) = logging::troubles_since(seen, deployment);
+                let (until, troubles) = logging::warnings_since(seen, deployment);
                 seen = until;
                 troubles.iter().for_each(|trouble| sender.send(trouble));
                 clock.sleep(INTERVAL).await;

@@ -6,15 +6,15 @@ mod recent;
 use std::io::{self, IsTerminal};
 
 use basalt_config::environment::Variable;
-use basalt_config::error::Refusal;
+use basalt_config::error::CommandError;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, fmt, registry};
 
-pub use recent::{since, troubles_since};
+pub use recent::{since, warnings_since};
 
 /// Starts logging. A filter that cannot be understood is refused, after logging has started.
-pub fn start(json: bool, filter: Option<Variable<'_>>) -> Result<(), Refusal> {
+pub fn start(json: bool, filter: Option<Variable<'_>>) -> Result<(), CommandError> {
     let parsed = filter.as_ref().map(|filter| EnvFilter::try_new(filter.value)).transpose();
     let (filter, result) = match (parsed, &filter) {
         (Ok(Some(parsed)), _) => (parsed, Ok(())),
@@ -30,7 +30,7 @@ pub fn start(json: bool, filter: Option<Variable<'_>>) -> Result<(), Refusal> {
         let colour = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
         lines.with_ansi(colour).with_target(false).fmt_fields(escaping::EscapedFields).boxed()
     };
-    registry().with(filter).with(lines).with(recent::Keeper).init();
+    registry().with(filter).with(lines).with(recent::RecentLogLayer).init();
     result
 }
 
@@ -39,7 +39,7 @@ pub fn start(json: bool, filter: Option<Variable<'_>>) -> Result<(), Refusal> {
 pub fn during(work: impl FnOnce()) -> String {
     let after = |number| since(number, basalt_engine::units::DeploymentId(0), "node");
     let before = after(0).until;
-    tracing::subscriber::with_default(registry().with(recent::Keeper), work);
+    tracing::subscriber::with_default(registry().with(recent::RecentLogLayer), work);
     after(before).lines
 }
 
@@ -47,8 +47,8 @@ fn default_filter() -> EnvFilter {
     EnvFilter::new("info")
 }
 
-fn unclear(filter: &Variable<'_>, cause: &str) -> Refusal {
-    Refusal::usage(
+fn unclear(filter: &Variable<'_>, cause: &str) -> CommandError {
+    CommandError::usage(
         format!("{}={} is not a valid log filter", filter.name, filter.value),
         cause,
         "set it to error, warn, info, debug or trace, or to levels by module such as \

@@ -1,6 +1,6 @@
 //! The record of a completed request, for `mc admin trace` and the audit log.
 //!
-//! A trace is made only where somebody wants it: a request looks at one flag of its core ([`Onlookers`]). What could
+//! A trace is made only where somebody wants it: a request looks at one flag of its core ([`TraceSubscribers`]). What could
 //! sign, open or prove anything is never in it ([`redact`]).
 
 mod api_names;
@@ -16,7 +16,7 @@ use basalt_wire::percent::decode;
 use http::{Method, Version};
 
 pub use api_names::name_of_call;
-pub use subscribers::{Audit, Onlookers};
+pub use subscribers::{Audit, TraceSubscribers};
 
 /// What is told where a client left before it was answered: 499, as proxies have it.
 const STATUS_OF_THE_LEFT: u16 = 499;
@@ -28,7 +28,7 @@ pub struct Trace {
     /// Until the last byte of the answer was handed over.
     pub lasted: Duration,
     pub client: IpAddr,
-    pub asked: Asked,
+    pub asked: TracedOperation,
     pub method: Method,
     pub version: Version,
     pub path: String,
@@ -36,7 +36,7 @@ pub struct Trace {
     pub headers: Headers,
     /// Once the signature was verified.
     pub signer: Option<Signer>,
-    pub answered: Option<Answered>,
+    pub answered: Option<TracedResponse>,
     /// Why the request was refused, or failed.
     pub error: Option<String>,
     pub head_bytes: u64,
@@ -50,7 +50,7 @@ pub type Headers = Vec<(String, String)>;
 
 /// A request's operation and its target.
 #[derive(Clone, Debug)]
-pub struct Asked {
+pub struct TracedOperation {
     pub of: Service,
     /// By MinIO's name, where it has one.
     pub api: String,
@@ -79,7 +79,7 @@ pub struct Signer {
 }
 
 #[derive(Clone, Debug)]
-pub struct Answered {
+pub struct TracedResponse {
     pub status: u16,
     pub headers: Headers,
     /// When its first byte could be sent.

@@ -17,11 +17,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_transport::outbound::{Runner, Service, Transport};
+use basalt_engine::seam::Clock;
+use basalt_transport::outbound::{OutboundClient, Service, Transport};
 use bytes::Bytes;
 
-use delivery::Courier;
+use delivery::DeliveryQueue;
 
 pub use probe::reach;
 pub use status::is_online;
@@ -33,7 +33,7 @@ const FAREWELL_LOOK: Duration = Duration::from_millis(10);
 
 /// Identifies one core's share of a node's queues.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Part {
+pub struct CoreShare {
     /// What operators call the node.
     pub node: String,
     pub core: u16,
@@ -42,7 +42,7 @@ pub struct Part {
 
 /// One target's Prometheus counters since the process started.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Sent {
+pub struct DeliveryStats {
     pub documents: u64,
     pub delivered: u64,
     /// Attempts that did not succeed, by document, and documents that found no room.
@@ -55,7 +55,7 @@ pub struct Sent {
     pub sending: u64,
 }
 
-impl Sent {
+impl DeliveryStats {
     pub fn add(&mut self, other: &Self) {
         self.documents += other.documents;
         self.delivered += other.delivered;
@@ -70,14 +70,14 @@ impl Sent {
 pub struct Webhooks {
     runtime: RuntimeHandle,
     transport: Rc<dyn Transport>,
-    errands: Runner,
-    part: Part,
+    errands: OutboundClient,
+    part: CoreShare,
     /// By name.
-    couriers: RefCell<BTreeMap<String, Courier>>,
+    couriers: RefCell<BTreeMap<String, DeliveryQueue>>,
 }
 
 impl Webhooks {
-    pub fn new(runtime: RuntimeHandle, transport: Rc<dyn Transport>, part: Part) -> Self {
+    pub fn new(runtime: RuntimeHandle, transport: Rc<dyn Transport>, part: CoreShare) -> Self {
         let errands = basalt_transport::outbound::client(&runtime, &transport, Service::Webhook);
         Self { runtime, transport, errands, part, couriers: RefCell::default() }
     }
@@ -87,8 +87,8 @@ impl Webhooks {
         let mut former = self.couriers.take();
         let couriers = targets.iter().map(|target| {
             let courier = match former.remove(&target.name) {
-                Some(courier) if courier.can_turn_to(target) => courier,
-                _ => Courier::new(&self.runtime, &self.errands, &self.part, target),
+                Some(courier) if courier.can_retarget(target) => courier,
+                _ => DeliveryQueue::new(&self.runtime, &self.errands, &self.part, target),
             };
             courier.turn_to(target);
             (target.name.clone(), courier)
@@ -116,7 +116,7 @@ impl Webhooks {
         }
     }
 
-    pub fn sent(&self) -> BTreeMap<String, Sent> {
+    pub fn sent(&self) -> BTreeMap<String, DeliveryStats> {
         let couriers = self.couriers.borrow();
         couriers.iter().map(|(name, courier)| (name.clone(), courier.sent())).collect()
     }
@@ -124,7 +124,7 @@ impl Webhooks {
     /// Waits until an exit would lose no entry, or until a timeout.
     pub async fn settle(&self) {
         let deadline = self.runtime.now().plus(FAREWELL);
-        let is_settled = || self.couriers.borrow().values().all(Courier::is_settled);
+        let is_settled = || self.couriers.borrow().values().all(DeliveryQueue::is_settled);
         while !is_settled() && self.runtime.now() < deadline {
             self.runtime.sleep(FAREWELL_LOOK).await;
         }

@@ -1,33 +1,27 @@
 //! The S3 API of one core: authenticates a request, authorises it and calls the handler of its operation.
 
-use std::net::IpAddr;
-use std::panic::AssertUnwindSafe;
-use std::pin::pin;
 use std::rc::Rc;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
-use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
-use http::header::{CONNECTION, CONTENT_SECURITY_POLICY, DATE, EXPECT, HOST, HeaderName, SERVER};
-use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, Version};
+use http::{HeaderMap, Method, StatusCode};
 use http_body::Body;
 
-use crate::auth::{self, Admitted, Arrival, Authorized, Authorizer, Head, Needs};
+use crate::auth::{
+    self, Arrival, AuthHead, Authorized, Authorizer, PendingAuthorization, RequiredPermissions,
+};
 use crate::bucket::replication::config::ReplicationConfig;
 use crate::bucket::{BucketApi, list_objects};
-use crate::error::Failure;
-use crate::events::{Notifier, Occasion, Signed};
+use crate::error::S3Error;
+use crate::events::{EventContext, Notifier, SignedListenRequest};
 use crate::limits::throttle::RequestLimit;
-use crate::limits::timeouts::Watch;
+use crate::limits::timeouts::ConnectionWatchdog;
 use crate::object::{ObjectApi, replica};
 use crate::protocol::body::document;
 use crate::protocol::incoming::Incoming;
 use crate::protocol::operation::{FORM, Operation};
 use crate::protocol::request::Request;
-use crate::protocol::response::{self, Answer};
+use crate::protocol::response::{self, S3Response};
 use crate::protocol::target::Target;
 
 pub struct S3Api {
@@ -47,8 +41,8 @@ impl S3Api {
         body_sha256: Option<&'a str>,
         arrival: (u64, Arrival),
         body: &'a mut Incoming<'_>,
-        watch: &'a Watch,
-    ) -> LocalBoxFuture<'a, Result<Answer, Failure>> {
+        watch: &'a ConnectionWatchdog,
+    ) -> LocalBoxFuture<'a, Result<S3Response, S3Error>> {
         // Boxed, so that the handlers are compiled in this crate and not in the caller's.
         Box::pin(self.authorize_and_perform(head, body_sha256, arrival, body, watch))
     }
@@ -59,9 +53,9 @@ impl S3Api {
         body_sha256: Option<&str>,
         (id, arrival): (u64, Arrival),
         body: &mut Incoming<'_>,
-        watch: &Watch,
-    ) -> Result<Answer, Failure> {
-        let mut head = Head {
+        watch: &ConnectionWatchdog,
+    ) -> Result<S3Response, S3Error> {
+        let mut head = AuthHead {
             method: method.as_str(),
             target: &target,
             headers: &headers,
@@ -83,31 +77,35 @@ impl S3Api {
             traced.is_signed_by(self.auth.signer(head.access_key(), &authenticated));
         }
         let hoisted = std::mem::take(&mut authenticated.hoisted);
-        let listener = Signed::of(&head, arrival);
+        let listener = SignedListenRequest::of(&head, arrival);
         let mut request = Request::new(method, target, headers, hoisted)?;
         request.is_anonymous = is_anonymous;
         body.flight.asks(request.operation.name(), request.target.bucket.as_deref());
         self.limit.throttle(body.flight, is_anonymous && !body.ended)?;
-        let needs = Needs::of(&request)?;
-        let mut occasion = Occasion::new(id, authenticated.identity(), arrival.peer);
+        let needs = RequiredPermissions::of(&request)?;
+        let mut occasion = EventContext::new(id, authenticated.identity(), arrival.peer);
         let mut admitted = self.auth.admit(authenticated, &request, arrival).await?;
         if matches!(
             request.operation,
             Operation::PutPart | Operation::CopyPart | Operation::CompleteUpload
         ) {
-            Box::pin(self.auth.judge_by_upload(&mut admitted.asker, &request, arrival.now_ms))
-                .await?;
+            Box::pin(self.auth.apply_upload_attributes(
+                &mut admitted.asker,
+                &request,
+                arrival.now_ms,
+            ))
+            .await?;
         }
         if self.events.needs_rules(&request) {
-            self.events.learn_rules(&mut occasion, request.bucket()).await?;
+            self.events.load_notification_rules(&mut occasion, request.bucket()).await?;
         }
         request.occasion = occasion;
-        let Needs::Known(needs) = needs else {
+        let RequiredPermissions::Known(needs) = needs else {
             return self.decide_and_perform(&request, admitted, body, watch).await;
         };
         let authorized = self.auth.authorize(admitted, &needs).await?;
         if let (Operation::Listen, Some(signed)) = (request.operation, listener) {
-            body.flight.gives_up_ticket();
+            body.flight.release_throttle_permit();
             return Box::pin(self.events.listen((request, signed, needs), authorized)).await;
         }
         if matches!(
@@ -126,10 +124,10 @@ impl S3Api {
     async fn decide_and_perform(
         &self,
         request: &Request,
-        admitted: Admitted,
+        admitted: PendingAuthorization,
         body: &mut Incoming<'_>,
-        watch: &Watch,
-    ) -> Result<Answer, Failure> {
+        watch: &ConnectionWatchdog,
+    ) -> Result<S3Response, S3Error> {
         match request.operation {
             Operation::ListBuckets => self.buckets.list_buckets(request, admitted).await,
             Operation::CreateBucket => {
@@ -143,7 +141,7 @@ impl S3Api {
             }
             Operation::PutTarball => self.objects.put_tarball(request, admitted, body, watch).await,
             Operation::PutRetention | Operation::PutLegalHold => {
-                admitted.asker.check_hope()?;
+                admitted.asker.require_any_policy()?;
                 let document = document(request, admitted.payload, body, watch).await?;
                 Box::pin(self.objects.put_protection(request, admitted.asker, &document)).await
             }
@@ -156,8 +154,8 @@ impl S3Api {
         request: &Request,
         authorized: Authorized,
         body: &mut B,
-        watch: &Watch,
-    ) -> Result<Answer, Failure> {
+        watch: &ConnectionWatchdog,
+    ) -> Result<S3Response, S3Error> {
         let is_received = replica::is_replication(&request.headers);
         if is_received && authorized.asker().is_site() {
             Box::pin(self.replication.require_rules_for_sites(request.bucket())).await?;
@@ -167,7 +165,7 @@ impl S3Api {
                 Box::pin(self.objects.receive_version(request, authorized, body, watch)).await
             }
             Operation::CopyObject if is_received => {
-                Box::pin(self.objects.receive_amendment(request)).await
+                Box::pin(self.objects.receive_metadata_update(request)).await
             }
             Operation::DeleteObject if is_received => {
                 Box::pin(self.objects.receive_deletion(request)).await

@@ -24,36 +24,38 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use basalt_iam::identity::{Declared, Subject};
+use basalt_iam::identity::{FileUsers, Subject};
 use basalt_iam::users_file::User;
 use basalt_wire::date;
 use http::HeaderMap;
 
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 use crate::protocol::form::{self, Form};
 use crate::protocol::request::HEALTH_BUCKET;
 use crate::protocol::target::Target;
 use crate::signature::sigv2;
-use crate::signature::sigv4::{self, Signed, SigningKey, SigningKeys};
+use crate::signature::sigv4::{self, SignedPartsV4, SigningKey, SigningKeys};
 use mismatch::{expired, mismatch, skewed, with_canonical_request, with_string_to_sign};
 use payload::SIGNED_CHUNKS;
 use post_policy::PostPolicy;
 use signature_fields::{
-    Claim, NO_DATE, PRESIGN_PARAMETERS, Stands, check_signed_headers, header_fields,
-    hoisted_headers, query_error, single_header,
+    ClaimLocation, NO_DATE, PRESIGN_PARAMETERS, SignatureClaim, check_signed_headers,
+    header_fields, hoisted_headers, query_error, single_header,
 };
 use users::Users;
 
 pub use administrator::Administrator;
 pub use authorizer::Authorizer;
 pub use conditions::Arrival;
-pub use decision::{Admitted, Asker, Authorized, Policies, hide_absence};
+pub use decision::{Authorized, PendingAuthorization, PolicyCache, Requester, hide_absence};
 pub(super) use effect::DECISIONS_AT_ONCE;
 pub(super) use lookup::access_key_of_form;
 pub use payload::Payload;
-pub(super) use permissions::{DELETE, GET, GET_TAGS, Need, Needs, PUT_TAGS, of_copied_tags};
-pub use token::check_guest;
-pub(super) use users::Claimant;
+pub(super) use permissions::{
+    DELETE, GET, GET_TAGS, PUT_TAGS, RequiredPermission, RequiredPermissions, of_copied_tags,
+};
+pub use token::check_federated_user;
+pub(super) use users::ClaimedIdentity;
 pub use users::Credentials;
 
 /// How far a client's clock may be off, in milliseconds.
@@ -67,7 +69,7 @@ const ONE_ALGORITHM: &str = "X-Amz-Algorithm only supports \"AWS4-HMAC-SHA256\""
 const FORM_FIELDS_2: [&str; 2] = ["awsaccesskeyid", "signature"];
 
 /// Authenticates the requests of one core.
-pub struct Gate {
+pub struct Authenticator {
     users: Users,
     /// `None`: a client may sign for any region.
     region: RefCell<Option<Rc<str>>>,
@@ -76,14 +78,14 @@ pub struct Gate {
 }
 
 /// The parts of a request that authentication uses.
-pub struct Head<'a> {
+pub struct AuthHead<'a> {
     pub method: &'a str,
     pub target: &'a Target,
     pub headers: &'a HeaderMap,
     /// The SHA-256 of its body, in hexadecimal, where that is known by now.
     pub body_sha256: Option<&'a str>,
     /// Whom its access key stands for, where that is kept in the store.
-    pub claimant: Option<&'a Claimant>,
+    pub claimant: Option<&'a ClaimedIdentity>,
 }
 
 /// What a request is signed for.
@@ -116,7 +118,7 @@ pub enum Identity {
 
 /// The part of the request that carried its signature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Proof {
+enum SignatureSource {
     Nothing,
     Header {
         algorithm: &'static str,
@@ -134,7 +136,7 @@ enum Proof {
 /// A request whose caller has been identified.
 pub struct Authenticated {
     identity: Identity,
-    proof: Proof,
+    proof: SignatureSource,
     payload: Payload,
     /// `x-amz-*` parameters of a presigned URL that stand for headers, and what a signature implies of them.
     pub(crate) hoisted: Vec<(String, String)>,
@@ -180,7 +182,7 @@ enum Kind<'a> {
 }
 
 impl<'a> Kind<'a> {
-    fn of(head: &Head<'a>) -> Self {
+    fn of(head: &AuthHead<'a>) -> Self {
         let mut headers = head.headers.get_all(http::header::AUTHORIZATION).iter();
         let header =
             headers.next().map(|value| std::str::from_utf8(value.as_bytes()).unwrap_or_default());
@@ -213,12 +215,12 @@ impl<'a> Kind<'a> {
     }
 }
 
-fn is_post_form(head: &Head<'_>) -> bool {
+fn is_post_form(head: &AuthHead<'_>) -> bool {
     let form = |value: &http::HeaderValue| value.as_bytes().starts_with(b"multipart/form-data");
     head.method == "POST" && head.headers.get(http::header::CONTENT_TYPE).is_some_and(form)
 }
 
-impl Gate {
+impl Authenticator {
     pub fn new(
         root: Credentials,
         users: Vec<User>,
@@ -231,7 +233,7 @@ impl Gate {
     }
 
     /// The users whom a file declares.
-    pub fn declared(&self) -> Rc<Declared> {
+    pub fn declared(&self) -> Rc<FileUsers> {
         Rc::clone(&self.users.declared)
     }
 
@@ -244,7 +246,7 @@ impl Gate {
     }
 
     /// Verifies the signature and identifies the caller.
-    pub fn authenticate(&self, head: &Head<'_>, now_ms: u64) -> Result<Authenticated, Failure> {
+    pub fn authenticate(&self, head: &AuthHead<'_>, now_ms: u64) -> Result<Authenticated, S3Error> {
         match Kind::of(head) {
             Kind::HeaderV4(fields) => self.header(head, fields, now_ms, Purpose::Objects),
             Kind::QueryV4 => self.presigned(head, now_ms),
@@ -262,7 +264,7 @@ impl Gate {
                 Err(denied("A POST upload must be authenticated by its form fields only."))
             }
             Kind::Unknown(value) => Err(unknown_kind(value)),
-            Kind::Conflicting => Err(Failure::new(
+            Kind::Conflicting => Err(S3Error::new(
                 Code::InvalidArgument,
                 "The request carries more than one authorization; exactly one is allowed.",
             )),
@@ -274,8 +276,8 @@ impl Gate {
     pub(crate) fn authenticate_form(
         &self,
         form: &Form,
-        claimant: Option<&Claimant>,
-    ) -> Result<(Authenticated, Option<PostPolicy>), Failure> {
+        claimant: Option<&ClaimedIdentity>,
+    ) -> Result<(Authenticated, Option<PostPolicy>), S3Error> {
         let is_version_2 = FORM_FIELDS_2.iter().any(|name| form.get(name).is_some());
         if is_version_2 && !self.takes_version_2 {
             return Err(version_2());
@@ -287,43 +289,43 @@ impl Gate {
         let Some(policy) = form.get("policy") else {
             let is_version_4 = |(name, _): &(String, String)| PRESIGN_PARAMETERS.contains(&&**name);
             if is_version_2 || form.fields.iter().any(is_version_4) {
-                return Err(form::lacks("policy"));
+                return Err(form::missing_form_field("policy"));
             }
-            return Ok((authenticated(Identity::Anonymous, Proof::Nothing), None));
+            return Ok((authenticated(Identity::Anonymous, SignatureSource::Nothing), None));
         };
         if is_version_2 {
-            let proof = Proof::Form { algorithm: sigv2::ALGORITHM };
+            let proof = SignatureSource::Form { algorithm: sigv2::ALGORITHM };
             let identity = self.form_2(form, policy, claimant)?;
             return Ok((authenticated(identity, proof), Some(PostPolicy::parse(policy)?)));
         }
-        let field = |name| form.get(name).ok_or_else(|| form::lacks(name));
+        let field = |name| form.get(name).ok_or_else(|| form::missing_form_field(name));
         let algorithm = field("x-amz-algorithm")?;
         if algorithm != sigv4::ALGORITHM {
             let text = "Only AWS4-HMAC-SHA256 is supported";
-            return Err(Failure::argument("X-Amz-Algorithm", algorithm, text));
+            return Err(S3Error::argument("X-Amz-Algorithm", algorithm, text));
         }
-        let claim = Claim::new(
+        let claim = SignatureClaim::new(
             field("x-amz-credential")?,
             field("x-amz-date")?,
             "",
             field("x-amz-signature")?,
-            Stands::Form,
+            ClaimLocation::Form,
         )?;
         let has_token = form.get("x-amz-security-token").is_some();
-        let region = (Purpose::Objects, Stands::Form);
+        let region = (Purpose::Objects, ClaimLocation::Form);
         let (identity, secret) = self.check_claim(&claim, (claimant, has_token), region)?;
         self.verify_text(&claim, secret, policy)?;
-        let proof = Proof::Form { algorithm: sigv4::ALGORITHM };
+        let proof = SignatureSource::Form { algorithm: sigv4::ALGORITHM };
         Ok((authenticated(identity, proof), Some(PostPolicy::parse(policy)?)))
     }
 
     fn header(
         &self,
-        head: &Head<'_>,
+        head: &AuthHead<'_>,
         fields: &str,
         now_ms: u64,
         purpose: Purpose,
-    ) -> Result<Authenticated, Failure> {
+    ) -> Result<Authenticated, S3Error> {
         match single_header(head.headers, "x-amz-content-sha256")? {
             Some(content) => self.header_over(content, head, fields, now_ms, purpose),
             None => self.header_without_hash(head, fields, now_ms, purpose),
@@ -334,22 +336,28 @@ impl Gate {
     fn header_over(
         &self,
         content: &str,
-        head: &Head<'_>,
+        head: &AuthHead<'_>,
         fields: &str,
         now_ms: u64,
         purpose: Purpose,
-    ) -> Result<Authenticated, Failure> {
+    ) -> Result<Authenticated, S3Error> {
         let [credential, header_names, signature] = header_fields(fields)?;
         let timestamp = timestamp(head.headers)?;
-        let claim = Claim::new(credential, &timestamp, header_names, signature, Stands::Header)?;
+        let claim = SignatureClaim::new(
+            credential,
+            &timestamp,
+            header_names,
+            signature,
+            ClaimLocation::Header,
+        )?;
         if now_ms.abs_diff(claim.signed_at_ms) > SKEW_MS_MAX {
             return Err(skewed(&timestamp, now_ms));
         }
-        let proof = Proof::Header { algorithm: sigv4::ALGORITHM };
-        self.verify(head, claim, content, (purpose, Stands::Header), (proof, Vec::new()))
+        let proof = SignatureSource::Header { algorithm: sigv4::ALGORITHM };
+        self.verify(head, claim, content, (purpose, ClaimLocation::Header), (proof, Vec::new()))
     }
 
-    fn presigned(&self, head: &Head<'_>, now_ms: u64) -> Result<Authenticated, Failure> {
+    fn presigned(&self, head: &AuthHead<'_>, now_ms: u64) -> Result<Authenticated, S3Error> {
         let query = &head.target.query;
         let parameter = |name: &str| {
             query.filled(name).ok_or_else(|| {
@@ -363,12 +371,12 @@ impl Gate {
         if parameter("X-Amz-Algorithm")? != sigv4::ALGORITHM {
             return Err(query_error(ONE_ALGORITHM));
         }
-        let claim = Claim::new(
+        let claim = SignatureClaim::new(
             parameter("X-Amz-Credential")?,
             parameter("X-Amz-Date")?,
             parameter("X-Amz-SignedHeaders")?,
             parameter("X-Amz-Signature")?,
-            Stands::Query,
+            ClaimLocation::Query,
         )?;
         let expires = validity(parameter("X-Amz-Expires")?)?;
         if claim.signed_at_ms > now_ms + SKEW_MS_MAX {
@@ -388,25 +396,25 @@ impl Gate {
             (None, None) => sigv4::UNSIGNED_PAYLOAD,
         };
         let signed_at_ms = Some(claim.signed_at_ms);
-        let proof = Proof::Query { algorithm: sigv4::ALGORITHM, signed_at_ms };
-        let region = (Purpose::Objects, Stands::Query);
+        let proof = SignatureSource::Query { algorithm: sigv4::ALGORITHM, signed_at_ms };
+        let region = (Purpose::Objects, ClaimLocation::Query);
         self.verify(head, claim, content, region, (proof, hoisted_headers(query)))
     }
 
     fn verify(
         &self,
-        head: &Head<'_>,
-        claim: Claim<'_>,
+        head: &AuthHead<'_>,
+        claim: SignatureClaim<'_>,
         content: &str,
-        region: (Purpose, Stands),
-        (proof, hoisted): (Proof, Vec<(String, String)>),
-    ) -> Result<Authenticated, Failure> {
+        region: (Purpose, ClaimLocation),
+        (proof, hoisted): (SignatureSource, Vec<(String, String)>),
+    ) -> Result<Authenticated, S3Error> {
         check_signed_headers(head.headers, &claim.header_names)?;
         Payload::check_form(content)?;
         let has_token = lookup::session_token(head).is_some();
         let claimant = (head.claimant, has_token);
         let (identity, secret) = self.check_claim(&claim, claimant, region)?;
-        let signed = Signed {
+        let signed = SignedPartsV4 {
             method: head.method,
             raw_path: &head.target.raw_path,
             query: &head.target.query,
@@ -424,10 +432,10 @@ impl Gate {
     /// What a claim must say before its signature is looked at: whose it is, and by which secret.
     fn check_claim<'a>(
         &'a self,
-        claim: &Claim<'_>,
-        (claimant, has_token): (Option<&'a Claimant>, bool),
-        (purpose, stands): (Purpose, Stands),
-    ) -> Result<(Identity, &'a str), Failure> {
+        claim: &SignatureClaim<'_>,
+        (claimant, has_token): (Option<&'a ClaimedIdentity>, bool),
+        (purpose, stands): (Purpose, ClaimLocation),
+    ) -> Result<(Identity, &'a str), S3Error> {
         if claim.scope.service != purpose.service() {
             let (stated, service) = (claim.scope.service, purpose.service());
             let text =
@@ -448,10 +456,10 @@ impl Gate {
     /// Fails unless the claim's signature is that of `text`; gives out the key that verified it.
     fn verify_text(
         &self,
-        claim: &Claim<'_>,
+        claim: &SignatureClaim<'_>,
         secret: &str,
         text: &str,
-    ) -> Result<SigningKey, Failure> {
+    ) -> Result<SigningKey, S3Error> {
         let cached = self.keys.get((claim.access_key, secret), &claim.scope);
         let key = match &cached {
             Some(key) => key.clone(),
@@ -470,32 +478,32 @@ impl Gate {
 }
 
 /// Whoever signs nothing may state a hash of the body, but no chunks can be signed.
-fn anonymous(head: &Head<'_>) -> Result<Authenticated, Failure> {
+fn anonymous(head: &AuthHead<'_>) -> Result<Authenticated, S3Error> {
     // What stands below the reserved name and is open to anybody was answered before.
     if head.target.bucket.as_deref() == Some(HEALTH_BUCKET) {
         return Err(denied("The request is not signed."));
     }
     if head.headers.contains_key("x-amz-security-token") {
-        return Err(Failure::new(Code::InvalidToken, "The session token is not valid."));
+        return Err(S3Error::new(Code::InvalidToken, "The session token is not valid."));
     }
     let content = single_header(head.headers, "x-amz-content-sha256")?;
     if content.is_some_and(|content| SIGNED_CHUNKS.contains(&content)) {
         let text = "Anonymous requests don't support this x-amz-content-sha256 value. Please use \
                     UNSIGNED-PAYLOAD or STREAMING-UNSIGNED-PAYLOAD-TRAILER.";
-        return Err(Failure::new(Code::InvalidRequest, text));
+        return Err(S3Error::new(Code::InvalidRequest, text));
     }
     let payload = Payload::without_key(content.unwrap_or(sigv4::UNSIGNED_PAYLOAD))?;
-    let (identity, proof) = (Identity::Anonymous, Proof::Nothing);
+    let (identity, proof) = (Identity::Anonymous, SignatureSource::Nothing);
     Ok(Authenticated { identity, proof, payload, hoisted: Vec::new() })
 }
 
 /// Whether a request is authorized by the fields of its body.
-pub fn is_form(head: &Head<'_>) -> bool {
+pub fn is_form(head: &AuthHead<'_>) -> bool {
     Kind::of(head) == Kind::PostForm
 }
 
 /// Whether the request has no signature.
-pub fn is_unsigned(head: &Head<'_>) -> bool {
+pub fn is_unsigned(head: &AuthHead<'_>) -> bool {
     Kind::of(head) == Kind::Anonymous
 }
 
@@ -509,7 +517,7 @@ pub fn leaves_out_hash(headers: &HeaderMap) -> bool {
 
 /// For how many seconds a link says that it is good. One that never was good, or for too long, is forbidden like one
 /// that is not good any more.
-fn validity(text: &str) -> Result<u64, Failure> {
+fn validity(text: &str) -> Result<u64, S3Error> {
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let never = match text.strip_prefix('-') {
         Some(number) if is_number(number) => "X-Amz-Expires must be non-negative",
@@ -527,7 +535,7 @@ fn validity(text: &str) -> Result<u64, Failure> {
 }
 
 /// When a head was signed, as version 4 writes it.
-fn timestamp(headers: &HeaderMap) -> Result<Cow<'_, str>, Failure> {
+fn timestamp(headers: &HeaderMap) -> Result<Cow<'_, str>, S3Error> {
     if let Some(own) = single_header(headers, "x-amz-date")? {
         return Ok(Cow::Borrowed(own));
     }
@@ -536,19 +544,19 @@ fn timestamp(headers: &HeaderMap) -> Result<Cow<'_, str>, Failure> {
 }
 
 /// What a server in front may have put there is not told, but for the name of a scheme.
-fn unknown_kind(authorization: &str) -> Failure {
+fn unknown_kind(authorization: &str) -> S3Error {
     let name = "Authorization";
     match authorization.split_once(' ') {
-        Some((scheme, _)) => Failure::argument(name, scheme, "Unsupported Authorization Type"),
+        Some((scheme, _)) => S3Error::argument(name, scheme, "Unsupported Authorization Type"),
         None => {
             let text = "Authorization header is invalid -- one and only one ' ' (space) required.";
-            Failure::argument(name, "", text)
+            S3Error::argument(name, "", text)
         }
     }
 }
 
-fn version_2() -> Failure {
-    Failure::new(
+fn version_2() -> S3Error {
+    S3Error::new(
         Code::InvalidRequest,
         "The request is signed with signature version 2, which this server is set to refuse: use version 4 \
          (AWS4-HMAC-SHA256). In boto3: Config(signature_version='s3v4'); in the aws CLI: aws \
@@ -562,8 +570,8 @@ pub fn parse_decimal(text: &str) -> Option<u64> {
     if digits { text.parse().ok() } else { None }
 }
 
-fn denied(text: impl Into<Cow<'static, str>>) -> Failure {
-    Failure::new(Code::AccessDenied, text)
+fn denied(text: impl Into<Cow<'static, str>>) -> S3Error {
+    S3Error::new(Code::AccessDenied, text)
 }
 
 #[cfg(test)]

@@ -14,29 +14,29 @@ pub mod versioning;
 
 use std::rc::Rc;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_iam::policy::Action;
-use basalt_net::mailbox::Mailbox;
 use basalt_notify::events::{Kind, Version};
-use basalt_store::{Bucket, Deletion, Error, Exempt, Store, Tags, Versioning};
+use basalt_store::{Bucket, Deletion, Error, Store, Tags, Versioning, VersioningExclusions};
 use basalt_wire::date;
 use bytes::Bytes;
 use http::StatusCode;
 use http::header::{HeaderName, LOCATION};
 use http_body::Body;
 
-use crate::auth::{Admitted, Asker, Authorized, Authorizer, Need, parse_decimal};
-use crate::error::{Code, Failure};
+use crate::auth::{
+    Authorized, Authorizer, PendingAuthorization, Requester, RequiredPermission, parse_decimal,
+};
+use crate::error::{Code, S3Error};
 use crate::events::Notifier;
-use crate::limits::timeouts::Watch;
+use crate::limits::timeouts::ConnectionWatchdog;
 use crate::object::delete::is_forced;
 use crate::object::lock::document;
-use crate::object::tagging::{self, BUCKET_TAGS, kept_of_bucket};
+use crate::object::tagging::{self, BUCKET_TAGS, encode_bucket_tags};
 use crate::protocol::body::document;
 use crate::protocol::request::{OWNER_ID, OWNER_NAME, Request};
-use crate::protocol::response::{self, Answer};
+use crate::protocol::response::{self, S3Response};
 use crate::xml::{self, Writer};
-use configuration::{Configuration, Ownership, gives_to_others};
+use configuration::{Configuration, Ownership, grants_to_others};
 use replication::config::ReplicationConfig;
 
 /// ListBuckets tells at most so many at once.
@@ -58,8 +58,8 @@ impl BucketApi {
     pub(crate) async fn list_buckets(
         &self,
         request: &Request,
-        admitted: Admitted,
-    ) -> Result<Answer, Failure> {
+        admitted: PendingAuthorization,
+    ) -> Result<S3Response, S3Error> {
         let mut asker = admitted.asker;
         if asker.is_anonymous() {
             return Err(asker.refusal("Anonymous users cannot list buckets.".to_owned()));
@@ -70,7 +70,7 @@ impl BucketApi {
                 .filter(|limit| (1..=BUCKETS_MAX).contains(limit))
                 .ok_or_else(|| {
                     let why = "Argument max-buckets must be an integer between 1 and 10000.";
-                    Failure::argument("max-buckets", text, why)
+                    S3Error::argument("max-buckets", text, why)
                 })?,
         };
         let prefix = request.parameter("prefix").unwrap_or_default();
@@ -83,7 +83,7 @@ impl BucketApi {
         buckets.retain(|bucket| bucket.name.starts_with(prefix) && *bucket.name > *after);
         buckets.sort_by(|one, other| one.name.cmp(&other.name));
         let limit = usize::try_from(limit).expect("small");
-        let all = Need::of_service(Action::ListAllMyBuckets);
+        let all = RequiredPermission::of_service(Action::ListAllMyBuckets);
         if let Err(refusal) = self.auth.check(&asker, &all).await {
             buckets = self.visible(&mut asker, buckets, limit).await?;
             // Users of a file have always been shown an empty list.
@@ -100,10 +100,10 @@ impl BucketApi {
     /// there is one.
     async fn visible(
         &self,
-        asker: &mut Asker,
+        asker: &mut Requester,
         buckets: Vec<Bucket>,
         limit: usize,
-    ) -> Result<Vec<Bucket>, Failure> {
+    ) -> Result<Vec<Bucket>, S3Error> {
         let mut visible = Vec::new();
         for bucket in buckets {
             if self.auth.may_see(asker, &bucket.name).await? {
@@ -119,42 +119,44 @@ impl BucketApi {
     pub async fn create_bucket<B: Body<Data = Bytes> + Unpin>(
         &self,
         request: &Request,
-        admitted: Admitted,
+        admitted: PendingAuthorization,
         body: &mut B,
-        watch: &Watch,
-    ) -> Result<Answer, Failure> {
-        let Admitted { mut asker, payload } = admitted;
-        asker.check_hope()?;
+        watch: &ConnectionWatchdog,
+    ) -> Result<S3Response, S3Error> {
+        let PendingAuthorization { mut asker, payload } = admitted;
+        asker.require_any_policy()?;
         let lock = document::of_new_bucket(&request.headers)?;
         let ownership = request.header("x-amz-object-ownership").map(|name| {
             Ownership::of_name(name).ok_or_else(|| {
                 let text = format!("Invalid x-amz-object-ownership header: {name}");
-                Failure::argument("x-amz-object-ownership", name, text)
+                S3Error::argument("x-amz-object-ownership", name, text)
             })
         });
         let ownership = ownership.transpose()?;
-        let Creation { location, tags } =
-            Creation::parse(&document(request, payload, body, watch).await?)?;
+        let CreateBucketConfiguration { location, tags } =
+            CreateBucketConfiguration::parse(&document(request, payload, body, watch).await?)?;
         let name = request.bucket();
         if let Some(location) = &location {
             asker.set_location(location);
         }
-        self.auth.check(&asker, &Need::of_bucket(Action::CreateBucket, name)).await?;
+        self.auth.check(&asker, &RequiredPermission::of_bucket(Action::CreateBucket, name)).await?;
         if ownership.is_some() {
-            let need = Need::of_bucket(Action::PutBucketOwnershipControls, name);
+            let need = RequiredPermission::of_bucket(Action::PutBucketOwnershipControls, name);
             self.auth.check(&asker, &need).await?;
         }
         if !tags.is_empty() {
-            self.auth.check(&asker, &Need::of_bucket(Action::PutBucketTagging, name)).await?;
+            self.auth
+                .check(&asker, &RequiredPermission::of_bucket(Action::PutBucketTagging, name))
+                .await?;
         }
         if lock.is_some() {
             for action in [Action::PutBucketObjectLockConfiguration, Action::PutBucketVersioning] {
-                self.auth.check(&asker, &Need::of_bucket(action, name)).await?;
+                self.auth.check(&asker, &RequiredPermission::of_bucket(action, name)).await?;
             }
         }
         self.check_location(location.as_deref())?;
-        if ownership == Some(Ownership::BucketOwnerEnforced) && gives_to_others(&request.headers) {
-            return Err(Failure::of(Code::InvalidBucketAcl));
+        if ownership == Some(Ownership::BucketOwnerEnforced) && grants_to_others(&request.headers) {
+            return Err(S3Error::of(Code::InvalidBucketAcl));
         }
         let is_site = self.replication.is_site().await?;
         if let Err(error) = self.store.create_bucket_with(name, lock).await {
@@ -162,7 +164,7 @@ impl BucketApi {
             let is_others =
                 error == Error::BucketExists && !self.auth.may_see(&mut asker, name).await?;
             return Err(if is_others {
-                Failure::of(Code::BucketAlreadyExists)
+                S3Error::of(Code::BucketAlreadyExists)
             } else {
                 error.into()
             });
@@ -170,11 +172,13 @@ impl BucketApi {
         self.events.announce(request, Kind::BucketCreated, Version::default);
         // At a site it keeps versions before anybody is told that it is there.
         if is_site {
-            self.store.set_versioning(name, Versioning::Enabled, Exempt::default()).await?;
+            self.store
+                .set_versioning(name, Versioning::Enabled, VersioningExclusions::default())
+                .await?;
         }
         // Cut off in between, the bucket is there without: nobody was told that it has them.
         if !tags.is_empty() {
-            self.store.set_bucket_setting(name, BUCKET_TAGS, kept_of_bucket(&tags)).await?;
+            self.store.set_bucket_setting(name, BUCKET_TAGS, encode_bucket_tags(&tags)).await?;
         }
         if let Some(location) = location.filter(|location| self.keeps_location(location)) {
             let kept = Some(Bytes::from(location));
@@ -198,7 +202,7 @@ impl BucketApi {
     }
 
     /// `None` is S3's first region, where nobody named it.
-    async fn region_of(&self, bucket: &str) -> Result<Option<String>, Failure> {
+    async fn region_of(&self, bucket: &str) -> Result<Option<String>, S3Error> {
         if let Some(own) = self.auth.region() {
             self.store.bucket(bucket).await?;
             return Ok(Some(own.to_string()).filter(|own| own != DEFAULT_REGION));
@@ -208,7 +212,7 @@ impl BucketApi {
     }
 
     /// A client may name a region; where none is configured, any will do.
-    fn check_location(&self, stated: Option<&str>) -> Result<(), Failure> {
+    fn check_location(&self, stated: Option<&str>) -> Result<(), S3Error> {
         let stated = stated.unwrap_or_default();
         let is_served = match self.auth.region().as_deref() {
             None => true,
@@ -217,7 +221,7 @@ impl BucketApi {
         if is_served {
             return Ok(());
         }
-        Err(Failure::new(
+        Err(S3Error::new(
             Code::InvalidLocationConstraint,
             format!("The location constraint '{stated}' is not this server's region."),
         )
@@ -228,7 +232,7 @@ impl BucketApi {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let region = self.region_of(request.bucket()).await?;
         let mut answer = response::empty(StatusCode::OK);
         let region = region.as_deref().unwrap_or(DEFAULT_REGION);
@@ -241,7 +245,7 @@ impl BucketApi {
         &self,
         request: &Request,
         authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let name = request.bucket();
         let removed =
             |deletion: &_, deleted| self.events.announce_deletion(request, deletion, deleted);
@@ -252,7 +256,7 @@ impl BucketApi {
                 let asker = authorized.asker();
                 let forced = self.auth.begin_forced(&asker, name).await?;
                 let may_remove = async |it: &Deletion| self.auth.may_remove(&forced, it).await;
-                let deleting = self.store.delete_bucket_whole(name, &may_remove, &removed);
+                let deleting = self.store.force_delete_bucket(name, &may_remove, &removed);
                 let deleted = Box::pin(deleting).await;
                 if deleted == Err(Error::BucketNotEmpty) {
                     forced.outcome()?;
@@ -265,7 +269,7 @@ impl BucketApi {
             Ok(()) => {
                 self.events.announce(request, Kind::BucketRemoved, Version::default);
                 self.replication.forget_targets(name).await;
-                self.events.outlast_rules(request).await;
+                self.events.await_rule_cache_expiry(request).await;
                 Ok(response::empty(StatusCode::NO_CONTENT))
             }
             // What is left there may show in no list of objects.
@@ -274,7 +278,7 @@ impl BucketApi {
             {
                 let text = "The bucket you tried to delete is not empty. You must delete all versions in \
                             the bucket.";
-                Err(Failure::new(Code::BucketNotEmpty, text))
+                Err(S3Error::new(Code::BucketNotEmpty, text))
             }
             Err(error) => Err(error.into()),
         }
@@ -284,13 +288,13 @@ impl BucketApi {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let region = match self.region_of(request.bucket()).await {
             Err(failure) if failure.code == Code::NoSuchBucket => {
                 // minio-go asks this before anything else, and programs made with it compare the
                 // text to the letter: S3's has no full stop.
                 let text = "The specified bucket does not exist";
-                return Err(Failure::told(Code::NoSuchBucket, text, "There is no such bucket."));
+                return Err(S3Error::told(Code::NoSuchBucket, text, "There is no such bucket."));
             }
             region => region?,
         };
@@ -302,21 +306,21 @@ impl BucketApi {
 
 /// The parsed body of CreateBucket.
 #[derive(Default)]
-struct Creation {
+struct CreateBucketConfiguration {
     /// The region.
     location: Option<String>,
     tags: Tags,
 }
 
-impl Creation {
-    fn parse(document: &[u8]) -> Result<Self, Failure> {
+impl CreateBucketConfiguration {
+    fn parse(document: &[u8]) -> Result<Self, S3Error> {
         if document.trim_ascii().is_empty() {
             return Ok(Self::default());
         }
         let root = xml::parse(document, "CreateBucketConfiguration")?;
         // Of buckets that are directories in one zone.
         if let Some(child) = ["Location", "Bucket"].iter().find(|name| root.child(name).is_some()) {
-            return Err(Failure::not_implemented(&format!("{child} in a CreateBucket request")));
+            return Err(S3Error::not_implemented(&format!("{child} in a CreateBucket request")));
         }
         let location = root.child_text("LocationConstraint").map(|text| text.trim().to_owned());
         let tags = root.child("Tags").map(tagging::of_new_bucket).transpose()?;

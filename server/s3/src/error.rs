@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use basalt_iam::{identity, providers};
 use basalt_store::VersionName;
 use basalt_store::error::SourceError;
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::date;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -25,7 +25,7 @@ use crate::xml::Writer;
 
 /// The S3 error for a failed request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failure {
+pub struct S3Error {
     pub code: Code,
     /// What exactly is wrong, in a sentence of this server's.
     pub message: Cow<'static, str>,
@@ -34,7 +34,7 @@ pub struct Failure {
     pub headers: Vec<(HeaderName, HeaderValue)>,
 }
 
-impl Failure {
+impl S3Error {
     /// Logs that a thread for blocking work could not be started.
     pub fn no_thread(error: std::io::Error) -> Self {
         tracing::error!("cannot start a thread: {error}");
@@ -214,57 +214,57 @@ codes! {
     UriTooLong = 414 "URITooLong",
 }
 
-impl From<Refusal> for Failure {
-    fn from(refusal: Refusal) -> Self {
+impl From<AdminError> for S3Error {
+    fn from(refusal: AdminError) -> Self {
         Self::new(Code::Refused(refusal.reason), refusal.message)
     }
 }
 
-impl From<basalt_store::Error> for Failure {
+impl From<basalt_store::Error> for S3Error {
     fn from(error: basalt_store::Error) -> Self {
         use basalt_store::Error as E;
-        let with_text = |code| Failure::new(code, sentence(&error.to_string()));
+        let with_text = |code| S3Error::new(code, sentence(&error.to_string()));
         match &error {
-            E::NoSuchBucket => Failure::of(Code::NoSuchBucket),
-            E::BucketExists => Failure::of(Code::BucketAlreadyOwnedByYou),
-            E::QuotaExceeded { .. } => Failure::told(
+            E::NoSuchBucket => S3Error::of(Code::NoSuchBucket),
+            E::BucketExists => S3Error::of(Code::BucketAlreadyOwnedByYou),
+            E::QuotaExceeded { .. } => S3Error::told(
                 Code::BucketQuotaExceeded,
                 "Bucket quota exceeded",
                 sentence(&error.to_string()),
             ),
-            E::BucketNotEmpty => Failure::told(
+            E::BucketNotEmpty => S3Error::told(
                 Code::BucketNotEmpty,
                 "The bucket you tried to delete is not empty.",
                 "It holds objects, versions or delete markers; delete them first.",
             ),
-            E::NoSuchKey => Failure::of(Code::NoSuchKey),
-            E::NoSuchVersion => Failure::of(Code::NoSuchVersion),
-            E::Deleted { marker } => Failure::of(Code::NoSuchKey).of_marker(*marker),
+            E::NoSuchKey => S3Error::of(Code::NoSuchKey),
+            E::NoSuchVersion => S3Error::of(Code::NoSuchVersion),
+            E::Deleted { marker } => S3Error::of(Code::NoSuchKey).of_marker(*marker),
             E::IsMarker { marker, modified_ms } => {
                 let text = "The version is a delete marker: it can only be deleted.";
-                let mut failure = Failure::new(Code::MethodNotAllowed, text).of_marker(*marker);
+                let mut failure = S3Error::new(Code::MethodNotAllowed, text).of_marker(*marker);
                 let modified = HeaderValue::from_str(&date::http(*modified_ms)).expect("ASCII");
                 failure.headers.push((LAST_MODIFIED, modified));
                 failure.headers.push((ALLOW, HeaderValue::from_static("DELETE")));
                 failure
             }
-            E::NoSuchUpload => Failure::of(Code::NoSuchUpload),
+            E::NoSuchUpload => S3Error::of(Code::NoSuchUpload),
             E::InvalidPart { number } => {
                 with_text(Code::InvalidPart).with("PartNumber", number.to_string())
             }
-            E::InvalidPartOrder => Failure::of(Code::InvalidPartOrder),
+            E::InvalidPartOrder => S3Error::of(Code::InvalidPartOrder),
             E::PartTooSmall { number, bytes, bytes_min } => with_text(Code::EntityTooSmall)
                 .with("ProposedSize", bytes.to_string())
                 .with("MinSizeAllowed", bytes_min.to_string())
                 .with("PartNumber", number.to_string()),
-            E::SizeDiffers { stated, found } => Failure::new(
+            E::SizeDiffers { stated, found } => S3Error::new(
                 Code::InvalidRequest,
                 format!(
                     "The provided 'x-amz-mp-object-size' header value {stated} does not match what was \
                      computed: {found}"
                 ),
             ),
-            E::ChecksumTypeDiffers { composite } => Failure::new(
+            E::ChecksumTypeDiffers { composite } => S3Error::new(
                 Code::InvalidRequest,
                 format!(
                     "The upload was created using the {} checksum mode. The complete request must use the \
@@ -277,10 +277,10 @@ impl From<basalt_store::Error> for Failure {
                 let text = format!(
                     "The {name} you specified for part {number} did not match what we received."
                 );
-                Failure::told(Code::BadDigest, text, sentence(&error.to_string()))
+                S3Error::told(Code::BadDigest, text, sentence(&error.to_string()))
             }
-            E::PreconditionFailed => Failure::of(Code::PreconditionFailed),
-            E::Conflict => Failure::of(Code::OperationAborted),
+            E::PreconditionFailed => S3Error::of(Code::PreconditionFailed),
+            E::Conflict => S3Error::of(Code::OperationAborted),
             E::Unavailable { .. } | E::Unreadable { .. } | E::Lost { .. } => {
                 with_text(Code::ServiceUnavailable)
             }
@@ -290,11 +290,11 @@ impl From<basalt_store::Error> for Failure {
                 tracing::warn!(tier, reason, "request to a remote tier failed");
                 let text =
                     format!("A request to tier {tier} failed; see the server log for the cause.");
-                Failure::new(Code::ServiceUnavailable, text)
+                S3Error::new(Code::ServiceUnavailable, text)
             }
             E::Encryption(fault) => fault.clone().into(),
             // `mc` knows it by this text.
-            E::Protected { .. } => Failure::told(
+            E::Protected { .. } => S3Error::told(
                 Code::AccessDenied,
                 "Object is WORM protected and cannot be overwritten",
                 sentence(&error.to_string()),
@@ -306,7 +306,7 @@ impl From<basalt_store::Error> for Failure {
             E::TagsTooLarge { .. } => with_text(Code::InvalidTag),
             E::InvalidAnnex(_) => with_text(Code::InvalidRequest),
             E::Full { .. } => with_text(Code::StorageFull),
-            E::Unknown { is_full, .. } => Failure::new(
+            E::Unknown { is_full, .. } => S3Error::new(
                 if *is_full { Code::StorageFull } else { Code::ServiceUnavailable },
                 format!(
                     "{} The operation may or may not have taken effect.",
@@ -319,9 +319,9 @@ impl From<basalt_store::Error> for Failure {
     }
 }
 
-impl From<basalt_store::EncryptionFault> for Failure {
-    fn from(fault: basalt_store::EncryptionFault) -> Self {
-        use basalt_store::EncryptionFault as F;
+impl From<basalt_store::EncryptionError> for S3Error {
+    fn from(fault: basalt_store::EncryptionError) -> Self {
+        use basalt_store::EncryptionError as F;
         let reason = sentence(&fault.to_string());
         let (code, text) = match fault {
             F::NoMasterKey => {
@@ -346,7 +346,7 @@ impl From<basalt_store::EncryptionFault> for Failure {
     }
 }
 
-impl From<identity::Error> for Failure {
+impl From<identity::Error> for S3Error {
     fn from(error: identity::Error) -> Self {
         match error {
             identity::Error::Store(error) => error.into(),
@@ -359,7 +359,7 @@ impl From<identity::Error> for Failure {
     }
 }
 
-impl From<providers::Error> for Failure {
+impl From<providers::Error> for S3Error {
     fn from(error: providers::Error) -> Self {
         match error {
             providers::Error::Expired => {
@@ -378,7 +378,7 @@ impl From<providers::Error> for Failure {
     }
 }
 
-impl From<SourceError> for Failure {
+impl From<SourceError> for S3Error {
     fn from(error: SourceError) -> Self {
         use SourceError as E;
         let reason = || sentence(&error.to_string());
@@ -452,7 +452,7 @@ mod tests {
     fn quorum_loss_names_the_set_and_what_is_missing() {
         let error =
             basalt_store::Error::Unavailable { set: SetIndex(3), action: "write", short_by: 2 };
-        let failure = Failure::from(error);
+        let failure = S3Error::from(error);
         assert_eq!(failure.code.status().as_u16(), 503);
         assert_eq!(failure.message, "Erasure set 4 cannot write: 2 more drive(s) needed.");
         assert_eq!(failure.code.name(), "ServiceUnavailable");
@@ -503,7 +503,7 @@ mod tests {
             (E::Body(SourceError::TimedOut), 400, "RequestTimeout"),
         ];
         for (error, status, name) in expected {
-            let failure = Failure::from(error);
+            let failure = S3Error::from(error);
             assert_eq!((failure.code.status().as_u16(), failure.code.name()), (status, name));
             assert!(!failure.message.is_empty(), "{name}");
         }
@@ -511,7 +511,7 @@ mod tests {
 
     #[test]
     fn the_document_escapes_what_the_client_sent() {
-        let failure = Failure::new(Code::NoSuchKey, "No <such> key.");
+        let failure = S3Error::new(Code::NoSuchKey, "No <such> key.");
         let xml = failure.document("/b/<k>&\u{1}", "ID", "HOST");
         assert!(xml.contains("<Message>The specified key does not exist.</Message>"), "{xml}");
         assert!(xml.contains("<Reason>No &lt;such&gt; key.</Reason>"), "{xml}");

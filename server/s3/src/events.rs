@@ -12,24 +12,23 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::rc::Rc;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
-use basalt_notify::events::{Cause, Event, Kind, Listeners, Version};
-use basalt_notify::subscription::Look;
+use basalt_engine::seam::Clock;
+use basalt_notify::events::{Event, EventSource, Kind, Listeners, Version};
+use basalt_notify::subscription::PollNodes;
 use basalt_notify::webhook::Webhooks;
 use basalt_settings::Settings;
 use basalt_store::{Deleted, Deletion, Store, VersionName, Written};
 use http::HeaderMap;
 
 use crate::auth::{Authorizer, Identity};
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 use crate::protocol::endpoint::Endpoint;
 use crate::protocol::operation::Operation;
 use crate::protocol::request::Request;
-use configuration::Remembered;
+use configuration::CachedNotificationRules;
 use rules::Rules;
 
-pub(super) use listening::Signed;
+pub(super) use listening::SignedListenRequest;
 
 /// By this receivers of MinIO's events know that a lifecycle rule was the cause.
 const AGENT_OF_EXPIRY: &str = "Internal: [ILM-Expiry]";
@@ -40,11 +39,11 @@ pub struct Notifier {
     auth: Rc<Authorizer>,
     endpoint: Rc<Endpoint>,
     settings: Settings,
-    look: Look,
+    look: PollNodes,
     pub targets: Webhooks,
     pub listeners: Rc<Listeners>,
     /// By bucket.
-    rules: RefCell<BTreeMap<String, Remembered>>,
+    rules: RefCell<BTreeMap<String, CachedNotificationRules>>,
     sequencer: Cell<u64>,
     /// Each listener that this core answers has a clone.
     listening: Rc<()>,
@@ -56,7 +55,7 @@ impl Notifier {
         auth: Rc<Authorizer>,
         endpoint: Rc<Endpoint>,
         settings: Settings,
-        look: Look,
+        look: PollNodes,
         targets: Webhooks,
         node: String,
     ) -> Self {
@@ -79,24 +78,24 @@ impl Notifier {
 
 /// The sender and rules that a request keeps for publishing its events.
 #[derive(Default)]
-pub struct Occasion {
+pub struct EventContext {
     /// The id of the request, who sent it, and from where.
     sender: Option<(u64, Identity, IpAddr)>,
     /// `None` while no target is set.
     rules: Option<Rc<Rules>>,
 }
 
-impl Occasion {
+impl EventContext {
     pub fn new(request_id: u64, identity: Identity, peer: IpAddr) -> Self {
         Self { sender: Some((request_id, identity, peer)), rules: None }
     }
 }
 
 /// What happened, in which bucket, to which key.
-type What<'a> = (Kind, &'a str, &'a [u8]);
+type EventSubject<'a> = (Kind, &'a str, &'a [u8]);
 
 impl Notifier {
-    /// Whether [`Self::learn_rules`] has anything to do for a request.
+    /// Whether [`Self::load_notification_rules`] has anything to do for a request.
     pub(crate) fn needs_rules(&self, request: &Request) -> bool {
         use Operation as O;
         let has_targets = self.targets.are_there();
@@ -109,12 +108,12 @@ impl Notifier {
         }
     }
 
-    pub(crate) async fn learn_rules(
+    pub(crate) async fn load_notification_rules(
         self: &Rc<Self>,
-        occasion: &mut Occasion,
+        occasion: &mut EventContext,
         bucket: &str,
-    ) -> Result<(), Failure> {
-        self.settings.await_first_look().await;
+    ) -> Result<(), S3Error> {
+        self.settings.await_first_load().await;
         if self.targets.are_there() {
             occasion.rules = match Box::pin(self.recent_rules(bucket)).await {
                 // The operation reports that, once it is authorised.
@@ -132,8 +131,8 @@ impl Notifier {
 
     pub fn announce_of(
         &self,
-        (occasion, headers): (&Occasion, &HeaderMap),
-        what: What<'_>,
+        (occasion, headers): (&EventContext, &HeaderMap),
+        what: EventSubject<'_>,
         version: impl FnOnce() -> Version,
     ) {
         if self.is_wanted(occasion, what) {
@@ -190,8 +189,8 @@ impl Notifier {
         deletion: &Deletion,
         deleted: Deleted,
     ) {
-        let mut occasion = Occasion::default();
-        if let Err(failure) = self.learn_rules(&mut occasion, bucket).await {
+        let mut occasion = EventContext::default();
+        if let Err(failure) = self.load_notification_rules(&mut occasion, bucket).await {
             tracing::warn!(
                 bucket,
                 "lifecycle expiration event not sent to notification targets: {}",
@@ -201,12 +200,16 @@ impl Notifier {
         let what = (Kind::of_deletion(deletion, deleted), bucket, &deletion.key[..]);
         if self.is_wanted(&occasion, what) {
             let host = self.node.clone();
-            let cause = Cause { host, agent: AGENT_OF_EXPIRY, ..Cause::default() };
+            let cause = EventSource { host, agent: AGENT_OF_EXPIRY, ..EventSource::default() };
             self.send_event(&occasion, what, Version::named(deleted.version), cause);
         }
     }
 
-    pub(crate) fn is_wanted(&self, occasion: &Occasion, (kind, bucket, key): What<'_>) -> bool {
+    pub(crate) fn is_wanted(
+        &self,
+        occasion: &EventContext,
+        (kind, bucket, key): EventSubject<'_>,
+    ) -> bool {
         let listeners = &self.listeners;
         let has_target =
             |rules: &Rules| !rules.targets(kind, &String::from_utf8_lossy(key)).is_empty();
@@ -214,10 +217,12 @@ impl Notifier {
             || occasion.rules.as_deref().is_some_and(has_target)
     }
 
-    fn cause<'a>(&'a self, occasion: &'a Occasion, headers: &'a HeaderMap) -> Cause<'a> {
-        let Some((request_id, identity, peer)) = &occasion.sender else { return Cause::default() };
+    fn cause<'a>(&'a self, occasion: &'a EventContext, headers: &'a HeaderMap) -> EventSource<'a> {
+        let Some((request_id, identity, peer)) = &occasion.sender else {
+            return EventSource::default();
+        };
         let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
-        Cause {
+        EventSource {
             user: match identity {
                 Identity::Root => self.auth.identities.root(),
                 Identity::User(subject) => &subject.name,
@@ -237,10 +242,10 @@ impl Notifier {
 
     fn send_event(
         &self,
-        occasion: &Occasion,
-        (kind, bucket, key): What<'_>,
+        occasion: &EventContext,
+        (kind, bucket, key): EventSubject<'_>,
         version: Version,
-        cause: Cause<'_>,
+        cause: EventSource<'_>,
     ) {
         let Self { targets, listeners, sequencer, .. } = self;
         let (now, at_ms) = (self.store.runtime().now(), self.store.runtime().wall().0);
@@ -268,6 +273,6 @@ impl Notifier {
     }
 }
 
-fn what(request: &Request, kind: Kind) -> What<'_> {
+fn what(request: &Request, kind: Kind) -> EventSubject<'_> {
     (kind, request.bucket(), request.target.key.as_deref().unwrap_or_default())
 }

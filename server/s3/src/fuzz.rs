@@ -9,9 +9,9 @@ use http::HeaderMap;
 
 use crate::auth::post_policy::PostPolicy;
 use crate::auth::users::Credentials;
-use crate::auth::{Gate, Head};
+use crate::auth::{AuthHead, Authenticator};
 use crate::bucket::cors;
-use crate::object::copy::Origin;
+use crate::object::copy::CopySourceObject;
 use crate::object::tagging;
 use crate::protocol::attributes::{self, Selection};
 use crate::protocol::chunked::Decoder;
@@ -62,7 +62,7 @@ fn targets() {
         let mut headers = HeaderMap::new();
         let Ok(value) = http::HeaderValue::from_bytes(path.as_bytes()) else { return };
         headers.insert("x-amz-copy-source", value.clone());
-        if let Ok(origin) = Origin::of(&headers) {
+        if let Ok(origin) = CopySourceObject::of(&headers) {
             assert!(!origin.key().is_empty() && !origin.bucket().contains('/'));
         }
         headers.insert("x-amz-tagging", value);
@@ -70,8 +70,8 @@ fn targets() {
     });
 }
 
-fn gate() -> Gate {
-    Gate::new(Credentials::new(ACCESS, SECRET), users(), None, true)
+fn gate() -> Authenticator {
+    Authenticator::new(Credentials::new(ACCESS, SECRET), users(), None, true)
 }
 
 const SIGNATURE_WORDS: &[&str] = &[
@@ -127,7 +127,7 @@ fn headers() {
         let Ok(value) = http::HeaderValue::from_bytes(&bytes) else { return };
         let mut headers = signed.header_map();
         headers.insert("authorization", value);
-        let head = Head {
+        let head = AuthHead {
             method: "GET",
             target: &target,
             headers: &headers,
@@ -170,7 +170,7 @@ fn presigned() {
         let Ok(text) = std::str::from_utf8(&bytes) else { return };
         let (path, query) = split(text);
         let Ok(target) = Target::parse(path, query) else { return };
-        let head = Head {
+        let head = AuthHead {
             method: "GET",
             target: &target,
             headers: &headers,
@@ -207,7 +207,7 @@ fn headers_of_version_2() {
         let Ok(value) = http::HeaderValue::from_bytes(&bytes) else { return };
         let mut headers = signed.header_map();
         headers.insert("authorization", value);
-        let head = Head {
+        let head = AuthHead {
             method: "GET",
             target: &target,
             headers: &headers,
@@ -263,7 +263,7 @@ fn links_of_version_2() {
         let Ok(text) = std::str::from_utf8(&bytes) else { return };
         let (path, query) = split(text);
         let Ok(target) = Target::parse(path, query) else { return };
-        let head = Head {
+        let head = AuthHead {
             method: "GET",
             target: &target,
             headers: &headers,

@@ -13,8 +13,6 @@ pub(crate) mod tarball;
 
 use std::rc::Rc;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
 use basalt_notify::events::{Kind, Version};
 use basalt_store::{
     Checksum, Condition, Deleted, Deletion, Error, PIECE_BYTES, Put, Store, Written,
@@ -26,16 +24,18 @@ use http::header::{ETAG, HeaderName};
 use http_body::Body;
 
 use crate::auth::{Authorized, Authorizer};
-use crate::bucket::versioning::{DELETE_MARKER, set_version, set_written_version, version_asked};
-use crate::error::{Code, Failure};
+use crate::bucket::versioning::{
+    DELETE_MARKER, requested_version, set_version, set_written_version,
+};
+use crate::error::{Code, S3Error};
 use crate::events::Notifier;
 use crate::limits::spool::Spool;
 use crate::limits::throttle::RequestLimit;
-use crate::limits::timeouts::Watch;
-use crate::protocol::body::{Checksums, Expected, RequestBody};
+use crate::limits::timeouts::ConnectionWatchdog;
+use crate::protocol::body::{BodyExpectations, ChecksumScope, RequestBody};
 use crate::protocol::endpoint::Endpoint;
 use crate::protocol::request::Request;
-use crate::protocol::response::{self, Answer};
+use crate::protocol::response::{self, S3Response};
 use crate::protocol::{attributes, checksum};
 use delete::is_forced;
 
@@ -59,9 +59,9 @@ impl ObjectApi {
         request: &Request,
         authorized: Authorized,
         body: &mut B,
-        watch: &Watch,
-    ) -> Result<Answer, Failure> {
-        let expected = Expected::new(authorized, &request.headers, Checksums::BODY)?;
+        watch: &ConnectionWatchdog,
+    ) -> Result<S3Response, S3Error> {
+        let expected = BodyExpectations::new(authorized, &request.headers, ChecksumScope::BODY)?;
         let is_open = expected.is_open();
         let put = Put {
             bucket: request.bucket().to_owned(),
@@ -72,7 +72,7 @@ impl ObjectApi {
             tags: tagging::of_headers(&request.headers)?,
             condition: attributes::write_condition(&request.headers)?,
         };
-        let annex = self.annex_asked(&put.bucket, &request.headers).await?;
+        let annex = self.requested_extension(&put.bucket, &request.headers).await?;
         let store = self.store_to_write(&request.headers)?.for_client(request.is_anonymous);
         let mut body = RequestBody::new(body, watch, expected);
         let written = match is_open {
@@ -86,14 +86,18 @@ impl ObjectApi {
                 self.check_prospect(&put).await?;
                 store.put_in_pieces(put, annex.protection, &mut body).await?
             }
-            false => store.put_annexed(put, annex, &mut body).await?,
+            false => store.put_extended(put, annex, &mut body).await?,
         };
         self.events.announce(request, Kind::Put, || {
             Version::written(&written, attributes::metadata(&request.headers).unwrap_or_default())
         });
         let mut answer = written_answer(&written);
-        encryption::tell(&mut answer, written.envelope.as_ref(), &request.headers);
-        self.tell_written_expiry(&mut answer, request, &written).await;
+        encryption::set_encryption_headers(
+            &mut answer,
+            written.envelope.as_ref(),
+            &request.headers,
+        );
+        self.set_write_expiration_header(&mut answer, request, &written).await;
         if !written.checksums.is_empty() {
             set_checksum_type(&mut answer, &written.checksums);
         }
@@ -128,7 +132,7 @@ impl ObjectApi {
         &self,
         request: &Request,
         authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         if is_forced(&request.headers)? {
             let is_of_one =
                 ["if-match", "x-amz-if-match-last-modified-time", "x-amz-if-match-size"];
@@ -137,7 +141,7 @@ impl ObjectApi {
             {
                 let text = "x-minio-force-delete removes every version and cannot be combined \
                     with a versionId or a condition.";
-                return Err(Failure::new(Code::InvalidRequest, text));
+                return Err(S3Error::new(Code::InvalidRequest, text));
             }
             self.auth.refuse_force(request.bucket(), Code::InvalidArgument).await?;
             let removed =
@@ -152,10 +156,11 @@ impl ObjectApi {
             return Ok(response::empty(StatusCode::NO_CONTENT));
         }
         let condition = attributes::delete_condition(&request.headers)?;
-        let version = version_asked(request)?;
+        let version = requested_version(request)?;
         let (key, named) = (request.key().clone(), request.parameter("versionId"));
-        let may_govern = self.may_govern(request, &authorized.asker(), &key, named).await;
-        let deletion = Deletion { key, version, condition, may_govern };
+        let may_bypass_governance =
+            self.may_bypass_governance(request, &authorized.asker(), &key, named).await;
+        let deletion = Deletion { key, version, condition, may_bypass_governance };
         let deleted = match self.store.delete(request.bucket(), &deletion).await {
             Ok(deleted) => {
                 self.events.announce_deletion(request, &deletion, deleted);
@@ -175,21 +180,21 @@ impl ObjectApi {
 }
 
 /// The size of a body that says it before it arrives.
-pub(crate) fn checked_size(expected: &Expected) -> Result<u64, Failure> {
+pub(crate) fn checked_size(expected: &BodyExpectations) -> Result<u64, S3Error> {
     let size = expected.length()?;
     check_size(size).map(|()| size)
 }
 
-pub(crate) fn check_size(size: u64) -> Result<(), Failure> {
+pub(crate) fn check_size(size: u64) -> Result<(), S3Error> {
     if size <= PUT_BYTES_MAX {
         return Ok(());
     }
     let text = format!("The body has {size} bytes; {PUT_BYTES_MAX} are allowed.");
-    Err(Failure::too_large(Code::EntityTooLarge, size, PUT_BYTES_MAX, text))
+    Err(S3Error::too_large(Code::EntityTooLarge, size, PUT_BYTES_MAX, text))
 }
 
 /// The answer to a PUT of an object or part.
-pub(crate) fn written_answer(written: &Written) -> Answer {
+pub(crate) fn written_answer(written: &Written) -> S3Response {
     let mut answer = response::empty(StatusCode::OK);
     response::set(&mut answer, ETAG, &format!("\"{}\"", written.etag));
     set_checksums(&mut answer, &written.checksums, written.etag.parts);
@@ -197,14 +202,14 @@ pub(crate) fn written_answer(written: &Written) -> Answer {
     answer
 }
 
-pub(crate) fn set_checksums(answer: &mut Answer, checksums: &[Checksum], parts: u32) {
+pub(crate) fn set_checksums(answer: &mut S3Response, checksums: &[Checksum], parts: u32) {
     for one in checksums {
         let name = HeaderName::from_static(checksum::header_name(one.algorithm));
         response::set(answer, name, &checksum::text(one, parts));
     }
 }
 
-pub(crate) fn set_checksum_type(answer: &mut Answer, checksums: &[Checksum]) {
+pub(crate) fn set_checksum_type(answer: &mut S3Response, checksums: &[Checksum]) {
     if let Some(first) = checksums.first() {
         let name = HeaderName::from_static("x-amz-checksum-type");
         response::set(answer, name, checksum::type_name(first.composite));

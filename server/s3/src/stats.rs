@@ -11,14 +11,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Random, Spawn};
-use basalt_notify::webhook::Sent;
+use basalt_notify::webhook::DeliveryStats;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Code;
-use crate::limits::throttle::Ticket;
-use request_trace::Traced;
+use crate::limits::throttle::ThrottlePermit;
+use request_trace::ActiveTrace;
 
 /// Upper bounds of the time-to-first-byte histogram buckets, in milliseconds. A final bucket is
 /// unbounded.
@@ -66,15 +65,15 @@ pub struct Counts {
     pub frames: u64,
     pub core_messages: u64,
     pub windows: basalt_store::WindowCounts,
-    pub replicated: Replicated,
+    pub replicated: ReplicationCounts,
     /// Memory that the indexes of drives take, and what they may take.
     pub index_bytes: u64,
     pub index_bytes_max: u64,
     /// Accounts of requests that were sent to webhooks, by target.
-    pub audits: BTreeMap<String, Sent>,
+    pub audits: BTreeMap<String, DeliveryStats>,
     /// Likewise lines of the log, and events.
-    pub reports: BTreeMap<String, Sent>,
-    pub events: BTreeMap<String, Sent>,
+    pub reports: BTreeMap<String, DeliveryStats>,
+    pub events: BTreeMap<String, DeliveryStats>,
     /// Scheme and host of each of those targets.
     pub endpoints: BTreeMap<String, String>,
 }
@@ -180,7 +179,7 @@ enum Outcome {
 
 /// The counters of one core.
 #[derive(Default)]
-pub struct Tally {
+pub struct RequestCounters {
     apis: RefCell<BTreeMap<&'static str, ApiCounts>>,
     buckets: RefCell<Buckets>,
     rejected: Cell<[u64; Rejection::ALL.len()]>,
@@ -196,7 +195,7 @@ struct Buckets {
     counts: Vec<BucketCounts>,
 }
 
-impl Tally {
+impl RequestCounters {
     pub fn counts(&self) -> Counts {
         let buckets = self.buckets.borrow();
         let named =
@@ -259,19 +258,19 @@ enum Bucket {
 
 /// Tracks a request until the last byte of its response is handed over. If dropped without a
 /// response, it counts as canceled by the client.
-pub struct Flight {
-    tally: Rc<Tally>,
+pub struct InFlightRequest {
+    tally: Rc<RequestCounters>,
     /// What it asks for, once that is known.
     asked: RefCell<Option<(&'static str, Bucket)>>,
     outcome: Cell<Outcome>,
     received_bytes: Cell<u64>,
     sent_bytes: Cell<u64>,
-    traced: Option<Box<Traced>>,
-    ticket: Cell<Option<Ticket>>,
+    traced: Option<Box<ActiveTrace>>,
+    ticket: Cell<Option<ThrottlePermit>>,
 }
 
-impl Flight {
-    pub fn new(tally: &Rc<Tally>, traced: Option<Box<Traced>>) -> Self {
+impl InFlightRequest {
+    pub fn new(tally: &Rc<RequestCounters>, traced: Option<Box<ActiveTrace>>) -> Self {
         Self {
             tally: Rc::clone(tally),
             asked: RefCell::new(None),
@@ -284,7 +283,7 @@ impl Flight {
     }
 
     /// Its trace, if there is one.
-    pub fn traced(&self) -> Option<&Traced> {
+    pub fn traced(&self) -> Option<&ActiveTrace> {
         self.traced.as_deref()
     }
 
@@ -300,13 +299,13 @@ impl Flight {
         self.tally.apis.borrow_mut().entry(api).or_default().in_flight += 1;
     }
 
-    pub(crate) fn holds(&self, ticket: Ticket) {
+    pub(crate) fn holds(&self, ticket: ThrottlePermit) {
         self.ticket.set(Some(ticket));
     }
 
     /// Releases the throttle permit. No more work is done for the request, however long the client
     /// keeps sending.
-    pub fn gives_up_ticket(&self) {
+    pub fn release_throttle_permit(&self) {
         self.ticket.set(None);
     }
 
@@ -340,7 +339,7 @@ impl Flight {
     }
 }
 
-impl Drop for Flight {
+impl Drop for InFlightRequest {
     fn drop(&mut self) {
         if let Some(traced) = self.traced.take() {
             traced.ends(self.received_bytes.get(), self.sent_bytes.get());
@@ -376,12 +375,12 @@ impl Amount {
 
 /// Counts of replicated versions and failed attempts.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Replicated {
+pub struct ReplicationCounts {
     pub sent: Amount,
     pub failed: Amount,
 }
 
-impl Replicated {
+impl ReplicationCounts {
     pub fn add(&mut self, Self { sent, failed }: Self) {
         self.sent.add(sent.count, sent.bytes);
         self.failed.add(failed.count, failed.bytes);
@@ -392,8 +391,8 @@ impl Replicated {
 mod tests {
     use super::*;
 
-    fn request(tally: &Rc<Tally>, bucket: &str, status: u16, millis: u64) {
-        let flight = Flight::new(tally, None);
+    fn request(tally: &Rc<RequestCounters>, bucket: &str, status: u16, millis: u64) {
+        let flight = InFlightRequest::new(tally, None);
         flight.asks("GetObject", Some(bucket));
         flight.received(2);
         flight.sent(3);
@@ -403,12 +402,12 @@ mod tests {
 
     #[test]
     fn a_request_is_counted_once_where_it_belongs() {
-        let tally = Rc::new(Tally::default());
+        let tally = Rc::new(RequestCounters::default());
         request(&tally, "made-up", 404, 1);
         request(&tally, "bucket", 200, 50);
         request(&tally, "bucket", 404, 51);
         request(&tally, "bucket", 503, 20_000);
-        let left = Flight::new(&tally, None);
+        let left = InFlightRequest::new(&tally, None);
         left.asks("GetObject", Some("bucket"));
         assert_eq!(tally.counts().apis["GetObject"].in_flight, 1);
         assert_eq!(tally.counts().buckets["bucket"].apis["GetObject"].in_flight, 1);
@@ -428,13 +427,13 @@ mod tests {
 
     #[test]
     fn what_is_refused_at_once_is_counted_by_its_reason() {
-        let tally = Rc::new(Tally::default());
+        let tally = Rc::new(RequestCounters::default());
         let codes =
             [Code::SignatureDoesNotMatch, Code::RequestTimeTooSkewed, Code::HeadersTooLarge];
         for code in codes.into_iter().chain([Code::InvalidUri, Code::AccessDenied]) {
-            Flight::new(&tally, None).fails(code);
+            InFlightRequest::new(&tally, None).fails(code);
         }
-        let known = Flight::new(&tally, None);
+        let known = InFlightRequest::new(&tally, None);
         known.asks("PutObject", None);
         known.fails(Code::AccessDenied);
         assert_eq!(tally.counts().rejected, [2, 1, 1, 1]);
@@ -442,7 +441,7 @@ mod tests {
 
     #[test]
     fn names_of_buckets_are_bounded_and_counts_add_up() {
-        let tally = Rc::new(Tally::default());
+        let tally = Rc::new(RequestCounters::default());
         for number in 0..=BUCKETS_MAX {
             request(&tally, &format!("bucket-{number}"), 200, 0);
         }

@@ -2,9 +2,9 @@
 
 pub mod tarballs;
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::future::{Future, poll_fn};
+use std::future::Future;
 use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -12,9 +12,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::{Aside, Clock, Random, Spawn};
 use basalt_engine::sim::Simulation;
-use basalt_iam::policy::{Home, Policy};
+use basalt_iam::policy::{Policy, PolicyOwner};
 use basalt_iam::users_file::User;
 use basalt_wire::percent::encode_into;
 use base64::Engine;
@@ -27,12 +26,12 @@ use http_body::{Body, Frame};
 use hyper::rt::{Read, ReadBufCursor, Write};
 use sha2::{Digest, Sha256, Sha512};
 
-use crate::auth::{Authenticated, Credentials, Gate, Head};
-use crate::error::Failure;
+use crate::auth::{AuthHead, Authenticated, Authenticator, Credentials};
+use crate::error::S3Error;
 use crate::protocol::target::Target;
 use crate::signature::sigv2;
 use crate::signature::sigv4::{
-    ALGORITHM, ChunkChain, Scope, Signed, SigningKey, hex_into, parse_sha256,
+    ALGORITHM, ChunkChain, Scope, SignedPartsV4, SigningKey, hex_into, parse_sha256,
 };
 
 pub const ACCESS: &str = "AKIAIOSFODNN7EXAMPLE";
@@ -45,7 +44,7 @@ pub const CAROL: (&str, &str) = ("carol", "carol-secret");
 pub fn users() -> Vec<User> {
     let policy = br#"{"Version": "2012-10-17", "Statement": {"Effect": "Allow", "Action": "s3:*",
         "Resource": ["arn:aws:s3:::carols*"]}}"#;
-    let policy = Policy::parse(policy, Home::User).expect("a policy");
+    let policy = Policy::parse(policy, PolicyOwner::User).expect("a policy");
     let user = |(name, secret): (&str, &str), policy| User {
         name: name.to_owned(),
         secret: secret.to_owned(),
@@ -78,7 +77,7 @@ impl TestRuntime {
 }
 
 /// Runs `future`, which must never have to wait.
-pub(crate) fn run<T>(future: impl Future<Output = T>) -> T {
+pub fn run<T>(future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(value) => value,
@@ -89,13 +88,13 @@ pub(crate) fn run<T>(future: impl Future<Output = T>) -> T {
 /// A body that arrives in these frames; `Err` is a lost connection, and where it is `stalled` the
 /// rest never comes.
 #[derive(Default)]
-pub(crate) struct Frames {
-    pub(crate) frames: VecDeque<Result<Bytes, ()>>,
-    pub(crate) stalled: bool,
+pub struct Frames {
+    pub frames: VecDeque<Result<Bytes, ()>>,
+    pub stalled: bool,
 }
 
 impl Frames {
-    pub(crate) fn of<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Self {
+    pub fn of<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Self {
         let frames = pieces.into_iter().map(|piece| Ok(Bytes::copy_from_slice(piece))).collect();
         Self { frames, stalled: false }
     }
@@ -194,13 +193,13 @@ impl TestRequest {
         map
     }
 
-    pub fn target(&self) -> Result<Target, Failure> {
+    pub fn target(&self) -> Result<Target, S3Error> {
         Target::parse(&self.path, (!self.query.is_empty()).then_some(&self.query))
     }
 
     fn signature(&self, names: &[&str], payload: &str) -> String {
         let target = self.target().expect("parses");
-        let signed = Signed {
+        let signed = SignedPartsV4 {
             method: self.method,
             raw_path: &target.raw_path,
             query: &target.query,
@@ -307,7 +306,7 @@ impl TestRequest {
     fn signature_2(&self, date: &str) -> String {
         let (target, headers) = (self.target().expect("parses"), self.header_map());
         let signed =
-            sigv2::Signed { method: self.method, date, target: &target, headers: &headers };
+            sigv2::SignedPartsV2 { method: self.method, date, target: &target, headers: &headers };
         signed.sign(self.signer.1)
     }
 
@@ -344,7 +343,7 @@ impl TestRequest {
         self
     }
 
-    pub(crate) fn passes(&self) -> Authenticated {
+    pub fn passes(&self) -> Authenticated {
         match self.authenticate(None, NOW_MS) {
             Ok(authenticated) => authenticated,
             Err(failure) => panic!("refused: {failure:?}"),
@@ -355,11 +354,11 @@ impl TestRequest {
         &self,
         region: Option<&str>,
         now_ms: u64,
-    ) -> Result<Authenticated, Failure> {
+    ) -> Result<Authenticated, S3Error> {
         let root = Credentials::new(ACCESS, SECRET);
-        let gate = Gate::new(root, users(), region.map(str::to_owned), true);
+        let gate = Authenticator::new(root, users(), region.map(str::to_owned), true);
         let (target, headers) = (self.target()?, self.header_map());
-        let head = Head {
+        let head = AuthHead {
             method: self.method,
             target: &target,
             headers: &headers,

@@ -4,7 +4,7 @@
 use quick_xml::Reader;
 use quick_xml::events::Event;
 
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 
 pub(crate) const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
@@ -143,15 +143,15 @@ impl Element {
         self.child(name).map(|child| child.text.as_str())
     }
     /// As [`Self::child_text`], and fails where the child holds elements.
-    pub(crate) fn leaf(&self, name: &str) -> Result<Option<&str>, Failure> {
+    pub(crate) fn leaf(&self, name: &str) -> Result<Option<&str>, S3Error> {
         self.child(name).map(|child| child.allow(&[]).map(|()| child.text.as_str())).transpose()
     }
     /// As [`Self::leaf`], of a keyword or number: without the white space around it, and `None` if it is empty.
-    pub(crate) fn word(&self, name: &str) -> Result<Option<&str>, Failure> {
+    pub(crate) fn word(&self, name: &str) -> Result<Option<&str>, S3Error> {
         Ok(self.leaf(name)?.map(str::trim).filter(|word| !word.is_empty()))
     }
     /// A boolean as XML Schema spells it, in any case; `None` if it is absent or empty.
-    pub(crate) fn flag(&self, name: &str) -> Result<Option<bool>, Failure> {
+    pub(crate) fn flag(&self, name: &str) -> Result<Option<bool>, S3Error> {
         match self.word(name)?.map(str::to_ascii_lowercase).as_deref() {
             None => Ok(None),
             Some("true" | "1") => Ok(Some(true)),
@@ -160,7 +160,7 @@ impl Element {
         }
     }
     /// The child of that name, which must occur exactly once.
-    pub(crate) fn one(&self, name: &str) -> Result<&Element, Failure> {
+    pub(crate) fn one(&self, name: &str) -> Result<&Element, S3Error> {
         let mut found = self.all(name);
         match (found.next(), found.next()) {
             (Some(child), None) => Ok(child),
@@ -168,7 +168,7 @@ impl Element {
         }
     }
     /// Fails unless it holds nothing but children: each of `once` at most once, and any of `repeated`.
-    pub(crate) fn allow_only(&self, once: &[&str], repeated: &[&str]) -> Result<(), Failure> {
+    pub(crate) fn allow_only(&self, once: &[&str], repeated: &[&str]) -> Result<(), S3Error> {
         if !self.text.trim().is_empty() {
             return Err(malformed(&format!("text in {}", self.name)));
         }
@@ -181,7 +181,7 @@ impl Element {
         self.children.iter().filter(move |child| child.name == name)
     }
     /// Fails unless every child is one of `known`.
-    pub(crate) fn allow(&self, known: &[&str]) -> Result<(), Failure> {
+    pub(crate) fn allow(&self, known: &[&str]) -> Result<(), S3Error> {
         match self.children.iter().find(|child| !known.contains(&child.name.as_str())) {
             Some(child) => Err(malformed(&format!("{} in {}", child.name, self.name))),
             None => Ok(()),
@@ -190,12 +190,12 @@ impl Element {
 }
 
 /// The root of `document`, which must be named `root`.
-pub fn parse(document: &[u8], root: &str) -> Result<Element, Failure> {
+pub fn parse(document: &[u8], root: &str) -> Result<Element, S3Error> {
     parse_as(document, &[root])
 }
 
 /// The root of `document`, which must have one of these names.
-pub(crate) fn parse_as(document: &[u8], roots: &[&str]) -> Result<Element, Failure> {
+pub(crate) fn parse_as(document: &[u8], roots: &[&str]) -> Result<Element, S3Error> {
     if document.len() > DOCUMENT_BYTES_MAX {
         return Err(too_long(DOCUMENT_BYTES_MAX));
     }
@@ -204,7 +204,7 @@ pub(crate) fn parse_as(document: &[u8], roots: &[&str]) -> Result<Element, Failu
 }
 
 /// The root of `document`, whatever its name. The caller has limited its length.
-pub(crate) fn parse_any(document: &[u8]) -> Result<Element, Failure> {
+pub(crate) fn parse_any(document: &[u8]) -> Result<Element, S3Error> {
     let text = std::str::from_utf8(document).map_err(|_| malformed("it is not UTF-8"))?;
     // The reader lets it pass, though XML has no such character; neither has any name of a key.
     if text.contains('\0') {
@@ -213,14 +213,14 @@ pub(crate) fn parse_any(document: &[u8]) -> Result<Element, Failure> {
     Tree::default().read(text)
 }
 
-pub(crate) fn too_long(bytes_max: usize) -> Failure {
+pub(crate) fn too_long(bytes_max: usize) -> S3Error {
     let text = format!("The document of the request is longer than {bytes_max} bytes.");
-    let failure = Failure::new(Code::MaxMessageLengthExceeded, text);
+    let failure = S3Error::new(Code::MaxMessageLengthExceeded, text);
     failure.with("MaxMessageLengthBytes", bytes_max.to_string())
 }
 
-pub(crate) fn malformed(what: &str) -> Failure {
-    Failure::new(Code::MalformedXml, format!("The XML of the request is not valid: {what}."))
+pub(crate) fn malformed(what: &str) -> S3Error {
+    S3Error::new(Code::MalformedXml, format!("The XML of the request is not valid: {what}."))
 }
 
 /// The elements that are open, outermost first, below a root that holds the document element.
@@ -231,7 +231,7 @@ struct Tree {
 }
 
 impl Tree {
-    fn read(mut self, text: &str) -> Result<Element, Failure> {
+    fn read(mut self, text: &str) -> Result<Element, S3Error> {
         let mut reader = Reader::from_str(text.trim_start_matches('\u{feff}'));
         let mut root = None;
         loop {
@@ -276,7 +276,7 @@ impl Tree {
         }
     }
 
-    fn start(&mut self, name: &str, after_root: bool) -> Result<(), Failure> {
+    fn start(&mut self, name: &str, after_root: bool) -> Result<(), S3Error> {
         self.elements += 1;
         if after_root {
             return Err(malformed("it has more than one root element"));
@@ -291,7 +291,7 @@ impl Tree {
         Ok(())
     }
 
-    fn append(&mut self, text: &str) -> Result<(), Failure> {
+    fn append(&mut self, text: &str) -> Result<(), S3Error> {
         match self.open.last_mut() {
             Some(element) => {
                 element.text.push_str(text);
@@ -303,7 +303,7 @@ impl Tree {
     }
 }
 
-fn resolve(reference: &quick_xml::events::BytesRef<'_>) -> Result<String, Failure> {
+fn resolve(reference: &quick_xml::events::BytesRef<'_>) -> Result<String, S3Error> {
     let wrong = || malformed("it holds an unknown reference");
     if let Some(character) = reference.resolve_char_ref().map_err(|_| wrong())? {
         return Ok(character.to_string());

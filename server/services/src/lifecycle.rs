@@ -5,22 +5,22 @@
 //! Safety depends neither on the pauses nor on only one node running the passes.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use basalt_cluster::workers::maintenance::{Seats, has_first_that_answers};
-use basalt_config::pacing::{ExpiryPace, rest_for};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
+use basalt_cluster::workers::maintenance::{SetPositions, owns_first_online_drive};
+use basalt_config::pacing::{ExpiryPace, sleep_unless_changed};
+use basalt_engine::seam::Clock;
 use basalt_store::bucket::SYSTEM_SET;
-use basalt_store::{Deleted, Deletion, Edition, Error, Pass, Result, Step, Store, TierSweep};
+use basalt_store::{
+    Deleted, Deletion, Error, LifecyclePass, LifecycleStep, Result, RulesRevision, Store, TierSweep,
+};
 
 /// The passes that are under way, by bucket and rules.
-type Passes = BTreeMap<(String, Edition), Pass>;
+type Passes = BTreeMap<(String, RulesRevision), LifecyclePass>;
 
 /// Runs for as long as the core does. `seats` are those of the first set.
 pub async fn expire_forever(
     store: Store,
-    seats: Seats,
+    seats: SetPositions,
     setting: impl Fn() -> ExpiryPace,
     announce: impl AsyncFn(&str, &Deletion, Deleted),
 ) {
@@ -34,7 +34,7 @@ pub async fn expire_forever(
             sweep = renewed_sweep(&store, &seats, sweep).await;
             looked = runtime.now();
         } else if passes.is_empty() && sweep.is_none() {
-            rest_for(runtime, left, || setting() != pace).await;
+            sleep_unless_changed(runtime, left, || setting() != pace).await;
         }
         if let Some(under_way) = &mut sweep {
             let began = runtime.now();
@@ -45,35 +45,37 @@ pub async fn expire_forever(
                 sweep = None;
             }
             let rest = (runtime.now().since(began) * pace.rest_factor).min(pace.interval);
-            rest_for(runtime, rest, || setting() != pace).await;
+            sleep_unless_changed(runtime, rest, || setting() != pace).await;
         }
         for (name, mut pass) in std::mem::take(&mut passes) {
             let of_bucket =
                 async |deletion: &_, deleted| announce(&name.0, deletion, deleted).await;
             let step = pass.step(&of_bucket).await;
-            let Some(Step { looked, is_last }) = noted(&store, &name.0, step) else { continue };
+            let Some(LifecycleStep { looked, is_last }) = noted(&store, &name.0, step) else {
+                continue;
+            };
             if !is_last {
                 passes.insert(name, pass);
             }
             let rest = (looked * pace.rest_factor).min(pace.interval);
-            rest_for(runtime, rest, || setting() != pace).await;
+            sleep_unless_changed(runtime, rest, || setting() != pace).await;
         }
     }
 }
 
 /// One for each bucket that has rules, if this node is to go through them.
-async fn renewed(store: &Store, seats: &Seats, mut under_way: Passes) -> Passes {
+async fn renewed(store: &Store, seats: &SetPositions, mut under_way: Passes) -> Passes {
     // That the first set cannot be read is logged by who watches its drives.
     let buckets = store.buckets().await.unwrap_or_default();
     let ruled: Vec<_> =
         buckets.into_iter().filter_map(|bucket| Some((bucket.name, bucket.rules?))).collect();
     let mut passes = Passes::new();
-    if ruled.is_empty() || !has_first_that_answers(store, SYSTEM_SET, seats).await {
+    if ruled.is_empty() || !owns_first_online_drive(store, SYSTEM_SET, seats).await {
         return passes;
     }
     for name in ruled {
         let pass = match under_way.remove(&name) {
-            None => noted(store, &name.0, Pass::begin(store, &name.0).await).flatten(),
+            None => noted(store, &name.0, LifecyclePass::begin(store, &name.0).await).flatten(),
             pass => pass,
         };
         passes.extend(pass.map(|pass| (name, pass)));
@@ -83,14 +85,14 @@ async fn renewed(store: &Store, seats: &Seats, mut under_way: Passes) -> Passes 
 
 async fn renewed_sweep(
     store: &Store,
-    seats: &Seats,
+    seats: &SetPositions,
     under_way: Option<TierSweep>,
 ) -> Option<TierSweep> {
     let sweep = match under_way {
         None => TierSweep::begin(store).await.ok()??,
         Some(sweep) => sweep,
     };
-    has_first_that_answers(store, SYSTEM_SET, seats).await.then_some(sweep)
+    owns_first_online_drive(store, SYSTEM_SET, seats).await.then_some(sweep)
 }
 
 fn noted<T>(store: &Store, bucket: &str, outcome: Result<T>) -> Option<T> {

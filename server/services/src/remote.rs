@@ -11,17 +11,17 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_iam::identity::RemoteTarget;
 use basalt_net::mailbox::Mailbox;
 use basalt_s3::protocol::target::Target;
 use basalt_s3::signature::sigv4::{
-    ALGORITHM, Scope, Signed, SigningKey, UNSIGNED_PAYLOAD, hex_into,
+    ALGORITHM, Scope, SignedPartsV4, SigningKey, UNSIGNED_PAYLOAD, hex_into,
 };
 use basalt_s3::xml;
 use basalt_transport::outbound::{
-    self, Cause, Errand, Fault, Flow, Response, Retries, Route, Transport, is_transient,
-    within_limit,
+    self, Cause, Fault, OutboundRequest, Response, Retries, Route, StreamingBody, Transport,
+    is_transient, within_limit,
 };
 use basalt_wire::date;
 use basalt_wire::percent::encode_into;
@@ -53,7 +53,7 @@ const CODES_OF_ALL: [&str; 5] = [
 ];
 
 #[derive(Clone)]
-pub(crate) struct Call {
+pub(crate) struct RemoteCall {
     method: Method,
     key: Bytes,
     query: String,
@@ -65,7 +65,7 @@ pub(crate) struct Call {
     pub(crate) retries: Retries,
 }
 
-impl Call {
+impl RemoteCall {
     pub(crate) fn of_bucket(method: Method, subresource: &str) -> Self {
         Self::of_object(method, &Bytes::new(), format!("{subresource}="))
     }
@@ -84,8 +84,8 @@ impl Call {
         }
     }
 
-    pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<(), Trouble> {
-        let unfit = || Trouble::own(format!("{name} cannot be sent as an HTTP header"));
+    pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<(), RemoteError> {
+        let unfit = || RemoteError::own(format!("{name} cannot be sent as an HTTP header"));
         let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| unfit())?;
         self.headers.insert(name, HeaderValue::from_bytes(value.as_bytes()).map_err(|_| unfit())?);
         Ok(())
@@ -94,7 +94,7 @@ impl Call {
 
 /// The reason why a remote request failed.
 #[derive(Clone, Default, Debug)]
-pub struct Trouble {
+pub struct RemoteError {
     /// Of the target's answer, if there was one.
     pub(crate) status: Option<StatusCode>,
     pub(crate) code: String,
@@ -105,7 +105,7 @@ pub struct Trouble {
     reason: String,
 }
 
-impl Trouble {
+impl RemoteError {
     /// Creates an error that does not indicate an unavailable target.
     pub(crate) fn own(reason: impl fmt::Display) -> Self {
         Self { reason: reason.to_string(), ..Self::default() }
@@ -151,7 +151,7 @@ impl Trouble {
     }
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for RemoteError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.reason)
     }
@@ -175,29 +175,29 @@ impl Remote<'_> {
         format!("/{}/{}", self.target.bucket, encoded_key(key))
     }
 
-    pub(crate) async fn ask(&self, call: Call) -> Result<Response, Trouble> {
+    pub(crate) async fn ask(&self, call: RemoteCall) -> Result<Response, RemoteError> {
         self.upload(call, async || Ok(None)).await
     }
 
     /// As [`Self::ask`] with a streamed body, which `open` produces for each attempt.
     pub(crate) async fn upload(
         &self,
-        call: Call,
-        open: impl AsyncFn() -> Result<Option<Flow>, Trouble>,
-    ) -> Result<Response, Trouble> {
+        call: RemoteCall,
+        open: impl AsyncFn() -> Result<Option<StreamingBody>, RemoteError>,
+    ) -> Result<Response, RemoteError> {
         let (mut retries, is_idempotent) = (call.retries, call.is_idempotent);
         loop {
             let flow = open().await?;
             let outcome = self.send(self.errand(call.clone(), flow.clone())?, is_idempotent).await;
-            if let Some(fault) = flow.and_then(|flow| flow.fault().map(Trouble::own)) {
+            if let Some(fault) = flow.and_then(|flow| flow.fault().map(RemoteError::own)) {
                 return Err(fault);
             }
             let trouble = match &outcome {
-                Ok(answer) => match Trouble::of_answer(answer) {
+                Ok(answer) => match RemoteError::of_answer(answer) {
                     Some(trouble) => trouble,
                     None => return Ok(answer.clone()),
                 },
-                Err(fault) => Trouble::of_target(&fault.reason),
+                Err(fault) => RemoteError::of_target(&fault.reason),
             };
             let may_retry = is_transient(&outcome, is_idempotent)
                 || (is_idempotent && TRANSIENT_CODES.contains(&trouble.code.as_str()));
@@ -209,7 +209,7 @@ impl Remote<'_> {
     }
 
     /// One attempt.
-    async fn send(&self, errand: Errand, is_idempotent: bool) -> Result<Response, Fault> {
+    async fn send(&self, errand: OutboundRequest, is_idempotent: bool) -> Result<Response, Fault> {
         let (flow, runtime) = (errand.flow.clone(), &self.client.runtime);
         let stall = async {
             let Some(flow) = &flow else { return std::future::pending().await };
@@ -232,13 +232,17 @@ impl Remote<'_> {
         }
     }
 
-    fn errand(&self, mut call: Call, flow: Option<Flow>) -> Result<Errand, Trouble> {
+    fn errand(
+        &self,
+        mut call: RemoteCall,
+        flow: Option<StreamingBody>,
+    ) -> Result<OutboundRequest, RemoteError> {
         let target = self.target;
         let Address { host, bucket_path, region } = Address::of(target);
         let path = format!("{bucket_path}/{}", encoded_key(&call.key));
         let scheme = if target.is_secure { "https" } else { "http" };
         let to = format!("{scheme}://{host}{path}?{}", call.query);
-        let to: Uri = to.parse().map_err(Trouble::own)?;
+        let to: Uri = to.parse().map_err(RemoteError::own)?;
         let timestamp = date::compact(self.client.runtime.wall().0);
         let scope = Scope { timestamp, region: region.to_owned(), service: "s3" };
         call.set(HOST.as_str(), &host)?;
@@ -247,10 +251,10 @@ impl Remote<'_> {
         let mut names: Vec<&str> = call.headers.keys().map(HeaderName::as_str).collect();
         names.sort_unstable();
         let parsed = Target::parse("/", Some(&call.query));
-        let signed = Signed {
+        let signed = SignedPartsV4 {
             method: call.method.as_str(),
             raw_path: &path,
-            query: &parsed.map_err(|failure| Trouble::own(failure.message))?.query,
+            query: &parsed.map_err(|failure| RemoteError::own(failure.message))?.query,
             headers: &call.headers,
             header_names: &names,
             payload: UNSIGNED_PAYLOAD,
@@ -264,18 +268,20 @@ impl Remote<'_> {
         let key = SigningKey::derive(target.secret.reveal(), &scope);
         hex_into(&key.sign(&signed.string_to_sign(&scope)), &mut authorization);
         call.set(AUTHORIZATION.as_str(), &authorization)?;
-        let Call { method, mut headers, body, answer_bytes_max, .. } = call;
+        let RemoteCall { method, mut headers, body, answer_bytes_max, .. } = call;
         let writes = matches!(method, Method::PUT | Method::POST);
         if writes {
-            headers
-                .insert(CONTENT_LENGTH, flow.as_ref().map_or(body.len() as u64, Flow::left).into());
+            headers.insert(
+                CONTENT_LENGTH,
+                flow.as_ref().map_or(body.len() as u64, StreamingBody::left).into(),
+            );
         }
         let patience = match flow {
             Some(_) => BODY_PATIENCE,
             None if writes || answer_bytes_max > ANSWER_BYTES_MAX => LONG_PATIENCE,
             None => PATIENCE,
         };
-        Ok(Errand { method, to, headers, body, flow, answer_bytes_max, patience })
+        Ok(OutboundRequest { method, to, headers, body, flow, answer_bytes_max, patience })
     }
 }
 

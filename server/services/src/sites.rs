@@ -19,16 +19,14 @@ mod sync;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_iam::admin_caller::Asking;
-use basalt_iam::identity::{Identities, Kept, Membership, Site, Unchanged};
-use basalt_net::mailbox::Mailbox;
+use basalt_iam::admin_caller::AdminCaller;
+use basalt_iam::identity::{IamRecord, Identities, IdentityUpdateError, Membership, Site};
 use basalt_s3::auth::Authorizer;
 use basalt_s3::bucket::BucketApi;
 use basalt_s3::bucket::replication::config::ReplicationConfig;
-use basalt_s3::error::Failure;
+use basalt_s3::error::S3Error;
 use basalt_s3::events::Notifier;
-use basalt_s3::protocol::response::{self, Answer};
+use basalt_s3::protocol::response::{self, S3Response};
 use basalt_s3::protocol::target::Query;
 use basalt_store::Store;
 
@@ -36,7 +34,7 @@ use crate::remote::RemoteClient;
 use calls::Call;
 
 /// A snapshot of this site's membership and its peer sites.
-struct League<'a> {
+struct SiteGroup<'a> {
     server: &'a SiteReplicator,
     own: Membership,
     /// By ticket.
@@ -58,8 +56,8 @@ impl SiteReplicator {
     pub async fn manage_sites(
         &self,
         (call, query, body): (Call, &Query, &[u8]),
-        asking: &Asking<'_>,
-    ) -> Result<Answer, Failure> {
+        asking: &AdminCaller<'_>,
+    ) -> Result<S3Response, S3Error> {
         let told = match call {
             Call::Add => self.add_sites(query, body).await?.to_string(),
             Call::Info => status::info(self.league().await?.as_ref()).to_string(),
@@ -67,32 +65,32 @@ impl SiteReplicator {
             Call::Remove => self.remove_sites(body).await?.to_string(),
             Call::Introduce => self.introduce().await?,
             Call::Invite => self.follow_invitation(body).await.map(|()| "{}".to_owned())?,
-            Call::Exchange => self.answer_site(calls::ticket(asking)?, body).await?,
+            Call::Exchange => self.answer_site(calls::caller_site_id(asking)?, body).await?,
         };
         Ok(response::json(told))
     }
 
-    async fn league(&self) -> Result<Option<League<'_>>, Failure> {
+    async fn league(&self) -> Result<Option<SiteGroup<'_>>, S3Error> {
         match self.replication.membership().await?.filter(|own| !own.has_left) {
             Some(own) => self.league_of(own).await.map(Some),
             None => Ok(None),
         }
     }
 
-    async fn league_of(&self, own: Membership) -> Result<League<'_>, Failure> {
-        let kept = self.identities.list_opened::<Site>().await?.into_iter();
+    async fn league_of(&self, own: Membership) -> Result<SiteGroup<'_>, S3Error> {
+        let kept = self.identities.list_decrypted::<Site>().await?.into_iter();
         let others = kept.filter(|(ticket, _)| !own.has_left && !own.removed.contains(ticket));
-        Ok(League { server: self, others: others.collect(), own })
+        Ok(SiteGroup { server: self, others: others.collect(), own })
     }
 
-    async fn change_kept<T: Kept>(
+    async fn change_kept<T: IamRecord>(
         &self,
         name: &str,
-        change: impl FnMut(Option<T>) -> Result<Option<T>, Failure>,
-    ) -> Result<(), Failure> {
+        change: impl FnMut(Option<T>) -> Result<Option<T>, S3Error>,
+    ) -> Result<(), S3Error> {
         self.identities.change(name, change).await.map_err(|unchanged| match unchanged {
-            Unchanged::Refused(failure) => failure,
-            Unchanged::Failed(error) => error.into(),
+            IdentityUpdateError::Refused(failure) => failure,
+            IdentityUpdateError::Failed(error) => error.into(),
         })
     }
 }

@@ -6,22 +6,20 @@
 
 use std::rc::Rc;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_iam::identity::{Identities, Tier, Unchanged};
-use basalt_net::mailbox::Mailbox;
-use basalt_s3::error::{Code, Failure};
+use basalt_engine::seam::Random;
+use basalt_iam::identity::{Identities, IdentityUpdateError, Tier};
+use basalt_s3::error::{Code, S3Error};
 use basalt_s3::protocol::request::check_bucket_name;
-use basalt_store::{Carrier, Span, Store, Trip};
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_store::{Span, Store, TierRequest, TierTransport};
+use basalt_wire::admin::error::{AdminError, Reason};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use futures_util::FutureExt;
-use http::{Method, StatusCode};
+use http::Method;
 use md5::{Digest, Md5};
-use serde_json::Value;
 
-use crate::remote::{Call, Remote, RemoteClient, Trouble};
+use crate::remote::{Remote, RemoteCall, RemoteClient, RemoteError};
 
 const PROBE: &[u8] = b"This is written to check a tier, and can be removed.";
 
@@ -33,15 +31,15 @@ pub struct Tiers {
 }
 
 impl Tiers {
-    pub async fn tier(&self, name: &str) -> Result<Tier, Failure> {
-        Ok(self.identities.read(name).await?.ok_or(Refusal::from(Reason::TierMissing))?)
+    pub async fn tier(&self, name: &str) -> Result<Tier, S3Error> {
+        Ok(self.identities.read(name).await?.ok_or(AdminError::from(Reason::TierMissing))?)
     }
 
-    pub async fn add_tier(&self, (name, mut tier): (String, Tier)) -> Result<(), Failure> {
+    pub async fn add_tier(&self, (name, mut tier): (String, Tier)) -> Result<(), S3Error> {
         self.store.require_all_upgraded("a tier").await?;
         check_bucket_name(&tier.bucket)?;
         if self.identities.read::<Tier>(&name).await?.is_some() {
-            return Err(Refusal::from(Reason::TierExists).into());
+            return Err(AdminError::from(Reason::TierExists).into());
         }
         match self.check_tier(&tier).await {
             Err(trouble) if tier.region.is_empty() && !trouble.region.is_empty() => {
@@ -54,10 +52,10 @@ impl Tiers {
         self.exchange_tier(&name, None, Some(&tier)).await
     }
 
-    pub async fn remove_tier(&self, name: &str, is_forced: bool) -> Result<(), Failure> {
+    pub async fn remove_tier(&self, name: &str, is_forced: bool) -> Result<(), S3Error> {
         let Some(tier) = self.identities.read::<Tier>(name).await? else { return Ok(()) };
         let check = async || match !is_forced && self.store.needs_tier(name).await? {
-            true => Err(Failure::from(Refusal::from(Reason::TierNeeded))),
+            true => Err(S3Error::from(AdminError::from(Reason::TierNeeded))),
             false => Ok(()),
         };
         check().await?;
@@ -75,21 +73,21 @@ impl Tiers {
         name: &str,
         from: Option<&Tier>,
         to: Option<&Tier>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), S3Error> {
         let change = |there: Option<Tier>| match (there.as_ref() == from, from) {
             (true, _) => Ok(to.cloned()),
-            (false, None) => Err(Refusal::from(Reason::TierExists).into()),
-            (false, Some(_)) => Err(Failure::of(Code::OperationAborted)),
+            (false, None) => Err(AdminError::from(Reason::TierExists).into()),
+            (false, Some(_)) => Err(S3Error::of(Code::OperationAborted)),
         };
         self.identities.change(name, change).await.map_err(|unchanged| match unchanged {
-            Unchanged::Failed(error) => error.into(),
-            Unchanged::Refused(failure) => failure,
+            IdentityUpdateError::Failed(error) => error.into(),
+            IdentityUpdateError::Refused(failure) => failure,
         })
     }
 
     /// Returns the store's tier transport. It references the server weakly, because the server owns
     /// the store.
-    pub fn carrier(self: &Rc<Self>) -> Carrier {
+    pub fn carrier(self: &Rc<Self>) -> TierTransport {
         let tiers = Rc::downgrade(self);
         Rc::new(move |name, trip| {
             let server = tiers.upgrade();
@@ -103,12 +101,14 @@ impl Tiers {
                 let tier =
                     tier.ok_or("the tier does not exist; add it again with its original settings")?;
                 let made = match trip {
-                    Trip::Check => server.check_tier(&tier).await.map(|()| Bytes::new()),
-                    Trip::Send { name, bytes, md5 } => {
+                    TierRequest::Check => server.check_tier(&tier).await.map(|()| Bytes::new()),
+                    TierRequest::Send { name, bytes, md5 } => {
                         server.send_parcel(&tier, &name, bytes, md5).await
                     }
-                    Trip::Fetch { name, span } => server.fetch_parcel(&tier, &name, span).await,
-                    Trip::Remove { name } => server.remove_parcel(&tier, &name).await,
+                    TierRequest::Fetch { name, span } => {
+                        server.fetch_parcel(&tier, &name, span).await
+                    }
+                    TierRequest::Remove { name } => server.remove_parcel(&tier, &name).await,
                 };
                 made.map_err(|trouble| format!("{}/{}: {trouble}", tier.endpoint, tier.bucket))
             };
@@ -116,7 +116,7 @@ impl Tiers {
         })
     }
 
-    pub async fn check_tier(&self, tier: &Tier) -> Result<(), Trouble> {
+    pub async fn check_tier(&self, tier: &Tier) -> Result<(), RemoteError> {
         let name = format!("probe-{:032x}", self.store.runtime().random_u128());
         self.send_parcel(tier, &name, Bytes::from_static(PROBE), Md5::digest(PROBE).into()).await?;
         let fetched =
@@ -124,9 +124,9 @@ impl Tiers {
         let removed = self.remove_parcel(tier, &name).await;
         match fetched? == PROBE[1..] {
             true => removed.map(drop),
-            false => {
-                Err(Trouble::own("the data read back from the tier differs from the data written"))
-            }
+            false => Err(RemoteError::own(
+                "the data read back from the tier differs from the data written",
+            )),
         }
     }
 
@@ -136,7 +136,7 @@ impl Tiers {
         name: &str,
         bytes: Bytes,
         md5: [u8; 16],
-    ) -> Result<Bytes, Trouble> {
+    ) -> Result<Bytes, RemoteError> {
         let mut call = call(Method::PUT, tier, name);
         call.set("content-md5", &BASE64.encode(md5))?;
         if !tier.storage_class.is_empty() {
@@ -146,34 +146,39 @@ impl Tiers {
         self.ask_tier(tier, call).await
     }
 
-    async fn fetch_parcel(&self, tier: &Tier, name: &str, span: Span) -> Result<Bytes, Trouble> {
+    async fn fetch_parcel(
+        &self,
+        tier: &Tier,
+        name: &str,
+        span: Span,
+    ) -> Result<Bytes, RemoteError> {
         let mut call = call(Method::GET, tier, name);
         call.set("range", &format!("bytes={}-{}", span.start, span.end - 1))?;
         call.answer_bytes_max += (span.end - span.start) as usize;
         self.ask_tier(tier, call).await
     }
 
-    async fn remove_parcel(&self, tier: &Tier, name: &str) -> Result<Bytes, Trouble> {
+    async fn remove_parcel(&self, tier: &Tier, name: &str) -> Result<Bytes, RemoteError> {
         match self.ask_tier(tier, call(Method::DELETE, tier, name)).await {
             Err(trouble) if trouble.code == "NoSuchKey" => Ok(Bytes::new()),
             removed => removed,
         }
     }
 
-    async fn ask_tier(&self, tier: &Tier, call: Call) -> Result<Bytes, Trouble> {
+    async fn ask_tier(&self, tier: &Tier, call: RemoteCall) -> Result<Bytes, RemoteError> {
         Ok(Remote { client: &self.client, target: &tier.as_target() }.ask(call).await?.body)
     }
 }
 
-fn call(method: Method, tier: &Tier, name: &str) -> Call {
+fn call(method: Method, tier: &Tier, name: &str) -> RemoteCall {
     let key = match tier.prefix.trim_matches('/') {
         "" => name.to_owned(),
         prefix => format!("{prefix}/{name}"),
     };
-    Call::of_object(method, &key.into(), String::new())
+    RemoteCall::of_object(method, &key.into(), String::new())
 }
 
-pub fn refusal(trouble: Trouble) -> Refusal {
+pub fn refusal(trouble: RemoteError) -> AdminError {
     let reason = match trouble.code.as_str() {
         "NoSuchBucket" => Reason::TierBucketMissing,
         "AccessDenied" | "InvalidAccessKeyId" | "SignatureDoesNotMatch" => {
@@ -181,5 +186,5 @@ pub fn refusal(trouble: Trouble) -> Refusal {
         }
         _ => Reason::TierInvalid,
     };
-    Refusal::because(reason, trouble)
+    AdminError::because(reason, trouble)
 }

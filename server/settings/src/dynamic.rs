@@ -5,29 +5,27 @@ use std::cell::RefCell;
 use std::fmt;
 use std::num::NonZero;
 use std::rc::Rc;
-use std::time::Duration;
 
 use basalt_config::environment::Environment;
-use basalt_config::error::Refusal;
-use basalt_config::pacing::{ExpiryPace, UploadRest, upload_rest};
-use basalt_config::parse::understood;
+use basalt_config::error::CommandError;
+use basalt_config::pacing::{ExpiryPace, UploadExpiry, upload_expiry};
+use basalt_config::parse::parse_or_warn;
 use basalt_config::stored::Stored;
 use basalt_config::topology::storage_class::StorageClasses;
 use basalt_config::{catalog, scrub};
-use basalt_engine::drive::Pace;
-use basalt_engine::seam::{Clock, Spawn};
+use basalt_engine::drive::ScrubRate;
 use basalt_iam::providers::Providers;
 use basalt_notify::webhook::{self, Target};
 use basalt_store::ClassParity;
 use basalt_wire::allowed_origins::Origins;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Adjustable {
+pub struct DynamicConfig {
     /// By set.
     pub parity: Vec<ClassParity>,
-    pub upload_rest: UploadRest,
+    pub upload_expiry: UploadExpiry,
     /// `None`: drives are not scrubbed.
-    pub scrub: Option<Pace>,
+    pub scrub: Option<ScrubRate>,
     pub expiry: ExpiryPace,
     /// Requests of S3 that all nodes together serve at once. `None`: any number.
     pub requests_max: Option<NonZero<usize>>,
@@ -43,9 +41,9 @@ pub struct Adjustable {
     pub events: Vec<Target>,
 }
 
-impl Adjustable {
+impl DynamicConfig {
     /// `set_drives` are the sizes of the sets.
-    pub fn decide(set_drives: &[usize], environment: &Environment) -> Result<Self, Refusal> {
+    pub fn decide(set_drives: &[usize], environment: &Environment) -> Result<Self, CommandError> {
         let classes = StorageClasses::parse(
             environment.get("STORAGE_CLASS_STANDARD"),
             environment.get("STORAGE_CLASS_RRS"),
@@ -55,10 +53,10 @@ impl Adjustable {
         Providers::decide(environment)?;
         let origins = environment.get("API_CORS_ALLOW_ORIGIN");
         let region = environment.first_of(&["SITE_REGION", "REGION", "REGION_NAME"]);
-        let requests_max = understood(environment, "API_REQUESTS_MAX", |text| text.parse().ok());
+        let requests_max = parse_or_warn(environment, "API_REQUESTS_MAX", |text| text.parse().ok());
         Ok(Self {
             parity: parity.collect::<Result<_, _>>()?,
-            upload_rest: upload_rest(environment)?,
+            upload_expiry: upload_expiry(environment)?,
             scrub: scrub::pace(environment)?,
             expiry: ExpiryPace::of_speed(
                 environment.get("SCANNER_SPEED").map_or("", |one| one.value),
@@ -74,31 +72,31 @@ impl Adjustable {
 }
 
 /// A node's start-up configuration, which takes precedence over stored settings.
-pub struct Basis {
+pub struct BaseConfig {
     /// The sizes of the sets.
     set_drives: Vec<usize>,
     pub environment: Environment,
 }
 
-impl Basis {
+impl BaseConfig {
     pub fn new(set_drives: Vec<usize>, environment: Environment) -> Self {
         Self { set_drives, environment }
     }
 
     /// The effective configuration with these stored settings, or why they are invalid on this
     /// node.
-    pub fn consider(&self, stored: &Stored) -> Result<Adjustable, String> {
+    pub fn consider(&self, stored: &Stored) -> Result<DynamicConfig, String> {
         let environment = self.environment.over(stored.as_variables());
-        Adjustable::decide(&self.set_drives, &environment).map_err(|error| error.one_line())
+        DynamicConfig::decide(&self.set_drives, &environment).map_err(|error| error.one_line())
     }
 }
 
 /// Says nothing of the environment, which holds secrets.
-impl fmt::Debug for Basis {
+impl fmt::Debug for BaseConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Basis")
     }
 }
 
 /// One core's current values of the runtime settings.
-pub type Adjusted = Rc<RefCell<Adjustable>>;
+pub type LiveSettings = Rc<RefCell<DynamicConfig>>;

@@ -2,7 +2,7 @@
 //! names. Each has an environment variable, which overrides it on the node where it is set.
 //!
 //! Every core polls for changes twice a second ([`follow_forever`]), and a change is acknowledged
-//! after that. [`Adjustable::decide`] interprets both stored settings and the environment. Identity
+//! after that. [`DynamicConfig::decide`] interprets both stored settings and the environment. Identity
 //! provider settings take effect like IAM changes: they are read on use
 //! ([`Identities::providers`]).
 
@@ -15,21 +15,19 @@ use std::time::Duration;
 
 use basalt_config::environment::Environment;
 use basalt_config::stored::{SecretCipher, Stored};
-use basalt_config::text::{self, known};
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_config::text::{self};
+use basalt_engine::seam::{Clock, Moment, Random};
 use basalt_iam::identity::stored_settings::{
-    CURRENT, Error, HISTORY, Past, Result, decode, kept, name_of,
+    CURRENT, Error, HISTORY, HistoryEntry, Result, decode, load_stored_settings, name_of,
 };
 use basalt_iam::identity::{self, Identities};
-use basalt_net::mailbox::Mailbox;
 use basalt_notify::webhook::Target;
 use basalt_store::Store;
 use basalt_wire::secret::Secret;
 use bytes::Bytes;
 use futures_util::future::join;
-use serde::{Deserialize, Serialize};
 
-pub use dynamic::{Adjustable, Basis};
+pub use dynamic::{BaseConfig, DynamicConfig};
 
 /// Between two looks at what is kept.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
@@ -48,7 +46,7 @@ pub struct Settings {
     store: Store,
     /// They seal secrets, and go by what is set about providers.
     identities: Identities,
-    basis: Arc<Basis>,
+    basis: Arc<BaseConfig>,
     /// From the core's start until it goes by what is stored.
     unread_since: Rc<Cell<Option<Moment>>>,
 }
@@ -66,7 +64,7 @@ impl Clone for Settings {
 }
 
 impl Settings {
-    pub fn new(store: Store, identities: Identities, basis: Arc<Basis>) -> Self {
+    pub fn new(store: Store, identities: Identities, basis: Arc<BaseConfig>) -> Self {
         Self { store, identities, basis, unread_since: Rc::default() }
     }
 
@@ -76,7 +74,7 @@ impl Settings {
     }
 
     /// Waits until the stored settings are applied, or until a timeout.
-    pub async fn await_first_look(&self) {
+    pub async fn await_first_load(&self) {
         let mut waited = Duration::ZERO;
         while self.are_unread() && waited < FIRST_LOOK_PATIENCE {
             self.store.runtime().sleep(FIRST_LOOK_INTERVAL).await;
@@ -84,7 +82,7 @@ impl Settings {
         }
     }
 
-    /// As [`Self::await_first_look`], for callers that can do without settings: waits only just
+    /// As [`Self::await_first_load`], for callers that can do without settings: waits only just
     /// after the core has started.
     pub async fn await_start(&self) {
         let runtime = self.store.runtime();
@@ -100,7 +98,7 @@ impl Settings {
     }
 
     pub async fn stored(&self) -> Result<Stored> {
-        kept(&self.store).await
+        load_stored_settings(&self.store).await
     }
 
     /// The settings to display for the section `name`. If no REDUCED_REDUNDANCY parity is set, they
@@ -111,7 +109,9 @@ impl Settings {
         if !name.starts_with("storage_class") || stored.get("storage_class", "rrs").is_some() {
             return Ok(stored);
         }
-        let Ok(Adjustable { parity, .. }) = self.basis.consider(&stored) else { return Ok(stored) };
+        let Ok(DynamicConfig { parity, .. }) = self.basis.consider(&stored) else {
+            return Ok(stored);
+        };
         let line = format!("storage_class rrs=EC:{}", parity[0].reduced_redundancy);
         stored.with(&line).map_err(Error::Refused)
     }
@@ -145,7 +145,7 @@ impl Settings {
     }
 
     /// The event targets that these lines name and would leave enabled.
-    pub async fn targets_of_events(&self, text: &str) -> Result<Vec<Target>> {
+    pub async fn enabled_event_targets(&self, text: &str) -> Result<Vec<Target>> {
         let stored = self.stored().await?.with(text).map_err(Error::Refused)?;
         let mut targets = self.basis.consider(&stored).map_err(Error::Refused)?.events;
         targets.retain(|target| text::sections(text).any(|one| one.name() == target.name));
@@ -169,7 +169,7 @@ impl Settings {
     }
 
     /// The history entries, newest first.
-    pub async fn history(&self) -> Result<Vec<Past>> {
+    pub async fn history(&self) -> Result<Vec<HistoryEntry>> {
         let values = self.store.values(HISTORY).await?;
         let past = values.iter().rev().filter_map(|(_, value)| serde_json::from_slice(value).ok());
         Ok(past.collect())
@@ -198,7 +198,7 @@ impl Settings {
         Ok(self.store.change_value(before, None).await?)
     }
 
-    async fn past(&self, id: &str) -> Result<Past> {
+    async fn past(&self, id: &str) -> Result<HistoryEntry> {
         let found = self.history().await?.into_iter().find(|past| past.id == id);
         found.ok_or(Error::NoSuchPast)
     }
@@ -207,7 +207,7 @@ impl Settings {
         let runtime = self.store.runtime();
         let (id, at_ms) = (format!("{:032x}", runtime.random_u128()), runtime.wall().0);
         let text = text::without_secrets(whole).map_err(Error::Refused)?;
-        let mut past = Past { id, at_ms, text, sealed: None, is_export };
+        let mut past = HistoryEntry { id, at_ms, text, sealed: None, is_export };
         if text::lines(whole).ne(text::lines(&past.text)) {
             let keys = self.identities.keys().await?;
             past.sealed = Some(keys.seal(&name_of(&past), &Secret::new(whole)));
@@ -248,7 +248,7 @@ impl Settings {
 
 /// Calls `apply` with the effective settings after each change, for the lifetime of the core.
 /// Unrecognised settings from a later release have no effect.
-pub async fn follow_forever(settings: Settings, apply: impl Fn(Adjustable)) {
+pub async fn follow_forever(settings: Settings, apply: impl Fn(DynamicConfig)) {
     let Settings { store, basis, unread_since, .. } = &settings;
     unread_since.set(Some(store.runtime().now()));
     let mut seen: Option<Bytes> = None;

@@ -12,8 +12,8 @@ use super::*;
 
 const NOW_MS: i64 = 1_700_000_000_000;
 
-fn basis(pairs: &[(&str, &str)]) -> Arc<Basis> {
-    Arc::new(Basis::new(vec![usize::from(DRIVES)], Environment::of(pairs)))
+fn basis(pairs: &[(&str, &str)]) -> Arc<BaseConfig> {
+    Arc::new(BaseConfig::new(vec![usize::from(DRIVES)], Environment::of(pairs)))
 }
 
 #[test]
@@ -23,7 +23,7 @@ fn a_change_counts_when_it_is_answered() {
     world.simulation.block_on(&world.runtime, async move {
         let seen = Rc::new(RefCell::new(Vec::new()));
         let heard = Rc::clone(&seen);
-        let apply = move |now: Adjustable| heard.borrow_mut().push(now.parity[0].standard);
+        let apply = move |now: DynamicConfig| heard.borrow_mut().push(now.parity[0].standard);
         let all = basis(&[]);
         let wrapping = WrappingKeys::new([7; 32], Vec::new());
         let identities = Identities::new(
@@ -111,8 +111,10 @@ fn a_rest_ends_when_its_setting_changes() {
         for (changes_after, ends_after) in [(5, 5), (100, 60)] {
             let began = runtime.now();
             let seconds = || runtime.now().since(began).as_secs();
-            pacing::rest_for(&runtime, Duration::from_secs(60), || seconds() >= changes_after)
-                .await;
+            pacing::sleep_unless_changed(&runtime, Duration::from_secs(60), || {
+                seconds() >= changes_after
+            })
+            .await;
             assert_eq!(seconds(), ends_after);
         }
     });

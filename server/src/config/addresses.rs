@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::Path;
 
 use basalt_config::environment::Environment;
-use basalt_config::error::Refusal;
+use basalt_config::error::CommandError;
 
 use crate::cli::Server;
 
@@ -19,7 +19,7 @@ pub(super) struct Addresses {
 
 impl Addresses {
     /// A flag wins over its variable.
-    pub(super) fn decide(server: &Server, environment: &Environment) -> Result<Self, Refusal> {
+    pub(super) fn decide(server: &Server, environment: &Environment) -> Result<Self, CommandError> {
         let given = |flag: &Option<String>, name| {
             let variable = environment.get(name);
             let text = flag.as_deref().or(variable.as_ref().map(|variable| variable.value));
@@ -32,7 +32,7 @@ impl Addresses {
         let console = given(&server.console_address, "CONSOLE_ADDRESS")?;
         let peers = given(&server.peer_address, "PEER_ADDRESS")?;
         if console.is_some_and(|console| console == listen) {
-            return Err(Refusal::usage(
+            return Err(CommandError::usage(
                 format!("{listen} cannot serve both clients and the console"),
                 "--address and --console-address are the same",
                 "give the console a port of its own: --console-address :9001",
@@ -49,12 +49,12 @@ impl Addresses {
 }
 
 /// An address for peers overlaps with no other.
-fn check_peers(peers: SocketAddr, flag: &str, other: SocketAddr) -> Result<(), Refusal> {
+fn check_peers(peers: SocketAddr, flag: &str, other: SocketAddr) -> Result<(), CommandError> {
     let any = peers.ip().is_unspecified() || other.ip().is_unspecified();
     if peers.port() != other.port() || !(any || peers.ip() == other.ip()) {
         return Ok(());
     }
-    Err(Refusal::usage(
+    Err(CommandError::usage(
         format!("{peers} cannot be the peer address"),
         format!("{flag} listens there too"),
         "use a separate port (--peer-address :9010), or omit the flag so that peers connect to \
@@ -63,10 +63,10 @@ fn check_peers(peers: SocketAddr, flag: &str, other: SocketAddr) -> Result<(), R
 }
 
 /// `HOST:PORT`, `:PORT`, `[IPV6]:PORT`. No host stands for every address of the machine.
-fn resolve(text: &str) -> Result<SocketAddr, Refusal> {
+fn resolve(text: &str) -> Result<SocketAddr, CommandError> {
     let refused = |cause: String| {
         let remedy = "write HOST:PORT, or :PORT for every address of this machine: --address :9000";
-        Refusal::usage(format!("`{text}` is not an address to listen on"), cause, remedy)
+        CommandError::usage(format!("`{text}` is not an address to listen on"), cause, remedy)
     };
     let Some((host, port)) = text.rsplit_once(':') else {
         return Err(refused("it has no port".into()));

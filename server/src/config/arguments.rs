@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use basalt_cluster::drives::DATA_FILE;
-use basalt_config::confirmation::{Doubt, Matter};
+use basalt_config::confirmation::{LikelyMistake, StartupCheck};
 use basalt_config::environment::Environment;
-use basalt_config::error::Refusal;
+use basalt_config::error::CommandError;
 use basalt_config::topology::ellipses::Pattern;
 use basalt_config::topology::{Pool, Topology};
 
@@ -44,12 +44,15 @@ fn names_a_drive(word: &str, working_directory: &Path) -> bool {
     paths.any(|path| working_directory.join(path).join(DATA_FILE).exists())
 }
 
-pub(super) fn doubts(arguments: &[String], topology: &Topology) -> impl Iterator<Item = Doubt> {
+pub(super) fn argument_warnings(
+    arguments: &[String],
+    topology: &Topology,
+) -> impl Iterator<Item = LikelyMistake> {
     let name = arguments.iter().find_map(|argument| odd_name(argument));
     name.into_iter().chain(pool_for_each_node(topology))
 }
 
-fn odd_name(argument: &str) -> Option<Doubt> {
+fn odd_name(argument: &str) -> Option<LikelyMistake> {
     const QUOTES: [char; 6] = ['"', '\'', '“', '”', '‘', '’'];
     let cause = if argument.trim() != argument {
         "it begins or ends with a space or a carriage return"
@@ -63,18 +66,18 @@ fn odd_name(argument: &str) -> Option<Doubt> {
         return None;
     };
     let what = format!("is {argument:?} meant to be a drive?");
-    let question = Refusal::usage(what, cause, "correct the list of drives");
-    Some(Doubt { matter: Matter::Names, question })
+    let question = CommandError::usage(what, cause, "correct the list of drives");
+    Some(LikelyMistake { matter: StartupCheck::Names, question })
 }
 
 /// Detects one pool per node, which results from one argument per node or from shell expansion of
 /// `node{1..4}`.
-fn pool_for_each_node(topology: &Topology) -> Option<Doubt> {
+fn pool_for_each_node(topology: &Topology) -> Option<LikelyMistake> {
     let is_on_one_node = |pool: &Pool| pool.drives.windows(2).all(|two| two[0].node == two[1].node);
     if topology.nodes.len() < 2 || !topology.pools.iter().all(is_on_one_node) {
         return None;
     }
-    let question = Refusal::usage(
+    let question = CommandError::usage(
         format!("did you intend {} pools, each on one node?", topology.pools.len()),
         "each argument with a range is a pool; an object is stored in one pool, so it is lost \
          if that node is lost",
@@ -82,5 +85,5 @@ fn pool_for_each_node(topology: &Topology) -> Option<Doubt> {
          http://node{1...4}/mnt/drive{1...4}; or name every drive, without ranges. Pools cannot be \
          joined later",
     );
-    Some(Doubt { matter: Matter::Pools, question })
+    Some(LikelyMistake { matter: StartupCheck::Pools, question })
 }

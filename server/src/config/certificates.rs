@@ -5,11 +5,11 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use basalt_config::confirmation::{Doubt, Matter};
-use basalt_config::error::Refusal;
+use basalt_config::confirmation::{LikelyMistake, StartupCheck};
+use basalt_config::error::CommandError;
 use basalt_config::topology::Topology;
 use basalt_config::topology::node_address::Scheme;
-use basalt_transport::certificates::{AUTHORITIES, Authorities, Certificates};
+use basalt_transport::certificates::{AUTHORITIES, Certificates, TrustRoots};
 
 /// Files of a directory that a message names.
 const NAMES_SHOWN: usize = 6;
@@ -18,17 +18,17 @@ const NAMES_SHOWN: usize = 6;
 pub(super) fn find(
     given: Option<&Path>,
     home: Option<&PathBuf>,
-) -> Result<(Option<Certificates>, Authorities), Refusal> {
+) -> Result<(Option<Certificates>, TrustRoots), CommandError> {
     let default = || home.map(|home| home.join(".minio/certs"));
     if let Some(directory) = given.filter(|directory| !directory.is_dir()) {
-        return Err(Refusal::usage(
+        return Err(CommandError::usage(
             format!("there are no certificates in {}", directory.display()),
             "it is not a directory",
             "name the directory that holds public.crt and private.key, or leave --certs-dir out",
         ));
     }
     let directory = given.map(Path::to_path_buf).or_else(default);
-    let authorities = directory.as_deref().map_or_else(Authorities::default, Authorities::of);
+    let authorities = directory.as_deref().map_or_else(TrustRoots::default, TrustRoots::of);
     let Some(found) = directory.as_deref().and_then(Certificates::find) else {
         return Ok((None, authorities));
     };
@@ -41,7 +41,7 @@ pub(super) fn find(
             ),
             None => error.remedy.to_owned(),
         };
-        Refusal::usage(format!("{} cannot be used", error.file.display()), error.cause, remedy)
+        CommandError::usage(format!("{} cannot be used", error.file.display()), error.cause, remedy)
     })
 }
 
@@ -56,17 +56,17 @@ fn barrier(file: &Path) -> Option<&Path> {
 pub(super) fn check_scheme(
     topology: &Topology,
     certificates: Option<&Certificates>,
-) -> Result<(), Refusal> {
+) -> Result<(), CommandError> {
     let Some(node) = topology.nodes.first() else { return Ok(()) };
     match (node.scheme, certificates) {
         (Scheme::Http, None) | (Scheme::Https, Some(_)) => Ok(()),
-        (Scheme::Https, None) => Err(Refusal::usage(
+        (Scheme::Https, None) => Err(CommandError::usage(
             "the drive URLs use https, but this node cannot serve HTTPS",
             "there is no certificate on this machine",
             "put public.crt and private.key into a directory and name it with --certs-dir, or write \
              http",
         )),
-        (Scheme::Http, Some(_)) => Err(Refusal::usage(
+        (Scheme::Http, Some(_)) => Err(CommandError::usage(
             "the drive URLs use http, but this node serves HTTPS",
             "there is a certificate on this machine",
             "write https in every URL, or name a directory without certificates with --certs-dir",
@@ -80,7 +80,7 @@ pub(super) fn check_scheme(
 pub(super) fn check_http_is_meant(
     directory: &Path,
     warnings: &mut Vec<String>,
-) -> Result<Option<Doubt>, Refusal> {
+) -> Result<Option<LikelyMistake>, CommandError> {
     let what = format!("there are no public.crt and private.key in {}", directory.display());
     let held = names(directory);
     if held == [AUTHORITIES] && !names(&directory.join(AUTHORITIES)).is_empty() {
@@ -93,14 +93,18 @@ pub(super) fn check_http_is_meant(
         1..=NAMES_SHOWN => held.join(", "),
         _ => format!("{} and more", held[..NAMES_SHOWN].join(", ")),
     };
-    let question = Refusal::usage(
+    let question = CommandError::usage(
         format!("{what}: is plain HTTP intended?"),
         format!("--certs-dir asks for HTTPS, and the directory holds {held}"),
         "put the certificate (fullchain.pem, tls.crt) there as public.crt and its key \
          (privkey.pem, tls.key) as private.key; symbolic links are accepted",
     );
-    let matter = Matter::PlainHttp;
-    if is_empty { Ok(Some(Doubt { matter, question })) } else { Err(matter.unconfirmed(question)) }
+    let matter = StartupCheck::PlainHttp;
+    if is_empty {
+        Ok(Some(LikelyMistake { matter, question }))
+    } else {
+        Err(matter.unconfirmed(question))
+    }
 }
 
 fn names(directory: &Path) -> Vec<String> {

@@ -1,4 +1,4 @@
-use basalt_cluster::drives::{Drive, State, Terms};
+use basalt_cluster::drives::{Drive, DriveRequirements, State};
 use basalt_config::topology::capacity;
 use basalt_net::node::NodeIndex;
 use basalt_wire::allowed_origins::Origins;
@@ -7,7 +7,7 @@ use super::*;
 use crate::cli::{Cli, Command};
 use crate::start::seats;
 
-fn decide(arguments: &[&str], variables: &[(&str, &str)]) -> Result<Settings, Refusal> {
+fn decide(arguments: &[&str], variables: &[(&str, &str)]) -> Result<Settings, CommandError> {
     let arguments = ["basalt", "server"].into_iter().chain(arguments.iter().copied());
     let Cli { command: Command::Server(server), global } = Cli::read(arguments).unwrap() else {
         panic!("server");
@@ -234,7 +234,7 @@ fn first_node(settings: Settings, space_bytes: &[u64]) -> ServerConfig {
             space_bytes,
             file_max: None,
             label: None,
-            terms: Terms { allow_buffered: false, may_be_on_root: false },
+            terms: DriveRequirements { allow_buffered: false, may_be_on_root: false },
         })
         .collect();
     ServerConfig {
@@ -342,7 +342,7 @@ fn a_node_that_a_set_cannot_do_without_is_said() {
 fn uploads_rest_for_as_long_as_the_environment_says() {
     let rest = |value: &str| {
         decide(&["/data"], &[("MINIO_API_STALE_UPLOADS_EXPIRY", value)])
-            .map(|settings| settings.adjustable.upload_rest.age.as_secs())
+            .map(|settings| settings.adjustable.upload_expiry.age.as_secs())
             .ok()
     };
     for (value, seconds) in [("24h", 86_400), ("1h30m", 5_400), ("10s", 10), ("2d", 172_800)] {
@@ -353,8 +353,8 @@ fn uploads_rest_for_as_long_as_the_environment_says() {
     }
     let settings =
         decide(&["/data"], &[("BASALT_API_STALE_UPLOADS_CLEANUP_INTERVAL", "5m")]).unwrap();
-    assert_eq!(settings.adjustable.upload_rest.interval.as_secs(), 300);
-    assert_eq!(settings.adjustable.upload_rest.age.as_secs(), 86_400);
+    assert_eq!(settings.adjustable.upload_expiry.interval.as_secs(), 300);
+    assert_eq!(settings.adjustable.upload_expiry.age.as_secs(), 86_400);
 }
 
 #[test]

@@ -2,7 +2,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use super::*;
 
-fn given(variables: &[(&str, &str)]) -> Result<Found, Refusal> {
+fn given(variables: &[(&str, &str)]) -> Result<EnvCredentials, CommandError> {
     from_environment(&Environment::of(variables), Path::new("/nonexistent"))
 }
 

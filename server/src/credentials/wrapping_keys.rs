@@ -17,7 +17,7 @@ const FORMER_KEY: &str = "KMS_SECRET_KEY_OLD";
 const NAME_BYTES_MAX: usize = 255;
 
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Sealing {
+pub struct WrappingKeyConfig {
     /// The operator's own, by its name.
     key: Option<(String, [u8; 32])>,
     former_key: Option<(String, [u8; 32])>,
@@ -27,13 +27,13 @@ pub struct Sealing {
     encrypts_all: bool,
 }
 
-impl fmt::Debug for Sealing {
+impl fmt::Debug for WrappingKeyConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Sealing")
     }
 }
 
-impl Sealing {
+impl WrappingKeyConfig {
     pub fn from_environment(environment: &Environment, warnings: &mut Vec<String>) -> Self {
         let [key, former_key] = [KEY, FORMER_KEY].map(|name| {
             let variable = environment.get(name)?;
@@ -123,8 +123,8 @@ mod tests {
         let mut warnings = Vec::new();
         let environment =
             Environment::of(&[("MINIO_KMS_SECRET_KEY", "k"), ("BASALT_ROOT_USER_OLD", "admin")]);
-        let sealing = Sealing::from_environment(&environment, &mut warnings);
-        assert_eq!(sealing, Sealing::default());
+        let sealing = WrappingKeyConfig::from_environment(&environment, &mut warnings);
+        assert_eq!(sealing, WrappingKeyConfig::default());
         assert_eq!(warnings.len(), 2, "{warnings:?}");
         assert!(warnings[0].contains("MINIO_KMS_SECRET_KEY"), "{warnings:?}");
     }
@@ -136,7 +136,8 @@ mod tests {
         let root = Credentials { user, secret, origin: Origin::Environment };
         let keys = |variables: &[(&str, &str)]| {
             let mut warnings = Vec::new();
-            let sealing = Sealing::from_environment(&Environment::of(variables), &mut warnings);
+            let sealing =
+                WrappingKeyConfig::from_environment(&Environment::of(variables), &mut warnings);
             assert_eq!(warnings, Vec::<String>::new());
             sealing.wrapping_keys(&root)
         };

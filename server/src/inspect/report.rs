@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 
 use basalt_config::topology::capacity;
-use basalt_engine::drive::inspect::{Batch, Checkpoint, SegmentUse, Verified};
-use basalt_engine::format::Stored;
-use basalt_engine::index::Place;
+use basalt_engine::drive::inspect::{Batch, Checkpoint, SegmentUse, VerifyReport};
+use basalt_engine::format::StoredLocation;
+use basalt_engine::index::PayloadLocation;
 use basalt_engine::record::{Kind, Layout, Record};
 use basalt_engine::request::{Digest, SlotDigest};
 use basalt_engine::superblock::Superblock;
@@ -94,7 +94,7 @@ pub(super) fn keys(keys: &Keys) -> String {
     )
 }
 
-pub(super) fn verified(verified: &Verified) -> String {
+pub(super) fn verified(verified: &VerifyReport) -> String {
     let mut out = format!(
         "verified     {} payloads, {} without a fault, {} corrupt\n",
         verified.payloads,
@@ -113,7 +113,7 @@ pub(super) fn object(
     incarnation: Incarnation,
     digest: &Digest,
     position: u8,
-    place: impl Fn(PayloadId) -> Option<Place>,
+    place: impl Fn(PayloadId) -> Option<PayloadLocation>,
 ) -> String {
     let mut out = format!("{name}\n  bucket incarnation {:016x}\n", incarnation.0);
     for slot in &digest.slots {
@@ -167,7 +167,12 @@ fn describe_record(out: &mut String, record: &Record) {
     }
 }
 
-fn describe_payload(out: &mut String, layout: &Layout, position: u8, place: Option<&Place>) {
+fn describe_payload(
+    out: &mut String,
+    layout: &Layout,
+    position: u8,
+    place: Option<&PayloadLocation>,
+) {
     let shape = match layout.codec {
         0 => format!("{} copies", layout.shards()),
         codec => format!("{} + {} shards, codec {codec}", layout.data_shards, layout.parity_shards),
@@ -185,11 +190,13 @@ fn describe_payload(out: &mut String, layout: &Layout, position: u8, place: Opti
     };
     let place = match place {
         None => "not here".to_owned(),
-        Some(Place::Journal { bytes, .. }) => format!("{} bytes in the journal", bytes.len()),
-        Some(Place::Stored(Stored::Packed { at, offset, bytes, .. })) => {
+        Some(PayloadLocation::Journal { bytes, .. }) => {
+            format!("{} bytes in the journal", bytes.len())
+        }
+        Some(PayloadLocation::Stored(StoredLocation::Packed { at, offset, bytes, .. })) => {
             format!("{bytes} bytes at {at:?} + {offset}")
         }
-        Some(Place::Stored(Stored::Runs { data_blocks, extents })) => {
+        Some(PayloadLocation::Stored(StoredLocation::Runs { data_blocks, extents })) => {
             let extents: Vec<String> = extents
                 .iter()
                 .map(|extent| format!("{:?} + {}", extent.start, extent.length.0))
@@ -260,14 +267,14 @@ mod tests {
     #[test]
     fn an_object() {
         let digest = Digest { slots: smallvec::smallvec![slot(true, false)], ..Digest::default() };
-        let packed = Stored::Packed {
+        let packed = StoredLocation::Packed {
             checksum: 0,
             at: basalt_engine::units::BlockIndex(900),
             offset: 16,
             bytes: 6208,
         };
         let text = object("photos/a.jpg", Incarnation(0xabc), &digest, 3, |payload| {
-            (payload == PayloadId(7)).then(|| Place::Stored(packed.clone()))
+            (payload == PayloadId(7)).then(|| PayloadLocation::Stored(packed.clone()))
         });
         for expected in [
             "photos/a.jpg\n  bucket incarnation 0000000000000abc\n",
@@ -299,8 +306,11 @@ mod tests {
     #[test]
     fn faults_are_listed() {
         let error = basalt_engine::Error::Unavailable { reason: "test" };
-        let text =
-            verified(&Verified { payloads: 3, bytes: 2048, faults: vec![(PayloadId(9), error)] });
+        let text = verified(&VerifyReport {
+            payloads: 3,
+            bytes: 2048,
+            faults: vec![(PayloadId(9), error)],
+        });
         assert!(text.contains("3 payloads, 2 KiB without a fault, 1 corrupt\n"), "{text}");
         assert!(text.contains("000000000009: "), "{text}");
     }

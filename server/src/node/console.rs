@@ -5,22 +5,22 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::rc::Rc;
 
-use basalt_admin::metrics::gather::Gathering;
+use basalt_admin::metrics::gather::CoreCollector;
 use basalt_cluster::health::Overview;
 use basalt_engine::runtime::GlommioRuntime;
 use basalt_engine::runtime::net::Listener;
 use basalt_engine::seam::{Clock, Spawn};
-use basalt_http::console::Site;
+use basalt_http::console::ConsoleEndpoint;
 use basalt_http::console::history::{INTERVAL, Sample};
 use basalt_http::server::Console;
 
-use super::listener::Door;
+use super::listener::CoreListener;
 
 pub(super) fn open<F: Future<Output = ()> + Clone + 'static>(
     runtime: &GlommioRuntime,
-    site: &Site,
-    door: &Door<F>,
-    (gathering, overview): (Gathering, Overview),
+    site: &ConsoleEndpoint,
+    door: &CoreListener<F>,
+    (gathering, overview): (CoreCollector, Overview),
 ) {
     if !site.is_served {
         return;
@@ -49,7 +49,7 @@ pub(super) fn open<F: Future<Output = ()> + Clone + 'static>(
 fn listen<F: Future<Output = ()> + Clone + 'static>(
     runtime: &GlommioRuntime,
     console: &Rc<Console>,
-    door: &Door<F>,
+    door: &CoreListener<F>,
 ) -> Result<(), (SocketAddr, io::Error)> {
     let mut outcome = Ok(());
     for address in console.site.addresses() {
@@ -70,7 +70,7 @@ fn listen<F: Future<Output = ()> + Clone + 'static>(
 /// `None` while a core does not answer, or the drives were not looked at yet.
 async fn sample(
     runtime: &GlommioRuntime,
-    gathering: &Gathering,
+    gathering: &CoreCollector,
     overview: &Overview,
 ) -> Option<Sample> {
     let used_bytes = overview.look(|sets| {

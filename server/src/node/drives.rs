@@ -3,15 +3,14 @@
 //! Invariant: on each node, tasks for a whole erasure set run only on the first core that owns a
 //! drive of it.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use basalt_cluster::drives::location::LocalBay;
+use basalt_cluster::drives::location::LocalDriveLocation;
 use basalt_cluster::format::{Plan, Step};
-use basalt_cluster::local_drives::{Hosts, LocalHost};
+use basalt_cluster::local_drives::{CoreSupervisors, LocalSupervisor};
 use basalt_cluster::peers::connection::NodePeers;
-use basalt_cluster::supervisor::{Host, Sizes, replacement};
+use basalt_cluster::supervisor::{DriveSupervisor, Sizes, replacement};
 use basalt_cluster::workers::{
     comparison, eviction, healing, maintenance, orphans, purge, rebalance, upgrade,
 };
@@ -21,9 +20,9 @@ use basalt_engine::runtime::GlommioRuntime;
 use basalt_engine::seam::Spawn;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_http::server::Server;
-use basalt_net::cores::{Owner, Serve, Served, cores_among};
+use basalt_net::cores::{DriveResponse, Owner, Serve, cores_among};
 use basalt_services::lifecycle;
-use basalt_settings::dynamic::Adjusted;
+use basalt_settings::dynamic::LiveSettings;
 use basalt_store::bucket::SYSTEM_SET;
 use basalt_store::{Deletion, Store};
 use futures_util::future::join_all;
@@ -32,29 +31,30 @@ use super::bootstrap::distributed;
 use super::{NodeConfig, Shared};
 
 /// Creates the supervisor of a drive position, if the position is on this node.
-pub(super) fn host(
+pub(super) fn new_supervisor(
     runtime: &GlommioRuntime,
     config: &NodeConfig,
     plan: &Plan,
     set: usize,
     position: usize,
-) -> Option<LocalHost> {
-    let bay = LocalBay::new(runtime.clone(), config.sets[set][position].here()?.clone());
+) -> Option<LocalSupervisor> {
+    let bay = LocalDriveLocation::new(runtime.clone(), config.sets[set][position].here()?.clone());
     let set = SetIndex(u16::try_from(set).expect("fewer than 2^16 sets"));
     let position = DriveIndex(u8::try_from(position).expect("at most sixteen drives"));
     let (deployment, sets) = (plan.deployment, plan.set_count());
     let sizes = Sizes { memory_bytes: config.index_bytes, ..Sizes::default() };
-    Some(Host::new(bay, runtime.clone(), deployment, sets, set, position, sizes))
+    Some(DriveSupervisor::new(bay, runtime.clone(), deployment, sets, set, position, sizes))
 }
 
-pub(super) fn own_hosts(runtime: &GlommioRuntime, shared: &Shared) -> Hosts {
+pub(super) fn own_supervisors(runtime: &GlommioRuntime, shared: &Shared) -> CoreSupervisors {
     let mut hosts = BTreeMap::new();
     for (set, owners) in shared.owners.iter().enumerate() {
         for (position, owner) in owners.iter().enumerate() {
             if *owner != Owner::Core(runtime.core()) {
                 continue;
             }
-            if let Some(host) = host(runtime, &shared.config, &shared.plan, set, position) {
+            if let Some(host) = new_supervisor(runtime, &shared.config, &shared.plan, set, position)
+            {
                 hosts.insert((SetIndex(set as u16), DriveIndex(position as u8)), host);
             }
         }
@@ -62,17 +62,17 @@ pub(super) fn own_hosts(runtime: &GlommioRuntime, shared: &Shared) -> Hosts {
     Rc::new(hosts)
 }
 
-pub(super) fn serve(hosts: Hosts) -> Serve {
+pub(super) fn serve(hosts: CoreSupervisors) -> Serve {
     Rc::new(move |set, drive, request| match hosts.get(&(set, drive)) {
         Some(host) => host.clone().serve(request),
         None => {
             let error = Error::Unavailable { reason: "no core of this node owns the drive" };
-            Served::Now(Reply::Failed(error))
+            DriveResponse::Now(Reply::Failed(error))
         }
     })
 }
 
-pub(super) async fn open_hosts(hosts: &Hosts, plan: &Plan) {
+pub(super) async fn open_supervised_drives(hosts: &CoreSupervisors, plan: &Plan) {
     let opening = hosts.iter().map(|((set, position), host)| async move {
         match &plan.steps[usize::from(set.0)][usize::from(position.0)] {
             Step::Open(_) | Step::Found(_) => {
@@ -89,13 +89,13 @@ pub(super) async fn open_hosts(hosts: &Hosts, plan: &Plan) {
 }
 
 /// Starts the background tasks for this core's drives.
-pub(super) fn keep_up(
+pub(super) fn start_drive_workers(
     runtime: &GlommioRuntime,
-    hosts: &Hosts,
+    hosts: &CoreSupervisors,
     store: &Store,
     shared: &Shared,
     peers: Option<&NodePeers>,
-    adjusted: &Adjusted,
+    adjusted: &LiveSettings,
 ) {
     let config = &shared.config;
     let here = config.this();
@@ -110,10 +110,11 @@ pub(super) fn keep_up(
         if owners[0] != runtime.core() {
             continue;
         }
-        let seats = maintenance::Seats::new(nodes[usize::from(set.0)].clone(), here);
+        let seats = maintenance::SetPositions::new(nodes[usize::from(set.0)].clone(), here);
         let (peers, reach) = (peers.cloned(), shared.reach.clone());
-        let all_speak = move |version| peers.as_ref().is_none_or(|peers| peers.all_speak(version));
-        let finish = upgrade::finish(store.clone(), set, seats.clone(), reach, all_speak);
+        let all_support_version =
+            move |version| peers.as_ref().is_none_or(|peers| peers.all_support_version(version));
+        let finish = upgrade::finish(store.clone(), set, seats.clone(), reach, all_support_version);
         // A set that this start formatted also gets its first generation, but that is no upgrade.
         let was_formatted = config.sets[usize::from(set.0)]
             .iter()
@@ -139,14 +140,14 @@ pub(super) fn keep_up(
         runtime.spawn(maintenance::release_relocated_forever(store.clone(), set, seats.clone()));
         let interval = comparison::INTERVAL;
         runtime.spawn(comparison::compare_forever(store.clone(), set, seats.clone(), interval));
-        runtime.spawn(rebalance::grow_forever(store.clone(), set, seats.clone()));
+        runtime.spawn(rebalance::rebalance_forever(store.clone(), set, seats.clone()));
         let adjusted = Rc::clone(adjusted);
-        let rest = move || adjusted.borrow().upload_rest;
+        let rest = move || adjusted.borrow().upload_expiry;
         runtime.spawn(maintenance::sweep_uploads_forever(store.clone(), set, seats, rest));
     }
     for host in hosts.values() {
         let silences = shared.silences.clone();
-        runtime.spawn(host.clone().watch(store.clone(), replacement::MOUNTS_COME_LATE, silences));
+        runtime.spawn(host.clone().watch(store.clone(), replacement::MOUNT_GRACE_PERIOD, silences));
         let adjusted = Rc::clone(adjusted);
         let pace = move || adjusted.borrow().scrub;
         runtime.spawn(host.clone().scrub_forever(store.clone(), pace));
@@ -155,18 +156,25 @@ pub(super) fn keep_up(
 
 /// Starts lifecycle, replication, site sync and LDAP sync, if this core is responsible for the
 /// first erasure set.
-pub(super) fn follow_rules(server: Server, store: &Store, shared: &Shared, adjusted: &Adjusted) {
+pub(super) fn start_bucket_workers(
+    server: Server,
+    store: &Store,
+    shared: &Shared,
+    adjusted: &LiveSettings,
+) {
     let (set, here) = (usize::from(SYSTEM_SET.0), shared.config.this());
     if cores_among(&shared.owners[set]).first() != Some(&store.runtime().core()) {
         return;
     }
-    let seats =
-        maintenance::Seats::new(distributed::nodes(&shared.config, here).swap_remove(set), here);
+    let seats = maintenance::SetPositions::new(
+        distributed::nodes(&shared.config, here).swap_remove(set),
+        here,
+    );
     let (asking, own) = (store.clone(), seats.clone());
     let is_in_charge =
-        async move || maintenance::has_first_that_answers(&asking, SYSTEM_SET, &own).await;
-    store.runtime().spawn(server.token_service().follow_directory_forever(is_in_charge.clone()));
-    store.runtime().spawn(server.site_replicator().keep_sites_forever(is_in_charge.clone()));
+        async move || maintenance::owns_first_online_drive(&asking, SYSTEM_SET, &own).await;
+    store.runtime().spawn(server.token_service().sync_ldap_forever(is_in_charge.clone()));
+    store.runtime().spawn(server.site_replicator().sync_sites_forever(is_in_charge.clone()));
     store.runtime().spawn(server.replicator().replicate_forever(is_in_charge));
     let adjusted = Rc::clone(adjusted);
     let pace = move || adjusted.borrow().expiry;

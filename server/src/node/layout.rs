@@ -2,34 +2,39 @@
 
 use std::cell::RefCell;
 
-use basalt_cluster::layout::{NodePlace, Places, SeatPlace, pools, reachable};
+use basalt_cluster::layout::{
+    DeploymentInventory, InventoryDrive, InventoryNode, pools, reachable,
+};
 use basalt_config::topology::node_address::NodeAddress;
 use basalt_net::node::NodeIndex;
 
 use super::NodeConfig;
 use super::bootstrap::distributed;
 
-pub(super) fn of(config: &NodeConfig) -> Places {
+pub(super) fn of(config: &NodeConfig) -> DeploymentInventory {
     let this = config.this();
     let (nodes, urls) = match &config.cluster {
         None => (
-            vec![NodePlace { endpoint: reachable(config.address), scheme: config.settings.scheme }],
+            vec![InventoryNode {
+                endpoint: reachable(config.address),
+                scheme: config.settings.scheme,
+            }],
             Vec::new(),
         ),
         Some(cluster) => {
-            let nodes = cluster.nodes.iter().map(NodePlace::of).collect();
+            let nodes = cluster.nodes.iter().map(InventoryNode::of).collect();
             (nodes, cluster.nodes.iter().map(NodeAddress::to_string).collect())
         }
     };
     let seat = |(node, name): (NodeIndex, &String)| {
         let url: Option<&String> = urls.get(usize::from(node.0));
         let path = url.and_then(|url| name.strip_prefix(url.as_str())).unwrap_or(name);
-        SeatPlace { node, name: name.clone(), path: path.to_owned() }
+        InventoryDrive { node, name: name.clone(), path: path.to_owned() }
     };
     let owners = distributed::nodes(config, this).into_iter().zip(&config.names);
-    let seats: Vec<Vec<SeatPlace>> =
+    let seats: Vec<Vec<InventoryDrive>> =
         owners.map(|(nodes, names)| nodes.into_iter().zip(names).map(seat).collect()).collect();
-    Places {
+    DeploymentInventory {
         nodes,
         this,
         pools: pools(&config.pool_sets, &seats),

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use basalt_cluster::peers::connection::Caller;
 use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::balancer::{ConnectionBalancer, ConnectionHandoff};
+use basalt_engine::runtime::core_queue::CoreReceiver;
 use basalt_engine::runtime::net::{Listener, TcpStream};
-use basalt_engine::runtime::post::Inlet;
-use basalt_engine::runtime::spread::{Guest, Spread};
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_http::server::{Console, Server};
 use basalt_net::link::Stream;
-use basalt_net::reach::Reach;
+use basalt_net::reachability::Reachability;
 use basalt_net::service;
 use basalt_net::wire::handshake::Identity;
 use basalt_transport::stream::HttpStream;
@@ -27,7 +27,7 @@ use rustix::process::{Resource, getrlimit};
 use super::NodeConfig;
 use super::admission::{Admissions, Eviction, Limits, Slot};
 use super::memory::Allowance;
-use super::peer_service::Serving;
+use super::peer_service::RunningPeerService;
 
 /// How long requests may take to finish when the node stops.
 const DRAIN: Duration = Duration::from_secs(30);
@@ -36,19 +36,19 @@ const DRAIN_LOOK: Duration = Duration::from_millis(20);
 
 /// The state with which this core serves peers.
 #[derive(Clone)]
-pub(super) struct ForPeers {
+pub(super) struct PeerEndpoint {
     pub(super) identity: Identity,
-    pub(super) reach: Reach,
+    pub(super) reach: Reachability,
     pub(super) credit_bytes: u32,
-    pub(super) serving: Rc<Serving>,
+    pub(super) serving: Rc<RunningPeerService>,
 }
 
 /// Accepts and serves the connections of one core.
 #[derive(Clone)]
-pub(super) struct Door<F> {
+pub(super) struct CoreListener<F> {
     runtime: GlommioRuntime,
     server: Server,
-    peers: Option<ForPeers>,
+    peers: Option<PeerEndpoint>,
     acceptor: Option<Acceptor>,
     stopped: F,
     /// The connections of peers end when this sender is dropped.
@@ -58,12 +58,12 @@ pub(super) struct Door<F> {
     buffers: Allowance,
 }
 
-impl<F: Future<Output = ()> + Clone + 'static> Door<F> {
+impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
     pub(super) fn new(
         runtime: &GlommioRuntime,
         config: &NodeConfig,
         server: Server,
-        peers: Option<ForPeers>,
+        peers: Option<PeerEndpoint>,
         stopped: F,
     ) -> std::io::Result<Self> {
         let certificates = config.certificates.as_ref();
@@ -93,8 +93,8 @@ impl<F: Future<Output = ()> + Clone + 'static> Door<F> {
     pub(super) fn listen(
         &self,
         address: SocketAddr,
-        spread: &Spread,
-        inlet: Inlet<Guest>,
+        spread: &ConnectionBalancer,
+        inlet: CoreReceiver<ConnectionHandoff>,
     ) -> std::io::Result<()> {
         let door = self.clone();
         spread.listen(&self.runtime, address, inlet, move |stream| {
@@ -112,8 +112,8 @@ impl<F: Future<Output = ()> + Clone + 'static> Door<F> {
     pub(super) fn listen_for_peers(
         &self,
         address: SocketAddr,
-        spread: &Spread,
-        inlet: Inlet<Guest>,
+        spread: &ConnectionBalancer,
+        inlet: CoreReceiver<ConnectionHandoff>,
     ) -> std::io::Result<()> {
         let (door, handshakes) = (self.clone(), Admissions::new(Limits::PEERS));
         spread.listen(&self.runtime, address, inlet, move |stream| {
@@ -193,7 +193,7 @@ impl<F: Future<Output = ()> + Clone + 'static> Door<F> {
     /// The slot is dropped when the handshake has succeeded.
     async fn serve_peer(&self, stream: impl Stream, untrusted: Slot) {
         let Some(peers) = self.peers.clone() else { return };
-        let ForPeers { identity, reach, credit_bytes, serving } = peers;
+        let PeerEndpoint { identity, reach, credit_bytes, serving } = peers;
         let identity = reach.narrow(identity);
         let runtime = self.runtime.clone();
         let served =

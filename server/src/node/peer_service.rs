@@ -1,46 +1,45 @@
 //! Answers the requests and calls of other nodes.
 
-use basalt_cluster::supervisor::Bay;
+use basalt_cluster::supervisor::DriveLocation;
 use std::rc::Rc;
 
-use basalt_admin::freeze::Frost;
-use basalt_admin::stream_source::Witness;
+use basalt_admin::freeze::FreezeControl;
+use basalt_admin::stream_source::ActivityFeed;
 use basalt_cluster::drives::Drive;
-use basalt_cluster::drives::location::LocalBay;
+use basalt_cluster::drives::location::LocalDriveLocation;
 use basalt_cluster::peers::nodes::Nodes;
-use basalt_cluster::shutdown::Ending;
+use basalt_cluster::shutdown::ShutdownHandle;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::runtime::GlommioRuntime;
-use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
 use basalt_net::cores::CoreMailbox;
 use basalt_net::mailbox::Replies;
 use basalt_net::node::NodeIndex;
 use basalt_net::service::Service;
-use basalt_net::wire::message::Asked;
-use basalt_net::wire::message::call::{Call, CallAnswer, SeatFound, Standing};
+use basalt_net::wire::message::RequestBatch;
+use basalt_net::wire::message::call::{Call, CallAnswer, PositionReport, PositionState};
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, join_all};
 
 /// This node's drive positions and their locations.
-pub(super) type OwnSeats = Vec<(SetIndex, DriveIndex, Drive)>;
+pub(super) type LocalDriveSlots = Vec<(SetIndex, DriveIndex, Drive)>;
 
 /// The service that a running node offers to peers.
-pub(super) struct Serving {
+pub(super) struct RunningPeerService {
     pub(super) runtime: GlommioRuntime,
     pub(super) mailbox: CoreMailbox,
     pub(super) deployment: DeploymentId,
     pub(super) sets: SetCount,
-    pub(super) seats: Rc<OwnSeats>,
+    pub(super) seats: Rc<LocalDriveSlots>,
     pub(super) nodes: Nodes,
-    pub(super) ending: Ending,
-    pub(super) witness: Witness,
-    pub(super) frost: Frost,
+    pub(super) ending: ShutdownHandle,
+    pub(super) witness: ActivityFeed,
+    pub(super) freeze: FreezeControl,
 }
 
-impl Service for Serving {
-    fn ask(&self, asked: Asked) -> Replies {
+impl Service for RunningPeerService {
+    fn ask(&self, asked: RequestBatch) -> Replies {
         self.mailbox.send_to_own(asked.set, asked.requests)
     }
 
@@ -67,7 +66,7 @@ impl Service for Serving {
                 std::future::ready(CallAnswer::Done).boxed_local()
             }
             Call::Freeze { is_frozen } => {
-                let freezing = self.frost.clone().set(is_frozen);
+                let freezing = self.freeze.clone().set(is_frozen);
                 let answer = |done: Result<(), _>| {
                     done.map_or_else(CallAnswer::Refused, |()| CallAnswer::Done)
                 };
@@ -80,15 +79,15 @@ impl Service for Serving {
     }
 }
 
-impl Serving {
+impl RunningPeerService {
     /// What stands at one of this node's seats: the drive that is open there says it itself.
-    fn look(&self, seat: usize) -> impl Future<Output = SeatFound> + use<> {
+    fn look(&self, seat: usize) -> impl Future<Output = PositionReport> + use<> {
         let (set, position, drive) = self.seats[seat].clone();
         let (runtime, deployment, sets) = (self.runtime.clone(), self.deployment, self.sets);
         let mut replies = self.mailbox.send_to_own(set, vec![(position, Request::Status)]);
         async move {
             let standing = match replies.next().await {
-                Some((_, Reply::Status(status))) => Standing::Drive {
+                Some((_, Reply::Status(status))) => PositionState::Drive {
                     drive: status.drive,
                     deployment,
                     set,
@@ -97,9 +96,9 @@ impl Serving {
                     forming: false,
                     map: status.map,
                 },
-                _ => LocalBay::new(runtime, drive).look().await.into(),
+                _ => LocalDriveLocation::new(runtime, drive).look().await.into(),
             };
-            SeatFound { set, position, standing }
+            PositionReport { set, position, standing }
         }
     }
 }

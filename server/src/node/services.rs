@@ -2,30 +2,30 @@
 
 use std::rc::Rc;
 
-use basalt_admin::freeze::Frost;
-use basalt_admin::metrics::{self, Pages};
+use basalt_admin::freeze::FreezeControl;
+use basalt_admin::metrics::{self, MetricPages};
 use basalt_admin::monitoring;
-use basalt_admin::status::Admin;
-use basalt_admin::stream_source::Witness;
+use basalt_admin::status::ClusterStatus;
+use basalt_admin::stream_source::ActivityFeed;
 use basalt_cluster::health::{self, Overview};
 use basalt_cluster::peers::config::Cluster;
 use basalt_cluster::peers::connection::{self, NodeDial, NodePeers};
 use basalt_cluster::peers::nodes::Nodes;
-use basalt_cluster::shutdown::Ended;
+use basalt_cluster::shutdown::ExitAction;
 use basalt_engine::runtime::{CoreId, GlommioRuntime};
 use basalt_engine::seam::Spawn;
 use basalt_http::server::{self, Server};
 use basalt_net::cores::{CoreMailbox, Forward};
 use basalt_net::peers::Peers;
-use basalt_notify::webhook::Part;
+use basalt_notify::webhook::CoreShare;
 use basalt_store::Store;
 use basalt_transport::{http_transport, tcp_dialer};
 use futures_util::FutureExt;
 
 use super::Shared;
 use super::bootstrap::distributed;
-use super::listener::ForPeers;
-use super::peer_service::Serving;
+use super::listener::PeerEndpoint;
+use super::peer_service::RunningPeerService;
 
 /// Creates this core's connections to other nodes.
 pub(super) fn peers(runtime: &GlommioRuntime, shared: &Shared, cluster: &Cluster) -> NodePeers {
@@ -50,24 +50,24 @@ pub(super) fn for_peers(
     shared: &Shared,
     mailbox: &CoreMailbox,
     nodes: &Nodes,
-    (witness, frost): (&Witness, &Frost),
-) -> Option<ForPeers> {
+    (witness, freeze): (&ActivityFeed, &FreezeControl),
+) -> Option<PeerEndpoint> {
     let cluster = shared.config.cluster.as_ref()?;
     let deployment = shared.plan.deployment;
-    Some(ForPeers {
+    Some(PeerEndpoint {
         identity: connection::identity(cluster, Some(deployment)),
         reach: shared.reach.clone(),
         credit_bytes: connection::credit_bytes(cluster, shared.config.arena_bytes),
-        serving: Rc::new(Serving {
+        serving: Rc::new(RunningPeerService {
             runtime: runtime.clone(),
             mailbox: mailbox.clone(),
             deployment,
             sets: shared.plan.set_count(),
-            seats: Rc::new(distributed::own_seats(&shared.config)),
+            seats: Rc::new(distributed::local_drive_slots(&shared.config)),
             nodes: nodes.clone(),
             ending: shared.ending.clone(),
             witness: witness.clone(),
-            frost: frost.clone(),
+            freeze: freeze.clone(),
         }),
     })
 }
@@ -76,18 +76,18 @@ pub(super) fn serve_s3(
     runtime: &GlommioRuntime,
     shared: &Shared,
     store: Store,
-    (overview, witness, frost): (Overview, Witness, Frost),
-    pages: Pages,
+    (overview, witness, freeze): (Overview, ActivityFeed, FreezeControl),
+    pages: MetricPages,
 ) -> Server {
     let config = &shared.config;
     let surveying = pages.clone();
-    let admin = Admin::new(
+    let admin = ClusterStatus::new(
         store.clone(),
         overview.clone(),
         shared.plan.deployment,
         config.settings.region.clone(),
         shared.ending.clone(),
-        frost,
+        freeze,
         Rc::new(move || surveying.clone().cycles().boxed_local()),
     );
     let admin = move |question| admin.clone().answer(question).boxed_local();
@@ -98,7 +98,7 @@ pub(super) fn serve_s3(
             let used = match page {
                 // While too few drives answer, these figures are left out, not told to be zero.
                 metrics::MetricsPage::Cluster | metrics::MetricsPage::Bucket => {
-                    store.used_buckets().await.ok()
+                    store.buckets_with_usage().await.ok()
                 }
                 metrics::MetricsPage::Node | metrics::MetricsPage::Resource => None,
             };
@@ -116,13 +116,14 @@ pub(super) fn serve_s3(
         let (overview, store, ending) = (overview.clone(), checked.clone(), ending.clone());
         let answer = async move {
             let mut answer = overview.health(&store, question).await;
-            answer.is_good &= question == health::Health::Live || ending.ended() != Ended::ToStart;
+            answer.is_good &=
+                question == health::Health::Live || ending.ended() != ExitAction::ToStart;
             answer
         };
         answer.boxed_local()
     };
-    let node = server::Node {
-        part: Part {
+    let node = server::NodeServices {
+        part: CoreShare {
             node: places.endpoint(places.this).to_owned(),
             core: runtime.core().0,
             cores: config.cores,
@@ -136,7 +137,7 @@ pub(super) fn serve_s3(
     };
     let server = server::Server::new(store.clone(), config.settings.clone(), node);
     if runtime.core() == CoreId(0) {
-        runtime.spawn(store.wrap_anew_at_start());
+        runtime.spawn(store.rewrap_at_start());
         runtime.spawn(server.identities().clone().renew_keys_at_start());
     }
     server

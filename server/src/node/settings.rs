@@ -3,9 +3,9 @@
 use basalt_cluster::health::Overview;
 use basalt_engine::runtime::CoreId;
 use basalt_http::server::Server;
-use basalt_notify::log_forwarder::Reporter;
-use basalt_settings::Adjustable;
-use basalt_settings::dynamic::Adjusted;
+use basalt_notify::log_forwarder::LogForwarder;
+use basalt_settings::DynamicConfig;
+use basalt_settings::dynamic::LiveSettings;
 use basalt_store::Store;
 
 /// Applies the environment's settings immediately, and stored settings as they change.
@@ -13,13 +13,13 @@ pub(super) fn follow(
     store: Store,
     overview: Overview,
     server: Server,
-    adjusted: Adjusted,
+    adjusted: LiveSettings,
 ) -> impl Future<Output = ()> {
     let (runtime, places) = (store.runtime().clone(), overview.places);
     let reporter = (runtime.core() == CoreId(0))
-        .then(|| Reporter::new(&runtime, server.reports(), store.deployment()));
+        .then(|| LogForwarder::new(&runtime, server.reports(), store.deployment()));
     let settings = server.settings().clone();
-    let apply = move |now: &Adjustable| {
+    let apply = move |now: &DynamicConfig| {
         store.set_parity(now.parity.clone());
         places.set_parity(now.parity.clone());
         server.adjust(now);
@@ -28,7 +28,7 @@ pub(super) fn follow(
         }
     };
     apply(&adjusted.borrow());
-    basalt_settings::follow_forever(settings, move |now: Adjustable| {
+    basalt_settings::follow_forever(settings, move |now: DynamicConfig| {
         if *adjusted.borrow() != now {
             apply(&now);
             adjusted.replace(now);

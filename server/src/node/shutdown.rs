@@ -5,7 +5,7 @@
 
 use std::cell::{Cell, RefCell};
 
-use basalt_engine::runtime::post::{Inlet, Outbox, outbox};
+use basalt_engine::runtime::core_queue::{CoreReceiver, Outbox, outbox};
 use basalt_engine::runtime::{CoreId, GlommioRuntime};
 use futures_channel::oneshot::{self, Receiver};
 use futures_util::future::{FutureExt, Shared};
@@ -19,23 +19,23 @@ pub(super) enum Stop {
 }
 
 /// Creates queues with capacity for all shutdown messages.
-pub(super) fn queues(cores: u16) -> (Outbox<Stop>, Vec<Inlet<Stop>>) {
+pub(super) fn queues(cores: u16) -> (Outbox<Stop>, Vec<CoreReceiver<Stop>>) {
     outbox(cores, 1 + usize::from(cores))
 }
 
 /// One core's shutdown state. Its receivers complete when their senders are dropped.
-pub(super) struct Stopping {
+pub(super) struct CoreShutdown {
     outbox: Outbox<Stop>,
     cores: u16,
     begun: Shared<Receiver<()>>,
     finished: Receiver<()>,
 }
 
-impl Stopping {
+impl CoreShutdown {
     pub(super) fn new(
         runtime: &GlommioRuntime,
         outbox: Outbox<Stop>,
-        inlet: Inlet<Stop>,
+        inlet: CoreReceiver<Stop>,
         cores: u16,
     ) -> Self {
         let ((begin, begun), (finish, finished)) = (oneshot::channel(), oneshot::channel());
@@ -55,12 +55,12 @@ impl Stopping {
 
     /// This core has finished its requests. Waits until all have.
     pub(super) async fn await_others(self) {
-        tell_all(&self.outbox, self.cores, Stop::Finished);
+        broadcast_stop(&self.outbox, self.cores, Stop::Finished);
         self.finished.map(drop).await;
     }
 }
 
-pub(super) fn tell_all(outbox: &Outbox<Stop>, cores: u16, stop: Stop) {
+pub(super) fn broadcast_stop(outbox: &Outbox<Stop>, cores: u16, stop: Stop) {
     for core in 0..cores {
         // Only a core that has failed takes nothing, and that ends the process.
         let _ = outbox.post(CoreId(core), stop);

@@ -13,9 +13,9 @@ use std::sync::LazyLock;
 use std::time::Duration;
 use std::{env, io};
 
-use basalt_admin::metrics::gather::{Gathering, Question};
+use basalt_admin::metrics::gather::{CoreCollector, CoreQuery};
 use basalt_cluster::health::{Overview, SetState, State};
-use basalt_cluster::shutdown::Ended;
+use basalt_cluster::shutdown::ExitAction;
 use basalt_engine::seam::Clock;
 use sd_notify::NotifyState;
 use sd_notify::NotifyState::{Ready, Reloading, Status, Stopping, Watchdog, WatchdogUsec};
@@ -51,21 +51,23 @@ fn send(states: &[NotifyState<'_>]) -> bool {
 }
 
 /// The line that `systemctl status` shows.
-pub fn tell_status(status: &str) {
+pub fn notify_status(status: &str) {
     send(&[Status(&status.replace('\n', " "))]);
 }
 
-pub(super) fn tell_end(ended: Ended) {
+pub(super) fn notify_stopping(ended: ExitAction) {
     match ended {
-        Ended::ForGood => send(&[Stopping, Status("stopping: waiting for requests in flight")]),
+        ExitAction::ForGood => {
+            send(&[Stopping, Status("stopping: waiting for requests in flight")])
+        }
         // The next start may wait for peers for any time; it sets the watchdog again.
-        Ended::ToStart => send(&[Reloading, WatchdogUsec(0), Status("restarting")]),
+        ExitAction::ToStart => send(&[Reloading, WatchdogUsec(0), Status("restarting")]),
     };
 }
 
 /// Reports readiness once the drives' state is known and all cores serve, then keeps the status
 /// current.
-pub(super) async fn tell_forever(gathering: Gathering, overview: Overview) {
+pub(super) async fn notify_forever(gathering: CoreCollector, overview: Overview) {
     if SOCKET.is_none() {
         return std::future::pending().await;
     }
@@ -77,7 +79,7 @@ pub(super) async fn tell_forever(gathering: Gathering, overview: Overview) {
     }
     let mut told = None;
     loop {
-        if gathering.ask_all(Question::Pulse).await.is_some() {
+        if gathering.ask_all(CoreQuery::Pulse).await.is_some() {
             let status = overview.look(status);
             let message = news(told.as_deref(), &status, watchdog);
             if !message.is_empty() && send(&message) {

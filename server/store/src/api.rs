@@ -3,16 +3,16 @@
 use std::future::Future;
 
 use basalt_engine::checksum::crc64;
-use basalt_engine::record::{Etag, GivenId, Protection};
+use basalt_engine::record::{Etag, ExternalVersionId, ObjectLockState};
 use basalt_engine::units::{Incarnation, OperationId, VersionId};
 use bytes::Bytes;
 use md5::{Digest, Md5};
 
 use crate::bucket::encryption::DefaultEncryption;
-use crate::bucket::exempt::Exempt;
+use crate::bucket::exempt::VersioningExclusions;
 use crate::bucket::lock::Lock;
 use crate::bucket::quota::Quota;
-use crate::bucket::rules::Edition;
+use crate::bucket::rules::RulesRevision;
 use crate::encryption::envelope::Envelope;
 use crate::error::{Result, SourceError};
 use crate::version::VersionName;
@@ -34,19 +34,19 @@ pub trait Source {
     /// Called once after the end: every signature and checksum is verified now, before anything
     /// becomes visible. Returns the checksums to keep with the object.
     /// `sums` are those of all bytes, which the object layer has anyway.
-    fn finish(&mut self, sums: &Sums) -> std::result::Result<Vec<Checksum>, SourceError>;
+    fn finish(&mut self, sums: &BodyDigests) -> std::result::Result<Vec<Checksum>, SourceError>;
 }
 
 /// The digests that are computed for every body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Sums {
+pub struct BodyDigests {
     pub md5: [u8; 16],
     pub crc64: u64,
     /// Only after [`Source::delegate_sha256`].
     pub sha256: Option<[u8; 32]>,
 }
 
-impl Sums {
+impl BodyDigests {
     pub fn of(bytes: &[u8]) -> Self {
         Self { md5: Md5::digest(bytes).into(), crc64: crc64(bytes), sha256: None }
     }
@@ -208,14 +208,14 @@ pub struct Bucket {
     pub incarnation: Incarnation,
     pub versioning: Versioning,
     /// Keys that keep no versions all the same.
-    pub exempt: Exempt,
+    pub exempt: VersioningExclusions,
     /// What it may have, all versions counted.
     pub quota_bytes: Option<u64>,
     pub lock: Option<Lock>,
     /// Of its lifecycle.
-    pub rules: Option<Edition>,
+    pub rules: Option<RulesRevision>,
     /// Of its replication rules.
-    pub replication: Option<Edition>,
+    pub replication: Option<RulesRevision>,
     pub encryption: Option<DefaultEncryption>,
 }
 
@@ -254,13 +254,13 @@ pub struct Deletion {
     pub version: Option<VersionName>,
     pub condition: Condition,
     /// A retention in governance mode does not keep the version.
-    pub may_govern: bool,
+    pub may_bypass_governance: bool,
 }
 
 impl Deletion {
     /// A deletion of the current version.
     pub fn of(key: Bytes) -> Self {
-        Self { key, version: None, condition: Condition::None, may_govern: false }
+        Self { key, version: None, condition: Condition::None, may_bypass_governance: false }
     }
 }
 
@@ -295,7 +295,7 @@ pub struct ObjectInfo {
     pub metadata: Metadata,
     pub tags: Tags,
     pub checksums: Vec<Checksum>,
-    pub protection: Protection,
+    pub protection: ObjectLockState,
     /// `None` if no legal hold was ever set.
     pub legal_hold: Option<bool>,
     /// Where it is encrypted.
@@ -408,7 +408,7 @@ pub struct ListedObject {
     /// Its metadata and tags as they rest.
     pub(crate) kept: Bytes,
     pub(crate) operation: OperationId,
-    pub(crate) protection: Protection,
+    pub(crate) protection: ObjectLockState,
     pub(crate) is_lost: bool,
     /// Something is still to be done about it.
     pub(crate) is_pending: bool,
@@ -443,14 +443,14 @@ pub struct NewUpload {
     pub metadata: Metadata,
     pub tags: Tags,
     pub checksum: Option<UploadChecksum>,
-    pub protection: Protection,
+    pub protection: ObjectLockState,
     /// The id of the version of another store whose replica it is to be.
-    pub original: Option<GivenId>,
+    pub original: Option<ExternalVersionId>,
 }
 
 /// The values that a completion request states for the whole object. A mismatch fails the request.
 #[derive(Clone, Debug, Default)]
-pub struct Claims {
+pub struct CompletionClaims {
     pub checksums: Vec<Checksum>,
     pub size: Option<u64>,
     /// Whether the checksum is composite.
@@ -465,7 +465,7 @@ pub struct UploadInfo {
     pub checksum: Option<UploadChecksum>,
     pub class: StorageClass,
     pub tags: Tags,
-    pub protection: Protection,
+    pub protection: ObjectLockState,
     pub envelope: Option<Envelope>,
 }
 

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use basalt_engine::record::{Etag, Fields, Kind, PayloadForm, Record};
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Moment, Random};
 use basalt_engine::units::{
     DriveIndex, Incarnation, Key, Keyspace, OperationId, SetIndex, VersionId,
 };
@@ -40,9 +40,9 @@ use crate::key::head::KeyRead;
 use crate::key::register::Write;
 use crate::list::Range;
 use crate::store::Store;
-use exempt::Exempt;
+use exempt::VersioningExclusions;
 use lock::Lock;
-use rules::Edition;
+use rules::RulesRevision;
 use stored::{OPENING_CLASS, State, Value};
 
 /// The set that holds the system keyspace.
@@ -56,9 +56,9 @@ const ATTEMPTS: u32 = 16;
 
 /// When this core first saw each unfinished bucket operation of another caller.
 #[derive(Default)]
-pub(crate) struct Unfinished(BTreeMap<Incarnation, (OperationId, Moment)>);
+pub(crate) struct UnfinishedBucketOps(BTreeMap<Incarnation, (OperationId, Moment)>);
 
-impl Unfinished {
+impl UnfinishedBucketOps {
     fn met(&mut self, bucket: Incarnation, operation: OperationId, now: Moment) -> Moment {
         if self.0.len() >= UNFINISHED_MAX {
             self.0.clear();
@@ -101,7 +101,7 @@ impl Store {
         &self,
         name: &str,
         versioning: Versioning,
-        exempt: Exempt,
+        exempt: VersioningExclusions,
     ) -> Result<()> {
         assert!(versioning != Versioning::Unset, "versions that are there cannot be made unseen");
         self.change_bucket(name, &|value| Value { versioning, exempt: exempt.clone(), ..value })
@@ -119,7 +119,7 @@ impl Store {
     pub(crate) async fn name_replication(
         &self,
         name: &str,
-        replication: Option<Edition>,
+        replication: Option<RulesRevision>,
     ) -> Result<Bucket> {
         Ok(self.change_bucket(name, &|value| Value { replication, ..value }).await?.bucket(name))
     }
@@ -137,7 +137,7 @@ impl Store {
             if changed == value {
                 return Ok(value);
             }
-            let exempts = changed.exempt != Exempt::default();
+            let exempts = changed.exempt != VersioningExclusions::default();
             if changed.lock.is_some() && (exempts || changed.versioning != Versioning::Enabled) {
                 return Err(Error::LockNeedsVersions);
             }
@@ -180,7 +180,8 @@ impl Store {
         // Never 0 (the system's own), and ordered by nothing: two lives never share one.
         let incarnation = Incarnation(self.runtime().random_u64().max(1));
         let created_ms = self.runtime().wall().0;
-        let (state, exempt, quota_bytes, rules) = (State::Open, Exempt::default(), None, None);
+        let (state, exempt, quota_bytes, rules) =
+            (State::Open, VersioningExclusions::default(), None, None);
         let versioning = if lock.is_some() { Versioning::Enabled } else { Versioning::Unset };
         let value = Value {
             incarnation,

@@ -3,12 +3,10 @@
 //! Each version is deleted as by a separate request. An interrupted call leaves the remaining
 //! versions and can be repeated. Versions that the caller's `may_remove` refuses are kept.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
 use crate::api::{Condition, Deletion, ListVersions, ListedVersion};
-use crate::delete::Removed;
+use crate::delete::OnDeleted;
 use crate::error::{Error, Result};
 use crate::store::Store;
 
@@ -19,11 +17,11 @@ const ATTEMPTS: u32 = 3;
 
 impl Store {
     /// Deletes a bucket and its contents.
-    pub async fn delete_bucket_whole(
+    pub async fn force_delete_bucket(
         &self,
         name: &str,
         may_remove: &impl AsyncFn(&Deletion) -> bool,
-        removed: Removed<'_>,
+        removed: OnDeleted<'_>,
     ) -> Result<()> {
         for _ in 0..ATTEMPTS {
             self.clear(name, Bytes::new(), |_| true, may_remove, removed).await?;
@@ -41,7 +39,7 @@ impl Store {
         bucket: &str,
         name: &Bytes,
         may_remove: &impl AsyncFn(&Deletion) -> bool,
-        removed: Removed<'_>,
+        removed: OnDeleted<'_>,
     ) -> Result<()> {
         let name = name.strip_suffix(b"/").unwrap_or(name);
         self.clear(bucket, Bytes::copy_from_slice(name), |key| key == name, may_remove, removed)
@@ -56,7 +54,7 @@ impl Store {
         prefix: Bytes,
         is_meant: impl Fn(&[u8]) -> bool,
         may_remove: &impl AsyncFn(&Deletion) -> bool,
-        removed: Removed<'_>,
+        removed: OnDeleted<'_>,
     ) -> Result<()> {
         let mut after = None;
         loop {
@@ -68,7 +66,12 @@ impl Store {
             let deletion = |entry| match entry {
                 ListedVersion::Version { object, name, .. } if is_meant(&object.key) => {
                     let (version, condition) = (Some(name), Condition::None);
-                    Some(Deletion { key: object.key, version, condition, may_govern: false })
+                    Some(Deletion {
+                        key: object.key,
+                        version,
+                        condition,
+                        may_bypass_governance: false,
+                    })
                 }
                 _ => None,
             };

@@ -5,23 +5,22 @@
 use std::collections::BTreeMap;
 
 use basalt_engine::record::{Etag, Fields, Kind, Lineage, PayloadForm, Record};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, VersionId};
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::future::join_all;
 
 use crate::api::{Bucket, Condition, Deleted, Deletion, Versioning};
 use crate::error::{Error, Result};
-use crate::home::Home;
+use crate::home::RoutedKey;
 use crate::key::head::KeyRead;
 use crate::key::register::Write;
-use crate::rules::lifecycle::Standing;
+use crate::rules::lifecycle::VersionPosition;
 use crate::rules::replication::Rules;
 use crate::store::Store;
 use crate::version::annex::check_removal;
 use crate::version::archive::{Version, keeps_versions};
-use crate::version::{Removal, VersionName, Which, has_given_ids};
+use crate::version::{Removal, VersionName, VersionSelector, has_given_ids};
 
 /// Keys of one DeleteObjects that are worked on at the same time.
 const DELETES_IN_FLIGHT: usize = 64;
@@ -29,20 +28,20 @@ const DELETES_IN_FLIGHT: usize = 64;
 const ATTEMPTS: u32 = 64;
 
 /// A callback that runs as soon as each deletion completes.
-pub(crate) type Removed<'a> = &'a dyn Fn(&Deletion, Deleted);
+pub(crate) type OnDeleted<'a> = &'a dyn Fn(&Deletion, Deleted);
 
 /// The origin of a deletion.
 #[derive(Clone, Copy)]
-pub(crate) enum Deleter {
+pub(crate) enum DeleteOrigin {
     Client,
     /// A rule, which has judged the version in that standing. In another it fails as a condition does.
-    Lifecycle(Standing),
+    Lifecycle(VersionPosition),
     /// Where a client has removed the version.
     OtherStore,
 }
 
-impl Deleter {
-    fn standing(self) -> Option<Standing> {
+impl DeleteOrigin {
+    fn standing(self) -> Option<VersionPosition> {
         match self {
             Self::Lifecycle(standing) => Some(standing),
             Self::Client | Self::OtherStore => None,
@@ -54,7 +53,7 @@ impl Store {
     /// Deletes an object or version. Also succeeds if it does not exist.
     pub async fn delete(&self, bucket: &str, deletion: &Deletion) -> Result<Deleted> {
         let (begun, bucket) = (self.runtime().now(), self.bucket(bucket).await?);
-        let deleted = self.delete_in(&bucket, deletion, Deleter::Client).await?;
+        let deleted = self.delete_in(&bucket, deletion, DeleteOrigin::Client).await?;
         self.catch_up_behind_write(&bucket.name, bucket.replication, begun);
         Ok(deleted)
     }
@@ -64,7 +63,7 @@ impl Store {
         &self,
         bucket: &str,
         deletions: &[Deletion],
-        removed: Removed<'_>,
+        removed: OnDeleted<'_>,
     ) -> Result<Vec<Result<Deleted>>> {
         let (begun, bucket) = (self.runtime().now(), self.bucket(bucket).await?);
         // Versions of one key are deleted one after the other: they would only collide.
@@ -79,7 +78,8 @@ impl Store {
             let deletes = keys.iter().map(|places| async move {
                 let mut done = Vec::with_capacity(places.len());
                 for &place in places {
-                    let outcome = self.delete_in(bucket, &deletions[place], Deleter::Client).await;
+                    let outcome =
+                        self.delete_in(bucket, &deletions[place], DeleteOrigin::Client).await;
                     done.push((place, outcome.inspect(|one| removed(&deletions[place], *one))));
                 }
                 done
@@ -95,9 +95,9 @@ impl Store {
         &self,
         bucket: &Bucket,
         deletion: &Deletion,
-        deleter: Deleter,
+        deleter: DeleteOrigin,
     ) -> Result<Deleted> {
-        let delete = async |home: Home| home.delete_at_home(bucket, deletion, deleter).await;
+        let delete = async |home: RoutedKey| home.delete_at_home(bucket, deletion, deleter).await;
         self.at_home_to_write(&bucket.name, &deletion.key, delete).await
     }
 
@@ -108,12 +108,12 @@ impl Store {
     }
 }
 
-impl Home {
+impl RoutedKey {
     async fn delete_at_home(
         &self,
         bucket: &Bucket,
         deletion: &Deletion,
-        deleter: Deleter,
+        deleter: DeleteOrigin,
     ) -> Result<Deleted> {
         let key = Key::new(Keyspace::Objects, bucket.incarnation, &deletion.key);
         let condition = deletion.condition.clone();
@@ -132,8 +132,9 @@ impl Home {
                 self.remove_version(&key, before, name, deletion, deleter, rules).await
             }
             Some(name)
-                if standing
-                    .is_some_and(|one| one != Standing::Alone || name != VersionName::Null) =>
+                if standing.is_some_and(|one| {
+                    one != VersionPosition::Alone || name != VersionName::Null
+                }) =>
             {
                 Err(Error::NoSuchKey)
             }
@@ -172,7 +173,7 @@ impl Home {
         key: Key,
         mut read: KeyRead,
         deletion: &Deletion,
-        deleter: Deleter,
+        deleter: DeleteOrigin,
         versioning: Versioning,
     ) -> Result<Deleted> {
         for _ in 0..ATTEMPTS {
@@ -212,7 +213,7 @@ impl Home {
         let write = Write::staged(key, marker, condition, before, None).in_bucket(versioning);
         let written = self.write_key_at(self.place.set, write).await?;
         let (slot, record) = written.expect("a delete marker is always written");
-        let version = Some(Which::of(slot, &record).name(&record));
+        let version = Some(VersionSelector::of(slot, &record).name(&record));
         Ok(Deleted { version, marker: true, was_absent: false })
     }
 
@@ -223,10 +224,11 @@ impl Home {
         before: KeyRead,
         name: VersionName,
         deletion: &Deletion,
-        deleter: Deleter,
+        deleter: DeleteOrigin,
         mut rules: Option<&Rules>,
     ) -> Result<Deleted> {
-        let (condition, may_govern) = (&deletion.condition, deletion.may_govern);
+        let (condition, may_bypass_governance) =
+            (&deletion.condition, deletion.may_bypass_governance);
         let (mut read, standing) = (before, deleter.standing());
         for _ in 0..ATTEMPTS {
             let Some(version) = self.version_named(self.place.set, key, &read, name, false).await?
@@ -247,7 +249,7 @@ impl Home {
             let judged = standing.map(|_| version.record.operation());
             let check = move |record: &Record| match judged {
                 Some(judged) if judged != record.operation() => Err(Error::PreconditionFailed),
-                _ => check_removal(record.annex().protection, may_govern, now_ms),
+                _ => check_removal(record.annex().protection, may_bypass_governance, now_ms),
             };
             check(&version.record)?;
             if let Some(rules) = rules.take() {
@@ -296,18 +298,18 @@ impl Home {
         read: &KeyRead,
         version: &Version,
         is_current: bool,
-        standing: Standing,
+        standing: VersionPosition,
     ) -> Result<bool> {
         let set = self.place.set;
         Ok(match (standing, is_current) {
-            (Standing::Alone, true) => {
+            (VersionPosition::Alone, true) => {
                 self.newest_archived(set, key, version.generation, version.which).await?.is_none()
             }
-            (Standing::Behind(newer, operation), false) => {
+            (VersionPosition::Behind(newer, operation), false) => {
                 let newer = self.version_named(set, key, read, newer, false).await?;
                 newer.is_some_and(|newer| newer.record.operation() == operation)
             }
-            (Standing::Under(operation), false) => {
+            (VersionPosition::Under(operation), false) => {
                 let current = self.current_version(set, key, read, false).await?;
                 current.is_some_and(|current| current.record.operation() == operation)
             }

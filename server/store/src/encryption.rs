@@ -13,10 +13,8 @@ pub(crate) mod packages;
 
 use std::fmt;
 
-use basalt_engine::record::{Annex, Transform};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::record::{RecordExtension, Transform};
 use basalt_engine::units::SetIndex;
-use basalt_net::mailbox::Mailbox;
 
 use crate::error::{Error, Result};
 use crate::store::Store;
@@ -24,11 +22,11 @@ use crate::tier::stub::Stub;
 use crate::wrapping::KEY_BYTES;
 use envelope::{Encryption, Envelope, ObjectKey};
 
-pub(super) use key_of_objects::KeyOfObjects;
+pub(super) use key_of_objects::KeyEncryptionKey;
 
 /// The encryption that a request specifies.
 #[derive(Clone, Debug)]
-pub enum Asked {
+pub enum RequestedEncryption {
     /// S3's `AES256`.
     Server,
     /// S3's `aws:kms`, which may name the master key.
@@ -50,7 +48,7 @@ impl fmt::Debug for CustomerKey {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Fault {
+pub enum EncryptionError {
     #[error("the server has no master key; start all nodes with the same MINIO_KMS_SECRET_KEY")]
     NoMasterKey,
     #[error("there is no master key '{named}'; the server's master key is '{present}'")]
@@ -79,12 +77,12 @@ impl Store {
     /// Fails unless the request's encryption parameters match the envelope of the object or upload.
     pub fn check_key(&self, envelope: Option<&Envelope>) -> Result<()> {
         match (envelope.filter(|envelope| envelope.is_of_customer()), self.asked()) {
-            (Some(envelope), Some(Asked::Customer(key))) => {
-                envelope.open(&key.0).map(drop).ok_or(Fault::WrongKey.into())
+            (Some(envelope), Some(RequestedEncryption::Customer(key))) => {
+                envelope.open(&key.0).map(drop).ok_or(EncryptionError::WrongKey.into())
             }
-            (Some(_), _) => Err(Fault::KeyLacks.into()),
-            (None, Some(Asked::Customer(_))) => Err(Fault::InVain.into()),
-            (None, Some(_)) if envelope.is_none() => Err(Fault::InVain.into()),
+            (Some(_), _) => Err(EncryptionError::KeyLacks.into()),
+            (None, Some(RequestedEncryption::Customer(_))) => Err(EncryptionError::InVain.into()),
+            (None, Some(_)) if envelope.is_none() => Err(EncryptionError::InVain.into()),
             (None, _) => Ok(()),
         }
     }
@@ -93,17 +91,20 @@ impl Store {
     pub(crate) fn master_key(&self, named: Option<&str>) -> Result<String> {
         let wrapping = self.key_of_objects().wrapping();
         let present = wrapping.as_ref().and_then(|wrapping| wrapping.master_key());
-        match (present.ok_or(Fault::NoMasterKey)?.to_owned(), named) {
+        match (present.ok_or(EncryptionError::NoMasterKey)?.to_owned(), named) {
             (present, Some(named)) if named != present => {
-                Err(Fault::OtherMasterKey { named: named.to_owned(), present }.into())
+                Err(EncryptionError::OtherMasterKey { named: named.to_owned(), present }.into())
             }
             (present, _) => Ok(present),
         }
     }
 
     /// How an object is to be encrypted that is written to a bucket with that `default`.
-    pub(crate) fn wanted(&self, default: Option<Asked>) -> Option<Asked> {
-        let of_all = || Asked::Master { name: None, context: String::new() };
+    pub(crate) fn wanted(
+        &self,
+        default: Option<RequestedEncryption>,
+    ) -> Option<RequestedEncryption> {
+        let of_all = || RequestedEncryption::Master { name: None, context: String::new() };
         let asked = self.asked().cloned().or(default);
         asked.or_else(|| self.key_of_objects().encrypts_all().then(of_all))
     }
@@ -112,20 +113,22 @@ impl Store {
     pub(crate) async fn new_key(
         &self,
         set: SetIndex,
-        wanted: Option<Asked>,
+        wanted: Option<RequestedEncryption>,
     ) -> Result<Option<ObjectKey>> {
         let encryption = match &wanted {
             None => return Ok(None),
-            Some(Asked::Server) => self.master_key(None).map(|_| Encryption::Server)?,
-            Some(Asked::Master { name, context }) => {
+            Some(RequestedEncryption::Server) => {
+                self.master_key(None).map(|_| Encryption::Server)?
+            }
+            Some(RequestedEncryption::Master { name, context }) => {
                 let name = self.master_key(name.as_deref())?;
                 Encryption::Master { name, context: context.clone() }
             }
-            Some(Asked::Customer(_)) => Encryption::Customer,
+            Some(RequestedEncryption::Customer(_)) => Encryption::Customer,
         };
         self.require_upgraded(set, "encryption").await?;
         let wrapping = match wanted {
-            Some(Asked::Customer(key)) => key.0,
+            Some(RequestedEncryption::Customer(key)) => key.0,
             _ => Box::pin(self.key_of_objects_to_write()).await?,
         };
         Ok(Some(ObjectKey::new(&encryption, &wrapping)))
@@ -134,20 +137,20 @@ impl Store {
     /// The key of an object or upload that is there.
     pub(crate) async fn key_in(&self, envelope: &Envelope) -> Result<ObjectKey> {
         match (envelope.is_of_customer(), self.asked()) {
-            (true, Some(Asked::Customer(key))) => {
-                envelope.open(&key.0).ok_or(Fault::WrongKey.into())
+            (true, Some(RequestedEncryption::Customer(key))) => {
+                envelope.open(&key.0).ok_or(EncryptionError::WrongKey.into())
             }
-            (true, _) => Err(Fault::KeyLacks.into()),
+            (true, _) => Err(EncryptionError::KeyLacks.into()),
             (false, _) => {
                 let wrapping = Box::pin(self.key_of_objects_to_read()).await?;
-                envelope.open(&wrapping).ok_or(Fault::Altered.into())
+                envelope.open(&wrapping).ok_or(EncryptionError::Altered.into())
             }
         }
     }
 }
 
 /// The envelope of a version; `None` where its payloads are its bytes as they are.
-pub(crate) fn envelope_of(annex: &Annex) -> Result<Option<Envelope>> {
+pub(crate) fn envelope_of(annex: &RecordExtension) -> Result<Option<Envelope>> {
     let unknown = Error::Transformed { transform: annex.transform };
     match annex.transform {
         Transform::None => Ok(None),
@@ -161,7 +164,11 @@ pub(crate) fn envelope_of(annex: &Annex) -> Result<Option<Envelope>> {
 }
 
 /// `annex`, of a version that has that envelope.
-pub(crate) fn enveloped(annex: Annex, envelope: Option<&Envelope>) -> Annex {
+pub(crate) fn enveloped(annex: RecordExtension, envelope: Option<&Envelope>) -> RecordExtension {
     let Some(envelope) = envelope else { return annex };
-    Annex { transform: Transform::Encrypted, wrapped_key: envelope.bytes().clone(), ..annex }
+    RecordExtension {
+        transform: Transform::Encrypted,
+        wrapped_key: envelope.bytes().clone(),
+        ..annex
+    }
 }

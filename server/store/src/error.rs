@@ -4,7 +4,7 @@
 use basalt_engine::record::Transform;
 use basalt_engine::units::{SetIndex, VersionId};
 
-use crate::encryption::Fault;
+use crate::encryption::EncryptionError;
 use crate::version::VersionName;
 
 pub type Result<T> = std::result::Result<T, Error>;
@@ -81,7 +81,7 @@ pub enum Error {
     #[error("the object is stored {transform}, which this release cannot decode")]
     Transformed { transform: Transform },
     #[error(transparent)]
-    Encryption(#[from] Fault),
+    Encryption(#[from] EncryptionError),
     #[error("tier {tier} failed: {reason}")]
     Tier { tier: String, reason: String },
     #[error("the version is protected by {by}")]

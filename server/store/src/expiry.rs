@@ -10,8 +10,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::seam::{Clock, Moment};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
@@ -20,13 +19,15 @@ use crate::api::{
     Bucket, Condition, Deleted, Deletion, ListUploads, ListVersions, ListedUpload, ListedVersion,
     UploadsFrom, VersionsFrom,
 };
-use crate::bucket::rules::Edition;
-use crate::delete::Deleter;
+use crate::bucket::rules::RulesRevision;
+use crate::delete::DeleteOrigin;
 use crate::error::{Error, Result};
-use crate::rules::lifecycle::{Due, Leaving, Rules, Seen, Standing, Succession};
-use crate::set_aside::SetAside;
+use crate::rules::lifecycle::{
+    DueExpiry, DueTransition, Rules, ScannedVersion, VersionEvaluator, VersionPosition,
+};
+use crate::set_aside::SkippedItems;
 use crate::store::Store;
-use crate::tier::{Outages, Trip};
+use crate::tier::{Outages, TierRequest};
 use crate::version::annex::check_removal;
 
 const JOB: &str = "lifecycle";
@@ -60,23 +61,23 @@ impl ExpiryCounts {
 
 /// The result of processing one page.
 #[derive(Default)]
-pub struct Step {
+pub struct LifecycleStep {
     /// How long it took to find out what is due.
     pub looked: Duration,
     pub is_last: bool,
 }
 
-pub struct Pass {
+pub struct LifecyclePass {
     store: Store,
     bucket: String,
-    edition: Edition,
+    edition: RulesRevision,
     rules: Rc<Rules>,
     page: u32,
     /// Those that are not done yet.
     prefixes: VecDeque<Bytes>,
     /// Within the first of them.
     after: Option<VersionsFrom>,
-    succession: Succession,
+    succession: VersionEvaluator,
     uploads_after: Option<UploadsFrom>,
     bookmarked: Moment,
     /// The tiers that were needed so far.
@@ -84,7 +85,7 @@ pub struct Pass {
     outages: Outages,
 }
 
-impl Pass {
+impl LifecyclePass {
     /// Starts a pass. Returns `None` if the bucket has no rules.
     pub async fn begin(store: &Store, bucket: &str) -> Result<Option<Self>> {
         let Some((edition, rules)) = store.rules(bucket).await? else { return Ok(None) };
@@ -105,7 +106,7 @@ impl Pass {
             page: PAGE,
             prefixes,
             after: within.map(VersionsFrom::Key),
-            succession: Succession::default(),
+            succession: VersionEvaluator::default(),
             uploads_after: None,
             bookmarked: store.runtime().now(),
             checked: RefCell::default(),
@@ -115,23 +116,26 @@ impl Pass {
 
     /// Processes one page and reports each deletion to `announce` immediately. The pass must not be
     /// used after an error.
-    pub async fn step(&mut self, announce: &impl AsyncFn(&Deletion, Deleted)) -> Result<Step> {
+    pub async fn step(
+        &mut self,
+        announce: &impl AsyncFn(&Deletion, Deleted),
+    ) -> Result<LifecycleStep> {
         let Some(prefix) = self.prefixes.front().cloned() else {
-            let is_last = !self.rules.are_about_uploads() || self.abort_uploads().await?;
+            let is_last = !self.rules.has_upload_rules() || self.abort_uploads().await?;
             if is_last {
                 self.store.set_bucket_setting(&self.bucket, BOOKMARK, None).await?;
                 self.store.count_expiry(|counts| counts.passes += 1);
             }
-            return Ok(Step { is_last, ..Step::default() });
+            return Ok(LifecycleStep { is_last, ..LifecycleStep::default() });
         };
         self.leave_bookmark().await;
         let began = self.store.runtime().now();
         let dues = self.judge(prefix).await?;
         let looked = self.store.runtime().now().since(began);
         self.expire(&dues, announce).await;
-        let leaving = self.succession.take_leaving();
+        let leaving = self.succession.take_due_transitions();
         Box::pin(self.take_to_tiers(&leaving)).await;
-        Ok(Step { looked, is_last: false })
+        Ok(LifecycleStep { looked, is_last: false })
     }
 
     async fn leave_bookmark(&mut self) {
@@ -149,17 +153,17 @@ impl Pass {
     }
 
     /// What is due on the next page.
-    async fn judge(&mut self, prefix: Bytes) -> Result<Vec<Due>> {
+    async fn judge(&mut self, prefix: Bytes) -> Result<Vec<DueExpiry>> {
         let (bucket, after) = (self.bucket.clone(), self.after.clone());
         let list = ListVersions { bucket, prefix, delimiter: None, after, limit: self.page };
         // Versions that are left out make the others look newer, so nothing becomes due by that.
-        let aside = SetAside::new(JOB);
+        let aside = SkippedItems::new(JOB);
         let listing = self.store.list_versions_for(list, Some(&aside)).await?;
         self.store.count_expiry(|counts| counts.failures += aside.count());
         self.store.count_expiry(|counts| counts.judged += listing.entries.len() as u64);
         let now_ms = self.store.runtime().wall().0;
         let versions = listing.entries.into_iter().filter_map(|entry| seen(entry, now_ms));
-        let mut dues: Vec<Due> =
+        let mut dues: Vec<DueExpiry> =
             versions.filter_map(|seen| self.succession.see(&self.rules, seen, now_ms)).collect();
         self.after = listing.next;
         if self.after.is_none() {
@@ -169,25 +173,26 @@ impl Pass {
         Ok(dues)
     }
 
-    async fn expire(&self, dues: &[Due], announce: &impl AsyncFn(&Deletion, Deleted)) {
-        let keys: Vec<&[Due]> = dues.chunk_by(|one, next| one.key == next.key).collect();
+    async fn expire(&self, dues: &[DueExpiry], announce: &impl AsyncFn(&Deletion, Deleted)) {
+        let keys: Vec<&[DueExpiry]> = dues.chunk_by(|one, next| one.key == next.key).collect();
         for keys in keys.chunks(KEYS_IN_FLIGHT) {
             join_all(keys.iter().map(|dues| self.expire_of_key(dues, announce))).await;
         }
     }
 
     /// In order, up to the first that has changed since it was judged. One that fails holds up no other.
-    async fn expire_of_key(&self, dues: &[Due], announce: &impl AsyncFn(&Deletion, Deleted)) {
+    async fn expire_of_key(&self, dues: &[DueExpiry], announce: &impl AsyncFn(&Deletion, Deleted)) {
         for due in dues {
-            let version = (due.standing != Standing::Current).then_some(due.name);
+            let version = (due.standing != VersionPosition::Current).then_some(due.name);
             let condition = Condition::Record(due.operation);
-            let deletion = Deletion { key: due.key.clone(), version, condition, may_govern: false };
+            let deletion =
+                Deletion { key: due.key.clone(), version, condition, may_bypass_governance: false };
             let expiring = async {
                 self.store
                     .delete_in(
                         &self.ruled_bucket().await?,
                         &deletion,
-                        Deleter::Lifecycle(due.standing),
+                        DeleteOrigin::Lifecycle(due.standing),
                     )
                     .await
             };
@@ -201,14 +206,14 @@ impl Pass {
         }
     }
 
-    async fn take_to_tiers(&self, leaving: &[Leaving]) {
+    async fn take_to_tiers(&self, leaving: &[DueTransition]) {
         // Each version that is begun with leaves a receipt, so a tier that is down is found out before.
-        for Leaving { key, tier, .. } in leaving {
+        for DueTransition { key, tier, .. } in leaving {
             if self.checked.borrow_mut().insert(tier.clone()) {
-                self.noted(key, self.store.trip(tier, Trip::Check).await);
+                self.noted(key, self.store.trip(tier, TierRequest::Check).await);
             }
         }
-        let take = async |leaving: &Leaving| {
+        let take = async |leaving: &DueTransition| {
             let is_wanted = async || self.ruled_bucket().await.map(drop);
             self.store.transition(&self.ruled_bucket().await?, leaving, is_wanted).await
         };
@@ -233,7 +238,7 @@ impl Pass {
         let (bucket, prefix, after) =
             (self.bucket.clone(), Bytes::new(), self.uploads_after.take());
         let list = ListUploads { bucket, prefix, delimiter: None, after, limit: self.page };
-        let aside = SetAside::new(JOB);
+        let aside = SkippedItems::new(JOB);
         let listing = self.store.list_uploads_for(list, Some(&aside)).await?;
         self.store.count_expiry(|counts| counts.failures += aside.count());
         let now_ms = self.store.runtime().wall().0;
@@ -297,9 +302,9 @@ fn has_changed(error: &Error) -> bool {
     matches!(error, PreconditionFailed | NoSuchKey | NoSuchVersion | NoSuchUpload | NoSuchBucket)
 }
 
-fn seen(entry: ListedVersion, now_ms: u64) -> Option<Seen> {
+fn seen(entry: ListedVersion, now_ms: u64) -> Option<ScannedVersion> {
     let ListedVersion::Version { object, name, is_latest, is_marker } = entry else { return None };
-    Some(Seen {
+    Some(ScannedVersion {
         name,
         operation: object.operation,
         modified_ms: object.modified_ms,

@@ -3,19 +3,17 @@
 mod body;
 
 use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, Keyspace, SetIndex};
-use basalt_net::mailbox::Mailbox;
 use bytes::{Bytes, BytesMut};
 
 use crate::api::{ObjectInfo, ObjectPart, Span, StorageClass};
-use crate::encryption::{Asked, envelope_of};
+use crate::encryption::{RequestedEncryption, envelope_of};
 use crate::error::{Error, Result};
-use crate::home::Home;
+use crate::home::RoutedKey;
 use crate::metadata::{decode_with_hold, parts_in, read_checksums};
 use crate::payload::manifest::{self, Manifest};
-use crate::payload::read::{PayloadReader, Turn};
-use crate::store::{Known, Store};
+use crate::payload::read::{PayloadReader, ReadAdmission};
+use crate::store::{CachedBucket, Store};
 use crate::tier::stub::{Stub, tier_of};
 use crate::upload::parts;
 use crate::version::VersionName;
@@ -121,19 +119,19 @@ impl Store {
         {
             return Err(missing);
         }
-        self.object_in(bucket, Known::of(&found), key, version, with_copy).await
+        self.object_in(bucket, CachedBucket::of(&found), key, version, with_copy).await
     }
 
     pub(crate) async fn object_in(
         &self,
         bucket: &str,
-        known: Known,
+        known: CachedBucket,
         key: &Bytes,
         name: Option<VersionName>,
         with_copy: bool,
     ) -> Result<Object> {
         let stored = Key::new(Keyspace::Objects, known.incarnation, key);
-        let find = async |home: Home| {
+        let find = async |home: RoutedKey| {
             let (set, first) = (home.place.set, home.place.first_drive);
             let read = home.read_head(set, &stored, first, with_copy).await?;
             let version = match name {
@@ -197,8 +195,13 @@ impl Store {
     /// The bytes of a short payload, as they are stored.
     pub(crate) async fn whole_payload(&self, key: &Key, layout: &Layout) -> Result<Bytes> {
         let span = Span { start: 0, end: layout.bytes };
-        let mut reader =
-            PayloadReader::new(self.clone(), key.clone(), layout.clone(), span, Turn::default());
+        let mut reader = PayloadReader::new(
+            self.clone(),
+            key.clone(),
+            layout.clone(),
+            span,
+            ReadAdmission::default(),
+        );
         let mut bytes = BytesMut::new();
         while let Some(piece) = reader.next().await? {
             bytes.extend_from_slice(&piece);
@@ -220,7 +223,7 @@ pub(crate) struct Object {
 
 impl Object {
     /// What a data record says to a client that has `asked` for that encryption.
-    fn info(&self, asked: Option<&Asked>) -> ObjectInfo {
+    fn info(&self, asked: Option<&RequestedEncryption>) -> ObjectInfo {
         let record = &self.record;
         assert_eq!(record.kind(), Kind::Data);
         let (metadata, tags, is_hold_off) = decode_with_hold(record.metadata()).unwrap_or_default();
@@ -228,8 +231,8 @@ impl Object {
         let (envelope, is_held) =
             (envelope_of(&annex).unwrap_or_default(), annex.protection.is_held);
         let checksums = read_checksums(record.checksums(), || match asked? {
-            Asked::Customer(key) => envelope.as_ref()?.open(&key.0),
-            Asked::Server | Asked::Master { .. } => None,
+            RequestedEncryption::Customer(key) => envelope.as_ref()?.open(&key.0),
+            RequestedEncryption::Server | RequestedEncryption::Master { .. } => None,
         });
         ObjectInfo {
             operation: record.operation(),

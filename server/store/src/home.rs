@@ -5,7 +5,7 @@
 //! assignment before it serves another request or treats a key as absent. Once a set's map is
 //! renewed after an assignment change, every core that serves requests there knows of the change.
 //! [`Store::ground`], which precedes every protocol step, enforces this: a request holds the key's
-//! [`Home`] and is rejected once the partition has moved.
+//! [`RoutedKey`] and is rejected once the partition has moved.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Deref;
@@ -13,10 +13,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ahash::AHashMap;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
 use basalt_net::mailbox::Mailbox;
-use basalt_net::proposer::Ground;
+use basalt_net::proposer::ProposalContext;
 
 use crate::bucket::SYSTEM_SET;
 use crate::error::{Error, Result};
@@ -24,7 +24,7 @@ use crate::key::head::KeyRead;
 use crate::placement::assignment::Assignment;
 use crate::placement::{self, Partition};
 use crate::repair::membership::{MAPS, proposer_of_map};
-use crate::store::{Place, Store};
+use crate::store::{KeyLocation, Store};
 use crate::upload::object_key;
 use crate::version::archived_in;
 
@@ -40,7 +40,7 @@ const BUCKETS_REMEMBERED_MAX: usize = 10_000;
 /// The keys on which a store may run protocol steps. A new store covers only system keys, which
 /// never move; callers choose a scope for other keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Right {
+pub(crate) enum KeyScope {
     System,
     /// It serves a request, and is refused once the key's partition is elsewhere.
     Request {
@@ -54,12 +54,12 @@ pub(crate) enum Right {
 /// A store bound to one key and its set for one request. Every step fails once the key has moved.
 /// Only [`Store::at_home`] creates it, from the assignment, so a request's operations on its key
 /// are methods of this type.
-pub(crate) struct Home {
+pub(crate) struct RoutedKey {
     store: Store,
-    pub place: Place,
+    pub place: KeyLocation,
 }
 
-impl Deref for Home {
+impl Deref for RoutedKey {
     type Target = Store;
     fn deref(&self) -> &Store {
         &self.store
@@ -67,7 +67,7 @@ impl Deref for Home {
 }
 
 /// A core's cached partition assignment.
-pub(crate) struct Homes {
+pub(crate) struct AssignmentCache {
     founded_sets: u16,
     assignment: RefCell<Rc<Assignment>>,
     /// Counts the newer maps that were learned, and how many of them were when the assignment was read.
@@ -77,7 +77,7 @@ pub(crate) struct Homes {
     buckets: RefCell<AHashMap<Incarnation, Option<String>>>,
 }
 
-impl Homes {
+impl AssignmentCache {
     pub(crate) fn new(founded_sets: u16) -> Self {
         let assignment = RefCell::new(Rc::new(Assignment::founded(founded_sets)));
         let (maps, maps_then) = (Cell::new(0), Cell::new(None));
@@ -124,7 +124,7 @@ pub(crate) fn assignment_key() -> Key {
 
 impl Store {
     /// The key's location according to the cached assignment.
-    pub fn place(&self, bucket: &str, key: &[u8]) -> Place {
+    pub fn place(&self, bucket: &str, key: &[u8]) -> KeyLocation {
         self.place_on(self.homes().known().set(self.partition(bucket, key)), bucket, key)
     }
 
@@ -132,10 +132,10 @@ impl Store {
         placement::partition(self.deployment(), bucket, key)
     }
 
-    fn place_on(&self, set: SetIndex, bucket: &str, key: &[u8]) -> Place {
+    fn place_on(&self, set: SetIndex, bucket: &str, key: &[u8]) -> KeyLocation {
         let drives = self.drive_count(set);
         let first_drive = placement::first_drive(self.deployment(), bucket, key, drives);
-        Place { set, first_drive }
+        KeyLocation { set, first_drive }
     }
 
     /// Reads a key on the set where it lives, and again where it moves meanwhile.
@@ -143,7 +143,7 @@ impl Store {
         &self,
         bucket: &str,
         key: &[u8],
-        read: impl AsyncFn(Home) -> Result<T>,
+        read: impl AsyncFn(RoutedKey) -> Result<T>,
     ) -> Result<T> {
         for _ in 0..MOVES_MAX {
             match read(self.home(bucket, key).await?).await {
@@ -159,7 +159,7 @@ impl Store {
         &self,
         bucket: &str,
         key: &[u8],
-        write: impl AsyncFn(Home) -> Result<T>,
+        write: impl AsyncFn(RoutedKey) -> Result<T>,
     ) -> Result<T> {
         for _ in 0..MOVES_MAX {
             match write(self.home_to_write(bucket, key).await?).await {
@@ -170,16 +170,16 @@ impl Store {
         Err(Error::Moved)
     }
 
-    async fn home(&self, bucket: &str, key: &[u8]) -> Result<Home> {
+    async fn home(&self, bucket: &str, key: &[u8]) -> Result<RoutedKey> {
         let assignment = self.assignment().await?;
         let partition = self.partition(bucket, key);
         let home = assignment.set(partition);
-        let store = self.by_right(Right::Request { partition, home });
-        Ok(Home { store, place: self.place_on(home, bucket, key) })
+        let store = self.by_right(KeyScope::Request { partition, home });
+        Ok(RoutedKey { store, place: self.place_on(home, bucket, key) })
     }
 
     /// The home of a key that may be written: not before a move of its partition is open.
-    pub(crate) async fn home_to_write(&self, bucket: &str, key: &[u8]) -> Result<Home> {
+    pub(crate) async fn home_to_write(&self, bucket: &str, key: &[u8]) -> Result<RoutedKey> {
         loop {
             let home = self.home(bucket, key).await?;
             if !self.wait_for_opening(home.place.set).await? {
@@ -191,7 +191,7 @@ impl Store {
     /// A store for work on the records that a set holds, even if their partitions have moved.
     /// Listings are the only client requests that use it.
     pub fn for_records(&self) -> Self {
-        self.by_right(Right::Records)
+        self.by_right(KeyScope::Records)
     }
 
     /// Waits while a move to `set` is being opened. Answers whether there was one: it may have been taken
@@ -287,22 +287,22 @@ impl Store {
     }
 
     /// What a step of the protocol on a key stands on, if whoever takes it still has to do with the set.
-    pub(crate) async fn ground(&self, set: SetIndex, key: &Key) -> Result<Ground> {
+    pub(crate) async fn ground(&self, set: SetIndex, key: &Key) -> Result<ProposalContext> {
         match self.right() {
-            Right::System => {
+            KeyScope::System => {
                 let is_systems = key.space() == Keyspace::System;
                 assert!(is_systems, "a step on {key:?} needs a request's right, or that of upkeep");
             }
-            Right::Request { partition, home } => {
+            KeyScope::Request { partition, home } => {
                 if self.assignment().await?.set(partition) != home {
                     return Err(Error::Moved);
                 }
             }
-            Right::Records => {}
+            KeyScope::Records => {}
         }
         let (voting, random) = (self.voting_drives(set), self.runtime().random_u64());
         let is_map = key.space() == Keyspace::System && key.name().starts_with(MAPS.as_bytes());
-        Ok(Ground {
+        Ok(ProposalContext {
             set,
             quorums: self.quorums(set),
             voting,

@@ -38,30 +38,33 @@ pub mod wrapping;
 
 pub use api::*;
 pub use bucket::encryption::DefaultEncryption;
-pub use bucket::exempt::Exempt;
+pub use bucket::exempt::VersioningExclusions;
 pub use bucket::lock::{Lock, Period};
-pub use bucket::rules::Edition;
+pub use bucket::rules::RulesRevision;
 pub use encryption::envelope::{Encryption, Envelope};
-pub use encryption::{Asked as AskedEncryption, CustomerKey, Fault as EncryptionFault};
+pub use encryption::{CustomerKey, EncryptionError, RequestedEncryption};
 pub use error::{Error, Result};
-pub use expiry::{ExpiryCounts, Pass, Step};
+pub use expiry::{ExpiryCounts, LifecyclePass, LifecycleStep};
 pub use get::ObjectBody;
 pub use metadata::HOLD_OFF;
 pub use payload::read::WindowCounts;
 #[cfg(any(test, feature = "testing"))]
-pub use payload::stage::Whole;
-pub use payload::unnamed::Renewal;
-pub use pools::growth::Walked;
-pub use pools::payload_home::Followed;
+pub use payload::stage::BytesSource;
+pub use payload::unnamed::MapRenewal;
+pub use pools::growth::LogMoveProgress;
+pub use pools::payload_home::PayloadMoveProgress;
 pub use purge::{Purge, Purged};
 pub use repair::lost::LOST_AFTER;
-pub use replication::{Amendment, Debt, Original, OwedRemoval, Owing, Subject, Sweep};
-pub use store::{ClassParity, Deployment, Place, Store};
+pub use replication::{
+    BacklogScan, PendingItem, PendingRemoval, PendingSubject, PendingVersion, ReplicaOrigin,
+    ReplicaUpdate,
+};
+pub use store::{ClassParity, Deployment, KeyLocation, Store};
 pub use tier::sweep::{Sweep as TierSweep, TierUsage};
-pub use tier::{Carrier, Trip};
+pub use tier::{TierRequest, TierTransport};
 pub use upload::checksums::Hasher;
 pub use upload::multipart::{PART_BYTES_MIN, PART_NUMBER_MAX};
 pub use upload::pieces::PIECE_BYTES;
-pub use upload::upload_sweep::Swept;
+pub use upload::upload_sweep::UploadSweepCounts;
 pub use value::{Value, Values};
 pub use version::VersionName;

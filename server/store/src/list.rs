@@ -19,16 +19,15 @@ use std::collections::{BTreeMap, VecDeque};
 
 use basalt_engine::record::{Kind, Record};
 use basalt_engine::request::{ListAfter, ListEntry, ListPage};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::SpawnBlocking;
 use basalt_engine::units::{Key, Keyspace, SetIndex, Slot};
-use basalt_net::mailbox::Mailbox;
 use basalt_net::reader::Head;
 use bytes::Bytes;
 
 use crate::api::{List, ListFrom, Listed, ListedObject, Listing, Metadata, StorageClass, Tags};
 use crate::error::Result;
 use crate::metadata::{decode_checksums, decode_metadata};
-use crate::set_aside::{SetAside, or_aside};
+use crate::set_aside::{SkippedItems, or_aside};
 use crate::store::Store;
 use crate::tier::stub::tier_of;
 
@@ -82,15 +81,15 @@ impl Store {
                 continue;
             }
             let found = match found {
-                Found::Sealed(key) => match sets[least].look_at(self, &key).await? {
-                    Some((slot, record)) => Found::Live(key, slot, record),
+                ConfirmedEntry::Sealed(key) => match sets[least].look_at(self, &key).await? {
+                    Some((slot, record)) => ConfirmedEntry::Live(key, slot, record),
                     None => continue,
                 },
                 found => found,
             };
             // Several sets may have keys under one prefix.
             let same = |last: Option<&Listed>| match (last, &found) {
-                (Some(Listed::CommonPrefix(last)), Found::Group(prefix)) => {
+                (Some(Listed::CommonPrefix(last)), ConfirmedEntry::Group(prefix)) => {
                     *last == prefix.name_bytes()
                 }
                 _ => false,
@@ -111,7 +110,7 @@ fn least(sets: &[Range]) -> Option<usize> {
 }
 
 /// A confirmed listing entry.
-pub(crate) enum Found {
+pub(crate) enum ConfirmedEntry {
     /// A key and its head, or what is current where the head is not.
     Live(Key, Slot, Record),
     /// A key whose log goes on in another set.
@@ -119,7 +118,7 @@ pub(crate) enum Found {
     Group(Key),
 }
 
-impl Found {
+impl ConfirmedEntry {
     /// The key, or the common prefix.
     pub(crate) fn key(&self) -> &Key {
         match self {
@@ -185,7 +184,7 @@ impl ListedObject {
 
 /// When a listing includes keys with forwarding records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Seals {
+enum ShowForwarded {
     Always,
     /// While partitions move, or where the assignment is not the one of this number any more.
     Since(Option<u32>),
@@ -199,15 +198,15 @@ pub(crate) struct Range {
     /// Whether heads are shown that are delete markers, and such as only name what is current: for who
     /// asks for versions.
     markers: bool,
-    seals: Seals,
+    seals: ShowForwarded,
     page_keys: u32,
     /// Of a background job, which skips keys that cannot be listed or read.
-    aside: Option<SetAside>,
+    aside: Option<SkippedItems>,
     /// Pages are shorter after one has failed.
     narrowed_to: u32,
     /// Where the next page begins; `None` at the end.
     next: Option<Option<ListAfter>>,
-    found: VecDeque<Found>,
+    found: VecDeque<ConfirmedEntry>,
 }
 
 impl Range {
@@ -221,7 +220,7 @@ impl Range {
             prefix,
             delimiter: None,
             markers: false,
-            seals: Seals::Since(None),
+            seals: ShowForwarded::Since(None),
             page_keys: PAGE_KEYS,
             aside: None,
             narrowed_to: PAGE_KEYS,
@@ -237,7 +236,7 @@ impl Range {
     /// For who wants to know what this set has, and not what became of it; and for what is listed of one key,
     /// which may move at any moment.
     pub(crate) fn with_seals(self) -> Self {
-        Self { seals: Seals::Always, ..self }
+        Self { seals: ShowForwarded::Always, ..self }
     }
 
     /// With the keys that have moved since `earlier` began, for what is listed after it and belongs to it.
@@ -250,7 +249,7 @@ impl Range {
     }
 
     /// With `aside`, keys that cannot be listed or read are left out, and noted there.
-    pub(crate) fn setting_aside(self, aside: Option<&SetAside>) -> Self {
+    pub(crate) fn setting_aside(self, aside: Option<&SkippedItems>) -> Self {
         Self { aside: aside.cloned(), ..self }
     }
 
@@ -264,7 +263,7 @@ impl Range {
     }
 
     /// The entries of the next page that has any, which are all up to the last of them; none at the end.
-    pub(crate) async fn next_page(&mut self, store: &Store) -> Result<VecDeque<Found>> {
+    pub(crate) async fn next_page(&mut self, store: &Store) -> Result<VecDeque<ConfirmedEntry>> {
         self.fill(store).await?;
         Ok(std::mem::take(&mut self.found))
     }
@@ -279,15 +278,17 @@ impl Range {
         loop {
             self.fill(store).await?;
             match self.found.pop_front() {
-                Some(Found::Live(key, slot, record)) => return Ok(Some((key, slot, record))),
-                Some(Found::Sealed(key)) => {
+                Some(ConfirmedEntry::Live(key, slot, record)) => {
+                    return Ok(Some((key, slot, record)));
+                }
+                Some(ConfirmedEntry::Sealed(key)) => {
                     let head = self.look_at(store, &key).await;
                     let head = or_aside((store, self.aside.as_ref()), &key, head).await?;
                     if let Some((slot, record)) = head.flatten() {
                         return Ok(Some((key, slot, record)));
                     }
                 }
-                Some(Found::Group(_)) => {}
+                Some(ConfirmedEntry::Group(_)) => {}
                 None => return Ok(None),
             }
         }
@@ -298,15 +299,15 @@ impl Range {
         loop {
             self.fill(store).await?;
             match self.found.pop_front() {
-                Some(Found::Live(key, _, record)) => return Ok(Some((key, record))),
-                Some(Found::Sealed(key)) => {
+                Some(ConfirmedEntry::Live(key, _, record)) => return Ok(Some((key, record))),
+                Some(ConfirmedEntry::Sealed(key)) => {
                     let read = store.for_records().read_key_here(self.set, &key).await;
                     let read = or_aside((store, self.aside.as_ref()), &key, read).await?;
                     if let Some((_, record)) = read.as_ref().and_then(|read| read.head()) {
                         return Ok(Some((key, record.clone())));
                     }
                 }
-                Some(Found::Group(_)) => {}
+                Some(ConfirmedEntry::Group(_)) => {}
                 None => return Ok(None),
             }
         }
@@ -378,15 +379,15 @@ impl Range {
             return match is_group {
                 true => self.look_into(store, position, vec![entry]).await,
                 false => {
-                    self.found.push_back(Found::Sealed(position));
+                    self.found.push_back(ConfirmedEntry::Sealed(position));
                     Ok(())
                 }
             };
         }
         if self.shows(record) {
             self.found.push_back(match is_group {
-                true => Found::Group(position),
-                false => Found::Live(position, slot, record.clone()),
+                true => ConfirmedEntry::Group(position),
+                false => ConfirmedEntry::Live(position, slot, record.clone()),
             });
         }
         Ok(())
@@ -417,19 +418,19 @@ impl Range {
     ) -> Result<()> {
         if entries.iter().any(|entry| entry.group_bytes.is_some()) {
             if self.group_is_live(store, &position, &entries).await? {
-                self.found.push_back(Found::Group(position));
+                self.found.push_back(ConfirmedEntry::Group(position));
             }
             return Ok(());
         }
-        if self.seals == Seals::Always {
+        if self.seals == ShowForwarded::Always {
             let read = store.read_key_here(self.set, &position).await?;
             if read.head().is_some_and(|(_, record)| record.kind() == Kind::Moved) {
-                self.found.push_back(Found::Sealed(position));
+                self.found.push_back(ConfirmedEntry::Sealed(position));
                 return Ok(());
             }
         }
         if let Some((slot, record)) = self.look_at(store, &position).await? {
-            self.found.push_back(Found::Live(position, slot, record));
+            self.found.push_back(ConfirmedEntry::Live(position, slot, record));
         }
         Ok(())
     }

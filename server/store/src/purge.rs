@@ -15,7 +15,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use basalt_engine::generation::{has_expired, is_turning};
 use basalt_engine::request::{Refusal, Reply, Request};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Random;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Epoch, Incarnation, Key, Keyspace, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -23,7 +23,7 @@ use basalt_net::mailbox::Mailbox;
 use crate::error::{Error, Result};
 use crate::key::head::MAPS_MAX;
 use crate::store::Store;
-use spent::Spent;
+use spent::PurgeableKey;
 
 const SPACES: [Keyspace; 5] =
     [Keyspace::System, Keyspace::Objects, Keyspace::Uploads, Keyspace::Parts, Keyspace::Versions];
@@ -46,14 +46,14 @@ pub struct Purge {
     notes_max: usize,
     /// Behind which the next round goes on, in each keyspace.
     after: [Key; SPACES.len()],
-    noted: Vec<Noted>,
+    noted: Vec<PurgeCandidates>,
     /// Buckets that were seen to be deleted, and under which generation.
     buckets: Vec<(Incarnation, u32)>,
     buckets_after: Option<Incarnation>,
 }
 
 /// The keys of a range that were purgeable on all drives.
-struct Noted {
+struct PurgeCandidates {
     generation: u32,
     after: Key,
     last: Key,
@@ -122,13 +122,18 @@ impl Purge {
     /// than one takes, or this was the rest of a walk, behind which more may have been deleted.
     async fn note(&mut self, space: usize, generation: u32) -> Result<bool> {
         let after = self.after[space].clone();
-        let is_of_round =
-            |noted: &Noted| noted.generation == generation && noted.after.space() == after.space();
+        let is_of_round = |noted: &PurgeCandidates| {
+            noted.generation == generation && noted.after.space() == after.space()
+        };
         if self.noted.iter().any(is_of_round) {
             return Ok(false);
         }
-        let mut noted =
-            Noted { generation, last: after.clone(), after: after.clone(), hashes: Vec::new() };
+        let mut noted = PurgeCandidates {
+            generation,
+            last: after.clone(),
+            after: after.clone(),
+            hashes: Vec::new(),
+        };
         let (most, start) = (self.notes_max, start_of(SPACES[space], Incarnation::default()));
         let is_resumed = after != start;
         let (mut next, mut kept) = (Some(after), 0);
@@ -179,13 +184,13 @@ impl Purge {
         Ok(purged)
     }
 
-    fn hash(&self, spent: &Spent) -> u64 {
+    fn hash(&self, spent: &PurgeableKey) -> u64 {
         let mut hasher = DefaultHasher::new();
         (self.salt, spent).hash(&mut hasher);
         hasher.finish()
     }
 
-    fn is_among(&self, noted: &Noted, spent: &Spent) -> bool {
+    fn is_among(&self, noted: &PurgeCandidates, spent: &PurgeableKey) -> bool {
         noted.after < spent.key
             && spent.key <= noted.last
             && noted.hashes.binary_search(&self.hash(spent)).is_ok()
@@ -202,7 +207,7 @@ impl Store {
         if !self.has_grown() {
             return Ok(false);
         }
-        let now = self.present_assignment().await?;
+        let now = self.current_assignment().await?;
         Ok(now.sets() < self.sets().count() || !now.moves().is_empty() || now.begun().is_some())
     }
 
@@ -253,7 +258,7 @@ mod tests {
     use super::spent;
     use super::*;
     use crate::api::{Condition, Deletion, Put, StorageClass};
-    use crate::payload::stage::Whole;
+    use crate::payload::stage::BytesSource;
     use crate::testing::{TestStore, settle_all};
 
     #[test]
@@ -272,7 +277,7 @@ mod tests {
                     tags: Vec::new(),
                     condition: Condition::None,
                 };
-                store.put(put, &mut Whole::new(Bytes::new())).await.expect("all is well");
+                store.put(put, &mut BytesSource::new(Bytes::new())).await.expect("all is well");
                 store.delete("bucket", &Deletion::of(name.into())).await.expect("all is well");
             };
             let count = spent::PAGE_KEYS as usize + 10;

@@ -1,10 +1,9 @@
 //! The PUT path: read the bucket and the key, stage the body, decide the record, respond. Data
 //! written before the decision is invisible and reclaimable.
 
-use basalt_engine::record::{Annex, Etag, Fields, Kind, Layout, PayloadForm, Record};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::record::{Etag, Fields, Kind, Layout, PayloadForm, Record, RecordExtension};
+use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, Slot, VersionId};
-use basalt_net::mailbox::Mailbox;
 use futures_util::future::join;
 
 use crate::api::{Bucket, Condition, Put, Source, StorageClass, Written};
@@ -13,44 +12,44 @@ use crate::bucket::quota::replaced_bytes;
 use crate::encryption::envelope::ObjectKey;
 use crate::encryption::enveloped;
 use crate::error::Result;
-use crate::home::Home;
+use crate::home::RoutedKey;
 use crate::key::head::KeyRead;
 use crate::key::register::Write;
 use crate::metadata::{check_length, encode_metadata, stored_checksums};
 use crate::payload::layout;
 use crate::payload::stage::Staged;
-use crate::replication::{Original, owe_new};
-use crate::store::{Place, Store};
+use crate::replication::{ReplicaOrigin, owe_new};
+use crate::store::{KeyLocation, Store};
 use crate::version::annex::check_annex;
-use crate::version::{VersionName, Which};
+use crate::version::{VersionName, VersionSelector};
 
 impl Store {
     pub async fn put(&self, put: Put, body: &mut impl Source) -> Result<Written> {
-        self.put_annexed(put, Annex::default(), body).await
+        self.put_extended(put, RecordExtension::default(), body).await
     }
 
     /// As [`Self::put`], with a record extension. A version id that the key already has fails the
     /// write like a precondition.
-    pub async fn put_annexed(
+    pub async fn put_extended(
         &self,
         put: Put,
-        annex: Annex,
+        annex: RecordExtension,
         body: &mut impl Source,
     ) -> Result<Written> {
         self.put_version(put, annex, None, body).await
     }
 
-    /// As [`Self::put_annexed`]; a replica where it has an `original`.
+    /// As [`Self::put_extended`]; a replica where it has an `original`.
     pub(crate) async fn put_version(
         &self,
         put: Put,
-        annex: Annex,
-        original: Option<Original>,
+        annex: RecordExtension,
+        original: Option<ReplicaOrigin>,
         body: &mut impl Source,
     ) -> Result<Written> {
         let metadata = encode_metadata(&put.metadata, &put.tags);
         check_length(&metadata)?;
-        let look = async |home: Home| {
+        let look = async |home: RoutedKey| {
             let (bucket, key, before) = home.look(&put.bucket, &put.key).await?;
             home.check_condition(home.place.set, &key, &before, &put.condition).await?;
             Ok((home, bucket, key, before))
@@ -107,7 +106,7 @@ impl Store {
     pub(crate) fn layout(
         &self,
         operation: OperationId,
-        place: Place,
+        place: KeyLocation,
         class: StorageClass,
         size: u64,
         part: u16,
@@ -141,7 +140,7 @@ impl Store {
     }
 }
 
-impl Home {
+impl RoutedKey {
     /// A bucket, and the head of a key in it. Both are asked for side by side where this core knows which
     /// life of the bucket's name it is probably about.
     async fn look(&self, bucket: &str, name: &[u8]) -> Result<(Bucket, Key, KeyRead)> {
@@ -167,7 +166,7 @@ impl Home {
 
 /// The name of a version as the answer to its write tells it: none where no versions are kept.
 pub(crate) fn shown_name(slot: Slot, record: &Record) -> Option<VersionName> {
-    record.lineage().map(|_| Which::of(slot, record).name(record))
+    record.lineage().map(|_| VersionSelector::of(slot, record).name(record))
 }
 
 impl Condition {

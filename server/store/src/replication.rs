@@ -15,26 +15,25 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::record::{Fields, GivenId, Kind, Record};
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_engine::record::{ExternalVersionId, Fields, Kind, Record};
+use basalt_engine::seam::{Clock, Moment, Random, Spawn};
 use basalt_engine::units::{Key, SetIndex, VersionId};
-use basalt_net::mailbox::Mailbox;
 use basalt_net::reader::Head;
 use bytes::Bytes;
 
 use crate::api::{Bucket, Tags, Versioning};
-use crate::bucket::rules::Edition;
+use crate::bucket::rules::RulesRevision;
 use crate::error::{Error, Result};
 use crate::key::head::KeyRead;
 use crate::metadata::decode_metadata;
-use crate::rules::replication::{News, Rules, uuid};
+use crate::rules::replication::{ReplicatedChange, Rules, uuid};
 use crate::store::Store;
 use crate::version::archive::lineage_after;
-use tab::Tab;
+use tab::VersionReplication;
 
-pub use chores::OwedRemoval;
-pub use debts::{Debt, Owing, Subject, Sweep};
-pub use replica::{Amendment, Original};
+pub use chores::PendingRemoval;
+pub use debts::{BacklogScan, PendingItem, PendingSubject, PendingVersion};
+pub use replica::{ReplicaOrigin, ReplicaUpdate};
 
 /// Editions that a core has at hand.
 const EDITIONS_MAX: usize = 1000;
@@ -45,15 +44,15 @@ const QUICK_WRITE: Duration = Duration::from_millis(500);
 
 /// A core's cache of replication rules. Revisions are immutable.
 #[derive(Default)]
-pub(crate) struct KnownRules(RefCell<BTreeMap<Edition, Rc<Rules>>>);
+pub(crate) struct ReplicationRulesCache(RefCell<BTreeMap<RulesRevision, Rc<Rules>>>);
 
-fn setting_of(edition: Edition) -> String {
+fn setting_of(edition: RulesRevision) -> String {
     format!("replication/{:016x}", edition.0)
 }
 
 /// The id that a version gets where it is owed from the start: MinIO takes none but UUIDs.
-pub(crate) fn own_id(version: VersionId) -> GivenId {
-    GivenId::new(uuid(version.0).as_bytes()).expect("a UUID is short, and ASCII")
+pub(crate) fn own_id(version: VersionId) -> ExternalVersionId {
+    ExternalVersionId::new(uuid(version.0).as_bytes()).expect("a UUID is short, and ASCII")
 }
 
 fn tags_of(record: &Record) -> Tags {
@@ -62,32 +61,46 @@ fn tags_of(record: &Record) -> Tags {
 
 /// Notes what a new version owes. A delete marker goes by the `tags` of what it covers.
 pub(crate) fn owe_new(fields: &mut Fields, rules: &Rules, key: &[u8], tags: &Tags) {
-    let news = if fields.kind == Kind::Marker { News::Marker } else { News::Version };
+    let news = if fields.kind == Kind::Marker {
+        ReplicatedChange::Marker
+    } else {
+        ReplicatedChange::Version
+    };
     let owed = rules.owed(news, key, Some(tags));
     if !owed.is_empty() {
         fields.annex.given_id.get_or_insert(own_id(fields.version));
-        Tab { owed, ..Tab::default() }.write(fields);
+        VersionReplication { owed, ..VersionReplication::default() }.write(fields);
     }
 }
 
 /// Notes what a version owes whose tags or protection a client has changed, and that had this `tab`.
-pub(crate) fn owe_change(fields: &mut Fields, mut tab: Tab, rules: Option<&Rules>, key: &[u8]) {
+pub(crate) fn owe_change(
+    fields: &mut Fields,
+    mut tab: VersionReplication,
+    rules: Option<&Rules>,
+    key: &[u8],
+) {
     if let Some(rules) = rules {
         let (_, tags) = decode_metadata(fields.metadata.clone()).unwrap_or_default();
-        let news = if tab.is_replica { News::ChangeOfReplica } else { News::Version };
+        let news = if tab.is_replica {
+            ReplicatedChange::ChangeOfReplica
+        } else {
+            ReplicatedChange::Version
+        };
         tab.owed.extend(rules.owed(news, key, Some(&tags)));
         // Who has the version is told even of tags by which it would not have got it.
         tab.owed.extend(tab.arrived.intersection(&rules.owed(news, key, None)));
     }
-    if tab != Tab::default() {
+    if tab != VersionReplication::default() {
         tab.write(fields);
     }
 }
 
 /// What an upload keeps of the object to be, which may be the replica of an `original`.
-pub(crate) fn upload_attributes(attributes: Bytes, original: Option<GivenId>) -> Bytes {
+pub(crate) fn upload_attributes(attributes: Bytes, original: Option<ExternalVersionId>) -> Bytes {
     match original {
-        Some(_) => Tab { id_to_be: original, ..Tab::replica() }.among(attributes),
+        Some(_) => VersionReplication { id_to_be: original, ..VersionReplication::replica() }
+            .among(attributes),
         None => attributes,
     }
 }
@@ -99,8 +112,8 @@ pub(crate) fn note_completed(
     rules: Option<&Rules>,
     key: &[u8],
 ) -> Result<()> {
-    match (Tab::of(fields.metadata.clone()).id_to_be, original_ms, rules) {
-        (Some(id), Some(modified_ms), _) => Original { id, modified_ms }.stamp(fields),
+    match (VersionReplication::of(fields.metadata.clone()).id_to_be, original_ms, rules) {
+        (Some(id), Some(modified_ms), _) => ReplicaOrigin { id, modified_ms }.stamp(fields),
         (None, None, Some(rules)) => {
             let (_, tags) = decode_metadata(fields.metadata.clone()).unwrap_or_default();
             owe_new(fields, rules, key, &tags);
@@ -118,15 +131,16 @@ pub(crate) fn note_completed(
 /// The time of a version that follows `head`. Targets tell by times which version is current, so one that is owed is
 /// later than its predecessor, whatever the clocks of their writers say.
 fn time_after(record: &Record, head: Option<&Head>) -> u64 {
-    let before =
-        head.filter(|_| record.is_pending() && !Tab::of(record.metadata()).owed.is_empty());
+    let before = head.filter(|_| {
+        record.is_pending() && !VersionReplication::of(record.metadata()).owed.is_empty()
+    });
     record.modified_ms().max(before.map_or(0, |(_, head)| head.modified_ms() + 1))
 }
 
 impl Store {
     /// Sets the replication rules for every write that starts after this returns.
     pub async fn set_replication(&self, bucket: &str, rules: Option<&Rules>) -> Result<()> {
-        let new = rules.map(|_| Edition(self.runtime().random_u64()));
+        let new = rules.map(|_| RulesRevision(self.runtime().random_u64()));
         if let Some((edition, rules)) = new.zip(rules) {
             self.require_sets_upgraded("replication").await?;
             let stored = serde_json::to_vec(rules).expect("texts, numbers and lists");
@@ -189,7 +203,7 @@ impl Store {
     pub(crate) fn catch_up_behind_write(
         &self,
         bucket: &str,
-        edition: Option<Edition>,
+        edition: Option<RulesRevision>,
         begun: Moment,
     ) {
         if self.runtime().now().since(begun) < QUICK_WRITE {

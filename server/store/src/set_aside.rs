@@ -8,9 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{Key, Keyspace};
-use basalt_net::mailbox::Mailbox;
 
 use crate::error::Error;
 use crate::store::Store;
@@ -26,9 +25,9 @@ type Item = (String, Vec<u8>);
 
 /// By job, when its period began and the items that it has warned of since.
 #[derive(Default)]
-pub(crate) struct Reported(RefCell<BTreeMap<&'static str, (Moment, BTreeSet<Item>)>>);
+pub(crate) struct SkipWarnings(RefCell<BTreeMap<&'static str, (Moment, BTreeSet<Item>)>>);
 
-impl Reported {
+impl SkipWarnings {
     fn is_new(&self, job: &'static str, item: Item, now: Moment) -> bool {
         let mut jobs = self.0.borrow_mut();
         jobs.retain(|_, (began, _)| now.since(*began) < PERIOD);
@@ -39,12 +38,12 @@ impl Reported {
 
 /// Counts the items that one scan of a job has skipped. Clones share the count.
 #[derive(Clone)]
-pub(crate) struct SetAside {
+pub(crate) struct SkippedItems {
     job: &'static str,
     count: Rc<Cell<u64>>,
 }
 
-impl SetAside {
+impl SkippedItems {
     pub(crate) fn new(job: &'static str) -> Self {
         Self { job, count: Rc::default() }
     }
@@ -60,13 +59,13 @@ impl SetAside {
         error: &(impl std::fmt::Display + ?Sized),
     ) {
         self.count.update(|count| count + 1);
-        store.set_key_aside(self.job, key, error).await;
+        store.report_skipped_key(self.job, key, error).await;
     }
 }
 
 /// The outcome of the work on `key`. A walk that sets items `aside` gets `None` for a failure, any other gets the failure.
 pub(crate) async fn or_aside<T>(
-    (store, aside): (&Store, Option<&SetAside>),
+    (store, aside): (&Store, Option<&SkippedItems>),
     key: &Key,
     outcome: Result<T, Error>,
 ) -> Result<Option<T>, Error> {
@@ -97,7 +96,7 @@ impl Store {
     }
 
     /// As [`Self::set_aside`], of a key as drives store it.
-    pub(crate) async fn set_key_aside(
+    pub(crate) async fn report_skipped_key(
         &self,
         job: &'static str,
         key: &Key,

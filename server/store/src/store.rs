@@ -8,7 +8,7 @@ use std::time::Duration;
 use ahash::AHashMap;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{Request, SetMap};
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{
     DeploymentId, DriveIndex, Epoch, Incarnation, Key, PayloadId, SetIndex,
@@ -17,24 +17,24 @@ use basalt_net::mailbox::Mailbox;
 use basalt_net::quorum::{self, Quorums};
 
 use crate::api::{Bucket, StorageClass, Versioning};
-use crate::bucket::confirmed::Confirmed;
-use crate::bucket::rules::{Edition, Editions};
-use crate::bucket::{Unfinished, quota};
-use crate::encryption::{Asked, KeyOfObjects};
+use crate::bucket::confirmed::BucketConfirmations;
+use crate::bucket::rules::{LifecycleRulesCache, RulesRevision};
+use crate::bucket::{UnfinishedBucketOps, quota};
+use crate::encryption::{KeyEncryptionKey, RequestedEncryption};
 use crate::error::{Error, Result};
 use crate::expiry::ExpiryCounts;
-use crate::home::{Homes, Right};
-use crate::key::asking::Asking;
+use crate::home::{AssignmentCache, KeyScope};
+use crate::key::asking::DriveLatencies;
 use crate::payload::admission::Admission;
 use crate::payload::hashing::Hashing;
-use crate::payload::layout::Spread;
+use crate::payload::layout::LayoutParams;
 use crate::payload::read::WindowCounts;
 use crate::pools::takeover::TakenOver;
-use crate::repair::lost::Missed;
-use crate::replication::KnownRules;
-use crate::set_aside::Reported;
-use crate::tier::Carrier;
-use crate::upload::family::Ending;
+use crate::repair::lost::LossCandidates;
+use crate::replication::ReplicationRulesCache;
+use crate::set_aside::SkipWarnings;
+use crate::tier::TierTransport;
+use crate::upload::family::FamiliesToCheck;
 use crate::version::cache::VersionCache;
 
 const BUCKETS_REMEMBERED_MAX: usize = 10_000;
@@ -68,9 +68,9 @@ pub struct ClassParity {
 /// One core's handle to the object store. Cheap to clone; all clones share the core's state.
 pub struct Store {
     core: Rc<Core>,
-    right: Right,
+    right: KeyScope,
     /// What the request says about encryption for which this clone was made.
-    asked: Option<Rc<Asked>>,
+    asked: Option<Rc<RequestedEncryption>>,
     /// This clone moves object data for an anonymous client.
     is_anonymous: bool,
 }
@@ -83,7 +83,7 @@ impl Clone for Store {
 
 struct Core {
     mailbox: Box<dyn Mailbox>,
-    asking: Rc<Asking>,
+    asking: Rc<DriveLatencies>,
     runtime: RuntimeHandle,
     deployment: DeploymentId,
     parity: RefCell<Vec<ClassParity>>,
@@ -93,29 +93,29 @@ struct Core {
     maps: RefCell<Vec<SetMap>>,
     /// For the end of an upgrade.
     has_waited_in_vain: Cell<bool>,
-    homes: Homes,
+    homes: AssignmentCache,
     /// Places where a drive stands that waits to join its set, for each set.
     candidates: RefCell<Vec<DriveSet>>,
     /// When the drives of each set were last found not to be out of date.
     confirmed_current: Vec<Cell<Option<Moment>>>,
     /// The incarnations that buckets had when they were looked at last. Nothing goes through them in
     /// order.
-    buckets: RefCell<AHashMap<String, Known>>,
+    buckets: RefCell<AHashMap<String, CachedBucket>>,
     windows: RefCell<WindowCounts>,
-    missed: RefCell<Missed>,
-    unfinished: RefCell<Unfinished>,
-    confirmed: RefCell<Confirmed>,
-    quotas: quota::Known,
-    editions: Editions,
-    known_rules: KnownRules,
-    key_of_objects: KeyOfObjects,
-    carrier: RefCell<Option<Carrier>>,
+    missed: RefCell<LossCandidates>,
+    unfinished: RefCell<UnfinishedBucketOps>,
+    confirmed: RefCell<BucketConfirmations>,
+    quotas: quota::QuotaCache,
+    editions: LifecycleRulesCache,
+    known_rules: ReplicationRulesCache,
+    key_of_objects: KeyEncryptionKey,
+    carrier: RefCell<Option<TierTransport>>,
     expiry: RefCell<ExpiryCounts>,
     settled: Cell<(u64, Moment)>,
-    ending: RefCell<Ending>,
+    ending: RefCell<FamiliesToCheck>,
     version_cache: VersionCache,
     taken_over: TakenOver,
-    reported: Reported,
+    reported: SkipWarnings,
     hashing: Hashing,
     writing: Admission,
     reading: Admission,
@@ -127,15 +127,15 @@ struct Core {
 
 /// A core's cached attributes of a bucket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Known {
+pub(crate) struct CachedBucket {
     pub incarnation: Incarnation,
     /// Whether answers tell the names of versions. No write goes by it.
     pub keeps_versions: bool,
     /// By which answers tell when objects expire.
-    pub rules: Option<Edition>,
+    pub rules: Option<RulesRevision>,
 }
 
-impl Known {
+impl CachedBucket {
     pub(crate) fn of(bucket: &Bucket) -> Self {
         let keeps_versions = bucket.versioning != Versioning::Unset;
         Self { incarnation: bucket.incarnation, keeps_versions, rules: bucket.rules }
@@ -144,7 +144,7 @@ impl Known {
 
 /// Where a key lives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Place {
+pub struct KeyLocation {
     pub set: SetIndex,
     /// The drive that holds shard 0 of what is written now.
     pub first_drive: DriveIndex,
@@ -169,10 +169,10 @@ impl Store {
     ) -> Self {
         assert_eq!(deployment.maps.len(), deployment.parity.len());
         let (runtime, sets) = (runtime.into(), deployment.maps.len());
-        let homes = Homes::new(deployment.founded_sets);
+        let homes = AssignmentCache::new(deployment.founded_sets);
         let [writing, reading] = [(); 2].map(|()| Admission::new(deployment.admitted_bytes_max));
         let core = Core {
-            asking: Asking::new(runtime.clone(), mailbox.holdup(), &quorums),
+            asking: DriveLatencies::new(runtime.clone(), mailbox.queueing_delay(), &quorums),
             mailbox: Box::new(mailbox),
             runtime,
             deployment: deployment.id,
@@ -189,18 +189,18 @@ impl Store {
             windows: RefCell::default(),
             missed: RefCell::default(),
             unfinished: RefCell::default(),
-            confirmed: RefCell::new(Confirmed::new(sets)),
-            quotas: quota::Known::default(),
-            editions: Editions::default(),
-            known_rules: KnownRules::default(),
-            key_of_objects: KeyOfObjects::default(),
+            confirmed: RefCell::new(BucketConfirmations::new(sets)),
+            quotas: quota::QuotaCache::default(),
+            editions: LifecycleRulesCache::default(),
+            known_rules: ReplicationRulesCache::default(),
+            key_of_objects: KeyEncryptionKey::default(),
             carrier: RefCell::default(),
             expiry: RefCell::default(),
             settled: Cell::default(),
             ending: RefCell::default(),
             version_cache: VersionCache::default(),
             taken_over: TakenOver::default(),
-            reported: Reported::default(),
+            reported: SkipWarnings::default(),
             hashing: Hashing::default(),
             anonymous_writing: writing.half(),
             anonymous_reading: reading.half(),
@@ -208,20 +208,20 @@ impl Store {
             reading,
             gathering: Admission::new(deployment.admitted_bytes_max / GATHERED_PART),
         };
-        Self { core: Rc::new(core), right: Right::System, asked: None, is_anonymous: false }
+        Self { core: Rc::new(core), right: KeyScope::System, asked: None, is_anonymous: false }
     }
 
     /// By which it takes steps on keys.
-    pub(crate) fn right(&self) -> Right {
+    pub(crate) fn right(&self) -> KeyScope {
         self.right
     }
-    pub(crate) fn by_right(&self, right: Right) -> Self {
+    pub(crate) fn by_right(&self, right: KeyScope) -> Self {
         Self { core: self.core.clone(), right, asked: self.asked.clone(), ..*self }
     }
 
     /// A store that applies one request's encryption parameters to its reads and writes.
     #[must_use]
-    pub fn under(&self, asked: Option<Asked>) -> Self {
+    pub fn under(&self, asked: Option<RequestedEncryption>) -> Self {
         Self { core: self.core.clone(), asked: asked.map(Rc::new), ..*self }
     }
     /// For one request: if it `is_anonymous`, its object data cannot take all the memory that signed requests need.
@@ -229,34 +229,34 @@ impl Store {
     pub fn for_client(self, is_anonymous: bool) -> Self {
         Self { is_anonymous, ..self }
     }
-    pub(crate) fn asked(&self) -> Option<&Asked> {
+    pub(crate) fn asked(&self) -> Option<&RequestedEncryption> {
         self.asked.as_deref()
     }
-    pub(crate) fn key_of_objects(&self) -> &KeyOfObjects {
+    pub(crate) fn key_of_objects(&self) -> &KeyEncryptionKey {
         &self.core.key_of_objects
     }
 
     /// Sets this core's transport to tiers.
-    pub fn carry_with(&self, carrier: Carrier) {
+    pub fn set_tier_transport(&self, carrier: TierTransport) {
         self.core.carrier.replace(Some(carrier));
     }
-    pub(crate) fn carrier(&self) -> Option<Carrier> {
+    pub(crate) fn carrier(&self) -> Option<TierTransport> {
         self.core.carrier.borrow().clone()
     }
 
     pub fn runtime(&self) -> &RuntimeHandle {
         &self.core.runtime
     }
-    pub(crate) fn asking(&self) -> &Rc<Asking> {
+    pub(crate) fn asking(&self) -> &Rc<DriveLatencies> {
         &self.core.asking
     }
-    pub(crate) fn quotas(&self) -> &quota::Known {
+    pub(crate) fn quotas(&self) -> &quota::QuotaCache {
         &self.core.quotas
     }
-    pub(crate) fn editions(&self) -> &Editions {
+    pub(crate) fn editions(&self) -> &LifecycleRulesCache {
         &self.core.editions
     }
-    pub(crate) fn known_rules(&self) -> &KnownRules {
+    pub(crate) fn known_rules(&self) -> &ReplicationRulesCache {
         &self.core.known_rules
     }
     pub fn expiry_counts(&self) -> ExpiryCounts {
@@ -272,7 +272,7 @@ impl Store {
     pub(crate) fn note_settled(&self) {
         self.core.settled.update(|(keys, _)| (keys + 1, self.runtime().now()));
     }
-    pub(crate) fn ending(&self) -> &RefCell<Ending> {
+    pub(crate) fn ending(&self) -> &RefCell<FamiliesToCheck> {
         &self.core.ending
     }
     pub(crate) fn version_cache(&self) -> &VersionCache {
@@ -281,7 +281,7 @@ impl Store {
     pub(crate) fn taken_over(&self) -> &TakenOver {
         &self.core.taken_over
     }
-    pub(crate) fn reported(&self) -> &Reported {
+    pub(crate) fn reported(&self) -> &SkipWarnings {
         &self.core.reported
     }
     /// Room for payload on its way to drives.
@@ -297,7 +297,7 @@ impl Store {
         &self.core.gathering
     }
     /// Whether a reader is blocked because the read memory budget is exhausted.
-    pub fn lacks_room_to_read(&self) -> bool {
+    pub fn is_read_budget_exhausted(&self) -> bool {
         self.core.reading.is_waited_for() || self.core.anonymous_reading.is_waited_for()
     }
     /// Bytes of payload that this core has in memory.
@@ -323,7 +323,7 @@ impl Store {
         (0..count).map(SetIndex)
     }
 
-    pub(crate) fn homes(&self) -> &Homes {
+    pub(crate) fn homes(&self) -> &AssignmentCache {
         &self.core.homes
     }
 
@@ -334,10 +334,10 @@ impl Store {
     /// How to spread a payload now, given which drives answered a moment ago.
     pub(crate) fn spread(
         &self,
-        place: Place,
+        place: KeyLocation,
         class: StorageClass,
         answered: DriveSet,
-    ) -> Result<Spread> {
+    ) -> Result<LayoutParams> {
         let set = place.set;
         let drives = u8::try_from(self.drive_count(set)).expect("at most sixteen");
         let parity = self.parity(set, class);
@@ -348,7 +348,7 @@ impl Store {
             let short_by = u32::try_from(needed.saturating_sub(live).max(1)).expect("small");
             Error::Unavailable { set, action: "write new objects", short_by }
         })?;
-        Ok(Spread { set, drives, parity, data, first_drive: place.first_drive.0, down })
+        Ok(LayoutParams { set, drives, parity, data, first_drive: place.first_drive.0, down })
     }
 
     pub fn parity(&self, set: SetIndex, class: StorageClass) -> u8 {
@@ -444,7 +444,7 @@ impl Store {
     }
 
     /// What a bucket was when this core looked last; it may be gone by now.
-    pub(crate) fn remembered_bucket(&self, name: &str) -> Option<Known> {
+    pub(crate) fn remembered_bucket(&self, name: &str) -> Option<CachedBucket> {
         self.core.buckets.borrow().get(name).copied()
     }
 
@@ -456,7 +456,7 @@ impl Store {
                 if buckets.len() >= BUCKETS_REMEMBERED_MAX {
                     buckets.clear();
                 }
-                buckets.insert(name.to_owned(), Known::of(bucket));
+                buckets.insert(name.to_owned(), CachedBucket::of(bucket));
             }
         }
     }
@@ -484,15 +484,15 @@ impl Store {
         &self.core.confirmed_current[usize::from(set.0)]
     }
 
-    pub(crate) fn missed(&self) -> &RefCell<Missed> {
+    pub(crate) fn missed(&self) -> &RefCell<LossCandidates> {
         &self.core.missed
     }
 
-    pub(crate) fn confirmed(&self) -> &RefCell<Confirmed> {
+    pub(crate) fn confirmed(&self) -> &RefCell<BucketConfirmations> {
         &self.core.confirmed
     }
 
-    pub(crate) fn unfinished(&self) -> &RefCell<Unfinished> {
+    pub(crate) fn unfinished(&self) -> &RefCell<UnfinishedBucketOps> {
         &self.core.unfinished
     }
 

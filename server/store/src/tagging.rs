@@ -2,17 +2,15 @@
 //! its id, time and payload.
 
 use basalt_engine::record::Fields;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, Keyspace};
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
 use crate::api::{Tags, Versioning};
 use crate::error::Result;
-use crate::home::Home;
+use crate::home::RoutedKey;
 use crate::metadata::with_tags;
 use crate::replication::owe_change;
-use crate::replication::tab::Tab;
+use crate::replication::tab::VersionReplication;
 use crate::store::Store;
 use crate::version::VersionName;
 
@@ -31,12 +29,12 @@ impl Store {
         let keeps_versions = found.versioning != Versioning::Unset;
         let rules = self.replication_of(&found, key).await?;
         let change = |fields: &mut Fields| {
-            let tab = Tab::of(fields.metadata.clone());
+            let tab = VersionReplication::of(fields.metadata.clone());
             fields.metadata = with_tags(fields.metadata.clone(), tags)?;
             owe_change(fields, tab, rules.as_deref(), key);
             Ok(())
         };
-        let tag = async |home: Home| {
+        let tag = async |home: RoutedKey| {
             let tagged = home.describe_anew(&object, keeps_versions, name, change).await?;
             // A rule may have judged it by the tags that it had.
             if let Some(name) = tagged.filter(|_| found.rules.is_some()) {

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::Error;
-use basalt_engine::drive::{Drive, Format};
+use basalt_engine::drive::{Drive, FormatOptions};
 use basalt_engine::record::{Fields, Kind, Record};
 use basalt_engine::request::{Member, Reply, Request, SetMap};
 use basalt_engine::seam::{Clock, Spawn};
@@ -36,7 +36,7 @@ pub struct TestMailbox {
     pub drives: Rc<Vec<TestDrive>>,
     pub off: Rc<RefCell<Vec<DriveIndex>>>,
     /// The one that gives back other bytes than it was given.
-    pub(crate) wrong: Rc<Cell<Option<DriveIndex>>>,
+    pub wrong: Rc<Cell<Option<DriveIndex>>>,
     /// The longest that a request is on its way.
     pub way: Rc<Cell<Duration>>,
     /// Pages of listings that drives were asked for.
@@ -185,12 +185,12 @@ impl TestStore {
     }
 
     /// A store over the same drives that knows the maps which this one knows now, and nothing else.
-    pub(crate) fn other_core(&self) -> Store {
+    pub fn other_core(&self) -> Store {
         self.core_over(self.mailbox.clone())
     }
 
     /// As [`Self::other_core`], whose requests alone take up to `way` to reach the drives.
-    pub(crate) fn distant_core(&self, way: Duration) -> Store {
+    pub fn distant_core(&self, way: Duration) -> Store {
         self.core_over(TestMailbox { way: Rc::new(Cell::new(way)), ..self.mailbox.clone() })
     }
 
@@ -220,7 +220,7 @@ async fn form(
 ) -> TestDrive {
     let (set, position) = (number / DRIVES, number % DRIVES);
     let map = &maps[usize::from(set)];
-    let format = Format {
+    let format = FormatOptions {
         drive: map.drives[usize::from(position)].drive,
         deployment,
         set: SetIndex(set.into()),

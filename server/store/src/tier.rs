@@ -16,8 +16,6 @@ mod transition;
 
 use std::rc::Rc;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
@@ -29,7 +27,7 @@ pub(super) use outages::Outages;
 
 /// A request to a tier. Names are relative to the tier's prefix.
 #[derive(Clone, Debug)]
-pub enum Trip {
+pub enum TierRequest {
     /// Whether it takes, gives back and removes a parcel.
     Check,
     Send {
@@ -49,11 +47,11 @@ pub enum Trip {
 }
 
 /// Sends a request to the named tier, and returns the reason if it fails.
-pub type Carrier =
-    Rc<dyn Fn(String, Trip) -> LocalBoxFuture<'static, std::result::Result<Bytes, String>>>;
+pub type TierTransport =
+    Rc<dyn Fn(String, TierRequest) -> LocalBoxFuture<'static, std::result::Result<Bytes, String>>>;
 
 impl Store {
-    pub(crate) async fn trip(&self, tier: &str, trip: Trip) -> Result<Bytes> {
+    pub(crate) async fn trip(&self, tier: &str, trip: TierRequest) -> Result<Bytes> {
         let made = match self.carrier() {
             Some(carrier) => carrier(tier.to_owned(), trip).await,
             None => Err("this core serves no requests".to_owned()),

@@ -18,25 +18,25 @@ pub(crate) mod upload_sweep;
 
 use std::rc::Rc;
 
-use basalt_engine::record::{Annex, Fields, Kind, PayloadForm, Protection, Record, Transform};
+use basalt_engine::record::{
+    Fields, Kind, ObjectLockState, PayloadForm, Record, RecordExtension, Transform,
+};
 use basalt_engine::request::Certificate;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, Slot};
-use basalt_net::mailbox::Mailbox;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::api::{Algorithm, Condition, StorageClass, UploadChecksum, Versioning};
 use crate::bucket::encryption::DefaultEncryption;
 use crate::bucket::lock::Lock;
 use crate::bucket::quota::Quota;
-use crate::bucket::rules::Edition;
+use crate::bucket::rules::RulesRevision;
 use crate::encryption::envelope::Envelope;
 use crate::error::{Error, Result};
-use crate::home::Home;
+use crate::home::RoutedKey;
 use crate::key::head::KeyRead;
 use crate::key::register::Write;
 use crate::rules::replication::Rules;
-use crate::store::{Place, Store};
+use crate::store::{KeyLocation, Store};
 
 const ID_BYTES: usize = 16;
 /// Bits of an upload id that are chance; those above are milliseconds since 1970.
@@ -51,7 +51,7 @@ pub(crate) struct Upload {
     /// The metadata and tags of the object to be, as its record will hold them.
     pub attributes: Bytes,
     /// What was asked for the object to be. It stands in the annex of the upload's record, and protects nothing there.
-    pub protection: Protection,
+    pub protection: ObjectLockState,
     /// Of the object to be, where that is encrypted. It stands in the annex too, and only there: beside the object's record
     /// there is no room for it.
     pub envelope: Option<Envelope>,
@@ -151,7 +151,7 @@ impl Upload {
             return None;
         }
         let object = bytes.split_to(length);
-        let Annex { protection, wrapped_key, .. } = record.annex();
+        let RecordExtension { protection, wrapped_key, .. } = record.annex();
         let envelope = match wrapped_key.is_empty() {
             true => None,
             false => Some(Envelope::decode(&wrapped_key)?),
@@ -177,16 +177,17 @@ impl Upload {
 fn with_wrapped_key(record: &Record, wrapped_key: Bytes) -> Record {
     match record.annex() {
         annex if annex.wrapped_key == wrapped_key => record.clone(),
-        annex => {
-            Record::encode(&Fields { annex: Annex { wrapped_key, ..annex }, ..record.fields() })
-        }
+        annex => Record::encode(&Fields {
+            annex: RecordExtension { wrapped_key, ..annex },
+            ..record.fields()
+        }),
     }
 }
 
 /// Everything that names one upload.
 #[derive(Clone)]
-pub(crate) struct UploadPlace {
-    pub place: Place,
+pub(crate) struct UploadLocation {
+    pub place: KeyLocation,
     pub incarnation: Incarnation,
     /// Of the bucket, where a request named it; who only ends uploads makes no versions.
     pub versioning: Versioning,
@@ -194,7 +195,7 @@ pub(crate) struct UploadPlace {
     pub lock: Lock,
     pub replication: Option<Rc<Rules>>,
     /// Of its bucket's replication rules.
-    pub edition: Option<Edition>,
+    pub edition: Option<RulesRevision>,
     pub encryption: Option<DefaultEncryption>,
     pub object: Key,
     pub upload: Key,
@@ -202,8 +203,8 @@ pub(crate) struct UploadPlace {
     pub parts: Key,
 }
 
-impl UploadPlace {
-    pub(crate) fn new(place: Place, incarnation: Incarnation, key: &[u8], id: u128) -> Self {
+impl UploadLocation {
+    pub(crate) fn new(place: KeyLocation, incarnation: Incarnation, key: &[u8], id: u128) -> Self {
         let name = [key, &[0], &id.to_be_bytes()[..]].concat();
         Self {
             place,
@@ -289,7 +290,7 @@ impl Store {
         bucket: &str,
         key: &Bytes,
         id: &str,
-    ) -> Result<(Home, UploadPlace)> {
+    ) -> Result<(RoutedKey, UploadLocation)> {
         match parse_id(id) {
             Ok(id) => self.upload_place(bucket, key, id).await,
             // Where the bucket is missing, that is what is wrong.
@@ -303,31 +304,31 @@ impl Store {
         bucket: &str,
         key: &Bytes,
         id: u128,
-    ) -> Result<(Home, UploadPlace)> {
+    ) -> Result<(RoutedKey, UploadLocation)> {
         let found = self.bucket(bucket).await?;
         let home = self.home_to_write(bucket, key).await?;
-        let names = UploadPlace::new(home.place, found.incarnation, key, id);
+        let names = UploadLocation::new(home.place, found.incarnation, key, id);
         let (versioning, quota) = (found.versioning_of(key), found.quota());
         let replication = self.replication_of(&found, key).await?;
         let (lock, encryption) = (found.lock.unwrap_or_default(), found.encryption);
-        let names = UploadPlace { edition: found.replication, ..names };
-        Ok((home, UploadPlace { versioning, quota, lock, replication, encryption, ..names }))
+        let names = UploadLocation { edition: found.replication, ..names };
+        Ok((home, UploadLocation { versioning, quota, lock, replication, encryption, ..names }))
     }
 
-    pub(crate) async fn upload_value(&self, names: &UploadPlace) -> Result<(KeyRead, Upload)> {
+    pub(crate) async fn upload_value(&self, names: &UploadLocation) -> Result<(KeyRead, Upload)> {
         let read = self.read_key(names.place.set, &names.upload).await?;
         let upload = read.live().and_then(Upload::of).ok_or(Error::NoSuchUpload)?;
         Ok((read, upload))
     }
 
     /// The upload, if parts may still come.
-    pub(crate) async fn open_upload(&self, names: &UploadPlace) -> Result<(KeyRead, Upload)> {
+    pub(crate) async fn open_upload(&self, names: &UploadLocation) -> Result<(KeyRead, Upload)> {
         let (read, upload) = self.upload_value(names).await?;
         if upload.state == State::Open { Ok((read, upload)) } else { Err(Error::NoSuchUpload) }
     }
 
     /// The upload, if clients see it.
-    pub(crate) async fn visible_upload(&self, names: &UploadPlace) -> Result<Upload> {
+    pub(crate) async fn visible_upload(&self, names: &UploadLocation) -> Result<Upload> {
         let (_, upload) = self.upload_value(names).await?;
         if upload.is_visible() { Ok(upload) } else { Err(Error::NoSuchUpload) }
     }
@@ -335,13 +336,17 @@ impl Store {
     pub(crate) fn upload_record(&self, upload: &Upload) -> Record {
         let wrapped_key =
             upload.envelope.as_ref().map(Envelope::bytes).cloned().unwrap_or_default();
-        let annex = Annex { protection: upload.protection, wrapped_key, ..Annex::default() };
+        let annex = RecordExtension {
+            protection: upload.protection,
+            wrapped_key,
+            ..RecordExtension::default()
+        };
         Record::encode(&Fields { annex, ..self.system_record(upload.encode()).fields() })
     }
 
     pub(crate) async fn write_upload(
         &self,
-        names: &UploadPlace,
+        names: &UploadLocation,
         before: &KeyRead,
         upload: &Upload,
     ) -> Result<()> {
@@ -359,7 +364,7 @@ impl Store {
     }
 
     /// Ends the upload's register, unless somebody else changed it since `before`.
-    pub(crate) async fn end_upload(&self, names: &UploadPlace, before: &KeyRead) -> Result<()> {
+    pub(crate) async fn end_upload(&self, names: &UploadLocation, before: &KeyRead) -> Result<()> {
         let (key, condition): (Key, Condition) = (names.upload.clone(), before.condition());
         let write = Write::tombstone(key, self.tombstone(), condition, before);
         self.write_key(names.place.set, write).await.map_err(lost_race)
@@ -391,11 +396,11 @@ mod tests {
 
     #[test]
     fn names_are_found_in_keys() {
-        let place = Place {
+        let place = KeyLocation {
             set: basalt_engine::units::SetIndex(0),
             first_drive: basalt_engine::units::DriveIndex(0),
         };
-        let names = UploadPlace::new(place, Incarnation(3), b"a/b", 0x0102 << 64);
+        let names = UploadLocation::new(place, Incarnation(3), b"a/b", 0x0102 << 64);
         assert_eq!(names_in(names.upload.name()), Some((&b"a/b"[..], 0x0102 << 64)));
         assert_eq!(names_in(names.part(258).name()), Some((&b"a/b"[..], 0x0102 << 64)));
         assert_eq!(names.part_number(&names.part(258)), 258);

@@ -3,11 +3,10 @@
 //!
 //! Short values are stored in the record, so a listing returns them. Longer values are payloads.
 
+use basalt_engine::drive_key::is_veiled;
 use basalt_engine::record::Record;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Random;
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace};
-use basalt_engine::veil::is_veiled;
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
 use crate::bucket::{NAME_PREFIX, SYSTEM_SET, conflict};
@@ -15,7 +14,7 @@ use crate::error::Result;
 use crate::key::head::KeyRead;
 use crate::key::register::Write;
 use crate::list::Range;
-use crate::set_aside::SetAside;
+use crate::set_aside::SkippedItems;
 use crate::store::Store;
 
 /// Longest value that stands in its record, in bytes.
@@ -36,7 +35,7 @@ pub struct Values {
 
 impl Values {
     /// For a background job, which skips values that cannot be listed.
-    pub(crate) fn setting_aside(self, aside: &SetAside) -> Self {
+    pub(crate) fn setting_aside(self, aside: &SkippedItems) -> Self {
         Self { range: self.range.setting_aside(Some(aside)), ..self }
     }
 
@@ -103,12 +102,12 @@ impl Store {
 
     /// Whether format 1 drives, which have no drive key, can no longer receive values. Each read
     /// refreshes the answer.
-    pub fn veils_values(&self) -> bool {
+    pub fn uses_drive_keys(&self) -> bool {
         self.generation(SYSTEM_SET) > 0
     }
 
     /// Waits briefly after a first start, until drives store values under their drive keys.
-    pub async fn await_veil(&self) {
+    pub async fn await_drive_keys(&self) {
         self.await_upgrade(SYSTEM_SET).await;
     }
 

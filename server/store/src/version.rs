@@ -12,7 +12,7 @@ pub(crate) mod cache;
 pub(crate) mod version_list;
 
 use basalt_engine::generation::is_bridge;
-use basalt_engine::record::{GivenId, Kind, Lineage, Record};
+use basalt_engine::record::{ExternalVersionId, Kind, Lineage, Record};
 use basalt_engine::request::Certificate;
 use basalt_engine::units::{Key, Keyspace, OperationId, Slot, VersionId};
 use basalt_net::reader::Head;
@@ -31,7 +31,7 @@ pub enum VersionName {
         version: VersionId,
     },
     /// An id as other stores make them.
-    Foreign(GivenId),
+    Foreign(ExternalVersionId),
 }
 
 /// Bytes of an id before it becomes text.
@@ -46,7 +46,7 @@ impl VersionName {
         let decoded =
             BASE64.decode(text).ok().and_then(|bytes| <[u8; ID_BYTES]>::try_from(bytes).ok());
         let Some(bytes) = decoded else {
-            return GivenId::new(text.as_bytes())
+            return ExternalVersionId::new(text.as_bytes())
                 .filter(|_| is_of_elsewhere(text))
                 .map(Self::Foreign);
         };
@@ -92,13 +92,13 @@ impl std::fmt::Display for VersionName {
 
 /// Identifies a version of a key on the drives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Which {
+pub enum VersionSelector {
     Null,
     /// The one that was first decided in this slot.
     Of(Slot),
 }
 
-impl Which {
+impl VersionSelector {
     /// The version that `record`, decided in `slot` of its object's key, is or describes anew.
     pub(crate) fn of(slot: Slot, record: &Record) -> Self {
         match is_null(record) {
@@ -152,15 +152,15 @@ pub(crate) fn archives_of(object: &Key) -> Key {
 }
 
 /// The object key and version that an archive key belongs to.
-pub fn archived_in(archive: &Key) -> Option<(Key, Which)> {
+pub fn archived_in(archive: &Key) -> Option<(Key, VersionSelector)> {
     let name = archive.name();
     let end = name.iter().position(|byte| *byte == 0)?;
     let bytes: [u8; 8] = name[end + 1..].try_into().ok()?;
     let mut bytes = &bytes[..];
     let (generation, sequence) = (bytes.get_u32(), bytes.get_u32());
     let which = match (generation, sequence) {
-        (_, 0) => Which::Null,
-        _ => Which::Of(Slot { generation: !generation, sequence: !sequence }),
+        (_, 0) => VersionSelector::Null,
+        _ => VersionSelector::Of(Slot { generation: !generation, sequence: !sequence }),
     };
     Some((Key::new(Keyspace::Objects, archive.bucket(), &name[..end]), which))
 }
@@ -208,11 +208,11 @@ pub(crate) fn must_be_kept(head: &Record, own_is_null: bool) -> bool {
 /// What a record of kind `Removed` says.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Removal {
-    pub which: Which,
+    pub which: VersionSelector,
     /// What the tombstone in the archive of the removed version follows.
     pub at: Certificate,
     /// The version that is current now.
-    pub current: Option<Which>,
+    pub current: Option<VersionSelector>,
 }
 
 const HAS_CURRENT: u8 = 1;
@@ -221,17 +221,17 @@ const CURRENT_IS_NULL: u8 = 4;
 
 impl Removal {
     /// The removal of the version at the head of its key.
-    pub(crate) fn of_head((slot, record): &Head, current: Option<Which>) -> Self {
+    pub(crate) fn of_head((slot, record): &Head, current: Option<VersionSelector>) -> Self {
         let at = Certificate { slot: archive_slot(*slot), operation: record.operation() };
-        Self { which: Which::of(*slot, record), at, current }
+        Self { which: VersionSelector::of(*slot, record), at, current }
     }
 
     pub(crate) fn encode(self) -> Bytes {
-        let slot = |which: Option<Which>| match which {
-            Some(Which::Of(slot)) => slot,
-            Some(Which::Null) | None => Slot::default(),
+        let slot = |which: Option<VersionSelector>| match which {
+            Some(VersionSelector::Of(slot)) => slot,
+            Some(VersionSelector::Null) | None => Slot::default(),
         };
-        let is_null = |which, flag| if which == Some(Which::Null) { flag } else { 0 };
+        let is_null = |which, flag| if which == Some(VersionSelector::Null) { flag } else { 0 };
         let flags = is_null(Some(self.which), IS_NULL)
             | is_null(self.current, CURRENT_IS_NULL)
             | if self.current.is_some() { HAS_CURRENT } else { 0 };
@@ -259,7 +259,9 @@ impl Removal {
             generation: bytes.get_u32_le(),
             sequence: bytes.get_u32_le(),
         };
-        let which = |slot, flag| if flags & flag != 0 { Which::Null } else { Which::Of(slot) };
+        let which = |slot, flag| {
+            if flags & flag != 0 { VersionSelector::Null } else { VersionSelector::Of(slot) }
+        };
         let removed = which(slot(&mut bytes), IS_NULL);
         let slot_at = slot(&mut bytes);
         let at = Certificate { slot: slot_at, operation: OperationId(bytes.get_u128_le()) };
@@ -294,10 +296,10 @@ mod tests {
 
     #[test]
     fn archives_are_in_order_of_objects_then_newest_first() {
-        let at = |sequence| Which::Of(Slot { generation: 1, sequence });
+        let at = |sequence| VersionSelector::Of(Slot { generation: 1, sequence });
         let names = ["a", "a\u{1}", "a!", "ab"];
-        let versions = [Which::Null, at(300), at(2), at(1)];
-        let all: Vec<(Key, Which)> = names
+        let versions = [VersionSelector::Null, at(300), at(2), at(1)];
+        let all: Vec<(Key, VersionSelector)> = names
             .iter()
             .flat_map(|name| versions.iter().map(|version| (object(name), *version)))
             .collect();
@@ -313,7 +315,8 @@ mod tests {
     #[test]
     fn each_generation_has_a_null_version_of_its_own() {
         for generation in [1, 3, 70_001] {
-            let versions = [Which::Null, Which::Of(Slot { generation, sequence: 9 })];
+            let versions =
+                [VersionSelector::Null, VersionSelector::Of(Slot { generation, sequence: 9 })];
             let keys = versions.map(|which| which.archive(&object("a"), generation));
             assert!(keys.is_sorted());
             for (key, which) in keys.iter().zip(versions) {
@@ -326,8 +329,8 @@ mod tests {
     #[test]
     fn a_removal_comes_back() {
         let at = Certificate { slot: archive_slot(SLOT), operation: OperationId(5 << 100) };
-        for which in [Which::Null, Which::Of(SLOT)] {
-            for current in [None, Some(Which::Null), Some(Which::Of(SLOT))] {
+        for which in [VersionSelector::Null, VersionSelector::Of(SLOT)] {
+            for current in [None, Some(VersionSelector::Null), Some(VersionSelector::Of(SLOT))] {
                 let removal = Removal { which, at, current };
                 let record = crate::delete::blank(Kind::Removed, OperationId(1), 0)
                     .with_metadata(removal.encode());

@@ -42,13 +42,13 @@ pub struct Certificates {
 /// Why certificates cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {cause}; {remedy}", file.display())]
-pub struct Unusable {
+pub struct CertificateLoadError {
     pub file: PathBuf,
     pub cause: String,
     pub remedy: &'static str,
 }
 
-impl Unusable {
+impl CertificateLoadError {
     fn new(file: &Path, cause: impl fmt::Display) -> Self {
         let remedy = "put a certificate with its chain into public.crt and its key into private.key, both \
                       in PEM, readable by this user";
@@ -60,15 +60,15 @@ impl Unusable {
     }
 }
 
-fn read_pem(file: &Path) -> Result<Vec<u8>, Unusable> {
-    let bytes = fs::read(file).map_err(|error| Unusable::new(file, error))?;
+fn read_pem(file: &Path) -> Result<Vec<u8>, CertificateLoadError> {
+    let bytes = fs::read(file).map_err(|error| CertificateLoadError::new(file, error))?;
     // What is no text is for the reader of PEM to refuse, or to pass over.
     Ok(text_encoding::narrow(&bytes).map(Cow::into_owned).unwrap_or(bytes))
 }
 
 /// The sizes and modification times of the files, to detect changes.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Stamp(Vec<(PathBuf, u64, Option<SystemTime>)>);
+pub struct FileStamps(Vec<(PathBuf, u64, Option<SystemTime>)>);
 
 impl Certificates {
     /// The certificates in `directory`; `None` if it has neither file. An inaccessible file counts
@@ -79,7 +79,7 @@ impl Certificates {
         found.then(|| Self { directory: directory.to_owned() })
     }
 
-    pub fn load(&self) -> Result<Arc<ServerConfig>, Unusable> {
+    pub fn load(&self) -> Result<Arc<ServerConfig>, CertificateLoadError> {
         let provider = Arc::new(provider());
         let mut pairs = vec![Pair::load(&self.directory, &provider)?];
         for directory in self.subdirectories()? {
@@ -87,25 +87,25 @@ impl Certificates {
         }
         let versions = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
-            .map_err(|error| Unusable::new(&self.directory, error))?;
+            .map_err(|error| CertificateLoadError::new(&self.directory, error))?;
         let mut config =
-            versions.with_no_client_auth().with_cert_resolver(Arc::new(ByName { pairs }));
+            versions.with_no_client_auth().with_cert_resolver(Arc::new(SniResolver { pairs }));
         config.alpn_protocols = vec![b"http/1.1".to_vec(), PEERS.to_vec()];
         Ok(Arc::new(config))
     }
 
     /// For connections to other nodes. They are trusted if an authority of `CAs`, of this machine, or
     /// this node's own certificate vouches for them.
-    pub fn load_for_peers(&self) -> Result<Arc<ClientConfig>, Unusable> {
-        Authorities::of(&self.directory).load(PEERS)
+    pub fn load_for_peers(&self) -> Result<Arc<ClientConfig>, CertificateLoadError> {
+        TrustRoots::of(&self.directory).load(PEERS)
     }
 
     /// The files of certificates to trust: this node's own, and those of `CAs`.
     fn authorities(&self) -> Vec<PathBuf> {
-        Authorities::of(&self.directory).files()
+        TrustRoots::of(&self.directory).files()
     }
 
-    pub fn stamp(&self) -> Stamp {
+    pub fn stamp(&self) -> FileStamps {
         let mut directories = self.subdirectories().unwrap_or_default();
         directories.push(self.directory.clone());
         let files =
@@ -115,13 +115,13 @@ impl Certificates {
             let length = found.as_ref().map_or(0, fs::Metadata::len);
             (file, length, found.and_then(|found| found.modified().ok()))
         });
-        Stamp(stamps.collect())
+        FileStamps(stamps.collect())
     }
 
     /// The subdirectories that hold a pair, in the order of their names.
-    fn subdirectories(&self) -> Result<Vec<PathBuf>, Unusable> {
-        let entries =
-            fs::read_dir(&self.directory).map_err(|error| Unusable::new(&self.directory, error))?;
+    fn subdirectories(&self) -> Result<Vec<PathBuf>, CertificateLoadError> {
+        let entries = fs::read_dir(&self.directory)
+            .map_err(|error| CertificateLoadError::new(&self.directory, error))?;
         let mut found: Vec<PathBuf> = entries
             .filter_map(|entry| Some(entry.ok()?.path()))
             .filter(|path| !path.ends_with(AUTHORITIES) && path.join(CERTIFICATE).is_file())
@@ -134,12 +134,12 @@ impl Certificates {
 /// The trust roots for outbound connections: the system's CAs, those in `CAs`, and the server's own
 /// certificate.
 #[derive(Clone, Debug, Default)]
-pub struct Authorities {
+pub struct TrustRoots {
     /// That of the certificates.
     directory: Option<PathBuf>,
 }
 
-impl Authorities {
+impl TrustRoots {
     pub fn of(directory: &Path) -> Self {
         Self { directory: Some(directory.to_owned()) }
     }
@@ -155,7 +155,7 @@ impl Authorities {
     }
 
     /// For connections that ask for `protocol` by ALPN.
-    pub fn load(&self, protocol: &[u8]) -> Result<Arc<ClientConfig>, Unusable> {
+    pub fn load(&self, protocol: &[u8]) -> Result<Arc<ClientConfig>, CertificateLoadError> {
         let provider = Arc::new(provider());
         let mut roots = RootCertStore::empty();
         let mut known = Vec::new();
@@ -164,13 +164,14 @@ impl Authorities {
         for file in self.files() {
             let bytes = read_pem(&file)?;
             for certificate in CertificateDer::pem_slice_iter(&bytes) {
-                let certificate = certificate.map_err(|error| Unusable::new(&file, error))?;
+                let certificate =
+                    certificate.map_err(|error| CertificateLoadError::new(&file, error))?;
                 known.push(certificate.clone().into_owned());
-                roots.add(certificate).map_err(|error| Unusable::new(&file, error))?;
+                roots.add(certificate).map_err(|error| CertificateLoadError::new(&file, error))?;
             }
         }
         let directory = self.directory.as_deref().unwrap_or(Path::new("/etc/ssl"));
-        let unusable = |error: &dyn fmt::Display| Unusable::new(directory, error);
+        let unusable = |error: &dyn fmt::Display| CertificateLoadError::new(directory, error);
         let verifier =
             WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
                 .build()
@@ -180,7 +181,7 @@ impl Authorities {
             .map_err(|error| unusable(&error))?;
         let mut config = versions
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Known { known, verifier }))
+            .with_custom_certificate_verifier(Arc::new(CaOrPinnedVerifier { known, verifier }))
             .with_no_client_auth();
         config.alpn_protocols = vec![protocol.to_vec()];
         Ok(Arc::new(config))
@@ -189,11 +190,11 @@ impl Authorities {
 
 /// A configuration that skips certificate verification, if the operator asks for it. An on-path
 /// attacker can read and alter the traffic.
-pub fn trusting_anybody() -> Result<Arc<ClientConfig>, rustls::Error> {
+pub fn insecure_client_config() -> Result<Arc<ClientConfig>, rustls::Error> {
     let provider = Arc::new(provider());
     let versions = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()?;
-    let verifier = Arc::new(Anybody(provider));
+    let verifier = Arc::new(AcceptAnyCertificate(provider));
     Ok(Arc::new(
         versions.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth(),
     ))
@@ -201,9 +202,9 @@ pub fn trusting_anybody() -> Result<Arc<ClientConfig>, rustls::Error> {
 
 /// Accepts any certificate, but still verifies that the server has its key.
 #[derive(Debug)]
-struct Anybody(Arc<CryptoProvider>);
+struct AcceptAnyCertificate(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,
@@ -243,12 +244,12 @@ impl ServerCertVerifier for Anybody {
 /// Trusts CA-signed certificates and exact matches of those in this node's files. Self-signed
 /// certificates often have the CA flag, which normal verification rejects for a server.
 #[derive(Debug)]
-struct Known {
+struct CaOrPinnedVerifier {
     known: Vec<CertificateDer<'static>>,
     verifier: Arc<WebPkiServerVerifier>,
 }
 
-impl ServerCertVerifier for Known {
+impl ServerCertVerifier for CaOrPinnedVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -292,11 +293,11 @@ impl ServerCertVerifier for Known {
 
 /// Chooses among pairs; the first is for names that none covers.
 #[derive(Debug)]
-struct ByName {
+struct SniResolver {
     pairs: Vec<Pair>,
 }
 
-impl ResolvesServerCert for ByName {
+impl ResolvesServerCert for SniResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let name = hello.server_name().and_then(|name| ServerName::try_from(name).ok());
         let covering = name.and_then(|name| self.pairs.iter().find(|pair| pair.covers(&name)));

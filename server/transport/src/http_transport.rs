@@ -21,9 +21,9 @@ use futures_util::future::{Either, LocalBoxFuture, select};
 use http::Uri;
 use rustls::ClientConfig;
 
-use crate::certificates::Authorities;
+use crate::certificates::TrustRoots;
 use crate::outbound::{
-    Cause, Errand, Fault, Origin, Pool, Proxies, Proxy, Response, Route, Scope, Transport,
+    Cause, Fault, Origin, OutboundRequest, Pool, Proxies, Proxy, Response, Route, Scope, Transport,
 };
 use crate::stream::HttpStream;
 use crate::tls::SecureStream;
@@ -44,13 +44,13 @@ static PROXIES: LazyLock<Proxies> = LazyLock::new(|| {
 });
 
 /// The transport for one core, with the proxies that the environment of the process names.
-pub fn transport(runtime: &GlommioRuntime, authorities: Authorities) -> Rc<dyn Transport> {
+pub fn transport(runtime: &GlommioRuntime, authorities: TrustRoots) -> Rc<dyn Transport> {
     Rc::new(Connections::new(runtime, authorities, PROXIES.clone()))
 }
 
 struct Connections {
     runtime: GlommioRuntime,
-    authorities: Authorities,
+    authorities: TrustRoots,
     proxies: Proxies,
     /// Read once: all that a machine trusts is much to read.
     trust: RefCell<Option<Arc<ClientConfig>>>,
@@ -65,7 +65,11 @@ struct Idle {
 }
 
 impl Transport for Connections {
-    fn send(&self, request: Errand, route: Route) -> LocalBoxFuture<'_, Result<Response, Fault>> {
+    fn send(
+        &self,
+        request: OutboundRequest,
+        route: Route,
+    ) -> LocalBoxFuture<'_, Result<Response, Fault>> {
         async move {
             let limit = pin!(self.runtime.sleep(request.patience));
             match select(pin!(self.exchange(&request, route)), limit).await {
@@ -83,12 +87,12 @@ impl Transport for Connections {
 }
 
 impl Connections {
-    fn new(runtime: &GlommioRuntime, authorities: Authorities, proxies: Proxies) -> Self {
+    fn new(runtime: &GlommioRuntime, authorities: TrustRoots, proxies: Proxies) -> Self {
         let (trust, idle) = Default::default();
         Self { runtime: runtime.clone(), authorities, proxies, trust, idle }
     }
 
-    async fn exchange(&self, request: &Errand, route: Route) -> Result<Response, Fault> {
+    async fn exchange(&self, request: &OutboundRequest, route: Route) -> Result<Response, Fault> {
         let origin = origin(&request.to)?;
         if route.is_idempotent
             && let Some(mut connection) = self.take(&origin, route.scope)

@@ -5,6 +5,6 @@ pub mod http_transport;
 pub mod outbound;
 pub mod stream;
 pub mod tcp_dialer;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(test)]
 mod testing;
 pub mod tls;

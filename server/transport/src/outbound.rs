@@ -32,14 +32,14 @@ pub use url::{Origin, host_and_port, masked, redacted};
 
 /// One request.
 #[derive(Clone, Debug)]
-pub struct Errand {
+pub struct OutboundRequest {
     pub method: Method,
     /// With scheme and host.
     pub to: Uri,
     pub headers: HeaderMap,
     pub body: Bytes,
     /// In the place of `body`, where that is too long to be at hand.
-    pub flow: Option<Flow>,
+    pub flow: Option<StreamingBody>,
     /// Reading of the response stops beyond this length.
     pub answer_bytes_max: usize,
     /// The time-out of one attempt, from the look-up of the name to the end of the response.
@@ -56,18 +56,23 @@ pub struct Response {
 /// Why a request got no response, for the log. The text names the remote server.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{to}: {reason}")]
-pub struct Unanswered {
+pub struct OutboundError {
     pub to: String,
     pub reason: String,
 }
 
 /// Sends requests on one core; [`client`] makes one.
-pub type Runner = Rc<dyn Fn(Errand) -> LocalBoxFuture<'static, Result<Response, Unanswered>>>;
+pub type OutboundClient =
+    Rc<dyn Fn(OutboundRequest) -> LocalBoxFuture<'static, Result<Response, OutboundError>>>;
 
 /// The HTTP connections of one core.
 pub trait Transport {
     /// One exchange, without redirects. A body that is longer than `answer_bytes_max` is returned incomplete.
-    fn send(&self, request: Errand, route: Route) -> LocalBoxFuture<'_, Result<Response, Fault>>;
+    fn send(
+        &self,
+        request: OutboundRequest,
+        route: Route,
+    ) -> LocalBoxFuture<'_, Result<Response, Fault>>;
 
     /// Connects as a request to this URL would, and sends no request. It has no time-out of its own.
     fn probe(&self, to: &Uri) -> LocalBoxFuture<'_, Result<(), Fault>>;
@@ -105,17 +110,17 @@ impl Fault {
 }
 
 /// A connection for a protocol other than HTTP.
-pub trait Line {
+pub trait RawConnection {
     fn send<'a>(&'a mut self, bytes: &'a [u8]) -> LocalBoxFuture<'a, io::Result<()>>;
 
     /// What came next; nothing at the end.
     fn receive(&mut self) -> LocalBoxFuture<'_, io::Result<Bytes>>;
 
     /// The same connection over TLS, from here on.
-    fn secure(self: Box<Self>) -> LocalBoxFuture<'static, io::Result<Box<dyn Line>>>;
+    fn secure(self: Box<Self>) -> LocalBoxFuture<'static, io::Result<Box<dyn RawConnection>>>;
 }
 
-/// Where a [`Line`] goes.
+/// Where a [`RawConnection`] goes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Destination {
     pub host: String,
@@ -127,23 +132,24 @@ pub struct Destination {
 }
 
 /// Opens non-HTTP connections on one core.
-pub type Dialer = Rc<dyn Fn(Destination) -> LocalBoxFuture<'static, io::Result<Box<dyn Line>>>>;
+pub type Dialer =
+    Rc<dyn Fn(Destination) -> LocalBoxFuture<'static, io::Result<Box<dyn RawConnection>>>>;
 
 /// A body that is read as it is sent. Clones share it.
 #[derive(Clone)]
-pub struct Flow(Rc<Flowing>);
+pub struct StreamingBody(Rc<StreamingBodyState>);
 
-struct Flowing {
+struct StreamingBodyState {
     pieces: RefCell<LocalBoxStream<'static, Result<Bytes, String>>>,
     left: Cell<u64>,
     fault: OnceCell<String>,
 }
 
-impl Flow {
+impl StreamingBody {
     /// `bytes` is the total length of `pieces`.
     pub fn new(bytes: u64, pieces: impl Stream<Item = Result<Bytes, String>> + 'static) -> Self {
         let (pieces, left) = (RefCell::new(pieces.boxed_local()), Cell::new(bytes));
-        Self(Rc::new(Flowing { pieces, left, fault: OnceCell::new() }))
+        Self(Rc::new(StreamingBodyState { pieces, left, fault: OnceCell::new() }))
     }
 
     /// The number of bytes not yet read.
@@ -166,7 +172,7 @@ impl Flow {
     }
 }
 
-impl fmt::Debug for Flow {
+impl fmt::Debug for StreamingBody {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} bytes to come", self.left())
     }

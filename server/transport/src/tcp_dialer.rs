@@ -13,23 +13,23 @@ use futures_util::future::LocalBoxFuture;
 use hyper::rt::{Read, ReadBuf, Write};
 use rustls::ClientConfig;
 
-use crate::certificates::{Authorities, trusting_anybody};
+use crate::certificates::{TrustRoots, insecure_client_config};
 use crate::http_transport::connect;
-use crate::outbound::{Destination, Dialer, Line};
+use crate::outbound::{Destination, Dialer, RawConnection};
 use crate::tls::SecureStream;
 
 /// Taken off a connection at once.
 const RECEIVED_BYTES: usize = 16 << 10;
 
 /// A dialer for one core.
-pub fn dialer(authorities: Authorities) -> Dialer {
+pub fn dialer(authorities: TrustRoots) -> Dialer {
     Rc::new(move |to| {
         let authorities = authorities.clone();
         async move {
             let plain = Plain { stream: connect(&to.host, to.port).await?, to, authorities };
             match plain.to.is_secure {
                 true => Box::new(plain).secure().await,
-                false => Ok(Box::new(plain) as Box<dyn Line>),
+                false => Ok(Box::new(plain) as Box<dyn RawConnection>),
             }
         }
         .boxed_local()
@@ -39,13 +39,13 @@ pub fn dialer(authorities: Authorities) -> Dialer {
 struct Plain {
     stream: TcpStream,
     to: Destination,
-    authorities: Authorities,
+    authorities: TrustRoots,
 }
 
 impl Plain {
     fn trust(&self) -> io::Result<Arc<ClientConfig>> {
         if self.to.trusts_anybody {
-            return trusting_anybody().map_err(io::Error::other);
+            return insecure_client_config().map_err(io::Error::other);
         }
         let trust = self.authorities.load(b"").map_err(io::Error::other)?;
         // Directories know nothing of ALPN.
@@ -55,7 +55,7 @@ impl Plain {
     }
 }
 
-impl Line for Plain {
+impl RawConnection for Plain {
     fn send<'a>(&'a mut self, bytes: &'a [u8]) -> LocalBoxFuture<'a, io::Result<()>> {
         self.stream.write_all(bytes).boxed_local()
     }
@@ -70,11 +70,11 @@ impl Line for Plain {
         .boxed_local()
     }
 
-    fn secure(self: Box<Self>) -> LocalBoxFuture<'static, io::Result<Box<dyn Line>>> {
+    fn secure(self: Box<Self>) -> LocalBoxFuture<'static, io::Result<Box<dyn RawConnection>>> {
         async move {
             let trust = self.trust()?;
             let stream = SecureStream::connect(self.stream, trust, &self.to.host).await?;
-            Ok(Box::new(Secure(stream)) as Box<dyn Line>)
+            Ok(Box::new(Secure(stream)) as Box<dyn RawConnection>)
         }
         .boxed_local()
     }
@@ -82,7 +82,7 @@ impl Line for Plain {
 
 struct Secure(SecureStream);
 
-impl Line for Secure {
+impl RawConnection for Secure {
     fn send<'a>(&'a mut self, mut bytes: &'a [u8]) -> LocalBoxFuture<'a, io::Result<()>> {
         async move {
             while !bytes.is_empty() {
@@ -107,7 +107,7 @@ impl Line for Secure {
         .boxed_local()
     }
 
-    fn secure(self: Box<Self>) -> LocalBoxFuture<'static, io::Result<Box<dyn Line>>> {
+    fn secure(self: Box<Self>) -> LocalBoxFuture<'static, io::Result<Box<dyn RawConnection>>> {
         async { Err(io::Error::other("the connection already uses TLS")) }.boxed_local()
     }
 }

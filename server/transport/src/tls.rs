@@ -22,7 +22,7 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 use smallvec::SmallVec;
 
-use crate::certificates::{Certificates, PEERS, Unusable};
+use crate::certificates::{CertificateLoadError, Certificates, PEERS};
 
 /// Between two looks at the files.
 const LOOK: Duration = Duration::from_secs(5);
@@ -51,7 +51,10 @@ pub struct Acceptor {
 
 impl Acceptor {
     /// Loads the certificates, and again whenever they change.
-    pub fn watch(runtime: &GlommioRuntime, certificates: &Certificates) -> Result<Self, Unusable> {
+    pub fn watch(
+        runtime: &GlommioRuntime,
+        certificates: &Certificates,
+    ) -> Result<Self, CertificateLoadError> {
         let mut stamp = certificates.stamp();
         let config = Rc::new(RefCell::new(certificates.load()?));
         let (current, clock, certificates) =

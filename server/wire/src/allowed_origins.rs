@@ -1,7 +1,5 @@
 //! The origins whose pages may send requests to buckets that have no CORS rules.
 
-use basalt_engine::seam::{Aside, Clock, Random, Spawn};
-
 /// The allowed origins, as patterns with at most one `*` wildcard.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Origins(Vec<String>);
@@ -20,16 +18,33 @@ impl Origins {
     }
 
     pub fn allow(&self, origin: &str) -> bool {
-        self.0.iter().any(|pattern| fits(pattern, origin))
+        self.0.iter().any(|pattern| matches_wildcard(pattern, origin))
     }
 }
 
 /// Whether `text` matches `pattern`, which may contain one `*` wildcard.
-pub fn fits(pattern: &str, text: &str) -> bool {
+pub fn matches_wildcard(pattern: &str, text: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == text,
         Some((start, end)) => {
             text.len() >= start.len() + end.len() && text.starts_with(start) && text.ends_with(end)
         }
+    }
+}
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn origins_are_matched_by_pattern() {
+        let origins = Origins::parse("https://a.example, https://*.b.example,http://localhost:*");
+        for origin in ["https://a.example", "https://x.b.example", "http://localhost:3000"] {
+            assert!(origins.allow(origin), "{origin}");
+        }
+        for origin in ["https://a.example.evil", "http://a.example", "https://b.example", ""] {
+            assert!(!origins.allow(origin), "{origin}");
+        }
+        assert!(Origins::default().allow("null"));
+        assert!(!Origins::parse("").allow("https://a.example"));
     }
 }

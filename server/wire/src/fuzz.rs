@@ -10,9 +10,9 @@ const INPUTS: u64 = 3_000;
 const INPUTS_AT_ONCE: u64 = 256;
 
 /// SplitMix64, a small generator that is good enough for mutating inputs.
-pub struct Chance(u64);
+pub struct FuzzRng(u64);
 
-impl Chance {
+impl FuzzRng {
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut bits = self.0;
@@ -67,7 +67,7 @@ impl Chance {
 
 /// Runs `target` on one input after another.
 #[expect(clippy::disallowed_methods, reason = "how long it runs is a person's choice")]
-pub fn run(name: &str, mut target: impl FnMut(&mut Chance)) {
+pub fn run(name: &str, mut target: impl FnMut(&mut FuzzRng)) {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let seed = number("BASALT_FUZZ_SEED").unwrap_or(1);
     let limit = number("BASALT_FUZZ_SECONDS").map(Duration::from_secs);
@@ -76,8 +76,8 @@ pub fn run(name: &str, mut target: impl FnMut(&mut Chance)) {
     let start = Instant::now();
     let mut input = only.unwrap_or(0);
     loop {
-        let told = Told { name, seed, input };
-        target(&mut Chance(seed.wrapping_mul(0x2545_f491_4f6c_dd1d) ^ input.rotate_left(32)));
+        let told = FailureReporter { name, seed, input };
+        target(&mut FuzzRng(seed.wrapping_mul(0x2545_f491_4f6c_dd1d) ^ input.rotate_left(32)));
         std::mem::forget(told);
         input += 1;
         let is_over = match limit {
@@ -94,13 +94,13 @@ pub fn run(name: &str, mut target: impl FnMut(&mut Chance)) {
 }
 
 /// Prints which input was running if the target panics.
-struct Told<'a> {
+struct FailureReporter<'a> {
     name: &'a str,
     seed: u64,
     input: u64,
 }
 
-impl Drop for Told<'_> {
+impl Drop for FailureReporter<'_> {
     fn drop(&mut self) {
         println!(
             "{} failed; again with BASALT_FUZZ_SEED={} BASALT_FUZZ_INPUT={}",

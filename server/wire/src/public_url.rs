@@ -1,6 +1,5 @@
 //! The URL at which clients reach the server, if the operator has set one.
 
-use basalt_engine::seam::{Aside, Clock, Random, Spawn};
 use http::Uri;
 
 /// The configured public URL of the server. Without one, it is derived from each request.

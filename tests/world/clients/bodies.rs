@@ -6,7 +6,7 @@ use basalt_engine::record::COPY_BYTES_MAX;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::{Prng, SimRuntime};
 use basalt_store::error::SourceError;
-use basalt_store::{Checksum, Source, Span, Sums};
+use basalt_store::{BodyDigests, Checksum, Source, Span};
 use bytes::{Bytes, BytesMut};
 use md5::{Digest, Md5};
 
@@ -56,7 +56,7 @@ impl Source for Sent {
         }
         Ok(Some(self.bytes.split_to(length)))
     }
-    fn finish(&mut self, _sums: &Sums) -> Result<Vec<Checksum>, SourceError> {
+    fn finish(&mut self, _sums: &BodyDigests) -> Result<Vec<Checksum>, SourceError> {
         Ok(Vec::new())
     }
 }

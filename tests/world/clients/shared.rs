@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_config::pacing::UploadRest;
+use basalt_config::pacing::UploadExpiry;
 use bytes::Bytes;
 
 use super::bodies::SLOW_PIECES;
@@ -45,7 +45,7 @@ pub struct Workload {
     /// Some objects are of the storage class with less parity.
     pub reduced_redundancy: bool,
     /// How long uploads may rest until nodes end them; some are neither completed nor aborted then.
-    pub upload_rest: Option<UploadRest>,
+    pub upload_expiry: Option<UploadExpiry>,
     /// Relative frequencies.
     pub weights: Weights,
 }
@@ -61,7 +61,7 @@ impl Workload {
             bytes_max: 0,
             rest_max: Duration::ZERO,
             reduced_redundancy: false,
-            upload_rest: None,
+            upload_expiry: None,
             weights: Weights::default(),
         }
     }

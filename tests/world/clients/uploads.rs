@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use basalt_engine::record::{Etag, PAYLOADS_INLINE_MAX};
 use basalt_engine::seam::Clock;
-use basalt_store::{Claims, Condition, NewUpload, PartName};
+use basalt_store::{CompletionClaims, Condition, NewUpload, PartName};
 use bytes::Bytes;
 use md5::Md5;
 
@@ -55,7 +55,7 @@ impl Client {
             let etag = Etag { md5: digest, parts: 0 }.to_string();
             parts.push(PartName { number, etag, checksums: Vec::new() });
         }
-        if self.shared.options.upload_rest.is_some() && self.prng.coin() {
+        if self.shared.options.upload_expiry.is_some() && self.prng.coin() {
             return;
         }
         if self.prng.below(4) == 0 {
@@ -86,7 +86,7 @@ impl Client {
             let (start, answer) = self
                 .ask_write(move |store| async move {
                     let bucket = BUCKETS[bucket];
-                    let claims = Claims::default();
+                    let claims = CompletionClaims::default();
                     let condition = Condition::None;
                     store.complete_upload(bucket, &name, &id, &parts, condition, &claims).await
                 })

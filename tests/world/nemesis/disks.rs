@@ -81,7 +81,7 @@ impl Nemesis {
         disk.lose_next_write_in(JOURNAL_START..SEGMENTS_START);
         let (runtime, place) = (self.runtime.clone(), place.clone());
         self.runtime.spawn(async move {
-            while disk.fated_writes() > 0 {
+            while disk.pending_write_faults() > 0 {
                 runtime.sleep(Duration::from_millis(100)).await;
             }
             let mut sound = 0;

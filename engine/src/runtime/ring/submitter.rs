@@ -7,7 +7,7 @@
 //! The core and the thread share two lock-free queues. The thread sleeps only in the kernel,
 //! waiting for a completion. The core wakes it through a descriptor that the ring polls, only if
 //! the thread has flagged itself asleep, and only after the core's other tasks have run
-//! ([`Sleepers`]). Both run on one CPU, so an immediate wake-up would preempt the core for every
+//! ([`PendingWakeups`]). Both run on one CPU, so an immediate wake-up would preempt the core for every
 //! operation.
 
 use std::cell::RefCell;
@@ -61,7 +61,7 @@ impl Submitter {
     ///
     /// # Safety
     /// All memory that the entry points to stays valid, and in its place, until the answer was taken.
-    pub(super) unsafe fn hand_over(&self, entry: squeue::Entry, sleepers: &Sleepers) {
+    pub(super) unsafe fn hand_over(&self, entry: squeue::Entry, sleepers: &PendingWakeups) {
         self.shared.entries.push(entry).expect("no more than fit");
         if self.shared.is_to_be_woken() {
             sleepers.threads.borrow_mut().push(Arc::clone(&self.shared));
@@ -90,12 +90,12 @@ impl Shared {
 
 /// Sleeping submitter threads for which the core has queued work.
 #[derive(Default)]
-pub(super) struct Sleepers {
+pub(super) struct PendingWakeups {
     threads: RefCell<Vec<Arc<Shared>>>,
     waking: AtomicWaker,
 }
 
-impl Sleepers {
+impl PendingWakeups {
     pub(super) fn wake(&self) {
         self.threads.borrow_mut().drain(..).for_each(|thread| add_to_eventfd(&thread.bell, 1));
     }
@@ -112,7 +112,7 @@ impl Sleepers {
 }
 
 /// The thread's end.
-pub(super) struct Desk {
+pub(super) struct SubmitterThread {
     shared: Arc<Shared>,
     kernel: IoUring,
     /// The kernel tells when the bell is rung.
@@ -120,7 +120,7 @@ pub(super) struct Desk {
 }
 
 /// Must be called on the thread that is to serve.
-pub(super) fn make(home: Arc<Signal>) -> io::Result<(Submitter, Desk)> {
+pub(super) fn make(home: Arc<Signal>) -> io::Result<(Submitter, SubmitterThread)> {
     let shared = Arc::new(Shared {
         entries: ArrayQueue::new(AT_ONCE_MAX),
         answers: ArrayQueue::new(AT_ONCE_MAX),
@@ -129,7 +129,7 @@ pub(super) fn make(home: Arc<Signal>) -> io::Result<(Submitter, Desk)> {
         ending: AtomicBool::new(false),
         home,
     });
-    let desk = Desk { shared: Arc::clone(&shared), kernel: build()?, listening: false };
+    let desk = SubmitterThread { shared: Arc::clone(&shared), kernel: build()?, listening: false };
     Ok((Submitter { shared }, desk))
 }
 
@@ -152,7 +152,7 @@ fn build() -> io::Result<IoUring> {
     Err(error.expect("three were tried"))
 }
 
-impl Desk {
+impl SubmitterThread {
     /// The life of the thread. The file is closed at its end, after the ring.
     pub(super) fn serve(mut self, file: File) {
         while !self.shared.ending.load(Ordering::SeqCst) {

@@ -10,7 +10,7 @@ use futures_util::{StreamExt, pin_mut};
 
 use super::{LENGTH, write};
 use crate::seam::{Clock, Random, Spawn, Storage, WriteSync};
-use crate::sim::{Ended, SimDisk, Simulation, WallSkew};
+use crate::sim::{RunEnd, SimDisk, Simulation, WallSkew};
 
 /// Tasks that talk, sleep, draw and write: everything that a run decides goes into its log.
 fn busy_run(seed: u64) -> (u64, Vec<(u64, u64)>) {
@@ -97,13 +97,13 @@ fn a_stopped_group_runs_no_further_and_others_do() {
         });
     }
     let reached = simulation.run_until(|| counts[0].get() == 10, Duration::from_secs(1));
-    assert_eq!(reached, Ended::Reached);
+    assert_eq!(reached, RunEnd::Reached);
     node.stop();
     assert!(!core.is_alive() && other.is_alive());
     core.spawn(async { panic!("a task of a stopped group ran") });
     node.subgroup().spawn(async { panic!("a task of a stopped group ran") });
     let unreached = simulation.run_until(|| counts[0].get() > 10, Duration::from_millis(50));
-    assert_eq!(unreached, Ended::Deadline);
+    assert_eq!(unreached, RunEnd::Deadline);
     assert!(counts[1].get() > 50, "{}", counts[1].get());
     assert_eq!(Rc::strong_count(&counts[0]), 1, "the task was dropped with what it held");
 }

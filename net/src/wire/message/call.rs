@@ -55,16 +55,16 @@ impl Call {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Topic {
     /// Requests that were answered.
-    Traces(Wanted),
+    Traces(TraceStreamFilter),
     /// The log.
     Log,
     /// What happened to objects and buckets.
-    Events(Awaited),
+    Events(EventStreamFilter),
 }
 
 /// A filter for bucket events.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Awaited {
+pub struct EventStreamFilter {
     /// A bit for each.
     pub kinds: u64,
     /// A hash of its name; `None` for all.
@@ -73,7 +73,7 @@ pub struct Awaited {
 
 /// A filter for request traces.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Wanted {
+pub struct TraceStreamFilter {
     pub s3: bool,
     /// Of administration, monitoring and the token service.
     pub internal: bool,
@@ -83,7 +83,7 @@ pub struct Wanted {
 
 /// A node's stream entries, and its cursor for the next poll.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Told {
+pub struct StreamBatch {
     pub until: u64,
     /// JSON, one document each.
     pub lines: String,
@@ -91,12 +91,12 @@ pub struct Told {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum CallAnswer {
-    Seats(Vec<SeatFound>),
+    Seats(Vec<PositionReport>),
     Done,
     /// Why not, for the operator.
     Refused(String),
     Description(Description),
-    Told(Told),
+    Told(StreamBatch),
 }
 
 /// What a node that serves says of itself.
@@ -110,14 +110,14 @@ pub struct Description {
 
 /// The state of one of the node's drive positions.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SeatFound {
+pub struct PositionReport {
     pub set: SetIndex,
     pub position: DriveIndex,
-    pub standing: Standing,
+    pub standing: PositionState,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Standing {
+pub enum PositionState {
     Blank,
     /// A formatted drive and who it says it is.
     Drive {
@@ -208,12 +208,12 @@ pub(super) fn pack(number: u32, call: &Call) -> Body {
         Call::Describe => WireCall::Describe,
         Call::End { restarts } => WireCall::End { restarts: *restarts },
         Call::Freeze { is_frozen } => WireCall::Freeze { is_frozen: *is_frozen },
-        Call::Tell { topic: Topic::Events(Awaited { kinds, bucket }), after } => {
+        Call::Tell { topic: Topic::Events(EventStreamFilter { kinds, bucket }), after } => {
             WireCall::TellEvents { kinds: *kinds, bucket: *bucket, after: *after }
         }
         Call::Tell { topic: Topic::Log, after } => WireCall::TellLog { after: *after },
         Call::Tell { topic: Topic::Traces(wanted), after } => {
-            let Wanted { s3, internal, only_failed, nanos_min } = *wanted;
+            let TraceStreamFilter { s3, internal, only_failed, nanos_min } = *wanted;
             WireCall::TellTraces { s3, internal, only_failed, nanos_min, after: *after }
         }
     };
@@ -242,13 +242,14 @@ pub(super) fn open(body: &Bytes) -> Result<(u32, Call), Malformed> {
         ArchivedWireCall::End { restarts } => Call::End { restarts: *restarts },
         ArchivedWireCall::TellTraces { s3, internal, only_failed, nanos_min, after } => {
             let (s3, internal, only_failed) = (*s3, *internal, *only_failed);
-            let wanted = Wanted { s3, internal, only_failed, nanos_min: nanos_min.to_native() };
+            let wanted =
+                TraceStreamFilter { s3, internal, only_failed, nanos_min: nanos_min.to_native() };
             Call::Tell { topic: Topic::Traces(wanted), after: after.to_native() }
         }
         ArchivedWireCall::Freeze { is_frozen } => Call::Freeze { is_frozen: *is_frozen },
         ArchivedWireCall::TellEvents { kinds, bucket, after } => {
             let bucket = bucket.as_ref().map(|bucket| bucket.to_native());
-            let awaited = Awaited { kinds: kinds.to_native(), bucket };
+            let awaited = EventStreamFilter { kinds: kinds.to_native(), bucket };
             Call::Tell { topic: Topic::Events(awaited), after: after.to_native() }
         }
         ArchivedWireCall::TellLog { after } => {
@@ -270,7 +271,7 @@ pub(super) fn pack_answer(number: u32, answer: &CallAnswer) -> Body {
                 connected: connected.iter().map(|node| node.0).collect(),
             }
         }
-        CallAnswer::Told(Told { until, lines }) => {
+        CallAnswer::Told(StreamBatch { until, lines }) => {
             WireAnswer::Told { until: *until, lines: lines.clone() }
         }
     };
@@ -290,18 +291,19 @@ pub(super) fn open_answer(body: &Bytes) -> Result<(u32, CallAnswer), Malformed> 
                 connected: connected.iter().map(|node| NodeIndex(node.to_native())).collect(),
             })
         }
-        ArchivedWireAnswer::Told { until, lines } => {
-            CallAnswer::Told(Told { until: until.to_native(), lines: lines.as_str().to_owned() })
-        }
+        ArchivedWireAnswer::Told { until, lines } => CallAnswer::Told(StreamBatch {
+            until: until.to_native(),
+            lines: lines.as_str().to_owned(),
+        }),
     };
     Ok((numbered.number.to_native(), answer))
 }
 
-impl From<&SeatFound> for WireSeat {
-    fn from(seat: &SeatFound) -> Self {
+impl From<&PositionReport> for WireSeat {
+    fn from(seat: &PositionReport) -> Self {
         let standing = match &seat.standing {
-            Standing::Blank => WireStanding::Blank,
-            Standing::Drive { drive, deployment, set, position, sets, forming, map } => {
+            PositionState::Blank => WireStanding::Blank,
+            PositionState::Drive { drive, deployment, set, position, sets, forming, map } => {
                 WireStanding::Drive {
                     drive: drive.0,
                     deployment: deployment.0,
@@ -313,17 +315,17 @@ impl From<&SeatFound> for WireSeat {
                     map: SetMap::from(map),
                 }
             }
-            Standing::Unusable(reason) => WireStanding::Unusable(reason.clone()),
+            PositionState::Unusable(reason) => WireStanding::Unusable(reason.clone()),
         };
         Self { set: seat.set.0, position: seat.position.0, standing }
     }
 }
 
 impl Open for ArchivedWireSeat {
-    type Meaning = SeatFound;
-    fn open(&self, body: &Bytes) -> Result<SeatFound, Malformed> {
+    type Meaning = PositionReport;
+    fn open(&self, body: &Bytes) -> Result<PositionReport, Malformed> {
         let standing = match &self.standing {
-            ArchivedWireStanding::Blank => Standing::Blank,
+            ArchivedWireStanding::Blank => PositionState::Blank,
             ArchivedWireStanding::Drive {
                 drive,
                 deployment,
@@ -333,7 +335,7 @@ impl Open for ArchivedWireSeat {
                 formed_sets,
                 forming,
                 map,
-            } => Standing::Drive {
+            } => PositionState::Drive {
                 drive: DriveId(drive.to_native()),
                 deployment: DeploymentId(deployment.to_native()),
                 set: SetIndex(set.to_native()),
@@ -346,10 +348,10 @@ impl Open for ArchivedWireSeat {
                 map: map.open(body)?,
             },
             ArchivedWireStanding::Unusable(reason) => {
-                Standing::Unusable(reason.as_str().to_owned())
+                PositionState::Unusable(reason.as_str().to_owned())
             }
         };
         let (set, position) = (SetIndex(self.set.to_native()), DriveIndex(self.position));
-        Ok(SeatFound { set, position, standing })
+        Ok(PositionReport { set, position, standing })
     }
 }

@@ -199,15 +199,15 @@ pub(in crate::wire) fn replies() -> Vec<Reply> {
 }
 
 /// Packs, receives the payload into buffers, and opens.
-fn through_ask(requests: Vec<(DriveIndex, Request)>) -> Result<Asked, Malformed> {
-    let packed = pack_ask(VERSION, 77, SetIndex(3), requests);
-    let arrived = ArrivedAsk::check(packed.body, length(&packed.payload))?;
+fn through_ask(requests: Vec<(DriveIndex, Request)>) -> Result<RequestBatch, Malformed> {
+    let packed = pack_requests(VERSION, 77, SetIndex(3), requests);
+    let arrived = ReceivedRequests::check(packed.body, length(&packed.payload))?;
     arrived.open(received(arrived.segments(), &packed.payload))
 }
 
 fn through_answers(answers: Vec<(u32, DriveIndex, Reply)>) -> Vec<(u32, DriveIndex, Reply)> {
     let packed = pack_answers(answers);
-    let arrived = ArrivedAnswers::check(packed.body, length(&packed.payload)).expect("sound");
+    let arrived = ReceivedReplies::check(packed.body, length(&packed.payload)).expect("sound");
     arrived.open(received(arrived.segments(), &packed.payload)).expect("sound")
 }
 
@@ -241,8 +241,8 @@ fn every_request_arrives_as_it_was_sent() {
 fn keys_and_records_keep_no_body_in_memory() {
     let (epoch, slot) = (Epoch(1), Slot::first(0));
     let learn = Request::Learn { epoch, key: key("a"), slot, record: record(), copy: None };
-    let packed = pack_ask(VERSION, 77, SetIndex(3), vec![(DriveIndex(0), learn)]);
-    let arrived = ArrivedAsk::check(packed.body, 0).expect("sound");
+    let packed = pack_requests(VERSION, 77, SetIndex(3), vec![(DriveIndex(0), learn)]);
+    let arrived = ReceivedRequests::check(packed.body, 0).expect("sound");
     let asked = arrived.open(Vec::new()).expect("sound");
     let Request::Learn { key, record, .. } = &asked.requests[0].1 else { panic!("another one") };
     for kept in [key.as_bytes(), record.bytes()] {
@@ -310,11 +310,14 @@ pub(in crate::wire) fn calls() -> [Call; 9] {
     let (ticket, deployment, first) = (1 << 90, DeploymentId(3), SetIndex(700));
     let format = Call::Format { ticket, deployment, founded_sets: 600, first, maps: vec![map()] };
     let mark = Call::Mark { ticket, deployment, first };
-    let wanted = Wanted { s3: true, internal: false, only_failed: true, nanos_min: 1 << 33 };
+    let wanted =
+        TraceStreamFilter { s3: true, internal: false, only_failed: true, nanos_min: 1 << 33 };
     let traces = Call::Tell { topic: Topic::Traces(wanted), after: 1 << 50 };
     let log = Call::Tell { topic: Topic::Log, after: 7 };
-    let events =
-        Call::Tell { topic: Topic::Events(Awaited { kinds: 5, bucket: Some(1 << 60) }), after: 9 };
+    let events = Call::Tell {
+        topic: Topic::Events(EventStreamFilter { kinds: 5, bucket: Some(1 << 60) }),
+        after: 9,
+    };
     let (end, freeze) = (Call::End { restarts: true }, Call::Freeze { is_frozen: true });
     [Call::Identify { ticket }, format, mark, Call::Describe, end, traces, log, freeze, events]
 }
@@ -322,9 +325,9 @@ pub(in crate::wire) fn calls() -> [Call; 9] {
 /// One of each kind.
 pub(in crate::wire) fn call_answers() -> [CallAnswer; 5] {
     let standings = [
-        Standing::Blank,
-        Standing::Unusable("it is a foreign directory".to_owned()),
-        Standing::Drive {
+        PositionState::Blank,
+        PositionState::Unusable("it is a foreign directory".to_owned()),
+        PositionState::Drive {
             drive: DriveId(4),
             deployment: DeploymentId(3),
             set: SetIndex(1),
@@ -334,7 +337,7 @@ pub(in crate::wire) fn call_answers() -> [CallAnswer; 5] {
             map: map(),
         },
     ];
-    let seat = |(standing, n): (Standing, u8)| SeatFound {
+    let seat = |(standing, n): (PositionState, u8)| PositionReport {
         set: SetIndex(0),
         position: DriveIndex(n),
         standing,
@@ -346,7 +349,7 @@ pub(in crate::wire) fn call_answers() -> [CallAnswer; 5] {
         connected: vec![NodeIndex(0), NodeIndex(700)],
     });
     let refused = CallAnswer::Refused("no".to_owned());
-    let told = CallAnswer::Told(Told { until: 1 << 51, lines: "{}\n{}\n".to_owned() });
+    let told = CallAnswer::Told(StreamBatch { until: 1 << 51, lines: "{}\n{}\n".to_owned() });
     [CallAnswer::Seats(seats), CallAnswer::Done, refused, description, told]
 }
 
@@ -366,11 +369,11 @@ fn calls_and_their_answers_arrive_as_they_were_sent() {
 fn payload_that_is_shorter_or_longer_than_said_is_refused() {
     let buffer = SharedBuffer::from(buffer(0, 2));
     let write = Request::StageWrite { payload: PayloadId(1), run: 0, buffer };
-    let packed = pack_ask(VERSION, 1, SetIndex(0), vec![(DriveIndex(0), write)]);
+    let packed = pack_requests(VERSION, 1, SetIndex(0), vec![(DriveIndex(0), write)]);
     for payload_bytes in [0, 4096, 12288] {
         let mut body = Body::new();
         body.extend_from_slice(&packed.body);
-        assert!(ArrivedAsk::check(body, payload_bytes).is_err(), "{payload_bytes}");
+        assert!(ReceivedRequests::check(body, payload_bytes).is_err(), "{payload_bytes}");
     }
 }
 
@@ -395,7 +398,7 @@ fn changed_bytes_are_understood_or_refused() {
     };
     let bodies: Vec<Body> = requests()
         .into_iter()
-        .map(|request| pack_ask(VERSION, 1, SetIndex(0), vec![(DriveIndex(0), request)]).body)
+        .map(|request| pack_requests(VERSION, 1, SetIndex(0), vec![(DriveIndex(0), request)]).body)
         .chain(replies().into_iter().map(|r| pack_answers(vec![(1, DriveIndex(0), r)]).body))
         .collect();
     for round in 0..40_000 {
@@ -415,10 +418,10 @@ fn changed_bytes_are_understood_or_refused() {
         let blocks = if body[0] & 1 == 0 { 0 } else { 5 * 4096 };
         let buffers =
             |segments: &[BlockCount]| segments.iter().map(|n| Buffer::zeroed(*n)).collect();
-        if let Ok(arrived) = ArrivedAsk::check(body, blocks) {
+        if let Ok(arrived) = ReceivedRequests::check(body, blocks) {
             let _ = arrived.open(buffers(arrived.segments()));
         }
-        if let Ok(arrived) = ArrivedAnswers::check(same, blocks) {
+        if let Ok(arrived) = ReceivedReplies::check(same, blocks) {
             let _ = arrived.open(buffers(arrived.segments()));
         }
     }
@@ -429,8 +432,8 @@ fn changed_bytes_are_understood_or_refused() {
 fn earlier_releases_are_asked_what_they_understand() {
     let (incarnation, by) = (Incarnation(9), OperationId(10));
     let heard = |version, request| {
-        let packed = pack_ask(version, 1, SetIndex(0), vec![(DriveIndex(0), request)]);
-        let arrived = ArrivedAsk::check(packed.body, 0).expect("well formed");
+        let packed = pack_requests(version, 1, SetIndex(0), vec![(DriveIndex(0), request)]);
+        let arrived = ReceivedRequests::check(packed.body, 0).expect("well formed");
         arrived.open(Vec::new()).expect("well formed").requests.remove(0).1
     };
     let claim = Request::ClaimClosing { incarnation, by };

@@ -1,11 +1,9 @@
 //! Reports the caller's permissions, which consoles read before they show a page.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_iam::admin_caller::Asking;
+use basalt_iam::admin_caller::AdminCaller;
 use basalt_iam::policy::Action;
-use basalt_net::mailbox::Mailbox;
-use basalt_s3::auth::Asker;
-use basalt_s3::error::Failure;
+use basalt_s3::auth::Requester;
+use basalt_s3::error::S3Error;
 use basalt_store::Versioning;
 use basalt_wire::admin::call::Parameters;
 use basalt_wire::date::iso;
@@ -15,16 +13,16 @@ use serde_json::{Value, json};
 use super::AdminApi;
 use crate::calls::iam::Context;
 use crate::calls::quota;
-use crate::status::Question;
+use crate::status::StatusQuery;
 use crate::status::storage::ERASURE;
 
 impl AdminApi {
     /// Returns the caller's name and policy, and the deployment's layout if the caller may see it.
     pub async fn account(
         &self,
-        (asking, secret): (&Asking<'_>, &Secret),
+        (asking, secret): (&AdminCaller<'_>, &Secret),
         now_ms: u64,
-    ) -> Result<Value, Failure> {
+    ) -> Result<Value, S3Error> {
         let (runtime, identities) = (self.store.runtime(), &self.identities);
         let (parameters, is_reserved) =
             (&Parameters::default(), &|name: &str| self.auth.gate.is_reserved(name));
@@ -42,7 +40,7 @@ impl AdminApi {
         let policy = context.own_policy().await?;
         let backend = match asking.may(Action::ServerInfo) {
             true => {
-                let told = (self.admin)(Question::StorageInfo).await?;
+                let told = (self.admin)(StatusQuery::StorageInfo).await?;
                 let told: Value = serde_json::from_str(&told).expect("it was written here");
                 told["Backend"].clone()
             }
@@ -53,7 +51,7 @@ impl AdminApi {
     }
 
     /// Returns the buckets visible to the caller, with their usage and the caller's access to each.
-    pub(super) async fn buckets_of(&self, asker: &mut Asker) -> Result<Value, Failure> {
+    pub(super) async fn buckets_of(&self, asker: &mut Requester) -> Result<Value, S3Error> {
         let mut told = Vec::new();
         for (bucket, usage) in self.census.take(&self.store).await.used {
             let access = self.auth.access(asker, &bucket.name).await?;

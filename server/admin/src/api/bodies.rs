@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Spawn, SpawnBlocking};
 use basalt_net::mailbox::Mailbox;
 use basalt_s3::auth::Payload;
-use basalt_s3::error::Failure;
-use basalt_s3::limits::timeouts::Watch;
-use basalt_s3::protocol::body::{Checksums, Expected, RequestBody};
-use basalt_s3::protocol::response::{self, Answer};
-use basalt_wire::admin::call::Form;
+use basalt_s3::error::S3Error;
+use basalt_s3::limits::timeouts::ConnectionWatchdog;
+use basalt_s3::protocol::body::{BodyExpectations, ChecksumScope, RequestBody};
+use basalt_s3::protocol::response::{self, S3Response};
+use basalt_wire::admin::call::BodyFormat;
 use basalt_wire::admin::encryption;
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::secret::Secret;
 use bytes::Bytes;
 use futures_channel::oneshot;
@@ -28,18 +28,19 @@ const BODY_BYTES_MAX: usize = 262_272;
 const ARCHIVE_BYTES_MAX: usize = 32 << 20;
 
 /// The body of a request, still to be read.
-pub(super) struct Sent<'a, B> {
+pub(super) struct AdminBody<'a, B> {
     pub(super) headers: &'a HeaderMap,
     pub(super) payload: Payload,
     pub(super) body: &'a mut B,
-    pub(super) watch: &'a Watch,
+    pub(super) watch: &'a ConnectionWatchdog,
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Sent<'_, B> {
-    async fn read(self, bytes_max: usize) -> Result<Bytes, Failure> {
-        let expected = Expected::new(self.payload, self.headers, Checksums::BODY)?;
+impl<B: Body<Data = Bytes> + Unpin> AdminBody<'_, B> {
+    async fn read(self, bytes_max: usize) -> Result<Bytes, S3Error> {
+        let expected = BodyExpectations::new(self.payload, self.headers, ChecksumScope::BODY)?;
         let long = || {
-            Refusal::because(Reason::BodyTooLong, format!("{bytes_max} bytes are allowed")).into()
+            AdminError::because(Reason::BodyTooLong, format!("{bytes_max} bytes are allowed"))
+                .into()
         };
         let body = RequestBody::new(self.body, self.watch, expected);
         body.document_within(bytes_max, long).await
@@ -50,19 +51,19 @@ impl AdminApi {
     /// Reads the request body and, if it is encrypted, decrypts it with the caller's `secret`.
     pub(super) async fn carried<B: Body<Data = Bytes> + Unpin>(
         &self,
-        form: Form,
-        sent: Sent<'_, B>,
+        form: BodyFormat,
+        sent: AdminBody<'_, B>,
         secret: &Secret,
-    ) -> Result<Vec<u8>, Failure> {
+    ) -> Result<Vec<u8>, S3Error> {
         match form {
-            Form::Nothing => Ok(Vec::new()),
-            Form::Plain => Ok(sent.read(BODY_BYTES_MAX).await?.into()),
-            Form::Archive => Ok(sent.read(ARCHIVE_BYTES_MAX).await?.into()),
-            Form::Sealed => {
+            BodyFormat::Nothing => Ok(Vec::new()),
+            BodyFormat::Plain => Ok(sent.read(BODY_BYTES_MAX).await?.into()),
+            BodyFormat::Archive => Ok(sent.read(ARCHIVE_BYTES_MAX).await?.into()),
+            BodyFormat::Sealed => {
                 let (secret, body) = (secret.clone(), sent.read(BODY_BYTES_MAX).await?.into());
-                let work = move || encryption::unseal(secret.reveal(), body);
+                let work = move || encryption::decrypt_admin_body(secret.reveal(), body);
                 let unsealed = self.derive_key(work).await?;
-                unsealed.map_err(|error| Refusal::because(Reason::BodyUnreadable, error).into())
+                unsealed.map_err(|error| AdminError::because(Reason::BodyUnreadable, error).into())
             }
         }
     }
@@ -85,21 +86,21 @@ impl AdminApi {
     /// Builds a response that carries a document in the given encoding.
     pub(super) async fn told(
         &self,
-        form: Form,
+        form: BodyFormat,
         document: Vec<u8>,
         secret: &Secret,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         Ok(match form {
-            Form::Nothing => response::empty(StatusCode::OK),
-            Form::Plain => response::json(document),
-            Form::Archive => {
+            BodyFormat::Nothing => response::empty(StatusCode::OK),
+            BodyFormat::Plain => response::json(document),
+            BodyFormat::Archive => {
                 let mut answer = response::json(document);
                 response::set(&mut answer, CONTENT_TYPE, "application/zip");
                 answer
             }
-            Form::Sealed => {
+            BodyFormat::Sealed => {
                 let secret = secret.clone();
-                let work = move || encryption::seal(secret.reveal(), &document);
+                let work = move || encryption::encrypt_admin_body(secret.reveal(), &document);
                 response::json(self.derive_key(work).await?)
             }
         })

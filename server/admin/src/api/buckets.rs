@@ -3,26 +3,24 @@
 
 use std::collections::BTreeMap;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
 use basalt_notify::events::{Kind, Version};
 use basalt_s3::bucket::configuration::Configuration;
 use basalt_s3::bucket::lifecycle::document;
 use basalt_s3::bucket::policy::POLICY;
 use basalt_s3::bucket::versioning;
-use basalt_s3::error::{Code, Failure};
-use basalt_s3::events::Occasion;
+use basalt_s3::error::{Code, S3Error};
+use basalt_s3::events::EventContext;
 use basalt_s3::object::lock::document::lock_document;
 use basalt_s3::object::tagging::BUCKET_TAGS;
 use basalt_s3::protocol::request::check_bucket_name;
-use basalt_s3::protocol::response::Answer;
+use basalt_s3::protocol::response::S3Response;
 use basalt_s3::xml;
 use basalt_store::{Bucket, Versioning};
 use basalt_wire::secret::Secret;
 use http::HeaderMap;
 
 use super::AdminApi;
-use crate::calls::buckets::{Call, Document, Outcome};
+use crate::calls::buckets::{BucketImportReport, Call, Document};
 use crate::calls::{archive, quota};
 
 /// Of all documents together, unpacked.
@@ -47,7 +45,7 @@ impl AdminApi {
         &self,
         (call, named, body): (Call, Option<String>, &[u8]),
         secret: &Secret,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let told = match call {
             Call::Export => self.export_settings(named).await?,
             Call::Import => {
@@ -67,7 +65,7 @@ impl AdminApi {
         self.told(call.answers(), told, secret).await
     }
 
-    async fn export_settings(&self, named: Option<String>) -> Result<Vec<u8>, Failure> {
+    async fn export_settings(&self, named: Option<String>) -> Result<Vec<u8>, S3Error> {
         let buckets = match named {
             Some(name) => vec![self.store.bucket(&name).await?],
             None => self.store.buckets().await?,
@@ -119,12 +117,12 @@ impl AdminApi {
         &self,
         archive: &[u8],
         named: Option<&str>,
-    ) -> Result<Outcome, Failure> {
+    ) -> Result<BucketImportReport, S3Error> {
         let is_wanted = |path: &str| match (named, path.split_once('/')) {
             (Some(named), Some((bucket, _))) => bucket == named,
             (_, parts) => parts.is_some(),
         };
-        let mut outcome = Outcome::default();
+        let mut outcome = BucketImportReport::default();
         let mut buckets: BTreeMap<String, Vec<(Document, Vec<u8>)>> = BTreeMap::new();
         for (path, text) in archive::read(archive, is_wanted, BYTES_MAX)? {
             let (bucket, file) = path.split_once('/').expect("only such are wanted");
@@ -147,7 +145,7 @@ impl AdminApi {
             for (document, text) in documents {
                 let set = match document {
                     Document::Lifecycle if is_unguarded => {
-                        Err(Failure::new(Code::InvalidRequest, UNGUARDED))
+                        Err(S3Error::new(Code::InvalidRequest, UNGUARDED))
                     }
                     _ => self.import_document(&bucket, document, text).await,
                 };
@@ -163,11 +161,11 @@ impl AdminApi {
         Ok(outcome)
     }
 
-    async fn have_bucket(&self, name: &str) -> Result<(), Failure> {
+    async fn have_bucket(&self, name: &str) -> Result<(), S3Error> {
         check_bucket_name(name)?;
         match self.store.create_bucket(name).await {
             Ok(_) => {
-                let nobody = (&Occasion::default(), &HeaderMap::new());
+                let nobody = (&EventContext::default(), &HeaderMap::new());
                 self.events.announce_of(nobody, (Kind::BucketCreated, name, b""), Version::default);
                 Ok(())
             }
@@ -181,8 +179,8 @@ impl AdminApi {
         bucket: &str,
         document: Document,
         text: Vec<u8>,
-    ) -> Result<(), Failure> {
-        let lacks = |what: &str| Err(Failure::not_implemented(what));
+    ) -> Result<(), S3Error> {
+        let lacks = |what: &str| Err(S3Error::not_implemented(what));
         match document {
             Document::Versioning => {
                 let (versioning, exempt) = versioning::parse(&text)?;

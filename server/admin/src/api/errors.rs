@@ -1,10 +1,10 @@
 //! Converts the errors of admin calls to responses.
 
-use basalt_s3::error::Failure;
+use basalt_s3::error::S3Error;
 
 use crate::calls::{iam, settings};
 
-impl From<iam::Error> for Failure {
+impl From<iam::Error> for S3Error {
     fn from(error: iam::Error) -> Self {
         match error {
             iam::Error::Refused(refusal) => refusal.into(),
@@ -14,7 +14,7 @@ impl From<iam::Error> for Failure {
     }
 }
 
-impl From<settings::Error> for Failure {
+impl From<settings::Error> for S3Error {
     fn from(error: settings::Error) -> Self {
         match error {
             settings::Error::Refused(refusal) => refusal.into(),

@@ -1,10 +1,10 @@
 //! Parses a heal request from its path, query and body.
 
 use basalt_s3::protocol::target::{Query, Target};
-use basalt_wire::admin::call::Form;
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::call::BodyFormat;
+use basalt_wire::admin::error::{AdminError, Reason};
 
-use crate::status::heal_sequence::{Asked, Options, Step};
+use crate::status::heal_sequence::{HealSequenceRequest, Options, Step};
 
 /// Before the bucket in the path, whose first part is taken for a bucket's name.
 const PATH: &str = "admin/v3/heal/";
@@ -15,11 +15,14 @@ fn later_step(query: &Query) -> Option<Step> {
     going_on.or_else(|| query.get("forceStop").map(|_| Step::Stop))
 }
 
-pub(super) fn carries(query: &Query) -> Form {
-    later_step(query).map_or(Form::Plain, |_| Form::Nothing)
+pub(super) fn heal_body_form(query: &Query) -> BodyFormat {
+    later_step(query).map_or(BodyFormat::Plain, |_| BodyFormat::Nothing)
 }
 
-pub(super) fn asked(target: &Target, body: &[u8]) -> Result<Asked, Refusal> {
+pub(super) fn parse_heal_request(
+    target: &Target,
+    body: &[u8],
+) -> Result<HealSequenceRequest, AdminError> {
     let path = String::from_utf8_lossy(target.key.as_deref().unwrap_or_default()).into_owned();
     let path = path.strip_prefix(PATH).unwrap_or_default();
     let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
@@ -27,8 +30,8 @@ pub(super) fn asked(target: &Target, body: &[u8]) -> Result<Asked, Refusal> {
         Some(step) => step,
         None => Step::Begin(serde_json::from_slice::<Options>(body).map_err(|error| {
             let what = format!("the heal options cannot be parsed: {error}");
-            Refusal::because(Reason::InvalidRequest, what)
+            AdminError::because(Reason::InvalidRequest, what)
         })?),
     };
-    Ok(Asked { bucket: bucket.to_owned(), prefix: prefix.to_owned(), step })
+    Ok(HealSequenceRequest { bucket: bucket.to_owned(), prefix: prefix.to_owned(), step })
 }

@@ -1,10 +1,8 @@
 //! Handles admin API calls for users, groups, policies and service accounts.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_iam::admin_caller::Asking;
-use basalt_net::mailbox::Mailbox;
-use basalt_s3::error::Failure;
-use basalt_s3::protocol::response::Answer;
+use basalt_iam::admin_caller::AdminCaller;
+use basalt_s3::error::S3Error;
+use basalt_s3::protocol::response::S3Response;
 use basalt_s3::protocol::target::Query;
 use basalt_wire::secret::Secret;
 use http::StatusCode;
@@ -17,9 +15,9 @@ impl AdminApi {
     pub(super) async fn manage(
         &self,
         (call, query, body): (Call, &Query, Vec<u8>),
-        (asking, secret): (&Asking<'_>, &Secret),
+        (asking, secret): (&AdminCaller<'_>, &Secret),
         now_ms: u64,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let parameters = &parameters(query);
         let (runtime, identities, gate) = (self.store.runtime(), &self.identities, &self.auth.gate);
         let is_reserved = &|name: &str| gate.is_reserved(name);

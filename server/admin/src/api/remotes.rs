@@ -1,8 +1,8 @@
 //! Admin calls that configure remote stores: tiers and replication targets.
 
 use basalt_iam::identity::Tier;
-use basalt_s3::error::Failure;
-use basalt_s3::protocol::response::{self, Answer};
+use basalt_s3::error::S3Error;
+use basalt_s3::protocol::response::{self, S3Response};
 use basalt_s3::protocol::target::Query;
 use basalt_services::tiers::refusal;
 use http::StatusCode;
@@ -17,11 +17,12 @@ impl AdminApi {
         call: tiers::Call<'_>,
         query: &Query,
         body: &[u8],
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         match call {
             tiers::Call::List => {
                 let all = self.identities.list::<Tier>().await?;
-                let told: Value = all.iter().map(|(name, tier)| tiers::told(name, tier)).collect();
+                let told: Value =
+                    all.iter().map(|(name, tier)| tiers::describe_tier(name, tier)).collect();
                 return Ok(response::json(told.to_string()));
             }
             tiers::Call::Usage => {
@@ -30,7 +31,7 @@ impl AdminApi {
                 let of = |name: &String| usage.get(name).copied().unwrap_or_default();
                 let told: Value = all
                     .iter()
-                    .map(|(name, tier)| tiers::told_usage(name, tier, of(name)))
+                    .map(|(name, tier)| tiers::describe_tier_usage(name, tier, of(name)))
                     .collect();
                 return Ok(response::json(told.to_string()));
             }
@@ -57,7 +58,7 @@ impl AdminApi {
         call: targets::Call,
         query: &Query,
         body: &[u8],
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let named = query.filled("bucket");
         let bucket = async || self.store.bucket(named.unwrap_or_default()).await;
         match call {

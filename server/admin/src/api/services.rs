@@ -5,23 +5,22 @@ use std::pin::pin;
 use std::time::Duration;
 
 use basalt_config::catalog;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::seam::Clock;
 use basalt_notify::{events, webhook};
-use basalt_s3::error::Failure;
+use basalt_s3::error::S3Error;
 use futures_util::future::{join_all, join3, select};
 use serde_json::{Value, json};
 
 use super::AdminApi;
-use crate::status::Question;
+use crate::status::StatusQuery;
 
 /// The rest is worth knowing while drives, the directory or webhooks do not answer.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 impl AdminApi {
-    pub(super) async fn info(&self) -> Result<String, Failure> {
+    pub(super) async fn info(&self) -> Result<String, S3Error> {
         let (info, ldap, webhooks) =
-            join3((self.admin)(Question::Info), self.ldap(), self.webhooks()).await;
+            join3((self.admin)(StatusQuery::Info), self.ldap(), self.webhooks()).await;
         let mut info: Value = serde_json::from_str(&info?).expect("it was written here");
         let region = self.auth.region().unwrap_or_default();
         let targets = |subsystem| webhooks.keys().filter(move |name| name.starts_with(subsystem));
@@ -50,7 +49,7 @@ impl AdminApi {
 
     /// Whether each is online, by name. One to which nothing was sent of late may have gone unnoticed.
     async fn webhooks(&self) -> BTreeMap<String, bool> {
-        self.settings.await_first_look().await;
+        self.settings.await_first_load().await;
         let (runtime, transport) = (self.store.runtime(), &*self.errands);
         let endpoints = self.endpoints.borrow().clone();
         let looks = endpoints.into_iter().map(async |(name, origin)| {

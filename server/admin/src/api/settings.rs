@@ -1,9 +1,7 @@
 //! Handles admin API calls for server settings, including identity providers.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
-use basalt_s3::error::Failure;
-use basalt_s3::protocol::response::Answer;
+use basalt_s3::error::S3Error;
+use basalt_s3::protocol::response::S3Response;
 use basalt_s3::protocol::target::Query;
 use basalt_wire::secret::Secret;
 use http::{HeaderName, HeaderValue};
@@ -21,7 +19,7 @@ impl AdminApi {
         &self,
         (call, query, body): (Call, &Query, &[u8]),
         secret: &Secret,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let parameters = &parameters(query);
         let targets = &self.events.targets;
         let try_out = async |target: &_| targets.try_out(target).await;
@@ -38,7 +36,7 @@ impl AdminApi {
         &self,
         (call, body): (providers::Call<'_>, &[u8]),
         secret: &Secret,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let told = call.run(&self.settings, body).await?;
         let mut answer = self.told(call.answers(), told.into(), secret).await?;
         if call.is_change() {

@@ -3,17 +3,16 @@
 //! Invariant: a client cannot keep a revoked permission by prolonging a request body or a streamed
 //! response.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_iam::policy::Action;
-use basalt_net::mailbox::Mailbox;
-use basalt_s3::auth::{Administrator, Arrival, Head};
-use basalt_s3::error::Failure;
+use basalt_s3::auth::{Administrator, Arrival, AuthHead};
+use basalt_s3::error::S3Error;
 use basalt_s3::protocol::target::Target;
 use http::{HeaderMap, Method};
 
 use super::AdminApi;
 
-pub struct Signed {
+pub struct SignedAdminRequest {
     pub(super) method: Method,
     pub(super) target: Target,
     pub(super) headers: HeaderMap,
@@ -24,8 +23,11 @@ pub struct Signed {
 impl AdminApi {
     /// Authenticates the request against the current keys and policies. Only the signature's age is
     /// measured at arrival.
-    pub async fn administrator(&self, signed: &Signed) -> Result<Administrator, Failure> {
-        let mut head = Head {
+    pub async fn administrator(
+        &self,
+        signed: &SignedAdminRequest,
+    ) -> Result<Administrator, S3Error> {
+        let mut head = AuthHead {
             method: signed.method.as_str(),
             target: &signed.target,
             headers: &signed.headers,
@@ -38,11 +40,11 @@ impl AdminApi {
     }
 
     /// Fails unless the signer is currently allowed one of `actions`.
-    pub(super) async fn may_still(
+    pub(super) async fn reauthorize(
         &self,
-        signed: &Signed,
+        signed: &SignedAdminRequest,
         actions: &[Action],
-    ) -> Result<(), Failure> {
+    ) -> Result<(), S3Error> {
         let administrator = self.administrator(signed).await?;
         Ok(administrator.asking(|asking| asking.check(actions))?)
     }

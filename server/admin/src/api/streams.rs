@@ -4,21 +4,20 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_iam::policy::Action;
-use basalt_net::mailbox::Mailbox;
-use basalt_net::wire::message::Told;
-use basalt_s3::protocol::response::{self, Answer, AnswerBody};
+use basalt_net::wire::message::StreamBatch;
+use basalt_s3::protocol::response::{self, S3Response, S3ResponseBody};
 use basalt_wire::duration::nanos;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::Response;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 
-use super::signed::Signed;
+use super::signed::SignedAdminRequest;
 use super::{AdminApi, parameters};
-use crate::calls::streams::View;
-use crate::status::Question;
+use crate::calls::streams::StreamView;
+use crate::status::StatusQuery;
 
 /// Between two looks at the nodes.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -27,12 +26,12 @@ const INTERVAL: Duration = Duration::from_millis(250);
 const LOOKS_IN_SILENCE: usize = 4;
 const BLANK: &str = " ";
 
-struct Onlooker {
+struct AdminSubscriber {
     server: Rc<AdminApi>,
-    signed: Signed,
+    signed: SignedAdminRequest,
     /// What it has to be allowed.
     action: Action,
-    view: View,
+    view: StreamView,
     /// Until when each node has told.
     seen: Vec<u64>,
 }
@@ -40,19 +39,19 @@ struct Onlooker {
 impl AdminApi {
     pub(super) async fn show(
         self: &Rc<Self>,
-        view: View,
-        signed: Signed,
+        view: StreamView,
+        signed: SignedAdminRequest,
         action: Action,
-    ) -> Answer {
+    ) -> S3Response {
         let told = (self.look)(view.topic, Vec::new()).await;
         let begin = BLANK.to_owned() + &view.begin(&told);
         let onlooker =
-            Onlooker { server: self.clone(), signed, action, view, seen: moments(&told) };
+            AdminSubscriber { server: self.clone(), signed, action, view, seen: moments(&told) };
         let news = stream::unfold(onlooker, |mut onlooker| async move {
             Some((onlooker.next().await?, onlooker))
         });
         let begin = stream::once(std::future::ready(Bytes::from(begin)));
-        let mut answer = Response::new(AnswerBody::endless(begin.chain(news).boxed_local()));
+        let mut answer = Response::new(S3ResponseBody::endless(begin.chain(news).boxed_local()));
         response::set(&mut answer, CONTENT_TYPE, "text/event-stream");
         response::set(&mut answer, CACHE_CONTROL, "no-cache");
         answer
@@ -60,7 +59,7 @@ impl AdminApi {
 
     /// Streams the requested number of background scan reports, or indefinitely if no number is
     /// given.
-    pub(super) fn tell_of_scanning(self: &Rc<Self>, signed: Signed) -> Answer {
+    pub(super) fn stream_scan_status(self: &Rc<Self>, signed: SignedAdminRequest) -> S3Response {
         let (parameters, signed) = (parameters(&signed.target.query), Rc::new(signed));
         let times = parameters.one("n").parse::<u64>().ok().filter(|times| *times > 0);
         let interval = nanos(parameters.one("interval")).unwrap_or_default();
@@ -76,25 +75,25 @@ impl AdminApi {
                 if turn > 1 {
                     server.store.runtime().sleep(interval).await;
                 }
-                let question = Question::Scanning { hosts, is_last: times == Some(turn) };
-                server.may_still(&signed, question.actions()).await.ok()?;
+                let question = StatusQuery::Scanning { hosts, is_last: times == Some(turn) };
+                server.reauthorize(&signed, question.actions()).await.ok()?;
                 let told = (server.admin)(question).await.ok()?;
                 Some((Bytes::from(told + "\n"), turn + 1))
             }
         });
-        let mut answer = Response::new(AnswerBody::endless(news.boxed_local()));
+        let mut answer = Response::new(S3ResponseBody::endless(news.boxed_local()));
         response::set(&mut answer, CONTENT_TYPE, "application/json");
         answer
     }
 }
 
-impl Onlooker {
+impl AdminSubscriber {
     /// `None` once it may not look any more.
     async fn next(&mut self) -> Option<Bytes> {
         for _ in 0..LOOKS_IN_SILENCE {
             self.server.store.runtime().sleep(INTERVAL).await;
             let told = (self.server.look)(self.view.topic, self.seen.clone()).await;
-            match self.server.may_still(&self.signed, &[self.action]).await {
+            match self.server.reauthorize(&self.signed, &[self.action]).await {
                 Ok(()) => {}
                 // Nothing is decided: the same lines are asked for again.
                 Err(failure) if failure.code.status().is_server_error() => continue,
@@ -110,6 +109,6 @@ impl Onlooker {
     }
 }
 
-fn moments(told: &[Told]) -> Vec<u64> {
+fn moments(told: &[StreamBatch]) -> Vec<u64> {
     told.iter().map(|told| told.until).collect()
 }

@@ -3,7 +3,7 @@
 
 use std::io::{Cursor, Read, Write};
 
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::error::{AdminError, Reason};
 use zip::write::SimpleFileOptions;
 use zip::{ZipArchive, ZipWriter};
 
@@ -15,7 +15,7 @@ pub fn read(
     archive: &[u8],
     wanted: impl Fn(&str) -> bool,
     bytes_max: u64,
-) -> Result<Vec<(String, Vec<u8>)>, Refusal> {
+) -> Result<Vec<(String, Vec<u8>)>, AdminError> {
     let mut archive = ZipArchive::new(Cursor::new(archive)).map_err(|error| strange(&error))?;
     let (mut documents, mut left) = (Vec::new(), bytes_max);
     for index in 0..archive.len() {
@@ -28,7 +28,7 @@ pub fn read(
         // One byte more tells that there is more.
         let read = file.take(left + 1).read_to_end(&mut text).map_err(|error| strange(&error))?;
         left = left.checked_sub(read as u64).ok_or_else(|| {
-            Refusal::because(
+            AdminError::because(
                 Reason::BodyTooLong,
                 format!("the files in the archive exceed the limit of {bytes_max} bytes in total"),
             )
@@ -49,8 +49,8 @@ pub fn write(documents: impl IntoIterator<Item = (String, Vec<u8>)>) -> Vec<u8> 
     archive.finish().expect("in memory").into_inner()
 }
 
-fn strange(error: &dyn std::error::Error) -> Refusal {
-    Refusal::because(
+fn strange(error: &dyn std::error::Error) -> AdminError {
+    AdminError::because(
         Reason::InvalidRequest,
         format!("the request body is not a valid zip archive: {error}"),
     )

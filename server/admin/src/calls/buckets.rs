@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use basalt_iam::policy::Action;
-use basalt_wire::admin::call::Form;
+use basalt_wire::admin::call::BodyFormat;
 use serde::Serialize;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,19 +36,19 @@ impl Call {
         }
     }
 
-    pub fn carries(self) -> Form {
+    pub fn carries(self) -> BodyFormat {
         match self {
-            Self::Export | Self::Quota => Form::Nothing,
-            Self::Import => Form::Archive,
-            Self::SetQuota => Form::Plain,
+            Self::Export | Self::Quota => BodyFormat::Nothing,
+            Self::Import => BodyFormat::Archive,
+            Self::SetQuota => BodyFormat::Plain,
         }
     }
 
-    pub fn answers(self) -> Form {
+    pub fn answers(self) -> BodyFormat {
         match self {
-            Self::Export => Form::Archive,
-            Self::Import | Self::Quota => Form::Plain,
-            Self::SetQuota => Form::Nothing,
+            Self::Export => BodyFormat::Archive,
+            Self::Import | Self::Quota => BodyFormat::Plain,
+            Self::SetQuota => BodyFormat::Nothing,
         }
     }
 }
@@ -101,12 +101,12 @@ impl Document {
 
 /// The result of an import, by bucket.
 #[derive(Debug, Default, Serialize)]
-pub struct Outcome {
-    buckets: BTreeMap<String, Told>,
+pub struct BucketImportReport {
+    buckets: BTreeMap<String, BucketImportStatus>,
 }
 
 #[derive(Debug, Default, Serialize)]
-struct Told {
+struct BucketImportStatus {
     olock: Item,
     versioning: Item,
     policy: Item,
@@ -130,7 +130,7 @@ struct Item {
     error: String,
 }
 
-impl Outcome {
+impl BucketImportReport {
     /// Records a failure of the bucket itself.
     pub fn fails(&mut self, bucket: &str, why: &str) {
         let told = self.buckets.entry(bucket.to_owned()).or_default();

@@ -15,17 +15,16 @@ mod users;
 use std::io;
 
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_iam::admin_caller::Asking;
-use basalt_iam::identity::{self, Identities, Kept, Unchanged};
+use basalt_engine::seam::SpawnBlocking;
+use basalt_iam::admin_caller::AdminCaller;
+use basalt_iam::identity::{self, IamRecord, Identities, IdentityUpdateError};
 use basalt_iam::policy::{Action, Json, combined};
-use basalt_net::mailbox::Mailbox;
-use basalt_wire::admin::call::{Form, Parameters};
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::call::{BodyFormat, Parameters};
+use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::secret::Secret;
 use serde::de::DeserializeOwned;
 
-use Form::{Archive, Nothing, Plain, Sealed};
+use BodyFormat::{Archive, Nothing, Plain, Sealed};
 use archive::{export, import};
 use policies::{entities, mapping};
 use service_accounts::{list, openid, temporary};
@@ -72,7 +71,7 @@ pub enum Call {
 }
 
 /// Method and path, the call, what comes with it, what is answered.
-const CALLS: [(&str, &str, Call, Form, Form); 36] = [
+const CALLS: [(&str, &str, Call, BodyFormat, BodyFormat); 36] = [
     ("PUT", "add-user", Call::AddUser, Sealed, Nothing),
     ("DELETE", "remove-user", Call::RemoveUser, Nothing, Nothing),
     ("PUT", "set-user-status", Call::SetUserStatus, Nothing, Nothing),
@@ -117,16 +116,16 @@ impl Call {
         calls.find(|line| (line.0, line.1) == (method, path)).map(|line| line.2)
     }
 
-    fn line(self) -> &'static (&'static str, &'static str, Self, Form, Form) {
+    fn line(self) -> &'static (&'static str, &'static str, Self, BodyFormat, BodyFormat) {
         CALLS.iter().find(|line| line.2 == self).expect("every call has its line")
     }
 
     /// The format of the request body.
-    pub fn carries(self) -> Form {
+    pub fn carries(self) -> BodyFormat {
         self.line().3
     }
 
-    pub fn answers(self) -> Form {
+    pub fn answers(self) -> BodyFormat {
         self.line().4
     }
 
@@ -140,7 +139,11 @@ impl Call {
 
     /// Checks the caller's permissions before the body is read. Access key calls are checked later,
     /// once the key's owner is known.
-    pub fn check(self, asking: &Asking<'_>, parameters: &Parameters) -> Result<(), Refusal> {
+    pub fn check(
+        self,
+        asking: &AdminCaller<'_>,
+        parameters: &Parameters,
+    ) -> Result<(), AdminError> {
         use Action as A;
         let needed: &[Action] = match self {
             Self::AddUser => {
@@ -196,7 +199,7 @@ impl Call {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] AdminError),
     #[error(transparent)]
     Failed(#[from] identity::Error),
     #[error("cannot start a thread for a long-running operation: {0}")]
@@ -209,11 +212,11 @@ impl From<Reason> for Error {
     }
 }
 
-impl From<Unchanged<Refusal>> for Error {
-    fn from(unchanged: Unchanged<Refusal>) -> Self {
+impl From<IdentityUpdateError<AdminError>> for Error {
+    fn from(unchanged: IdentityUpdateError<AdminError>) -> Self {
         match unchanged {
-            Unchanged::Refused(refusal) => refusal.into(),
-            Unchanged::Failed(error) => error.into(),
+            IdentityUpdateError::Refused(refusal) => refusal.into(),
+            IdentityUpdateError::Failed(error) => error.into(),
         }
     }
 }
@@ -225,7 +228,7 @@ pub struct Context<'a> {
     pub runtime: &'a RuntimeHandle,
     pub identities: &'a Identities,
     pub directories: &'a basalt_iam::providers::ldap::Client,
-    pub asking: &'a Asking<'a>,
+    pub asking: &'a AdminCaller<'a>,
     /// By which it has signed.
     pub secret: &'a Secret,
     pub parameters: &'a Parameters,
@@ -240,7 +243,7 @@ impl Context<'_> {
     pub async fn run(&self, call: Call, body: Vec<u8>) -> Result<Vec<u8>> {
         let outcome = self.perform(call, body).await;
         // Clients take these for done, and whoever did it before may not have come to say so.
-        if let Err(Error::Refused(Refusal { reason, .. })) = &outcome
+        if let Err(Error::Refused(AdminError { reason, .. })) = &outcome
             && match (call, reason) {
                 (_, Reason::PolicyUnchanged) | (Call::RemoveUser, Reason::NoSuchUser) => true,
                 (Call::RemoveAccessKey, Reason::NoSuchServiceAccount) => {
@@ -275,7 +278,7 @@ impl Context<'_> {
             Call::PolicyEntities => entities::tell(self).await?,
             Call::AttachInDirectory => ldap::attach(self, &body).await?,
             Call::DetachInDirectory => ldap::detach(self, &body).await?,
-            Call::DirectoryEntities => ldap::tell(self).await?,
+            Call::DirectoryEntities => ldap::list_entities(self).await?,
             Call::AddAccessKey => service_accounts::add(self, &body).await?,
             Call::AddAccessKeyInDirectory => service_accounts::ldap::add(self, &body).await?,
             Call::UpdateAccessKey => service_accounts::update(self, &body).await.map(done)?,
@@ -309,10 +312,10 @@ impl Context<'_> {
     }
 
     /// Changes what is kept by that name; see [`Identities::change`].
-    async fn change<T: Kept>(
+    async fn change<T: IamRecord>(
         &self,
         name: &str,
-        change: impl FnMut(Option<T>) -> Result<Option<T>, Refusal>,
+        change: impl FnMut(Option<T>) -> Result<Option<T>, AdminError>,
     ) -> Result<()> {
         Ok(self.identities.change(name, change).await?)
     }
@@ -337,19 +340,19 @@ fn done((): ()) -> String {
 }
 
 /// The JSON of a body. Members that nobody knows are passed over, as by MinIO: newer clients send more.
-fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
+fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
     serde_json::from_slice(body).map_err(|error| unreadable("", &error))
 }
 
 /// Says where it cannot be read, and not what stands there: that may be a secret, and refusals are logged.
-fn unreadable(what: &str, error: &serde_json::Error) -> Refusal {
+fn unreadable(what: &str, error: &serde_json::Error) -> AdminError {
     let (line, column) = (error.line(), error.column());
     let place = format!("{what}at line {line}, column {column}");
-    Refusal::because(Reason::BodyUnreadable, place)
+    AdminError::because(Reason::BodyUnreadable, place)
 }
 
 /// Whether a policy or a group may have this name.
-fn check_name(name: &str) -> Result<(), Refusal> {
+fn check_name(name: &str) -> Result<(), AdminError> {
     let is_plain = |one: char| !one.is_control() && !matches!(one, ',' | '/');
     let is_good = !name.is_empty() && name.len() <= 256 && name.trim() == name;
     match is_good && name.chars().all(is_plain) {
@@ -359,13 +362,14 @@ fn check_name(name: &str) -> Result<(), Refusal> {
 }
 
 /// `on` and `off` are as old as the API.
-fn status(text: &str) -> Result<bool, Refusal> {
+fn status(text: &str) -> Result<bool, AdminError> {
     match text {
         "enabled" | "on" => Ok(true),
         "disabled" | "off" => Ok(false),
-        _ => {
-            Err(Refusal::because(Reason::InvalidArgument, "the status must be enabled or disabled"))
-        }
+        _ => Err(AdminError::because(
+            Reason::InvalidArgument,
+            "the status must be enabled or disabled",
+        )),
     }
 }
 
@@ -394,7 +398,7 @@ mod tests {
         let verdict = &|_, _| Verdict::Silent;
         let (access_key, user) = ("alice", "alice");
         let asking =
-            Asking { access_key, user, guest: None, is_root: false, is_bound: false, verdict };
+            AdminCaller { access_key, user, guest: None, is_root: false, is_bound: false, verdict };
         let parameters = Parameters::new([("accessKey".to_owned(), "bob".to_owned())]);
         let open = CALLS.iter().map(|line| line.2);
         let open: Vec<Call> =

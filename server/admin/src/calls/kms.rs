@@ -2,11 +2,9 @@
 //! which also protects users' secrets; no other can be created. Responses and their texts match
 //! those of MinIO with a static key, which operators know.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_iam::admin_caller::Asking;
+use basalt_iam::admin_caller::AdminCaller;
 use basalt_iam::identity::{self, Identities};
 use basalt_iam::policy::Action;
-use basalt_net::mailbox::Mailbox;
 use basalt_wire::admin::call::Parameters;
 use basalt_wire::admin::error::Reason;
 use serde_json::{Value, json};
@@ -15,13 +13,13 @@ use super::iam::Error;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Call {
-    what: What,
+    what: KmsOperation,
     /// Has to be allowed; those of keys, for the one that is named too.
     action: Action,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum What {
+enum KmsOperation {
     Status,
     Version,
     Apis,
@@ -31,23 +29,23 @@ enum What {
     CreateKey,
 }
 
-type Line = (&'static str, &'static str, What, Action);
+type KmsRoute = (&'static str, &'static str, KmsOperation, Action);
 
-const CALLS: [Line; 7] = [
-    ("GET", "/status", What::Status, Action::KeysStatus),
-    ("GET", "/version", What::Version, Action::KeysVersion),
-    ("GET", "/apis", What::Apis, Action::KeysApi),
-    ("GET", "/metrics", What::Metrics, Action::KeysMetrics),
-    ("GET", "/key/status", What::KeyStatus, Action::KeysKeyStatus),
-    ("GET", "/key/list", What::ListKeys, Action::KeysListKeys),
-    ("POST", "/key/create", What::CreateKey, Action::KeysCreateKey),
+const CALLS: [KmsRoute; 7] = [
+    ("GET", "/status", KmsOperation::Status, Action::KeysStatus),
+    ("GET", "/version", KmsOperation::Version, Action::KeysVersion),
+    ("GET", "/apis", KmsOperation::Apis, Action::KeysApi),
+    ("GET", "/metrics", KmsOperation::Metrics, Action::KeysMetrics),
+    ("GET", "/key/status", KmsOperation::KeyStatus, Action::KeysKeyStatus),
+    ("GET", "/key/list", KmsOperation::ListKeys, Action::KeysListKeys),
+    ("POST", "/key/create", KmsOperation::CreateKey, Action::KeysCreateKey),
 ];
 
 /// Among those of administration, where older clients ask.
-const OLDER_CALLS: [Line; 3] = [
-    ("POST", "kms/status", What::Status, Action::KmsKeyStatus),
-    ("GET", "kms/key/status", What::KeyStatus, Action::KmsKeyStatus),
-    ("POST", "kms/key/create", What::CreateKey, Action::KmsCreateKey),
+const OLDER_CALLS: [KmsRoute; 3] = [
+    ("POST", "kms/status", KmsOperation::Status, Action::KmsKeyStatus),
+    ("GET", "kms/key/status", KmsOperation::KeyStatus, Action::KmsKeyStatus),
+    ("POST", "kms/key/create", KmsOperation::CreateKey, Action::KmsCreateKey),
 ];
 
 /// Milliseconds below which requests to a master key are counted together.
@@ -62,7 +60,7 @@ impl Call {
         Self::among(&OLDER_CALLS, method, path)
     }
 
-    fn among(lines: &[Line], method: &str, path: &str) -> Option<Self> {
+    fn among(lines: &[KmsRoute], method: &str, path: &str) -> Option<Self> {
         let line = lines.iter().find(|line| (line.0, line.1) == (method, path))?;
         Some(Self { what: line.2, action: line.3 })
     }
@@ -71,22 +69,22 @@ impl Call {
     pub async fn run(
         self,
         identities: &Identities,
-        asking: &Asking<'_>,
+        asking: &AdminCaller<'_>,
         parameters: &Parameters,
     ) -> Result<String, Error> {
         asking.check(&[self.action])?;
         let key = identities.master_key().ok_or(Reason::MasterKeyMissing)?;
         let named = parameters.one("key-id");
         let told = match self.what {
-            What::Status => json!({
+            KmsOperation::Status => json!({
                 "name": "MinIO builtin",
                 "default-key-id": key,
                 "endpoints": { "127.0.0.1": "online" },
             }),
-            What::Version => json!({ "version": "v1" }),
-            What::Apis => return Err(Reason::MasterKeyOnly.into()),
-            What::Metrics => no_requests(),
-            What::KeyStatus => {
+            KmsOperation::Version => json!({ "version": "v1" }),
+            KmsOperation::Apis => return Err(Reason::MasterKeyOnly.into()),
+            KmsOperation::Metrics => no_requests(),
+            KmsOperation::KeyStatus => {
                 let named = if named.is_empty() { key } else { named };
                 asking.check_with(self.action, named)?;
                 match named == key {
@@ -97,7 +95,7 @@ impl Call {
                     }),
                 }
             }
-            What::ListKeys => {
+            KmsOperation::ListKeys => {
                 let begins = parameters.one("pattern").trim_end_matches('*');
                 let is_told = key.starts_with(begins) && asking.may_with(self.action, key);
                 let never = "0001-01-01T00:00:00Z";
@@ -105,7 +103,7 @@ impl Call {
                     is_told.then(|| json!({ "name": key, "createdAt": never, "createdBy": "" }));
                 told.into_iter().collect()
             }
-            What::CreateKey => {
+            KmsOperation::CreateKey => {
                 asking.check_with(self.action, named)?;
                 let is_there = named == key;
                 let why = if is_there { Reason::MasterKeyExists } else { Reason::MasterKeyOnly };

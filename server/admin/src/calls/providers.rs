@@ -4,14 +4,12 @@
 use basalt_config::catalog::{COMMENT, Section};
 use basalt_config::environment::Environment;
 use basalt_config::stored::Stored;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_iam::admin_caller::Asking;
+use basalt_iam::admin_caller::AdminCaller;
 use basalt_iam::policy::Action;
 use basalt_iam::providers::Providers;
-use basalt_net::mailbox::Mailbox;
 use basalt_settings::Settings;
-use basalt_wire::admin::call::Form;
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::call::BodyFormat;
+use basalt_wire::admin::error::{AdminError, Reason};
 use serde_json::{Value, json};
 
 use super::settings::Error;
@@ -56,12 +54,16 @@ impl<'a> Call<'a> {
         Some(Self { verb, kind, name: if name == NAMELESS { "" } else { name } })
     }
 
-    pub fn carries(&self) -> Form {
-        if self.is_change() && self.verb != Verb::Remove { Form::Sealed } else { Form::Nothing }
+    pub fn carries(&self) -> BodyFormat {
+        if self.is_change() && self.verb != Verb::Remove {
+            BodyFormat::Sealed
+        } else {
+            BodyFormat::Nothing
+        }
     }
 
-    pub fn answers(&self) -> Form {
-        if self.is_change() { Form::Nothing } else { Form::Sealed }
+    pub fn answers(&self) -> BodyFormat {
+        if self.is_change() { BodyFormat::Nothing } else { BodyFormat::Sealed }
     }
 
     /// Whether the call changes settings. The response then reports that no restart is needed.
@@ -70,7 +72,7 @@ impl<'a> Call<'a> {
     }
 
     /// Checks the caller's permissions before the body is read.
-    pub fn check(asking: &Asking<'_>) -> std::result::Result<(), Refusal> {
+    pub fn check(asking: &AdminCaller<'_>) -> std::result::Result<(), AdminError> {
         asking.check(&[Action::ConfigUpdate])
     }
 
@@ -83,14 +85,16 @@ impl<'a> Call<'a> {
         match self.verb {
             Verb::List => return Ok(self.list(&stored, environment).to_string()),
             Verb::Info if !is_there && !self.name.is_empty() => {
-                return Err(Refusal::from(Reason::NoSuchTarget).into());
+                return Err(AdminError::from(Reason::NoSuchTarget).into());
             }
             Verb::Info => return Ok(self.info(&section, &stored, environment).to_string()),
-            Verb::Add if is_there => return Err(Refusal::from(Reason::ProviderExists).into()),
-            Verb::Update if !is_there => return Err(Refusal::from(Reason::ProviderMissing).into()),
-            Verb::Remove if !is_there => return Err(Refusal::from(Reason::NoSuchTarget).into()),
+            Verb::Add if is_there => return Err(AdminError::from(Reason::ProviderExists).into()),
+            Verb::Update if !is_there => {
+                return Err(AdminError::from(Reason::ProviderMissing).into());
+            }
+            Verb::Remove if !is_there => return Err(AdminError::from(Reason::NoSuchTarget).into()),
             Verb::Remove if is_in(environment, &section) => {
-                return Err(Refusal::from(Reason::ProviderOfEnvironment).into());
+                return Err(AdminError::from(Reason::ProviderOfEnvironment).into());
             }
             Verb::Remove => settings.reset(&section.name()).await?,
             Verb::Add | Verb::Update => {
@@ -102,7 +106,7 @@ impl<'a> Call<'a> {
         Ok(String::new())
     }
 
-    fn section(&self) -> std::result::Result<Section<'a>, Refusal> {
+    fn section(&self) -> std::result::Result<Section<'a>, AdminError> {
         let subsystem = match self.kind {
             "openid" => "identity_openid",
             "ldap" => "identity_ldap",
@@ -110,7 +114,7 @@ impl<'a> Call<'a> {
         };
         let invalid = || {
             let what = "the name may contain only letters, digits, dots, dashes and underscores";
-            Refusal::because(Reason::InvalidArgument, what)
+            AdminError::because(Reason::InvalidArgument, what)
         };
         Section::of(subsystem, self.name).ok_or_else(invalid)
     }

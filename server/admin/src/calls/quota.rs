@@ -1,6 +1,6 @@
 //! The JSON format of bucket quotas in the admin API.
 
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::error::{AdminError, Reason};
 use serde::{Deserialize, Serialize};
 
 /// The quota document. Missing fields are zero, and zero means unlimited.
@@ -19,11 +19,11 @@ struct Document {
 const HARD: &str = "hard";
 
 /// Parses a quota in bytes; `None` means unlimited.
-pub fn parse(document: &[u8]) -> Result<Option<u64>, Refusal> {
+pub fn parse(document: &[u8]) -> Result<Option<u64>, AdminError> {
     let document: Document = serde_json::from_slice(document)
-        .map_err(|error| Refusal::because(Reason::BodyUnreadable, error))?;
+        .map_err(|error| AdminError::because(Reason::BodyUnreadable, error))?;
     let Document { quota, size, rate, requests, quotatype } = document;
-    let refused = |what| Err(Refusal::because(Reason::InvalidArgument, what));
+    let refused = |what| Err(AdminError::because(Reason::InvalidArgument, what));
     if rate > 0 || requests > 0 {
         return refused("only size quotas are supported, not rate or request limits");
     }

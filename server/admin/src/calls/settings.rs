@@ -1,21 +1,19 @@
 //! Admin calls for settings (`mc admin config`).
 
 use basalt_config::catalog::{Section, Setting, subsystems};
-use basalt_config::text::{known, unknown};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_iam::admin_caller::Asking;
+use basalt_config::text::{find_setting, unknown};
+use basalt_iam::admin_caller::AdminCaller;
 use basalt_iam::identity::stored_settings::Error as Unset;
 use basalt_iam::policy::Action;
-use basalt_net::mailbox::Mailbox;
 use basalt_notify::webhook::Target;
 use basalt_settings::Settings;
-use basalt_wire::admin::call::{Form, Parameters};
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::call::{BodyFormat, Parameters};
+use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::date::iso;
 use basalt_wire::text_encoding;
 use serde_json::json;
 
-use Form::{Nothing, Plain, Sealed};
+use BodyFormat::{Nothing, Plain, Sealed};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Call {
@@ -31,7 +29,7 @@ pub enum Call {
 }
 
 /// Method and path, the call, what comes with it, what is answered. Sealed bodies are text here.
-const CALLS: [(&str, &str, Call, Form, Form); 9] = [
+const CALLS: [(&str, &str, Call, BodyFormat, BodyFormat); 9] = [
     ("GET", "config", Call::Export, Nothing, Sealed),
     ("PUT", "config", Call::Import, Sealed, Nothing),
     ("GET", "get-config-kv", Call::Get, Nothing, Sealed),
@@ -46,7 +44,7 @@ const CALLS: [(&str, &str, Call, Form, Form); 9] = [
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] AdminError),
     #[error(transparent)]
     Failed(#[from] basalt_store::Error),
 }
@@ -55,12 +53,12 @@ impl From<Unset> for Error {
     fn from(error: Unset) -> Self {
         match error {
             Unset::Refused(message) => {
-                Refusal { reason: Reason::SettingRefused, message: message.into() }.into()
+                AdminError { reason: Reason::SettingRefused, message: message.into() }.into()
             }
-            Unset::NoSuchPast => Refusal::from(Reason::NoSuchPast).into(),
+            Unset::NoSuchPast => AdminError::from(Reason::NoSuchPast).into(),
             Unset::NoSuchTarget(name) => {
                 let message = format!("sub-system {name} already deleted or does not exist");
-                Refusal { reason: Reason::NothingToReset, message: message.into() }.into()
+                AdminError { reason: Reason::NothingToReset, message: message.into() }.into()
             }
             Unset::Store(error) => error.into(),
         }
@@ -74,11 +72,11 @@ impl Call {
         CALLS.iter().find(|line| (line.0, line.1) == (method, path)).map(|line| line.2)
     }
 
-    pub fn carries(self) -> Form {
+    pub fn carries(self) -> BodyFormat {
         self.line().3
     }
 
-    pub fn answers(self) -> Form {
+    pub fn answers(self) -> BodyFormat {
         self.line().4
     }
 
@@ -88,11 +86,11 @@ impl Call {
     }
 
     /// Checks the caller's permissions before the body is read.
-    pub fn check(asking: &Asking<'_>) -> std::result::Result<(), Refusal> {
+    pub fn check(asking: &AdminCaller<'_>) -> std::result::Result<(), AdminError> {
         asking.check(&[Action::ConfigUpdate])
     }
 
-    fn line(self) -> &'static (&'static str, &'static str, Self, Form, Form) {
+    fn line(self) -> &'static (&'static str, &'static str, Self, BodyFormat, BodyFormat) {
         CALLS.iter().find(|line| line.2 == self).expect("every call has its line")
     }
 
@@ -118,8 +116,8 @@ impl Call {
             Self::History => return history(settings, parameters.one("count")).await,
             Self::Import => settings.replace(&text).await?,
             Self::Set => {
-                for target in settings.targets_of_events(&text).await? {
-                    let unusable = |why| Refusal::because(Reason::TargetUnusable, why);
+                for target in settings.enabled_event_targets(&text).await? {
+                    let unusable = |why| AdminError::because(Reason::TargetUnusable, why);
                     try_out(&target).await.map_err(unusable)?;
                 }
                 settings.set(&text).await?;
@@ -139,8 +137,10 @@ impl Call {
 
 async fn get(settings: &Settings, name: &str) -> Result<String> {
     let lines = settings.shown(name).await?.lines(name, settings.environment());
-    Ok(lines
-        .map_err(|message| Refusal { reason: Reason::SettingRefused, message: message.into() })?)
+    Ok(lines.map_err(|message| AdminError {
+        reason: Reason::SettingRefused,
+        message: message.into(),
+    })?)
 }
 
 /// The last `count` changes, the oldest of them first.
@@ -177,7 +177,7 @@ fn help(name: &str, key: &str, as_variables: bool) -> Result<String> {
         name => {
             let section = Section::parse(name).ok_or_else(|| Unset::Refused(unknown(name)))?;
             if !key.is_empty() {
-                known(&section, key).map_err(Unset::Refused)?;
+                find_setting(&section, key).map_err(Unset::Refused)?;
             }
             let subsystem = section.subsystem;
             let is_meant = |setting: &&Setting| key.is_empty() || setting.key == key;

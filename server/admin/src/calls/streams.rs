@@ -1,14 +1,11 @@
 //! Filters and formats the live streams from all nodes: requests (`mc admin trace`) and the log
 //! (`mc admin logs`).
 
-use std::rc::Rc;
-
 use basalt_iam::policy::Action;
-use basalt_net::wire::message::{Told, Topic, Wanted};
+use basalt_net::wire::message::{StreamBatch, Topic, TraceStreamFilter};
 use basalt_wire::admin::call::Parameters;
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::duration::nanos;
-use futures_util::future::LocalBoxFuture;
 use serde_json::Value;
 
 /// What the log can be held to; any other word means all of it, as `minio` does: every line is the server's own. No line
@@ -16,12 +13,12 @@ use serde_json::Value;
 const LEVELS: [&str; 6] = ["APPLICATION", "FATAL", "EVENT", "ERROR", "WARNING", "INFO"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Sight {
+pub enum StreamKind {
     Requests,
     Log,
 }
 
-impl Sight {
+impl StreamKind {
     pub fn of(method: &str, path: &str) -> Option<Self> {
         match (method, path) {
             ("GET", "trace") => Some(Self::Requests),
@@ -40,7 +37,7 @@ impl Sight {
 
 /// A subscriber's filter on a stream.
 #[derive(Debug, PartialEq, Eq)]
-pub struct View {
+pub struct StreamView {
     pub topic: Topic,
     /// So many lines of each node that are there already.
     last: usize,
@@ -48,23 +45,23 @@ pub struct View {
     filters: Vec<(&'static str, String)>,
 }
 
-impl View {
-    pub fn parse(sight: Sight, parameters: &Parameters) -> Result<Self, Refusal> {
+impl StreamView {
+    pub fn parse(sight: StreamKind, parameters: &Parameters) -> Result<Self, AdminError> {
         match sight {
-            Sight::Requests => Self::of_requests(parameters),
-            Sight::Log => Ok(Self::of_log(parameters)),
+            StreamKind::Requests => Self::of_requests(parameters),
+            StreamKind::Log => Ok(Self::of_log(parameters)),
         }
     }
 
     /// Kinds of events that nothing here makes are passed over: `mc admin trace --all` asks for all of them.
-    fn of_requests(parameters: &Parameters) -> Result<Self, Refusal> {
+    fn of_requests(parameters: &Parameters) -> Result<Self, AdminError> {
         let is_set = |name| parameters.one(name) == "true";
         let threshold = parameters.one("threshold");
         let nanos_min = nanos(threshold).ok_or_else(|| {
             let text = format!("the threshold {threshold:?} is not a duration such as 5ms");
-            Refusal::because(Reason::InvalidRequest, text)
+            AdminError::because(Reason::InvalidRequest, text)
         })?;
-        let wanted = Wanted {
+        let wanted = TraceStreamFilter {
             s3: is_set("s3") || is_set("all"),
             internal: is_set("internal") || is_set("all"),
             only_failed: is_set("err"),
@@ -85,19 +82,19 @@ impl View {
     }
 
     /// Formats the entries from before the subscription began.
-    pub fn begin(&self, told: &[Told]) -> String {
-        let last = |told: &Told| {
+    pub fn begin(&self, told: &[StreamBatch]) -> String {
+        let last = |told: &StreamBatch| {
             let lines: Vec<&str> = self.lines(told).collect();
             lines[lines.len().saturating_sub(self.last)..].concat()
         };
         told.iter().map(last).collect()
     }
 
-    pub fn go_on(&self, told: &[Told]) -> String {
+    pub fn go_on(&self, told: &[StreamBatch]) -> String {
         told.iter().flat_map(|told| self.lines(told)).collect()
     }
 
-    fn lines<'a>(&self, told: &'a Told) -> impl Iterator<Item = &'a str> {
+    fn lines<'a>(&self, told: &'a StreamBatch) -> impl Iterator<Item = &'a str> {
         told.lines.split_inclusive('\n').filter(|line| self.has(line))
     }
 
@@ -120,9 +117,9 @@ impl View {
 mod tests {
     use super::*;
 
-    fn view(sight: Sight, query: &[(&str, &str)]) -> Result<View, Refusal> {
+    fn view(sight: StreamKind, query: &[(&str, &str)]) -> Result<StreamView, AdminError> {
         let query = query.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        View::parse(sight, &Parameters::new(query))
+        StreamView::parse(sight, &Parameters::new(query))
     }
 
     #[test]
@@ -139,7 +136,7 @@ mod tests {
         ] {
             assert_eq!(nanos(text), expected, "{text}");
         }
-        assert!(view(Sight::Requests, &[("threshold", "soon")]).is_err());
+        assert!(view(StreamKind::Requests, &[("threshold", "soon")]).is_err());
     }
 
     #[test]
@@ -149,10 +146,11 @@ mod tests {
         let (one, other) = (line("n1:9000", "ERROR"), line("n1:9000", "INFO"));
         let third = line("n2:9000", "ERROR");
         let told = [
-            Told { until: 2, lines: format!("{one}{other}") },
-            Told { until: 1, lines: third.clone() },
+            StreamBatch { until: 2, lines: format!("{one}{other}") },
+            StreamBatch { until: 1, lines: third.clone() },
         ];
-        let shown = |query: &[(&str, &str)]| view(Sight::Log, query).expect("a view").begin(&told);
+        let shown =
+            |query: &[(&str, &str)]| view(StreamKind::Log, query).expect("a view").begin(&told);
         assert_eq!(shown(&[("logType", "all")]), format!("{one}{other}{third}"));
         assert_eq!(shown(&[("limit", "1"), ("logType", "minio")]), format!("{other}{third}"));
         for kind in ["application", "fatal"] {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use basalt_iam::identity::RemoteTarget;
 use basalt_iam::policy::Action;
-use basalt_wire::admin::call::Form;
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::call::BodyFormat;
+use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::secret::Secret;
 use serde::Deserialize;
 
@@ -33,14 +33,14 @@ impl Call {
         if self == Self::List { Action::GetBucketTarget } else { Action::SetBucketTarget }
     }
 
-    pub fn carries(self) -> Form {
-        if self == Self::Set { Form::Sealed } else { Form::Nothing }
+    pub fn carries(self) -> BodyFormat {
+        if self == Self::Set { BodyFormat::Sealed } else { BodyFormat::Nothing }
     }
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Told {
+struct TargetDocument {
     endpoint: String,
     credentials: Option<Credentials>,
     targetbucket: String,
@@ -68,9 +68,10 @@ struct Credentials {
 
 /// Parses a client's target definition. It has no source bucket yet, and its secret key may be
 /// omitted.
-pub fn parse(document: &[u8]) -> Result<RemoteTarget, Refusal> {
+pub fn parse(document: &[u8]) -> Result<RemoteTarget, AdminError> {
     // What the parser says may quote the document.
-    let told: Told = serde_json::from_slice(document).map_err(|_| Reason::BodyUnreadable)?;
+    let told: TargetDocument =
+        serde_json::from_slice(document).map_err(|_| Reason::BodyUnreadable)?;
     let credentials = told.credentials.unwrap_or_default();
     let not_done = [
         (told.r#type != "replication", "a type other than replication"),
@@ -85,16 +86,16 @@ pub fn parse(document: &[u8]) -> Result<RemoteTarget, Refusal> {
         (told.edge, "an edge target"),
     ];
     if let Some((_, what)) = not_done.into_iter().find(|(is_asked, _)| *is_asked) {
-        return Err(Refusal::because(Reason::RemoteTargetNotDone, what));
+        return Err(AdminError::because(Reason::RemoteTargetNotDone, what));
     }
     if told.endpoint.contains('@') || told.endpoint.parse::<http::uri::Authority>().is_err() {
-        return Err(Refusal::because(
+        return Err(AdminError::because(
             Reason::InvalidArgument,
             "the endpoint must be HOST or HOST:PORT",
         ));
     }
     if !told.region.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)) {
-        return Err(Refusal::because(
+        return Err(AdminError::because(
             Reason::InvalidArgument,
             "the region may contain only letters, digits and dashes",
         ));
@@ -103,13 +104,18 @@ pub fn parse(document: &[u8]) -> Result<RemoteTarget, Refusal> {
         "" | "auto" => None,
         "on" => Some(true),
         "off" => Some(false),
-        _ => return Err(Refusal::because(Reason::InvalidArgument, "path must be on, off or auto")),
+        _ => {
+            return Err(AdminError::because(
+                Reason::InvalidArgument,
+                "path must be on, off or auto",
+            ));
+        }
     };
     let host = told.endpoint.split(':').next().unwrap_or_default();
     if path_style == Some(false) && (host.starts_with('[') || host.parse::<Ipv4Addr>().is_ok()) {
         let why =
             "path off puts the bucket into the host name, so the endpoint cannot be an IP address";
-        return Err(Refusal::because(Reason::InvalidArgument, why));
+        return Err(AdminError::because(Reason::InvalidArgument, why));
     }
     let pause_max = match told.health_check_duration {
         0 => USUAL_PAUSE_MAX,

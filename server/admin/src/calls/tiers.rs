@@ -3,8 +3,8 @@
 use basalt_iam::identity::Tier;
 use basalt_iam::policy::Action;
 use basalt_store::TierUsage;
-use basalt_wire::admin::call::Form;
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::call::BodyFormat;
+use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::secret::Secret;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -47,24 +47,28 @@ impl<'a> Call<'a> {
         }
     }
 
-    pub fn carries(self) -> Form {
-        if matches!(self, Self::Add | Self::Update(_)) { Form::Sealed } else { Form::Nothing }
+    pub fn carries(self) -> BodyFormat {
+        if matches!(self, Self::Add | Self::Update(_)) {
+            BodyFormat::Sealed
+        } else {
+            BodyFormat::Nothing
+        }
     }
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Told {
+struct TierDocument {
     r#type: String,
     name: String,
-    s3: Option<Place>,
+    s3: Option<TierBackendDocument>,
     #[serde(rename = "MinIO")]
-    minio: Option<Place>,
+    minio: Option<TierBackendDocument>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Place {
+struct TierBackendDocument {
     endpoint: String,
     access_key: String,
     secret_key: String,
@@ -75,9 +79,10 @@ struct Place {
 }
 
 /// Parses a client's tier definition into its name and configuration.
-pub fn parse(document: &[u8]) -> Result<(String, Tier), Refusal> {
+pub fn parse(document: &[u8]) -> Result<(String, Tier), AdminError> {
     // What the parser says may quote the document.
-    let told: Told = serde_json::from_slice(document).map_err(|_| Reason::BodyUnreadable)?;
+    let told: TierDocument =
+        serde_json::from_slice(document).map_err(|_| Reason::BodyUnreadable)?;
     let place = match told.r#type.as_str() {
         "s3" => told.s3,
         "minio" => told.minio,
@@ -85,7 +90,7 @@ pub fn parse(document: &[u8]) -> Result<(String, Tier), Refusal> {
     };
     let place = place.ok_or(Reason::BodyUnreadable)?;
     check_name(&told.name)?;
-    let invalid = |why| Err(Refusal::because(Reason::TierInvalid, why));
+    let invalid = |why| Err(AdminError::because(Reason::TierInvalid, why));
     let is_word =
         |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
     let (scheme, host) = place.endpoint.trim_end_matches('/').split_once("://").unwrap_or_default();
@@ -106,7 +111,7 @@ pub fn parse(document: &[u8]) -> Result<(String, Tier), Refusal> {
     }
     let (endpoint, is_secure) = (host.to_owned(), scheme == "https");
     let (access_key, secret) = credentials(place.access_key, place.secret_key)?;
-    let Place { bucket, prefix, region, storage_class, .. } = place;
+    let TierBackendDocument { bucket, prefix, region, storage_class, .. } = place;
     let kind = told.r#type;
     Ok((
         told.name,
@@ -124,7 +129,7 @@ pub fn parse(document: &[u8]) -> Result<(String, Tier), Refusal> {
     ))
 }
 
-fn check_name(name: &str) -> Result<(), Refusal> {
+fn check_name(name: &str) -> Result<(), AdminError> {
     let is_taken =
         |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit() || b"-_.".contains(&byte);
     if STORAGE_CLASSES.contains(&name) {
@@ -138,13 +143,13 @@ fn check_name(name: &str) -> Result<(), Refusal> {
 }
 
 /// Parses the new credentials of a tier.
-pub fn parse_credentials(document: &[u8]) -> Result<(String, Secret), Refusal> {
+pub fn parse_credentials(document: &[u8]) -> Result<(String, Secret), AdminError> {
     let told: Value = serde_json::from_slice(document).map_err(|_| Reason::BodyUnreadable)?;
     let text = |name: &str| told[name].as_str().unwrap_or_default().to_owned();
     credentials(text("access"), text("secret"))
 }
 
-fn credentials(access_key: String, secret: String) -> Result<(String, Secret), Refusal> {
+fn credentials(access_key: String, secret: String) -> Result<(String, Secret), AdminError> {
     match access_key.is_empty() || secret.is_empty() {
         true => Err(Reason::TierCredentialsMissing.into()),
         false => Ok((access_key, Secret::new(secret))),
@@ -152,7 +157,7 @@ fn credentials(access_key: String, secret: String) -> Result<(String, Secret), R
 }
 
 /// Describes a tier, without its secret key.
-pub fn told(name: &str, tier: &Tier) -> Value {
+pub fn describe_tier(name: &str, tier: &Tier) -> Value {
     let scheme = if tier.is_secure { "https" } else { "http" };
     let place = json!({
         "Endpoint": format!("{scheme}://{}", tier.endpoint),
@@ -167,7 +172,7 @@ pub fn told(name: &str, tier: &Tier) -> Value {
     json!({ "Version": "v1", "Type": tier.kind, "Name": name, member: place })
 }
 
-pub fn told_usage(name: &str, tier: &Tier, usage: TierUsage) -> Value {
+pub fn describe_tier_usage(name: &str, tier: &Tier, usage: TierUsage) -> Value {
     let stats = json!({ "totalSize": usage.bytes, "numVersions": usage.versions, "numObjects": usage.objects });
     json!({ "Name": name, "Type": tier.kind, "Stats": stats })
 }

@@ -5,23 +5,23 @@ use basalt_iam::policy::Action;
 
 /// An admin call with a fixed response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Unset {
+pub struct UnsupportedCall {
     call: (&'static str, &'static str),
     pub action: Action,
     /// JSON; or why this is not done here.
     pub answer: Result<&'static str, &'static str>,
 }
 
-const fn told(path: &'static str, action: Action, answer: &'static str) -> Unset {
-    Unset { call: ("GET", path), action, answer: Ok(answer) }
+const fn told(path: &'static str, action: Action, answer: &'static str) -> UnsupportedCall {
+    UnsupportedCall { call: ("GET", path), action, answer: Ok(answer) }
 }
 
-const fn refused(path: &'static str, action: Action, why: &'static str) -> Unset {
-    Unset { call: ("POST", path), action, answer: Err(why) }
+const fn refused(path: &'static str, action: Action, why: &'static str) -> UnsupportedCall {
+    UnsupportedCall { call: ("POST", path), action, answer: Err(why) }
 }
 
-const fn put(path: &'static str, action: Action, why: &'static str) -> Unset {
-    Unset { call: ("PUT", path), action, answer: Err(why) }
+const fn put(path: &'static str, action: Action, why: &'static str) -> UnsupportedCall {
+    UnsupportedCall { call: ("PUT", path), action, answer: Err(why) }
 }
 
 const NO_UPDATE: &str = "`mc admin replicate update` is not implemented. To give a site another address, repeat `mc admin replicate add` with all sites.";
@@ -34,7 +34,7 @@ const NO_BACKLOG: &str =
 const KEYS_MOVE: &str =
     "Rebalancing cannot be stopped; it runs until the new pool has its share of the keys.";
 
-const QUESTIONS: [Unset; 8] = [
+const QUESTIONS: [UnsupportedCall; 8] = [
     told("list-jobs", Action::ListBatchJobs, r#"{"jobs":[]}"#),
     put("site-replication/edit", Action::SiteReplicationAdd, NO_UPDATE),
     put("site-replication/resync/op", Action::SiteReplicationResync, NO_RESYNC),
@@ -45,7 +45,7 @@ const QUESTIONS: [Unset; 8] = [
     refused("rebalance/stop", Action::Rebalance, KEYS_MOVE),
 ];
 
-impl Unset {
+impl UnsupportedCall {
     pub(crate) fn of(method: &str, path: &str) -> Option<Self> {
         QUESTIONS.into_iter().find(|question| question.call == (method, path))
     }
@@ -58,11 +58,11 @@ mod tests {
     #[test]
     fn every_answer_is_json() {
         for question in QUESTIONS {
-            assert_eq!(Unset::of(question.call.0, question.call.1), Some(question));
+            assert_eq!(UnsupportedCall::of(question.call.0, question.call.1), Some(question));
             if let Ok(answer) = question.answer {
                 assert!(serde_json::from_str::<serde_json::Value>(answer).is_ok(), "{answer}");
             }
         }
-        assert_eq!(Unset::of("PUT", "list-jobs"), None);
+        assert_eq!(UnsupportedCall::of("PUT", "list-jobs"), None);
     }
 }

@@ -8,39 +8,39 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_cluster::layout::Places;
-use basalt_cluster::local_drives::Hosts;
-use basalt_cluster::supervisor::Measured;
+use basalt_cluster::layout::DeploymentInventory;
+use basalt_cluster::local_drives::CoreSupervisors;
+use basalt_cluster::supervisor::MeterSnapshot;
 use basalt_engine::runtime::CoreId;
-use basalt_engine::seam::{Aside, Clock, Moment, Spawn};
+use basalt_engine::seam::{Clock, Moment, Spawn, SpawnBlocking};
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_net::link;
-use basalt_settings::dynamic::Adjusted;
+use basalt_settings::dynamic::LiveSettings;
 use basalt_store::{ExpiryCounts, Store};
 
-use super::usage_scanner::{Survey, Surveyed};
-use super::{Figure, Teller, Text};
+use super::usage_scanner::{UsageScanResult, UsageScanner};
+use super::{MetricSpec, NodeMetricsWriter, Text};
 
 /// For so long it is believed what a file system said.
 const INODES_KEPT: Duration = Duration::from_secs(10);
 
-type Seat = (SetIndex, DriveIndex);
+type SetPosition = (SetIndex, DriveIndex);
 
 /// Of one core, or of several that were added up.
 #[derive(Default)]
 pub struct Background {
-    drives: BTreeMap<Seat, Drive>,
+    drives: BTreeMap<SetPosition, Drive>,
     sent_bytes: u64,
     received_bytes: u64,
     expiry: ExpiryCounts,
     settled: u64,
     /// When a key was settled last, or else when the core began.
     settled_at: Moment,
-    pub(super) surveyed: Option<Surveyed>,
+    pub(super) surveyed: Option<UsageScanResult>,
 }
 
 struct Drive {
-    measured: Measured,
+    measured: MeterSnapshot,
     free_inodes: Option<u64>,
 }
 
@@ -59,10 +59,10 @@ impl Background {
 /// Where one core reads it.
 pub struct Gauges {
     store: Store,
-    places: Rc<Places>,
-    hosts: Hosts,
-    inodes: BTreeMap<Seat, Rc<Inodes>>,
-    survey: Option<Rc<Survey>>,
+    places: Rc<DeploymentInventory>,
+    hosts: CoreSupervisors,
+    inodes: BTreeMap<SetPosition, Rc<Inodes>>,
+    survey: Option<Rc<UsageScanner>>,
     began: Moment,
 }
 
@@ -74,11 +74,17 @@ struct Inodes {
 }
 
 impl Gauges {
-    pub fn new(store: Store, places: Rc<Places>, hosts: Hosts, adjusted: Adjusted) -> Self {
+    pub fn new(
+        store: Store,
+        places: Rc<DeploymentInventory>,
+        hosts: CoreSupervisors,
+        adjusted: LiveSettings,
+    ) -> Self {
         let inodes = hosts.keys().map(|seat| (*seat, Rc::default())).collect();
         let is_first = store.runtime().core() == CoreId(0);
         let pause = move || adjusted.borrow().expiry.interval;
-        let survey = is_first.then(|| Survey::new(store.clone(), places.nodes.len() as u32, pause));
+        let survey =
+            is_first.then(|| UsageScanner::new(store.clone(), places.nodes.len() as u32, pause));
         Self { began: store.runtime().now(), store, places, hosts, inodes, survey }
     }
 
@@ -104,7 +110,7 @@ impl Gauges {
     }
 
     /// A block device has none.
-    fn free_inodes(&self, seat: Seat) -> Option<u64> {
+    fn free_inodes(&self, seat: SetPosition) -> Option<u64> {
         let inodes = Rc::clone(&self.inodes[&seat]);
         let known = inodes.free.get();
         if !inodes.is_asked.replace(true) {
@@ -121,7 +127,7 @@ impl Gauges {
     }
 }
 
-impl Teller<'_> {
+impl NodeMetricsWriter<'_> {
     pub(super) fn background(&self, all: &Background, now: Moment, text: &mut Text) {
         for (name, help, count) in [
             ("minio_inter_node_traffic_sent_bytes", "Bytes sent to other nodes.", all.sent_bytes),
@@ -167,10 +173,10 @@ impl Teller<'_> {
         self.own_drives(&all.drives, text);
     }
 
-    fn own_drives(&self, drives: &BTreeMap<Seat, Drive>, text: &mut Text) {
+    fn own_drives(&self, drives: &BTreeMap<SetPosition, Drive>, text: &mut Text) {
         let server: (&str, &dyn Display) = ("server", &self.server);
-        let path = |seat: &Seat| &self.places.seat(seat.0, seat.1).path;
-        let figures: [Figure<Drive, Option<u64>>; 4] = [
+        let path = |seat: &SetPosition| &self.places.seat(seat.0, seat.1).path;
+        let figures: [MetricSpec<Drive, Option<u64>>; 4] = [
             ("free_inodes", "Free inodes of the drive's file system.", |one| one.free_inodes),
             ("io_waiting", "Requests waiting for the drive.", |one| Some(one.measured.waiting)),
             ("errors_availability", "Failed drive requests.", |one| Some(one.measured.failures)),

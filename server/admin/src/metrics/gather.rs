@@ -7,10 +7,10 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::runtime::post::{Inlet, Outbox, outbox};
+use basalt_engine::runtime::core_queue::{CoreReceiver, Outbox, outbox};
 use basalt_engine::runtime::{CoreId, GlommioRuntime};
 use basalt_engine::seam::{Clock, Moment, Spawn};
-use basalt_net::wire::message::{Awaited, Wanted};
+use basalt_net::wire::message::{EventStreamFilter, TraceStreamFilter};
 use basalt_s3::stats::Counts;
 use futures_channel::mpsc;
 use futures_util::StreamExt;
@@ -24,26 +24,26 @@ const QUEUE_WORDS: usize = 64;
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// A query or reply between cores.
-pub enum Word {
-    Ask { from: CoreId, ticket: u64, question: Question },
-    Answer { ticket: u64, known: Known },
+pub enum CollectorMessage {
+    Ask { from: CoreId, ticket: u64, question: CoreQuery },
+    Answer { ticket: u64, known: CoreReport },
 }
 
 #[derive(Clone, Copy)]
-pub enum Question {
+pub enum CoreQuery {
     Counts,
     Background {
         wants_survey: bool,
     },
     /// The requests that have ended in a span of time, its end included.
     Traces {
-        wanted: Wanted,
+        wanted: TraceStreamFilter,
         after: Moment,
         until: Moment,
     },
     /// The events of such a span.
     Events {
-        awaited: Awaited,
+        awaited: EventStreamFilter,
         after: Moment,
         until: Moment,
     },
@@ -54,39 +54,39 @@ pub enum Question {
 }
 
 /// A core's reply to a query.
-pub enum Known {
+pub enum CoreReport {
     Counts(Box<Counts>),
     Background(Box<Background>),
     Lines(Vec<(Moment, String)>),
     Done,
 }
 
-pub fn queues(cores: u16) -> (Outbox<Word>, Vec<Inlet<Word>>) {
+pub fn queues(cores: u16) -> (Outbox<CollectorMessage>, Vec<CoreReceiver<CollectorMessage>>) {
     outbox(cores, QUEUE_WORDS)
 }
 
 /// One core's handle for sending and answering queries.
 #[derive(Clone)]
-pub struct Gathering {
+pub struct CoreCollector {
     shared: Rc<Shared>,
 }
 
 struct Shared {
     runtime: GlommioRuntime,
-    words: Outbox<Word>,
+    words: Outbox<CollectorMessage>,
     cores: u16,
-    open: RefCell<Open>,
+    open: RefCell<PendingQueries>,
 }
 
 /// This core's queries that still await replies.
 #[derive(Default)]
-struct Open {
+struct PendingQueries {
     last_ticket: u64,
-    waiting: BTreeMap<u64, mpsc::UnboundedSender<Known>>,
+    waiting: BTreeMap<u64, mpsc::UnboundedSender<CoreReport>>,
 }
 
-impl Gathering {
-    pub fn new(runtime: &GlommioRuntime, words: Outbox<Word>, cores: u16) -> Self {
+impl CoreCollector {
+    pub fn new(runtime: &GlommioRuntime, words: Outbox<CollectorMessage>, cores: u16) -> Self {
         let (runtime, open) = (runtime.clone(), RefCell::default());
         Self { shared: Rc::new(Shared { runtime, words, cores, open }) }
     }
@@ -96,13 +96,17 @@ impl Gathering {
     }
 
     /// From now on this core answers, with what `know` gives.
-    pub fn attach(&self, inlet: Inlet<Word>, know: impl Fn(Question) -> Known + 'static) {
+    pub fn attach(
+        &self,
+        inlet: CoreReceiver<CollectorMessage>,
+        know: impl Fn(CoreQuery) -> CoreReport + 'static,
+    ) {
         let shared = Rc::clone(&self.shared);
         inlet.attach(&self.shared.runtime, move |word| match word {
-            Word::Ask { from, ticket, question } => {
-                shared.send(from, Word::Answer { ticket, known: know(question) });
+            CollectorMessage::Ask { from, ticket, question } => {
+                shared.send(from, CollectorMessage::Answer { ticket, known: know(question) });
             }
-            Word::Answer { ticket, known } => {
+            CollectorMessage::Answer { ticket, known } => {
                 // Whoever asked may have gone.
                 if let Some(waiting) = shared.open.borrow().waiting.get(&ticket) {
                     let _ = waiting.unbounded_send(known);
@@ -114,8 +118,8 @@ impl Gathering {
     /// The sum over all cores; `None` where one of them does not answer, as when the node stops.
     pub async fn sum(&self) -> Option<Counts> {
         let mut sum = Counts::default();
-        for known in self.ask_all(Question::Counts).await? {
-            if let Known::Counts(counts) = known {
+        for known in self.ask_all(CoreQuery::Counts).await? {
+            if let CoreReport::Counts(counts) = known {
                 sum.add(&counts);
             }
         }
@@ -125,8 +129,8 @@ impl Gathering {
     /// Of all cores; `None` as above.
     pub(crate) async fn background(&self, wants_survey: bool) -> Option<Background> {
         let mut all = Background::default();
-        for known in self.ask_all(Question::Background { wants_survey }).await? {
-            if let Known::Background(of_core) = known {
+        for known in self.ask_all(CoreQuery::Background { wants_survey }).await? {
+            if let CoreReport::Background(of_core) = known {
                 all.add(*of_core);
             }
         }
@@ -134,10 +138,10 @@ impl Gathering {
     }
 
     /// The traces or events of all cores, in the order in which they came; `None` as above.
-    pub async fn lines(&self, question: Question) -> Option<String> {
+    pub async fn lines(&self, question: CoreQuery) -> Option<String> {
         let mut lines = Vec::new();
         for known in self.ask_all(question).await? {
-            if let Known::Lines(seen) = known {
+            if let CoreReport::Lines(seen) = known {
                 lines.extend(seen);
             }
         }
@@ -146,12 +150,12 @@ impl Gathering {
     }
 
     /// `None` where a core does not answer, as when the node stops.
-    pub async fn ask_all(&self, question: Question) -> Option<Vec<Known>> {
+    pub async fn ask_all(&self, question: CoreQuery) -> Option<Vec<CoreReport>> {
         let (sender, answers) = mpsc::unbounded();
         let ticket = self.shared.open.borrow_mut().issue(sender);
         let from = self.shared.runtime.core();
         for core in 0..self.shared.cores {
-            self.shared.send(CoreId(core), Word::Ask { from, ticket, question });
+            self.shared.send(CoreId(core), CollectorMessage::Ask { from, ticket, question });
         }
         let answers = pin!(answers.take(usize::from(self.shared.cores)).collect());
         let patience = pin!(self.shared.runtime.sleep(PATIENCE));
@@ -165,14 +169,14 @@ impl Gathering {
 }
 
 impl Shared {
-    fn send(&self, core: CoreId, word: Word) {
+    fn send(&self, core: CoreId, word: CollectorMessage) {
         let (runtime, words) = (self.runtime.clone(), self.words.clone());
         self.runtime.spawn(async move { words.post_or_wait(&runtime, core, word).await });
     }
 }
 
-impl Open {
-    fn issue(&mut self, sender: mpsc::UnboundedSender<Known>) -> u64 {
+impl PendingQueries {
+    fn issue(&mut self, sender: mpsc::UnboundedSender<CoreReport>) -> u64 {
         // Those whose clients left while they were asked.
         self.waiting.retain(|_, waiting| !waiting.is_closed());
         self.last_ticket += 1;
@@ -202,26 +206,31 @@ mod tests {
             async move {
                 let core = runtime.core();
                 let inlet = inlets.lock().expect("nobody panicked")[usize::from(core.0)].take();
-                let gathering = Gathering::new(&runtime, words, CORES);
+                let gathering = CoreCollector::new(&runtime, words, CORES);
                 gathering.attach(inlet.expect("each core starts once"), move |of| match of {
-                    Question::Counts => Known::Counts(Box::new(Counts {
+                    CoreQuery::Counts => CoreReport::Counts(Box::new(Counts {
                         received_bytes: 1 + u64::from(core.0),
                         ..Counts::default()
                     })),
                     // The later the core, the earlier its request.
-                    Question::Traces { until, .. } | Question::Events { until, .. } => {
+                    CoreQuery::Traces { until, .. } | CoreQuery::Events { until, .. } => {
                         let ended = Moment(until.0 - u64::from(core.0));
-                        Known::Lines(vec![(ended, core.0.to_string())])
+                        CoreReport::Lines(vec![(ended, core.0.to_string())])
                     }
-                    Question::Background { .. } | Question::Freeze(_) | Question::Pulse => {
-                        Known::Done
+                    CoreQuery::Background { .. } | CoreQuery::Freeze(_) | CoreQuery::Pulse => {
+                        CoreReport::Done
                     }
                 });
-                let wanted = Wanted { s3: true, internal: true, only_failed: false, nanos_min: 0 };
+                let wanted = TraceStreamFilter {
+                    s3: true,
+                    internal: true,
+                    only_failed: false,
+                    nanos_min: 0,
+                };
                 for _ in 0..100 {
                     assert_eq!(gathering.sum().await.expect("all answer").received_bytes, 3);
                     let traces = gathering
-                        .lines(Question::Traces { wanted, after: Moment(0), until: runtime.now() })
+                        .lines(CoreQuery::Traces { wanted, after: Moment(0), until: runtime.now() })
                         .await;
                     assert_eq!(traces.as_deref(), Some("10"));
                 }

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use basalt_s3::stats::Replicated;
+use basalt_s3::stats::ReplicationCounts;
 
 use super::Text;
 
@@ -34,7 +34,7 @@ pub(super) fn replication_of_node(server: &str, text: &mut Text) {
     }
 }
 
-pub(super) fn replication_of_cluster(server: &str, replicated: Replicated, text: &mut Text) {
+pub(super) fn replication_of_cluster(server: &str, replicated: ReplicationCounts, text: &mut Text) {
     for (figure, help, amount) in [
         ("sent", "Total for versions that this node has replicated.", replicated.sent),
         ("total_failed", "Total for this node's failed replication attempts.", replicated.failed),

@@ -2,8 +2,8 @@ use basalt_cluster::health::testing::{drawn, set};
 use basalt_cluster::layout::testing::places;
 use basalt_engine::units::Incarnation;
 use basalt_net::node::NodeIndex;
-use basalt_notify::webhook::Sent;
-use basalt_store::{Exempt, Versioning};
+use basalt_notify::webhook::DeliveryStats;
+use basalt_store::{Versioning, VersioningExclusions};
 
 use super::*;
 use super::{process, usage};
@@ -11,8 +11,8 @@ use super::{process, usage};
 const NODE_0: NodeIndex = NodeIndex(0);
 const NODE_1: NodeIndex = NodeIndex(1);
 
-fn teller(places: &Places) -> Teller<'_> {
-    Teller { places, server: places.endpoint(places.this) }
+fn teller(places: &DeploymentInventory) -> NodeMetricsWriter<'_> {
+    NodeMetricsWriter { places, server: places.endpoint(places.this) }
 }
 
 /// The value of one sample.
@@ -114,8 +114,14 @@ fn requests_are_told_by_operation_and_bucket() {
     let bucket =
         BucketCounts { sent_bytes: 8, apis: [("GetObject", api)].into(), ..Default::default() };
     counts.buckets.insert("bucket".to_owned(), bucket);
-    let sent =
-        Sent { documents: 12, delivered: 9, failures: 5, waiting: 1, skipped: 2, sending: 0 };
+    let sent = DeliveryStats {
+        documents: 12,
+        delivered: 9,
+        failures: 5,
+        waiting: 1,
+        skipped: 2,
+        sending: 0,
+    };
     counts.events.insert("notify_webhook".to_owned(), sent);
     counts.reports.insert("logger_webhook".to_owned(), sent);
     counts.endpoints.insert("logger_webhook".to_owned(), "http://logs".to_owned());
@@ -181,7 +187,7 @@ fn buckets_are_told_of_by_what_they_have() {
         created_ms: 0,
         incarnation: Incarnation(1),
         versioning: Versioning::Enabled,
-        exempt: Exempt::default(),
+        exempt: VersioningExclusions::default(),
         quota_bytes: Some(9),
         lock: None,
         rules: None,

@@ -5,9 +5,9 @@ use std::fmt::Display;
 use basalt_engine::usage::Usage;
 use basalt_store::Bucket;
 
-use super::{Figure, Text};
+use super::{MetricSpec, Text};
 
-const FIGURES: [Figure<Usage>; 4] = [
+const FIGURES: [MetricSpec<Usage>; 4] = [
     ("usage_total_bytes", "Bytes of all versions.", |usage| usage.bytes),
     ("usage_object_total", "Objects.", |usage| usage.objects),
     ("usage_version_total", "Versions, with delete markers.", |usage| {

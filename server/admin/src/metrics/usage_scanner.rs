@@ -12,9 +12,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use basalt_config::pacing::rest_for;
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn, WallMs};
-use basalt_net::mailbox::Mailbox;
+use basalt_config::pacing::sleep_unless_changed;
+use basalt_engine::seam::{Clock, Moment, Spawn, WallMs};
 use basalt_store::version::VersionName;
 use basalt_store::{Error, ListVersions, ListedVersion, Result, Store};
 use bytes::Bytes;
@@ -69,7 +68,7 @@ struct Distribution {
 
 /// Scan counters since the process started.
 #[derive(Clone, Copy, Default)]
-struct Passed {
+struct ScanCounters {
     keys: u64,
     versions: u64,
     folders: u64,
@@ -104,15 +103,15 @@ impl Cycles {
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Surveyed {
-    passed: Passed,
+pub(super) struct UsageScanResult {
+    passed: ScanCounters,
     pub(super) cycles: Cycles,
     /// When the last whole pass ended, and what it found in each bucket.
     last: Option<(Moment, Arc<BTreeMap<String, Distribution>>)>,
 }
 
 /// The usage scanner, which runs on one core of the node.
-pub(super) struct Survey {
+pub(super) struct UsageScanner {
     store: Store,
     nodes: u32,
     /// Between two passes, as it is set now.
@@ -121,10 +120,10 @@ pub(super) struct Survey {
     is_busy: Cell<bool>,
     /// Pages since the last rest, and how long they took.
     unrested: Cell<(u32, Duration)>,
-    surveyed: RefCell<Surveyed>,
+    surveyed: RefCell<UsageScanResult>,
 }
 
-impl Survey {
+impl UsageScanner {
     pub(super) fn new(
         store: Store,
         nodes: u32,
@@ -134,7 +133,7 @@ impl Survey {
         Rc::new(Self { store, nodes, pause: Box::new(pause), is_busy, unrested, surveyed })
     }
 
-    pub(super) fn surveyed(&self) -> Surveyed {
+    pub(super) fn surveyed(&self) -> UsageScanResult {
         self.surveyed.borrow().clone()
     }
 
@@ -151,7 +150,7 @@ impl Survey {
             survey.surveyed.borrow_mut().cycles.is_under_way = false;
             let pause = (survey.pause)();
             let rest = if passed.is_ok() { pause } else { RETRY };
-            rest_for(survey.store.runtime(), rest, || (survey.pause)() != pause).await;
+            sleep_unless_changed(survey.store.runtime(), rest, || (survey.pause)() != pause).await;
             survey.is_busy.set(false);
         });
     }
@@ -217,7 +216,7 @@ struct Count {
 }
 
 impl Count {
-    fn version(&mut self, key: Bytes, bytes: u64, has_id: bool, passed: &mut Passed) {
+    fn version(&mut self, key: Bytes, bytes: u64, has_id: bool, passed: &mut ScanCounters) {
         if key != self.key {
             self.end_key();
             let common = key.iter().zip(&self.key).take_while(|(one, other)| one == other).count();
@@ -260,9 +259,9 @@ const FAMILIES: [Family; 2] = [
     }),
 ];
 
-impl Surveyed {
+impl UsageScanResult {
     pub(super) fn cluster(&self, server: &str, now: Moment, text: &mut Text) {
-        let Passed { keys, versions, folders, buckets_begun, buckets_ended } = self.passed;
+        let ScanCounters { keys, versions, folders, buckets_begun, buckets_ended } = self.passed;
         for (figure, help, count) in [
             ("objects_scanned", "Objects scanned by the usage scanner.", keys),
             ("versions_scanned", "Versions scanned.", versions),
@@ -315,7 +314,7 @@ mod tests {
 
     #[test]
     fn a_key_counts_once_with_all_its_versions() {
-        let (mut count, mut passed) = (Count::default(), Passed::default());
+        let (mut count, mut passed) = (Count::default(), ScanCounters::default());
         for (key, bytes, has_id) in [
             ("a/b/one", 1023, false),
             ("a/b/two", 1000, true),
@@ -334,7 +333,7 @@ mod tests {
     #[test]
     fn a_cycle_is_a_pass_that_came_to_its_end() {
         let world = TestStore::new(1, 1_700_000_000_000);
-        let survey = Survey::new(world.store.clone(), 1, || Duration::from_secs(60));
+        let survey = UsageScanner::new(world.store.clone(), 1, || Duration::from_secs(60));
         let ask_and_wait = |seconds| {
             survey.begin_if_due();
             let cycles = survey.surveyed().cycles;

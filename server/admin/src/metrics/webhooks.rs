@@ -3,10 +3,10 @@
 use std::fmt::Display;
 
 use basalt_notify::events;
-use basalt_notify::webhook::{self, Sent};
+use basalt_notify::webhook::{self, DeliveryStats};
 use basalt_s3::stats::Counts;
 
-use super::{Figure, Text};
+use super::{MetricSpec, Text};
 
 const DOCUMENTS: &str = "Messages for the target.";
 const FAILURES: &str = "Failed message deliveries, counted per attempt.";
@@ -14,31 +14,31 @@ const WAITING: &str = "Queued messages.";
 const SKIPPED: &str = "Messages dropped because the queue was full.";
 const SENDING: &str = "Webhook requests in flight.";
 
-const MESSAGES: [(Figure<Sent>, &str); 2] = [
+const MESSAGES: [(MetricSpec<DeliveryStats>, &str); 2] = [
     (("total_messages", DOCUMENTS, |one| one.documents), "counter"),
     (("failed_messages", FAILURES, |one| one.failures), "counter"),
 ];
-const OF_TARGET: [(Figure<Sent>, &str); 4] = [
+const OF_TARGET: [(MetricSpec<DeliveryStats>, &str); 4] = [
     (("total_events", DOCUMENTS, |one| one.documents), "counter"),
     (("failed_events", FAILURES, |one| one.failures), "counter"),
     (("current_send_in_progress", SENDING, |one| one.sending), "gauge"),
     waiting("queue_length"),
 ];
-const OF_ALL_TARGETS: [(Figure<Sent>, &str); 4] = [
+const OF_ALL_TARGETS: [(MetricSpec<DeliveryStats>, &str); 4] = [
     (("events_sent_total", "Events delivered to targets.", |all| all.delivered), "counter"),
     (("events_errors_total", FAILURES, |all| all.failures), "counter"),
     (("events_skipped_total", SKIPPED, |all| all.skipped), "counter"),
     (("current_send_in_progress", SENDING, |all| all.sending), "gauge"),
 ];
 
-const fn waiting(name: &'static str) -> (Figure<Sent>, &'static str) {
+const fn waiting(name: &'static str) -> (MetricSpec<DeliveryStats>, &'static str) {
     ((name, WAITING, |one| one.waiting), "gauge")
 }
 
 /// A target's labels, and what was counted of it.
-type Row<'a> = ([(&'static str, String); 2], &'a Sent);
+type Row<'a> = ([(&'static str, String); 2], &'a DeliveryStats);
 
-pub(super) fn tell(counts: &Counts, server: &str, text: &mut Text) {
+pub(super) fn write_metrics(counts: &Counts, server: &str, text: &mut Text) {
     let [total, failed] = MESSAGES;
     // MinIO numbers them; their names say more.
     let audits = counts.audits.iter().enumerate().map(|(number, (name, sent))| {
@@ -59,7 +59,7 @@ pub(super) fn tell(counts: &Counts, server: &str, text: &mut Text) {
         server,
         text,
     );
-    let skipped: Figure<Sent> = ("skipped_total", SKIPPED, |one| one.skipped);
+    let skipped: MetricSpec<DeliveryStats> = ("skipped_total", SKIPPED, |one| one.skipped);
     families("basalt_webhook", &[(skipped, "counter")], &logs, server, text);
     let online = "minio_cluster_webhook_online";
     text.family(online, "0 if the last delivery attempt failed.", "gauge");
@@ -71,7 +71,7 @@ pub(super) fn tell(counts: &Counts, server: &str, text: &mut Text) {
         ([("target_id", events::id(name).to_owned()), ("target_name", "webhook".to_owned())], sent)
     });
     families("minio_notify_target", &OF_TARGET, &targets.collect::<Vec<_>>(), server, text);
-    let mut all = Sent::default();
+    let mut all = DeliveryStats::default();
     counts.events.values().for_each(|sent| all.add(sent));
     for ((figure, help, value), kind) in OF_ALL_TARGETS {
         text.single(&format!("minio_notify_{figure}"), help, kind, server, value(&all));
@@ -80,7 +80,7 @@ pub(super) fn tell(counts: &Counts, server: &str, text: &mut Text) {
 
 fn families(
     prefix: &str,
-    figures: &[(Figure<Sent>, &str)],
+    figures: &[(MetricSpec<DeliveryStats>, &str)],
     rows: &[Row<'_>],
     server: &str,
     text: &mut Text,

@@ -3,14 +3,12 @@
 
 use std::fmt::Write;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
-use basalt_s3::error::Failure;
+use basalt_s3::error::S3Error;
 
 use super::Monitoring;
 use crate::metrics::MetricsPage;
 use crate::metrics::MetricsPage::{Bucket, Cluster, Node, Resource};
-use crate::status::Question;
+use crate::status::StatusQuery;
 
 /// Maps a version 2 name (after `minio_`) to its name after the group's path. A name that ends in
 /// `_` matches as a prefix. The first match applies.
@@ -173,10 +171,10 @@ fn relabelled(group: &str, sample: &str) -> String {
 }
 
 impl Monitoring {
-    pub(super) async fn metrics_of(&self, groups: Groups<'_>) -> Result<String, Failure> {
+    pub(super) async fn metrics_of(&self, groups: Groups<'_>) -> Result<String, S3Error> {
         let mut text = String::new();
         if groups.include(CONFIG) {
-            let told = (self.admin)(Question::StorageInfo).await?;
+            let told = (self.admin)(StatusQuery::StorageInfo).await?;
             let told: serde_json::Value = serde_json::from_str(&told).expect("it was written here");
             for (class, member) in [("rrs", "RRSCParity"), ("standard", "StandardSCParity")] {
                 let Some(parity) = told["Backend"][member].as_u64() else { continue };

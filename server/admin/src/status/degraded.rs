@@ -5,15 +5,14 @@
 
 use std::time::Duration;
 
-use basalt_cluster::layout::Places;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_cluster::layout::DeploymentInventory;
+use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
-use basalt_net::mailbox::Mailbox;
 use basalt_store::redundancy::{Finding, Redundancy};
 use basalt_store::version::VersionName;
 use basalt_store::{Error, ListVersions, ListedVersion, Result, Store, VersionsFrom};
 use basalt_wire::admin::call::Parameters;
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::error::{AdminError, Reason};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
@@ -45,8 +44,8 @@ struct Marker {
 }
 
 impl Query {
-    pub fn parse(parameters: &Parameters) -> std::result::Result<Self, Refusal> {
-        let invalid = |what: String| Refusal::because(Reason::InvalidRequest, what);
+    pub fn parse(parameters: &Parameters) -> std::result::Result<Self, AdminError> {
+        let invalid = |what: String| AdminError::because(Reason::InvalidRequest, what);
         let limit = match parameters.one("limit") {
             "" => LIMIT_MAX,
             text => (text.parse().ok().filter(|limit| (1..=LIMIT_MAX).contains(limit)))
@@ -83,7 +82,11 @@ impl Marker {
     }
 }
 
-pub(crate) async fn page(store: &Store, places: &Places, query: Query) -> Result<Value> {
+pub(crate) async fn page(
+    store: &Store,
+    places: &DeploymentInventory,
+    query: Query,
+) -> Result<Value> {
     let mut buckets: Vec<String> = match query.bucket.as_str() {
         "" => store.buckets().await?.into_iter().map(|bucket| bucket.name).collect(),
         name => vec![store.bucket(name).await?.name],
@@ -143,7 +146,7 @@ pub(crate) async fn page(store: &Store, places: &Places, query: Query) -> Result
     Ok(json!({ "objects": objects, "scanned": scanned, "nextMarker": marker }))
 }
 
-fn described(places: &Places, finding: &Finding) -> Value {
+fn described(places: &DeploymentInventory, finding: &Finding) -> Value {
     let mut object = json!({
         "state": match finding.redundancy {
             Redundancy::Full => "healthy",
@@ -174,11 +177,11 @@ mod tests {
     use basalt_cluster::layout::testing::places;
     use basalt_engine::units::DriveIndex;
     use basalt_store::testing::{TestStore, WALL_START_MS, settle_all};
-    use basalt_store::{Exempt, Versioning};
+    use basalt_store::{Versioning, VersioningExclusions};
 
     use super::*;
 
-    fn query(pairs: &[(&str, &str)]) -> std::result::Result<Query, Refusal> {
+    fn query(pairs: &[(&str, &str)]) -> std::result::Result<Query, AdminError> {
         let pairs = pairs.iter().map(|(name, value)| (name.to_string(), value.to_string()));
         Query::parse(&Parameters::new(pairs))
     }
@@ -213,7 +216,10 @@ mod tests {
             for bucket in ["one", "two"] {
                 store.create_bucket(bucket).await.expect("created");
             }
-            store.set_versioning("two", Versioning::Enabled, Exempt::default()).await.expect("set");
+            store
+                .set_versioning("two", Versioning::Enabled, VersioningExclusions::default())
+                .await
+                .expect("set");
             put(&store, "one", "before").await;
             off.borrow_mut().push(DriveIndex(3));
             for (bucket, key) in [("one", "a/b"), ("one", "c"), ("two", "k"), ("two", "k")] {

@@ -2,7 +2,7 @@
 
 use basalt_cluster::health::progress::Progress;
 use basalt_cluster::health::{DriveState, SetState};
-use basalt_cluster::layout::Places;
+use basalt_cluster::layout::DeploymentInventory;
 use basalt_engine::request::DriveStatus;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_wire::date::iso;
@@ -19,7 +19,7 @@ pub(crate) fn state(sets: &[SetState], set: SetIndex, position: DriveIndex) -> D
 
 /// Describes the drive at a position. The device number is always reported as 0:0.
 pub(crate) fn drive(
-    places: &Places,
+    places: &DeploymentInventory,
     sets: &[SetState],
     set: SetIndex,
     position: DriveIndex,
@@ -80,7 +80,9 @@ fn heal_info(drive: &Value, fill: &Progress) -> Value {
 }
 
 /// All drive positions, ordered by erasure set.
-pub(crate) fn seats(places: &Places) -> impl Iterator<Item = (SetIndex, DriveIndex)> + '_ {
+pub(crate) fn all_drive_positions(
+    places: &DeploymentInventory,
+) -> impl Iterator<Item = (SetIndex, DriveIndex)> + '_ {
     places.seats.iter().zip(0..).flat_map(|(seats, set)| {
         (0..seats.len() as u8).map(move |position| (SetIndex(set), DriveIndex(position)))
     })

@@ -8,11 +8,10 @@
 
 use std::time::Duration;
 
-use basalt_cluster::layout::Places;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
+use basalt_cluster::layout::DeploymentInventory;
+use basalt_engine::seam::{Clock, Random};
 use basalt_store::bucket::SYSTEM_SET;
-use basalt_store::repair::examine::{Care, Drives, Examined, Health};
+use basalt_store::repair::examine::{Drives, ExamineOptions, ExamineReport, Health};
 use basalt_store::version::VersionName;
 use basalt_store::{Error, ListVersions, ListedVersion, Result, Store, VersionsFrom};
 use basalt_wire::date::iso;
@@ -32,7 +31,7 @@ const SIDE_BY_SIDE: usize = 8;
 const KEPT_MS: u64 = 7 * 24 * 3_600_000;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Asked {
+pub struct HealSequenceRequest {
     /// Empty: all buckets.
     pub bucket: String,
     pub prefix: String,
@@ -69,8 +68,8 @@ pub struct Options {
 const EVERY_BYTE: u8 = 2;
 
 impl Options {
-    fn care(&self) -> Care {
-        Care { reads: self.scan_mode == EVERY_BYTE, mends: !self.dry_run }
+    fn care(&self) -> ExamineOptions {
+        ExamineOptions { reads: self.scan_mode == EVERY_BYTE, mends: !self.dry_run }
     }
 
     fn take_in(&self, (pool, set): (usize, usize)) -> bool {
@@ -80,7 +79,7 @@ impl Options {
 
 /// The stored progress of a heal sequence.
 #[derive(Serialize, Deserialize)]
-struct Walk {
+struct HealSequence {
     bucket: String,
     prefix: String,
     options: Options,
@@ -90,7 +89,7 @@ struct Walk {
     at: Option<(String, Option<(String, String)>)>,
 }
 
-impl Walk {
+impl HealSequence {
     fn message(&self, summary: &str, detail: &str, items: Vec<Value>) -> Value {
         json!({
             "Summary": summary,
@@ -103,14 +102,14 @@ impl Walk {
 }
 
 /// Serves heal sequences on one core.
-pub(crate) struct Walks<'a> {
+pub(crate) struct HealSequences<'a> {
     pub(crate) store: &'a Store,
-    pub(crate) places: &'a Places,
+    pub(crate) places: &'a DeploymentInventory,
 }
 
-impl Walks<'_> {
-    pub(crate) async fn answer(&self, asked: Asked) -> Result<Value> {
-        let Asked { bucket, prefix, step } = asked;
+impl HealSequences<'_> {
+    pub(crate) async fn answer(&self, asked: HealSequenceRequest) -> Result<Value> {
+        let HealSequenceRequest { bucket, prefix, step } = asked;
         let now_ms = self.store.runtime().wall().0;
         match step {
             Step::Begin(options) => {
@@ -118,7 +117,8 @@ impl Walks<'_> {
                     self.store.bucket(&bucket).await?;
                 }
                 self.forget(|walk| walk.began_ms.saturating_add(KEPT_MS) < now_ms).await?;
-                let walk = Walk { bucket, prefix, options, began_ms: now_ms, told: 0, at: None };
+                let walk =
+                    HealSequence { bucket, prefix, options, began_ms: now_ms, told: 0, at: None };
                 let token = format!("{:032x}", self.store.runtime().random_u128());
                 let before = self.store.value_to_change(&format!("{WALKS}{token}")).await?;
                 self.store.change_value(before, Some(encode(&walk))).await?;
@@ -134,7 +134,7 @@ impl Walks<'_> {
     }
 
     /// Ends walks. Answers the token of one of them.
-    async fn forget(&self, is_meant: impl Fn(&Walk) -> bool) -> Result<Option<String>> {
+    async fn forget(&self, is_meant: impl Fn(&HealSequence) -> bool) -> Result<Option<String>> {
         let mut forgotten = None;
         for (token, value) in self.store.values(WALKS).await? {
             if decode(&value).is_none_or(|walk| is_meant(&walk)) {
@@ -174,7 +174,7 @@ impl Walks<'_> {
     }
 
     /// Looks at what comes next. Answers whether there was anything.
-    async fn step(&self, walk: &mut Walk, items: &mut Vec<Value>) -> Result<bool> {
+    async fn step(&self, walk: &mut HealSequence, items: &mut Vec<Value>) -> Result<bool> {
         let Some((bucket, after)) = walk.at.clone() else {
             let Some(first) = self.bucket_after(walk, "").await? else { return Ok(false) };
             self.enter(walk, first, items).await;
@@ -231,7 +231,7 @@ impl Walks<'_> {
 
     async fn next_versions(
         &self,
-        walk: &Walk,
+        walk: &HealSequence,
         bucket: &str,
         after: Option<(String, String)>,
     ) -> Result<basalt_store::VersionListing> {
@@ -250,16 +250,16 @@ impl Walks<'_> {
     }
 
     /// The first bucket behind that name that the walk is about.
-    async fn bucket_after(&self, walk: &Walk, name: &str) -> Result<Option<String>> {
+    async fn bucket_after(&self, walk: &HealSequence, name: &str) -> Result<Option<String>> {
         let buckets = self.store.buckets().await?.into_iter().map(|bucket| bucket.name);
         let is_meant = |one: &String| walk.bucket.is_empty() || *one == walk.bucket;
         Ok(buckets.filter(|one| is_meant(one) && **one > *name).min())
     }
 
     /// What is told of a bucket itself: the drives that keep what is known of it.
-    async fn enter(&self, walk: &mut Walk, bucket: String, items: &mut Vec<Value>) {
+    async fn enter(&self, walk: &mut HealSequence, bucket: String, items: &mut Vec<Value>) {
         walk.told += 1;
-        let found = self.store.look_around(SYSTEM_SET).await;
+        let found = self.store.probe_set_drives(SYSTEM_SET).await;
         let drives = drives(self.places, &found);
         items.push(json!({
             "resultId": walk.told,
@@ -280,16 +280,16 @@ impl Walks<'_> {
 
 /// As clients read it of one version.
 fn item(
-    places: &Places,
+    places: &DeploymentInventory,
     number: u64,
     (bucket, key, version): (&str, &str, String),
-    found: Result<Examined>,
+    found: Result<ExamineReport>,
 ) -> Value {
     let (found, detail) = match found {
         Ok(found) => (Some(found), String::new()),
         Err(error) => (None, error.to_string()),
     };
-    let seen = |when: fn(&Examined) -> &Drives| match &found {
+    let seen = |when: fn(&ExamineReport) -> &Drives| match &found {
         Some(found) => drives(places, when(found)),
         None => drives(places, &Drives::new()),
     };
@@ -310,7 +310,7 @@ fn item(
     })
 }
 
-fn drives(places: &Places, found: &Drives) -> Value {
+fn drives(places: &DeploymentInventory, found: &Drives) -> Value {
     let told = found.iter().map(|((set, position), health)| {
         let endpoint = &places.seat(*set, *position).name;
         json!({"uuid": "", "endpoint": endpoint, "state": state(*health)})
@@ -331,11 +331,11 @@ fn begun(token: &str, now_ms: u64) -> Value {
     json!({"clientToken": token, "clientAddress": "", "startTime": iso(now_ms)})
 }
 
-fn encode(walk: &Walk) -> Bytes {
+fn encode(walk: &HealSequence) -> Bytes {
     serde_json::to_vec(walk).expect("names are texts").into()
 }
 
-fn decode(bytes: &Bytes) -> Option<Walk> {
+fn decode(bytes: &Bytes) -> Option<HealSequence> {
     serde_json::from_slice(bytes).ok()
 }
 
@@ -344,24 +344,32 @@ mod tests {
     use basalt_cluster::layout::testing::places;
     use basalt_engine::units::DriveIndex;
     use basalt_store::testing::TestStore;
-    use basalt_store::{Condition, Exempt, Put, StorageClass, Versioning, Whole};
+    use basalt_store::{
+        BytesSource, Condition, Put, StorageClass, Versioning, VersioningExclusions,
+    };
 
     use super::*;
 
     const NOW_MS: i64 = 1_700_000_000_000;
 
-    fn ask(bucket: &str, prefix: &str, step: Step) -> Asked {
-        Asked { bucket: bucket.to_owned(), prefix: prefix.to_owned(), step }
+    fn ask(bucket: &str, prefix: &str, step: Step) -> HealSequenceRequest {
+        HealSequenceRequest { bucket: bucket.to_owned(), prefix: prefix.to_owned(), step }
     }
 
     /// Everything that a walk tells, and how many answers that took.
-    async fn told_to_end(walks: &Walks<'_>, asked: Asked) -> (Vec<Value>, usize) {
+    async fn told_to_end(
+        walks: &HealSequences<'_>,
+        asked: HealSequenceRequest,
+    ) -> (Vec<Value>, usize) {
         let begun = walks.answer(asked.clone()).await.expect("all is well");
         let token = begun["clientToken"].as_str().expect("a token").to_owned();
         let (mut items, mut answers) = (Vec::new(), 0);
         loop {
             let step = Step::GoOn(token.clone());
-            let told = walks.answer(Asked { step, ..asked.clone() }).await.expect("all is well");
+            let told = walks
+                .answer(HealSequenceRequest { step, ..asked.clone() })
+                .await
+                .expect("all is well");
             items.extend(told["Items"].as_array().expect("items").clone());
             answers += 1;
             if told["Summary"] != "running" {
@@ -377,11 +385,11 @@ mod tests {
         let (store, off) = (world.store.clone(), world.mailbox.off.clone());
         world.simulation.block_on(&world.runtime, async move {
             let places = places(1);
-            let walks = Walks { store: &store, places: &places };
+            let walks = HealSequences { store: &store, places: &places };
             for bucket in ["one", "two"] {
                 store.create_bucket(bucket).await.expect("made");
             }
-            let versioning = (Versioning::Enabled, Exempt::default());
+            let versioning = (Versioning::Enabled, VersioningExclusions::default());
             store.set_versioning("two", versioning.0, versioning.1).await.expect("set");
             off.borrow_mut().push(DriveIndex(3));
             let names = (0..700).map(|number| ("one", format!("a/{number:03}")));
@@ -397,7 +405,7 @@ mod tests {
                     tags: Vec::new(),
                     condition: Condition::None,
                 };
-                store.put(put, &mut Whole::new(body.into())).await.expect("three are enough");
+                store.put(put, &mut BytesSource::new(body.into())).await.expect("three are enough");
             }
             off.borrow_mut().clear();
             let options = Options { recursive: true, ..Options::default() };
@@ -431,7 +439,7 @@ mod tests {
         world.simulation.block_on(&world.runtime, async move {
             // The keys are on the only set of the first pool, and on the first of the second.
             let places = places(1);
-            let walks = Walks { store: &store, places: &places };
+            let walks = HealSequences { store: &store, places: &places };
             store.create_bucket("one").await.expect("made");
             let mut keys = [0; 2];
             for key in (0..120).map(|number| Bytes::from(number.to_string())) {
@@ -445,7 +453,7 @@ mod tests {
                     tags: Vec::new(),
                     condition: Condition::None,
                 };
-                store.put(put, &mut Whole::new(vec![1].into())).await.expect("stored");
+                store.put(put, &mut BytesSource::new(vec![1].into())).await.expect("stored");
             }
             for (pool, set, expected) in [
                 (Some(0), None, keys[0]),
@@ -468,7 +476,7 @@ mod tests {
         let store = world.store.clone();
         world.simulation.block_on(&world.runtime, async move {
             let places = places(1);
-            let walks = Walks { store: &store, places: &places };
+            let walks = HealSequences { store: &store, places: &places };
             store.create_bucket("one").await.expect("made");
             let begin = Step::Begin(Options::default());
             let missing = walks.answer(ask("none", "", begin.clone())).await;

@@ -2,19 +2,23 @@
 //! drives are healing. Drive healing starts automatically.
 
 use basalt_cluster::health::SetState;
-use basalt_cluster::layout::Places;
+use basalt_cluster::layout::DeploymentInventory;
 use basalt_cluster::peers::nodes::NodeState;
 use serde_json::{Value, json};
 
 use super::drives;
 
-pub(crate) fn message(places: &Places, sets: &[SetState], nodes: &[NodeState]) -> Value {
+pub(crate) fn message(
+    places: &DeploymentInventory,
+    sets: &[SetState],
+    nodes: &[NodeState],
+) -> Value {
     let away = places.all_nodes().zip(nodes).filter(|(_, state)| **state == NodeState::Away);
     let away: Vec<&str> = away.map(|(node, _)| places.endpoint(node)).collect();
     let mut healing = Vec::new();
     let told = sets.iter().map(|set| {
         let (pool, id) = places.pool_of(set.set);
-        let seats = drives::seats(places).filter(|(of, _)| *of == set.set);
+        let seats = drives::all_drive_positions(places).filter(|(of, _)| *of == set.set);
         let disks: Vec<Value> =
             seats.map(|(of, position)| drives::drive(places, sets, of, position)).collect();
         let filled = disks.iter().filter(|disk| disk["healing"] == true);

@@ -1,7 +1,7 @@
 //! Builds the response to `mc admin info`: nodes, drives, erasure sets and pools.
 
 use basalt_cluster::health::{SetState, State};
-use basalt_cluster::layout::Places;
+use basalt_cluster::layout::DeploymentInventory;
 use basalt_cluster::peers::nodes::NodeState;
 use basalt_engine::request::DriveStatus;
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
@@ -15,7 +15,7 @@ use super::drives;
 use super::usage::total;
 
 /// The inputs of the response other than drive state.
-pub(crate) struct About<'a> {
+pub(crate) struct InfoInputs<'a> {
     pub nodes: &'a [NodeState],
     pub deployment: DeploymentId,
     pub region: Option<&'a str>,
@@ -23,7 +23,11 @@ pub(crate) struct About<'a> {
     pub used: Result<&'a [(Bucket, Usage)], String>,
 }
 
-pub(crate) fn message(places: &Places, sets: &[SetState], about: &About<'_>) -> Value {
+pub(crate) fn message(
+    places: &DeploymentInventory,
+    sets: &[SetState],
+    about: &InfoInputs<'_>,
+) -> Value {
     let counted = |figure: fn(&[(Bucket, Usage)]) -> u64| match &about.used {
         Ok(used) => json!({ "count": figure(used) }),
         Err(error) => json!({ "count": 0, "error": error }),
@@ -50,10 +54,16 @@ pub(crate) fn message(places: &Places, sets: &[SetState], about: &About<'_>) -> 
     })
 }
 
-fn server(places: &Places, sets: &[SetState], node: NodeIndex, state: &NodeState) -> Value {
+fn server(
+    places: &DeploymentInventory,
+    sets: &[SetState],
+    node: NodeIndex,
+    state: &NodeState,
+) -> Value {
     let is_its =
         |(set, position): &(SetIndex, DriveIndex)| places.seat(*set, *position).node == node;
-    let seats: Vec<(SetIndex, DriveIndex)> = drives::seats(places).filter(is_its).collect();
+    let seats: Vec<(SetIndex, DriveIndex)> =
+        drives::all_drive_positions(places).filter(is_its).collect();
     let own = seats.iter().map(|(set, position)| drives::drive(places, sets, *set, *position));
     // They are counted from 1.
     let mut pools: Vec<usize> = seats.iter().map(|(set, _)| places.pool_of(*set).0 + 1).collect();
@@ -83,7 +93,7 @@ fn server(places: &Places, sets: &[SetState], node: NodeIndex, state: &NodeState
 }
 
 /// How a node sees all of them, itself included.
-fn network(places: &Places, seen_from: NodeIndex, description: &Description) -> Value {
+fn network(places: &DeploymentInventory, seen_from: NodeIndex, description: &Description) -> Value {
     let state = |node: NodeIndex| match node == seen_from || description.connected.contains(&node) {
         true => "online",
         false => "offline",
@@ -92,7 +102,7 @@ fn network(places: &Places, seen_from: NodeIndex, description: &Description) -> 
     nodes.map(|node| (places.endpoint(node).to_owned(), Value::from(state(node)))).collect()
 }
 
-fn backend(places: &Places, sets: &[SetState]) -> Value {
+fn backend(places: &DeploymentInventory, sets: &[SetState]) -> Value {
     let online: usize = sets.iter().map(SetState::online).sum();
     json!({
         "backendType": "Erasure",
@@ -107,7 +117,7 @@ fn backend(places: &Places, sets: &[SetState]) -> Value {
 }
 
 /// By pool, then by set, numbers as text.
-fn pools(places: &Places, sets: &[SetState]) -> Value {
+fn pools(places: &DeploymentInventory, sets: &[SetState]) -> Value {
     let set = |number: usize, id: usize| {
         let known = sets.get(number);
         let sum = |figure: fn(&DriveStatus) -> u64| -> u64 {

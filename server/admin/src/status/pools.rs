@@ -2,19 +2,19 @@
 //! supported.
 
 use basalt_cluster::health::SetState;
-use basalt_cluster::layout::Places;
+use basalt_cluster::layout::DeploymentInventory;
 use basalt_engine::request::DriveStatus;
 use basalt_engine::seam::WallMs;
 use basalt_wire::admin::call::Parameters;
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::date::iso;
 use serde_json::{Value, json};
 
 use super::usage::NEVER;
 
-pub(crate) fn message(places: &Places, sets: &[SetState], now: WallMs) -> Value {
+pub(crate) fn message(places: &DeploymentInventory, sets: &[SetState], now: WallMs) -> Value {
     let pools = places.arguments.iter().enumerate().map(|(id, argument)| {
-        let sum = |figure| for_objects(places, sets, id, figure);
+        let sum = |figure| sum_without_parity(places, sets, id, figure);
         json!({
             "id": id,
             "cmdline": argument,
@@ -39,8 +39,8 @@ pub(crate) fn message(places: &Places, sets: &[SetState], now: WallMs) -> Value 
 }
 
 /// Sums a figure over a pool's online drives and subtracts the parity share.
-pub(crate) fn for_objects(
-    places: &Places,
+pub(crate) fn sum_without_parity(
+    places: &DeploymentInventory,
     sets: &[SetState],
     pool: usize,
     figure: fn(&DriveStatus) -> u64,
@@ -53,7 +53,7 @@ pub(crate) fn for_objects(
 }
 
 /// Selects one pool from the response for `all` pools, by its command-line argument or its number.
-pub fn named(all: &str, parameters: &Parameters) -> Result<String, Refusal> {
+pub fn named(all: &str, parameters: &Parameters) -> Result<String, AdminError> {
     let all: Vec<Value> = serde_json::from_str(all).expect("it was written here");
     let name = parameters.one("pool");
     let found = match parameters.one("by-id") {
@@ -63,6 +63,6 @@ pub fn named(all: &str, parameters: &Parameters) -> Result<String, Refusal> {
     found.map(Value::to_string).ok_or_else(|| {
         let there: Vec<&str> = all.iter().filter_map(|pool| pool["cmdline"].as_str()).collect();
         let what = format!("there is no pool '{name}'; specify one of {}", there.join(", "));
-        Refusal::because(Reason::InvalidArgument, what)
+        AdminError::because(Reason::InvalidArgument, what)
     })
 }

@@ -7,58 +7,58 @@
 use std::rc::Rc;
 
 use basalt_cluster::health::SetState;
-use basalt_cluster::layout::Places;
-use basalt_cluster::workers::rebalance::moved::Moved;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
+use basalt_cluster::layout::DeploymentInventory;
+use basalt_cluster::workers::rebalance::moved::RebalanceTotals;
+use basalt_engine::seam::Clock;
 use basalt_store::placement::assignment::Assignment;
 use basalt_store::{Result, Store};
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 
 use super::drives::used_bytes;
-use super::pools::for_objects;
+use super::pools::sum_without_parity;
 use super::usage::NEVER;
 
 const NANOS_PER_MS: u64 = 1_000_000;
 
-pub(crate) struct About {
+pub(crate) struct RebalanceInputs {
     assignment: Rc<Assignment>,
     /// By set.
-    moved: Vec<Moved>,
+    moved: Vec<RebalanceTotals>,
     now_ms: u64,
 }
 
-impl About {
+impl RebalanceInputs {
     pub(crate) async fn read(store: &Store) -> Result<Self> {
-        let moved = try_join_all(store.sets().map(|set| Moved::read(store, set))).await?;
-        let assignment = store.present_assignment().await?;
+        let moved = try_join_all(store.sets().map(|set| RebalanceTotals::read(store, set))).await?;
+        let assignment = store.current_assignment().await?;
         Ok(Self { assignment, moved, now_ms: store.runtime().wall().0 })
     }
 
-    pub(crate) fn message(&self, places: &Places, sets: &[SetState]) -> Value {
+    pub(crate) fn message(&self, places: &DeploymentInventory, sets: &[SetState]) -> Value {
         let pools = places.pools.iter().enumerate().map(|(id, pool)| {
             let is_newest = id + 1 == places.pools.len();
             let mut told = match is_newest {
                 true => json!({ "status": "None" }),
                 false => self.of_sources(&self.moved[pool.first_set..][..pool.sets]),
             };
-            let all = for_objects(places, sets, id, |drive| drive.capacity_bytes).max(1);
+            let all = sum_without_parity(places, sets, id, |drive| drive.capacity_bytes).max(1);
             told["id"] = id.into();
-            told["used"] = (for_objects(places, sets, id, used_bytes) as f64 / all as f64).into();
+            told["used"] =
+                (sum_without_parity(places, sets, id, used_bytes) as f64 / all as f64).into();
             told
         });
         let pools: Vec<Value> = pools.collect();
         json!({ "ID": format!("to-pool-{}", pools.len() - 1), "pools": pools, "stoppedAt": NEVER })
     }
 
-    fn of_sources(&self, sets: &[Moved]) -> Value {
+    fn of_sources(&self, sets: &[RebalanceTotals]) -> Value {
         let assignment = &self.assignment;
         let is_completed = assignment.sets() == self.moved.len()
             && assignment.moves().is_empty()
             && assignment.begun().is_none()
             && sets.iter().all(|set| set.at_rest == Some(assignment.number));
-        let each = |figure: fn(&Moved) -> u64| sets.iter().map(figure);
+        let each = |figure: fn(&RebalanceTotals) -> u64| sets.iter().map(figure);
         let began_ms = each(|set| set.began_ms).min().unwrap_or(self.now_ms);
         let ended_ms = each(|set| set.ended_ms).max().filter(|_| is_completed);
         let left_ms = each(|set| set.left_ms).max().unwrap_or(0);
@@ -86,9 +86,16 @@ mod tests {
     #[test]
     fn a_pool_has_completed_when_its_keys_and_their_payload_have_moved() {
         let told = |assignment: &Assignment, at_rest| {
-            let moved = Moved { at_rest: Some(at_rest), ended_ms: 5, ..Moved::default() };
-            let about =
-                About { assignment: Rc::new(assignment.clone()), moved: vec![moved; 3], now_ms: 9 };
+            let moved = RebalanceTotals {
+                at_rest: Some(at_rest),
+                ended_ms: 5,
+                ..RebalanceTotals::default()
+            };
+            let about = RebalanceInputs {
+                assignment: Rc::new(assignment.clone()),
+                moved: vec![moved; 3],
+                now_ms: 9,
+            };
             let pools = &about.message(&places(2), &[])["pools"];
             assert_eq!(pools[1]["status"], "None");
             json!([pools[0]["status"], pools[0]["progress"]["elapsed"]])

@@ -2,7 +2,7 @@
 //! scrubbed.
 
 use basalt_cluster::health::SetState;
-use basalt_cluster::layout::Places;
+use basalt_cluster::layout::DeploymentInventory;
 use basalt_engine::seam::WallMs;
 use basalt_wire::date::precise;
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ const NEVER: &str = "0001-01-01T00:00:00Z";
 /// One message of the stream, about the `named` nodes or else all. Clients stop reading after the
 /// one that `is_last`. Only this node's cycles are reported.
 pub(crate) fn message(
-    places: &Places,
+    places: &DeploymentInventory,
     (sets, cycles): (&[SetState], &Cycles),
     named: &[String],
     now: WallMs,
@@ -54,7 +54,7 @@ pub(crate) fn message(
 
 /// The scan status of a bucket. It is the same for all buckets, because drives count usage as it
 /// changes and are scrubbed as a whole.
-pub(crate) fn of_bucket(places: &Places, sets: &[SetState], now: WallMs) -> Value {
+pub(crate) fn of_bucket(places: &DeploymentInventory, sets: &[SetState], now: WallMs) -> Value {
     let told = sets.iter().map(|set| {
         let (pool, id) = places.pool_of(set.set);
         json!({

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use basalt_cluster::health::SetState;
-use basalt_cluster::layout::{Places, PoolPlace};
+use basalt_cluster::layout::{DeploymentInventory, InventoryPool};
 use serde_json::{Value, json};
 
 use super::drives;
@@ -11,10 +11,10 @@ use super::drives;
 /// MinIO's number for the erasure-coded backend type.
 pub(crate) const ERASURE: u8 = 2;
 
-pub(crate) fn message(places: &Places, sets: &[SetState]) -> Value {
+pub(crate) fn message(places: &DeploymentInventory, sets: &[SetState]) -> Value {
     let (mut online, mut offline) = (BTreeMap::new(), BTreeMap::new());
     let mut disks = Vec::new();
-    for (set, position) in drives::seats(places) {
+    for (set, position) in drives::all_drive_positions(places) {
         let node = places.endpoint(places.seat(set, position).node);
         let counts = match drives::state(sets, set, position).is_online() {
             true => &mut online,
@@ -24,7 +24,7 @@ pub(crate) fn message(places: &Places, sets: &[SetState]) -> Value {
         disks.push(drives::drive(places, sets, set, position));
     }
     // The sets of a pool are alike.
-    let by_pool = |of: fn(&Places, &PoolPlace) -> usize| -> Vec<usize> {
+    let by_pool = |of: fn(&DeploymentInventory, &InventoryPool) -> usize| -> Vec<usize> {
         places.pools.iter().map(|pool| of(places, pool)).collect()
     };
     json!({
@@ -46,10 +46,10 @@ pub(crate) fn message(places: &Places, sets: &[SetState]) -> Value {
     })
 }
 
-fn standard(places: &Places, pool: &PoolPlace) -> usize {
+fn standard(places: &DeploymentInventory, pool: &InventoryPool) -> usize {
     usize::from(places.parity(pool.first_set).standard)
 }
 
-fn reduced(places: &Places, pool: &PoolPlace) -> usize {
+fn reduced(places: &DeploymentInventory, pool: &InventoryPool) -> usize {
     usize::from(places.parity(pool.first_set).reduced_redundancy)
 }

@@ -1,36 +1,36 @@
 use basalt_cluster::health::SetState;
 use basalt_cluster::health::testing::{drawn, set};
-use basalt_cluster::layout::Places;
+use basalt_cluster::layout::DeploymentInventory;
 use basalt_cluster::layout::testing::places;
 use basalt_cluster::peers::nodes::NodeState;
-use basalt_engine::seam::{Aside, Clock, Random, Spawn, WallMs};
+use basalt_engine::seam::WallMs;
 use basalt_engine::units::{DeploymentId, Incarnation, SetIndex};
 use basalt_engine::usage::Usage;
 use basalt_net::node::NodeIndex;
 use basalt_net::wire::message::Description;
-use basalt_store::{Bucket, Exempt, Versioning};
+use basalt_store::{Bucket, Versioning, VersioningExclusions};
 use basalt_wire::admin::call;
 use serde_json::{Value, json};
 
-use super::usage_cache::{self, Census};
-use super::{Question, pools, scanner, storage, usage};
+use super::usage_cache::{self, UsageCache};
+use super::{StatusQuery, pools, scanner, storage, usage};
 use crate::metrics::usage_scanner::Cycles;
-use crate::route::Asked;
+use crate::route::AdminRoute;
 
 #[test]
 fn a_path_is_a_question_in_version_3() {
-    let of = |path| Asked::of("GET", path);
-    assert_eq!(of("/minio/admin/v3/info"), Asked::Known(Question::Info));
-    assert_eq!(of("/minio/admin/v3/storageinfo"), Asked::Known(Question::StorageInfo));
-    assert_eq!(of("/minio/admin/v3/datausageinfo"), Asked::Known(Question::DataUsageInfo));
-    assert_eq!(Asked::of("POST", "/minio/admin/v3/info"), Asked::Unknown);
+    let of = |path| AdminRoute::of("GET", path);
+    assert_eq!(of("/minio/admin/v3/info"), AdminRoute::Known(StatusQuery::Info));
+    assert_eq!(of("/minio/admin/v3/storageinfo"), AdminRoute::Known(StatusQuery::StorageInfo));
+    assert_eq!(of("/minio/admin/v3/datausageinfo"), AdminRoute::Known(StatusQuery::DataUsageInfo));
+    assert_eq!(AdminRoute::of("POST", "/minio/admin/v3/info"), AdminRoute::Unknown);
     for path in
         ["/minio/admin/v3/", "/minio/admin/v3", "/minio/admin/v3/info/", "/minio/admin/v3/i"]
     {
-        assert_eq!(of(path), Asked::Unknown, "{path}");
+        assert_eq!(of(path), AdminRoute::Unknown, "{path}");
     }
-    assert_eq!(of("/minio/admin/v4/info"), Asked::OtherVersion("v4"));
-    assert_eq!(of("/minio/admin/"), Asked::OtherVersion(""));
+    assert_eq!(of("/minio/admin/v4/info"), AdminRoute::OtherVersion("v4"));
+    assert_eq!(of("/minio/admin/"), AdminRoute::OtherVersion(""));
 }
 
 /// Two nodes, of which node 1 is away with its drives; a drive of the first set is being filled.
@@ -38,9 +38,9 @@ fn sets() -> Vec<SetState> {
     vec![set(0, 4, &[0, 2], &[2]), set(1, 4, &[0, 2], &[]), set(2, 4, &[0, 2], &[])]
 }
 
-fn info(places: &Places, sets: &[SetState], nodes: &[NodeState]) -> Value {
+fn info(places: &DeploymentInventory, sets: &[SetState], nodes: &[NodeState]) -> Value {
     let (deployment, region, used) = (DeploymentId(7), Some("eu-west-1"), used());
-    let about = super::info::About { nodes, deployment, region, used: Ok(&used) };
+    let about = super::info::InfoInputs { nodes, deployment, region, used: Ok(&used) };
     super::info::message(places, sets, &about)
 }
 
@@ -50,7 +50,7 @@ fn used() -> Vec<(Bucket, Usage)> {
         created_ms: 0,
         incarnation: Incarnation(1),
         versioning: Versioning::Enabled,
-        exempt: Exempt::default(),
+        exempt: VersioningExclusions::default(),
         quota_bytes,
         lock: None,
         rules: None,
@@ -162,8 +162,10 @@ fn storage_is_told_by_node_and_pool() {
 #[test]
 fn usage_is_told_by_bucket_and_in_all() {
     let counted_at = Some(WallMs(1_369_353_600_001));
-    let told =
-        usage::message(&sets(), &usage_cache::Known { used: used(), counted_at, hindrance: None });
+    let told = usage::message(
+        &sets(),
+        &usage_cache::UsageSnapshot { used: used(), counted_at, hindrance: None },
+    );
     assert_eq!((&told["bucketsCount"], &told["objectsCount"]), (&json!(2), &json!(4)));
     assert_eq!((&told["capacity"], &told["usedCapacity"]), (&json!(6000), &json!(3600)));
     assert_eq!(told["lastUpdate"], "2013-05-24T00:00:00.000Z");
@@ -212,7 +214,7 @@ fn cycles_and_drives_are_those_of_the_nodes_that_are_named() {
 
 #[test]
 fn a_pool_is_named_by_its_argument_or_its_number() {
-    assert_eq!(Asked::of("GET", "/minio/admin/v3/pools/status"), Asked::OfPool);
+    assert_eq!(AdminRoute::of("GET", "/minio/admin/v3/pools/status"), AdminRoute::OfPool);
     let places = places(2);
     let all = pools::message(&places, &sets(), WallMs(0));
     let named = |pool: &str, by_id: &str| {
@@ -229,7 +231,7 @@ fn a_pool_is_named_by_its_argument_or_its_number() {
 
 #[test]
 fn sets_that_answer_are_counted_while_another_is_away() {
-    let ((bucket, usage), census) = (used().remove(0), Census::default());
+    let ((bucket, usage), census) = (used().remove(0), UsageCache::default());
     let away = basalt_store::Error::Unavailable { set: SetIndex(1), action: "count", short_by: 1 };
     let told = |bytes: Option<u64>| match bytes {
         Some(bytes) => Ok([(Incarnation(1), Usage { bytes, ..usage })].into()),
@@ -251,8 +253,8 @@ fn sets_that_answer_are_counted_while_another_is_away() {
 
 #[test]
 fn a_bucket_is_up_to_date_on_the_sets_that_answer() {
-    let asked = Asked::of("GET", "/minio/admin/v3/scanner/status/lake");
-    assert_eq!(asked, Asked::Known(Question::ScanningOf("lake".to_owned())));
+    let asked = AdminRoute::of("GET", "/minio/admin/v3/scanner/status/lake");
+    assert_eq!(asked, AdminRoute::Known(StatusQuery::ScanningOf("lake".to_owned())));
     let sets = [set(0, 4, &[0, 2], &[]), set(2, 4, &[], &[])];
     let told = scanner::of_bucket(&places(2), &sets, WallMs(1000));
     assert_eq!(told[0]["LastUpdate"], basalt_wire::date::precise(1000));

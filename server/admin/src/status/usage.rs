@@ -8,13 +8,13 @@ use basalt_wire::date::iso;
 use serde_json::{Map, Value, json};
 
 use super::drives;
-use super::usage_cache::Known;
+use super::usage_cache::UsageSnapshot;
 
 /// The timestamp that clients read as "never".
 pub(crate) const NEVER: &str = "0001-01-01T00:00:00Z";
 
-pub(crate) fn message(sets: &[SetState], known: &Known) -> Value {
-    let Known { used, counted_at, hindrance } = known;
+pub(crate) fn message(sets: &[SetState], known: &UsageSnapshot) -> Value {
+    let UsageSnapshot { used, counted_at, hindrance } = known;
     let sum = |figure: fn(&DriveStatus) -> u64| -> u64 {
         sets.iter().flat_map(|set| &set.drives).map(|(_, drive)| figure(drive)).sum()
     };

@@ -5,16 +5,15 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn, WallMs};
+use basalt_engine::seam::{Clock, WallMs};
 use basalt_engine::units::Incarnation;
 use basalt_engine::usage::Usage;
-use basalt_net::mailbox::Mailbox;
 use basalt_store::{Bucket, Error, Result, Store};
 use futures_util::future::{join, join_all};
 
 type Usages = BTreeMap<Incarnation, Usage>;
 
-pub struct Known {
+pub struct UsageSnapshot {
     pub used: Vec<(Bucket, Usage)>,
     /// Of the oldest count in the figures. `None`: there is none, and they are zero.
     pub counted_at: Option<WallMs>,
@@ -24,16 +23,16 @@ pub struct Known {
 
 /// The last known usage of each erasure set, on one core. Clones share it.
 #[derive(Clone, Default)]
-pub struct Census(Rc<RefCell<Last>>);
+pub struct UsageCache(Rc<RefCell<LastUsage>>);
 
 #[derive(Default)]
-struct Last {
+struct LastUsage {
     buckets: Vec<Bucket>,
     sets: BTreeMap<usize, (WallMs, Usages)>,
 }
 
-impl Census {
-    pub async fn take(&self, store: &Store) -> Known {
+impl UsageCache {
+    pub async fn take(&self, store: &Store) -> UsageSnapshot {
         let sets = join_all(store.sets().map(|set| store.usage_of_set(set)));
         let (buckets, sets) = join(store.buckets(), sets).await;
         self.sum(buckets, sets, store.runtime().wall())
@@ -44,7 +43,7 @@ impl Census {
         buckets: Result<Vec<Bucket>>,
         sets: Vec<Result<Usages>>,
         now: WallMs,
-    ) -> Known {
+    ) -> UsageSnapshot {
         let (mut last, mut hindrance) = (self.0.borrow_mut(), None);
         match buckets {
             Ok(buckets) => last.buckets = buckets,
@@ -62,6 +61,6 @@ impl Census {
             (bucket.clone(), parts.fold(Usage::default(), |sum, part| sum.plus(*part)))
         };
         let counted_at = last.sets.values().map(|(at, _)| at.0).min().map(WallMs);
-        Known { used: last.buckets.iter().map(used).collect(), counted_at, hindrance }
+        UsageSnapshot { used: last.buckets.iter().map(used).collect(), counted_at, hindrance }
     }
 }

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use basalt_admin::status::usage_cache::{Census, Known};
+use basalt_admin::status::usage_cache::{UsageCache, UsageSnapshot};
 use basalt_fixture::admin::{ROOT, Signer, ask, put_sealed, put_text, send, text};
 use basalt_fixture::world::{Response, World, world};
 use basalt_s3::testing::{ALICE, CAROL, TestRequest};
@@ -268,12 +268,13 @@ fn bounds_hold_for_master_keys() {
 
 #[test]
 fn what_was_counted_last_stands_while_nobody_can_count() {
-    let (world, census) = (world(), Census::default());
-    let take = |census: &Census| {
+    let (world, census) = (world(), UsageCache::default());
+    let take = |census: &UsageCache| {
         let (census, store) = (census.clone(), world.store.clone());
         world.simulation.block_on(&world.runtime, async move { census.take(&store).await })
     };
-    let sizes = |known: &Known| known.used.iter().map(|(_, usage)| usage.bytes).collect::<Vec<_>>();
+    let sizes =
+        |known: &UsageSnapshot| known.used.iter().map(|(_, usage)| usage.bytes).collect::<Vec<_>>();
     assert_eq!(world.ask("PUT", "/bucket/key", &[], b"data").status, 200);
     let store = world.store.clone();
     world.simulation.block_on(&world.runtime, async move { settle_all(&store).await });
@@ -283,7 +284,7 @@ fn what_was_counted_last_stands_while_nobody_can_count() {
     let last = take(&census);
     assert_eq!((sizes(&last), last.counted_at), (vec![4], whole.counted_at));
     assert!(last.hindrance.is_some());
-    assert_eq!(take(&Census::default()).counted_at, None);
+    assert_eq!(take(&UsageCache::default()).counted_at, None);
 }
 
 #[test]

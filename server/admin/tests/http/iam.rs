@@ -3,7 +3,7 @@
 mod import;
 mod revocation;
 
-use basalt_fixture::admin::{ROOT, Signer, Told, answer, ask, put_sealed, send};
+use basalt_fixture::admin::{ROOT, Signer, TestAdminResponse, answer, ask, put_sealed, send};
 use basalt_fixture::world::{World, world};
 use basalt_s3::testing::{ACCESS, ALICE, NOW_MS, SECRET, bearer};
 use basalt_wire::admin::encryption;
@@ -12,16 +12,16 @@ use serde_json::{Value, json};
 const ANN: Signer = ("ann", "secret-of-ann");
 const BEN: Signer = ("ben", "secret-of-ben");
 
-fn put_plain(world: &World, signer: Signer, path: &str, body: &Value) -> Told {
+fn put_plain(world: &World, signer: Signer, path: &str, body: &Value) -> TestAdminResponse {
     send(world, signer, ("PUT", path), body.to_string().as_bytes())
 }
 
-fn add_user(world: &World, signer: Signer, (name, secret): Signer) -> Told {
+fn add_user(world: &World, signer: Signer, (name, secret): Signer) -> TestAdminResponse {
     let body = json!({"secretKey": secret, "status": "enabled"});
     put_sealed(world, signer, ("PUT", &format!("add-user?accessKey={name}")), &body)
 }
 
-fn attach(world: &World, signer: Signer, to: (&str, &str), policy: &str) -> Told {
+fn attach(world: &World, signer: Signer, to: (&str, &str), policy: &str) -> TestAdminResponse {
     let body = json!({"policies": [policy], to.0: to.1});
     put_sealed(world, signer, ("POST", "idp/builtin/policy/attach"), &body)
 }
@@ -31,7 +31,12 @@ fn add_policy(world: &World, name: &str, statements: &Value) {
     put_plain(world, ROOT, &format!("add-canned-policy?name={name}"), &body).is_done();
 }
 
-fn add_key(world: &World, signer: Signer, (name, secret): Signer, more: &Value) -> Told {
+fn add_key(
+    world: &World,
+    signer: Signer,
+    (name, secret): Signer,
+    more: &Value,
+) -> TestAdminResponse {
     let mut body = json!({"accessKey": name, "secretKey": secret});
     for (member, value) in more.as_object().expect("an object") {
         body[member] = value.clone();
@@ -364,12 +369,15 @@ fn bodies_are_taken_only_as_they_were_sealed() {
     let world = world();
     let body = json!({"secretKey": "longenough", "status": "enabled"}).to_string();
     let call = ("PUT", "add-user?accessKey=ann");
-    let sealed = encryption::seal_fast(SECRET, body.as_bytes());
+    let sealed = encryption::encrypt_admin_body_fast(SECRET, body.as_bytes());
     let mut touched = sealed.clone();
     *touched.last_mut().expect("it is long") ^= 1;
-    for wrong in
-        [body.as_bytes(), b"", &touched, &encryption::seal_fast("another", body.as_bytes())]
-    {
+    for wrong in [
+        body.as_bytes(),
+        b"",
+        &touched,
+        &encryption::encrypt_admin_body_fast("another", body.as_bytes()),
+    ] {
         send(&world, ROOT, call, wrong).is(400, "XMinioAdminConfigBadJSON");
     }
     // A known class: an error that repeats what it could not read, into the answer and the log.

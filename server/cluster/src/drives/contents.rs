@@ -13,7 +13,7 @@ use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
 use rustix::process::{getegid, geteuid};
 
-use super::{DATA_FILE, Fault, GIVEN_UP_FILE, State, mounts, notice, unreadable};
+use super::{DATA_FILE, Fault, REPLACE_MARKER_FILE, State, mounts, notice, unreadable};
 
 /// Made by mkfs in the root of an ext4 file system.
 const LOST_AND_FOUND: &str = "lost+found";
@@ -38,7 +38,7 @@ impl<'a> Contents<'a> {
             let kind = entry.file_type().map_err(unreadable)?;
             match name.as_str() {
                 DATA_FILE if kind.is_file() => contents.has_data = true,
-                GIVEN_UP_FILE | notice::FILE | notice::FORMER_FILE if kind.is_file() => {}
+                REPLACE_MARKER_FILE | notice::FILE | notice::FORMER_FILE if kind.is_file() => {}
                 LOST_AND_FOUND => {}
                 _ if further_file_start(DATA_FILE, &name).is_some() => {
                     contents.further = Some(name)
@@ -139,13 +139,13 @@ impl<'a> Contents<'a> {
             },
         );
         let cause = format!("user {} may not use {}{whose}", geteuid().as_raw(), path.display());
-        Err(Fault::new(cause, handing_over(self.directory)))
+        Err(Fault::new(cause, permission_remedy(self.directory)))
     }
 }
 
 /// The remedy for a permission error. It uses numeric ids, which unlike names are also valid
 /// outside a container.
-pub(super) fn handing_over(path: &Path) -> String {
+pub(super) fn permission_remedy(path: &Path) -> String {
     let (user, group) = (geteuid().as_raw(), getegid().as_raw());
     let shown = quoted(&path.to_string_lossy());
     match fs::metadata(path) {

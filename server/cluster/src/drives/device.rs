@@ -18,12 +18,12 @@ use basalt_engine::superblock::{COPIES, MAGIC, REGION_END};
 use basalt_engine::units::{BLOCK_BYTES, BlockCount, BlockIndex};
 use rustix::fs::OFlags;
 
-use super::location::{DYING_PROCESS, LOCK_LOOK};
+use super::location::{LOCK_POLL_INTERVAL, LOCK_RELEASE_TIMEOUT};
 use super::{Fault, State};
 
 /// The block of a blank device that holds the replacement marker.
-pub const GIVEN_UP_AT: BlockIndex = BlockIndex(1);
-const GIVEN_UP: &[u8] = b"Basalt: the drive that stood here is gone for good.\n";
+pub const REPLACE_MARKER_BLOCK: BlockIndex = BlockIndex(1);
+const REPLACE_MARKER: &[u8] = b"Basalt: the drive that stood here is gone for good.\n";
 
 const LENGTH_MIN: BlockCount = BlockCount(64 << 20 >> 12);
 /// Read at each end: labels of file systems, volumes and arrays stand there.
@@ -46,7 +46,7 @@ const SIGNATURES: [(usize, &[u8], &str); 8] = [
 ];
 
 /// Whether the path leads to a block device, or to nothing where only a device can come to be.
-pub fn is_meant(path: &Path) -> bool {
+pub fn is_device_path(path: &Path) -> bool {
     match fs::metadata(path) {
         Ok(found) => found.file_type().is_block_device(),
         Err(_) => is_among_devices(&fs::read_link(path).unwrap_or_else(|_| path.to_owned())),
@@ -91,12 +91,12 @@ impl Device {
     /// Claims the device exclusively until the result is dropped. Waits briefly for a killed
     /// process to release it.
     pub(super) fn claim(&self) -> Result<File, Fault> {
-        let mut left = DYING_PROCESS;
+        let mut left = LOCK_RELEASE_TIMEOUT;
         loop {
             match direct(OFlags::EXCL).write(true).open(&self.path) {
                 Err(error) if error.kind() == ErrorKind::ResourceBusy && !left.is_zero() => {
-                    left = left.saturating_sub(LOCK_LOOK);
-                    std::thread::sleep(LOCK_LOOK);
+                    left = left.saturating_sub(LOCK_POLL_INTERVAL);
+                    std::thread::sleep(LOCK_POLL_INTERVAL);
                 }
                 claimed => return claimed.map_err(unusable),
             }
@@ -126,7 +126,7 @@ impl Device {
     }
 
     pub fn is_given_up(&self) -> bool {
-        self.read(GIVEN_UP_AT, BlockCount(1)).is_ok_and(|block| says_given_up(&block))
+        self.read(REPLACE_MARKER_BLOCK, BlockCount(1)).is_ok_and(|block| says_given_up(&block))
     }
 
     /// Durably writes the replacement marker.
@@ -136,8 +136,8 @@ impl Device {
             return Err(Fault::new("it now contains a drive", "leave it as it is"));
         }
         let mut block = Buffer::zeroed(BlockCount(1));
-        block[..GIVEN_UP.len()].copy_from_slice(GIVEN_UP);
-        claimed.write_all_at(&block, GIVEN_UP_AT.offset_bytes()).map_err(unusable)?;
+        block[..REPLACE_MARKER.len()].copy_from_slice(REPLACE_MARKER);
+        claimed.write_all_at(&block, REPLACE_MARKER_BLOCK.offset_bytes()).map_err(unusable)?;
         claimed.sync_all().map_err(unusable)
     }
 
@@ -152,14 +152,14 @@ impl Device {
             format!("it holds {what}, which is not Basalt data"),
             format!(
                 "name an empty device; if nothing on this one is needed, empty it first: {}",
-                emptying(&self.path)
+                wipe_command(&self.path)
             ),
         )
     }
 }
 
 /// The command that makes a device blank.
-pub fn emptying(path: &Path) -> String {
+pub fn wipe_command(path: &Path) -> String {
     format!("wipefs --all {0} && blkdiscard --zeroout {0}", path.display())
 }
 
@@ -178,7 +178,7 @@ fn head_of(head: &[u8]) -> Result<State, String> {
     let is_ours = |at: BlockIndex, block: &[u8]| match at {
         // A partition table leaves the first bytes of its block as they were.
         BlockIndex(0) => block.starts_with(MAGIC) && (is_whole(block) || signed.is_none()),
-        GIVEN_UP_AT => says_given_up(block),
+        REPLACE_MARKER_BLOCK => says_given_up(block),
         _ => is_drive && COPIES.contains(&at),
     };
     match blocks().find(|(at, block)| !is_zero(block) && !is_ours(*at, block)) {
@@ -194,7 +194,7 @@ fn is_whole(superblock: &[u8]) -> bool {
 }
 
 fn says_given_up(block: &[u8]) -> bool {
-    block.strip_prefix(GIVEN_UP).is_some_and(is_zero)
+    block.strip_prefix(REPLACE_MARKER).is_some_and(is_zero)
 }
 
 fn is_zero(bytes: &[u8]) -> bool {
@@ -244,10 +244,10 @@ mod tests {
     #[test]
     fn one_byte_anywhere_is_somebody_elses() {
         assert_eq!(head(&[]), Ok(State::Blank));
-        assert_eq!(head(&[(4096, GIVEN_UP)]), Ok(State::Blank));
+        assert_eq!(head(&[(4096, REPLACE_MARKER)]), Ok(State::Blank));
         for at in (0..REGION_END.0).map(BlockIndex) {
             let last = at.offset_bytes() as usize + BLOCK_BYTES - 1;
-            assert_eq!(head(&[(4096, GIVEN_UP), (last, b"x")]), Err(data_at(at)));
+            assert_eq!(head(&[(4096, REPLACE_MARKER), (last, b"x")]), Err(data_at(at)));
         }
     }
 
@@ -263,9 +263,9 @@ mod tests {
 
     #[test]
     fn what_is_missing_among_devices_is_a_device() {
-        assert!(is_meant(Path::new("/dev/basalt-none")));
-        assert!(is_meant(Path::new("/dev/basalt-none/by-id/drive")));
-        assert!(!is_meant(Path::new("/dev/shm/basalt-none")));
-        assert!(!is_meant(Path::new("/development/basalt-none")));
+        assert!(is_device_path(Path::new("/dev/basalt-none")));
+        assert!(is_device_path(Path::new("/dev/basalt-none/by-id/drive")));
+        assert!(!is_device_path(Path::new("/dev/shm/basalt-none")));
+        assert!(!is_device_path(Path::new("/development/basalt-none")));
     }
 }

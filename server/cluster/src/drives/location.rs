@@ -12,24 +12,24 @@ use basalt_engine::Error;
 use basalt_engine::buffer::Buffer;
 use basalt_engine::runtime::GlommioRuntime;
 use basalt_engine::runtime::files::{DriveStorage, Growth, further_files};
-use basalt_engine::seam::{Aside, Clock, Spawn, Storage, WriteSync};
+use basalt_engine::seam::{Clock, Spawn, SpawnBlocking, Storage, WriteSync};
 use basalt_engine::superblock::Copies;
 use basalt_engine::units::{BlockCount, DriveIndex};
 use futures_util::future::{Either, join_all, select};
 
 use super::device::{self, Device};
-use super::{DATA_FILE, Drive, Fault, GIVEN_UP_FILE, State, mounts, notice};
+use super::{DATA_FILE, Drive, Fault, REPLACE_MARKER_FILE, State, mounts, notice};
 use crate::drives;
-use crate::format::{Found, Identity};
-use crate::supervisor::Bay;
+use crate::format::{Identity, LocationContents};
+use crate::supervisor::DriveLocation;
 
 /// How long a killed process may take to let its files go.
-pub(crate) const DYING_PROCESS: Duration = Duration::from_secs(4);
-pub(crate) const LOCK_LOOK: Duration = Duration::from_millis(20);
+pub(crate) const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
+pub(crate) const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A path that does not answer within this has no drive that could be used.
 const SEARCH_PATIENCE: Duration = Duration::from_secs(5);
 
-pub struct LocalBay {
+pub struct LocalDriveLocation {
     runtime: GlommioRuntime,
     place: Drive,
     /// Held while the drive is open, against a second process.
@@ -40,7 +40,7 @@ pub struct LocalBay {
     moved_to: RefCell<Option<PathBuf>>,
 }
 
-impl LocalBay {
+impl LocalDriveLocation {
     pub fn new(runtime: GlommioRuntime, place: Drive) -> Self {
         Self {
             runtime,
@@ -56,7 +56,7 @@ impl LocalBay {
     }
 
     async fn is_device(&self) -> Result<bool, Error> {
-        self.ask(|path| Ok(device::is_meant(path))).await
+        self.ask(|path| Ok(device::is_device_path(path))).await
     }
 
     async fn ask_device<T: Send + 'static>(
@@ -154,11 +154,11 @@ impl LocalBay {
     }
 
     async fn open_once_free(&self, path: &Path, in_use: Fault) -> Result<DriveStorage, Error> {
-        let give_up = self.runtime.now().plus(DYING_PROCESS);
+        let give_up = self.runtime.now().plus(LOCK_RELEASE_TIMEOUT);
         loop {
             match DriveStorage::open(&self.runtime, path, self.growth()).await {
                 Err(Error::InUse { .. }) if self.runtime.now() < give_up => {
-                    self.runtime.sleep(LOCK_LOOK).await;
+                    self.runtime.sleep(LOCK_POLL_INTERVAL).await;
                 }
                 Err(Error::InUse { .. }) => {
                     return Err(refused(path, in_use.cause, &in_use.remedy));
@@ -169,37 +169,39 @@ impl LocalBay {
     }
 }
 
-impl Bay for LocalBay {
+impl DriveLocation for LocalDriveLocation {
     type Storage = DriveStorage;
 
     fn name(&self) -> String {
         self.place.path.display().to_string()
     }
 
-    fn warn_earlier_releases(&self) {
+    fn write_format_notice(&self) {
         let (runtime, path) = (self.runtime.clone(), self.place.path.clone());
         let drive = self.name();
         self.runtime.spawn(async move {
-            if let Ok(Err(error)) = runtime.aside(move || notice::put_up(&path)).await {
+            if let Ok(Err(error)) = runtime.aside(move || notice::ensure_notice(&path)).await {
                 tracing::warn!(drive, %error, "cannot update the notice file that keeps format 1 builds off this drive; check \
                  that the directory is writable");
             }
         });
     }
 
-    async fn look(&self) -> Found {
+    async fn look(&self) -> LocationContents {
         let (terms, was_mounted) = (self.place.terms, self.was_mounted.get());
         let look = move |path: &Path| {
-            let state = drives::look(path, terms);
+            let state = drives::current_state(path, terms);
             Ok((state, was_mounted && path.is_dir() && !mounts::is_mounted(path)))
         };
         match self.ask(look).await {
-            Err(error) => return Found::Unusable(error.to_string()),
-            Ok((State::Refused(fault), _)) => return Found::Unusable(fault.to_string()),
+            Err(error) => return LocationContents::Unusable(error.to_string()),
+            Ok((State::Refused(fault), _)) => return LocationContents::Unusable(fault.to_string()),
             Ok((State::Blank, true)) => {
-                return Found::Unusable("it is not mounted any more; mount it".to_owned());
+                return LocationContents::Unusable(
+                    "it is not mounted any more; mount it".to_owned(),
+                );
             }
-            Ok((State::Blank, false)) => return Found::Blank,
+            Ok((State::Blank, false)) => return LocationContents::Blank,
             Ok((State::Ours, _)) => {}
         }
         let is_device = self.is_device().await;
@@ -215,10 +217,10 @@ impl Bay for LocalBay {
         };
         let copies = match copies {
             Ok(copies) => copies,
-            Err(error) => return Found::Unusable(error.to_string()),
+            Err(error) => return LocationContents::Unusable(error.to_string()),
         };
         match copies.chosen() {
-            Some(superblock) => Found::Ours(Identity {
+            Some(superblock) => LocationContents::Ours(Identity {
                 drive: superblock.drive,
                 deployment: superblock.deployment,
                 set: superblock.set,
@@ -228,16 +230,16 @@ impl Bay for LocalBay {
                 map: superblock.map.clone(),
             }),
             None if is_device == Ok(true) => match self.ask_device(Device::check_unused).await {
-                Ok(()) if copies.is_blank() => Found::Blank,
-                _ => Found::Unusable(format!(
+                Ok(()) if copies.is_blank() => LocationContents::Blank,
+                _ => LocationContents::Unusable(format!(
                     "the device has no valid superblock. Empty it to have the drive healed from \
                      the others: {}",
-                    device::emptying(&self.place.path)
+                    device::wipe_command(&self.place.path)
                 )),
             },
             // A format that a power cut interrupted before anything was there to lose.
-            None if copies.is_blank() && !has_further => Found::Blank,
-            None => Found::Unusable(format!(
+            None if copies.is_blank() && !has_further => LocationContents::Blank,
+            None => LocationContents::Unusable(format!(
                 "{DATA_FILE} has no valid superblock: it is not a drive, or was overwritten. \
                  Keep that file. If the rest of its erasure set is healthy, a new drive at this \
                  path is healed from the others (docs/runbooks/replace-a-drive.md)"
@@ -256,9 +258,9 @@ impl Bay for LocalBay {
     }
 
     async fn is_given_up(&self) -> bool {
-        let is_given_up = |path: &Path| match device::is_meant(path) {
+        let is_given_up = |path: &Path| match device::is_device_path(path) {
             true => Ok(Device::open(path).is_ok_and(|device| device.is_given_up())),
-            false => Ok(path.join(GIVEN_UP_FILE).exists()),
+            false => Ok(path.join(REPLACE_MARKER_FILE).exists()),
         };
         self.ask(is_given_up).await.unwrap_or(false)
     }
@@ -268,7 +270,11 @@ impl Bay for LocalBay {
         if self.is_device().await? {
             let storage = self.open_device().await?;
             storage
-                .write(device::GIVEN_UP_AT, Buffer::zeroed(BlockCount(1)), WriteSync::Cached)
+                .write(
+                    device::REPLACE_MARKER_BLOCK,
+                    Buffer::zeroed(BlockCount(1)),
+                    WriteSync::Cached,
+                )
                 .await?;
             return Ok(storage);
         }
@@ -283,9 +289,9 @@ fn refused(path: &Path, reason: String, remedy: &str) -> Error {
 }
 
 fn note_use(path: &Path) {
-    match fs::remove_file(path.join(GIVEN_UP_FILE)) {
+    match fs::remove_file(path.join(REPLACE_MARKER_FILE)) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
-            tracing::warn!(drive = %path.display(), %error, "cannot remove {GIVEN_UP_FILE}");
+            tracing::warn!(drive = %path.display(), %error, "cannot remove {REPLACE_MARKER_FILE}");
         }
         _ => {}
     }

@@ -18,12 +18,12 @@ const LIST: &str = "/etc/fstab";
 
 /// The evidence that a file system should be mounted here.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Missing {
+pub(crate) enum MissingMount {
     Listed { mount_point: PathBuf },
     Noted { note: PathBuf },
 }
 
-impl Missing {
+impl MissingMount {
     pub(crate) fn remedy(&self) -> String {
         match self {
             Self::Listed { mount_point } => format!("mount {}", mount_point.display()),
@@ -35,7 +35,7 @@ impl Missing {
     }
 }
 
-impl fmt::Display for Missing {
+impl fmt::Display for MissingMount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Listed { mount_point } => write!(
@@ -51,17 +51,17 @@ impl fmt::Display for Missing {
 }
 
 /// The file system that should be mounted at the directory, or above it, and is not.
-pub(crate) fn missing(directory: &Path) -> Option<Missing> {
+pub(crate) fn missing(directory: &Path) -> Option<MissingMount> {
     // A link may lead to the mount point.
     let directory = fs::canonicalize(directory).ok()?;
     let note = note_beside(&directory);
     if note.exists() && !is_mounted(&directory) {
-        return Some(Missing::Noted { note });
+        return Some(MissingMount::Noted { note });
     }
     let list = fs::read(LIST).unwrap_or_default();
     let mut listed = mount_points(&list).into_iter();
     let missing = listed.find(|point| directory.starts_with(point) && !is_mounted(point));
-    missing.map(|mount_point| Missing::Listed { mount_point })
+    missing.map(|mount_point| MissingMount::Listed { mount_point })
 }
 
 /// Takes note of whether a drive that is opened in the directory has a file system mounted there.
@@ -164,7 +164,7 @@ mod tests {
         assert_eq!(missing(&drive), None, "it never was a mount point");
         let note = fs::canonicalize(place.path()).expect("there").join(".basalt-mounted-drive");
         fs::write(&note, "").expect("written");
-        assert_eq!(missing(&drive), Some(Missing::Noted { note: note.clone() }));
+        assert_eq!(missing(&drive), Some(MissingMount::Noted { note: note.clone() }));
         // A drive that is opened there all the same has been moved into the directory itself.
         remember(&drive).expect("it may be written to");
         assert!(!note.exists());

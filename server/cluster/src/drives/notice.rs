@@ -25,7 +25,7 @@ without changing the drive. If an error message names this file, start a current
 
 /// Creates the notice if `directory` has a data file. A notice with the former name is removed only
 /// once the new one is durable, so that a crash cannot leave the drive with neither.
-pub(crate) fn put_up(directory: &Path) -> io::Result<()> {
+pub(crate) fn ensure_notice(directory: &Path) -> io::Result<()> {
     let (path, former) = (directory.join(FILE), directory.join(FORMER_FILE));
     if (path.exists() && !former.exists()) || !directory.join(DATA_FILE).is_file() {
         return Ok(());
@@ -60,7 +60,7 @@ mod tests {
             [&[DATA_FILE], &[DATA_FILE, FORMER_FILE], &[DATA_FILE, FORMER_FILE, FILE]];
         for names in cases {
             let drive = directory_with(names);
-            put_up(drive.path()).unwrap();
+            ensure_notice(drive.path()).unwrap();
             assert_eq!(fs::read_to_string(drive.path().join(FILE)).unwrap(), TEXT, "{names:?}");
             assert!(!drive.path().join(FORMER_FILE).exists(), "{names:?}");
         }
@@ -70,14 +70,14 @@ mod tests {
     fn the_former_notice_stays_if_the_new_one_cannot_be_written() {
         let drive = directory_with(&[DATA_FILE, FORMER_FILE]);
         fs::create_dir(drive.path().join(FILE)).unwrap();
-        assert!(put_up(drive.path()).is_err());
+        assert!(ensure_notice(drive.path()).is_err());
         assert!(drive.path().join(FORMER_FILE).exists());
     }
 
     #[test]
     fn an_empty_directory_stays_empty() {
         let directory = directory_with(&[]);
-        put_up(directory.path()).unwrap();
+        ensure_notice(directory.path()).unwrap();
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
     }
 

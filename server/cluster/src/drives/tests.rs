@@ -3,7 +3,7 @@ use std::os::unix::fs::symlink;
 use super::*;
 
 /// The file system under the tests may be any, so these allow all.
-fn examined(paths: &[PathBuf]) -> Result<Examination, Refusal> {
+fn examined(paths: &[PathBuf]) -> Result<Examination, CommandError> {
     examine(paths, true)
 }
 
@@ -153,19 +153,19 @@ fn memory_is_refused_unless_allowed() {
     let allowed = examine(&paths, true).unwrap();
     assert_eq!(allowed.drives[0].state, State::Blank);
     assert!(allowed.warnings[0].contains("--allow-buffered"), "{:?}", allowed.warnings);
-    let strict = Terms { allow_buffered: false, may_be_on_root: true };
-    assert!(fault_of(&look(&paths[0], strict)).cause.contains("tmpfs"));
-    assert_eq!(look(&paths[0], allowed.drives[0].terms), State::Blank);
+    let strict = DriveRequirements { allow_buffered: false, may_be_on_root: true };
+    assert!(fault_of(&current_state(&paths[0], strict)).cause.contains("tmpfs"));
+    assert_eq!(current_state(&paths[0], allowed.drives[0].terms), State::Blank);
 }
 
 #[test]
 fn file_systems_by_their_magic_number() {
-    assert_eq!(Fitness::of(0x5846_5342), Fitness::Proven);
-    assert_eq!(Fitness::of(0xef53), Fitness::Proven);
+    assert_eq!(FileSystemSupport::of(0x5846_5342), FileSystemSupport::Proven);
+    assert_eq!(FileSystemSupport::of(0xef53), FileSystemSupport::Proven);
     for magic in [0x0102_1994, 0x6969, 0x794c_7630, 0x6573_5546] {
-        assert!(matches!(Fitness::of(magic), Fitness::Unfit(_)), "{magic:#x}");
+        assert!(matches!(FileSystemSupport::of(magic), FileSystemSupport::Unfit(_)), "{magic:#x}");
     }
-    assert_eq!(Fitness::of(0x9123_683e), Fitness::Unproven);
+    assert_eq!(FileSystemSupport::of(0x9123_683e), FileSystemSupport::Unproven);
 }
 
 fn drive(path: &str, state: State, device: u64) -> Drive {
@@ -207,16 +207,16 @@ fn where_drives_are_now_tells_where_they_may_be_later() {
 fn a_look_makes_nothing_and_minds_the_mount() {
     let place = tempfile::tempdir().unwrap();
     let path = place.path().join("d1");
-    let terms = Terms { allow_buffered: true, may_be_on_root: true };
-    assert!(fault_of(&look(&path, terms)).cause.contains("cannot be read"));
+    let terms = DriveRequirements { allow_buffered: true, may_be_on_root: true };
+    assert!(fault_of(&current_state(&path, terms)).cause.contains("cannot be read"));
     assert!(!path.exists());
     fs::create_dir(&path).unwrap();
-    assert_eq!(look(&path, terms), State::Blank);
-    let mounted = Terms { may_be_on_root: false, ..terms };
+    assert_eq!(current_state(&path, terms), State::Blank);
+    let mounted = DriveRequirements { may_be_on_root: false, ..terms };
     let on_root = fs::metadata(&path).unwrap().dev() == root_device();
-    assert_eq!(matches!(look(&path, mounted), State::Refused(_)), on_root);
+    assert_eq!(matches!(current_state(&path, mounted), State::Refused(_)), on_root);
     fs::write(path.join(DATA_FILE), b"data").unwrap();
-    assert_eq!(look(&path, mounted), State::Ours);
+    assert_eq!(current_state(&path, mounted), State::Ours);
 }
 
 #[test]

@@ -6,12 +6,12 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use basalt_config::confirmation::{Doubt, Matter};
-use basalt_config::error::Refusal;
+use basalt_config::confirmation::{LikelyMistake, StartupCheck};
+use basalt_config::error::CommandError;
 
 use super::{device, mounts};
 
-struct Site<'a> {
+struct MountedPath<'a> {
     path: &'a Path,
     is_mount_point: bool,
     /// The file system that it is on, or would be made on.
@@ -20,7 +20,7 @@ struct Site<'a> {
     above: Vec<u64>,
 }
 
-impl<'a> Site<'a> {
+impl<'a> MountedPath<'a> {
     fn of(path: &'a Path) -> Option<Self> {
         let nearest = path.ancestors().find_map(|above| fs::canonicalize(above).ok())?;
         let mut devices = nearest.ancestors().flat_map(fs::metadata).map(|found| found.dev());
@@ -33,11 +33,11 @@ impl<'a> Site<'a> {
     }
 }
 
-pub fn doubt(paths: &[PathBuf]) -> Option<Doubt> {
-    let directories = paths.iter().filter(|path| !device::is_meant(path));
-    let sites: Vec<Site> = directories.filter_map(|path| Site::of(path)).collect();
+pub fn doubt(paths: &[PathBuf]) -> Option<LikelyMistake> {
+    let directories = paths.iter().filter(|path| !device::is_device_path(path));
+    let sites: Vec<MountedPath> = directories.filter_map(|path| MountedPath::of(path)).collect();
     let unmounted = unmounted(&sites);
-    let question = Refusal::machine(
+    let question = CommandError::machine(
         "are all drives mounted?",
         format!(
             "some have file systems of their own, and these have none: {}",
@@ -46,10 +46,10 @@ pub fn doubt(paths: &[PathBuf]) -> Option<Doubt> {
         "mount them: otherwise they fill the parent file system, and a later mount hides their \
          data",
     );
-    (!unmounted.is_empty()).then_some(Doubt { matter: Matter::Mounts, question })
+    (!unmounted.is_empty()).then_some(LikelyMistake { matter: StartupCheck::Mounts, question })
 }
 
-fn unmounted(sites: &[Site<'_>]) -> Vec<String> {
+fn unmounted(sites: &[MountedPath<'_>]) -> Vec<String> {
     let under = sites.iter().filter(|site| sites.iter().any(|other| site.lies_under(other)));
     under.map(|site| site.path.display().to_string()).collect()
 }
@@ -58,15 +58,15 @@ fn unmounted(sites: &[Site<'_>]) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn site(path: &'static str, device: u64, above: &[u64]) -> Site<'static> {
-        Site { path: Path::new(path), is_mount_point: false, device, above: above.to_vec() }
+    fn site(path: &'static str, device: u64, above: &[u64]) -> MountedPath<'static> {
+        MountedPath { path: Path::new(path), is_mount_point: false, device, above: above.to_vec() }
     }
 
     #[test]
     fn only_a_directory_below_the_mounts_of_others_is_in_doubt() {
         assert_eq!(unmounted(&[site("/a", 2, &[1]), site("/b", 1, &[1])]), ["/b"]);
         assert_eq!(unmounted(&[site("/s/a", 3, &[2, 1]), site("/s/b", 2, &[2, 1])]), ["/s/b"]);
-        let bound = Site { is_mount_point: true, ..site("/b", 1, &[1]) };
+        let bound = MountedPath { is_mount_point: true, ..site("/b", 1, &[1]) };
         for (sites, why) in [
             ([site("/a", 1, &[1]), site("/b", 1, &[1])], "none is mounted"),
             ([site("/a/x", 2, &[2, 1]), site("/b/x", 3, &[3, 1])], "all are"),

@@ -8,23 +8,23 @@ use std::collections::BTreeMap;
 
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
 
-use super::{Found, Identity, identities, is_member, newest_map, places};
+use super::{Identity, LocationContents, identities, is_member, newest_map, places};
 
-pub type Seat = (SetIndex, DriveIndex);
+pub type SetPosition = (SetIndex, DriveIndex);
 
 /// The path given for position `from` serves position `to`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Move {
-    pub from: Seat,
-    pub to: Seat,
+    pub from: SetPosition,
+    pub to: SetPosition,
     /// The path has that seat's drive. Otherwise it takes a seat that is left over.
     pub has_drive: bool,
 }
 
 /// The paths that serve a position other than their own. `found` is indexed by set, then by
-/// position, with [`Found::Unreached`] for other nodes' drives. Afterwards every local position has
+/// position, with [`LocationContents::Unreached`] for other nodes' drives. Afterwards every local position has
 /// exactly one path.
-pub fn moves(found: &[Vec<Found>]) -> Vec<Move> {
+pub fn moves(found: &[Vec<LocationContents>]) -> Vec<Move> {
     let drives = of_main_deployment(found);
     let fits = |identity: &Identity| {
         let set = found.get(usize::from(identity.set.0));
@@ -37,9 +37,9 @@ pub fn moves(found: &[Vec<Found>]) -> Vec<Move> {
     // The paths of a pool that is being added take no part: a drive among them is a mistake in the arguments.
     let known_sets = drives.iter().map(|(_, identity)| identity.sets.formed).max();
     let known_sets = known_sets.filter(|sets| *sets > 0).unwrap_or(u16::MAX);
-    let own =
-        places(found).filter(|(set, _, found)| **found != Found::Unreached && set.0 < known_sets);
-    let seats: Vec<Seat> = own.map(|(set, position, _)| (set, position)).collect();
+    let own = places(found)
+        .filter(|(set, _, found)| **found != LocationContents::Unreached && set.0 < known_sets);
+    let seats: Vec<SetPosition> = own.map(|(set, position, _)| (set, position)).collect();
 
     let mut claims: Vec<_> = drives
         .iter()
@@ -51,10 +51,11 @@ pub fn moves(found: &[Vec<Found>]) -> Vec<Move> {
         let is_named = is_member(identity, newest_map(found, identity.set, identity.deployment));
         (identity.is_of_formed_set(), is_named, identity.map.epoch, from == to)
     });
-    let path_of: BTreeMap<Seat, Seat> = claims.iter().map(|(from, to, _)| (*to, *from)).collect();
+    let path_of: BTreeMap<SetPosition, SetPosition> =
+        claims.iter().map(|(from, to, _)| (*to, *from)).collect();
 
-    let is_claimed = |seat: &&Seat| path_of.contains_key(seat);
-    let is_used = |seat: &&Seat| path_of.values().any(|from| from == *seat);
+    let is_claimed = |seat: &&SetPosition| path_of.contains_key(seat);
+    let is_used = |seat: &&SetPosition| path_of.values().any(|from| from == *seat);
     let displaced = seats.iter().filter(|seat| is_claimed(seat) && !is_used(seat));
     let vacated = seats.iter().filter(|seat| is_used(seat) && !is_claimed(seat));
     let left =
@@ -66,7 +67,7 @@ pub fn moves(found: &[Vec<Found>]) -> Vec<Move> {
 }
 
 /// The drives of the deployment that has most of them here, each with its seat on the command line.
-fn of_main_deployment(found: &[Vec<Found>]) -> Vec<(Seat, &Identity)> {
+fn of_main_deployment(found: &[Vec<LocationContents>]) -> Vec<(SetPosition, &Identity)> {
     let mut counts: BTreeMap<DeploymentId, usize> = BTreeMap::new();
     for (_, _, identity) in identities(found) {
         *counts.entry(identity.deployment).or_default() += 1;

@@ -5,16 +5,16 @@ use std::fmt;
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
 use basalt_net::node::NodeIndex;
 
-use super::FOUNDER;
+use super::BOOTSTRAP_COORDINATOR;
 
 /// Why drives are being formatted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Occasion {
+pub enum FormatReason {
     FirstStart,
     NewPool,
 }
 
-impl fmt::Display for Occasion {
+impl fmt::Display for FormatReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::FirstStart => "a first start",
@@ -24,9 +24,9 @@ impl fmt::Display for Occasion {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Refusal {
+pub enum LayoutMismatch {
     #[error("{occasion} needs every drive: set {}, position {}: {reason}", u32::from(set.0) + 1, position.0)]
-    NotAllBlank { occasion: Occasion, set: SetIndex, position: DriveIndex, reason: String },
+    NotAllBlank { occasion: FormatReason, set: SetIndex, position: DriveIndex, reason: String },
     #[error(
         "the command line adds erasure sets, but the drive of set {}, position {} is at the \
          path for set {}, position {}",
@@ -59,39 +59,39 @@ pub enum Refusal {
 
 /// What a node waits for.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Waiting {
+pub enum BootstrapWait {
     /// What is to be formed needs each of its nodes, and these have not answered.
-    Nodes { occasion: Occasion, nodes: Vec<NodeIndex> },
+    Nodes { occasion: FormatReason, nodes: Vec<NodeIndex> },
     /// It needs every drive, and this one of another node cannot be used.
     Drive {
-        occasion: Occasion,
+        occasion: FormatReason,
         set: SetIndex,
         position: DriveIndex,
         node: NodeIndex,
         reason: String,
     },
     /// Every drive is there, and the first node has to form the sets.
-    Founder(Occasion),
+    Founder(FormatReason),
     /// Too few drives of the set have shown who they are, and these nodes have not answered.
     Identities { set: SetIndex, shown: usize, needed: usize, nodes: Vec<NodeIndex> },
 }
 
-impl Waiting {
+impl BootstrapWait {
     /// The nodes that are waited for.
     pub fn nodes(&self) -> Vec<NodeIndex> {
         match self {
             Self::Nodes { nodes, .. } | Self::Identities { nodes, .. } => nodes.clone(),
             Self::Drive { node, .. } => vec![*node],
-            Self::Founder(_) => vec![FOUNDER],
+            Self::Founder(_) => vec![BOOTSTRAP_COORDINATOR],
         }
     }
 }
 
-impl fmt::Display for Waiting {
+impl fmt::Display for BootstrapWait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             // A replaced node cannot distinguish its empty drives from a first start.
-            Self::Nodes { occasion: Occasion::FirstStart, nodes } => write!(
+            Self::Nodes { occasion: FormatReason::FirstStart, nodes } => write!(
                 f,
                 "no formatted drives found; asking peers for the cluster's state (a first start \
                  needs every node); no answer yet from {}",
@@ -107,10 +107,10 @@ impl fmt::Display for Waiting {
                 position.0,
                 Names(&[*node])
             ),
-            Self::Founder(Occasion::FirstStart) => {
+            Self::Founder(FormatReason::FirstStart) => {
                 f.write_str("the first node on the command line has to format the deployment")
             }
-            Self::Founder(Occasion::NewPool) => {
+            Self::Founder(FormatReason::NewPool) => {
                 f.write_str("the first node on the command line has to format the new pool")
             }
             Self::Identities { set, shown, needed, nodes } => write!(

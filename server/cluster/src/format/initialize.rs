@@ -16,14 +16,14 @@
 
 use basalt_net::node::NodeIndex;
 
-use super::{FOUNDER, Found};
+use super::{BOOTSTRAP_COORDINATOR, LocationContents};
 
 /// The random id of a bootstrap round, which ties a command to a query.
-pub type Ticket = u128;
+pub type BootstrapRound = u128;
 
 /// A node's bootstrap state, from examining its drives until it serves.
 #[derive(Debug, Default)]
-pub struct Ground {
+pub struct BootstrapState {
     stage: Stage,
 }
 
@@ -33,18 +33,18 @@ enum Stage {
     #[default]
     Idle,
     /// An order to format may come.
-    Asked(Ticket),
+    Asked(BootstrapRound),
     /// Drives are being formatted or marked; nobody may look at them.
-    Busy(Ticket),
+    Busy(BootstrapRound),
     /// All new drives of this node are formatted; an order to mark may come.
-    Formatted(Ticket),
+    Formatted(BootstrapRound),
     /// The node opens its drives.
     Closed,
 }
 
 /// Why a node rejects a bootstrap request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Declined {
+pub enum BootstrapRejection {
     #[error("it is formatting its drives")]
     Busy,
     #[error("the command belongs to an outdated bootstrap round")]
@@ -55,14 +55,18 @@ pub enum Declined {
     Started,
 }
 
-impl Ground {
+impl BootstrapState {
     /// Registers a query by `asker` for this node's drives. On success the caller may examine and
     /// report them. Only the coordinator's query enables later commands.
-    pub fn question(&mut self, asker: NodeIndex, ticket: Ticket) -> Result<(), Declined> {
+    pub fn question(
+        &mut self,
+        asker: NodeIndex,
+        ticket: BootstrapRound,
+    ) -> Result<(), BootstrapRejection> {
         match self.stage {
-            Stage::Busy(_) => Err(Declined::Busy),
+            Stage::Busy(_) => Err(BootstrapRejection::Busy),
             Stage::Closed => Ok(()),
-            _ if asker == FOUNDER => {
+            _ if asker == BOOTSTRAP_COORDINATOR => {
                 self.stage = Stage::Asked(ticket);
                 Ok(())
             }
@@ -72,43 +76,47 @@ impl Ground {
 
     /// Validates a command to format the new drives, whose current contents are `found`. On success
     /// the caller must report the outcome to [`Self::formatted`].
-    pub fn format(&mut self, ticket: Ticket, found: &[Found]) -> Result<(), Declined> {
+    pub fn format(
+        &mut self,
+        ticket: BootstrapRound,
+        found: &[LocationContents],
+    ) -> Result<(), BootstrapRejection> {
         self.obey(Stage::Asked(ticket))?;
-        let is_free = |found: &Found| match found {
-            Found::Blank => true,
-            Found::Ours(identity) => !identity.is_of_formed_set(),
-            Found::Unusable(_) | Found::Unreached => false,
+        let is_free = |found: &LocationContents| match found {
+            LocationContents::Blank => true,
+            LocationContents::Ours(identity) => !identity.is_of_formed_set(),
+            LocationContents::Unusable(_) | LocationContents::Unreached => false,
         };
         if !found.iter().all(is_free) {
-            return Err(Declined::NotBlank);
+            return Err(BootstrapRejection::NotBlank);
         }
         self.stage = Stage::Busy(ticket);
         Ok(())
     }
 
     /// Whether every new drive of this node was formatted.
-    pub fn formatted(&mut self, ticket: Ticket, all: bool) {
+    pub fn formatted(&mut self, ticket: BootstrapRound, all: bool) {
         assert_eq!(self.stage, Stage::Busy(ticket), "nothing comes between");
         self.stage = if all { Stage::Formatted(ticket) } else { Stage::Idle };
     }
 
     /// An order to mark the new drives as formed. If it is accepted, [`Self::marked`] has to follow.
-    pub fn mark(&mut self, ticket: Ticket) -> Result<(), Declined> {
+    pub fn mark(&mut self, ticket: BootstrapRound) -> Result<(), BootstrapRejection> {
         self.obey(Stage::Formatted(ticket))?;
         self.stage = Stage::Busy(ticket);
         Ok(())
     }
 
-    pub fn marked(&mut self, ticket: Ticket) {
+    pub fn marked(&mut self, ticket: BootstrapRound) {
         assert_eq!(self.stage, Stage::Busy(ticket), "nothing comes between");
         self.stage = Stage::Idle;
     }
 
     /// Ends bootstrap, after which no command is accepted. Fails while a command is running; the
     /// caller then examines the drives again.
-    pub fn close(&mut self) -> Result<(), Declined> {
+    pub fn close(&mut self) -> Result<(), BootstrapRejection> {
         match self.stage {
-            Stage::Busy(_) => Err(Declined::Busy),
+            Stage::Busy(_) => Err(BootstrapRejection::Busy),
             _ => {
                 self.stage = Stage::Closed;
                 Ok(())
@@ -116,12 +124,12 @@ impl Ground {
         }
     }
 
-    fn obey(&self, expected: Stage) -> Result<(), Declined> {
+    fn obey(&self, expected: Stage) -> Result<(), BootstrapRejection> {
         match self.stage {
             stage if stage == expected => Ok(()),
-            Stage::Closed => Err(Declined::Started),
-            Stage::Busy(_) => Err(Declined::Busy),
-            Stage::Idle | Stage::Asked(_) | Stage::Formatted(_) => Err(Declined::Stale),
+            Stage::Closed => Err(BootstrapRejection::Started),
+            Stage::Busy(_) => Err(BootstrapRejection::Busy),
+            Stage::Idle | Stage::Asked(_) | Stage::Formatted(_) => Err(BootstrapRejection::Stale),
         }
     }
 }
@@ -130,61 +138,64 @@ impl Ground {
 mod tests {
     use super::*;
 
-    const BLANK: [Found; 2] = [Found::Blank, Found::Blank];
+    const BLANK: [LocationContents; 2] = [LocationContents::Blank, LocationContents::Blank];
 
-    fn asked(ticket: Ticket) -> Ground {
-        let mut ground = Ground::default();
-        ground.question(FOUNDER, ticket).expect("idle");
+    fn asked(ticket: BootstrapRound) -> BootstrapState {
+        let mut ground = BootstrapState::default();
+        ground.question(BOOTSTRAP_COORDINATOR, ticket).expect("idle");
         ground
     }
 
     #[test]
     fn the_founder_formats_and_marks_once() {
         let mut ground = asked(1);
-        assert_eq!(ground.mark(1), Err(Declined::Stale));
+        assert_eq!(ground.mark(1), Err(BootstrapRejection::Stale));
         ground.format(1, &BLANK).expect("it was asked");
-        assert_eq!(ground.question(FOUNDER, 2), Err(Declined::Busy));
-        assert_eq!(ground.close(), Err(Declined::Busy));
+        assert_eq!(ground.question(BOOTSTRAP_COORDINATOR, 2), Err(BootstrapRejection::Busy));
+        assert_eq!(ground.close(), Err(BootstrapRejection::Busy));
         ground.formatted(1, true);
-        assert_eq!(ground.format(1, &BLANK), Err(Declined::Stale));
+        assert_eq!(ground.format(1, &BLANK), Err(BootstrapRejection::Stale));
         ground.mark(1).expect("all are formatted");
         ground.marked(1);
-        assert_eq!(ground.mark(1), Err(Declined::Stale));
+        assert_eq!(ground.mark(1), Err(BootstrapRejection::Stale));
     }
 
     #[test]
     fn orders_that_come_late_do_nothing() {
         let mut ground = asked(1);
-        ground.question(FOUNDER, 2).expect("idle");
-        assert_eq!(ground.format(1, &BLANK), Err(Declined::Stale));
+        ground.question(BOOTSTRAP_COORDINATOR, 2).expect("idle");
+        assert_eq!(ground.format(1, &BLANK), Err(BootstrapRejection::Stale));
         ground.format(2, &BLANK).expect("it was asked last");
         ground.formatted(2, true);
         // What stands there was told once more, as forming: the former attempt must not be finished.
-        ground.question(FOUNDER, 3).expect("not busy");
-        assert_eq!(ground.mark(2), Err(Declined::Stale));
-        assert_eq!(Ground::default().format(2, &BLANK), Err(Declined::Stale));
+        ground.question(BOOTSTRAP_COORDINATOR, 3).expect("not busy");
+        assert_eq!(ground.mark(2), Err(BootstrapRejection::Stale));
+        assert_eq!(BootstrapState::default().format(2, &BLANK), Err(BootstrapRejection::Stale));
     }
 
     #[test]
     fn others_questions_change_nothing() {
         let mut ground = asked(1);
         ground.question(NodeIndex(1), 2).expect("idle");
-        assert_eq!(ground.format(2, &BLANK), Err(Declined::Stale));
+        assert_eq!(ground.format(2, &BLANK), Err(BootstrapRejection::Stale));
         ground.format(1, &BLANK).expect("the founder asked");
     }
 
     #[test]
     fn nothing_that_is_not_blank_is_formatted() {
-        let foreign = Found::Unusable("foreign".to_owned());
-        assert_eq!(asked(1).format(1, &[Found::Blank, foreign]), Err(Declined::NotBlank));
+        let foreign = LocationContents::Unusable("foreign".to_owned());
+        assert_eq!(
+            asked(1).format(1, &[LocationContents::Blank, foreign]),
+            Err(BootstrapRejection::NotBlank)
+        );
     }
 
     #[test]
     fn a_node_that_started_obeys_nobody() {
         let mut ground = asked(1);
         ground.close().expect("not busy");
-        assert_eq!(ground.format(1, &BLANK), Err(Declined::Started));
-        ground.question(FOUNDER, 2).expect("it tells what stands there");
-        assert_eq!(ground.format(2, &BLANK), Err(Declined::Started));
+        assert_eq!(ground.format(1, &BLANK), Err(BootstrapRejection::Started));
+        ground.question(BOOTSTRAP_COORDINATOR, 2).expect("it tells what stands there");
+        assert_eq!(ground.format(2, &BLANK), Err(BootstrapRejection::Started));
     }
 }

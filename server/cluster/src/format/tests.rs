@@ -15,8 +15,8 @@ fn map(epoch: u64) -> SetMap {
     SetMap { epoch: Epoch(epoch), generation: 0, drives }
 }
 
-fn ours(position: u8, forming: bool) -> Found {
-    Found::Ours(Identity {
+fn ours(position: u8, forming: bool) -> LocationContents {
+    LocationContents::Ours(Identity {
         drive: DriveId(u128::from(position) + 1),
         deployment: DeploymentId(7),
         set: SetIndex(0),
@@ -29,7 +29,7 @@ fn ours(position: u8, forming: bool) -> Found {
 
 #[test]
 fn blank_drives_found_a_deployment() {
-    let plan = plan(&[vec![Found::Blank; 4]], counter()).expect("founds");
+    let plan = plan(&[vec![LocationContents::Blank; 4]], counter()).expect("founds");
     assert_eq!((plan.forms, plan.founded_sets), (Some(SetIndex(0)), 1));
     assert_eq!(plan.maps[0].epoch, Epoch(1));
     let ids: Vec<Step> = plan.maps[0].drives.iter().map(|m| Step::Found(m.drive)).collect();
@@ -38,7 +38,8 @@ fn blank_drives_found_a_deployment() {
 
 #[test]
 fn a_formation_that_was_cut_short_begins_anew_or_is_finished() {
-    let anew = [vec![ours(0, true), Found::Blank, ours(2, true), Found::Blank]];
+    let anew =
+        [vec![ours(0, true), LocationContents::Blank, ours(2, true), LocationContents::Blank]];
     assert_eq!(plan(&anew, counter()).expect("founds").forms, Some(SetIndex(0)));
     let finished = [vec![ours(0, false), ours(1, true), ours(2, true), ours(3, true)]];
     let plan = plan(&finished, counter()).expect("resumes");
@@ -48,15 +49,19 @@ fn a_formation_that_was_cut_short_begins_anew_or_is_finished() {
 
 #[test]
 fn a_first_start_needs_every_drive() {
-    let found =
-        [vec![Found::Blank, Found::Blank, Found::Unusable("foreign".to_owned()), Found::Blank]];
+    let found = [vec![
+        LocationContents::Blank,
+        LocationContents::Blank,
+        LocationContents::Unusable("foreign".to_owned()),
+        LocationContents::Blank,
+    ]];
     let refused = plan(&found, counter());
-    assert!(matches!(refused, Err(Refusal::NotAllBlank { position: DriveIndex(2), .. })));
+    assert!(matches!(refused, Err(LayoutMismatch::NotAllBlank { position: DriveIndex(2), .. })));
 }
 
 #[test]
 fn drives_in_each_others_places_are_refused_and_blank_ones_join() {
-    let found = [vec![ours(1, false), ours(0, false), Found::Blank, ours(3, false)]];
+    let found = [vec![ours(1, false), ours(0, false), LocationContents::Blank, ours(3, false)]];
     let plan = plan(&found, counter()).expect("resumes");
     assert!(matches!(plan.steps[0][0], Step::Refuse(_)));
     assert!(matches!(plan.steps[0][1], Step::Refuse(_)));
@@ -66,36 +71,55 @@ fn drives_in_each_others_places_are_refused_and_blank_ones_join() {
 
 #[test]
 fn a_drive_that_the_newest_map_does_not_name_joins() {
-    let Found::Ours(mut newer) = ours(0, false) else { unreachable!() };
+    let LocationContents::Ours(mut newer) = ours(0, false) else { unreachable!() };
     newer.map = map(3);
     newer.map.drives[1].drive = DriveId(99);
-    let found = [vec![Found::Ours(newer.clone()), ours(1, false), ours(2, false), ours(3, false)]];
+    let found = [vec![
+        LocationContents::Ours(newer.clone()),
+        ours(1, false),
+        ours(2, false),
+        ours(3, false),
+    ]];
     let plan = plan(&found, counter()).expect("resumes");
     let open = |id| Step::Open(DriveId(id));
     assert_eq!(plan.steps, [[open(1), Step::Join, open(3), open(4)]]);
     assert_eq!(plan.maps[0].epoch, Epoch(3));
     // It was replaced: it cannot tell what was decided since.
-    let found = vec![Found::Ours(newer), ours(1, false), Found::Unreached, Found::Unreached];
-    assert!(matches!(decided(found, 0), Decision::Wait(Waiting::Identities { shown: 1, .. })));
+    let found = vec![
+        LocationContents::Ours(newer),
+        ours(1, false),
+        LocationContents::Unreached,
+        LocationContents::Unreached,
+    ];
+    assert!(matches!(
+        decided(found, 0),
+        Decision::Wait(BootstrapWait::Identities { shown: 1, .. })
+    ));
 }
 
 #[test]
 fn a_replacement_that_never_joined_joins() {
-    let Found::Ours(mut candidate) = ours(1, false) else { unreachable!() };
+    let LocationContents::Ours(mut candidate) = ours(1, false) else { unreachable!() };
     candidate.drive = DriveId(77);
-    let found = [vec![ours(0, false), Found::Ours(candidate), ours(2, false), ours(3, false)]];
+    let found =
+        [vec![ours(0, false), LocationContents::Ours(candidate), ours(2, false), ours(3, false)]];
     let plan = plan(&found, counter()).expect("resumes");
     assert_eq!(plan.steps[0][1], Step::Join);
 }
 
 #[test]
 fn two_deployments_and_other_set_sizes_are_refused() {
-    let Found::Ours(mut other) = ours(1, false) else { unreachable!() };
+    let LocationContents::Ours(mut other) = ours(1, false) else { unreachable!() };
     other.deployment = DeploymentId(8);
-    let mixed = [vec![ours(0, false), Found::Ours(other), Found::Blank, Found::Blank]];
-    assert!(matches!(plan(&mixed, counter()), Err(Refusal::SeveralDeployments { .. })));
+    let mixed = [vec![
+        ours(0, false),
+        LocationContents::Ours(other),
+        LocationContents::Blank,
+        LocationContents::Blank,
+    ]];
+    assert!(matches!(plan(&mixed, counter()), Err(LayoutMismatch::SeveralDeployments { .. })));
     let short = [vec![ours(0, false), ours(1, false)]];
-    assert!(matches!(plan(&short, counter()), Err(Refusal::OtherSetSize { .. })));
+    assert!(matches!(plan(&short, counter()), Err(LayoutMismatch::OtherSetSize { .. })));
 }
 
 /// Each drive on a node of its own.
@@ -103,15 +127,23 @@ fn four_nodes() -> Vec<Vec<NodeIndex>> {
     vec![(0..4).map(NodeIndex).collect()]
 }
 
-fn decided(found: Vec<Found>, here: u16) -> Decision {
+fn decided(found: Vec<LocationContents>, here: u16) -> Decision {
     decide(&[found], &four_nodes(), NodeIndex(here), counter()).expect("no reason to refuse")
 }
 
 #[test]
 fn a_first_start_waits_for_every_node() {
-    let found = || vec![Found::Blank, Found::Unreached, Found::Blank, Found::Unreached];
+    let found = || {
+        vec![
+            LocationContents::Blank,
+            LocationContents::Unreached,
+            LocationContents::Blank,
+            LocationContents::Unreached,
+        ]
+    };
     let nodes = vec![NodeIndex(1), NodeIndex(3)];
-    let waiting = Decision::Wait(Waiting::Nodes { occasion: Occasion::FirstStart, nodes });
+    let waiting =
+        Decision::Wait(BootstrapWait::Nodes { occasion: FormatReason::FirstStart, nodes });
     assert_eq!(decided(found(), 0), waiting);
     assert_eq!(decided(found(), 2), waiting);
     let Decision::Wait(waiting) = waiting else { unreachable!() };
@@ -121,30 +153,50 @@ fn a_first_start_waits_for_every_node() {
 
 #[test]
 fn the_first_node_forms_and_the_others_wait_for_it() {
-    let forming = || vec![ours(0, true), Found::Blank, Found::Blank, Found::Blank];
+    let forming = || {
+        vec![
+            ours(0, true),
+            LocationContents::Blank,
+            LocationContents::Blank,
+            LocationContents::Blank,
+        ]
+    };
     let Decision::Form(plan) = decided(forming(), 0) else { panic!("it does not form") };
     assert_eq!(plan.forms, Some(SetIndex(0)));
-    let waiting = Waiting::Founder(Occasion::FirstStart);
+    let waiting = BootstrapWait::Founder(FormatReason::FirstStart);
     assert_eq!(decided(forming(), 3), Decision::Wait(waiting));
 }
 
 #[test]
 fn a_drive_of_another_node_that_cannot_be_used_is_waited_for() {
     let reason = "foreign".to_owned();
-    let found = vec![Found::Blank, Found::Unusable(reason.clone()), Found::Blank, Found::Blank];
+    let found = vec![
+        LocationContents::Blank,
+        LocationContents::Unusable(reason.clone()),
+        LocationContents::Blank,
+        LocationContents::Blank,
+    ];
     let (set, position, node) = (SetIndex(0), DriveIndex(1), NodeIndex(1));
-    let waiting = Waiting::Drive { occasion: Occasion::FirstStart, set, position, node, reason };
+    let waiting =
+        BootstrapWait::Drive { occasion: FormatReason::FirstStart, set, position, node, reason };
     assert_eq!(decided(found.clone(), 0), Decision::Wait(waiting));
     let refused = decide(&[found], &four_nodes(), NodeIndex(1), counter());
-    assert!(matches!(refused, Err(Refusal::NotAllBlank { position: DriveIndex(1), .. })));
+    assert!(matches!(refused, Err(LayoutMismatch::NotAllBlank { position: DriveIndex(1), .. })));
 }
 
 #[test]
 fn a_drive_that_cannot_be_used_ends_no_start_that_may_be_a_later_one() {
-    let unusable = Found::Unusable("it does not answer".to_owned());
-    let found = vec![unusable.clone(), Found::Unreached, Found::Unreached, Found::Unreached];
-    let waiting =
-        Waiting::Nodes { occasion: Occasion::FirstStart, nodes: (1..4).map(NodeIndex).collect() };
+    let unusable = LocationContents::Unusable("it does not answer".to_owned());
+    let found = vec![
+        unusable.clone(),
+        LocationContents::Unreached,
+        LocationContents::Unreached,
+        LocationContents::Unreached,
+    ];
+    let waiting = BootstrapWait::Nodes {
+        occasion: FormatReason::FirstStart,
+        nodes: (1..4).map(NodeIndex).collect(),
+    };
     assert_eq!(decided(found, 0), Decision::Wait(waiting));
     let later = vec![unusable, ours(1, false), ours(2, false), ours(3, false)];
     assert!(matches!(decided(later, 0), Decision::Start(_)));
@@ -152,8 +204,13 @@ fn a_drive_that_cannot_be_used_ends_no_start_that_may_be_a_later_one() {
 
 #[test]
 fn a_later_start_needs_the_identities_of_a_read_quorum() {
-    let one = vec![ours(0, false), Found::Unreached, Found::Unreached, Found::Unreached];
-    let waiting = Waiting::Identities {
+    let one = vec![
+        ours(0, false),
+        LocationContents::Unreached,
+        LocationContents::Unreached,
+        LocationContents::Unreached,
+    ];
+    let waiting = BootstrapWait::Identities {
         set: SetIndex(0),
         shown: 1,
         needed: 2,
@@ -161,7 +218,12 @@ fn a_later_start_needs_the_identities_of_a_read_quorum() {
     };
     assert_eq!(decided(one, 0), Decision::Wait(waiting));
     // What is half formed elsewhere was formatted all the same.
-    let two = vec![Found::Unreached, ours(1, false), ours(2, true), Found::Unreached];
+    let two = vec![
+        LocationContents::Unreached,
+        ours(1, false),
+        ours(2, true),
+        LocationContents::Unreached,
+    ];
     let Decision::Start(plan) = decided(two, 2) else { panic!("two suffice") };
     let steps = [Step::Leave, Step::Open(DriveId(2)), Step::Open(DriveId(3)), Step::Leave].to_vec();
     assert_eq!(plan.steps, [steps]);
@@ -169,34 +231,51 @@ fn a_later_start_needs_the_identities_of_a_read_quorum() {
 
 #[test]
 fn what_is_not_at_its_seat_shows_nothing() {
-    let moved = vec![ours(0, false), ours(3, false), Found::Unreached, Found::Unreached];
-    assert!(matches!(decided(moved, 0), Decision::Wait(Waiting::Identities { shown: 1, .. })));
-    let Found::Ours(mut candidate) = ours(1, false) else { unreachable!() };
+    let moved = vec![
+        ours(0, false),
+        ours(3, false),
+        LocationContents::Unreached,
+        LocationContents::Unreached,
+    ];
+    assert!(matches!(
+        decided(moved, 0),
+        Decision::Wait(BootstrapWait::Identities { shown: 1, .. })
+    ));
+    let LocationContents::Ours(mut candidate) = ours(1, false) else { unreachable!() };
     candidate.drive = DriveId(77);
-    let candidate = Found::Ours(candidate);
-    let joining = vec![ours(0, false), candidate, Found::Unreached, Found::Unreached];
-    assert!(matches!(decided(joining, 0), Decision::Wait(Waiting::Identities { shown: 1, .. })));
+    let candidate = LocationContents::Ours(candidate);
+    let joining =
+        vec![ours(0, false), candidate, LocationContents::Unreached, LocationContents::Unreached];
+    assert!(matches!(
+        decided(joining, 0),
+        Decision::Wait(BootstrapWait::Identities { shown: 1, .. })
+    ));
 }
 
 #[test]
 fn nobody_waits_for_drives_whose_nodes_have_answered() {
-    let gone = || Found::Unusable("not there".to_owned());
+    let gone = || LocationContents::Unusable("not there".to_owned());
     let found = vec![ours(0, false), gone(), gone(), gone()];
     assert!(matches!(decided(found, 0), Decision::Start(_)));
 }
 
 #[test]
 fn nothing_is_formed_where_a_formed_drive_is_known() {
-    let found = vec![Found::Blank, Found::Blank, Found::Blank, ours(3, false)];
+    let found = vec![
+        LocationContents::Blank,
+        LocationContents::Blank,
+        LocationContents::Blank,
+        ours(3, false),
+    ];
     let Decision::Start(plan) = decided(found, 0) else { panic!("every node has answered") };
     assert_eq!(plan.steps[0][..2], [Step::Join, Step::Join]);
 }
 
 #[test]
 fn a_stray_of_another_deployment_is_refused_and_the_others_go_on() {
-    let Found::Ours(mut stray) = ours(1, false) else { unreachable!() };
+    let LocationContents::Ours(mut stray) = ours(1, false) else { unreachable!() };
     stray.deployment = DeploymentId(8);
-    let found = vec![ours(0, false), Found::Ours(stray), ours(2, false), ours(3, false)];
+    let found = vec![ours(0, false), LocationContents::Ours(stray), ours(2, false), ours(3, false)];
     let Decision::Start(plan) = decided(found, 1) else { panic!("three suffice") };
     assert_eq!(plan.deployment, DeploymentId(7));
     let told = format!("deployment {}", DeploymentId(8));

@@ -8,10 +8,9 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Key, SetIndex};
-use basalt_net::mailbox::Mailbox;
 use basalt_store::Store;
 use basalt_store::redundancy::{UNSETTLED_MAX, Unsettled};
 use futures_util::future::{Either, select};
@@ -19,7 +18,7 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::probe;
 use super::state::{DriveState, SetState};
-use crate::layout::Places;
+use crate::layout::DeploymentInventory;
 
 const DEADLINE: Duration = Duration::from_secs(10);
 /// In this time a write in flight usually gets its remaining shards.
@@ -31,7 +30,7 @@ const KEYS_AT_ONCE: usize = 16;
 
 /// Why the node has to stay.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum Obstacle {
+pub(crate) enum MaintenanceBlocker {
     #[error("this is the only node")]
     OnlyNode,
     #[error("set {} has no write quorum without this node", .0.0 + 1)]
@@ -46,26 +45,33 @@ pub(crate) enum Obstacle {
     Timeout,
 }
 
-pub(super) async fn check(store: &Store, places: &Places) -> Result<(), Obstacle> {
+pub(super) async fn check(
+    store: &Store,
+    places: &DeploymentInventory,
+) -> Result<(), MaintenanceBlocker> {
     if places.nodes.len() == 1 {
-        return Err(Obstacle::OnlyNode);
+        return Err(MaintenanceBlocker::OnlyNode);
     }
     let sets = stream::iter(store.sets()).map(Ok);
     let checks = sets.try_for_each_concurrent(SETS_AT_ONCE, |set| check_set(store, places, set));
     match select(pin!(checks), pin!(store.runtime().sleep(DEADLINE))).await {
         Either::Left((verdict, _)) => verdict,
-        Either::Right(_) => Err(Obstacle::Timeout),
+        Either::Right(_) => Err(MaintenanceBlocker::Timeout),
     }
 }
 
-async fn check_set(store: &Store, places: &Places, set: SetIndex) -> Result<(), Obstacle> {
+async fn check_set(
+    store: &Store,
+    places: &DeploymentInventory,
+    set: SetIndex,
+) -> Result<(), MaintenanceBlocker> {
     // The last look may be older than the stop of the previous node.
     let state = probe::drives(store, places, set).await;
     let remaining = drives_to_check(&state, drives_here(places, set))?;
     let unsettled = async || match store.unsettled(set, remaining).await {
         Unsettled::Keys(keys) => Ok(keys),
-        Unsettled::TooMany => Err(Obstacle::TooMany(set)),
-        Unsettled::NoAnswer => Err(Obstacle::NoAnswer(set)),
+        Unsettled::TooMany => Err(MaintenanceBlocker::TooMany(set)),
+        Unsettled::NoAnswer => Err(MaintenanceBlocker::NoAnswer(set)),
     };
     let mut keys = unsettled().await?;
     if keys.is_empty() {
@@ -80,10 +86,10 @@ async fn check_set(store: &Store, places: &Places, set: SetIndex) -> Result<(), 
 }
 
 /// The drives whose unsettled keys have to be checked before `stopping` go offline.
-fn drives_to_check(state: &SetState, stopping: DriveSet) -> Result<DriveSet, Obstacle> {
+fn drives_to_check(state: &SetState, stopping: DriveSet) -> Result<DriveSet, MaintenanceBlocker> {
     // A drive with unreadable index pages may lack any key.
     if !state.state_without(stopping | state.with(DriveState::PartlyDamaged)).can_write() {
-        return Err(Obstacle::Quorum(state.set));
+        return Err(MaintenanceBlocker::Quorum(state.set));
     }
     match stopping.is_subset(state.with(DriveState::Offline)) {
         true => Ok(DriveSet::EMPTY),
@@ -93,16 +99,16 @@ fn drives_to_check(state: &SetState, stopping: DriveSet) -> Result<DriveSet, Obs
 
 async fn check_key(
     store: &Store,
-    places: &Places,
+    places: &DeploymentInventory,
     set: SetIndex,
     key: &Key,
-) -> Result<(), Obstacle> {
+) -> Result<(), MaintenanceBlocker> {
     let mut attempts = 1;
     loop {
         let obstacle = match store.depends_on(set, key, |set| drives_here(places, set)).await {
             Ok(false) => return Ok(()),
-            Ok(true) => Obstacle::Shards(set),
-            Err(_) => Obstacle::NoAnswer(set),
+            Ok(true) => MaintenanceBlocker::Shards(set),
+            Err(_) => MaintenanceBlocker::NoAnswer(set),
         };
         if attempts == ATTEMPTS {
             return Err(obstacle);
@@ -112,7 +118,7 @@ async fn check_key(
     }
 }
 
-fn drives_here(places: &Places, set: SetIndex) -> DriveSet {
+fn drives_here(places: &DeploymentInventory, set: SetIndex) -> DriveSet {
     let all = DriveSet::all(places.seats[usize::from(set.0)].len()).iter();
     all.filter(|position| places.seat(set, *position).node == places.this).collect()
 }
@@ -134,7 +140,7 @@ mod tests {
         assert_eq!(remaining("dvvv"), Ok(3), "a damaged drive still serves its shards");
         assert_eq!(remaining("-vvv"), Ok(0), "stopping an offline drive changes nothing");
         for drives in ["vvv-", "vvvd", "vvvj", "vvhh"] {
-            assert_eq!(remaining(drives), Err(Obstacle::Quorum(SetIndex(0))), "{drives}");
+            assert_eq!(remaining(drives), Err(MaintenanceBlocker::Quorum(SetIndex(0))), "{drives}");
         }
     }
 }

@@ -5,7 +5,7 @@ use std::pin::pin;
 
 use basalt_engine::Error;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Runtime};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
 use basalt_net::mailbox::Mailbox;
@@ -16,14 +16,14 @@ use futures_util::future::{Either, join, select};
 
 use super::backlog::Backlog;
 use super::state::{Answers, SetState};
-use crate::layout::Places;
+use crate::layout::DeploymentInventory;
 use crate::supervisor::liveness;
 
 /// How long drives may take to answer: a second in which the core listens.
 const PATIENCE_NAPS: u32 = 4;
 
 /// The drives of a set as they are now, without regard to objects pending heal.
-pub(super) async fn drives(store: &Store, places: &Places, set: SetIndex) -> SetState {
+pub(super) async fn drives(store: &Store, places: &DeploymentInventory, set: SetIndex) -> SetState {
     let all = DriveSet::all(store.mailbox().drive_count(set));
     // A node that is silent right now may speak, and its drives answer, before the second is over.
     let ask = |request: Request| {
@@ -67,7 +67,7 @@ pub(super) async fn drives(store: &Store, places: &Places, set: SetIndex) -> Set
 /// As [`drives`], and whether objects are pending heal. `backlog` carries that from look to look.
 pub(super) async fn look(
     store: &Store,
-    places: &Places,
+    places: &DeploymentInventory,
     set: SetIndex,
     backlog: &mut Backlog,
 ) -> SetState {
@@ -86,7 +86,7 @@ pub(super) async fn look(
 }
 
 async fn within_patience<T>(clock: &impl Runtime, work: impl Future<Output = T>) -> Option<T> {
-    match select(pin!(work), pin!(liveness::listen(clock, PATIENCE_NAPS))).await {
+    match select(pin!(work), pin!(liveness::sleep_in_steps(clock, PATIENCE_NAPS))).await {
         Either::Left((done, _)) => Some(done),
         Either::Right(_) => None,
     }

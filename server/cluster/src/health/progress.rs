@@ -11,7 +11,7 @@ use basalt_engine::seam::WallMs;
 use basalt_engine::units::{DriveId, DriveIndex};
 
 use super::state::{DriveState, SetState};
-use crate::layout::Places;
+use crate::layout::DeploymentInventory;
 
 /// Between two lines about one drive.
 const FILL_REPORT: Duration = Duration::from_secs(60);
@@ -31,7 +31,7 @@ pub struct Progress {
 
 /// The scrub and healing progress of one drive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Work {
+pub struct DriveProgress {
     drive: DriveId,
     pub scrub: Progress,
     /// Of a drive that does not vote yet.
@@ -39,7 +39,7 @@ pub struct Work {
 }
 
 /// The drives of a set by position. One that does not answer just now is remembered.
-pub(crate) type Works = BTreeMap<DriveIndex, Work>;
+pub(crate) type SetProgress = BTreeMap<DriveIndex, DriveProgress>;
 
 impl Progress {
     fn begin(done: u64, all: u64, since: WallMs) -> Self {
@@ -82,7 +82,12 @@ impl Progress {
 }
 
 /// Updates a set's progress from a poll taken `elapsed` after the previous one.
-pub(crate) fn look(mut works: Works, set: &SetState, elapsed: Duration, now: WallMs) -> Works {
+pub(crate) fn update_progress(
+    mut works: SetProgress,
+    set: &SetState,
+    elapsed: Duration,
+    now: WallMs,
+) -> SetProgress {
     let whole = full_bytes(set);
     for (position, status) in &set.drives {
         let before = works.get(position).filter(|work| work.drive == status.drive);
@@ -95,7 +100,7 @@ pub(crate) fn look(mut works: Works, set: &SetState, elapsed: Duration, now: Wal
         let fill = (set.drive_state(*position) == DriveState::Healing).then(|| {
             go_on(before.and_then(|work| work.fill), status.payload_bytes.min(whole), whole)
         });
-        works.insert(*position, Work { drive: status.drive, scrub, fill });
+        works.insert(*position, DriveProgress { drive: status.drive, scrub, fill });
     }
     works
 }
@@ -109,13 +114,13 @@ fn full_bytes(set: &SetState) -> u64 {
 }
 
 /// Periodically logs the progress of this node's drives.
-pub(crate) fn tell(set: &SetState, places: &Places, elapsed: Duration) {
+pub(crate) fn log_progress(set: &SetState, places: &DeploymentInventory, elapsed: Duration) {
     for (position, work) in &set.works {
         let seat = places.seat(set.set, *position);
         if seat.node != places.this || set.status(*position).is_none() {
             continue;
         }
-        let tell = |progress: &Progress, what: &str| {
+        let log = |progress: &Progress, what: &str| {
             tracing::info!(
                 drive = seat.name,
                 set = set.set.0,
@@ -126,10 +131,10 @@ pub(crate) fn tell(set: &SetState, places: &Places, elapsed: Duration) {
             );
         };
         if let Some(fill) = work.fill.filter(|fill| fill.is_due(FILL_REPORT, elapsed)) {
-            tell(&fill, "healing a drive");
+            log(&fill, "healing a drive");
         }
         if work.scrub.is_due(SCRUB_REPORT, elapsed) && work.scrub.done > 0 {
-            tell(&work.scrub, "verifying the shards of a drive");
+            log(&work.scrub, "verifying the shards of a drive");
         }
     }
 }
@@ -146,7 +151,7 @@ mod tests {
         let mut state = set(0, 4, &[0, 1, 3], &[1]);
         state.drives[0].1.scrubbed_bytes = scrubbed;
         state.drives[1].1.payload_bytes = filled;
-        state.works = look(before.works.clone(), &state, SECOND, WallMs(7));
+        state.works = update_progress(before.works.clone(), &state, SECOND, WallMs(7));
         state
     }
 

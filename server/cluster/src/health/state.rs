@@ -6,7 +6,7 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_net::quorum::Quorums;
 
-use super::progress::Works;
+use super::progress::SetProgress;
 
 /// What an erasure set can do, from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -111,7 +111,7 @@ pub struct SetState {
     pub drives: Vec<(DriveIndex, DriveStatus)>,
     /// Objects are pending heal, not counting writes in flight.
     pub(crate) has_backlog: bool,
-    pub works: Works,
+    pub works: SetProgress,
 }
 
 impl SetState {
@@ -146,7 +146,7 @@ impl SetState {
             read_only,
             drives: statuses,
             has_backlog: false,
-            works: Works::new(),
+            works: SetProgress::new(),
         }
     }
 

@@ -5,17 +5,17 @@ use std::rc::Rc;
 use basalt_engine::subset::DriveSet;
 
 use super::state::{DriveState, SetState, State};
-use crate::layout::Places;
+use crate::layout::DeploymentInventory;
 
 pub(crate) struct Redundancy {
-    places: Rc<Places>,
+    places: Rc<DeploymentInventory>,
     /// By set: the message that was logged last, and the one of the last look.
     known: Vec<(String, String)>,
 }
 
 impl Redundancy {
     /// A set that is healthy from the start is not logged.
-    pub(crate) fn new(places: Rc<Places>) -> Self {
+    pub(crate) fn new(places: Rc<DeploymentInventory>) -> Self {
         let known = places.seats.iter().map(|seats| (healthy(seats.len()), String::new()));
         Self { known: known.collect(), places }
     }

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use basalt_engine::request::{DriveStatus, Member, Reply, Request, SetMap};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn, WallMs};
+use basalt_engine::seam::WallMs;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveId, DriveIndex, Epoch, Key, Keyspace, SetIndex};
 use basalt_net::mailbox::Mailbox;
-use basalt_store::{Condition, Put, StorageClass, Store, Whole};
+use basalt_store::{BytesSource, Condition, Put, StorageClass, Store};
 use bytes::Bytes;
 
-use super::progress::{self, Works};
+use super::progress::{self, SetProgress};
 use super::state::{Answers, SetState};
 
 /// The map of a set of so many drives, and the answers of those that are `answering`. Those that are `blank` do not
@@ -49,7 +49,7 @@ pub(super) fn answers(
 
 fn looked_at(number: u16, map: &SetMap, answers: Answers) -> SetState {
     let mut set = SetState::new(SetIndex(number), map.drive_count() / 2, map, answers);
-    set.works = progress::look(Works::new(), &set, Duration::ZERO, WallMs(0));
+    set.works = progress::update_progress(SetProgress::new(), &set, Duration::ZERO, WallMs(0));
     set
 }
 
@@ -93,7 +93,7 @@ pub(super) async fn put_sized(store: &Store, bucket: &str, key: &str, bytes: usi
         tags: Vec::new(),
         condition: Condition::None,
     };
-    store.put(put, &mut Whole::new(vec![7; bytes].into())).await.expect("it is stored");
+    store.put(put, &mut BytesSource::new(vec![7; bytes].into())).await.expect("it is stored");
 }
 
 /// Has a drive of set 0 find its shard of an object corrupt.

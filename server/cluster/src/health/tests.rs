@@ -13,7 +13,7 @@ use super::*;
 use super::{maintenance, probe};
 use crate::layout::testing::places;
 use crate::workers::healing::heal_forever;
-use crate::workers::maintenance::Seats;
+use crate::workers::maintenance::SetPositions;
 
 const SET: SetIndex = SetIndex(0);
 
@@ -33,7 +33,7 @@ fn take_offline(store: &SimStore, drives: &[u8]) {
     store.test_mailbox().off.replace(drives.iter().copied().map(DriveIndex).collect());
 }
 
-async fn may_stop(store: &SimStore, node: u16) -> Result<(), Obstacle> {
+async fn may_stop(store: &SimStore, node: u16) -> Result<(), MaintenanceBlocker> {
     let mut places = places(4);
     places.this = NodeIndex(node);
     maintenance::check(store, &places).await
@@ -114,7 +114,7 @@ fn a_healthy_set_stays_healthy_under_load_and_any_node_may_stop() {
     simulate(async |store| {
         let mut backlog = Backlog::new();
         assert_eq!(states(&store, &mut backlog, 1).await, [State::Healthy]);
-        store.runtime().spawn(heal_forever(store.for_records(), SET, Seats::all_here(4)));
+        store.runtime().spawn(heal_forever(store.for_records(), SET, SetPositions::all_here(4)));
         let written = start_writers(&store);
         assert_eq!(states(&store, &mut backlog, 20).await, [State::Healthy; 20]);
         for node in (0..4).cycle().take(12) {
@@ -129,12 +129,12 @@ fn a_node_stays_while_an_object_needs_its_shard() {
     simulate(async |store| {
         take_offline(&store, &[3]);
         put(&store, "bucket", "key").await;
-        assert_eq!(may_stop(&store, 0).await, Err(Obstacle::Quorum(SET)));
+        assert_eq!(may_stop(&store, 0).await, Err(MaintenanceBlocker::Quorum(SET)));
         take_offline(&store, &[]);
         assert_eq!(may_stop(&store, 0).await, Ok(()), "drives 1 and 2 have enough shards");
         damage_shard(&store, "bucket", "key", DriveIndex(2)).await;
         for (node, verdict) in (0..).zip([false, false, true, true]) {
-            let expected = if verdict { Ok(()) } else { Err(Obstacle::Shards(SET)) };
+            let expected = if verdict { Ok(()) } else { Err(MaintenanceBlocker::Shards(SET)) };
             assert_eq!(may_stop(&store, node).await, expected, "node {node}");
         }
         settle_all(&store).await;
@@ -156,14 +156,17 @@ fn an_unrecoverable_object_does_not_block_maintenance() {
 #[test]
 fn a_node_stays_when_the_check_cannot_tell() {
     simulate(async |store| {
-        assert_eq!(maintenance::check(&store, &places(1)).await, Err(Obstacle::OnlyNode));
-        assert_eq!(maintenance::check(&store, &places(2)).await, Err(Obstacle::Quorum(SET)));
+        assert_eq!(maintenance::check(&store, &places(1)).await, Err(MaintenanceBlocker::OnlyNode));
+        assert_eq!(
+            maintenance::check(&store, &places(2)).await,
+            Err(MaintenanceBlocker::Quorum(SET))
+        );
         take_offline(&store, &[3]);
         for number in 0..=UNSETTLED_MAX {
             put_sized(&store, "bucket", &number.to_string(), 1).await;
         }
         assert_eq!(may_stop(&store, 3).await, Ok(()), "its drive is offline already");
         take_offline(&store, &[]);
-        assert_eq!(may_stop(&store, 0).await, Err(Obstacle::TooMany(SET)));
+        assert_eq!(may_stop(&store, 0).await, Err(MaintenanceBlocker::TooMany(SET)));
     });
 }

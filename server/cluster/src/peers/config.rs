@@ -10,7 +10,6 @@ use basalt_net::node::NodeIndex;
 use basalt_net::wire::handshake::{self, Versions};
 use basalt_store::ClassParity;
 use basalt_store::wrapping::slow_key;
-use sha2::{Digest, Sha256};
 
 /// The configuration of a deployment of two or more nodes.
 #[derive(Clone)]

@@ -11,22 +11,19 @@ use std::time::Duration;
 
 use basalt_engine::runtime::GlommioRuntime;
 use basalt_engine::runtime::net::{self, TcpStream};
-use basalt_engine::seam::{Clock, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_engine::units::DeploymentId;
 use basalt_net::link::Stream;
 use basalt_net::node::NodeIndex;
 use basalt_net::peers::{Dial, Peers};
-use basalt_net::service::Service;
 use basalt_net::wire::handshake::{Identity, MAGIC, Secret};
-use basalt_transport::certificates::{Certificates, Stamp};
+use basalt_transport::certificates::{Certificates, FileStamps};
 use basalt_transport::stream::HttpStream;
 use basalt_transport::tls::{SecurePeer, SecureStream};
-use futures_util::FutureExt;
-use futures_util::future::{Either, LocalBoxFuture, join_all, select};
+use futures_util::future::{Either, select};
 use rustls::ClientConfig;
 
 use super::config::Cluster;
-use crate::supervisor::Bay;
 
 /// How long one address of a node may take to accept a connection.
 const CONNECT: Duration = Duration::from_secs(1);
@@ -128,7 +125,7 @@ pub struct NodeDial {
     certificates: Option<Certificates>,
     /// What was made of the certificates, and of which files: reading all that a machine trusts takes
     /// long.
-    loaded: RefCell<Option<(Stamp, Arc<ClientConfig>)>>,
+    loaded: RefCell<Option<(FileStamps, Arc<ClientConfig>)>>,
 }
 
 impl NodeDial {
@@ -151,9 +148,9 @@ impl NodeDial {
 }
 
 impl Dial for NodeDial {
-    type Stream = ToPeer;
+    type Stream = OutboundPeerStream;
 
-    async fn dial(&self, to: NodeIndex) -> io::Result<ToPeer> {
+    async fn dial(&self, to: NodeIndex) -> io::Result<OutboundPeerStream> {
         let address = self.cluster.peer(to);
         let mut trouble = io::Error::from(io::ErrorKind::NotFound);
         for found in net::resolve(&address.host, address.port).await? {
@@ -165,11 +162,11 @@ impl Dial for NodeDial {
                 }
             };
             let Some(certificates) = &self.certificates else {
-                return Ok(ToPeer::Plain(Box::new(Caller::peer(stream))));
+                return Ok(OutboundPeerStream::Plain(Box::new(Caller::peer(stream))));
             };
             let config = self.client_config(certificates)?;
             let stream = SecureStream::connect(stream, config, &address.host).await?;
-            return Ok(ToPeer::Secure(Box::new(stream.for_peer())));
+            return Ok(OutboundPeerStream::Secure(Box::new(stream.for_peer())));
         }
         Err(trouble)
     }
@@ -180,12 +177,12 @@ impl Dial for NodeDial {
 }
 
 /// A connection that this node made.
-pub enum ToPeer {
+pub enum OutboundPeerStream {
     Plain(Box<PeerStream>),
     Secure(Box<SecurePeer>),
 }
 
-impl Stream for ToPeer {
+impl Stream for OutboundPeerStream {
     async fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::Plain(stream) => stream.read(buffer).await,

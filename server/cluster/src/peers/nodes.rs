@@ -7,7 +7,7 @@ use std::time::Duration;
 use basalt_engine::runtime::GlommioRuntime;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_net::node::NodeIndex;
-use basalt_net::wire::message::{Call, CallAnswer, Description, Told, Topic};
+use basalt_net::wire::message::{Call, CallAnswer, Description, StreamBatch, Topic};
 use futures_util::future::{Either, join_all, select};
 
 use super::connection::NodePeers;
@@ -69,7 +69,7 @@ impl Nodes {
     }
 
     /// Another node's entries for `topic` after `after`; `None` if the node does not respond.
-    pub async fn told_by(&self, node: NodeIndex, topic: Topic, after: u64) -> Option<Told> {
+    pub async fn told_by(&self, node: NodeIndex, topic: Topic, after: u64) -> Option<StreamBatch> {
         let call = Call::Tell { topic, after };
         let answer = pin!(self.peers.as_ref()?.call(node, &call));
         let limit = pin!(self.runtime.sleep(PATIENCE));

@@ -11,14 +11,13 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use basalt_engine::Error;
-use basalt_engine::drive::{Drive, Salvaged};
+use basalt_engine::drive::{Drive, SalvageProgress};
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::DriveId;
-use basalt_net::mailbox::Mailbox;
 use basalt_store::Store;
 use basalt_store::repair::other_drives::OtherDrives;
 
-use super::{Bay, Host};
+use super::{DriveLocation, DriveSupervisor};
 
 /// From the finding to the first time. Then twice as long each time, up to the most.
 const READ_AGAIN_AFTER: Duration = Duration::from_secs(1);
@@ -26,10 +25,10 @@ const READ_AGAIN_AFTER_MAX: Duration = Duration::from_secs(300);
 /// Between two lines about a salvage.
 const TELL_INTERVAL: Duration = Duration::from_secs(60);
 
-impl<B: Bay, R: Runtime> Host<B, R> {
+impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     /// Starts recovery of a damaged open drive, once per drive. The drive has `patience` to become
     /// readable again.
-    pub(super) fn look_after_damaged(
+    pub(super) fn recover_damaged(
         self: &Rc<Self>,
         drive: &Rc<Drive<R, B::Storage>>,
         store: &Store,
@@ -68,7 +67,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             loop {
                 host.runtime.sleep(rest).await;
                 let Some(drive) = drive.upgrade().filter(|drive| host.has(drive)) else { return };
-                if drive.is_whole_by_now().await {
+                if drive.is_readable_again().await {
                     tracing::info!(
                         drive = host.bay.name(),
                         set = host.set.0,
@@ -111,7 +110,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         }
         let (drive, set, began) = (self.bay.name(), self.set.0, self.runtime.now());
         let told = Cell::new(began);
-        let tell = |Salvaged { kept, of }| {
+        let tell = |SalvageProgress { kept, of }| {
             let now = self.runtime.now();
             if now.since(told.get()) >= TELL_INTERVAL {
                 told.set(now);
@@ -138,7 +137,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             &tell,
             spared,
         );
-        let Salvaged { kept, of } = Box::pin(salvage).await?;
+        let SalvageProgress { kept, of } = Box::pin(salvage).await?;
         tracing::info!(
             drive,
             set,

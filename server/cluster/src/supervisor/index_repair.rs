@@ -10,14 +10,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::Error;
-use basalt_engine::drive::{Drive, KeyRange, Rebuilt};
+use basalt_engine::drive::{Drive, KeyRange, RebuildReport};
 use basalt_engine::seam::{Moment, Runtime};
 use basalt_engine::units::Key;
-use basalt_net::mailbox::Mailbox;
 use basalt_store::Store;
 use basalt_store::repair::other_drives::OtherDrives;
 
-use super::{Bay, Host};
+use super::{DriveLocation, DriveSupervisor};
 
 /// Until the next attempt after one that failed. The delay doubles with each failure.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
@@ -59,7 +58,7 @@ enum Step {
     Salvage,
 }
 
-impl<B: Bay, R: Runtime> Host<B, R> {
+impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     /// Takes the next step, if one is due. The watch calls this, so that it does not open the drive during a rebuild.
     pub(super) async fn repair_index(self: &Rc<Self>, store: &Store, patience: Duration) {
         let repair = &self.index_repair;
@@ -150,7 +149,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         patience: Duration,
     ) -> Result<(), Error> {
         let (lost, refuse) = (drive.lost_ranges(), |reason| Err(Error::Unavailable { reason }));
-        if drive.keeps_former_format() || self.is_candidate(drive) {
+        if drive.keeps_legacy_format() || self.is_candidate(drive) {
             return refuse("it has not joined its set, or has format 1");
         }
         if lost.has_payloads && others.parity() == 0 {
@@ -161,7 +160,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         }
         if drive.damaged().is_none()
             && !others.allow_going_offline().await
-            && !others.need_a_newcomer(self.is_overdue(patience)).await
+            && !others.need_a_learner(self.is_overdue(patience)).await
         {
             return refuse("too many other drives of its set are offline or healing");
         }
@@ -199,7 +198,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         others.note_closed_buckets().await;
         let map = others.decide_newer_map().await;
         let is_needed_as_newcomer =
-            map.is_err() && others.need_a_newcomer(self.is_overdue(patience)).await;
+            map.is_err() && others.need_a_learner(self.is_overdue(patience)).await;
         if is_needed_as_newcomer {
             others.allow_giving_up_vote();
         }
@@ -230,7 +229,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             Drive::rebuild_index(runtime, storage, self.sizes.memory_bytes, &others).await
         };
         match rebuild.await {
-            Ok(Rebuilt { lost_pages, has_new_id: true, .. }) => {
+            Ok(RebuildReport { lost_pages, has_new_id: true, .. }) => {
                 self.index_repair.reset();
                 tracing::info!(
                     drive = self.bay.name(),
@@ -239,7 +238,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
                     "the drive's index was rebuilt without its lost keys: the drive joins its set again and is healed"
                 );
             }
-            Ok(Rebuilt { lost_pages, keys, shards, .. }) => {
+            Ok(RebuildReport { lost_pages, keys, shards, .. }) => {
                 self.index_repair.reset();
                 tracing::info!(
                     drive = self.bay.name(),

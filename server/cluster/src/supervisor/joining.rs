@@ -13,22 +13,21 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::Error;
-use basalt_engine::drive::{Drive, Format};
+use basalt_engine::drive::{Drive, FormatOptions};
 use basalt_engine::error::Class;
 use basalt_engine::generation::is_left_behind;
 use basalt_engine::request::{Member, SetMap};
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::{DriveId, Epoch};
-use basalt_net::mailbox::Mailbox;
 use basalt_store::Store;
-use basalt_store::repair::membership::Muster;
+use basalt_store::repair::membership::QuorumCount;
 
-use super::replacement::Vacancy;
+use super::replacement::EmptyLocation;
 use super::rollback::Freshness;
-use super::{Bay, Host};
+use super::{DriveLocation, DriveSupervisor};
 use crate::format::Identity;
 
-impl<B: Bay, R: Runtime> Host<B, R> {
+impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     /// Reopens the drive at this location, or has it join its set.
     pub(super) async fn take_back(&self, identity: &Identity, store: &Store) -> Result<(), String> {
         let here = (self.deployment, self.set, self.position);
@@ -71,7 +70,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
                  all of them from one point in time"
             )
         };
-        let Muster { missing, deciding_without, .. } = store.muster(self.set).await;
+        let QuorumCount { missing, deciding_without, .. } = store.muster(self.set).await;
         if missing > deciding_without {
             return Err(text(&"too few other drives are current"));
         }
@@ -99,7 +98,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     }
 
     /// Formats an empty location, if allowed, and has the new drive join the set.
-    pub(super) async fn fill_vacancy(
+    pub(super) async fn format_replacement(
         &self,
         empty_for: Duration,
         patience: Duration,
@@ -108,11 +107,11 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         if store.map(self.set).epoch == Epoch(0) {
             return Err("no drive of its erasure set is available to heal it from".to_owned());
         }
-        let Muster { missing, spare, deciding_without, majority_without } =
+        let QuorumCount { missing, spare, deciding_without, majority_without } =
             store.muster(self.set).await;
         let is_given_up = self.bay.is_given_up().await;
         let was_emptied = self.was_open.get();
-        let vacancy = Vacancy {
+        let vacancy = EmptyLocation {
             is_given_up,
             was_emptied,
             empty_for,
@@ -165,7 +164,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
 
     pub async fn format(&self, drive: DriveId, map: SetMap) -> Result<(), Error> {
         let storage = self.bay.create().await?;
-        let format = Format {
+        let format = FormatOptions {
             drive,
             deployment: self.deployment,
             set: self.set,
@@ -180,7 +179,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
 
     /// A drive that knows an older map gets the present one; a member without a vote is compared and
     /// admitted.
-    pub(super) fn help_into_the_set(
+    pub(super) fn promote_learner(
         self: &Rc<Self>,
         drive: &Rc<Drive<R, B::Storage>>,
         store: &Store,

@@ -1,12 +1,12 @@
 //! Decides whether an unresponsive drive has failed or is delayed by a shared cause.
 //!
-//! The supervisor waits for a response in steps of [`NAP`]. A step that ends late counts only its
+//! The supervisor waits for a response in steps of [`RESPONSE_POLL_STEP`]. A step that ends late counts only its
 //! nominal length, because a stalled core could not have received a response.
 //!
 //! The delay is compared with that of the set's other local drives, or of all local drives if the
 //! set has no others here. If most are equally slow, a shared volume, controller or machine is busy
 //! or has failed. Taking them all offline would not help, and reopening them would cost more than
-//! waiting, so they get [`PATIENCE_MAX`]. So does a node's only drive.
+//! waiting, so they get [`SHARED_STALL_TIMEOUT`]. So does a node's only drive.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -16,32 +16,32 @@ use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{DriveIndex, SetIndex};
 
 /// The interval between checks of a drive location.
-pub const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+pub const DRIVE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between checks for a response.
-pub const NAP: Duration = Duration::from_millis(250);
+pub const RESPONSE_POLL_STEP: Duration = Duration::from_millis(250);
 /// A drive is dead after so long a silence, if it is `FACTOR` times as long as half of the others needed.
 const PATIENCE: Duration = Duration::from_secs(3);
 const FACTOR: u32 = 4;
 /// After this it is dead, however the others do.
-const PATIENCE_MAX: Duration = Duration::from_secs(30);
+const SHARED_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sleeps in `naps` steps, so that a stalled core can process responses between steps.
-pub async fn listen(clock: &impl Clock, naps: u32) {
+pub async fn sleep_in_steps(clock: &impl Clock, naps: u32) {
     for _ in 0..naps {
-        clock.sleep(NAP).await;
+        clock.sleep(RESPONSE_POLL_STEP).await;
     }
 }
 
-pub type Seat = (SetIndex, DriveIndex);
+pub type SetPosition = (SetIndex, DriveIndex);
 
 /// How long the drives of a node take to answer. Its cores share it; each drive takes the lock once a second, or a nap.
 #[derive(Clone, Default, Debug)]
-pub struct Silences(Arc<Mutex<Drives>>);
+pub struct StallDetector(Arc<Mutex<Drives>>);
 
-type Drives = BTreeMap<Seat, Silence>;
+type Drives = BTreeMap<SetPosition, DriveStall>;
 
 #[derive(Clone, Copy, Default, Debug)]
-struct Silence {
+struct DriveStall {
     /// Since the drive was asked.
     present: Duration,
     /// What its last answer took.
@@ -50,27 +50,27 @@ struct Silence {
     heard: Moment,
 }
 
-impl Silence {
+impl DriveStall {
     /// A drive whose core stands still is no proof that drives answer.
     fn longest(&self, now: Moment) -> Duration {
-        self.present.max(self.last).max(now.since(self.heard).saturating_sub(LOOK_INTERVAL))
+        self.present.max(self.last).max(now.since(self.heard).saturating_sub(DRIVE_CHECK_INTERVAL))
     }
 }
 
-impl Silences {
+impl StallDetector {
     /// Records another step without a response, begun at `slept`. Returns whether the drive has
     /// timed out.
-    pub fn goes_on(&self, seat: Seat, slept: Moment, now: Moment) -> bool {
+    pub fn goes_on(&self, seat: SetPosition, slept: Moment, now: Moment) -> bool {
         let mut drives = self.drives();
         let silence = drives.entry(seat).or_default();
-        silence.present += now.since(slept).min(NAP);
+        silence.present += now.since(slept).min(RESPONSE_POLL_STEP);
         let present = silence.present;
         present >= patience(&drives, seat, now)
     }
 
     /// Records a response. Returns the delay if it was long enough that the drive could have timed
     /// out.
-    pub fn ended(&self, seat: Seat, now: Moment) -> Option<Duration> {
+    pub fn ended(&self, seat: SetPosition, now: Moment) -> Option<Duration> {
         let mut drives = self.drives();
         let silence = drives.entry(seat).or_default();
         silence.heard = now;
@@ -79,7 +79,7 @@ impl Silences {
     }
 
     /// The drive is not used any more.
-    pub fn leave(&self, seat: Seat) {
+    pub fn leave(&self, seat: SetPosition) {
         self.drives().remove(&seat);
     }
 
@@ -89,15 +89,15 @@ impl Silences {
 }
 
 /// How long the drive at `seat` may be silent.
-fn patience(drives: &Drives, seat: Seat, now: Moment) -> Duration {
+fn patience(drives: &Drives, seat: SetPosition, now: Moment) -> Duration {
     let others = drives.iter().filter(|(other, _)| **other != seat);
     let is_alone = others.clone().all(|((set, _), _)| *set != seat.0);
     let others = others.filter(|((set, _), _)| is_alone || *set == seat.0);
     let mut others: Vec<Duration> = others.map(|(_, silence)| silence.longest(now)).collect();
     others.sort_unstable();
     match others.len().checked_sub(1) {
-        Some(last) => (others[last / 2] * FACTOR).clamp(PATIENCE, PATIENCE_MAX),
-        None => PATIENCE_MAX,
+        Some(last) => (others[last / 2] * FACTOR).clamp(PATIENCE, SHARED_STALL_TIMEOUT),
+        None => SHARED_STALL_TIMEOUT,
     }
 }
 
@@ -105,7 +105,7 @@ fn patience(drives: &Drives, seat: Seat, now: Moment) -> Duration {
 mod tests {
     use super::*;
 
-    fn seat(position: u8) -> Seat {
+    fn seat(position: u8) -> SetPosition {
         (SetIndex(0), DriveIndex(position))
     }
 
@@ -114,20 +114,22 @@ mod tests {
     }
 
     /// Drives that have all answered at once.
-    fn well(drives: u8) -> Silences {
-        let silences = Silences::default();
-        (0..drives).for_each(|drive| assert_eq!(silences.ended(seat(drive), after(NAP)), None));
+    fn well(drives: u8) -> StallDetector {
+        let silences = StallDetector::default();
+        (0..drives).for_each(|drive| {
+            assert_eq!(silences.ended(seat(drive), after(RESPONSE_POLL_STEP)), None)
+        });
         silences
     }
 
     /// For how long these drives are silent, nap by nap, until the first of them is dead.
-    fn until_dead(silences: &Silences, silent: &[u8]) -> Duration {
+    fn until_dead(silences: &StallDetector, silent: &[u8]) -> Duration {
         for naps in 1.. {
-            let dead = silent
-                .iter()
-                .filter(|drive| silences.goes_on(seat(**drive), Moment::default(), after(NAP)));
+            let dead = silent.iter().filter(|drive| {
+                silences.goes_on(seat(**drive), Moment::default(), after(RESPONSE_POLL_STEP))
+            });
             if dead.count() > 0 {
-                return NAP * naps;
+                return RESPONSE_POLL_STEP * naps;
             }
         }
         unreachable!("patience has an end")
@@ -143,17 +145,24 @@ mod tests {
 
     #[test]
     fn drives_that_are_silent_together_are_waited_for() {
-        assert_eq!(until_dead(&well(4), &[0, 1, 2, 3]), PATIENCE_MAX);
-        assert_eq!(until_dead(&well(4), &[0, 1, 2]), PATIENCE_MAX);
-        assert_eq!(until_dead(&well(1), &[0]), PATIENCE_MAX, "nothing tells what it shares");
+        assert_eq!(until_dead(&well(4), &[0, 1, 2, 3]), SHARED_STALL_TIMEOUT);
+        assert_eq!(until_dead(&well(4), &[0, 1, 2]), SHARED_STALL_TIMEOUT);
+        assert_eq!(
+            until_dead(&well(1), &[0]),
+            SHARED_STALL_TIMEOUT,
+            "nothing tells what it shares"
+        );
     }
 
     #[test]
     fn other_sets_count_only_for_a_drive_that_has_none_of_its_own_beside_it() {
-        for (silent, patience) in [(&[0][..], PATIENCE), (&[0, 1, 2], PATIENCE_MAX)] {
+        for (silent, patience) in [(&[0][..], PATIENCE), (&[0, 1, 2], SHARED_STALL_TIMEOUT)] {
             let silences = well(silent.len() as u8);
             (0..8).for_each(|at| {
-                assert_eq!(silences.ended((SetIndex(1), DriveIndex(at)), after(NAP)), None)
+                assert_eq!(
+                    silences.ended((SetIndex(1), DriveIndex(at)), after(RESPONSE_POLL_STEP)),
+                    None
+                )
             });
             assert_eq!(until_dead(&silences, silent), patience);
         }
@@ -164,18 +173,25 @@ mod tests {
         let silences = well(4);
         for _ in 0..40 {
             (0..4).for_each(|drive| {
-                assert!(!silences.goes_on(seat(drive), Moment::default(), after(NAP)))
+                assert!(!silences.goes_on(
+                    seat(drive),
+                    Moment::default(),
+                    after(RESPONSE_POLL_STEP)
+                ))
             });
         }
         for drive in 0..3 {
-            assert_eq!(silences.ended(seat(drive), after(NAP)), Some(40 * NAP));
+            assert_eq!(
+                silences.ended(seat(drive), after(RESPONSE_POLL_STEP)),
+                Some(40 * RESPONSE_POLL_STEP)
+            );
         }
-        assert!(!silences.goes_on(seat(3), Moment::default(), after(NAP)));
+        assert!(!silences.goes_on(seat(3), Moment::default(), after(RESPONSE_POLL_STEP)));
         // They are well again, and it is not.
         for drive in 0..3 {
-            assert_eq!(silences.ended(seat(drive), after(NAP)), None);
+            assert_eq!(silences.ended(seat(drive), after(RESPONSE_POLL_STEP)), None);
         }
-        assert!(silences.goes_on(seat(3), Moment::default(), after(NAP)));
+        assert!(silences.goes_on(seat(3), Moment::default(), after(RESPONSE_POLL_STEP)));
     }
 
     #[test]
@@ -185,7 +201,7 @@ mod tests {
         for drive in [0, 1, 3] {
             silences.ended(seat(drive), after(still));
         }
-        for _ in 1..PATIENCE.as_millis() / NAP.as_millis() {
+        for _ in 1..PATIENCE.as_millis() / RESPONSE_POLL_STEP.as_millis() {
             assert!(
                 !silences.goes_on(seat(2), Moment::default(), after(still)),
                 "an answer may have come meanwhile"
@@ -200,15 +216,23 @@ mod tests {
     #[test]
     fn drives_whose_cores_stand_still_condemn_nobody() {
         let silences = well(3);
-        let is_dead =
-            |naps: &u32| silences.goes_on(seat(0), after(NAP * (naps - 1)), after(NAP * *naps));
-        assert_eq!((1..1000).find(is_dead).map(|naps| NAP * naps), Some(PATIENCE_MAX));
+        let is_dead = |naps: &u32| {
+            silences.goes_on(
+                seat(0),
+                after(RESPONSE_POLL_STEP * (naps - 1)),
+                after(RESPONSE_POLL_STEP * *naps),
+            )
+        };
+        assert_eq!(
+            (1..1000).find(is_dead).map(|naps| RESPONSE_POLL_STEP * naps),
+            Some(SHARED_STALL_TIMEOUT)
+        );
     }
 
     #[test]
     fn who_has_left_is_no_company() {
         let silences = well(2);
         silences.leave(seat(1));
-        assert_eq!(until_dead(&silences, &[0]), PATIENCE_MAX);
+        assert_eq!(until_dead(&silences, &[0]), SHARED_STALL_TIMEOUT);
     }
 }

@@ -5,10 +5,10 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use basalt_engine::Error;
+use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::error::Class;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Clock, Moment};
-use basalt_engine::unfinished::Unfinished;
 
 /// Times are the means of this period and the one before it.
 const PERIOD: Duration = Duration::from_secs(30);
@@ -59,7 +59,7 @@ struct Times {
 
 /// A snapshot of a drive's request metrics.
 #[derive(Debug)]
-pub struct Measured {
+pub struct MeterSnapshot {
     pub waiting: u64,
     /// Requests that found the drive down, or failed by its fault.
     pub failures: u64,
@@ -74,7 +74,7 @@ impl Meter {
     pub(super) fn waits(&self, kind: Kind, clock: &impl Clock) -> impl Sized {
         let began = clock.now();
         self.waiting.update(|count| count + 1);
-        Unfinished::new(move || {
+        AbortGuard::new(move || {
             self.waiting.update(|count| count - 1);
             let now = clock.now();
             let period = period(now);
@@ -100,13 +100,13 @@ impl Meter {
         self.silences.update(|count| count + 1);
     }
 
-    pub(super) fn read(&self, now: Moment) -> Measured {
+    pub(super) fn read(&self, now: Moment) -> MeterSnapshot {
         let mean = |(name, times): (&'static str, [Times; 2])| {
             let recent = times.iter().filter(|times| times.period + 1 >= period(now));
             let sum: Duration = recent.clone().map(|times| times.sum).sum();
             Some((name, sum.checked_div(recent.map(|times| times.count).sum())?))
         };
-        Measured {
+        MeterSnapshot {
             waiting: self.waiting.get(),
             failures: self.failures.get(),
             silences: self.silences.get(),
@@ -137,7 +137,7 @@ mod tests {
                     clock.sleep(Duration::from_secs(took)).await;
                     assert_eq!(meter.read(clock.now()).waiting, 1);
                 }
-                let Measured { waiting, means, .. } = meter.read(clock.now());
+                let MeterSnapshot { waiting, means, .. } = meter.read(clock.now());
                 assert_eq!((waiting, means.len()), (0, 1));
                 assert_eq!((means[0].0, means[0].1.as_secs()), ("seal", seconds[0] + 1));
                 clock.sleep(2 * PERIOD).await;

@@ -10,11 +10,11 @@
 use std::time::Duration;
 
 /// How long after a start file systems may still be mounted.
-pub const MOUNTS_COME_LATE: Duration = Duration::from_secs(600);
+pub const MOUNT_GRACE_PERIOD: Duration = Duration::from_secs(600);
 
 /// An empty drive location and the state of its erasure set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Vacancy {
+pub struct EmptyLocation {
     /// The operator has said that the drive that stood here is gone for good.
     pub is_given_up: bool,
     /// A drive was in use here since the node started.
@@ -35,7 +35,7 @@ pub struct Vacancy {
 
 /// Why an empty location is not formatted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Hesitation {
+pub enum ReplacementBlocker {
     #[error(
         "it is empty, and {missing} drives of its set are offline or empty: too few remain to \
          heal it. Mount them, or put them back"
@@ -64,38 +64,38 @@ pub enum Hesitation {
     MayBeMounted { patience: Duration },
 }
 
-impl Hesitation {
+impl ReplacementBlocker {
     /// Whether `basalt replace` overrides this reason.
     pub fn may_be_overruled(self) -> bool {
         !matches!(self, Self::NothingToFillFrom { .. })
     }
 }
 
-impl Vacancy {
+impl EmptyLocation {
     /// Checks whether the location may be formatted now.
-    pub fn is_free(&self) -> Result<(), Hesitation> {
+    pub fn is_free(&self) -> Result<(), ReplacementBlocker> {
         let Self { missing, spare, patience, .. } = *self;
         if missing > self.deciding_without {
-            return Err(Hesitation::NothingToFillFrom { missing });
+            return Err(ReplacementBlocker::NothingToFillFrom { missing });
         }
         if self.is_given_up {
             return Ok(());
         }
         if missing > spare {
-            return Err(Hesitation::TooManyMissing { missing, spare });
+            return Err(ReplacementBlocker::TooManyMissing { missing, spare });
         }
         if self.was_emptied {
             return Ok(());
         }
         if missing > 1 {
-            return Err(Hesitation::OneOfSeveral { missing });
+            return Err(ReplacementBlocker::OneOfSeveral { missing });
         }
         if missing > self.majority_without {
-            return Err(Hesitation::NoMajority);
+            return Err(ReplacementBlocker::NoMajority);
         }
         match self.empty_for >= patience {
             true => Ok(()),
-            false => Err(Hesitation::MayBeMounted { patience }),
+            false => Err(ReplacementBlocker::MayBeMounted { patience }),
         }
     }
 }
@@ -105,52 +105,56 @@ mod tests {
     use super::*;
 
     /// One of sixteen drives, of which objects can do without four.
-    const EMPTIED: Vacancy = Vacancy {
+    const EMPTIED: EmptyLocation = EmptyLocation {
         is_given_up: false,
         was_emptied: true,
         empty_for: Duration::ZERO,
-        patience: MOUNTS_COME_LATE,
+        patience: MOUNT_GRACE_PERIOD,
         missing: 1,
         spare: 4,
         deciding_without: 8,
         majority_without: 7,
     };
-    const AT_A_START: Vacancy = Vacancy { was_emptied: false, ..EMPTIED };
+    const AT_A_START: EmptyLocation = EmptyLocation { was_emptied: false, ..EMPTIED };
 
     #[test]
     fn what_is_emptied_while_the_node_runs_is_filled_as_long_as_the_others_hold_everything() {
         assert_eq!(EMPTIED.is_free(), Ok(()));
-        assert_eq!(Vacancy { missing: 4, ..EMPTIED }.is_free(), Ok(()));
-        let refused = Vacancy { missing: 5, ..EMPTIED }.is_free();
-        assert_eq!(refused, Err(Hesitation::TooManyMissing { missing: 5, spare: 4 }));
-        let without_parity = Vacancy { spare: 0, deciding_without: 2, ..EMPTIED }.is_free();
-        assert_eq!(without_parity, Err(Hesitation::TooManyMissing { missing: 1, spare: 0 }));
+        assert_eq!(EmptyLocation { missing: 4, ..EMPTIED }.is_free(), Ok(()));
+        let refused = EmptyLocation { missing: 5, ..EMPTIED }.is_free();
+        assert_eq!(refused, Err(ReplacementBlocker::TooManyMissing { missing: 5, spare: 4 }));
+        let without_parity = EmptyLocation { spare: 0, deciding_without: 2, ..EMPTIED }.is_free();
+        assert_eq!(
+            without_parity,
+            Err(ReplacementBlocker::TooManyMissing { missing: 1, spare: 0 })
+        );
     }
 
     #[test]
     fn after_a_start_one_drive_is_replaced_and_not_at_once() {
-        let patience = MOUNTS_COME_LATE;
-        assert_eq!(AT_A_START.is_free(), Err(Hesitation::MayBeMounted { patience }));
-        assert_eq!(Vacancy { empty_for: patience, ..AT_A_START }.is_free(), Ok(()));
-        let two = Vacancy { empty_for: 100 * patience, missing: 2, ..AT_A_START };
-        assert_eq!(two.is_free(), Err(Hesitation::OneOfSeveral { missing: 2 }));
+        let patience = MOUNT_GRACE_PERIOD;
+        assert_eq!(AT_A_START.is_free(), Err(ReplacementBlocker::MayBeMounted { patience }));
+        assert_eq!(EmptyLocation { empty_for: patience, ..AT_A_START }.is_free(), Ok(()));
+        let two = EmptyLocation { empty_for: 100 * patience, missing: 2, ..AT_A_START };
+        assert_eq!(two.is_free(), Err(ReplacementBlocker::OneOfSeveral { missing: 2 }));
         // Of two drives, the one that is there may be the one that was replaced.
-        let pair = Vacancy { spare: 1, deciding_without: 1, majority_without: 0, ..AT_A_START };
-        let waited = Vacancy { empty_for: patience, ..pair };
-        assert_eq!(waited.is_free(), Err(Hesitation::NoMajority));
-        assert_eq!(Vacancy { was_emptied: true, ..pair }.is_free(), Ok(()));
+        let pair =
+            EmptyLocation { spare: 1, deciding_without: 1, majority_without: 0, ..AT_A_START };
+        let waited = EmptyLocation { empty_for: patience, ..pair };
+        assert_eq!(waited.is_free(), Err(ReplacementBlocker::NoMajority));
+        assert_eq!(EmptyLocation { was_emptied: true, ..pair }.is_free(), Ok(()));
     }
 
     #[test]
     fn the_operators_word_counts_where_there_is_something_to_fill_from() {
-        let given_up = Vacancy { is_given_up: true, missing: 6, ..AT_A_START };
+        let given_up = EmptyLocation { is_given_up: true, missing: 6, ..AT_A_START };
         assert_eq!(given_up.is_free(), Ok(()));
-        let none_left = Vacancy { missing: 9, ..given_up }.is_free();
-        assert_eq!(none_left, Err(Hesitation::NothingToFillFrom { missing: 9 }));
+        let none_left = EmptyLocation { missing: 9, ..given_up }.is_free();
+        assert_eq!(none_left, Err(ReplacementBlocker::NothingToFillFrom { missing: 9 }));
         let hesitation = none_left.unwrap_err();
         assert!(!hesitation.may_be_overruled());
         // The only drive of a set.
-        let only = Vacancy { is_given_up: true, spare: 0, deciding_without: 0, ..EMPTIED };
-        assert_eq!(only.is_free(), Err(Hesitation::NothingToFillFrom { missing: 1 }));
+        let only = EmptyLocation { is_given_up: true, spare: 0, deciding_without: 0, ..EMPTIED };
+        assert_eq!(only.is_free(), Err(ReplacementBlocker::NothingToFillFrom { missing: 1 }));
     }
 }

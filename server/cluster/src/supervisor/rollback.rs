@@ -24,7 +24,7 @@ use basalt_store::{Error, Store};
 use futures_channel::oneshot;
 use futures_util::future::select;
 
-use super::{Bay, Host, asks_a_candidate};
+use super::{DriveLocation, DriveSupervisor, asks_a_candidate};
 
 /// How long an unchecked drive waits for other nodes: once a read quorum of other drives has answered, and before.
 /// Both are below the time for which a request waits for a drive.
@@ -121,7 +121,7 @@ pub(super) fn reads_watermark(request: &Request) -> bool {
     matches!(request, Request::Digest { key, .. } if Watermark::is_key(key))
 }
 
-impl<B: Bay, R: Runtime> Host<B, R> {
+impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     pub(super) fn screen(&self, drive: &Drive<R, B::Storage>, request: &mut Request) -> Screened {
         const OUT_OF_DATE: Screened = Screened::Refuse("the drive is out of date");
         match (self.rollback.freshness.get(), &*request) {

@@ -4,23 +4,22 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_config::pacing::rest_for;
-use basalt_engine::drive::{Drive, Pace, Unsound};
+use basalt_config::pacing::sleep_unless_changed;
+use basalt_engine::drive::{CorruptShard, Drive, ScrubRate};
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Runtime;
-use basalt_net::mailbox::Mailbox;
 use basalt_store::Store;
 
-use super::{Bay, Host};
+use super::{DriveLocation, DriveSupervisor};
 
 /// Between two looks whether there is a drive to scrub, and between two attempts to hand a shard to healing.
 const WAIT: Duration = Duration::from_secs(10);
 /// So many wrong shards are no accidents: the drive is going.
 const MASSES: u64 = 100;
 
-impl<B: Bay, R: Runtime> Host<B, R> {
+impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     /// Scrubs the drive repeatedly at the rate that `pace` returns; `None` disables scrubbing.
-    pub async fn scrub_forever(self: Rc<Self>, store: Store, pace: impl Fn() -> Option<Pace>) {
+    pub async fn scrub_forever(self: Rc<Self>, store: Store, pace: impl Fn() -> Option<ScrubRate>) {
         loop {
             let drive = self.drive().filter(|drive| self.is_to_be_scrubbed(drive));
             let present = pace();
@@ -28,14 +27,14 @@ impl<B: Bay, R: Runtime> Host<B, R> {
                 Some((drive, pace)) => self.scrub_step(&drive, &store, pace).await,
                 None => WAIT,
             };
-            rest_for(&self.runtime, rest, || pace() != present).await;
+            sleep_unless_changed(&self.runtime, rest, || pace() != present).await;
         }
     }
 
     /// Hands corrupt shards to healing that compaction has found, or for which an earlier attempt has failed.
     pub(super) fn report_corrupt_shards(self: &Rc<Self>, store: &Store) {
         let Some(drive) = self.drive().filter(|_| !self.is_reporting.get()) else { return };
-        let found = drive.take_unsound();
+        let found = drive.take_corrupt_shards();
         if found.is_empty() {
             return;
         }
@@ -63,7 +62,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         &self,
         drive: &Rc<Drive<R, B::Storage>>,
         store: &Store,
-        pace: Pace,
+        pace: ScrubRate,
     ) -> Duration {
         let scrubbed = match drive.scrub(pace).await {
             Ok(scrubbed) => scrubbed,
@@ -76,7 +75,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             tracing::info!(drive = self.bay.name(), "every shard of the drive was verified");
         }
         if let Some(unsound) = scrubbed.unsound {
-            let Unsound { payload, key, error, .. } = &unsound;
+            let CorruptShard { payload, key, error, .. } = &unsound;
             let name = self.bay.name();
             tracing::warn!(drive = name, ?key, %payload, %error, "scrub found a corrupt shard");
             self.hand_to_healing(drive, store, unsound).await;
@@ -90,7 +89,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         &self,
         drive: &Rc<Drive<R, B::Storage>>,
         store: &Store,
-        unsound: Unsound,
+        unsound: CorruptShard,
     ) -> bool {
         let payload = unsound.payload;
         let key = match unsound.is_named {
@@ -108,7 +107,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         };
         if let Err(error) = handed {
             tracing::debug!(drive = self.bay.name(), %payload, error, "corrupt shard not queued for healing yet");
-            drive.defer_unsound(unsound);
+            drive.defer_corrupt_shard(unsound);
             return false;
         }
         if unsound.count == MASSES {

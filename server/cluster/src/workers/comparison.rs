@@ -6,22 +6,21 @@
 
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
-use basalt_net::mailbox::Mailbox;
 use basalt_store::{Result, Store};
 
-use super::maintenance::{Seats, has_first_that_answers};
+use super::maintenance::{SetPositions, owns_first_online_drive};
 
 pub const INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// Between two checks whether a comparison is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Runs for as long as the core does.
-pub async fn compare_forever(store: Store, set: SetIndex, seats: Seats, interval: Duration) {
+pub async fn compare_forever(store: Store, set: SetIndex, seats: SetPositions, interval: Duration) {
     loop {
         store.runtime().sleep(CHECK_INTERVAL.min(interval)).await;
-        if has_first_that_answers(&store, set, &seats).await
+        if owns_first_online_drive(&store, set, &seats).await
             && let Err(error) = compare_if_due(&store, set, interval).await
         {
             tracing::info!(set = set.0, %error, "comparison of drives interrupted; it resumes later");

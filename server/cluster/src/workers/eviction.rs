@@ -7,10 +7,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use basalt_engine::request::{DriveStatus, Reply, Request};
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, SetIndex};
-use basalt_net::mailbox::Mailbox;
 use basalt_store::Store;
 
 const ANSWER_DEADLINE: Duration = Duration::from_secs(5);

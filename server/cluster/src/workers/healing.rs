@@ -11,13 +11,12 @@ mod triage;
 
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_engine::units::{Key, SetIndex};
-use basalt_net::mailbox::Mailbox;
 use basalt_store::Store;
-use basalt_store::repair::settle::Settled;
+use basalt_store::repair::settle::SettleOutcome;
 
-use super::maintenance::Seats;
+use super::maintenance::SetPositions;
 use jobs::{Finished, Jobs};
 use report::Report;
 use scan::{Candidate, Scanner};
@@ -31,7 +30,7 @@ const IDLE_FACTOR: u32 = 10;
 const RESTART_AFTER: Duration = Duration::from_secs(5);
 
 /// Runs for as long as the core does.
-pub async fn heal_forever(store: Store, set: SetIndex, seats: Seats) {
+pub async fn heal_forever(store: Store, set: SetIndex, seats: SetPositions) {
     let mut healer = Healer::new(store.clone(), set, seats);
     loop {
         if !healer.triage.is_outdated() {
@@ -75,7 +74,7 @@ pub struct Healer {
 }
 
 impl Healer {
-    pub fn new(store: Store, set: SetIndex, seats: Seats) -> Self {
+    pub fn new(store: Store, set: SetIndex, seats: SetPositions) -> Self {
         let now = store.runtime().now();
         Self {
             scanner: Scanner::new(store.clone(), set, seats.clone()),
@@ -130,7 +129,7 @@ impl Healer {
             }
             candidates.retain(|one| one.margin >= band.lowest);
             self.heal(candidates).await;
-            if let Err(error) = self.store.fence_writers_of_the_lost(self.set).await {
+            if let Err(error) = self.store.fence_lost_writers(self.set).await {
                 tracing::debug!(set = self.set.0, %error, "erasure set map not refreshed yet");
             }
             let Some(next) = page.next else { break };
@@ -165,7 +164,7 @@ impl Healer {
 
     fn note(&mut self, Finished { candidate, result }: Finished) {
         let now = self.store.runtime().now();
-        let is_settled = matches!(result, Ok(Settled::Fully | Settled::Absent));
+        let is_settled = matches!(result, Ok(SettleOutcome::Fully | SettleOutcome::Absent));
         self.cycle.settled += usize::from(is_settled);
         self.report.note_finished(is_settled, now);
         if is_settled {

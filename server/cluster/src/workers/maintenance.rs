@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use basalt_config::pacing::{UploadRest, rest_for};
+use basalt_config::pacing::{UploadExpiry, sleep_unless_changed};
 use basalt_engine::checksum::crc64;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SET_DRIVES_MAX, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -28,12 +28,12 @@ const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// The node of each drive position of one erasure set, and which positions are local.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Seats {
+pub struct SetPositions {
     nodes: Vec<NodeIndex>,
     here: NodeIndex,
 }
 
-impl Seats {
+impl SetPositions {
     /// `nodes` by position; this one is `here`.
     pub fn new(nodes: Vec<NodeIndex>, here: NodeIndex) -> Self {
         assert!((1..=SET_DRIVES_MAX).contains(&nodes.len()));
@@ -87,7 +87,7 @@ pub async fn follow_map_forever(store: Store, set: SetIndex) {
 async fn fence_forever(store: Store, set: SetIndex) {
     loop {
         store.runtime().sleep(LOOK_INTERVAL).await;
-        if let Err(error) = store.fence_writers_of_the_lost(set).await {
+        if let Err(error) = store.fence_lost_writers(set).await {
             tracing::debug!(set = set.0, %error, "erasure set map not refreshed yet");
         }
     }
@@ -95,7 +95,7 @@ async fn fence_forever(store: Store, set: SetIndex) {
 
 /// Frees the parts of deleted objects on the set's local drives, page by page, while the core runs.
 /// The next page follows sooner if the last one freed anything.
-pub async fn release_relocated_forever(store: Store, set: SetIndex, seats: Seats) {
+pub async fn release_relocated_forever(store: Store, set: SetIndex, seats: SetPositions) {
     let (mut after, mut rest) = (None, SWEEP_INTERVAL);
     loop {
         store.runtime().clone().sleep(rest).await;
@@ -125,15 +125,18 @@ pub async fn release_relocated_forever(store: Store, set: SetIndex, seats: Seats
 pub async fn sweep_uploads_forever(
     store: Store,
     set: SetIndex,
-    seats: Seats,
-    setting: impl Fn() -> UploadRest,
+    seats: SetPositions,
+    setting: impl Fn() -> UploadExpiry,
 ) {
     let rest = setting();
-    rest_for(store.runtime(), rest.interval.min(FIRST_UPLOAD_SWEEP), || setting() != rest).await;
+    sleep_unless_changed(store.runtime(), rest.interval.min(FIRST_UPLOAD_SWEEP), || {
+        setting() != rest
+    })
+    .await;
     loop {
         let rest = setting();
-        if !has_first_that_answers(&store, set, &seats).await {
-            rest_for(store.runtime(), rest.interval, || setting() != rest).await;
+        if !owns_first_online_drive(&store, set, &seats).await {
+            sleep_unless_changed(store.runtime(), rest.interval, || setting() != rest).await;
             continue;
         }
         match store.sweep_uploads(set, rest.age).await {
@@ -150,12 +153,12 @@ pub async fn sweep_uploads_forever(
                 tracing::warn!(set = set.0, %error, "scan for idle multipart uploads failed; will retry")
             }
         }
-        rest_for(store.runtime(), rest.interval, || setting() != rest).await;
+        sleep_unless_changed(store.runtime(), rest.interval, || setting() != rest).await;
     }
 }
 
 /// Whether the first drive of the set that answers is on this node.
-pub async fn has_first_that_answers(store: &Store, set: SetIndex, seats: &Seats) -> bool {
+pub async fn owns_first_online_drive(store: &Store, set: SetIndex, seats: &SetPositions) -> bool {
     if seats.are_all_here() {
         return true;
     }
@@ -177,8 +180,8 @@ mod tests {
 
     use super::*;
 
-    fn seats(here: u16) -> Seats {
-        Seats::new([0, 1, 2, 0, 1, 2].map(NodeIndex).to_vec(), NodeIndex(here))
+    fn seats(here: u16) -> SetPositions {
+        SetPositions::new([0, 1, 2, 0, 1, 2].map(NodeIndex).to_vec(), NodeIndex(here))
     }
 
     #[test]
@@ -210,7 +213,7 @@ mod tests {
     fn the_seats_of_a_node_are_its_own() {
         assert_eq!(seats(1).drives(), [1, 4].map(DriveIndex).into_iter().collect());
         assert!(!seats(1).are_all_here());
-        assert!(Seats::all_here(4).are_all_here());
-        assert_eq!(Seats::all_here(4).drives(), DriveSet::all(4));
+        assert!(SetPositions::all_here(4).are_all_here());
+        assert_eq!(SetPositions::all_here(4).drives(), DriveSet::all(4));
     }
 }

@@ -9,13 +9,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use basalt_engine::request::{Orphan, Request};
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{DriveIndex, PayloadId, SetIndex};
-use basalt_net::mailbox::Mailbox;
-use basalt_store::{Error, Renewal, Store};
+use basalt_store::{Error, MapRenewal, Store};
 use futures_util::future::join_all;
 
-use super::maintenance::Seats;
+use super::maintenance::SetPositions;
 
 /// Between two looks, and how long an orphan of this life has to be there to count as one.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(20);
@@ -50,7 +49,7 @@ impl Window {
 
 /// Runs while the core does. Orphans from before a drive was opened are freed at once only if all
 /// drives are local: a writer on another node may still be running.
-pub async fn sweep_forever(store: Store, set: SetIndex, seats: Seats) {
+pub async fn sweep_forever(store: Store, set: SetIndex, seats: SetPositions) {
     let mut window = Window::default();
     loop {
         sweep(&store, set, &seats, &mut window).await;
@@ -62,7 +61,7 @@ pub async fn sweep_forever(store: Store, set: SetIndex, seats: Seats) {
 async fn look(
     store: &Store,
     set: SetIndex,
-    seats: &Seats,
+    seats: &SetPositions,
     window: &mut Window,
 ) -> Vec<(Orphan, Vec<DriveIndex>)> {
     let begun = store.runtime().now();
@@ -112,17 +111,17 @@ async fn stays(
     // Only now: that read has brought the map, which another core may have changed.
     let members = store.map(set).drives;
     let all_vote = drives.iter().all(|drive| members[usize::from(drive.0)].voting);
-    Ok(!all_vote && store.may_be_of_lost(set, orphan).await?)
+    Ok(!all_vote && store.may_belong_to_lost(set, orphan).await?)
 }
 
-async fn sweep(store: &Store, set: SetIndex, seats: &Seats, window: &mut Window) {
+async fn sweep(store: &Store, set: SetIndex, seats: &SetPositions, window: &mut Window) {
     let ripe = look(store, set, seats, window).await;
     if !ripe.is_empty()
         && let Err(error) = store.require_current(set).await
     {
         return tracing::debug!(set = set.0, %error, "orphaned shard cleanup postponed");
     }
-    let (mut freed, mut renewal) = (0, Renewal::default());
+    let (mut freed, mut renewal) = (0, MapRenewal::default());
     for ripe in ripe.chunks(IN_FLIGHT) {
         // Some stay for long: an upload may have chosen a part that was overwritten since. The map is not renewed
         // for those, look after look.
@@ -199,7 +198,7 @@ mod tests {
                 assert!(!map.drives[0].voting);
                 let mut window = Window::default();
                 for _ in 0..8 {
-                    sweep(&store, set, &Seats::all_here(4), &mut window).await;
+                    sweep(&store, set, &SetPositions::all_here(4), &mut window).await;
                     store.runtime().sleep(SWEEP_INTERVAL).await;
                 }
                 assert_eq!(drives[0].payload_count(), left, "beside {kind:?}");
@@ -221,7 +220,7 @@ mod tests {
                 let staged = drive.handle(Request::StageSmall { payload, key, operation, shard });
                 assert!(matches!(staged.await, Reply::Done));
             }
-            let (set, seats) = (SetIndex(0), Seats::all_here(4));
+            let (set, seats) = (SetIndex(0), SetPositions::all_here(4));
             let (mut window, mut ripe) = (Window::default(), BTreeSet::new());
             // Those that stay, as if they were needed, hide no others.
             for _ in 0..8 {

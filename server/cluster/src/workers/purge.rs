@@ -7,13 +7,12 @@
 use std::time::Duration;
 
 use basalt_engine::generation::is_turning;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
-use basalt_net::mailbox::Mailbox;
 use basalt_store::{Purge, Store};
 
 use super::eviction::{Eviction, Limits};
-use super::maintenance::{Seats, has_first_that_answers};
+use super::maintenance::{SetPositions, owns_first_online_drive};
 
 /// Between two rounds. A key is gone in the second round after its deletion.
 pub const PAUSE: Duration = Duration::from_secs(120);
@@ -24,7 +23,7 @@ const LOOKS: u32 = 8;
 pub async fn purge_forever(
     store: Store,
     set: SetIndex,
-    seats: Seats,
+    seats: SetPositions,
     pause: Duration,
     limits: Limits,
 ) {
@@ -40,7 +39,7 @@ pub async fn purge_forever(
         looks_left = LOOKS;
         let missing = store.muster(set).await.missing;
         let vacant = seats.count() - store.occupied(set).len();
-        let is_in_charge = has_first_that_answers(&store, set, &seats).await;
+        let is_in_charge = owns_first_online_drive(&store, set, &seats).await;
         if missing > vacant && is_in_charge {
             eviction.check(&store).await;
             continue;

@@ -7,15 +7,14 @@ pub mod moved;
 use std::cell::Cell;
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Moment, Runtime};
 use basalt_engine::units::SetIndex;
-use basalt_net::mailbox::Mailbox;
 use basalt_store::placement::assignment::Move;
-use basalt_store::{Followed, Result, Store, Walked};
+use basalt_store::{LogMoveProgress, PayloadMoveProgress, Result, Store};
 use futures_util::future::join;
 
-use super::maintenance::{Seats, has_first_that_answers};
-use moved::Moved;
+use super::maintenance::{SetPositions, owns_first_online_drive};
+use moved::RebalanceTotals;
 
 /// Between two looks at what is next, while something moves and otherwise.
 const LOOK_SOON: Duration = Duration::from_secs(1);
@@ -25,17 +24,17 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 const KEEP_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs for as long as the core does, if there is anything to do for it.
-pub async fn grow_forever(store: Store, set: SetIndex, seats: Seats) {
+pub async fn rebalance_forever(store: Store, set: SetIndex, seats: SetPositions) {
     if !store.has_grown() {
         return;
     }
     let moved = &Cell::new(None);
-    let growth = Growth { store: store.clone(), set, at_rest: None, moved };
+    let growth = SetRebalancer { store: store.clone(), set, at_rest: None, moved };
     join(growth.work_forever(seats), keep_forever(&store, set, moved)).await;
 }
 
 /// Writes what has moved whenever that has changed. It goes on beside the work, whose walks may take days.
-async fn keep_forever(store: &Store, set: SetIndex, moved: &Cell<Option<Moved>>) {
+async fn keep_forever(store: &Store, set: SetIndex, moved: &Cell<Option<RebalanceTotals>>) {
     let mut written = None;
     loop {
         store.runtime().sleep(KEEP_INTERVAL).await;
@@ -49,20 +48,20 @@ async fn keep_forever(store: &Store, set: SetIndex, moved: &Cell<Option<Moved>>)
     }
 }
 
-struct Growth<'a> {
+struct SetRebalancer<'a> {
     store: Store,
     set: SetIndex,
     /// The number of the assignment under which nothing was left to do for the set.
     at_rest: Option<u32>,
     /// `None` while another node works.
-    moved: &'a Cell<Option<Moved>>,
+    moved: &'a Cell<Option<RebalanceTotals>>,
 }
 
-impl Growth<'_> {
-    async fn work_forever(mut self, seats: Seats) {
+impl SetRebalancer<'_> {
+    async fn work_forever(mut self, seats: SetPositions) {
         let set = self.set;
         loop {
-            let has_more = match has_first_that_answers(&self.store, set, &seats).await {
+            let has_more = match owns_first_online_drive(&self.store, set, &seats).await {
                 true => self.step().await,
                 false => {
                     self.moved.set(None);
@@ -81,7 +80,7 @@ impl Growth<'_> {
         }
     }
 
-    fn note(&self, change: impl FnOnce(Moved) -> Moved) {
+    fn note(&self, change: impl FnOnce(RebalanceTotals) -> RebalanceTotals) {
         self.moved.set(self.moved.get().map(change));
     }
 
@@ -90,7 +89,7 @@ impl Growth<'_> {
         self.at_rest = at_rest;
         self.note(|moved| match moved.at_rest == at_rest {
             true => moved,
-            false => Moved { at_rest, ended_ms, left_ms: 0, ..moved },
+            false => RebalanceTotals { at_rest, ended_ms, left_ms: 0, ..moved },
         });
     }
 
@@ -102,9 +101,9 @@ impl Growth<'_> {
             self.store.begin_moves().await?;
             self.open_moves().await?;
         }
-        let assignment = self.store.present_assignment().await?;
+        let assignment = self.store.current_assignment().await?;
         if self.moved.get().is_none() {
-            self.moved.set(Moved::read(&self.store, set).await.ok());
+            self.moved.set(RebalanceTotals::read(&self.store, set).await.ok());
         }
         if self.at_rest == Some(assignment.number) {
             self.rest(assignment.number);
@@ -114,7 +113,7 @@ impl Growth<'_> {
             // Where a drive has to come back first, nothing is gained by haste.
             return Ok(!one.is_open || self.move_logs(one).await?.unheard.is_empty());
         }
-        let followed = self.follow_logs().await?;
+        let followed = self.rebalance_payloads().await?;
         if followed.ended == followed.seals && assignment.moves().is_empty() {
             self.rest(assignment.number);
         }
@@ -124,7 +123,7 @@ impl Growth<'_> {
 
     async fn open_moves(&self) -> Result<()> {
         loop {
-            let assignment = self.store.present_assignment().await?;
+            let assignment = self.store.current_assignment().await?;
             let Some(one) = assignment.moves().iter().find(|one| !one.is_open) else {
                 return Ok(());
             };
@@ -138,12 +137,12 @@ impl Growth<'_> {
         }
     }
 
-    async fn move_logs(&self, one: &Move) -> Result<Walked> {
+    async fn move_logs(&self, one: &Move) -> Result<LogMoveProgress> {
         let mut report = Report::begin(self.store.runtime(), self.store.keys_on(one.from).await);
         let now = || self.store.runtime().now();
         let walked = self.store.move_logs(one, |walked| {
             let left_ms = report.left_ms(now(), walked.keys);
-            self.note(|moved| Moved {
+            self.note(|moved| RebalanceTotals {
                 keys_of_open_move: walked.moving - walked.failed,
                 left_ms,
                 ..moved
@@ -180,20 +179,28 @@ impl Growth<'_> {
                  bring them online, or replace them"
             );
         } else {
-            self.note(|moved| Moved { keys: moved.keys + keys, keys_of_open_move: 0, ..moved });
+            self.note(|moved| RebalanceTotals {
+                keys: moved.keys + keys,
+                keys_of_open_move: 0,
+                ..moved
+            });
             tracing::info!(from, to, keys, "rebalancing: keys have moved; object data moves next");
         }
         Ok(walked)
     }
 
-    async fn follow_logs(&self) -> Result<Followed> {
+    async fn rebalance_payloads(&self) -> Result<PayloadMoveProgress> {
         let set = self.set;
         let before = self.moved.get().unwrap_or_default();
         let mut report = Report::begin(self.store.runtime(), before.keys);
         let now = || self.store.runtime().now();
-        let followed = self.store.follow_logs(set, |followed| {
+        let followed = self.store.rebalance_payloads(set, |followed| {
             let left_ms = report.left_ms(now(), followed.seals);
-            self.note(|moved| Moved { bytes: before.bytes + followed.bytes, left_ms, ..moved });
+            self.note(|moved| RebalanceTotals {
+                bytes: before.bytes + followed.bytes,
+                left_ms,
+                ..moved
+            });
             if let Some(bytes_per_s) = report.pace(now(), followed.bytes) {
                 tracing::info!(
                     set = set.0,

@@ -7,14 +7,13 @@
 
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
-use basalt_net::mailbox::Mailbox;
-use basalt_net::reach::Reach;
+use basalt_net::reachability::Reachability;
 use basalt_net::wire::message::VERSION_OF_GENERATIONS;
 use basalt_store::Store;
 
-use super::maintenance::{Seats, has_first_that_answers};
+use super::maintenance::{SetPositions, owns_first_online_drive};
 
 /// Between two looks at what the other nodes speak.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -24,17 +23,17 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 pub async fn finish(
     store: Store,
     set: SetIndex,
-    seats: Seats,
-    reach: Reach,
-    all_speak: impl Fn(u8) -> bool,
+    seats: SetPositions,
+    reach: Reachability,
+    all_support_version: impl Fn(u8) -> bool,
 ) -> bool {
     if store.generation(set) > 0 {
         refuse_earlier_releases(&store, &reach);
         return false;
     }
     while store.generation(set) == 0 {
-        let is_due = is_upgraded(&store) || all_speak(VERSION_OF_GENERATIONS);
-        if is_due && has_first_that_answers(&store, set, &seats).await {
+        let is_due = is_upgraded(&store) || all_support_version(VERSION_OF_GENERATIONS);
+        if is_due && owns_first_online_drive(&store, set, &seats).await {
             match store.begin_generations(set).await {
                 Ok(()) => break,
                 Err(error) => tracing::debug!(set = set.0, %error, "no generation yet"),
@@ -49,7 +48,7 @@ pub async fn finish(
 }
 
 /// Has this node refuse nodes that know no generations, if a set has one.
-pub fn refuse_earlier_releases(store: &Store, reach: &Reach) {
+pub fn refuse_earlier_releases(store: &Store, reach: &Reachability) {
     if is_upgraded(store) {
         reach.require(VERSION_OF_GENERATIONS);
     }

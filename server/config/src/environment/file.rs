@@ -5,11 +5,11 @@ use std::path::Path;
 
 use basalt_wire::text_encoding::{self, BYTE_ORDER_MARK, Undecodable};
 
-use super::{Given, is_ours, value};
-use crate::error::Refusal;
+use super::{RawValue, is_ours, value};
+use crate::error::CommandError;
 
 /// Returns the assignments to the server's variables, or an error with a line number.
-pub fn assignments(bytes: &[u8]) -> Result<Vec<(String, Given)>, String> {
+pub fn assignments(bytes: &[u8]) -> Result<Vec<(String, RawValue)>, String> {
     let bytes = text_encoding::narrow(bytes).map_err(|error| error.to_string())?;
     let mut assignments = Vec::new();
     for (text, line) in lines(&bytes).iter().zip(1..) {
@@ -27,7 +27,7 @@ pub fn assignments(bytes: &[u8]) -> Result<Vec<(String, Given)>, String> {
         if read.text.contains(char::REPLACEMENT_CHARACTER) && str::from_utf8(&bytes).is_err() {
             return Err(Undecodable::Legacy { line }.to_string());
         }
-        let given = Given::new(&read, value::without_outer_quotes(written), Some(line));
+        let given = RawValue::new(&read, value::without_outer_quotes(written), Some(line));
         assignments.push((name.to_owned(), given));
     }
     Ok(assignments)
@@ -36,13 +36,15 @@ pub fn assignments(bytes: &[u8]) -> Result<Vec<(String, Given)>, String> {
 /// Rejects a file in which systemd would skip a line or read a comment as flags. The server could
 /// not detect that, and would start with the wrong drives or credentials. A missing file is
 /// accepted.
-pub fn check_for_systemd(path: &Path) -> Result<(), Refusal> {
+pub fn check_for_systemd(path: &Path) -> Result<(), CommandError> {
     let what = format!("systemd would misread {}", path.display());
     match std::fs::read(path) {
         Ok(bytes) => misread_by_systemd(&bytes)
-            .map_or(Ok(()), |(cause, remedy)| Err(Refusal::usage(what, cause, remedy))),
+            .map_or(Ok(()), |(cause, remedy)| Err(CommandError::usage(what, cause, remedy))),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(Refusal::machine(what, error.to_string(), "make it a readable file")),
+        Err(error) => {
+            Err(CommandError::machine(what, error.to_string(), "make it a readable file"))
+        }
     }
 }
 

@@ -9,29 +9,32 @@ const QUOTES: [(char, char); 2] = [('"', '"'), ('\'', '\'')];
 const CURLED_QUOTES: [(char, char); 3] = [('“', '”'), ('‘', '’'), ('„', '“')];
 
 #[derive(PartialEq, Eq, Debug)]
-pub(super) struct Read<'a> {
+pub(super) struct ParsedValue<'a> {
     pub(super) text: &'a str,
     /// What a secret has that is probably not meant to be part of it.
     pub(super) oddity: Option<&'static str>,
 }
 
-pub(super) fn of_process<'a>(name: &str, written: &'a str) -> Read<'a> {
+pub(super) fn of_process<'a>(name: &str, written: &'a str) -> ParsedValue<'a> {
     if is_secret(name) {
-        return Read { text: written, oddity: oddity(written) };
+        return ParsedValue { text: written, oddity: oddity(written) };
     }
     let written = written.trim();
     let text = quoted(written, &QUOTES).or_else(|| quoted(written, &CURLED_QUOTES));
-    Read { text: text.unwrap_or_else(|| before_comment(name, written)).trim(), oddity: None }
+    ParsedValue { text: text.unwrap_or_else(|| before_comment(name, written)).trim(), oddity: None }
 }
 
 /// Here quotes say where a value ends, that of a secret too.
-pub(super) fn of_file<'a>(name: &str, written: &'a str) -> Result<Read<'a>, &'static str> {
+pub(super) fn of_file<'a>(name: &str, written: &'a str) -> Result<ParsedValue<'a>, &'static str> {
     match quoted(written, &QUOTES) {
-        Some(text) if is_secret(name) => Ok(Read { text, oddity: None }),
+        Some(text) if is_secret(name) => Ok(ParsedValue { text, oddity: None }),
         // Flags may go on in the next line, and are for whoever starts the server.
         None if written.starts_with(['"', '\'']) && !name.ends_with("_OPTS") => {
             match is_secret(name) {
-                true => Ok(Read { text: written, oddity: Some("has a quote that is not closed") }),
+                true => Ok(ParsedValue {
+                    text: written,
+                    oddity: Some("has a quote that is not closed"),
+                }),
                 false => Err("a quote is opened, and not closed at the end of the value"),
             }
         }
@@ -129,14 +132,14 @@ mod tests {
             assert!(read.text == written && read.oddity.is_some(), "{read:?}");
         }
         for text in ["a good secret", "#a#b#", "it's", "\"half"] {
-            assert_eq!(of_process(SECRET, text), Read { text, oddity: None });
+            assert_eq!(of_process(SECRET, text), ParsedValue { text, oddity: None });
         }
     }
 
     #[test]
     fn in_a_file_quotes_leave_no_doubt() {
         for (written, text) in [("' a # b ' # mine", " a # b "), (r##""a"#b""##, "a\"#b")] {
-            assert_eq!(of_file(SECRET, written), Ok(Read { text, oddity: None }));
+            assert_eq!(of_file(SECRET, written), Ok(ParsedValue { text, oddity: None }));
         }
         for written in ["a # b", "\"half"] {
             assert!(of_file(SECRET, written).unwrap().oddity.is_some(), "{written}");

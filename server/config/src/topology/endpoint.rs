@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::{Component, Path, PathBuf};
 
 use super::node_address::{NodeAddress, Scheme};
-use crate::error::Refusal;
+use crate::error::CommandError;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Endpoint {
@@ -16,10 +16,14 @@ pub enum Endpoint {
 
 impl Endpoint {
     /// `working_directory` is what relative paths begin at, `default_port` that of a URL without one.
-    pub fn parse(text: &str, working_directory: &Path, default_port: u16) -> Result<Self, Refusal> {
+    pub fn parse(
+        text: &str,
+        working_directory: &Path,
+        default_port: u16,
+    ) -> Result<Self, CommandError> {
         match text.split_once("://") {
             Some((scheme, rest)) => url(text, scheme, rest, default_port),
-            None if has_lost_its_scheme(text) => Err(Refusal::usage(
+            None if has_lost_its_scheme(text) => Err(CommandError::usage(
                 format!("`{text}` is not a drive"),
                 "it looks like a URL without its scheme, http or https",
                 format!(
@@ -38,12 +42,12 @@ impl Endpoint {
     }
 }
 
-fn directory(text: &str, working_directory: &Path) -> Result<Endpoint, Refusal> {
+fn directory(text: &str, working_directory: &Path) -> Result<Endpoint, CommandError> {
     // Components, so that `/a//b/` and `/a/./b` are `/a/b`.
     let path: PathBuf = working_directory.join(text).components().collect();
     let names_something = path.components().any(|part| matches!(part, Component::Normal(_)));
     if text.is_empty() || !names_something {
-        return Err(Refusal::usage(
+        return Err(CommandError::usage(
             format!("`{text}` cannot be a drive"),
             "a drive path must not be empty or the root directory",
             "name a directory, preferably the mount point of a dedicated file system: /mnt/drive1",
@@ -52,10 +56,10 @@ fn directory(text: &str, working_directory: &Path) -> Result<Endpoint, Refusal> 
     Ok(Endpoint::Directory(path))
 }
 
-fn url(text: &str, scheme: &str, rest: &str, default_port: u16) -> Result<Endpoint, Refusal> {
+fn url(text: &str, scheme: &str, rest: &str, default_port: u16) -> Result<Endpoint, CommandError> {
     let refused = |cause: &str| {
         let remedy = "write it as http://HOST:PORT/DIRECTORY";
-        Refusal::usage(format!("`{text}` is not the URL of a drive"), cause, remedy)
+        CommandError::usage(format!("`{text}` is not the URL of a drive"), cause, remedy)
     };
     let scheme = match scheme {
         "http" => Scheme::Http,
@@ -95,7 +99,7 @@ fn has_lost_its_scheme(text: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<Endpoint, Refusal> {
+    fn parse(text: &str) -> Result<Endpoint, CommandError> {
         Endpoint::parse(text, Path::new("/work"), 9000)
     }
 

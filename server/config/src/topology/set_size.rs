@@ -17,7 +17,7 @@ pub struct Shape {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Unsizable {
+pub enum SetSizeError {
     #[error("{drives} drives cannot be divided into sets of equal size, from 2 to 16 drives each")]
     Indivisible { drives: usize },
     #[error("no set size divides {drives} drives and spreads evenly over a range of {leftmost}")]
@@ -27,17 +27,17 @@ pub enum Unsizable {
 }
 
 /// The drives of each set.
-pub fn set_size(shape: Shape, wanted: Option<usize>) -> Result<usize, Unsizable> {
+pub fn set_size(shape: Shape, wanted: Option<usize>) -> Result<usize, SetSizeError> {
     let Shape { drives, leftmost, nodes } = shape;
     let possible: Vec<usize> =
         (2..=SET_DRIVES_MAX).filter(|size| drives.is_multiple_of(*size)).collect();
     if possible.is_empty() || drives == 0 {
-        return Err(Unsizable::Indivisible { drives });
+        return Err(SetSizeError::Indivisible { drives });
     }
     if let Some(wanted) = wanted {
         return match possible.contains(&wanted) {
             true => Ok(wanted),
-            false => Err(Unsizable::Impossible { wanted, drives, possible }),
+            false => Err(SetSizeError::Impossible { wanted, drives, possible }),
         };
     }
     if let Some(size) = odd_number_of_sets(&possible, drives, nodes) {
@@ -45,7 +45,7 @@ pub fn set_size(shape: Shape, wanted: Option<usize>) -> Result<usize, Unsizable>
     }
     let symmetric = |size: &usize| leftmost.is_none_or(|leftmost| is_symmetric(*size, leftmost));
     let largest = possible.into_iter().filter(symmetric).max();
-    largest.ok_or(Unsizable::Asymmetric { drives, leftmost: leftmost.unwrap_or(drives) })
+    largest.ok_or(SetSizeError::Asymmetric { drives, leftmost: leftmost.unwrap_or(drives) })
 }
 
 /// With an odd number of nodes, three or more: the largest size of at least eight that gives an
@@ -80,7 +80,7 @@ pub fn join(numbers: &[usize]) -> String {
 mod tests {
     use super::*;
 
-    fn size(drives: usize, leftmost: usize, nodes: usize) -> Result<usize, Unsizable> {
+    fn size(drives: usize, leftmost: usize, nodes: usize) -> Result<usize, SetSizeError> {
         set_size(Shape { drives, leftmost: Some(leftmost), nodes }, None)
     }
 
@@ -151,9 +151,9 @@ mod tests {
     #[test]
     fn what_cannot_be_divided_or_is_not_symmetric_is_refused() {
         for drives in [0, 1, 17, 19, 289] {
-            assert_eq!(size(drives, drives, 1), Err(Unsizable::Indivisible { drives }));
+            assert_eq!(size(drives, drives, 1), Err(SetSizeError::Indivisible { drives }));
         }
-        let asymmetric = |drives, leftmost| Err(Unsizable::Asymmetric { drives, leftmost });
+        let asymmetric = |drives, leftmost| Err(SetSizeError::Asymmetric { drives, leftmost });
         assert_eq!(size(884, 17, 1), asymmetric(884, 17));
         assert_eq!(size(152, 19, 1), asymmetric(152, 19));
         assert_eq!(size(34, 17, 17), asymmetric(34, 17));
@@ -171,7 +171,7 @@ mod tests {
         assert_eq!(wanted(121, 11, 11), Ok(11));
         assert_eq!(
             wanted(168, 6, 10),
-            Err(Unsizable::Impossible {
+            Err(SetSizeError::Impossible {
                 wanted: 10,
                 drives: 168,
                 possible: vec![2, 3, 4, 6, 7, 8, 12, 14]

@@ -7,7 +7,7 @@ use basalt_engine::units::SET_DRIVES_MAX;
 use basalt_store::store::ClassParity;
 
 use crate::environment::Variable;
-use crate::error::Refusal;
+use crate::error::CommandError;
 
 /// Default parity of REDUCED_REDUNDANCY, where STANDARD leaves room for it.
 const REDUCED_DEFAULT: u8 = 2;
@@ -23,7 +23,7 @@ impl StorageClasses {
     pub fn parse(
         standard: Option<Variable<'_>>,
         reduced: Option<Variable<'_>>,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, CommandError> {
         Ok(Self {
             standard: standard.map(|class| parse(&class)).transpose()?,
             reduced_redundancy: reduced.map(|class| parse(&class)).transpose()?,
@@ -31,7 +31,7 @@ impl StorageClasses {
     }
 
     /// The parity of both classes on a set of `drives`.
-    pub fn on_set(&self, drives: usize) -> Result<ClassParity, Refusal> {
+    pub fn on_set(&self, drives: usize) -> Result<ClassParity, CommandError> {
         let standard = self.standard.unwrap_or_else(|| default_parity(drives));
         let half = u8::try_from(drives / 2).expect("a set has at most sixteen drives");
         if standard > half {
@@ -62,18 +62,18 @@ fn default_reduced(standard: u8) -> u8 {
     REDUCED_DEFAULT.min(standard.saturating_sub(1)).max(1).min(standard)
 }
 
-fn too_much(class: &str, parity: u8, bound: u8, reason: String) -> Refusal {
-    Refusal::usage(
+fn too_much(class: &str, parity: u8, bound: u8, reason: String) -> CommandError {
+    CommandError::usage(
         format!("storage class {class} cannot have parity {parity}"),
         format!("its parity is at most {bound}: {reason}"),
         format!("ask for EC:{bound} or less, or give each set more drives"),
     )
 }
 
-fn parse(class: &Variable<'_>) -> Result<u8, Refusal> {
+fn parse(class: &Variable<'_>) -> Result<u8, CommandError> {
     let refused = |cause: String| {
         let what = format!("{}={} is not a storage class", class.name, class.value);
-        Refusal::usage(what, cause, "write the number of parity shards as EC:4")
+        CommandError::usage(what, cause, "write the number of parity shards as EC:4")
     };
     let mut sections = class.value.split(':');
     let scheme = sections.next().unwrap_or_default();

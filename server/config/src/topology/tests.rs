@@ -1,10 +1,10 @@
 use super::*;
 
-fn parse(arguments: &[&str]) -> Result<Topology, Refusal> {
+fn parse(arguments: &[&str]) -> Result<Topology, CommandError> {
     parse_with(arguments, None)
 }
 
-fn parse_with(arguments: &[&str], set_drives: Option<usize>) -> Result<Topology, Refusal> {
+fn parse_with(arguments: &[&str], set_drives: Option<usize>) -> Result<Topology, CommandError> {
     let arguments: Vec<String> = arguments.iter().map(|&argument| argument.to_owned()).collect();
     Topology::parse(&arguments, set_drives, Path::new("/work"), 9000)
 }
@@ -38,13 +38,13 @@ fn sets_are_runs_of_the_expanded_order() {
         .collect();
     assert_eq!(sets[0], ["/host1/d1", "/host2/d1", "/host1/d2", "/host2/d2"]);
     assert_eq!(sets[1], ["/host1/d3", "/host2/d3", "/host1/d4", "/host2/d4"]);
-    let flat: Vec<&Place> = topology.sets().flatten().collect();
+    let flat: Vec<&DriveEndpoint> = topology.sets().flatten().collect();
     assert_eq!(flat, topology.drives().collect::<Vec<_>>());
 }
 
 /// The drives of each set as operators call them, without scheme.
 fn named_sets(topology: &Topology) -> Vec<Vec<String>> {
-    let name = |place: &Place| topology.name(place).replace("http://", "");
+    let name = |place: &DriveEndpoint| topology.name(place).replace("http://", "");
     topology.sets().map(|set| set.iter().map(name).collect()).collect()
 }
 

@@ -12,8 +12,8 @@ use std::time::Duration;
 use basalt_net::node::NodeIndex;
 
 use super::node_address::NodeAddress;
-use super::{Place, Topology};
-use crate::error::Refusal;
+use super::{DriveEndpoint, Topology};
+use crate::error::CommandError;
 
 /// Between two looks at names that do not lead here yet.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
@@ -33,14 +33,14 @@ impl Listening {
 
 /// The runtime environment, which determines how reliable host names are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Surroundings {
+pub enum HostEnvironment {
     /// Names are as the operator set them up.
     Machine,
     /// Kubernetes or a container: names come and go with containers, and the own one may come late.
     Containers,
 }
 
-impl Surroundings {
+impl HostEnvironment {
     pub fn of(is_kubernetes: bool) -> Self {
         let marks = ["/.dockerenv", "/run/.containerenv"];
         if is_kubernetes || marks.iter().any(|mark| Path::new(mark).exists()) {
@@ -53,7 +53,7 @@ impl Surroundings {
 
 /// The result of resolving a node's host.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Seen {
+struct ResolvedHost {
     /// Or why there are none.
     addresses: Result<Vec<IpAddr>, String>,
     /// One of them is this machine's.
@@ -71,8 +71,8 @@ enum Verdict {
 pub fn find(
     topology: &Topology,
     listening: Listening,
-    surroundings: Surroundings,
-) -> Result<NodeIndex, Refusal> {
+    surroundings: HostEnvironment,
+) -> Result<NodeIndex, CommandError> {
     loop {
         let seen = look(&topology.nodes);
         match decide(topology, &seen, listening, surroundings)? {
@@ -86,15 +86,15 @@ pub fn find(
 }
 
 /// Looks up the hosts, each once.
-fn look(nodes: &[NodeAddress]) -> Vec<Seen> {
+fn look(nodes: &[NodeAddress]) -> Vec<ResolvedHost> {
     let mut hosts = BTreeMap::new();
     for node in nodes {
         hosts.entry(&node.host).or_insert_with(|| match node.resolve() {
-            Err(error) => Seen { addresses: Err(error.to_string()), is_here: false },
+            Err(error) => ResolvedHost { addresses: Err(error.to_string()), is_here: false },
             Ok(found) => {
                 let addresses: Vec<IpAddr> = found.iter().map(SocketAddr::ip).collect();
                 let is_here = addresses.iter().any(|address| is_of_this_machine(*address));
-                Seen { addresses: Ok(addresses), is_here }
+                ResolvedHost { addresses: Ok(addresses), is_here }
             }
         });
     }
@@ -121,12 +121,12 @@ fn is_of_this_machine(address: IpAddr) -> bool {
 
 fn decide(
     topology: &Topology,
-    seen: &[Seen],
+    seen: &[ResolvedHost],
     listening: Listening,
-    surroundings: Surroundings,
-) -> Result<Verdict, Refusal> {
+    surroundings: HostEnvironment,
+) -> Result<Verdict, CommandError> {
     let nodes = &topology.nodes;
-    let among_containers = surroundings == Surroundings::Containers;
+    let among_containers = surroundings == HostEnvironment::Containers;
     if !among_containers {
         check_names(nodes, seen)?;
         check_distinct(nodes, seen)?;
@@ -151,13 +151,13 @@ fn decide(
         [] if among_containers && nodes.iter().any(|node| node.ip().is_none()) => {
             Ok(Verdict::Wait(nobody_here(nodes, seen, port)))
         }
-        [] => Err(Refusal::machine(
+        [] => Err(CommandError::machine(
             "none of the drive URLs refers to this node",
             nobody_here(nodes, seen, port),
             "name this node by an address or name of this machine and the port of --address; every \
              node is given the same arguments, its own drives among them",
         )),
-        [one, other, ..] => Err(Refusal::machine(
+        [one, other, ..] => Err(CommandError::machine(
             format!("{} and {} are both this node", nodes[one], nodes[other]),
             format!("both resolve to this machine and have its listening port, {port}"),
             "use one host name per node, or give each node its own address with --address \
@@ -166,15 +166,15 @@ fn decide(
     }
 }
 
-fn leads_to(seen: &Seen, address: IpAddr) -> bool {
+fn leads_to(seen: &ResolvedHost, address: IpAddr) -> bool {
     seen.addresses.as_ref().is_ok_and(|addresses| addresses.contains(&address))
 }
 
 /// Every name leads somewhere.
-fn check_names(nodes: &[NodeAddress], seen: &[Seen]) -> Result<(), Refusal> {
+fn check_names(nodes: &[NodeAddress], seen: &[ResolvedHost]) -> Result<(), CommandError> {
     for (node, seen) in nodes.iter().zip(seen) {
         if let Err(error) = &seen.addresses {
-            return Err(Refusal::machine(
+            return Err(CommandError::machine(
                 format!("the host of {node} cannot be found"),
                 format!("`{}` cannot be resolved: {error}", node.host),
                 "give the name an address, in DNS or in /etc/hosts of every node, or name the \
@@ -186,13 +186,13 @@ fn check_names(nodes: &[NodeAddress], seen: &[Seen]) -> Result<(), Refusal> {
 }
 
 /// No two nodes are one process by two names.
-fn check_distinct(nodes: &[NodeAddress], seen: &[Seen]) -> Result<(), Refusal> {
+fn check_distinct(nodes: &[NodeAddress], seen: &[ResolvedHost]) -> Result<(), CommandError> {
     let mut known: BTreeMap<(IpAddr, u16), &NodeAddress> = BTreeMap::new();
     for (node, seen) in nodes.iter().zip(seen) {
         for address in seen.addresses.iter().flatten() {
             let other = known.insert((*address, node.port), node);
             let Some(other) = other.filter(|other| *other != node) else { continue };
-            return Err(Refusal::machine(
+            return Err(CommandError::machine(
                 format!("{other} and {node} are the same node"),
                 format!("both resolve to {}", SocketAddr::new(*address, node.port)),
                 "use one host name per node",
@@ -207,14 +207,14 @@ fn check_distinct(nodes: &[NodeAddress], seen: &[Seen]) -> Result<(), Refusal> {
 /// this machine counts.
 fn check_paths(
     topology: &Topology,
-    seen: &[Seen],
-    surroundings: Surroundings,
-) -> Result<(), Refusal> {
-    let mut known: BTreeMap<(&Path, IpAddr), &Place> = BTreeMap::new();
+    seen: &[ResolvedHost],
+    surroundings: HostEnvironment,
+) -> Result<(), CommandError> {
+    let mut known: BTreeMap<(&Path, IpAddr), &DriveEndpoint> = BTreeMap::new();
     for place in topology.drives() {
-        let of = |place: &Place| &topology.nodes[usize::from(place.node.0)];
+        let of = |place: &DriveEndpoint| &topology.nodes[usize::from(place.node.0)];
         let seen = &seen[usize::from(place.node.0)];
-        if surroundings == Surroundings::Containers && !seen.is_here {
+        if surroundings == HostEnvironment::Containers && !seen.is_here {
             continue;
         }
         for address in seen.addresses.iter().flatten() {
@@ -222,7 +222,7 @@ fn check_paths(
             let address = if seen.is_here { Ipv4Addr::LOCALHOST.into() } else { *address };
             let other = known.insert((&place.path, address), place);
             let Some(other) = other.filter(|other| other.node != place.node) else { continue };
-            return Err(Refusal::usage(
+            return Err(CommandError::usage(
                 format!("{} is named on {} and on {}", place.path.display(), of(other), of(place)),
                 "both are on one machine, so two nodes would share one drive",
                 "give each node of a machine directories of its own",
@@ -233,13 +233,17 @@ fn check_paths(
 }
 
 /// The others connect to where the URL leads.
-fn check_reachable(node: &NodeAddress, seen: &Seen, listening: Listening) -> Result<(), Refusal> {
+fn check_reachable(
+    node: &NodeAddress,
+    seen: &ResolvedHost,
+    listening: Listening,
+) -> Result<(), CommandError> {
     let listens = listening.for_peers().ip();
     if listens.is_unspecified() || leads_to(seen, listens) {
         return Ok(());
     }
     let flag = if listening.peers.is_some() { "--peer-address" } else { "--address" };
-    Err(Refusal::machine(
+    Err(CommandError::machine(
         format!("other nodes would not reach this one, {node}"),
         format!("its host does not resolve to {listens}, the address given by {flag}"),
         format!(
@@ -249,7 +253,7 @@ fn check_reachable(node: &NodeAddress, seen: &Seen, listening: Listening) -> Res
     ))
 }
 
-fn nobody_here(nodes: &[NodeAddress], seen: &[Seen], port: u16) -> String {
+fn nobody_here(nodes: &[NodeAddress], seen: &[ResolvedHost], port: u16) -> String {
     let unknown = nodes.iter().zip(seen).find_map(|(node, seen)| {
         seen.addresses.as_ref().err().map(|error| format!("; `{}`: {error}", node.host))
     });

@@ -17,7 +17,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 
-pub(crate) const LASTS_SECONDS: u64 = 12 * 3600;
+pub(crate) const SESSION_LIFETIME_SECONDS: u64 = 12 * 3600;
 /// Browsers keep 4 KiB of a cookie, and the session token of a guest has up to six.
 const PIECE_BYTES: usize = 3800;
 const PIECES: usize = 2;
@@ -59,7 +59,7 @@ impl PageToken {
         self.cookie_names().map(|name| {
             let piece;
             (piece, value) = value.split_at(value.len().min(PIECE_BYTES));
-            let seconds = if piece.is_empty() { 0 } else { LASTS_SECONDS };
+            let seconds = if piece.is_empty() { 0 } else { SESSION_LIFETIME_SECONDS };
             format!("{name}={piece}; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}")
         })
     }
@@ -94,12 +94,12 @@ impl Session {
 }
 
 /// The contents of a session cookie before verification.
-pub(crate) struct Claimed {
+pub(crate) struct UnverifiedSession {
     session: Session,
     signature: Vec<u8>,
 }
 
-impl Claimed {
+impl UnverifiedSession {
     /// `cookies` is the value of the header.
     pub(crate) fn among(cookies: &str, page: &PageToken) -> Option<Self> {
         let piece = |name: String| {
@@ -143,7 +143,7 @@ mod tests {
         let set = page.cookies(value, false);
         assert!(set.iter().all(|cookie| cookie.len() < 4096));
         let sent = set.each_ref().map(|cookie| cookie.split(';').next().unwrap()).join("; ");
-        Claimed::among(&format!("other=1; {sent}"), page)?.verify(
+        UnverifiedSession::among(&format!("other=1; {sent}"), page)?.verify(
             page,
             &Secret::new(secret),
             now_ms,

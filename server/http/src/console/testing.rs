@@ -3,14 +3,15 @@
 use basalt_config::environment::Environment;
 use basalt_config::topology::Topology;
 
-use super::Site;
+use super::ConsoleEndpoint;
 
 /// Of a node that serves S3 on 10.0.0.1:9000, with the warnings.
-pub fn site(named: Option<&str>, drives: &[&str]) -> (Site, Vec<String>) {
+pub fn site(named: Option<&str>, drives: &[&str]) -> (ConsoleEndpoint, Vec<String>) {
     let drives: Vec<String> = drives.iter().map(ToString::to_string).collect();
     let topology = Topology::parse(&drives, None, "/".as_ref(), 9000).unwrap();
     let addresses = (named.map(|text| text.parse().unwrap()), "10.0.0.1:9000".parse().unwrap());
     let mut warnings = Vec::new();
-    let site = Site::decide(addresses, &topology, &Environment::default(), &mut warnings);
+    let site =
+        ConsoleEndpoint::decide(addresses, &topology, &Environment::default(), &mut warnings);
     (site.unwrap(), warnings)
 }

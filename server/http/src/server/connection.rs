@@ -17,11 +17,11 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_net::mailbox::Mailbox;
-use basalt_s3::limits::memory::Account;
-use basalt_s3::limits::timeouts::{Patience, Verdict, Watch};
-use basalt_s3::stats::Tally;
+use basalt_s3::limits::memory::MemoryAccount;
+use basalt_s3::limits::timeouts::{ConnectionTimeouts, ConnectionWatchdog, TimeoutAction};
+use basalt_s3::stats::RequestCounters;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hyper::body::{Body, Incoming};
 use hyper::rt::{Read, ReadBuf, ReadBufCursor, Write};
@@ -59,17 +59,20 @@ impl Server {
             async move { Ok::<_, Infallible>(self.respond(parts, &mut body, peer, watch).await) }
         });
         let store = self.store().clone();
-        let seen = Seen {
+        let seen = StreamObservers {
             watch: Rc::clone(&watch),
             tally: Rc::clone(&self.inner.tally),
-            lacks_room: Box::new(move || store.lacks_room_to_read()),
+            lacks_room: Box::new(move || store.is_read_budget_exhausted()),
         };
         serve(stream, &self.inner.runtime, seen, buffer_bytes, service, stop).await;
     }
 
-    fn watch_connection(&self, peer: IpAddr) -> Rc<Watch> {
+    fn watch_connection(&self, peer: IpAddr) -> Rc<ConnectionWatchdog> {
         let memory = self.inner.request_memory.account(peer);
-        Rc::new(Watch::new(self.inner.runtime.clone(), self.inner.patience).with_memory(memory))
+        Rc::new(
+            ConnectionWatchdog::new(self.inner.runtime.clone(), self.inner.patience)
+                .with_memory(memory),
+        )
     }
 
     /// As [`Self::serve_connection`], on the port of the console.
@@ -88,10 +91,10 @@ impl Server {
             async move { Ok(self.respond_as_console(console, request, peer, watch).await) }
         });
         let store = self.store().clone();
-        let seen = Seen {
+        let seen = StreamObservers {
             watch: Rc::clone(watch),
             tally: Rc::clone(&self.inner.tally),
-            lacks_room: Box::new(move || store.lacks_room_to_read()),
+            lacks_room: Box::new(move || store.is_read_budget_exhausted()),
         };
         serve(stream, &self.inner.runtime, seen, buffer_bytes, service, stop).await;
     }
@@ -101,7 +104,10 @@ impl Server {
     where
         S: Read + Write + Unpin + 'static,
     {
-        let watch = Rc::new(Watch::new(self.inner.runtime.clone(), Patience::of_the_turned_away()));
+        let watch = Rc::new(ConnectionWatchdog::new(
+            self.inner.runtime.clone(),
+            ConnectionTimeouts::for_rejected_connection(),
+        ));
         let service = service_fn(|request: http::Request<Incoming>| {
             watch.request_begins();
             if !request.body().is_end_stream() {
@@ -111,7 +117,7 @@ impl Server {
             answer.body_mut().ends_request_of(Rc::clone(&watch));
             async move { Ok::<_, Infallible>(answer) }
         });
-        let seen = Seen {
+        let seen = StreamObservers {
             watch: Rc::clone(&watch),
             tally: Rc::clone(&self.inner.tally),
             lacks_room: Box::new(|| true),
@@ -123,7 +129,7 @@ impl Server {
 async fn serve<S, F, B>(
     stream: S,
     runtime: &RuntimeHandle,
-    seen: Seen,
+    seen: StreamObservers,
     buffer_bytes: usize,
     service: F,
     stop: impl Future<Output = ()>,
@@ -133,8 +139,8 @@ async fn serve<S, F, B>(
     B: Body + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let Seen { watch, tally, lacks_room } = seen;
-    let stream = Watched { stream, watch: Rc::clone(&watch), tally, is_shut: false };
+    let StreamObservers { watch, tally, lacks_room } = seen;
+    let stream = MonitoredStream { stream, watch: Rc::clone(&watch), tally, is_shut: false };
     let mut connection = pin!(
         http1::Builder::new()
             .max_buf_size(buffer_bytes)
@@ -168,16 +174,16 @@ async fn serve<S, F, B>(
             }
             Event::Stop => {
                 stopping = true;
-                watch.ends_endless();
+                watch.end_streaming_responses();
                 connection.as_mut().graceful_shutdown();
             }
             Event::Timer => {
                 let closes = match watch.verdict() {
-                    Verdict::Close => true,
-                    Verdict::Paused => {
-                        lacks_room() || watch.memory().is_some_and(Account::is_in_the_way)
+                    TimeoutAction::Close => true,
+                    TimeoutAction::Paused => {
+                        lacks_room() || watch.memory().is_some_and(MemoryAccount::is_in_the_way)
                     }
-                    Verdict::Wait | Verdict::BodyTimedOut => false,
+                    TimeoutAction::Wait | TimeoutAction::BodyTimedOut => false,
                 };
                 if closes {
                     tracing::debug!("connection closed: the client timed out");
@@ -196,23 +202,23 @@ enum Event {
 }
 
 /// The timeout state and counters that track a stream's progress.
-struct Seen {
-    watch: Rc<Watch>,
-    tally: Rc<Tally>,
+struct StreamObservers {
+    watch: Rc<ConnectionWatchdog>,
+    tally: Rc<RequestCounters>,
     /// Whether somebody needs what a paused answer holds.
     lacks_room: Box<dyn Fn() -> bool>,
 }
 
 /// A stream that reports its progress to the timeout state and counters.
-struct Watched<S> {
+struct MonitoredStream<S> {
     stream: S,
-    watch: Rc<Watch>,
-    tally: Rc<Tally>,
+    watch: Rc<ConnectionWatchdog>,
+    tally: Rc<RequestCounters>,
     /// Nothing more is sent.
     is_shut: bool,
 }
 
-impl<S: Read + Unpin> Watched<S> {
+impl<S: Read + Unpin> MonitoredStream<S> {
     /// Reads and drops what comes until the peer closes.
     fn poll_end(&mut self, task: &mut Context<'_>) -> Poll<()> {
         let mut memory = [0; DROPPED_BYTES];
@@ -228,7 +234,7 @@ impl<S: Read + Unpin> Watched<S> {
     }
 }
 
-impl<S: Read + Unpin> Read for Watched<S> {
+impl<S: Read + Unpin> Read for MonitoredStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         task: &mut Context<'_>,
@@ -242,7 +248,7 @@ impl<S: Read + Unpin> Read for Watched<S> {
     }
 }
 
-impl<S: Write + Unpin> Watched<S> {
+impl<S: Write + Unpin> MonitoredStream<S> {
     fn note<T>(
         &self,
         progress: Poll<io::Result<T>>,
@@ -260,7 +266,7 @@ impl<S: Write + Unpin> Watched<S> {
     }
 }
 
-impl<S: Read + Write + Unpin> Write for Watched<S> {
+impl<S: Read + Write + Unpin> Write for MonitoredStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         task: &mut Context<'_>,

@@ -18,14 +18,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use basalt_admin::metrics::MetricsPage;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_iam::policy::{Action, Home, Policy};
-use basalt_net::mailbox::Mailbox;
+use basalt_iam::policy::{Action, Policy, PolicyOwner};
 use basalt_s3::auth::{Arrival, Payload, parse_decimal};
-use basalt_s3::error::{Code, Failure};
-use basalt_s3::limits::timeouts::Watch;
-use basalt_s3::protocol::body::{Checksums, Expected, RequestBody};
-use basalt_s3::protocol::response::{self, Answer};
+use basalt_s3::error::{Code, S3Error};
+use basalt_s3::limits::timeouts::ConnectionWatchdog;
+use basalt_s3::protocol::body::{BodyExpectations, ChecksumScope, RequestBody};
+use basalt_s3::protocol::response::{self, S3Response};
 use basalt_s3::protocol::target::{Query, Target};
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -38,13 +36,13 @@ use hyper::body::Incoming;
 use serde_json::json;
 
 use super::Server;
-use crate::console::Site;
+use crate::console::ConsoleEndpoint;
 use crate::console::assets::Asset;
 use crate::console::history::History;
 use crate::console::session::PageToken;
-use crate::sts::browser::{RETURN, is_of_console};
+use crate::sts::browser::{CALLBACK_PATH, is_console_callback};
 use reply::Reply;
-use signing::Visitor;
+use signing::ConsoleUser;
 
 pub(super) use sign_out::SignOuts;
 
@@ -52,19 +50,19 @@ pub(super) use sign_out::SignOuts;
 const DOCUMENT_BYTES_MAX: usize = 256 << 10;
 
 /// A content security policy that lets a page run in a unique origin.
-pub(super) const APART: &str =
+pub(super) const SANDBOX_POLICY: &str =
     "sandbox allow-scripts allow-forms allow-modals allow-popups allow-downloads";
 
 /// The console of a node, on the one core that serves it.
 pub struct Console {
-    pub site: Site,
+    pub site: ConsoleEndpoint,
     pub history: RefCell<History>,
     sealings: Permits,
     archives: Permits,
 }
 
 impl Console {
-    pub fn new(site: Site) -> Self {
+    pub fn new(site: ConsoleEndpoint) -> Self {
         let (history, sealings, archives) = Default::default();
         Self { site, history, sealings, archives }
     }
@@ -77,20 +75,20 @@ struct Permits(Arc<()>);
 impl Permits {
     const AT_ONCE: usize = 8;
 
-    fn take(&self) -> Result<Arc<()>, Failure> {
+    fn take(&self) -> Result<Arc<()>, S3Error> {
         let permit = (Arc::strong_count(&self.0) <= Self::AT_ONCE).then(|| Arc::clone(&self.0));
-        permit.ok_or_else(|| Failure::new(Code::SlowDown, "The console is busy; try again later."))
+        permit.ok_or_else(|| S3Error::new(Code::SlowDown, "The console is busy; try again later."))
     }
 }
 
 /// One request to the console, without its body.
-struct Visit {
+struct ConsoleRequest {
     server: Server,
     console: Rc<Console>,
     head: Parts,
     query: Query,
     arrival: Arrival,
-    watch: Rc<Watch>,
+    watch: Rc<ConnectionWatchdog>,
 }
 
 impl Server {
@@ -99,13 +97,13 @@ impl Server {
         console: &Rc<Console>,
         request: http::Request<Incoming>,
         peer: IpAddr,
-        watch: &Rc<Watch>,
+        watch: &Rc<ConnectionWatchdog>,
     ) -> Reply {
         let (head, mut body) = request.into_parts();
         let arrival = self.inner.auth.arrival(&head, peer);
         watch.comes_from(arrival.peer);
         let work = async {
-            let visit = Visit {
+            let visit = ConsoleRequest {
                 server: self.clone(),
                 console: Rc::clone(console),
                 query: Target::parse("/", head.uri.query())?.query,
@@ -117,7 +115,7 @@ impl Server {
         };
         let outcome = AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(|_| {
             tracing::error!("a request to the console panicked");
-            Err(Failure::new(
+            Err(S3Error::new(
                 Code::InternalError,
                 "The request failed because of an internal server error.",
             ))
@@ -139,12 +137,12 @@ impl Server {
 
     /// Redirects a browser from the S3 port to the console when it opens `/` or returns from a
     /// console sign-in.
-    pub(super) fn way_to_console(
+    pub(super) fn redirect_to_console(
         &self,
         method: &Method,
         uri: &Uri,
         headers: &HeaderMap,
-    ) -> Option<Answer> {
+    ) -> Option<S3Response> {
         let site = self.inner.console.as_ref().filter(|_| method == Method::GET)?;
         let is_meant = match (uri.path(), uri.query()) {
             ("/", None) => {
@@ -153,7 +151,7 @@ impl Server {
                     && text(headers, ACCEPT.as_str())?.contains("text/html")
                     && text(headers, USER_AGENT.as_str())?.contains("Mozilla")
             }
-            (RETURN, Some(query)) => is_of_console(query),
+            (CALLBACK_PATH, Some(query)) => is_console_callback(query),
             _ => false,
         };
         if !is_meant {
@@ -166,13 +164,13 @@ impl Server {
     }
 }
 
-impl Visit {
-    async fn answer(self, body: &mut Incoming) -> Result<Reply, Failure> {
+impl ConsoleRequest {
+    async fn answer(self, body: &mut Incoming) -> Result<Reply, S3Error> {
         let Some(call) = self.head.uri.path().strip_prefix("/api/") else { return self.file() };
         let asked = (self.head.method.as_str(), call);
         let page = self.page_token(asked)?;
         match asked {
-            ("GET", "session") => return self.tell_session(&page).await,
+            ("GET", "session") => return self.session_info(&page).await,
             ("POST", "session") => return self.sign_in(&page, body).await,
             ("DELETE", "session") => return self.sign_out(&page).await,
             ("POST", "provider") => return self.send_to_provider(&page).await,
@@ -187,25 +185,27 @@ impl Visit {
             ("POST", "link") => self.link(&visitor),
             ("POST", "check") => self.check_policy(body).await,
             ("GET", "figures") => self.figures(&visitor).await,
-            _ => Err(Failure::not_implemented(&format!("The console API call {call:.32}"))),
+            _ => Err(S3Error::not_implemented(&format!("The console API call {call:.32}"))),
         }
     }
 
-    fn file(&self) -> Result<Reply, Failure> {
+    fn file(&self) -> Result<Reply, S3Error> {
         let (path, query) = (self.head.uri.path(), self.head.uri.query().unwrap_or_default());
         let reads = matches!(self.head.method, Method::GET | Method::HEAD);
         let is_signed = self.header("authorization").is_some_and(|one| one.starts_with("AWS"));
         if !reads || is_signed || self.query.has("X-Amz-Signature") {
             let text = format!("This is the console; S3 is served at {}.", self.url_of_s3()?);
-            let failure = Failure::new(Code::InvalidArgument, text);
+            let failure = S3Error::new(Code::InvalidArgument, text);
             return Ok(reply::refusal_of_s3(&failure, path));
         }
         Ok(match (Asset::at(path), path) {
             (Some(asset), _) => reply::asset(asset, &self.head.headers),
-            (None, RETURN) if is_of_console(query) => {
+            (None, CALLBACK_PATH) if is_console_callback(query) => {
                 reply::redirect(&format!("./#/returned?{query}"))
             }
-            (None, RETURN) => reply::redirect(&format!("{}{RETURN}?{query}", self.url_of_s3()?)),
+            (None, CALLBACK_PATH) => {
+                reply::redirect(&format!("{}{CALLBACK_PATH}?{query}", self.url_of_s3()?))
+            }
             // Bookmarks of another console, as `/login`.
             (None, _) => {
                 let depth = path.matches('/').count().saturating_sub(1);
@@ -216,7 +216,7 @@ impl Visit {
 
     /// It stands in a header, which no other origin can have sent. Where a browser fetches by itself (images, downloads)
     /// its hash stands in the address, and is good for reading from buckets only.
-    fn page_token(&self, asked: (&str, &str)) -> Result<PageToken, Failure> {
+    fn page_token(&self, asked: (&str, &str)) -> Result<PageToken, S3Error> {
         let only_reads = match asked {
             ("GET", "relay") => self.query.get("to").is_some_and(|to| !to.starts_with("/minio/")),
             other => other == ("POST", "archive"),
@@ -227,32 +227,32 @@ impl Visit {
         // Browsers say so over HTTPS and on loopback.
         let is_own = matches!(self.header("sec-fetch-site"), None | Some("same-origin" | "none"));
         token.filter(|_| is_own).ok_or_else(|| {
-            Failure::new(
+            S3Error::new(
                 Code::AccessDenied,
                 "This API accepts requests only from the console's own pages.",
             )
         })
     }
 
-    fn link(&self, visitor: &Visitor) -> Result<Reply, Failure> {
+    fn link(&self, visitor: &ConsoleUser) -> Result<Reply, S3Error> {
         let (uri, seconds) = (self.relayed_uri()?, self.number("seconds")?);
         let (url, ends_ms) = visitor.link(&self.url_of_s3()?, &uri, seconds, &self.server)?;
         Ok(reply::json(&json!({ "url": url, "endsMs": ends_ms })))
     }
 
     /// By the reader that will take the policy when it is saved.
-    async fn check_policy(&self, body: &mut Incoming) -> Result<Reply, Failure> {
+    async fn check_policy(&self, body: &mut Incoming) -> Result<Reply, S3Error> {
         let document = self.read(body, DOCUMENT_BYTES_MAX).await?;
-        let home = self.query.filled("bucket").map_or(Home::User, Home::Bucket);
+        let home = self.query.filled("bucket").map_or(PolicyOwner::User, PolicyOwner::Bucket);
         Ok(reply::json(
             &json!({ "fault": Policy::accept(&document, home).err().map(|flaw| flaw.reason) }),
         ))
     }
 
     /// Metrics and their past, for whoever may read metrics.
-    async fn figures(&self, visitor: &Visitor) -> Result<Reply, Failure> {
+    async fn figures(&self, visitor: &ConsoleUser) -> Result<Reply, S3Error> {
         if !self.standing(visitor).await?.actions.contains(&Action::Prometheus) {
-            return Err(Failure::new(
+            return Err(S3Error::new(
                 Code::AccessDenied,
                 "Viewing metrics requires the admin:Prometheus permission.",
             ));
@@ -264,7 +264,7 @@ impl Visit {
         Ok(reply::json(&json!({ "metrics": metrics, "samples": samples })))
     }
 
-    fn url_of_s3(&self) -> Result<String, Failure> {
+    fn url_of_s3(&self) -> Result<String, S3Error> {
         if let Some(url) = self.server.inner.endpoint.public_url() {
             return Ok(url.to_owned());
         }
@@ -272,10 +272,11 @@ impl Visit {
         Ok(self.console.site.url_of_s3(self.server.inner.endpoint.scheme, &host))
     }
 
-    async fn read(&self, body: &mut Incoming, bytes_max: usize) -> Result<Bytes, Failure> {
-        let expected = Expected::new(Payload::Unsigned, &self.head.headers, Checksums::BODY)?;
+    async fn read(&self, body: &mut Incoming, bytes_max: usize) -> Result<Bytes, S3Error> {
+        let expected =
+            BodyExpectations::new(Payload::Unsigned, &self.head.headers, ChecksumScope::BODY)?;
         let long = || {
-            Failure::new(
+            S3Error::new(
                 Code::InvalidRequest,
                 format!("The request body exceeds {bytes_max} bytes."),
             )
@@ -287,7 +288,7 @@ impl Visit {
         text(&self.head.headers, name)
     }
 
-    fn number(&self, name: &str) -> Result<u64, Failure> {
+    fn number(&self, name: &str) -> Result<u64, S3Error> {
         self.query.get(name).and_then(parse_decimal).ok_or_else(|| unclear(name))
     }
 }
@@ -300,6 +301,6 @@ fn host(headers: &HeaderMap) -> Option<Authority> {
     text(headers, HOST.as_str())?.parse().ok()
 }
 
-fn unclear(what: &str) -> Failure {
-    Failure::new(Code::InvalidRequest, format!("The request's {what} is missing or not valid."))
+fn unclear(what: &str) -> S3Error {
+    S3Error::new(Code::InvalidRequest, format!("The request's {what} is missing or not valid."))
 }

@@ -2,17 +2,14 @@
 //! otherwise the server's allowed origins. No response depends on cookies, so an allowed origin
 //! gains no access beyond its signature.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
 use basalt_s3::bucket::configuration::Configuration;
-use basalt_s3::bucket::cors::{METHODS, Rules, Wish};
-use basalt_s3::error::{Code, Failure};
+use basalt_s3::bucket::cors::{CorsQuery, METHODS, Rules};
+use basalt_s3::error::{Code, S3Error};
 use basalt_s3::protocol::request::check_bucket_name;
-use basalt_s3::protocol::response::{self, Answer};
+use basalt_s3::protocol::response::{self, S3Response};
 use basalt_s3::protocol::target::Target;
 use basalt_s3::protocol::virtual_hosts::Domains;
 use basalt_store::Error;
-use basalt_wire::allowed_origins::Origins;
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE,
@@ -26,7 +23,7 @@ use super::Server;
 const MAX_AGE: &str = "600";
 
 /// A cross-origin request.
-pub(super) struct Page {
+pub(super) struct CorsRequest {
     origin: String,
     /// The one that it asks for; a preflight may name none.
     method: Option<String>,
@@ -36,7 +33,7 @@ pub(super) struct Page {
     bucket: Option<String>,
 }
 
-impl Page {
+impl CorsRequest {
     /// Returns `None` unless the request is cross-origin.
     pub(super) fn of(
         method: &Method,
@@ -63,22 +60,25 @@ impl Page {
         Some(Self { origin, method, is_preflight, headers: names, bucket })
     }
 
-    fn wish(&self) -> Option<Wish<'_>> {
+    fn wish(&self) -> Option<CorsQuery<'_>> {
         let method = self.method.as_deref()?;
-        Some(Wish { origin: &self.origin, method, headers: self.headers.as_deref() })
+        Some(CorsQuery { origin: &self.origin, method, headers: self.headers.as_deref() })
     }
 }
 
 impl Server {
     /// Handles a CORS preflight request, which is unsigned.
-    pub(super) async fn preflight(&self, page: Option<&Page>) -> Result<Answer, Failure> {
+    pub(super) async fn preflight(
+        &self,
+        page: Option<&CorsRequest>,
+    ) -> Result<S3Response, S3Error> {
         let page = page.ok_or_else(|| {
             let text = "Insufficient information. Origin request header needed.";
-            Failure::new(Code::BadRequest, text)
+            S3Error::new(Code::BadRequest, text)
         })?;
         let wish = page.wish().filter(|wish| METHODS.contains(&wish.method)).ok_or_else(|| {
             let method = page.method.as_deref().unwrap_or("null");
-            Failure::new(
+            S3Error::new(
                 Code::BadRequest,
                 format!("Invalid Access-Control-Request-Method: {method}"),
             )
@@ -89,7 +89,7 @@ impl Server {
         if let Some(name) = names.find(|name| !is_name(name.trim())) {
             let text =
                 format!("Access-Control-Request-Headers \"{name}\" contains invalid character.");
-            return Err(Failure::new(Code::BadRequest, text));
+            return Err(S3Error::new(Code::BadRequest, text));
         }
         let is_allowed = match self.rules(page).await? {
             Some(rules) => rules.find(wish).is_some(),
@@ -98,14 +98,14 @@ impl Server {
         if !is_allowed {
             let text =
                 "The CORS rules do not allow this combination of origin, method and headers.";
-            return Err(Failure::new(Code::AccessForbidden, text).with("Method", wish.method));
+            return Err(S3Error::new(Code::AccessForbidden, text).with("Method", wish.method));
         }
         // What the page may do is told by `open_to_page`, as for every answer.
         Ok(response::empty(StatusCode::OK))
     }
 
     /// Lets a page read the answer, where the rules of the bucket or the server let it.
-    pub(super) async fn open_to_page(&self, answer: &mut Answer, page: &Page) {
+    pub(super) async fn add_cors_headers(&self, answer: &mut S3Response, page: &CorsRequest) {
         let Some(wish) = page.wish() else { return };
         match self.rules(page).await {
             Ok(Some(rules)) => {
@@ -125,7 +125,7 @@ impl Server {
     }
 
     /// Those of the bucket, where it is there and has some.
-    async fn rules(&self, page: &Page) -> Result<Option<Rules>, Failure> {
+    async fn rules(&self, page: &CorsRequest) -> Result<Option<Rules>, S3Error> {
         let Some(bucket) = &page.bucket else { return Ok(None) };
         let which = Configuration::Cors;
         match self.store().bucket_setting(bucket, which.setting()).await {
@@ -138,7 +138,7 @@ impl Server {
 }
 
 /// Lets a page read the answer, with all of its headers.
-fn open_with_all_headers(answer: &mut Answer, page: &Page) {
+fn open_with_all_headers(answer: &mut S3Response, page: &CorsRequest) {
     if page.is_preflight && answer.status() == StatusCode::OK {
         response::set(
             answer,
@@ -156,22 +156,4 @@ fn open_with_all_headers(answer: &mut Answer, page: &Page) {
     response::set(answer, ACCESS_CONTROL_ALLOW_ORIGIN, &page.origin);
     response::set(answer, ACCESS_CONTROL_ALLOW_CREDENTIALS, "true");
     response::set(answer, VARY, "Origin");
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn origins_are_matched_by_pattern() {
-        let origins = Origins::parse("https://a.example, https://*.b.example,http://localhost:*");
-        for origin in ["https://a.example", "https://x.b.example", "http://localhost:3000"] {
-            assert!(origins.allow(origin), "{origin}");
-        }
-        for origin in ["https://a.example.evil", "http://a.example", "https://b.example", ""] {
-            assert!(!origins.allow(origin), "{origin}");
-        }
-        assert!(Origins::default().allow("null"));
-        assert!(!Origins::parse("").allow("https://a.example"));
-    }
 }

@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use futures_util::future::Shared;
 
 #[derive(Default)]
-pub(super) struct Frost(RefCell<Option<Frozen>>);
+pub(super) struct FreezeGate(RefCell<Option<Frozen>>);
 
 struct Frozen {
     /// Dropped when requests go on, which ends the wait of all of them.
@@ -15,7 +15,7 @@ struct Frozen {
     thawed: Shared<Receiver<()>>,
 }
 
-impl Frost {
+impl FreezeGate {
     pub(super) fn set(&self, is_frozen: bool) {
         let mut frozen = self.0.borrow_mut();
         match is_frozen {

@@ -6,29 +6,25 @@ use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::rc::Rc;
 
-use basalt_admin::monitoring::Question;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
+use basalt_admin::monitoring::MonitoringRequest;
+use basalt_engine::seam::{Clock, Random};
 use basalt_notify::trace::redact;
-use basalt_s3::auth::{self, Arrival, Head};
-use basalt_s3::error::{Code, Failure};
-use basalt_s3::limits::timeouts::Watch;
+use basalt_s3::auth::{self, Arrival, AuthHead};
+use basalt_s3::error::{Code, S3Error};
+use basalt_s3::limits::timeouts::ConnectionWatchdog;
 use basalt_s3::protocol::attributes;
-use basalt_s3::protocol::body::document;
 use basalt_s3::protocol::incoming::{Incoming, RawBody};
-use basalt_s3::protocol::response::{self, Answer, AnswerBody};
+use basalt_s3::protocol::response::{self, S3Response, S3ResponseBody};
 use basalt_s3::protocol::target::Target;
-use basalt_s3::stats::Flight;
+use basalt_s3::stats::InFlightRequest;
 use basalt_wire::admin::paths;
 use basalt_wire::client_address::ClientAddress;
 use basalt_wire::date;
-use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use http::header::{CONNECTION, CONTENT_SECURITY_POLICY, DATE, EXPECT, HOST, HeaderName, SERVER};
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, Version};
-use http_body::Body;
+use http::{HeaderMap, HeaderValue, Method, Uri, Version};
 
 use super::{Server, console_api, cors};
 use crate::sts::browser::Step;
@@ -45,8 +41,8 @@ impl Server {
         parts: Parts,
         body: RawBody<'a>,
         peer: IpAddr,
-        watch: &'a Rc<Watch>,
-    ) -> LocalBoxFuture<'a, Answer> {
+        watch: &'a Rc<ConnectionWatchdog>,
+    ) -> LocalBoxFuture<'a, S3Response> {
         // Boxed, so that the request path is compiled once and an idle connection does not hold its state.
         Box::pin(self.handle(parts, body, peer, watch))
     }
@@ -56,10 +52,12 @@ impl Server {
         mut parts: Parts,
         body: RawBody<'_>,
         peer: IpAddr,
-        watch: &Rc<Watch>,
-    ) -> Answer {
+        watch: &Rc<ConnectionWatchdog>,
+    ) -> S3Response {
         // Audits, the region and origins go by what is stored.
-        if self.inner.settings.are_unread() && Question::of(&parts.method, &parts.uri).is_none() {
+        if self.inner.settings.are_unread()
+            && MonitoringRequest::of(&parts.method, &parts.uri).is_none()
+        {
             Box::pin(self.inner.settings.await_start()).await;
         }
         let id = self.inner.runtime.random_u64();
@@ -71,15 +69,16 @@ impl Server {
         let arrival = self.inner.auth.arrival(&parts, peer);
         watch.comes_from(arrival.peer);
         let traced = self.trace(&parts, head_bytes, arrival.peer, &request_id);
-        let flight = Flight::new(&self.inner.tally, traced);
+        let flight = InFlightRequest::new(&self.inner.tally, traced);
         let (method, uri) = (parts.method, parts.uri);
         let mut body = Incoming::new(body, &flight);
         let expects_continue = parts.headers.contains_key(EXPECT);
-        let page = cors::Page::of(&method, &uri, &parts.headers, &self.inner.endpoint.domains);
+        let page =
+            cors::CorsRequest::of(&method, &uri, &parts.headers, &self.inner.endpoint.domains);
         let condition = attributes::failing_condition(&parts.headers);
         let hosted = self.inner.endpoint.domains.bucket(&parts.headers);
         let is_administration = self.is_administration(&uri, &parts.headers);
-        let is_for_token = hosted.is_none() && sts::is_meant(&method, &uri, &parts.headers);
+        let is_for_token = hosted.is_none() && sts::is_sts_request(&method, &uri, &parts.headers);
         let is_sign_in = hosted.is_none() && Step::of(&method, &uri).is_some();
         let is_beside_console = self.is_at_origin_of_console(&parts.headers);
         let bucket = hosted.clone();
@@ -94,7 +93,7 @@ impl Server {
         };
         let outcome = outcome.unwrap_or_else(|_| {
             tracing::error!(%method, path = uri.path(), request_id, "a request panicked");
-            Err(Failure::new(
+            Err(S3Error::new(
                 Code::InternalError,
                 "The request failed because of an internal server error.",
             ))
@@ -103,7 +102,7 @@ impl Server {
         // Who uploads from a pipe may have nothing to send for long, and is not kept waiting for a refusal.
         let is_urgent = outcome.is_err() && body.is_open() && !is_administration;
         if !body.ended && !expects_continue && !is_urgent {
-            flight.gives_up_ticket();
+            flight.release_throttle_permit();
             body.drain(watch).await;
         }
         let mut answer = outcome.unwrap_or_else(|mut failure| {
@@ -130,7 +129,7 @@ impl Server {
             }
         });
         if method == Method::HEAD {
-            *answer.body_mut() = AnswerBody::empty();
+            *answer.body_mut() = S3ResponseBody::empty();
         }
         // A client that waits for a 100 and gets a final answer instead may not know whether to
         // send its body: with an empty one, some take the next answer for this one.
@@ -143,12 +142,12 @@ impl Server {
         }
         self.complete_headers(&mut answer, &request_id);
         if is_beside_console {
-            let apart = HeaderValue::from_static(console_api::APART);
+            let apart = HeaderValue::from_static(console_api::SANDBOX_POLICY);
             answer.headers_mut().append(CONTENT_SECURITY_POLICY, apart);
         }
         // What goes by a cookie is open to no other page.
         if let Some(page) = page.filter(|_| !is_sign_in) {
-            self.open_to_page(&mut answer, &page).await;
+            self.add_cors_headers(&mut answer, &page).await;
         }
         answer.body_mut().ends_request_of(Rc::clone(watch));
         flight.is_answered(answer.status(), self.inner.runtime.now().since(began));
@@ -160,29 +159,29 @@ impl Server {
     }
 
     /// The response for a client that exceeds the connection limit.
-    pub(super) fn turned_away(&self, head: &Parts, peer: IpAddr) -> Answer {
+    pub(super) fn turned_away(&self, head: &Parts, peer: IpAddr) -> S3Response {
         let request_id = format!("{:016X}", self.inner.runtime.random_u64());
         let text = "Too many connections are open; use fewer, or try again later.";
-        let failure = Failure::new(Code::SlowDown, text);
+        let failure = S3Error::new(Code::SlowDown, text);
         let mut answer = self.refusal(&failure, head.uri.path(), &request_id);
         answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         self.complete_headers(&mut answer, &request_id);
         if let Some(traced) = self.trace(head, head_bytes(head), peer, &request_id) {
             traced.fails(&failure);
             traced.is_answered(answer.status(), redact::headers(answer.headers()));
-            answer.body_mut().ends(Flight::new(&self.inner.tally, Some(traced)));
+            answer.body_mut().ends(InFlightRequest::new(&self.inner.tally, Some(traced)));
         }
         answer
     }
 
-    fn complete_headers(&self, answer: &mut Answer, request_id: &str) {
+    fn complete_headers(&self, answer: &mut S3Response, request_id: &str) {
         response::set(answer, HeaderName::from_static("x-amz-request-id"), request_id);
         response::set(answer, HeaderName::from_static("x-amz-id-2"), &self.inner.endpoint.host_id);
         answer.headers_mut().insert(SERVER, HeaderValue::from_static("Basalt"));
         response::set(answer, DATE, &date::http(self.inner.runtime.wall().0));
     }
 
-    fn refusal(&self, failure: &Failure, path: &str, request_id: &str) -> Answer {
+    fn refusal(&self, failure: &S3Error, path: &str, request_id: &str) -> S3Response {
         tracing::debug!(path, request_id, code = failure.code.name(), message = %failure.message);
         let document = failure.document(path, request_id, &self.inner.endpoint.host_id);
         let mut answer = response::xml(document);
@@ -200,16 +199,16 @@ impl Server {
         hosted: Option<String>,
         (id, arrival): (u64, Arrival),
         body: &mut Incoming<'_>,
-        watch: &Watch,
-    ) -> Result<Answer, Failure> {
+        watch: &ConnectionWatchdog,
+    ) -> Result<S3Response, S3Error> {
         check_limits(uri, &headers)?;
         if hosted.is_none()
-            && let Some(question) = Question::of(method, uri)
+            && let Some(question) = MonitoringRequest::of(method, uri)
         {
             return self.inner.monitoring.tell(question, &headers, arrival).await;
         }
         if hosted.is_none()
-            && let Some(answer) = self.way_to_console(method, uri, &headers)
+            && let Some(answer) = self.redirect_to_console(method, uri, &headers)
         {
             return Ok(answer);
         }
@@ -217,7 +216,7 @@ impl Server {
             return self.inner.tokens.sign_in_browser(step, uri, &headers, arrival).await;
         }
         if *method == Method::OPTIONS {
-            let page = cors::Page::of(method, uri, &headers, &self.inner.endpoint.domains);
+            let page = cors::CorsRequest::of(method, uri, &headers, &self.inner.endpoint.domains);
             return self.preflight(page.as_ref()).await;
         }
         let held = match auth::leaves_out_hash(&headers) {
@@ -228,7 +227,7 @@ impl Server {
             false => None,
         };
         let body_sha256 = held.as_deref();
-        if sts::is_meant(method, uri, &headers) && hosted.is_none() {
+        if sts::is_sts_request(method, uri, &headers) && hosted.is_none() {
             let head = (&headers, body_sha256);
             return self.inner.tokens.make_token(uri, head, arrival, body, watch).await;
         }
@@ -240,7 +239,7 @@ impl Server {
                 .administer((method, uri), head, arrival, body, watch)
                 .await;
         }
-        self.inner.frost.passes().await;
+        self.inner.freeze.passes().await;
         let target = Target::of(hosted, uri)?;
         self.inner
             .api
@@ -255,15 +254,15 @@ impl Server {
         (method, uri, headers): (&Method, &Uri, &HeaderMap),
         arrival: Arrival,
         body: &mut Incoming<'_>,
-        watch: &Watch,
-    ) -> Result<Option<String>, Failure> {
+        watch: &ConnectionWatchdog,
+    ) -> Result<Option<String>, S3Error> {
         let held = body.hold(watch).await?;
         let hosted = self.inner.endpoint.domains.bucket(headers);
-        if held.is_some() || (hosted.is_none() && sts::is_meant(method, uri, headers)) {
+        if held.is_some() || (hosted.is_none() && sts::is_sts_request(method, uri, headers)) {
             return Ok(held);
         }
         let (method, target) = (method.as_str(), &Target::of(hosted, uri)?);
-        let mut head = Head { method, target, headers, body_sha256: None, claimant: None };
+        let mut head = AuthHead { method, target, headers, body_sha256: None, claimant: None };
         let claimant = self.inner.auth.claimant(&head).await?;
         head.claimant = claimant.as_ref();
         let is_administration = self.is_administration(uri, headers);
@@ -290,10 +289,10 @@ impl Server {
 /// Replaces what a request has reserved by the size of its response. Only a read is refused for lack of memory here: any
 /// other request has had its effect.
 fn hold_response(
-    outcome: Result<Answer, Failure>,
-    watch: &Watch,
+    outcome: Result<S3Response, S3Error>,
+    watch: &ConnectionWatchdog,
     method: &Method,
-) -> Result<Answer, Failure> {
+) -> Result<S3Response, S3Error> {
     if let Some(memory) = watch.memory() {
         let bytes = outcome.as_ref().map_or(0, |answer| answer.body().document_bytes());
         memory.hold_response(bytes, method == Method::GET)?;
@@ -303,8 +302,8 @@ fn hold_response(
 
 /// Fails unless a request says in one way which host it is for, and makes its header say that: a target
 /// that names a host overrides it.
-fn settle_host(version: Version, uri: &Uri, headers: &mut HeaderMap) -> Result<(), Failure> {
-    let wrong = |text| Err(Failure::new(Code::BadRequest, text));
+fn settle_host(version: Version, uri: &Uri, headers: &mut HeaderMap) -> Result<(), S3Error> {
+    let wrong = |text| Err(S3Error::new(Code::BadRequest, text));
     match headers.get_all(HOST).iter().count() {
         0 if version == Version::HTTP_11 => return wrong("The request lacks the header Host."),
         0 | 1 => {}
@@ -318,18 +317,18 @@ fn settle_host(version: Version, uri: &Uri, headers: &mut HeaderMap) -> Result<(
     Ok(())
 }
 
-fn check_limits(uri: &Uri, headers: &HeaderMap) -> Result<(), Failure> {
+fn check_limits(uri: &Uri, headers: &HeaderMap) -> Result<(), S3Error> {
     let uri_bytes = uri.path().len() + uri.query().map_or(0, str::len);
     if uri_bytes > URI_BYTES_MAX {
         let text = format!("The URI has {uri_bytes} bytes; {URI_BYTES_MAX} are allowed.");
-        return Err(Failure::new(Code::UriTooLong, text));
+        return Err(S3Error::new(Code::UriTooLong, text));
     }
     // The client does not choose the length of its session token.
     let counted = headers.iter().filter(|(name, _)| *name != "x-amz-security-token");
     let bytes: usize = counted.map(|(name, value)| name.as_str().len() + value.len()).sum();
     if bytes > HEADERS_BYTES_MAX {
         let text = format!("The headers have {bytes} bytes; {HEADERS_BYTES_MAX} are allowed.");
-        let failure = Failure::new(Code::HeadersTooLarge, text);
+        let failure = S3Error::new(Code::HeadersTooLarge, text);
         return Err(failure.with("MaxSizeAllowed", HEADERS_BYTES_MAX.to_string()));
     }
     Ok(())

@@ -1,20 +1,18 @@
 //! Starts the trace of a request, with the name of the API and the operation that it addresses.
 
-use std::cell::RefCell;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_admin::monitoring::Question;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
-use basalt_notify::trace::{Asked, Service, Trace, name_of_call, redact};
-use basalt_s3::auth::{Head, is_form};
+use basalt_admin::monitoring::MonitoringRequest;
+use basalt_engine::seam::Clock;
+use basalt_notify::trace::{Service, Trace, TracedOperation, name_of_call, redact};
+use basalt_s3::auth::{AuthHead, is_form};
 use basalt_s3::protocol::operation::{FORM, Operation};
 use basalt_s3::protocol::target::Target;
-use basalt_s3::stats::request_trace::Traced;
+use basalt_s3::stats::request_trace::ActiveTrace;
+use http::Method;
 use http::request::Parts;
-use http::{Method, StatusCode};
 
 use super::Server;
 use crate::sts::{self, browser};
@@ -27,9 +25,9 @@ impl Server {
         head_bytes: usize,
         client: IpAddr,
         request_id: &str,
-    ) -> Option<Box<Traced>> {
-        let onlookers = &self.inner.onlookers;
-        if !onlookers.are_there() {
+    ) -> Option<Box<ActiveTrace>> {
+        let trace_subscribers = &self.inner.trace_subscribers;
+        if !trace_subscribers.are_there() {
             return None;
         }
         let runtime = self.inner.runtime.clone();
@@ -51,25 +49,28 @@ impl Server {
             received_bytes: 0,
             sent_bytes: 0,
         };
-        Some(Box::new(Traced::new(trace, runtime, Rc::clone(onlookers))))
+        Some(Box::new(ActiveTrace::new(trace, runtime, Rc::clone(trace_subscribers))))
     }
 
     /// What a head asks for, whether or not it will get it.
-    fn asked(&self, head: &Parts) -> Asked {
+    fn asked(&self, head: &Parts) -> TracedOperation {
         let (method, uri, headers) = (&head.method, &head.uri, &head.headers);
-        let of = |of, api| Asked { of, api, bucket: None, key: None, objects: Vec::new() };
+        let of =
+            |of, api| TracedOperation { of, api, bucket: None, key: None, objects: Vec::new() };
         let hosted = self.inner.endpoint.domains.bucket(headers);
         if hosted.is_none() {
-            match Question::of(method, uri) {
-                Some(Question::Health(health)) => {
+            match MonitoringRequest::of(method, uri) {
+                Some(MonitoringRequest::Health(health)) => {
                     return of(Service::Health, format!("{health:?}"));
                 }
-                Some(Question::Metrics(page)) => return of(Service::Metrics, format!("{page:?}")),
-                Some(Question::Groups(_)) => return of(Service::Metrics, "V3".to_owned()),
+                Some(MonitoringRequest::Metrics(page)) => {
+                    return of(Service::Metrics, format!("{page:?}"));
+                }
+                Some(MonitoringRequest::Groups(_)) => return of(Service::Metrics, "V3".to_owned()),
                 None if let Some(name) = name_of_call(method.as_str(), uri.path()) => {
                     return of(Service::Administration, name);
                 }
-                None if sts::is_meant(method, uri, headers) => {
+                None if sts::is_sts_request(method, uri, headers) => {
                     return of(Service::Tokens, "AssumeRole".to_owned());
                 }
                 None if let Some(step) = browser::Step::of(method, uri) => {
@@ -81,7 +82,7 @@ impl Server {
         let Ok(target) = Target::of(hosted, uri) else {
             return of(Service::S3, "Unknown".to_owned());
         };
-        let form = Head {
+        let form = AuthHead {
             method: method.as_str(),
             target: &target,
             headers,
@@ -95,6 +96,6 @@ impl Server {
             Err(_) => "Unknown",
         };
         let key = target.key.map(|key| String::from_utf8_lossy(&key).into_owned());
-        Asked { bucket: target.bucket, key, ..of(Service::S3, api.to_owned()) }
+        TracedOperation { bucket: target.bucket, key, ..of(Service::S3, api.to_owned()) }
     }
 }

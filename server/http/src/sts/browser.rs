@@ -6,24 +6,23 @@
 //! console follows the same steps and keeps the encrypted state in its page.
 
 use basalt_config::stored::SecretCipher;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_iam::identity::{Keys, Temporary};
-use basalt_iam::providers::Guest;
-use basalt_iam::providers::openid::{Attempt, Brought, Client, Provider};
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::seam::Clock;
+use basalt_iam::identity::{Keys, TemporaryCredentials};
+use basalt_iam::providers::FederatedUser;
+use basalt_iam::providers::openid::{Attempt, CallbackParameters, Client, Provider};
 use basalt_s3::auth::Arrival;
-use basalt_s3::error::{Code, Failure};
-use basalt_s3::protocol::response::{self, Answer};
+use basalt_s3::error::{Code, S3Error};
+use basalt_s3::protocol::response::{self, S3Response};
 use basalt_s3::protocol::target::{Query, Target};
 use basalt_wire::secret::Secret;
 use http::header::{COOKIE, SET_COOKIE};
 use http::{HeaderMap, Method, Uri};
 
-use super::{SECONDS_MAX, TokenService, Wanted, invalid, pages};
+use super::{CredentialOptions, SECONDS_MAX, TokenService, invalid, pages};
 
-pub(super) const BEGINNING: &str = "/minio/sign-in";
+pub(super) const SIGN_IN_PATH: &str = "/minio/sign-in";
 /// The callback path, as in MinIO. It is not a valid bucket name.
-pub(crate) const RETURN: &str = "/oauth_callback";
+pub(crate) const CALLBACK_PATH: &str = "/oauth_callback";
 /// Of the cookie, and what its value is sealed for.
 const NAME: &str = "basalt-sign-in";
 /// What the state of a sign-in begins with that the console began.
@@ -31,7 +30,7 @@ const OF_CONSOLE: &str = "console-";
 
 /// Whether a callback's query belongs to a console sign-in. A provider may know the address of only
 /// one of the two ports.
-pub(crate) fn is_of_console(query: &str) -> bool {
+pub(crate) fn is_console_callback(query: &str) -> bool {
     let mut states = query.split('&').filter_map(|pair| pair.strip_prefix("state="));
     states.any(|state| state.starts_with(OF_CONSOLE))
 }
@@ -45,8 +44,8 @@ pub(crate) enum Step {
 impl Step {
     pub(crate) fn of(method: &Method, uri: &Uri) -> Option<Self> {
         match (method, uri.path()) {
-            (&Method::GET, BEGINNING) => Some(Self::Beginning),
-            (&Method::GET, RETURN) => Some(Self::Return),
+            (&Method::GET, SIGN_IN_PATH) => Some(Self::Beginning),
+            (&Method::GET, CALLBACK_PATH) => Some(Self::Return),
             _ => None,
         }
     }
@@ -59,12 +58,12 @@ impl TokenService {
         uri: &Uri,
         headers: &HeaderMap,
         arrival: Arrival,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         // Objects may be pages of this very origin, whose scripts could read what they fetch.
         if headers.get("sec-fetch-dest").is_some_and(|to| to != "document") {
             let text =
                 "Open this address in a window of its own; scripts and frames cannot sign in.";
-            return Err(Failure::new(Code::AccessDenied, text));
+            return Err(S3Error::new(Code::AccessDenied, text));
         }
         let query = Target::parse("/", uri.query())?.query;
         let providers = self.identities.providers().await?;
@@ -88,11 +87,12 @@ impl TokenService {
         provider: &Provider,
         headers: &HeaderMap,
         now_ms: u64,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let back = self.way_back(&provider.client, headers);
         let secure = if back.starts_with("https:") { "; Secure" } else { "" };
         let attempt = Attempt::new(provider, back, now_ms);
-        let mut answer = pages::redirect(&self.verifier.way_there(provider, &attempt).await?);
+        let mut answer =
+            pages::redirect(&self.verifier.authorization_url(provider, &attempt).await?);
         let attempt = Secret::new(serde_json::to_string(&attempt).expect("texts and a number"));
         let sealed = self.identities.keys().await?.seal(NAME, &attempt);
         response::set(
@@ -107,8 +107,8 @@ impl TokenService {
     fn way_back(&self, client: &Client, headers: &HeaderMap) -> String {
         match (&client.redirect_uri, self.endpoint.public_url()) {
             (Some(uri), _) => uri.clone(),
-            (None, Some(url)) if !client.follows_host => format!("{url}{RETURN}"),
-            (None, _) => self.endpoint.origin_asked(headers) + RETURN,
+            (None, Some(url)) if !client.follows_host => format!("{url}{CALLBACK_PATH}"),
+            (None, _) => self.endpoint.origin_asked(headers) + CALLBACK_PATH,
         }
     }
 
@@ -118,7 +118,7 @@ impl TokenService {
         query: &Query,
         headers: &HeaderMap,
         arrival: Arrival,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let keys = self.identities.keys().await?;
         let (guest, made) = self.redeem(offered, attempts(headers, &keys), query, arrival).await?;
         let mut answer = pages::credentials(&guest, &made);
@@ -133,13 +133,13 @@ impl TokenService {
         name: &str,
         back: String,
         purpose: &str,
-    ) -> Result<(String, String), Failure> {
+    ) -> Result<(String, String), S3Error> {
         let providers = self.identities.providers().await?;
         let named = providers.openid.iter().find(|one| one.client.is_offered && one.name == name);
         let provider = named.ok_or_else(|| invalid("No identity provider has this name."))?;
         let back = provider.client.redirect_uri.clone().unwrap_or(back);
         let attempt = Attempt::new(provider, back, self.runtime.wall().0).marked(OF_CONSOLE);
-        let url = self.verifier.way_there(provider, &attempt).await?;
+        let url = self.verifier.authorization_url(provider, &attempt).await?;
         let attempt = Secret::new(serde_json::to_string(&attempt).expect("texts and a number"));
         Ok((url, self.identities.keys().await?.seal(purpose, &attempt)))
     }
@@ -149,7 +149,7 @@ impl TokenService {
         (purpose, sealed): (&str, &str),
         query: &Query,
         arrival: Arrival,
-    ) -> Result<Temporary, Failure> {
+    ) -> Result<TemporaryCredentials, S3Error> {
         let providers = self.identities.providers().await?;
         let offered: Vec<&Provider> =
             providers.openid.iter().filter(|one| one.client.is_offered).collect();
@@ -165,30 +165,30 @@ impl TokenService {
         mut attempts: impl Iterator<Item = Attempt>,
         query: &Query,
         arrival: Arrival,
-    ) -> Result<(Guest, Temporary), Failure> {
+    ) -> Result<(FederatedUser, TemporaryCredentials), S3Error> {
         let now_ms = arrival.now_ms;
         let state = query.get("state").unwrap_or_default();
         let attempt = attempts.find(|one| one.awaits(state, now_ms)).ok_or_else(|| {
             let text = "This sign-in has expired, or was started in another browser or at a \
                 different address.";
-            Failure::new(Code::AccessDenied, text)
+            S3Error::new(Code::AccessDenied, text)
         })?;
         let provider = offered.iter().find(|one| attempt.is_with(one));
         let provider =
             provider.ok_or_else(|| invalid("The identity provider is not set up any more."))?;
         if let Some(error) = query.get("error") {
             let text = format!("The identity provider has refused the sign-in: {error:.64}.");
-            return Err(Failure::new(Code::AccessDenied, text));
+            return Err(S3Error::new(Code::AccessDenied, text));
         }
         let code = query
             .filled("code")
             .ok_or_else(|| invalid("The identity provider has sent no code."))?;
-        let brought = Brought { code, issuer: query.get("iss") };
+        let brought = CallbackParameters { code, issuer: query.get("iss") };
         let (guest, ends_ms) =
-            self.verifier.guest_by_code(provider, &attempt, brought, now_ms).await?;
+            self.verifier.sign_in_by_code(provider, &attempt, brought, now_ms).await?;
         // The provider has taken its time.
         let seconds = ends_ms.saturating_sub(self.runtime.wall().0) / 1000;
-        let wanted = Wanted { seconds: None, policy: None };
+        let wanted = CredentialOptions { seconds: None, policy: None };
         let made = self.make_for(&guest, seconds.min(SECONDS_MAX), &wanted, arrival).await?;
         Ok((guest, made))
     }

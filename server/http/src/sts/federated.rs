@@ -4,30 +4,32 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_iam::identity::{Holder, SESSION_TOKEN_BYTES_MAX, Temporary};
-use basalt_iam::providers::openid::{Grants, Provider, Shown};
-use basalt_iam::providers::{self, Guest, Providers, Source};
-use basalt_net::mailbox::Mailbox;
-use basalt_s3::auth::{Arrival, check_guest};
-use basalt_s3::error::{Code, Failure};
-use basalt_s3::protocol::response::{self, Answer};
+use basalt_iam::identity::{Holder, SESSION_TOKEN_BYTES_MAX, TemporaryCredentials};
+use basalt_iam::providers::openid::{Grants, PresentedToken, Provider};
+use basalt_iam::providers::{self, FederatedUser, Providers, Source};
+use basalt_s3::auth::{Arrival, check_federated_user};
+use basalt_s3::error::{Code, S3Error};
+use basalt_s3::protocol::response::{self, S3Response};
 use basalt_s3::protocol::target::Query;
 
 use super::{
-    SECONDS, SECONDS_MAX, TokenService, Wanted, action, assumed_user, document, invalid,
+    CredentialOptions, SECONDS, SECONDS_MAX, TokenService, action, assumed_user, document, invalid,
     unsupported,
 };
 
 impl TokenService {
     /// Keeps the access keys of LDAP users in sync with the directory while this core
     /// `is_in_charge`.
-    pub async fn follow_directory_forever(self: Rc<Self>, is_in_charge: impl AsyncFn() -> bool) {
-        self.identities.follow_directory_forever(&self.directories, is_in_charge).await;
+    pub async fn sync_ldap_forever(self: Rc<Self>, is_in_charge: impl AsyncFn() -> bool) {
+        self.identities.sync_ldap_forever(&self.directories, is_in_charge).await;
     }
 
     /// Issues credentials to a user authenticated by an identity provider.
-    pub(super) async fn let_in(&self, form: &Query, arrival: Arrival) -> Result<Answer, Failure> {
+    pub(super) async fn let_in(
+        &self,
+        form: &Query,
+        arrival: Arrival,
+    ) -> Result<S3Response, S3Error> {
         let now_ms = arrival.now_ms;
         let (root, result, of_subject) = match action(form)? {
             "AssumeRoleWithLDAPIdentity" => return self.let_in_by_name(form, arrival).await,
@@ -43,23 +45,23 @@ impl TokenService {
             ),
             "AssumeRole" => {
                 let text = "AssumeRole needs a signature with a user's own access key.";
-                return Err(Failure::new(Code::AccessDenied, text));
+                return Err(S3Error::new(Code::AccessDenied, text));
             }
             "GetCallerIdentity" => {
-                return Err(Failure::new(
+                return Err(S3Error::new(
                     Code::AccessDenied,
                     "GetCallerIdentity needs a signature.",
                 ));
             }
             other => return Err(unsupported(other)),
         };
-        let wanted = Wanted::read(form)?;
+        let wanted = CredentialOptions::read(form)?;
         let providers = self.identities.providers().await?;
         let provider = asked(&providers, form.filled("RoleArn"))?;
         // SDKs send a token file as it is, with its final newline.
         let trimmed = |name| form.get(name).map(str::trim_ascii).filter(|text| !text.is_empty());
         let token = trimmed("WebIdentityToken").or_else(|| trimmed("Token"));
-        let shown = Shown {
+        let shown = PresentedToken {
             token: token.ok_or_else(|| invalid("The WebIdentityToken is missing."))?,
             access_token: trimmed("WebIdentityAccessToken"),
             nonce: None,
@@ -77,13 +79,13 @@ impl TokenService {
     }
 
     /// As [`Self::let_in`], by a name and a password that a directory knows.
-    async fn let_in_by_name(&self, form: &Query, arrival: Arrival) -> Result<Answer, Failure> {
+    async fn let_in_by_name(&self, form: &Query, arrival: Arrival) -> Result<S3Response, S3Error> {
         let filled = |name| {
             let text = "LDAPUsername and LDAPPassword cannot be empty.";
-            form.filled(name).ok_or_else(|| Failure::new(Code::MissingParameter, text))
+            form.filled(name).ok_or_else(|| S3Error::new(Code::MissingParameter, text))
         };
         let shown = (filled("LDAPUsername")?, filled("LDAPPassword")?);
-        let wanted = Wanted::read(form)?;
+        let wanted = CredentialOptions::read(form)?;
         let providers = self.identities.providers().await?;
         let directory = providers.ldap.as_ref();
         let directory = directory.ok_or_else(|| invalid("No LDAP directory is set up here."))?;
@@ -97,12 +99,12 @@ impl TokenService {
 
     /// Signs an LDAP user in to the console. Returns `None` if no directory is configured or it
     /// rejects the credentials.
-    pub(crate) async fn let_in_to_console(
+    pub(crate) async fn ldap_console_sign_in(
         &self,
         shown: (&str, &str),
         seconds: u64,
         arrival: Arrival,
-    ) -> Result<Option<Temporary>, Failure> {
+    ) -> Result<Option<TemporaryCredentials>, S3Error> {
         let providers = self.identities.providers().await?;
         let is_filled = !shown.0.is_empty() && !shown.1.is_empty();
         let Some(directory) = providers.ldap.as_ref().filter(|_| is_filled) else {
@@ -113,7 +115,7 @@ impl TokenService {
             Err(providers::Error::Refused(_)) => return Ok(None),
             found => found?,
         };
-        let wanted = Wanted { seconds: None, policy: None };
+        let wanted = CredentialOptions { seconds: None, policy: None };
         self.make_for(&guest, seconds, &wanted, arrival).await.map(Some)
     }
 
@@ -121,17 +123,17 @@ impl TokenService {
     /// later request.
     pub(super) async fn make_for(
         &self,
-        guest: &Guest,
+        guest: &FederatedUser,
         seconds: u64,
-        wanted: &Wanted<'_>,
+        wanted: &CredentialOptions<'_>,
         arrival: Arrival,
-    ) -> Result<Temporary, Failure> {
+    ) -> Result<TemporaryCredentials, S3Error> {
         let identities = &self.identities;
-        let policies = identities.rights_of_guest(guest).await?;
+        let policies = identities.federated_policies(guest).await?;
         if policies.is_empty() {
             return Err(invalid(match &guest.source {
                 Source::OpenId { .. } => {
-                    let names = identities.policies_of_guest(guest).await?.unwrap_or_default();
+                    let names = identities.federated_policy_names(guest).await?.unwrap_or_default();
                     let names = names.join(",");
                     format!(
                         "None of the given policies (`{names}`) are defined, credentials will not be generated"
@@ -147,7 +149,7 @@ impl TokenService {
         }
         if let Source::OpenId { .. } = &guest.source {
             // Whoever asks for nothing gets as much as there is, and is judged by that.
-            check_guest(guest, &policies, wanted.seconds.unwrap_or(seconds), arrival)?;
+            check_federated_user(guest, &policies, wanted.seconds.unwrap_or(seconds), arrival)?;
         }
         let (lasting, holder) = (Duration::from_secs(seconds), Holder::Guest(guest));
         let made = identities.make_temporary(holder, lasting, wanted.policy).await?;
@@ -158,13 +160,13 @@ impl TokenService {
     }
 }
 
-fn too_long(made: &Temporary) -> Failure {
+fn too_long(made: &TemporaryCredentials) -> S3Error {
     if made.has_groups_in_token {
         let text = format!(
             "The groups and claims of this user do not fit into a session token of {SESSION_TOKEN_BYTES_MAX} bytes, \
              and could not be written to the drives. Try again when the server accepts writes."
         );
-        return Failure::new(Code::ServiceUnavailable, text);
+        return S3Error::new(Code::ServiceUnavailable, text);
     }
     invalid(format!(
         "The session token would have more than {SESSION_TOKEN_BYTES_MAX} bytes. Use a shorter Policy."
@@ -173,7 +175,7 @@ fn too_long(made: &Temporary) -> Failure {
 
 /// The provider whose role is asked for. Some clients cannot do without a role: where none has this one, it is the
 /// provider whose tokens name policies themselves.
-fn asked<'a>(providers: &'a Providers, role: Option<&str>) -> Result<&'a Provider, Failure> {
+fn asked<'a>(providers: &'a Providers, role: Option<&str>) -> Result<&'a Provider, S3Error> {
     let all = || providers.openid.iter();
     let by_role = role.and_then(|role| all().find(|one| one.role_arn() == Some(role)));
     let by_claim = || all().find(|one| matches!(one.grants, Grants::Claim(_)));

@@ -1,13 +1,11 @@
 //! Renders the browser sign-in pages. They run no scripts, load no resources, and cannot be cached
 //! or framed. Each has a unique origin, so an HTML object cannot open and read it.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_iam::identity::Temporary;
+use basalt_iam::identity::TemporaryCredentials;
 use basalt_iam::providers::openid::Provider;
-use basalt_iam::providers::{Guest, Said};
-use basalt_net::mailbox::Mailbox;
-use basalt_s3::error::Failure;
-use basalt_s3::protocol::response::{self, Answer};
+use basalt_iam::providers::{ClaimValue, FederatedUser};
+use basalt_s3::error::S3Error;
+use basalt_s3::protocol::response::{self, S3Response};
 use basalt_wire::date::iso;
 use basalt_wire::percent::encoded;
 use http::StatusCode;
@@ -17,12 +15,12 @@ use http::header::{
 };
 use quick_xml::escape::escape;
 
-use super::browser::BEGINNING;
+use super::browser::SIGN_IN_PATH;
 
 const CONFINED: &str =
     "default-src 'none'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; sandbox";
 
-pub(super) fn choice(providers: &[&Provider]) -> Answer {
+pub(super) fn choice(providers: &[&Provider]) -> S3Response {
     let lines = providers.iter().map(|one| {
         let (name, title) = (encoded(&one.name), escape(&one.client.title));
         format!("<p><a href=\"?provider={name}\">{title}</a></p>")
@@ -30,22 +28,22 @@ pub(super) fn choice(providers: &[&Provider]) -> Answer {
     page(StatusCode::OK, "Sign in", &lines.collect::<Vec<_>>().join("\n"))
 }
 
-pub(super) fn redirect(to: &str) -> Answer {
+pub(super) fn redirect(to: &str) -> S3Response {
     let mut answer = page(StatusCode::SEE_OTHER, "Sign in", "");
     response::set(&mut answer, LOCATION, to);
     answer
 }
 
 /// The user's display name.
-pub(crate) fn name_of(guest: &Guest) -> &str {
+pub(crate) fn name_of(guest: &FederatedUser) -> &str {
     let names = ["jwt:preferred_username", "jwt:email", "ldap:username"];
     match names.iter().find_map(|name| guest.says.get(*name)) {
-        Some(Said::Text(name)) => name.as_str(),
+        Some(ClaimValue::Text(name)) => name.as_str(),
         _ => guest.source.subject(),
     }
 }
 
-pub(super) fn credentials(guest: &Guest, made: &Temporary) -> Answer {
+pub(super) fn credentials(guest: &FederatedUser, made: &TemporaryCredentials) -> S3Response {
     let [who, access_key, secret, token] =
         [name_of(guest), &made.access_key, made.secret.reveal(), &made.token].map(escape);
     let content = format!(
@@ -58,14 +56,14 @@ pub(super) fn credentials(guest: &Guest, made: &Temporary) -> Answer {
     page(StatusCode::OK, "Signed in", &content)
 }
 
-pub(crate) fn refusal(failure: &Failure) -> Answer {
+pub(crate) fn refusal(failure: &S3Error) -> S3Response {
     let why = escape(&*failure.message);
-    let content = format!("<p>{why}</p>\n<p><a href=\"{BEGINNING}\">Begin again</a></p>");
+    let content = format!("<p>{why}</p>\n<p><a href=\"{SIGN_IN_PATH}\">Begin again</a></p>");
     page(failure.code.status(), "Not signed in", &content)
 }
 
 /// Title and content are HTML.
-fn page(status: StatusCode, title: &str, content: &str) -> Answer {
+fn page(status: StatusCode, title: &str, content: &str) -> S3Response {
     let mut answer = response::text(format!(
         "<!DOCTYPE html>\n<html lang=\"en\">\n<title>Basalt: {title}</title>\n<h1>{title}</h1>\n{content}\n</html>\n"
     ));

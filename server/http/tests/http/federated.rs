@@ -108,7 +108,7 @@ impl Session {
     ) -> Response {
         let body = match body {
             Value::Null => Vec::new(),
-            body => basalt_wire::admin::encryption::seal_fast(
+            body => basalt_wire::admin::encryption::encrypt_admin_body_fast(
                 self.signer.1,
                 body.to_string().as_bytes(),
             ),
@@ -389,7 +389,7 @@ fn guests_have_access_keys_of_their_own() {
 #[test]
 fn providers_are_administered_as_with_minio() {
     let (world, _) = begin();
-    let is = |told: basalt_fixture::admin::Told, code: &str| told.is(400, code);
+    let is = |told: basalt_fixture::admin::TestAdminResponse, code: &str| told.is(400, code);
     is(put_text(&world, ("POST", DEX.1), "enable=off"), "XMinioAdminConfigIDPCfgNameDoesNotExist");
     is(ask(&world, ROOT, "DELETE", DEX.1), "XMinioAdminNoSuchConfigTarget");
     is(ask(&world, ROOT, "GET", "idp-config/saml"), "XMinioAdminConfigInvalidIDPType");

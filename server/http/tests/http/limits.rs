@@ -9,7 +9,6 @@ use basalt_fixture::world::{Response, World, crc32, world};
 use basalt_s3::testing::TestRequest;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use http::HeaderMap;
 use serde_json::json;
 
 fn letters(count: usize) -> String {

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use basalt_engine::seam::Clock;
 use basalt_fixture::world::{World, refused};
-use basalt_s3::error::Code;
 use basalt_s3::limits::memory::WAIT_MAX;
 use basalt_s3::testing::tarballs::tar;
 use basalt_s3::testing::{CAROL, Pipe, TestRequest, bytes};

@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Random, Spawn};
 use basalt_fixture::world::{World, world};
 use basalt_http::server::console_api::sign_out::{RETRY_AFTER, SESSIONS_MAX};
 use basalt_s3::testing::{ACCESS, CAROL, SECRET, TestRequest};
-use base64::Engine;
 use sha2::Digest;
 
 /// A browser, or whoever has copied both halves of its session.

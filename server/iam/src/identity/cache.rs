@@ -10,8 +10,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::seam::{Clock, Moment, Random, Spawn};
 use basalt_store::Error;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
@@ -39,7 +38,7 @@ const GUEST_VALUES_MAX: usize = 100_000;
 const POLICIES_MAX: usize = 10_000;
 
 #[derive(Default)]
-pub(super) struct Known {
+pub(super) struct IamCache {
     /// Counts how often everything was forgotten: what was begun to be looked up before is not kept.
     generation: Cell<u64>,
     revision: RefCell<Option<Bytes>>,
@@ -58,7 +57,7 @@ pub(super) struct Known {
     policies: RefCell<BTreeMap<String, Rc<Policy>>>,
 }
 
-impl Known {
+impl IamCache {
     pub(super) fn generation(&self) -> u64 {
         self.generation.get()
     }
@@ -163,7 +162,7 @@ impl Identities {
         name: &str,
         look_up: impl Future<Output = Result<Option<Subject>>>,
     ) -> Result<Option<Rc<Subject>>> {
-        self.be_current().await?;
+        self.revalidate_cache().await?;
         if let Some(subject) = self.known.subject(name) {
             return Ok(subject);
         }
@@ -196,7 +195,7 @@ impl Identities {
     }
 
     /// Drops cache entries that may be stale.
-    pub(super) async fn be_current(&self) -> Result<()> {
+    pub(super) async fn revalidate_cache(&self) -> Result<()> {
         let age = self.known.age(self.store.runtime().now());
         match age.filter(|age| *age < LEASE) {
             None => Ok(self.read_revision().await?),
@@ -228,15 +227,16 @@ mod tests {
 
     use super::*;
     use crate::identity::subject::{Owner, Rights};
-    use crate::providers::{Guest, Source};
+    use crate::providers::{FederatedUser, Source};
 
     #[test]
     fn the_cache_holds_a_bounded_number_of_groups() {
         let groups = vec![String::new(); 1000];
         let source = Source::Ldap { directory: String::new(), user: String::new(), groups };
-        let guest = Some(Rc::new(Guest { name: String::new(), source, says: BTreeMap::new() }));
+        let guest =
+            Some(Rc::new(FederatedUser { name: String::new(), source, says: BTreeMap::new() }));
         let owner = Owner { name: String::new(), rights: Rights::Of(Vec::new()), guest };
-        let (subject, known) = (Some(Rc::new(owner.by(Secret::default()))), Known::default());
+        let (subject, known) = (Some(Rc::new(owner.by(Secret::default()))), IamCache::default());
         for session in 0..GUEST_VALUES_MAX / 1000 {
             known.keep_subject(0, &session.to_string(), &subject);
         }

@@ -3,15 +3,13 @@
 
 use std::rc::Rc;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::records::DirectoryEntry;
 use super::subject::{Owner, Rights};
 use super::{Error, Identities, Result, stored_settings};
 use crate::policy::Policy;
-use crate::providers::{Guest, Providers, Standing};
+use crate::providers::{FederatedUser, PolicySource, Providers};
 
 /// A user may be in thousands of groups, and each group's policies are one read.
 const READS_AT_ONCE: usize = 64;
@@ -19,17 +17,19 @@ const READS_AT_ONCE: usize = 64;
 impl Identities {
     /// The enabled providers, reflecting all changes acknowledged before this call.
     pub async fn providers(&self) -> Result<Rc<Providers>> {
-        self.be_current().await?;
+        self.revalidate_cache().await?;
         if let Some(providers) = self.known.providers() {
             return Ok(providers);
         }
         let generation = self.known.generation();
         let unclear =
             |reason| Error::Unclear { what: "the identity provider settings".to_owned(), reason };
-        let mut stored = stored_settings::kept(&self.store).await.map_err(|error| match error {
-            stored_settings::Error::Store(error) => error.into(),
-            other => unclear(format!("{other:?}")),
-        })?;
+        let mut stored = stored_settings::load_stored_settings(&self.store).await.map_err(
+            |error| match error {
+                stored_settings::Error::Store(error) => error.into(),
+                other => unclear(format!("{other:?}")),
+            },
+        )?;
         if stored.has_sealed() {
             let keys = self.keys().await?;
             stored.open(&*keys);
@@ -41,25 +41,28 @@ impl Identities {
     }
 
     /// Resolves a federated user; `None` if its provider no longer exists.
-    pub async fn guest(&self, guest: &Guest) -> Result<Option<Owner>> {
-        let Some(names) = self.policies_of_guest(guest).await? else { return Ok(None) };
+    pub async fn guest(&self, guest: &FederatedUser) -> Result<Option<Owner>> {
+        let Some(names) = self.federated_policy_names(guest).await? else { return Ok(None) };
         let rights = Rights::Of(self.policies_named(names).await?);
         let (name, guest) = (guest.name.clone(), Some(Rc::new(guest.clone())));
         Ok(Some(Owner { name, rights, guest }))
     }
 
     /// The policies that apply to a federated user.
-    pub async fn rights_of_guest(&self, guest: &Guest) -> Result<Vec<Rc<Policy>>> {
-        let names = self.policies_of_guest(guest).await?.unwrap_or_default();
+    pub async fn federated_policies(&self, guest: &FederatedUser) -> Result<Vec<Rc<Policy>>> {
+        let names = self.federated_policy_names(guest).await?.unwrap_or_default();
         self.policies_named(names).await
     }
 
     /// The names of a federated user's policies, whether or not they exist.
-    pub async fn policies_of_guest(&self, guest: &Guest) -> Result<Option<Vec<String>>> {
+    pub async fn federated_policy_names(
+        &self,
+        guest: &FederatedUser,
+    ) -> Result<Option<Vec<String>>> {
         let entries = match self.providers().await?.standing(guest) {
             None => return Ok(None),
-            Some(Standing::Policies(names)) => return Ok(Some(names)),
-            Some(Standing::Entries(entries)) => entries,
+            Some(PolicySource::Policies(names)) => return Ok(Some(names)),
+            Some(PolicySource::Entries(entries)) => entries,
         };
         let read = entries.iter().map(|dn| self.read::<DirectoryEntry>(dn));
         let found: Vec<_> = stream::iter(read).buffered(READS_AT_ONCE).try_collect().await?;

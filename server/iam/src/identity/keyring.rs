@@ -4,7 +4,7 @@
 //! When a node starts with new credentials and is given the previous ones, it creates a new key,
 //! re-encrypts every secret and later drops the old key ([`Identities::renew_keys_at_start`]). The
 //! previous credentials then decrypt neither current records nor remnants on a drive: superseded
-//! secrets remain there, but the previously wrapped keys are erased ([`basalt_engine::veil`]).
+//! secrets remain there, but the previously wrapped keys are erased (`basalt_engine::drive_key`).
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -12,9 +12,8 @@ use std::time::Duration;
 use aws_lc_rs::aead::LessSafeKey;
 use aws_lc_rs::hmac;
 use basalt_config::stored::SecretCipher;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_engine::veil::KEYS_OF_SECRETS as KEYS;
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::drive_key::KEYS_OF_SECRETS as KEYS;
+use basalt_engine::seam::Clock;
 use basalt_store::wrapping::{KEY_BYTES, cipher, open, random, seal};
 use basalt_wire::secret::Secret;
 use base64::Engine;
@@ -22,8 +21,8 @@ use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::records::{AccessKey, Kept, User};
-use super::{Error, Identities, Result, Unchanged, stored_settings};
+use super::records::{AccessKey, IamRecord, User};
+use super::{Error, Identities, IdentityUpdateError, Result, stored_settings};
 
 /// Between two attempts at a start, while drives are missing or another node is at it.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
@@ -34,7 +33,7 @@ const KEYS_MAX: usize = 16;
 
 /// The keyring in stored form, newest key first.
 #[derive(Default, Serialize, Deserialize)]
-struct Wrapped {
+struct WrappedKeyring {
     keys: Vec<WrappedKey>,
 }
 
@@ -48,9 +47,9 @@ struct WrappedKey {
 }
 
 /// The unwrapped keyring. The newest key encrypts; older keys only decrypt.
-pub struct Keys(Vec<Opened>);
+pub struct Keys(Vec<UnwrappedKey>);
 
-struct Opened {
+struct UnwrappedKey {
     id: u32,
     seals: LessSafeKey,
     signs: hmac::Key,
@@ -75,7 +74,7 @@ impl Keys {
 
 impl SecretCipher for Keys {
     fn seal(&self, name: &str, secret: &Secret) -> String {
-        let Opened { id, seals, .. } = &self.0[0];
+        let UnwrappedKey { id, seals, .. } = &self.0[0];
         format!("{id:08x}{}", seal(seals, name, secret.reveal().as_bytes()))
     }
 
@@ -112,7 +111,7 @@ impl Identities {
     /// This deployment's keyring, created on first use.
     pub async fn keys(&self) -> Result<Rc<Keys>> {
         // A secret that is sealed with a key that others have forgotten is lost.
-        self.be_current().await?;
+        self.revalidate_cache().await?;
         if let Some(keys) = self.known.keys() {
             return Ok(keys);
         }
@@ -123,12 +122,12 @@ impl Identities {
             if let Some(bytes) = &before.bytes {
                 break self.unwrap(bytes)?.0;
             }
-            if !self.store.veils_values() && !has_waited {
-                self.store.await_veil().await;
+            if !self.store.uses_drive_keys() && !has_waited {
+                self.store.await_drive_keys().await;
                 has_waited = true;
                 continue;
             }
-            let first = Wrapped { keys: vec![self.make(0)] };
+            let first = WrappedKeyring { keys: vec![self.make(0)] };
             match self.store.change_value(before, Some(encode(&first))).await {
                 Ok(()) | Err(basalt_store::Error::Conflict) => {}
                 Err(error) => return Err(error.into()),
@@ -144,7 +143,7 @@ impl Identities {
     /// required of the operator.
     pub async fn renew_keys_at_start(self) {
         loop {
-            let is_upgraded = self.store.veils_values();
+            let is_upgraded = self.store.uses_drive_keys();
             let renewal = async {
                 let Some(newest) = self.renew_keys().await? else { return Ok(is_upgraded) };
                 self.store.runtime().sleep(SLOWEST_WRITE).await;
@@ -161,8 +160,8 @@ impl Identities {
     }
 
     /// Whether the newest key was made without a veil, and the next would not be.
-    fn has_outlived(&self, kept: &Wrapped) -> bool {
-        self.store.veils_values() && kept.keys.first().is_some_and(|newest| !newest.is_veiled)
+    fn has_outlived(&self, kept: &WrappedKeyring) -> bool {
+        self.store.uses_drive_keys() && kept.keys.first().is_some_and(|newest| !newest.is_veiled)
     }
 
     /// Re-encrypts all secrets if the keyring is wrapped with previous credentials or was not
@@ -193,7 +192,9 @@ impl Identities {
                     self.unwrap_key(old.id, &old.wrapped).expect("it was unwrapped just now");
                 renewed.push(WrappedKey { wrapped: self.wrap(old.id, &key), ..old });
             }
-            self.store.change_value(before, Some(encode(&Wrapped { keys: renewed }))).await?;
+            self.store
+                .change_value(before, Some(encode(&WrappedKeyring { keys: renewed })))
+                .await?;
         }
         // Whoever seals from now on does it with the new key. Whoever wrote that may not have come to say so.
         self.publish().await?;
@@ -229,12 +230,12 @@ impl Identities {
             + self.seal_anew::<super::records::RemoteTarget>().await?
             + self.seal_anew::<super::records::Tier>().await?
             + self.seal_anew::<super::sites::Site>().await?
-            + self.seal_anew::<super::sites::SealedEntry>().await?
+            + self.seal_anew::<super::sites::EncryptedSiteEntry>().await?
             + self.seal_settings_anew().await?)
     }
 
     /// Seals what an older key has sealed, and says how many secrets that were.
-    async fn seal_anew<T: Kept>(&self) -> Result<usize> {
+    async fn seal_anew<T: IamRecord>(&self) -> Result<usize> {
         let keys = self.keys().await?;
         let mut count = 0;
         for (name, bytes) in self.store.values(T::FOLDER).await? {
@@ -246,8 +247,8 @@ impl Identities {
             count += 1;
             match self.change::<T, std::convert::Infallible>(&name, Ok).await {
                 Ok(()) => {}
-                Err(Unchanged::Failed(error)) => return Err(error),
-                Err(Unchanged::Refused(never)) => match never {},
+                Err(IdentityUpdateError::Failed(error)) => return Err(error),
+                Err(IdentityUpdateError::Refused(never)) => match never {},
             }
         }
         Ok(count)
@@ -255,7 +256,7 @@ impl Identities {
 
     async fn seal_settings_anew(&self) -> Result<usize> {
         let keys = self.keys().await?;
-        let sealed = stored_settings::seal_anew(&self.store, &keys).await;
+        let sealed = stored_settings::reencrypt_settings(&self.store, &keys).await;
         sealed.map_err(|error| match error {
             stored_settings::Error::Store(error) => error.into(),
             other => {
@@ -266,7 +267,7 @@ impl Identities {
 
     /// The keys, and whether any of them is wrapped with former credentials.
     fn unwrap(&self, bytes: &Bytes) -> Result<(Keys, bool)> {
-        let wrapped: Wrapped = decode(bytes)?;
+        let wrapped: WrappedKeyring = decode(bytes)?;
         let (mut keys, mut is_former) = (Vec::new(), false);
         for WrappedKey { id, wrapped, .. } in &wrapped.keys {
             let Some((key, is_by_former)) = self.unwrap_key(*id, wrapped) else {
@@ -276,7 +277,7 @@ impl Identities {
             // Two uses of one key, told apart by a derivation.
             let signing = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA512, &key), b"tokens");
             let signs = hmac::Key::new(hmac::HMAC_SHA512, signing.as_ref());
-            keys.push(Opened { id: *id, seals: cipher(&key), signs });
+            keys.push(UnwrappedKey { id: *id, seals: cipher(&key), signs });
         }
         match keys.is_empty() {
             true => Err(Error::Unclear {
@@ -288,7 +289,11 @@ impl Identities {
     }
 
     fn make(&self, id: u32) -> WrappedKey {
-        WrappedKey { id, wrapped: self.wrap(id, &random()), is_veiled: self.store.veils_values() }
+        WrappedKey {
+            id,
+            wrapped: self.wrap(id, &random()),
+            is_veiled: self.store.uses_drive_keys(),
+        }
     }
 
     fn wrap(&self, id: u32, key: &[u8; KEY_BYTES]) -> String {
@@ -300,11 +305,11 @@ impl Identities {
     }
 }
 
-fn encode(wrapped: &Wrapped) -> Bytes {
+fn encode(wrapped: &WrappedKeyring) -> Bytes {
     serde_json::to_vec(wrapped).expect("texts and numbers").into()
 }
 
-fn decode(bytes: &Bytes) -> Result<Wrapped> {
+fn decode(bytes: &Bytes) -> Result<WrappedKeyring> {
     let unclear = |reason: serde_json::Error| Error::Unclear {
         what: KEYS.to_owned(),
         reason: reason.to_string(),

@@ -8,23 +8,18 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::seam::Clock;
 
 use super::records::AccessKey;
-use super::{Identities, Result, Unchanged};
+use super::{Identities, IdentityUpdateError, Result};
 use crate::providers::ldap::Client;
-use crate::providers::{Guest, Source};
+use crate::providers::{FederatedUser, Source};
 
 const ASKED_EVERY: Duration = Duration::from_secs(600);
 
 impl Identities {
     /// Runs for the lifetime of the core, and queries the directory while the core `is_in_charge`.
-    pub async fn follow_directory_forever(
-        &self,
-        client: &Client,
-        is_in_charge: impl AsyncFn() -> bool,
-    ) {
+    pub async fn sync_ldap_forever(&self, client: &Client, is_in_charge: impl AsyncFn() -> bool) {
         loop {
             self.store.runtime().sleep(ASKED_EVERY).await;
             if is_in_charge().await
@@ -67,7 +62,7 @@ impl Identities {
             let mut now = known.clone().filter(|now| now.name == was.name);
             // Tokens find their visitor by the address that the directory had at the sign-in.
             if key.is_none()
-                && let Some(Guest { source: Source::Ldap { directory, .. }, .. }) = &mut now
+                && let Some(FederatedUser { source: Source::Ldap { directory, .. }, .. }) = &mut now
             {
                 directory.clone_from(signed_in_at);
             }
@@ -76,14 +71,19 @@ impl Identities {
                 _ if now == Some(was) => {}
                 Some((_, false)) if now.is_none() => {}
                 Some((name, _)) => self.let_follow(name, was, now).await?,
-                None => self.let_visitor_follow(was, now).await?,
+                None => self.update_sign_in(was, now).await?,
             }
         }
         Ok(())
     }
 
     /// Unless the key has become another one since it `was` that guest's.
-    async fn let_follow(&self, name: &str, was: &Guest, now: Option<&Guest>) -> Result<()> {
+    async fn let_follow(
+        &self,
+        name: &str,
+        was: &FederatedUser,
+        now: Option<&FederatedUser>,
+    ) -> Result<()> {
         let follow = |key: AccessKey| match now {
             _ if key.guest.as_ref() != Some(was) => key,
             Some(now) => AccessKey { guest: Some(now.clone()), ..key },
@@ -91,8 +91,8 @@ impl Identities {
         };
         match self.change::<_, Infallible>(name, |key| Ok(key.map(follow))).await {
             Ok(()) => {}
-            Err(Unchanged::Failed(error)) => return Err(error),
-            Err(Unchanged::Refused(never)) => match never {},
+            Err(IdentityUpdateError::Failed(error)) => return Err(error),
+            Err(IdentityUpdateError::Refused(never)) => match never {},
         }
         if now.is_none() {
             tracing::warn!(

@@ -6,13 +6,13 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::providers::Guest;
+use crate::providers::FederatedUser;
 
 /// The field that only root's service accounts have.
 pub(super) const OF_ROOT: &str = "of_root";
 
 /// A record type that [`super::Identities`] stores by name.
-pub trait Kept: Serialize + DeserializeOwned + 'static {
+pub trait IamRecord: Serialize + DeserializeOwned + 'static {
     /// Where the names of its values begin.
     const FOLDER: &'static str;
     fn secret(&self) -> Option<&Secret> {
@@ -79,7 +79,7 @@ pub struct RemoteTarget {
     pub source: u64,
 }
 
-impl Kept for RemoteTarget {
+impl IamRecord for RemoteTarget {
     const FOLDER: &'static str = "remote-target/";
     fn secret(&self) -> Option<&Secret> {
         Some(&self.secret)
@@ -127,7 +127,7 @@ impl Tier {
     }
 }
 
-impl Kept for Tier {
+impl IamRecord for Tier {
     const FOLDER: &'static str = "tier/";
     fn secret(&self) -> Option<&Secret> {
         Some(&self.secret)
@@ -157,7 +157,7 @@ pub struct AccessKey {
     pub created_ms: u64,
     /// Whose it is, where a provider knows the parent and not the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub guest: Option<Guest>,
+    pub guest: Option<FederatedUser>,
 }
 
 /// The policies attached to an LDAP entry, stored under its distinguished name.
@@ -169,11 +169,11 @@ pub struct DirectoryEntry {
     pub updated_ms: u64,
 }
 
-impl Kept for DirectoryEntry {
+impl IamRecord for DirectoryEntry {
     const FOLDER: &'static str = "directory/";
 }
 
-impl Kept for User {
+impl IamRecord for User {
     const FOLDER: &'static str = "user/";
     fn secret(&self) -> Option<&Secret> {
         Some(&self.secret)
@@ -183,15 +183,15 @@ impl Kept for User {
     }
 }
 
-impl Kept for Group {
+impl IamRecord for Group {
     const FOLDER: &'static str = "group/";
 }
 
-impl Kept for NamedPolicy {
+impl IamRecord for NamedPolicy {
     const FOLDER: &'static str = "policy/";
 }
 
-impl Kept for AccessKey {
+impl IamRecord for AccessKey {
     const FOLDER: &'static str = "access-key/";
     fn name_root(&mut self, root: &str) {
         if self.of_root {
@@ -207,7 +207,7 @@ impl Kept for AccessKey {
 }
 
 #[derive(Serialize)]
-struct Written<'a, T> {
+struct RecordToEncode<'a, T> {
     #[serde(flatten)]
     value: &'a T,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -215,21 +215,21 @@ struct Written<'a, T> {
 }
 
 #[derive(Deserialize)]
-struct Read<T> {
+struct DecodedRecord<T> {
     #[serde(flatten)]
     value: T,
     sealed: Option<String>,
 }
 
 /// Encodes a record. `sealed` is its encrypted secret, if it has one.
-pub(super) fn encode<T: Kept>(value: &T, sealed: Option<String>) -> Bytes {
+pub(super) fn encode<T: IamRecord>(value: &T, sealed: Option<String>) -> Bytes {
     assert_eq!(value.secret().is_some(), sealed.is_some(), "every secret is sealed");
-    serde_json::to_vec(&Written { value, sealed }).expect("texts, numbers and lists").into()
+    serde_json::to_vec(&RecordToEncode { value, sealed }).expect("texts, numbers and lists").into()
 }
 
-pub(super) fn decode<T: Kept>(bytes: &[u8]) -> Result<(T, Option<String>), String> {
-    let Read { value, sealed } =
-        serde_json::from_slice::<Read<T>>(bytes).map_err(|error| error.to_string())?;
+pub(super) fn decode<T: IamRecord>(bytes: &[u8]) -> Result<(T, Option<String>), String> {
+    let DecodedRecord { value, sealed } =
+        serde_json::from_slice::<DecodedRecord<T>>(bytes).map_err(|error| error.to_string())?;
     match value.secret().is_some() == sealed.is_some() {
         true => Ok((value, sealed)),
         false => Err("the record has a missing or unexpected secret".to_owned()),

@@ -8,17 +8,16 @@ use std::convert::Infallible;
 use std::pin::pin;
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::seam::Clock;
 use futures_util::future::{Either, select};
 use serde::{Deserialize, Serialize};
 
-use super::records::Kept;
+use super::records::IamRecord;
 use super::{Identities, Result};
 
-pub(super) const NOTED_MAX: usize = 32;
+pub(super) const RECORDED_SESSIONS_MAX: usize = 32;
 /// After this timeout, credentials are issued even if they were not recorded.
-pub(super) const PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Session {
@@ -40,21 +39,21 @@ pub struct Sessions {
     sessions: Vec<Session>,
 }
 
-impl Kept for Sessions {
+impl IamRecord for Sessions {
     const FOLDER: &'static str = "sessions/";
 }
 
 impl Identities {
     /// Records a session on a best-effort basis: sign-in must work without write quorum.
-    pub(super) async fn note_session(&self, holder: &str, session: Session) {
+    pub(super) async fn record_session(&self, holder: &str, session: Session) {
         let noting = self.change::<Sessions, Infallible>(holder, |before| {
             let mut sessions = before.unwrap_or_default().sessions;
             sessions.retain(|one| one.expires_ms > session.made_ms);
             sessions.insert(0, session.clone());
-            sessions.truncate(NOTED_MAX);
+            sessions.truncate(RECORDED_SESSIONS_MAX);
             Ok(Some(Sessions { sessions }))
         });
-        let late = self.store.runtime().sleep(PATIENCE);
+        let late = self.store.runtime().sleep(RECORD_TIMEOUT);
         if !matches!(select(pin!(noting), pin!(late)).await, Either::Left((Ok(()), _))) {
             tracing::debug!(
                 holder,

@@ -10,8 +10,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::pin::pin;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::seam::Clock;
 use basalt_wire::secret::random_text;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -19,33 +18,33 @@ use futures_util::future::{Either, select};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::records::Kept;
-use super::sessions::PATIENCE;
-use super::{Identities, Result, Unchanged};
-use crate::providers::{Guest, Source};
+use super::records::IamRecord;
+use super::sessions::RECORD_TIMEOUT;
+use super::{Identities, IdentityUpdateError, Result};
+use crate::providers::{FederatedUser, Source};
 
 /// The maximum lifetime of a token whose sign-in could not be stored, and which therefore does not
 /// follow the directory. It equals the shortest lifetime that a client may request.
-pub(super) const UNNOTED_SECONDS: u64 = 900;
+pub(super) const UNRECORDED_LIFETIME_SECONDS: u64 = 900;
 /// A visitor is kept for so much longer than its last token. Sign-ins that follow each other write nothing then.
 const SPARE_MS: u64 = 6 * 3_600_000;
 const VISIT_CHARACTERS: usize = 20;
 
 #[derive(Clone, Serialize, Deserialize)]
-struct Visitor {
-    guest: Guest,
+struct StoredSignIn {
+    guest: FederatedUser,
     /// Of a directory's user: random, so that one who leaves and comes back gets another. Else the record's name.
     visit: String,
     until_ms: u64,
 }
 
-impl Kept for Visitor {
+impl IamRecord for StoredSignIn {
     const FOLDER: &'static str = "visitor/";
 }
 
 /// The name of a guest's record. A directory's user has one for each name that it signs in by, since policies may ask for
 /// that name. A provider's user has one for each set of claims.
-fn name_of(guest: &Guest) -> String {
+fn name_of(guest: &FederatedUser) -> String {
     let who = match &guest.source {
         Source::Ldap { directory, user, .. } => serde_json::to_vec(&[directory, &guest.name, user]),
         Source::OpenId { .. } => serde_json::to_vec(guest),
@@ -55,26 +54,30 @@ fn name_of(guest: &Guest) -> String {
 
 /// The part of a stored federated user that a token carries: with the sign-in ID, enough to find
 /// the record.
-pub(super) fn abridged(guest: &Guest) -> Guest {
+pub(super) fn abridged(guest: &FederatedUser) -> FederatedUser {
     let mut source = guest.source.clone();
     match &mut source {
         Source::Ldap { groups, .. } => groups.clear(),
         Source::OpenId { policies, .. } => policies.clear(),
     }
-    Guest { name: guest.name.clone(), source, says: BTreeMap::new() }
+    FederatedUser { name: guest.name.clone(), source, says: BTreeMap::new() }
 }
 
 impl Identities {
     /// Stores a sign-in whose token expires at `expires_ms` and returns its ID. `None` if the write
     /// fails: sign-in must work without write quorum.
-    pub(super) async fn note_visit(&self, guest: &Guest, expires_ms: u64) -> Option<String> {
+    pub(super) async fn record_sign_in(
+        &self,
+        guest: &FederatedUser,
+        expires_ms: u64,
+    ) -> Option<String> {
         let name = name_of(guest);
         let new = match guest.source {
             Source::Ldap { .. } => random_text(VISIT_CHARACTERS),
             Source::OpenId { .. } => name.clone(),
         };
         let (mut visit, mut has_changed) = (new.clone(), false);
-        let noting = self.change(&name, |before: Option<Visitor>| {
+        let noting = self.change(&name, |before: Option<StoredSignIn>| {
             visit.clone_from(before.as_ref().map_or(&new, |before| &before.visit));
             has_changed = before.as_ref().is_some_and(|before| before.guest != *guest);
             let until_ms = before.map_or(0, |before| before.until_ms);
@@ -82,17 +85,17 @@ impl Identities {
                 return Err(());
             }
             let until_ms = until_ms.max(expires_ms + SPARE_MS);
-            Ok(Some(Visitor { guest: guest.clone(), visit: visit.clone(), until_ms }))
+            Ok(Some(StoredSignIn { guest: guest.clone(), visit: visit.clone(), until_ms }))
         });
-        let late = self.store.runtime().sleep(PATIENCE);
+        let late = self.store.runtime().sleep(RECORD_TIMEOUT);
         let is_noted = matches!(
             select(pin!(noting), pin!(late)).await,
-            Either::Left((Ok(()) | Err(Unchanged::Refused(())), _))
+            Either::Left((Ok(()) | Err(IdentityUpdateError::Refused(())), _))
         );
         if !is_noted {
             tracing::warn!(
                 owner = guest.name,
-                "a sign-in could not be written to the drives: it gets credentials for {UNNOTED_SECONDS} s only, or none if its groups do not fit into a session token"
+                "a sign-in could not be written to the drives: it gets credentials for {UNRECORDED_LIFETIME_SECONDS} s only, or none if its groups do not fit into a session token"
             );
         } else if has_changed && let Err(error) = self.publish().await {
             tracing::debug!(%error, "existing sessions will use the new groups within a minute");
@@ -101,20 +104,24 @@ impl Identities {
     }
 
     /// The current state of the user of a sign-in; `None` if the sign-in has ended.
-    pub async fn visitor(&self, guest: &Guest, visit: &str) -> Result<Option<Guest>> {
+    pub async fn visitor(
+        &self,
+        guest: &FederatedUser,
+        visit: &str,
+    ) -> Result<Option<FederatedUser>> {
         let name = match guest.source {
             Source::Ldap { .. } => name_of(guest),
             Source::OpenId { .. } => visit.to_owned(),
         };
-        let visitor = self.read::<Visitor>(&name).await?;
+        let visitor = self.read::<StoredSignIn>(&name).await?;
         Ok(visitor.filter(|visitor| visitor.visit == visit).map(|visitor| visitor.guest))
     }
 
     /// The federated users who may still have a valid token. Removes the records of the others.
-    pub(super) async fn visitors(&self) -> Result<Vec<Guest>> {
+    pub(super) async fn visitors(&self) -> Result<Vec<FederatedUser>> {
         let (now_ms, mut present) = (self.store.runtime().wall().0, Vec::new());
-        let stays = |visitor: &Visitor| visitor.until_ms >= now_ms;
-        for (name, visitor) in self.list::<Visitor>().await? {
+        let stays = |visitor: &StoredSignIn| visitor.until_ms >= now_ms;
+        for (name, visitor) in self.list::<StoredSignIn>().await? {
             match stays(&visitor) {
                 true => present.push(visitor.guest),
                 false => self.change_visitor(&name, |one| Some(one).filter(stays)).await?,
@@ -124,11 +131,15 @@ impl Identities {
     }
 
     /// Updates a stored user from `was` to `now`, unless it has since signed in with other groups.
-    pub(super) async fn let_visitor_follow(&self, was: &Guest, now: Option<&Guest>) -> Result<()> {
+    pub(super) async fn update_sign_in(
+        &self,
+        was: &FederatedUser,
+        now: Option<&FederatedUser>,
+    ) -> Result<()> {
         // Under another name the next round would not find it.
         let now = now.filter(|now| name_of(now) == name_of(was));
-        let follow = |visitor: Visitor| match visitor.guest == *was {
-            true => now.map(|now| Visitor { guest: now.clone(), ..visitor }),
+        let follow = |visitor: StoredSignIn| match visitor.guest == *was {
+            true => now.map(|now| StoredSignIn { guest: now.clone(), ..visitor }),
             false => Some(visitor),
         };
         self.change_visitor(&name_of(was), follow).await?;
@@ -145,12 +156,12 @@ impl Identities {
     async fn change_visitor(
         &self,
         name: &str,
-        change: impl Fn(Visitor) -> Option<Visitor>,
+        change: impl Fn(StoredSignIn) -> Option<StoredSignIn>,
     ) -> Result<()> {
         match self.change::<_, Infallible>(name, |visitor| Ok(visitor.and_then(&change))).await {
             Ok(()) => Ok(()),
-            Err(Unchanged::Failed(error)) => Err(error),
-            Err(Unchanged::Refused(never)) => match never {},
+            Err(IdentityUpdateError::Failed(error)) => Err(error),
+            Err(IdentityUpdateError::Refused(never)) => match never {},
         }
     }
 }

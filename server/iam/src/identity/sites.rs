@@ -6,12 +6,10 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
 use basalt_wire::secret::Secret;
 use serde::{Deserialize, Serialize};
 
-use super::records::{Kept, RemoteTarget};
+use super::records::{IamRecord, RemoteTarget};
 use super::subject::{Owner, Rights, Subject, parse};
 use super::{Identities, Result};
 
@@ -86,7 +84,7 @@ impl Membership {
     }
 }
 
-impl Kept for Membership {
+impl IamRecord for Membership {
     const FOLDER: &'static str = "site-membership/";
 }
 
@@ -98,7 +96,7 @@ pub struct Site {
     pub address: Address,
 }
 
-impl Kept for Site {
+impl IamRecord for Site {
     const FOLDER: &'static str = "site/";
     fn secret(&self) -> Option<&Secret> {
         Some(&self.secret)
@@ -116,12 +114,12 @@ impl Subject {
 
 /// A site metadata entry. It may hold a secret, so all of it is encrypted.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct SealedEntry {
+pub struct EncryptedSiteEntry {
     #[serde(skip)]
     pub text: Secret,
 }
 
-impl Kept for SealedEntry {
+impl IamRecord for EncryptedSiteEntry {
     const FOLDER: &'static str = "site-ledger/";
     fn secret(&self) -> Option<&Secret> {
         Some(&self.text)
@@ -144,7 +142,7 @@ impl Identities {
 
     /// Visits the records of a kind whose names have a prefix, one at a time, with secrets
     /// decrypted.
-    pub async fn each_opened<T: Kept>(
+    pub async fn for_each_decrypted<T: IamRecord>(
         &self,
         beginning: &str,
         mut show: impl FnMut(String, T),

@@ -2,7 +2,6 @@
 //! identity providers are configured in them.
 
 use basalt_config::stored::{SecretCipher, Stored};
-use basalt_engine::seam::{Aside, Clock, Random, Spawn};
 use basalt_store::store::Store;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -16,7 +15,7 @@ pub const HISTORY: &str = "settings/history/";
 
 /// A history entry that can be restored.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Past {
+pub struct HistoryEntry {
     pub id: String,
     pub at_ms: u64,
     /// As it was asked for, without secrets.
@@ -57,22 +56,22 @@ impl From<identity::Error> for Error {
 pub type Result<T> = std::result::Result<T, Error>;
 
 /// Loads the stored settings without decrypting their secrets.
-pub async fn kept(store: &Store) -> Result<Stored> {
+pub async fn load_stored_settings(store: &Store) -> Result<Stored> {
     decode(store.value(CURRENT).await?)
 }
 
 /// Re-encrypts the secrets that use an older key and returns their number.
-pub async fn seal_anew(store: &Store, keys: &Keys) -> Result<usize> {
+pub async fn reencrypt_settings(store: &Store, keys: &Keys) -> Result<usize> {
     let mut count = seal_current_anew(store, keys).await?;
     for (name, value) in store.values(HISTORY).await? {
-        let Ok(past) = serde_json::from_slice::<Past>(&value) else { continue };
+        let Ok(past) = serde_json::from_slice::<HistoryEntry>(&value) else { continue };
         let name = format!("{HISTORY}{name}");
         let older = past.sealed.as_ref().filter(|sealed| !keys.is_of_newest(sealed));
         let Some(text) = older.and_then(|sealed| keys.open(&name, sealed)) else { continue };
         let before = store.value_to_change(&name).await?;
         // What was forgotten meanwhile does not come back.
         if before.bytes.is_some() {
-            let past = Past { sealed: Some(keys.seal(&name, &text)), ..past };
+            let past = HistoryEntry { sealed: Some(keys.seal(&name, &text)), ..past };
             let value = serde_json::to_vec(&past).expect("texts and a number");
             store.change_value(before, Some(value.into())).await?;
             count += 1;
@@ -104,6 +103,6 @@ pub fn decode(value: Option<Bytes>) -> Result<Stored> {
 }
 
 /// In the order in which they were made.
-pub fn name_of(past: &Past) -> String {
+pub fn name_of(past: &HistoryEntry) -> String {
     format!("{HISTORY}{:016x}-{}", past.at_ms, past.id)
 }

@@ -6,15 +6,13 @@
 
 use std::rc::Rc;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
 use basalt_wire::secret::Secret;
 use futures_util::future::try_join;
 
 use super::records::{AccessKey, Group, NamedPolicy, User};
 use super::{Error, Identities, Result};
-use crate::policy::{BUILTIN, DENIAL, Fact, Facts, Home, Key, Policy};
-use crate::providers::Guest;
+use crate::policy::{BUILTIN, ConditionValue, ConditionValues, DENIAL, Key, Policy, PolicyOwner};
+use crate::providers::FederatedUser;
 
 #[derive(Debug)]
 pub struct Subject {
@@ -27,9 +25,9 @@ pub struct Subject {
     /// From then on it is nobody.
     pub expires_ms: Option<u64>,
     /// Where a provider knows the user, not the store.
-    pub guest: Option<Rc<Guest>>,
+    pub guest: Option<Rc<FederatedUser>>,
     /// What policies may ask about it, whatever the request.
-    pub facts: Facts,
+    pub facts: ConditionValues,
 }
 
 /// The identity that access keys belong to.
@@ -37,7 +35,7 @@ pub struct Owner {
     /// A user's, a guest's or root's.
     pub(super) name: String,
     pub(super) rights: Rights,
-    pub(super) guest: Option<Rc<Guest>>,
+    pub(super) guest: Option<Rc<FederatedUser>>,
 }
 
 impl Owner {
@@ -50,7 +48,7 @@ impl Owner {
 
     /// The subject for requests signed with a service account or temporary credentials. Policies
     /// can distinguish these from the owner's own secret.
-    pub(super) fn by_further(
+    pub(super) fn by_derived_key(
         self,
         secret: Secret,
         bounds: Option<Rc<Policy>>,
@@ -58,7 +56,7 @@ impl Owner {
     ) -> Subject {
         let kind = if matches!(self.rights, Rights::All) { "Account" } else { "AssumedRole" };
         let mut subject = Subject { bounds, expires_ms, ..self.by(secret) };
-        subject.facts.set(Key::TypeOfCredentials, Fact::Text(kind.to_owned()));
+        subject.facts.set(Key::TypeOfCredentials, ConditionValue::Text(kind.to_owned()));
         subject
     }
 }
@@ -114,7 +112,7 @@ impl Identities {
             Some(document) => Some(Rc::new(parse(access_key, &document)?)),
             None => None,
         };
-        Ok(Some(owner.by_further(secret, bounds, expires_ms)))
+        Ok(Some(owner.by_derived_key(secret, bounds, expires_ms)))
     }
 
     pub(super) fn root_as_owner(&self) -> Owner {
@@ -180,6 +178,6 @@ impl Identities {
 /// Parses a stored policy. An invalid one is an error and is not skipped: it may contain denials,
 /// so the other policies cannot be used alone.
 pub(super) fn parse(of: &str, document: &str) -> Result<Policy> {
-    Policy::parse(document.as_bytes(), Home::User)
+    Policy::parse(document.as_bytes(), PolicyOwner::User)
         .map_err(|reason| Error::Unclear { what: format!("the policy {of}"), reason })
 }

@@ -6,8 +6,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::seam::Clock;
 use basalt_wire::secret::{ACCESS_KEY_CHARACTERS, SECRET_CHARACTERS, Secret, random_text};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -20,10 +19,10 @@ use serde_json::json;
 use super::keyring::Keys;
 use super::records::User;
 use super::sessions::Session;
-use super::sign_ins::{UNNOTED_SECONDS, abridged};
+use super::sign_ins::{UNRECORDED_LIFETIME_SECONDS, abridged};
 use super::subject::{Owner, Subject, parse};
 use super::{Error, Identities, Result};
-use crate::providers::{Guest, Source};
+use crate::providers::{FederatedUser, Source};
 
 /// The longest token that clients are given. It comes back in a header, and all headers of a request have 8 KiB.
 pub const SESSION_TOKEN_BYTES_MAX: usize = 6 << 10;
@@ -31,7 +30,7 @@ pub const SESSION_TOKEN_BYTES_MAX: usize = 6 << 10;
 const TOKEN_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Clone, Debug)]
-pub struct Temporary {
+pub struct TemporaryCredentials {
     pub access_key: String,
     pub secret: Secret,
     pub token: String,
@@ -67,7 +66,7 @@ struct Claims {
 pub enum Holder<'a> {
     /// A user of the store, or root.
     User(&'a str),
-    Guest(&'a Guest),
+    Guest(&'a FederatedUser),
 }
 
 impl Holder<'_> {
@@ -86,7 +85,7 @@ impl Identities {
         holder: Holder<'_>,
         lasting: Duration,
         policy: Option<&str>,
-    ) -> Result<Temporary> {
+    ) -> Result<TemporaryCredentials> {
         let keys = self.keys().await?;
         let now_ms = self.store.runtime().wall().0;
         let mut claims = Claims {
@@ -111,10 +110,10 @@ impl Identities {
                     key: keys.newest(),
                     mark: claims.mark.clone(),
                 };
-                self.note_session(name, session).await;
+                self.record_session(name, session).await;
             }
         }
-        Ok(Temporary {
+        Ok(TemporaryCredentials {
             secret: secret(&keys, keys.newest(), &claims.access_key).expect("the newest is there"),
             token: signed(&keys, &claims),
             expires_ms: claims.exp * 1000,
@@ -124,17 +123,17 @@ impl Identities {
     }
 
     /// Puts the guest into the claims: whole, or as a reference to a stored visit.
-    async fn name_guest(&self, claims: &mut Claims, guest: &Guest, keys: &Keys) {
+    async fn name_guest(&self, claims: &mut Claims, guest: &FederatedUser, keys: &Keys) {
         claims.guest = Some(pack(guest));
         let is_of_directory = matches!(guest.source, Source::Ldap { .. });
         // An OpenID sign-in that fits needs no write, and nodes of the previous release accept its token.
         if !is_of_directory && signed(keys, claims).len() <= SESSION_TOKEN_BYTES_MAX {
             return;
         }
-        claims.visit = self.note_visit(guest, claims.exp * 1000).await;
+        claims.visit = self.record_sign_in(guest, claims.exp * 1000).await;
         match claims.visit {
             Some(_) => claims.guest = Some(pack(&abridged(guest))),
-            None => claims.exp = claims.exp.min(claims.iat_ms / 1000 + UNNOTED_SECONDS),
+            None => claims.exp = claims.exp.min(claims.iat_ms / 1000 + UNRECORDED_LIFETIME_SECONDS),
         }
     }
 
@@ -174,7 +173,7 @@ impl Identities {
                 Some(Rc::new(parse("of a session", &text)?))
             }
         };
-        Ok(Some(owner.by_further(secret, bounds, Some(claims.exp.saturating_mul(1000)))))
+        Ok(Some(owner.by_derived_key(secret, bounds, Some(claims.exp.saturating_mul(1000)))))
     }
 
     /// The user or root, if credentials issued at that time and with that fingerprint are still
@@ -198,7 +197,7 @@ impl Identities {
     pub async fn revoke_temporary(
         &self,
         user: &str,
-    ) -> std::result::Result<(), super::Unchanged<()>> {
+    ) -> std::result::Result<(), super::IdentityUpdateError<()>> {
         let now_ms = self.store.runtime().wall().0;
         self.change(user, |before: Option<User>| {
             let before = before.ok_or(())?;
@@ -237,14 +236,14 @@ fn secret(keys: &Keys, key: u32, access_key: &str) -> Option<Secret> {
 }
 
 /// Groups have long names that are much alike, and headers are short.
-fn pack(guest: &Guest) -> String {
+fn pack(guest: &FederatedUser) -> String {
     let mut packed = DeflateEncoder::new(Vec::new(), Compression::best());
     serde_json::to_writer(&mut packed, guest).expect("texts, in memory");
     BASE64.encode(packed.finish().expect("in memory"))
 }
 
 /// Of a token that was verified: nobody else has written it.
-fn unpack(packed: &str) -> Result<Guest> {
+fn unpack(packed: &str) -> Result<FederatedUser> {
     let packed = BASE64.decode(packed).unwrap_or_default();
     serde_json::from_reader(DeflateDecoder::new(&packed[..])).map_err(|error| Error::Unclear {
         what: "the identity in the session token".to_owned(),

@@ -1,5 +1,6 @@
 //! Tests of the IAM store with two cores and simulated drives.
 
+use basalt_wire::secret::Secret;
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -31,7 +32,7 @@ fn run<F: Future<Output = ()> + 'static>(seed: u64, work: impl FnOnce(Core, Core
     world.simulation.block_on(&world.runtime, work);
 }
 
-async fn set<T: Kept + Clone>(core: &Core, name: &str, value: Option<T>) {
+async fn set<T: IamRecord + Clone>(core: &Core, name: &str, value: Option<T>) {
     let outcome = core.change::<T, Infallible>(name, |_| Ok(value.clone())).await;
     assert_eq!(outcome, Ok(()));
 }
@@ -118,7 +119,7 @@ fn tokens_of_a_declared_user_end_with_its_secret() {
             guest: None,
         };
         let alice = ("alice".to_owned(), Rc::new(owner.by(Secret::new(secret))));
-        Core { declared: Rc::new(Declared::from([alice])), ..core(&world) }
+        Core { declared: Rc::new(FileUsers::from([alice])), ..core(&world) }
     };
     let [before, same, after] = ["alice-secret", "alice-secret", "another-secret"].map(declaring);
     world.simulation.block_on(&world.runtime, async move {
@@ -154,7 +155,7 @@ fn nobody_has_a_name_without_end() {
         let long = "a".repeat(5000);
         assert_eq!(here.read::<User>(&long).await, Ok(None));
         let change = |before: Option<User>| before.ok_or("nobody").map(Some);
-        assert_eq!(here.change(&long, change).await, Err(Unchanged::Refused("nobody")));
+        assert_eq!(here.change(&long, change).await, Err(IdentityUpdateError::Refused("nobody")));
         assert!(here.change::<User, Infallible>(&long, |_| Ok(Some(user("word")))).await.is_err());
     });
 }
@@ -470,7 +471,7 @@ fn those_that_name_something_are_found_among_many() {
         assert_eq!(found(&["team", "b"]).await, ["alice", "bob"]);
         assert_eq!(found(&[]).await, [""; 0]);
         assert_eq!(here.list::<User>().await.expect("read").len(), 3);
-        let opened = here.list_opened::<User>().await.expect("read");
+        let opened = here.list_decrypted::<User>().await.expect("read");
         assert!(opened.iter().all(|(_, user)| user.secret.reveal() == "word"));
     });
 }
@@ -481,11 +482,11 @@ fn with_root(world: &TestStore, name: &str, derived: u8) -> Core {
     Identities { root: name.into(), ..with(world, wrapping) }
 }
 
-async fn session(core: &Core, holder: &str) -> Temporary {
+async fn session(core: &Core, holder: &str) -> TemporaryCredentials {
     core.make_temporary(Holder::User(holder), Duration::from_secs(900), None).await.expect("made")
 }
 
-async fn is_good(core: &Core, made: &Temporary) -> bool {
+async fn is_good(core: &Core, made: &TemporaryCredentials) -> bool {
     core.temporary(&made.access_key, &made.token).await.expect("the drives answer").is_some()
 }
 
@@ -537,11 +538,11 @@ fn the_newest_sessions_are_noted_and_all_are_good() {
     let (core, off) = (core(&world), Rc::clone(&world.mailbox.off));
     world.simulation.block_on(&world.runtime, async move {
         let first = session(&core, "root").await;
-        for _ in 0..sessions::NOTED_MAX {
+        for _ in 0..sessions::RECORDED_SESSIONS_MAX {
             session(&core, "root").await;
         }
         let noted = core.sessions(|_, _| true).await.expect("read");
-        assert_eq!(noted.len(), sessions::NOTED_MAX);
+        assert_eq!(noted.len(), sessions::RECORDED_SESSIONS_MAX);
         assert!(noted.iter().all(|(_, one)| one.access_key != first.access_key));
         assert!(is_good(&core, &first).await);
         core.store.runtime().sleep(Duration::from_secs(900)).await;

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use super::document::Home;
-use super::key::Facts;
+use super::document::PolicyOwner;
+use super::key::ConditionValues;
 use super::pattern::{Pattern, Syntax};
 
 /// The type of resource that an action applies to.
@@ -297,15 +297,15 @@ const OF_AWS_KMS: &str = "CancelKeyDeletion ConnectCustomKeyStore CreateAlias Cr
     UpdateKeyDescription UpdatePrimaryRegion Verify VerifyMac";
 
 /// The actions that this kind of policy may name.
-pub(super) fn all(home: Home<'_>) -> impl Iterator<Item = Action> {
+pub(super) fn all(home: PolicyOwner<'_>) -> impl Iterator<Item = Action> {
     let is_possible = move |action: &Action| home.is_identity() || action.scope().is_of_s3();
     Action::ALL.iter().copied().filter(is_possible)
 }
 
 /// The actions that a statement's pattern names: `s3:Get*`, or `*` for all. Names are compared without
 /// case. The set is empty for a pattern that names only actions of AWS KMS.
-pub(super) fn named(pattern: &str, home: Home<'_>) -> Result<BTreeSet<Action>, String> {
-    let nothing = Facts::default();
+pub(super) fn named(pattern: &str, home: PolicyOwner<'_>) -> Result<BTreeSet<Action>, String> {
+    let nothing = ConditionValues::default();
     let parse = |name| Pattern::parse(name, Syntax { wildcards: true, variables: false });
     let actions: BTreeSet<Action> = match pattern.split_once(':') {
         None if pattern == "*" => all(home).collect(),
@@ -335,7 +335,7 @@ pub(super) fn named(pattern: &str, home: Home<'_>) -> Result<BTreeSet<Action>, S
 mod tests {
     use super::*;
 
-    const BUCKET: Home<'_> = Home::Bucket("bucket");
+    const BUCKET: PolicyOwner<'_> = PolicyOwner::Bucket("bucket");
 
     #[test]
     fn patterns_name_actions() {
@@ -347,20 +347,20 @@ mod tests {
             Ok(vec![Action::DeleteObjectVersion, Action::GetObjectVersion])
         );
         assert_eq!(named("s3:*", BUCKET).expect("all"), named("*", BUCKET).expect("all"));
-        assert_eq!(named("*", Home::User).expect("all").len(), Action::ALL.len());
+        assert_eq!(named("*", PolicyOwner::User).expect("all").len(), Action::ALL.len());
         for unknown in ["s3:GetObjects", "s3:", "GetObject", "iam:*", "", "**", "s3 :*", "s3:${*}"]
         {
             assert!(named(unknown, BUCKET).is_err(), "{unknown}");
-            assert!(named(unknown, Home::User).is_err(), "{unknown}");
+            assert!(named(unknown, PolicyOwner::User).is_err(), "{unknown}");
         }
     }
 
     #[test]
     fn a_buckets_policy_never_speaks_of_administration() {
         let of = |pattern, home| named(pattern, home).map(|found| found.into_iter().collect());
-        assert_eq!(of("admin:CreateUser", Home::User), Ok(vec![Action::CreateUser]));
-        assert_eq!(of("kms:getpolicy", Home::User), Ok(vec![Action::KeysGetPolicy]));
-        assert_eq!(of("admin:GetPolicy", Home::User), Ok(vec![Action::GetPolicy]));
+        assert_eq!(of("admin:CreateUser", PolicyOwner::User), Ok(vec![Action::CreateUser]));
+        assert_eq!(of("kms:getpolicy", PolicyOwner::User), Ok(vec![Action::KeysGetPolicy]));
+        assert_eq!(of("admin:GetPolicy", PolicyOwner::User), Ok(vec![Action::GetPolicy]));
         for pattern in ["admin:*", "kms:*", "sts:*", "admin:CreateUser", "*:*", "s3:CreateUser"] {
             assert!(named(pattern, BUCKET).is_err(), "{pattern}");
         }
@@ -370,7 +370,7 @@ mod tests {
     #[test]
     fn every_action_is_named_by_its_own_name_alone() {
         for &action in Action::ALL {
-            let found = named(&action.to_string(), Home::User).expect("it is one");
+            let found = named(&action.to_string(), PolicyOwner::User).expect("it is one");
             assert_eq!(found.into_iter().collect::<Vec<_>>(), [action]);
         }
     }

@@ -32,10 +32,10 @@ pub const DENIAL: &str =
 mod tests {
     use super::*;
     use crate::policy::action::Action;
-    use crate::policy::document::Home;
-    use crate::policy::key::Facts;
+    use crate::policy::document::PolicyOwner;
+    use crate::policy::key::ConditionValues;
     use crate::policy::principal::Caller;
-    use crate::policy::{Policy, Question, Resource, Verdict, decide};
+    use crate::policy::{AccessRequest, Policy, Resource, Verdict, decide};
 
     #[test]
     fn each_allows_what_it_is_called() {
@@ -61,11 +61,11 @@ mod tests {
         ];
         for ((name, document), (expected_name, allowed)) in BUILTIN.iter().zip(expected) {
             assert_eq!(*name, expected_name);
-            let policy = Policy::parse(document.as_bytes(), Home::User).expect(name);
-            let (caller, facts) = (Caller::User("alice".to_owned()), Facts::default());
+            let policy = Policy::parse(document.as_bytes(), PolicyOwner::User).expect(name);
+            let (caller, facts) = (Caller::User("alice".to_owned()), ConditionValues::default());
             let is_allowed = |action: &Action| {
                 let (action, resource) = (*action, Resource::Object("bucket", "key"));
-                let question = Question { caller: &caller, action, resource, facts: &facts };
+                let question = AccessRequest { caller: &caller, action, resource, facts: &facts };
                 decide([&policy], &question) == Verdict::Allowed
             };
             let found: Vec<Action> = asked.iter().copied().filter(is_allowed).collect();

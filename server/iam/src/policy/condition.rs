@@ -11,9 +11,9 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use time::OffsetDateTime;
 use time::format_description::well_known::Iso8601;
 
-use super::error::Flaw;
+use super::error::PolicyError;
 use super::json::Json;
-use super::key::{Fact, Facts, Key, Kind, Name};
+use super::key::{ConditionValue, ConditionValues, Key, Kind, Name};
 use super::pattern::{Pattern, Syntax};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -129,10 +129,10 @@ impl Condition {
         key: &str,
         values: &Json,
         variables: bool,
-    ) -> Result<Self, Flaw> {
+    ) -> Result<Self, PolicyError> {
         let unknown = || {
             let reason = format!("the operator {operator:?} is unknown");
-            Flaw::new(format!("Invalid Condition type : {operator}"), reason)
+            PolicyError::new(format!("Invalid Condition type : {operator}"), reason)
         };
         let (set, rest) = match operator.split_once(':') {
             None => (Set::Single, operator),
@@ -151,7 +151,7 @@ impl Condition {
         }
         let name = key;
         let key = Key::parse(name).ok_or_else(|| {
-            Flaw::new(
+            PolicyError::new(
                 "Policy has an invalid condition key",
                 format!("the condition key {name:?} is unknown"),
             )
@@ -179,7 +179,7 @@ impl Condition {
                 value.remove(0);
             }
         }
-        let test = Test::parse(family, &values, variables).map_err(|error| Flaw {
+        let test = Test::parse(family, &values, variables).map_err(|error| PolicyError {
             summary: matches!(family, Family::Address)
                 .then(|| "Invalid IP address in Conditions".to_owned()),
             reason: format!("{operator} of {name}: {error}"),
@@ -189,12 +189,12 @@ impl Condition {
     }
 
     /// Applies MinIO's semantics, which identity policies use.
-    pub(super) fn read_as_by_minio(self) -> Self {
+    pub(super) fn with_minio_semantics(self) -> Self {
         let is_type = self.key == Key::Named(Name::PrincipalType);
         if is_type { Self { key: Key::TypeOfCredentials, ..self } } else { self }
     }
 
-    pub(super) fn holds(&self, facts: &Facts) -> bool {
+    pub(super) fn holds(&self, facts: &ConditionValues) -> bool {
         let fact = facts.get(&self.key);
         if let Test::Absent(wanted) = &self.test {
             return wanted.contains(&fact.is_none());
@@ -272,14 +272,14 @@ enum Value<'a> {
     Address(IpAddr),
 }
 
-fn values_of(fact: &Fact) -> Vec<Value<'_>> {
+fn values_of(fact: &ConditionValue) -> Vec<Value<'_>> {
     match fact {
-        Fact::Text(text) => vec![Value::Text(text)],
-        Fact::Texts(texts) => texts.iter().map(|text| Value::Text(text)).collect(),
-        Fact::Number(number) => vec![Value::Number(*number)],
-        Fact::Moment(seconds) => vec![Value::Moment(*seconds)],
-        Fact::Flag(flag) => vec![Value::Flag(*flag)],
-        Fact::Address(address) => vec![Value::Address(*address)],
+        ConditionValue::Text(text) => vec![Value::Text(text)],
+        ConditionValue::Texts(texts) => texts.iter().map(|text| Value::Text(text)).collect(),
+        ConditionValue::Number(number) => vec![Value::Number(*number)],
+        ConditionValue::Moment(seconds) => vec![Value::Moment(*seconds)],
+        ConditionValue::Flag(flag) => vec![Value::Flag(*flag)],
+        ConditionValue::Address(address) => vec![Value::Address(*address)],
     }
 }
 
@@ -315,7 +315,7 @@ impl Test {
         })
     }
 
-    fn fits(&self, value: &Value<'_>, facts: &Facts) -> bool {
+    fn fits(&self, value: &Value<'_>, facts: &ConditionValues) -> bool {
         match (self, value) {
             (Self::Text(patterns), value) => {
                 let text = value.text();

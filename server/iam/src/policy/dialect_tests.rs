@@ -9,7 +9,7 @@ use super::*;
 const OBJECT: Resource<'_> = Resource::Object("bucket", "key");
 const BUCKET: Resource<'_> = Resource::Bucket("bucket");
 
-fn policy(statement: &Value, home: Home<'_>) -> Result<Policy, String> {
+fn policy(statement: &Value, home: PolicyOwner<'_>) -> Result<Policy, String> {
     let mut statement = statement.clone();
     if !home.is_identity() {
         statement["Principal"] = "*".into();
@@ -20,10 +20,10 @@ fn policy(statement: &Value, home: Home<'_>) -> Result<Policy, String> {
 
 /// In the policy of an identity, of a file's user, and of a bucket.
 fn verdicts(statement: &Value, action: Action, resource: Resource<'_>) -> [Verdict; 3] {
-    let (caller, facts) = (&Caller::User("alice".to_owned()), &Facts::default());
-    [Home::User, Home::Declared, Home::Bucket("bucket")].map(|home| {
+    let (caller, facts) = (&Caller::User("alice".to_owned()), &ConditionValues::default());
+    [PolicyOwner::User, PolicyOwner::Declared, PolicyOwner::Bucket("bucket")].map(|home| {
         let policy = policy(statement, home).expect("understood");
-        decide([&policy], &Question { caller, action, resource, facts })
+        decide([&policy], &AccessRequest { caller, action, resource, facts })
     })
 }
 
@@ -72,17 +72,22 @@ fn a_plain_operator_asks_for_one_of_several_values() {
         let condition = json!({operator: {"jwt:groups": "staff"}});
         let statement =
             json!({"Effect": "Allow", "Action": "s3:*", "Resource": "*", "Condition": condition});
-        assert!(policy(&statement, Home::Bucket("bucket")).is_err());
-        let policy = policy(&statement, Home::User).expect("understood");
+        assert!(policy(&statement, PolicyOwner::Bucket("bucket")).is_err());
+        let policy = policy(&statement, PolicyOwner::User).expect("understood");
         let found = [["all", "staff"], ["all", "guests"]].map(|groups| {
-            let (caller, mut facts) = (&Caller::Anonymous, Facts::default());
+            let (caller, mut facts) = (&Caller::Anonymous, ConditionValues::default());
             facts.set(
                 Key::Named(Name::TokenGroups),
-                Fact::Texts(groups.map(str::to_owned).to_vec()),
+                ConditionValue::Texts(groups.map(str::to_owned).to_vec()),
             );
             decide(
                 [&policy],
-                &Question { caller, action: Action::GetObject, resource: OBJECT, facts: &facts },
+                &AccessRequest {
+                    caller,
+                    action: Action::GetObject,
+                    resource: OBJECT,
+                    facts: &facts,
+                },
             )
         });
         assert_eq!(found, expected, "{operator}");
@@ -103,8 +108,8 @@ fn two_stars_are_one_and_an_empty_list_is_none() {
     let of_all = |resource| json!({"Effect": "Allow", "Action": "*", "Resource": resource});
     let mut as_by_minio = of_all("**");
     as_by_minio["NotResource"] = json!([]);
-    assert_eq!(policy(&as_by_minio, Home::User), policy(&of_all("*"), Home::User));
-    assert!(policy(&as_by_minio, Home::Bucket("bucket")).is_err());
+    assert_eq!(policy(&as_by_minio, PolicyOwner::User), policy(&of_all("*"), PolicyOwner::User));
+    assert!(policy(&as_by_minio, PolicyOwner::Bucket("bucket")).is_err());
 }
 
 #[test]

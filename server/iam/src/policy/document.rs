@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use super::action::{self, Action, Scope};
 use super::condition::Condition;
-use super::error::Flaw;
+use super::error::PolicyError;
 use super::json::{Json, compact};
-use super::key::{Facts, Key, Kind};
+use super::key::{ConditionValues, Key, Kind};
 use super::pattern::{Pattern, Syntax};
-use super::principal::{Principals, is_anybody};
+use super::principal::{Principals, is_wildcard_principal};
 
 /// Longest policy, in bytes without white space.
 pub const POLICY_BYTES_MAX: usize = 20 << 10;
@@ -26,7 +26,7 @@ pub enum Effect {
 
 /// What a policy is attached to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Home<'a> {
+pub enum PolicyOwner<'a> {
     /// This bucket's: it names principals, and resources in the bucket.
     Bucket(&'a str),
     /// An identity's (a user's, a group's, an access key's): it names no principals, and may speak of
@@ -38,7 +38,7 @@ pub enum Home<'a> {
     Declared,
 }
 
-impl Home<'_> {
+impl PolicyOwner<'_> {
     pub(super) fn is_identity(self) -> bool {
         !matches!(self, Self::Bucket(_))
     }
@@ -52,7 +52,7 @@ pub(super) struct Statement {
     pub(super) actions: BTreeSet<Action>,
     /// Of S3.
     pub(super) resources: Vec<Pattern>,
-    /// See [`Home::User`]. A bucket is among them also where its name with a slash behind it is.
+    /// See [`PolicyOwner::User`]. A bucket is among them also where its name with a slash behind it is.
     pub(super) is_read_as_by_minio: bool,
     pub(super) master_keys: Vec<Pattern>,
     /// Everything but these.
@@ -61,7 +61,7 @@ pub(super) struct Statement {
 }
 
 /// The statements of a document.
-pub(super) fn parse(text: &[u8], home: Home<'_>) -> Result<Vec<Statement>, Flaw> {
+pub(super) fn parse(text: &[u8], home: PolicyOwner<'_>) -> Result<Vec<Statement>, PolicyError> {
     let bytes = compact(text).count();
     if bytes > POLICY_BYTES_MAX {
         let why =
@@ -72,22 +72,22 @@ pub(super) fn parse(text: &[u8], home: Home<'_>) -> Result<Vec<Statement>, Flaw>
         Some(b'{') => "This policy contains invalid Json",
         _ => "Policies must be valid JSON and the first byte must be '{'",
     };
-    match Json::parse(text).map_err(Flaw::of(summary))? {
+    match Json::parse(text).map_err(PolicyError::of(summary))? {
         document @ Json::Object(_) => {
             read(&document, home).map_err(|flaw| flaw.with_line(&document, text))
         }
-        _ => Err(Flaw::new(summary, "the policy must be an object")),
+        _ => Err(PolicyError::new(summary, "the policy must be an object")),
     }
 }
 
-pub(super) fn read(document: &Json, home: Home<'_>) -> Result<Vec<Statement>, Flaw> {
+pub(super) fn read(document: &Json, home: PolicyOwner<'_>) -> Result<Vec<Statement>, PolicyError> {
     let members = members(document, "the policy", &["Version", "Id", "ID", "Statement"])?;
     let variables = match get(members, "Version") {
         None => false,
         Some(Json::Text(version)) if version == "2012-10-17" => true,
         Some(Json::Text(version)) if version == "2008-10-17" => false,
         Some(other) => {
-            return Err(Flaw::new(
+            return Err(PolicyError::new(
                 "The policy must contain a valid version string",
                 "the Version must be 2012-10-17",
             )
@@ -96,16 +96,21 @@ pub(super) fn read(document: &Json, home: Home<'_>) -> Result<Vec<Statement>, Fl
     };
     let (id, _) = one_of(["Id", "ID"].map(|name| (name, get(members, name))))?.unzip();
     if let Some(id) = id.filter(|id| !matches!(id, Json::Text(_))) {
-        return Err(Flaw::from("the Id must be a string").at(id));
+        return Err(PolicyError::from("the Id must be a string").at(id));
     }
     let listed = match get(members, "Statement") {
         Some(Json::List(list)) => &list[..],
         Some(one @ Json::Object(_)) => std::slice::from_ref(one),
-        _ => return Err(Flaw::new("Missing required field Statement", "it has no Statement")),
+        _ => {
+            return Err(PolicyError::new(
+                "Missing required field Statement",
+                "it has no Statement",
+            ));
+        }
     };
     // Of an identity it is one that allows nothing.
-    if listed.is_empty() && home != Home::User {
-        return Err(Flaw::new(
+    if listed.is_empty() && home != PolicyOwner::User {
+        return Err(PolicyError::new(
             "Could not parse the policy: Statement is empty!",
             "it has no statements",
         ));
@@ -113,10 +118,10 @@ pub(super) fn read(document: &Json, home: Home<'_>) -> Result<Vec<Statement>, Fl
     let mut names = BTreeSet::new();
     let mut statements = Vec::with_capacity(listed.len());
     for (index, value) in listed.iter().enumerate() {
-        let here = |flaw: Flaw| flaw.at(value).within(&format!("statement {}", index + 1));
+        let here = |flaw: PolicyError| flaw.at(value).within(&format!("statement {}", index + 1));
         let (name, statement) = Statement::parse(value, home, variables).map_err(here)?;
         // Policies of identities are put together from others, with their names.
-        if home != Home::User && name.is_some_and(|name| !names.insert(name)) {
+        if home != PolicyOwner::User && name.is_some_and(|name| !names.insert(name)) {
             return Err(here("its Sid occurs twice".into()));
         }
         statements.push(statement);
@@ -140,57 +145,57 @@ impl Statement {
     /// The statement, and its Sid where that is not empty.
     fn parse<'a>(
         value: &'a Json,
-        home: Home<'_>,
+        home: PolicyOwner<'_>,
         variables: bool,
-    ) -> Result<(Option<&'a str>, Self), Flaw> {
+    ) -> Result<(Option<&'a str>, Self), PolicyError> {
         let members = members(value, "it", &ELEMENTS)?;
         // MinIO takes an empty list for none.
         let either = |plain, negated| {
-            let is_said = |value: &&Json| home != Home::User || **value != Json::List(Vec::new());
+            let is_said =
+                |value: &&Json| home != PolicyOwner::User || **value != Json::List(Vec::new());
             one_of([plain, negated].map(|name| (name, get(members, name).filter(is_said))))
         };
         let name = match get(members, "Sid") {
             None => None,
             Some(Json::Text(name)) => Some(name.as_str()).filter(|name| !name.is_empty()),
-            Some(other) => return Err(Flaw::from("its Sid must be a string").at(other)),
+            Some(other) => return Err(PolicyError::from("its Sid must be a string").at(other)),
         };
         let effect = match get(members, "Effect") {
             Some(Json::Text(effect)) if effect == "Allow" => Effect::Allow,
             Some(Json::Text(effect)) if effect == "Deny" => Effect::Deny,
             Some(value @ Json::Text(other)) => {
-                return Err(Flaw::new(
+                return Err(PolicyError::new(
                     format!("Invalid effect: {other}"),
                     "its Effect must be Allow or Deny",
                 )
                 .at(value));
             }
             other => {
-                return Err(
-                    Flaw::from("its Effect must be Allow or Deny").at(other.unwrap_or(value))
-                );
+                return Err(PolicyError::from("its Effect must be Allow or Deny")
+                    .at(other.unwrap_or(value)));
             }
         };
         let principals = match (home, either("Principal", "NotPrincipal")?) {
-            (Home::User, Some((named, false))) if is_anybody(named) => None,
-            (Home::Bucket(_), None) => return Err("it has no Principal".into()),
-            (Home::User | Home::Declared, Some((named, _))) => {
-                return Err(Flaw::from("a user's policy must not name principals").at(named));
+            (PolicyOwner::User, Some((named, false))) if is_wildcard_principal(named) => None,
+            (PolicyOwner::Bucket(_), None) => return Err("it has no Principal".into()),
+            (PolicyOwner::User | PolicyOwner::Declared, Some((named, _))) => {
+                return Err(PolicyError::from("a user's policy must not name principals").at(named));
             }
             (_, named) => named,
         };
         let (listed, not_actions) = either("Action", "NotAction")?.ok_or("it has no Action")?;
-        let of_action = Flaw::of("Policy has invalid action");
+        let of_action = PolicyError::of("Policy has invalid action");
         let patterns = texts(listed, "Action").map_err(|why| of_action(why).at(listed))?;
         let named = patterns.iter().zip(listed.items()).map(|(pattern, item)| {
             action::named(pattern, home).map_err(|why| of_action(why).at(item))
         });
         let mut named = named.collect::<Result<Vec<_>, _>>()?;
-        if home == Home::User {
+        if home == PolicyOwner::User {
             for actions in &mut named {
                 actions.extend(actions.clone().into_iter().filter_map(Action::of_versions));
             }
         }
-        let of_resource = Flaw::of("Policy has invalid resource");
+        let of_resource = PolicyError::of("Policy has invalid resource");
         let needs_resource = |action: &Action| not_actions || action.scope().is_of_s3();
         let everything = Json::Text("*".to_owned());
         let (given, not_resources) = match either("Resource", "NotResource")? {
@@ -214,7 +219,7 @@ impl Statement {
             let name = text.strip_prefix(MASTER_KEY_PREFIX).filter(|_| home.is_identity());
             let (kind, pattern) = match name {
                 Some(name) => {
-                    (&mut master_keys, master_key(text, name, variables).map_err(Flaw::from))
+                    (&mut master_keys, master_key(text, name, variables).map_err(PolicyError::from))
                 }
                 None => (&mut resources, resource(text, home, variables).map_err(of_resource)),
             };
@@ -224,22 +229,24 @@ impl Statement {
             }
         }
         match home {
-            Home::Bucket(bucket) if !not_actions && !not_resources => {
-                check_application(&named, &resources, bucket)
-                    .map_err(Flaw::of("Action does not apply to any resource(s) in statement"))?;
+            PolicyOwner::Bucket(bucket) if !not_actions && !not_resources => {
+                check_application(&named, &resources, bucket).map_err(PolicyError::of(
+                    "Action does not apply to any resource(s) in statement",
+                ))?;
             }
-            Home::User | Home::Declared if !not_actions => {
+            PolicyOwner::User | PolicyOwner::Declared if !not_actions => {
                 check_kinds(&named, &resources, has_aws_keys || !master_keys.is_empty())?;
             }
             _ => {}
         }
         // Whoever allows "all actions" on resources of S3 speaks of S3 alone. A denial holds wherever it does with MinIO.
-        let covers_all = resources.iter().any(|one| one.matches("/", &Facts::default()));
+        let covers_all = resources.iter().any(|one| one.matches("/", &ConditionValues::default()));
         let denies_all =
-            home == Home::User && effect == Effect::Deny && covers_all != not_resources;
+            home == PolicyOwner::User && effect == Effect::Deny && covers_all != not_resources;
         let speaks_of_all =
-            denies_all || (home != Home::Declared && listed.contains(&"*") != not_resources);
-        let speaks_of_keys = speaks_of_all || (home == Home::User && !master_keys.is_empty());
+            denies_all || (home != PolicyOwner::Declared && listed.contains(&"*") != not_resources);
+        let speaks_of_keys =
+            speaks_of_all || (home == PolicyOwner::User && !master_keys.is_empty());
         let is_meant = |action: &Action| match action.scope() {
             Scope::Service | Scope::Bucket | Scope::Object => true,
             Scope::Keys => speaks_of_keys,
@@ -267,7 +274,7 @@ impl Statement {
         };
         let principals = principals.map(|(value, negated)| {
             Principals::parse(value, negated, effect)
-                .map_err(|why| Flaw::new("Invalid principal in policy", why).at(value))
+                .map_err(|why| PolicyError::new("Invalid principal in policy", why).at(value))
         });
         let principals = principals.transpose()?;
         let statement = Self {
@@ -275,7 +282,7 @@ impl Statement {
             principals,
             actions,
             resources,
-            is_read_as_by_minio: home == Home::User,
+            is_read_as_by_minio: home == PolicyOwner::User,
             master_keys,
             not_resources,
             conditions,
@@ -285,7 +292,7 @@ impl Statement {
 }
 
 /// The path that a resource's ARN names: a bucket, or a bucket and a key.
-fn resource(text: &str, home: Home<'_>, variables: bool) -> Result<Pattern, String> {
+fn resource(text: &str, home: PolicyOwner<'_>, variables: bool) -> Result<Pattern, String> {
     let invalid = |why: &str| format!("the resource {text:?} is not valid: {why}");
     let path = RESOURCE_PREFIXES.iter().find_map(|prefix| text.strip_prefix(prefix));
     let path = if text == "*" { Some(text) } else { path };
@@ -293,9 +300,9 @@ fn resource(text: &str, home: Home<'_>, variables: bool) -> Result<Pattern, Stri
         .filter(|path| !path.is_empty() && !path.starts_with('/'))
         .ok_or_else(|| invalid("it must be of the form arn:aws:s3:::bucket/key"))?;
     let pattern = Pattern::parse(path, Syntax { wildcards: true, variables })?;
-    if let Home::Bucket(bucket) = home {
+    if let PolicyOwner::Bucket(bucket) = home {
         let named = pattern.before_slash();
-        if named.has_variable() || !named.matches(bucket, &Facts::default()) {
+        if named.has_variable() || !named.matches(bucket, &ConditionValues::default()) {
             return Err(invalid("a bucket policy may refer only to that bucket and its objects"));
         }
     }
@@ -341,7 +348,7 @@ fn check_application(
     resources: &[Pattern],
     bucket: &str,
 ) -> Result<(), String> {
-    let nothing = Facts::default();
+    let nothing = ConditionValues::default();
     let applies = |action: &Action| {
         resources.iter().any(|resource| match action.scope() {
             Scope::Administration | Scope::Keys | Scope::Tokens => false,
@@ -363,7 +370,11 @@ fn check_each(named: &[BTreeSet<Action>], applies: impl Fn(&Action) -> bool) -> 
     }
 }
 
-fn conditions(value: &Json, home: Home<'_>, variables: bool) -> Result<Vec<Condition>, Flaw> {
+fn conditions(
+    value: &Json,
+    home: PolicyOwner<'_>,
+    variables: bool,
+) -> Result<Vec<Condition>, PolicyError> {
     let Json::Object(operators) = value else {
         return Err("its Condition must be an object".into());
     };
@@ -379,8 +390,8 @@ fn conditions(value: &Json, home: Home<'_>, variables: bool) -> Result<Vec<Condi
             let operator = format!("{}{operator}", unsaid_set(operator, key, home));
             let condition = Condition::parse(&operator, key, values, variables);
             let condition = condition.map_err(|flaw| flaw.at(values))?;
-            conditions.push(if home == Home::User {
-                condition.read_as_by_minio()
+            conditions.push(if home == PolicyOwner::User {
+                condition.with_minio_semantics()
             } else {
                 condition
             });
@@ -390,9 +401,9 @@ fn conditions(value: &Json, home: Home<'_>, variables: bool) -> Result<Vec<Condi
 }
 
 /// How the several values of a key count where the operator does not say it: one has to fit, or, negated, none may.
-fn unsaid_set(operator: &str, key: &str, home: Home<'_>) -> &'static str {
+fn unsaid_set(operator: &str, key: &str, home: PolicyOwner<'_>) -> &'static str {
     let has_several = Key::parse(key).is_some_and(|key| key.kind() == Kind::Texts);
-    match operator.strip_prefix("String").filter(|_| has_several && home == Home::User) {
+    match operator.strip_prefix("String").filter(|_| has_several && home == PolicyOwner::User) {
         None => "",
         Some(rest) if rest.starts_with("Not") => "ForAllValues:",
         Some(_) => "ForAnyValue:",
@@ -413,14 +424,14 @@ pub(super) fn texts<'a>(value: &'a Json, what: &str) -> Result<Vec<&'a str>, Str
 
 type Members = [(String, Json)];
 
-fn members<'a>(value: &'a Json, what: &str, known: &[&str]) -> Result<&'a Members, Flaw> {
+fn members<'a>(value: &'a Json, what: &str, known: &[&str]) -> Result<&'a Members, PolicyError> {
     let Json::Object(members) = value else {
         return Err(format!("{what} must be an object").into());
     };
     match members.iter().find(|(name, _)| !known.contains(&name.as_str())) {
         None => Ok(members),
         Some((name, value)) => {
-            Err(Flaw::from(format!("{what} holds the unknown element {name:?}")).at(value))
+            Err(PolicyError::from(format!("{what} holds the unknown element {name:?}")).at(value))
         }
     }
 }

@@ -2,18 +2,18 @@
 
 use basalt_wire::text_encoding;
 
-use super::json::{Json, Spot};
+use super::json::{Json, JsonPosition};
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct Flaw {
+pub struct PolicyError {
     /// What S3 says of all flaws of this kind, where it has one text for them. Programs compare it.
     pub summary: Option<String>,
     /// A phrase that says what exactly is wrong.
     pub reason: String,
-    pub(super) spot: Option<Spot>,
+    pub(super) spot: Option<JsonPosition>,
 }
 
-impl Flaw {
+impl PolicyError {
     pub fn new(summary: impl Into<String>, reason: impl Into<String>) -> Self {
         Self { summary: Some(summary.into()), reason: reason.into(), spot: None }
     }
@@ -45,13 +45,13 @@ impl Flaw {
     }
 }
 
-impl From<String> for Flaw {
+impl From<String> for PolicyError {
     fn from(reason: String) -> Self {
         Self { summary: None, reason, spot: None }
     }
 }
 
-impl From<&str> for Flaw {
+impl From<&str> for PolicyError {
     fn from(reason: &str) -> Self {
         reason.to_owned().into()
     }

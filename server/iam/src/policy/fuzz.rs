@@ -1,6 +1,6 @@
 //! Fuzz tests of policies and patterns.
 
-use basalt_wire::fuzz::{Chance, run};
+use basalt_wire::fuzz::{FuzzRng, run};
 
 use super::pattern::{Pattern, Syntax};
 use super::*;
@@ -59,8 +59,8 @@ const WORDS: &[&str] = &[
     "-9999-01-01",
 ];
 
-fn facts(chance: &mut Chance) -> Facts {
-    let mut facts = Facts::default();
+fn facts(chance: &mut FuzzRng) -> ConditionValues {
+    let mut facts = ConditionValues::default();
     let mut text = |name, choices: &[&str]| {
         if chance.below(2) == 0 {
             facts.set_text(name, chance.one_of(choices));
@@ -70,14 +70,17 @@ fn facts(chance: &mut Chance) -> Facts {
     text(Name::UserId, &["alice", ""]);
     text(Name::Prefix, &["a", "", "home/"]);
     text(Name::PrincipalArn, &["arn:aws:iam:::user/alice", ":::::", "x"]);
-    facts.set(Key::Named(Name::MaxKeys), Fact::Number(chance.next() as i64));
-    facts.set(Key::Named(Name::CurrentTime), Fact::Moment(chance.next() as i64));
-    facts.set(Key::Named(Name::SecureTransport), Fact::Flag(chance.below(2) == 0));
+    facts.set(Key::Named(Name::MaxKeys), ConditionValue::Number(chance.next() as i64));
+    facts.set(Key::Named(Name::CurrentTime), ConditionValue::Moment(chance.next() as i64));
+    facts.set(Key::Named(Name::SecureTransport), ConditionValue::Flag(chance.below(2) == 0));
     let addresses = ["10.0.0.1", "::1", "::ffff:10.0.0.1", "2001:db8::1"];
     let address = chance.one_of(&addresses).parse().expect("an address");
-    facts.set(Key::Named(Name::SourceIp), Fact::Address(address));
-    facts.set(Key::Named(Name::RequestObjectTagKeys), Fact::Texts(vec!["a".into(), "c".into()]));
-    facts.set(Key::ExistingObjectTag("a".into()), Fact::Text("*".into()));
+    facts.set(Key::Named(Name::SourceIp), ConditionValue::Address(address));
+    facts.set(
+        Key::Named(Name::RequestObjectTagKeys),
+        ConditionValue::Texts(vec!["a".into(), "c".into()]),
+    );
+    facts.set(Key::ExistingObjectTag("a".into()), ConditionValue::Text("*".into()));
     facts
 }
 
@@ -86,11 +89,12 @@ fn facts(chance: &mut Chance) -> Facts {
 #[test]
 fn policies() {
     let denial = br#"{"Statement":{"Effect":"Deny","Action":"*","Resource":"*"}}"#;
-    let denial = Policy::parse(denial, Home::User).expect("parses");
+    let denial = Policy::parse(denial, PolicyOwner::User).expect("parses");
     let mut understood = 0;
     run("policies", |chance| {
         let text = chance.spoiled(POLICIES, WORDS);
-        let home = if chance.below(8) == 0 { Home::User } else { Home::Bucket("bucket") };
+        let home =
+            if chance.below(8) == 0 { PolicyOwner::User } else { PolicyOwner::Bucket("bucket") };
         if Json::parse(&text).is_ok() {
             assert!(serde_json::from_slice::<serde_json::Value>(&text).is_ok());
         }
@@ -105,18 +109,18 @@ fn policies() {
                 0 => Resource::Bucket("bucket"),
                 _ => Resource::Object("bucket", chance.one_of(&keys)),
             };
-            let question = Question { caller, action, resource, facts: &facts };
+            let question = AccessRequest { caller, action, resource, facts: &facts };
             let alone = decide([&policy], &question);
             assert_eq!(decide([&policy], &question), alone);
             assert_eq!(decide([&policy, &denial], &question), Verdict::Denied);
             assert_eq!(decide([&denial, &policy], &question), Verdict::Denied);
-            if alone == Verdict::Allowed && matches!(home, Home::Bucket(_)) {
+            if alone == Verdict::Allowed && matches!(home, PolicyOwner::Bucket(_)) {
                 let other = Resource::Object("elsewhere", "key");
                 let names_all = policy.statements.iter().any(|statement| {
                     let wide = |one: &Pattern| one.matches("elsewhere/key", &facts);
                     statement.not_resources || statement.resources.iter().any(wide)
                 });
-                let beyond = Question { resource: other, ..question };
+                let beyond = AccessRequest { resource: other, ..question };
                 assert!(names_all || decide([&policy], &beyond) != Verdict::Allowed);
             }
         }
@@ -138,7 +142,7 @@ fn patterns() {
             _ => false,
         }
     }
-    let facts = Facts::default();
+    let facts = ConditionValues::default();
     run("patterns", |chance| {
         let mut text = |letters: &[u8], most: usize| -> Vec<u8> {
             (0..chance.below(most)).map(|_| letters[chance.below(letters.len())]).collect()

@@ -21,7 +21,7 @@ pub enum Json {
 
 /// Identifies a value in a document, as long as the document is not moved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Spot(usize);
+pub(super) struct JsonPosition(usize);
 
 impl Json {
     /// The document, or what is wrong with it.
@@ -45,16 +45,16 @@ impl Json {
         }
     }
 
-    pub(super) fn spot(&self) -> Spot {
-        Spot(std::ptr::from_ref(self).addr())
+    pub(super) fn spot(&self) -> JsonPosition {
+        JsonPosition(std::ptr::from_ref(self).addr())
     }
 
     /// Where a value of this document begins in the `text` that it was parsed from.
-    pub(super) fn line_of(&self, spot: Spot, text: &[u8]) -> Option<usize> {
+    pub(super) fn line_of(&self, spot: JsonPosition, text: &[u8]) -> Option<usize> {
         self.find(spot, &mut beginnings(text))
     }
 
-    fn find(&self, spot: Spot, lines: &mut impl Iterator<Item = usize>) -> Option<usize> {
+    fn find(&self, spot: JsonPosition, lines: &mut impl Iterator<Item = usize>) -> Option<usize> {
         let line = lines.next()?;
         match self {
             _ if self.spot() == spot => Some(line),

@@ -1,5 +1,5 @@
 //! Condition keys, their value types, and their values for one request. The caller fills in
-//! [`Facts`]. This module reads no headers, so a header cannot pose as a condition key.
+//! [`ConditionValues`]. This module reads no headers, so a header cannot pose as a condition key.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -156,7 +156,7 @@ impl Key {
 
 /// The value of a condition key in a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Fact {
+pub enum ConditionValue {
     Text(String),
     /// One at least.
     Texts(Vec<String>),
@@ -169,28 +169,28 @@ pub enum Fact {
 
 /// The condition values of a request. A key without an entry is absent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Facts {
-    facts: BTreeMap<Key, Fact>,
+pub struct ConditionValues {
+    facts: BTreeMap<Key, ConditionValue>,
 }
 
-impl Facts {
+impl ConditionValues {
     /// Sets a key's value. Panics if the type is wrong, because evaluation must not proceed with
     /// it.
-    pub fn set(&mut self, key: Key, fact: Fact) {
+    pub fn set(&mut self, key: Key, fact: ConditionValue) {
         let fits = match &fact {
-            Fact::Text(_) => matches!(key.kind(), Kind::Text | Kind::Arn),
-            Fact::Texts(texts) => key.kind() == Kind::Texts && !texts.is_empty(),
-            Fact::Number(_) => key.kind() == Kind::Number,
-            Fact::Moment(_) => key.kind() == Kind::Date,
-            Fact::Flag(_) => key.kind() == Kind::Flag,
-            Fact::Address(_) => key.kind() == Kind::Address,
+            ConditionValue::Text(_) => matches!(key.kind(), Kind::Text | Kind::Arn),
+            ConditionValue::Texts(texts) => key.kind() == Kind::Texts && !texts.is_empty(),
+            ConditionValue::Number(_) => key.kind() == Kind::Number,
+            ConditionValue::Moment(_) => key.kind() == Kind::Date,
+            ConditionValue::Flag(_) => key.kind() == Kind::Flag,
+            ConditionValue::Address(_) => key.kind() == Kind::Address,
         };
         assert!(fits, "{key:?} cannot be {fact:?}");
         self.facts.insert(key, fact);
     }
 
     pub fn set_text(&mut self, name: Name, text: impl Into<String>) {
-        self.set(Key::Named(name), Fact::Text(text.into()));
+        self.set(Key::Named(name), ConditionValue::Text(text.into()));
     }
 
     /// Adds all values of `others`.
@@ -202,23 +202,25 @@ impl Facts {
         self.facts.remove(&Key::Named(name));
     }
 
-    pub fn get(&self, key: &Key) -> Option<&Fact> {
+    pub fn get(&self, key: &Key) -> Option<&ConditionValue> {
         self.facts.get(key)
     }
 
     /// The value of the policy variable for this key; `None` for a multi-valued key.
     pub fn text_of(&self, key: &Key) -> Option<String> {
         Some(match self.get(key)? {
-            Fact::Text(text) => text.clone(),
-            Fact::Texts(_) => return None,
-            Fact::Number(number) => number.to_string(),
-            Fact::Moment(seconds) if *key == Key::Named(Name::EpochTime) => seconds.to_string(),
-            Fact::Moment(seconds) => {
+            ConditionValue::Text(text) => text.clone(),
+            ConditionValue::Texts(_) => return None,
+            ConditionValue::Number(number) => number.to_string(),
+            ConditionValue::Moment(seconds) if *key == Key::Named(Name::EpochTime) => {
+                seconds.to_string()
+            }
+            ConditionValue::Moment(seconds) => {
                 let moment = OffsetDateTime::from_unix_timestamp(*seconds).ok()?;
                 moment.format(&Rfc3339).ok()?
             }
-            Fact::Flag(flag) => flag.to_string(),
-            Fact::Address(address) => address.to_string(),
+            ConditionValue::Flag(flag) => flag.to_string(),
+            ConditionValue::Address(address) => address.to_string(),
         })
     }
 }
@@ -243,12 +245,12 @@ mod tests {
 
     #[test]
     fn variables_stand_for_texts() {
-        let mut facts = Facts::default();
+        let mut facts = ConditionValues::default();
         facts.set_text(Name::UserName, "alice");
-        facts.set(Key::Named(Name::CurrentTime), Fact::Moment(1_369_353_600));
-        facts.set(Key::Named(Name::EpochTime), Fact::Moment(1_369_353_600));
-        facts.set(Key::Named(Name::SecureTransport), Fact::Flag(true));
-        facts.set(Key::Named(Name::RequestObjectTagKeys), Fact::Texts(vec!["a".into()]));
+        facts.set(Key::Named(Name::CurrentTime), ConditionValue::Moment(1_369_353_600));
+        facts.set(Key::Named(Name::EpochTime), ConditionValue::Moment(1_369_353_600));
+        facts.set(Key::Named(Name::SecureTransport), ConditionValue::Flag(true));
+        facts.set(Key::Named(Name::RequestObjectTagKeys), ConditionValue::Texts(vec!["a".into()]));
         let text = |name| facts.text_of(&Key::Named(name));
         assert_eq!(text(Name::UserName).as_deref(), Some("alice"));
         assert_eq!(text(Name::CurrentTime).as_deref(), Some("2013-05-24T00:00:00Z"));
@@ -261,6 +263,6 @@ mod tests {
     #[test]
     #[should_panic(expected = "cannot be")]
     fn a_fact_of_the_wrong_kind_decides_nothing() {
-        Facts::default().set_text(Name::SourceIp, "10.0.0.1");
+        ConditionValues::default().set_text(Name::SourceIp, "10.0.0.1");
     }
 }

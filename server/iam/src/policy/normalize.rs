@@ -2,13 +2,13 @@
 //! because admin clients expect only lists.
 
 use super::json::Json;
-use super::principal::is_anybody;
+use super::principal::is_wildcard_principal;
 
 /// Elements of a statement that are lists.
 const LISTS: [&str; 4] = ["Action", "NotAction", "Resource", "NotResource"];
 
 /// The equivalent policy with lists throughout and without a redundant Principal.
-pub fn written(document: Json) -> Json {
+pub fn normalize_policy(document: Json) -> Json {
     with_members(document, |name, value| match name {
         "Statement" => {
             let Json::List(statements) = in_list(value) else { unreachable!("it is one now") };
@@ -22,7 +22,7 @@ pub fn written(document: Json) -> Json {
 pub fn combined(documents: impl IntoIterator<Item = Json>) -> Json {
     let mut all = Vec::new();
     for document in documents {
-        let Json::Object(members) = written(document) else { continue };
+        let Json::Object(members) = normalize_policy(document) else { continue };
         for (name, value) in members {
             if let ("Statement", Json::List(statements)) = (name.as_str(), value) {
                 all.extend(statements);
@@ -35,7 +35,7 @@ pub fn combined(documents: impl IntoIterator<Item = Json>) -> Json {
 
 fn statement(mut statement: Json) -> Json {
     if let Json::Object(members) = &mut statement {
-        members.retain(|(name, value)| name != "Principal" || !is_anybody(value));
+        members.retain(|(name, value)| name != "Principal" || !is_wildcard_principal(value));
     }
     with_members(statement, |name, value| match name {
         "Condition" => with_members(value, |_, keys| with_members(keys, |_, value| in_list(value))),
@@ -73,8 +73,8 @@ mod tests {
         let short = r#"{"Version":"2012-10-17","Statement":{"Sid":"a","Effect":"Allow","Action":"s3:*",
             "Resource":"*","Condition":{"StringEquals":{"aws:username":"alice"}}}}"#;
         let long = r#"{"Version":"2012-10-17","Statement":[{"Sid":"a","Effect":"Allow","Action":["s3:*"],"Resource":["*"],"Condition":{"StringEquals":{"aws:username":["alice"]}}}]}"#;
-        assert_eq!(written(parse(short)).to_string(), long);
-        assert_eq!(written(parse(long)).to_string(), long);
+        assert_eq!(normalize_policy(parse(short)).to_string(), long);
+        assert_eq!(normalize_policy(parse(long)).to_string(), long);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! A variable's value is matched literally: `*` in a user name is not a wildcard. Matching takes
 //! linear time, with the one exception that [`super::cost`] bounds.
 
-use super::key::{Facts, Key, Kind};
+use super::key::{ConditionValues, Key, Kind};
 
 /// A parsed pattern.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -99,13 +99,13 @@ impl Pattern {
     }
 
     /// Whether `text` is what this describes. A variable without a value matches nothing.
-    pub(super) fn matches(&self, text: &str, facts: &Facts) -> bool {
+    pub(super) fn matches(&self, text: &str, facts: &ConditionValues) -> bool {
         self.find_parts(text, facts).is_some()
     }
 
     /// The first part must begin the text and the last must end it. The leftmost match of each part in between leaves the
     /// most room for the others, so nothing is tried twice.
-    fn find_parts(&self, text: &str, facts: &Facts) -> Option<()> {
+    fn find_parts(&self, text: &str, facts: &ConditionValues) -> Option<()> {
         let mut parts = self.parts();
         let rest = strip_prefix(text, parts.next()?, facts)?;
         let Some(last) = parts.next_back() else { return rest.is_empty().then_some(()) };
@@ -114,7 +114,7 @@ impl Pattern {
     }
 
     /// As [`Self::matches`], without regard to case. Only action names have wildcards here, and these have no variables.
-    pub(super) fn matches_folded(&self, text: &str, facts: &Facts) -> bool {
+    pub(super) fn matches_folded(&self, text: &str, facts: &ConditionValues) -> bool {
         let mut folded_text = text.chars().flat_map(char::to_lowercase);
         if self.pieces.iter().any(|piece| matches!(piece, Piece::Any | Piece::One)) {
             let mut pieces = Vec::with_capacity(self.pieces.len());
@@ -158,7 +158,7 @@ impl Pattern {
 
 impl Piece {
     /// What a variable stands for.
-    fn value(&self, facts: &Facts) -> Option<String> {
+    fn value(&self, facts: &ConditionValues) -> Option<String> {
         let Self::Variable { key, default } = self else { return None };
         facts.text_of(key).or_else(|| default.clone())
     }
@@ -186,7 +186,7 @@ impl Piece {
     }
 }
 
-fn strip_prefix<'a>(text: &'a str, part: &[Piece], facts: &Facts) -> Option<&'a str> {
+fn strip_prefix<'a>(text: &'a str, part: &[Piece], facts: &ConditionValues) -> Option<&'a str> {
     part.iter().try_fold(text, |rest, piece| match piece {
         Piece::Character(one) => rest.strip_prefix(*one),
         Piece::One => rest.strip_prefix(|_| true),
@@ -194,7 +194,7 @@ fn strip_prefix<'a>(text: &'a str, part: &[Piece], facts: &Facts) -> Option<&'a 
     })
 }
 
-fn strip_suffix<'a>(text: &'a str, part: &[Piece], facts: &Facts) -> Option<&'a str> {
+fn strip_suffix<'a>(text: &'a str, part: &[Piece], facts: &ConditionValues) -> Option<&'a str> {
     part.iter().try_rfold(text, |rest, piece| match piece {
         Piece::Character(one) => rest.strip_suffix(*one),
         Piece::One => rest.strip_suffix(|_| true),
@@ -203,7 +203,11 @@ fn strip_suffix<'a>(text: &'a str, part: &[Piece], facts: &Facts) -> Option<&'a 
 }
 
 /// What follows the leftmost match of `part` in `text`.
-fn after_first_match<'a>(text: &'a str, part: &[Piece], facts: &Facts) -> Option<&'a str> {
+fn after_first_match<'a>(
+    text: &'a str,
+    part: &[Piece],
+    facts: &ConditionValues,
+) -> Option<&'a str> {
     if part.contains(&Piece::One) {
         return text.char_indices().find_map(|(at, _)| strip_prefix(&text[at..], part, facts));
     }
@@ -234,7 +238,7 @@ mod tests {
 
     #[test]
     fn wildcards_match_as_they_should() {
-        let facts = Facts::default();
+        let facts = ConditionValues::default();
         let table = [
             ("", "", true),
             ("", "a", false),
@@ -287,7 +291,7 @@ mod tests {
         for written in words(&['a', 'é', '?', '*'], 6) {
             let parsed = pattern(&String::from_iter(&written));
             for text in words(&['a', 'é'], 4) {
-                let found = parsed.matches(&String::from_iter(&text), &Facts::default());
+                let found = parsed.matches(&String::from_iter(&text), &ConditionValues::default());
                 assert_eq!(found, by_definition(&written, &text), "{written:?} {text:?}");
             }
         }
@@ -298,9 +302,9 @@ mod tests {
     fn no_pattern_takes_long() {
         let text = "a".repeat(5_000);
         let hostile = format!("{}b", "a*".repeat(2_000));
-        assert!(!pattern(&hostile).matches(&text, &Facts::default()));
+        assert!(!pattern(&hostile).matches(&text, &ConditionValues::default()));
         // Expanded, these patterns would have 10^11 characters.
-        let mut facts = Facts::default();
+        let mut facts = ConditionValues::default();
         facts.set_text(Name::UserName, "a".repeat(10_000_000));
         let variables = "${aws:username}".repeat(10_000);
         for hostile in [variables.clone(), format!("*{variables}"), format!("*{variables}*")] {
@@ -312,7 +316,7 @@ mod tests {
     /// A known class: a user named `*` was given every other user's folder.
     #[test]
     fn what_a_variable_stands_for_is_no_pattern() {
-        let mut facts = Facts::default();
+        let mut facts = ConditionValues::default();
         let home = pattern("home/${aws:username}/*");
         assert!(!home.matches("home//x", &facts), "without a value nothing matches");
         for (user, key, expected) in [
@@ -330,7 +334,7 @@ mod tests {
 
     #[test]
     fn variables_have_defaults_and_stars_can_be_written() {
-        let facts = Facts::default();
+        let facts = ConditionValues::default();
         assert!(pattern("a/${aws:username, 'nobody'}").matches("a/nobody", &facts));
         assert!(pattern("a/${aws:username,''}").matches("a/", &facts));
         assert!(pattern("${*}${?}${$}{}").matches("*?${}", &facts));
@@ -348,7 +352,7 @@ mod tests {
     #[test]
     fn an_arn_has_six_fields() {
         let fields = pattern("arn:aws:iam::${aws:userid}:user/a:b").arn_fields().expect("six");
-        assert!(fields[5].matches("user/a:b", &Facts::default()));
+        assert!(fields[5].matches("user/a:b", &ConditionValues::default()));
         assert!(fields[4].has_variable());
         assert_eq!(pattern("arn:aws:iam:x").arn_fields(), None);
     }

@@ -40,13 +40,13 @@ pub fn is_user_name(name: &str) -> bool {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Principals {
-    who: Who,
+    who: PrincipalSet,
     /// Everybody but these.
     negated: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Who {
+enum PrincipalSet {
     Anybody,
     Users(Vec<String>),
 }
@@ -68,11 +68,11 @@ impl Principals {
         let mut anybody = false;
         for text in listed {
             match named(text)? {
-                Named::Anybody => anybody = true,
-                Named::User(name) => users.push(name),
+                ParsedPrincipal::Anybody => anybody = true,
+                ParsedPrincipal::User(name) => users.push(name),
                 // Allowed something, nobody gets it. Denied something, nobody would be held back.
-                Named::Elsewhere if effect == Effect::Allow => {}
-                Named::Elsewhere => {
+                ParsedPrincipal::Elsewhere if effect == Effect::Allow => {}
+                ParsedPrincipal::Elsewhere => {
                     return Err(format!(
                         "the principal {text:?} cannot match any user of this server, so nothing \
                          would be denied"
@@ -80,15 +80,15 @@ impl Principals {
                 }
             }
         }
-        let who = if anybody { Who::Anybody } else { Who::Users(users) };
+        let who = if anybody { PrincipalSet::Anybody } else { PrincipalSet::Users(users) };
         Ok(Self { who, negated })
     }
 
     pub(super) fn include(&self, caller: &Caller) -> bool {
         let named = match (&self.who, caller) {
-            (Who::Anybody, _) => true,
-            (Who::Users(_), Caller::Anonymous) => false,
-            (Who::Users(names), Caller::User(name)) => names.contains(name),
+            (PrincipalSet::Anybody, _) => true,
+            (PrincipalSet::Users(_), Caller::Anonymous) => false,
+            (PrincipalSet::Users(names), Caller::User(name)) => names.contains(name),
         };
         named != self.negated
     }
@@ -99,13 +99,13 @@ impl Principals {
     }
 }
 
-enum Named {
+enum ParsedPrincipal {
     Anybody,
     User(String),
     Elsewhere,
 }
 
-fn named(text: &str) -> Result<Named, String> {
+fn named(text: &str) -> Result<ParsedPrincipal, String> {
     let invalid = || {
         format!(
             "the principal {text:?} is not valid: name users as arn:aws:iam:::user/NAME, or \"*\" \
@@ -113,14 +113,14 @@ fn named(text: &str) -> Result<Named, String> {
         )
     };
     if text == "*" {
-        return Ok(Named::Anybody);
+        return Ok(ParsedPrincipal::Anybody);
     }
     if is_account(text) {
-        return if text == ACCOUNT { Err(invalid()) } else { Ok(Named::Elsewhere) };
+        return if text == ACCOUNT { Err(invalid()) } else { Ok(ParsedPrincipal::Elsewhere) };
     }
     // An ARN that is miswritten is not taken for a name.
     if is_user_name(text) && !text.contains(':') {
-        return Ok(Named::User(text.to_owned()));
+        return Ok(ParsedPrincipal::User(text.to_owned()));
     }
     let fields: Vec<&str> = text.splitn(6, ':').collect();
     let ["arn", "aws", "iam", "", account, resource] = fields[..] else { return Err(invalid()) };
@@ -130,10 +130,10 @@ fn named(text: &str) -> Result<Named, String> {
     }
     if !account.is_empty() && account != ACCOUNT {
         let is_whole = resource == "root" || !resource.contains(['*', '?', '$']);
-        return if is_whole { Ok(Named::Elsewhere) } else { Err(invalid()) };
+        return if is_whole { Ok(ParsedPrincipal::Elsewhere) } else { Err(invalid()) };
     }
     match resource.strip_prefix("user/") {
-        Some(name) if is_user_name(name) => Ok(Named::User(name.to_owned())),
+        Some(name) if is_user_name(name) => Ok(ParsedPrincipal::User(name.to_owned())),
         _ => Err(invalid()),
     }
 }
@@ -145,12 +145,12 @@ fn is_account(text: &str) -> bool {
 /// Whether a Principal is empty or `*`, and so has no effect in an identity policy. MinIO ignores
 /// other principals there too. This server rejects them, because the policy would apply to more
 /// users than it names.
-pub(super) fn is_anybody(principal: &Json) -> bool {
+pub(super) fn is_wildcard_principal(principal: &Json) -> bool {
     match principal {
         Json::Text(name) => name.is_empty() || name == "*",
-        Json::List(names) => matches!(&names[..], [only] if is_anybody(only)),
+        Json::List(names) => matches!(&names[..], [only] if is_wildcard_principal(only)),
         Json::Object(kinds) => {
-            matches!(&kinds[..], [(kind, names)] if kind == "AWS" && is_anybody(names))
+            matches!(&kinds[..], [(kind, names)] if kind == "AWS" && is_wildcard_principal(names))
         }
         _ => false,
     }

@@ -6,7 +6,7 @@ const BUCKET: &str = "bucket";
 
 fn parse(statements: &str) -> Result<Policy, String> {
     let text = format!(r#"{{"Version": "2012-10-17", "Statement": [{statements}]}}"#);
-    Policy::parse(text.as_bytes(), Home::Bucket(BUCKET))
+    Policy::parse(text.as_bytes(), PolicyOwner::Bucket(BUCKET))
 }
 
 fn policy(statements: &str) -> Policy {
@@ -15,7 +15,7 @@ fn policy(statements: &str) -> Policy {
 
 fn of_user(statements: &str) -> Policy {
     let text = format!(r#"{{"Version": "2012-10-17", "Statement": [{statements}]}}"#);
-    Policy::parse(text.as_bytes(), Home::User).expect("parses")
+    Policy::parse(text.as_bytes(), PolicyOwner::User).expect("parses")
 }
 
 fn allow(action: &str, resource: &str) -> String {
@@ -43,11 +43,11 @@ fn ask<'a>(
     action: Action,
     resource: Resource<'_>,
 ) -> Verdict {
-    let mut facts = Facts::default();
+    let mut facts = ConditionValues::default();
     if let Caller::User(name) = caller {
         facts.set_text(Name::UserName, name.as_str());
     }
-    decide(policies, &Question { caller, action, resource, facts: &facts })
+    decide(policies, &AccessRequest { caller, action, resource, facts: &facts })
 }
 
 /// Nothing is allowed that no statement allows; the absence of a denial is no permission.
@@ -157,7 +157,7 @@ fn the_old_version_knows_no_variables() {
     for (version, expected) in
         [("", true), (r#""Version": "2008-10-17","#, true), (r#""Version": "2012-10-17","#, false)]
     {
-        let policy = Policy::parse(text(version).as_bytes(), Home::Bucket(BUCKET));
+        let policy = Policy::parse(text(version).as_bytes(), PolicyOwner::Bucket(BUCKET));
         let policy = policy.expect("parses");
         let verdict = ask([&policy], &user("alice"), Action::GetObject, literal);
         assert_eq!(verdict == Verdict::Allowed, expected, "{version}");
@@ -174,13 +174,13 @@ fn all_conditions_of_a_statement_must_hold() {
     );
     let caller = Caller::Anonymous;
     let ask = |prefix: &str, delimiter: &str, keys: i64| {
-        let mut facts = Facts::default();
+        let mut facts = ConditionValues::default();
         facts.set_text(Name::Prefix, prefix);
         facts.set_text(Name::Delimiter, delimiter);
-        facts.set(Key::Named(Name::MaxKeys), Fact::Number(keys));
+        facts.set(Key::Named(Name::MaxKeys), ConditionValue::Number(keys));
         let resource = Resource::Bucket(BUCKET);
         let action = Action::ListBucket;
-        decide([&policy], &Question { caller: &caller, action, resource, facts: &facts })
+        decide([&policy], &AccessRequest { caller: &caller, action, resource, facts: &facts })
     };
     assert_eq!(ask("a/", "/", 9), Verdict::Allowed);
     for (prefix, delimiter, keys) in [("a", "/", 9), ("a/", "", 9), ("a/", "/", 10)] {
@@ -281,7 +281,10 @@ fn what_is_not_understood_is_refused_with_the_reason() {
         r#"{"Version": "2012-10-17", "Statement": []}"#,
         r#"{"Version": "2012-10-17", "Statement": "x"}"#,
     ] {
-        assert!(Policy::parse(document.as_bytes(), Home::Bucket(BUCKET)).is_err(), "{document}");
+        assert!(
+            Policy::parse(document.as_bytes(), PolicyOwner::Bucket(BUCKET)).is_err(),
+            "{document}"
+        );
     }
     for head in [
         r#""Version": "2013-10-17""#,
@@ -291,7 +294,10 @@ fn what_is_not_understood_is_refused_with_the_reason() {
         r#""Version": "2012-10-17", "Other": 1"#,
     ] {
         let document = format!(r#"{{{head}, "Statement": [{good}]}}"#);
-        assert!(Policy::parse(document.as_bytes(), Home::Bucket(BUCKET)).is_err(), "{document}");
+        assert!(
+            Policy::parse(document.as_bytes(), PolicyOwner::Bucket(BUCKET)).is_err(),
+            "{document}"
+        );
     }
     assert!(parse(&format!("{good}{}", " ".repeat(POLICY_BYTES_MAX))).is_ok());
     let long = vec![good.to_string(); POLICY_BYTES_MAX / 64].join(",");
@@ -320,7 +326,11 @@ fn a_users_policy_names_no_principals_and_any_bucket() {
     assert_eq!(verdict, Verdict::Allowed);
     let text = format!(r#"{{"Statement": {}}}"#, allow("s3:GetObject", "bucket/*"));
     let text = text.replace(r#""*""#, r#"{"AWS": "alice"}"#);
-    assert!(Policy::parse(text.as_bytes(), Home::User).expect_err("refused").contains("principal"));
+    assert!(
+        Policy::parse(text.as_bytes(), PolicyOwner::User)
+            .expect_err("refused")
+            .contains("principal")
+    );
 }
 
 /// Statements of identities as people have them for MinIO, each with what it allows and what not.
@@ -411,13 +421,13 @@ fn master_keys_are_named_by_resources() {
     assert_eq!(verdict(keys, CreateUser, Resource::Service), Verdict::Silent);
     let bucket = r#"{"Version": "2012-10-17", "Statement": {"Effect": "Allow", "Principal": "*",
         "Action": "s3:*", "Resource": "arn:minio:kms:::key"}}"#;
-    assert!(Policy::parse(bucket.as_bytes(), Home::Bucket(BUCKET)).is_err());
+    assert!(Policy::parse(bucket.as_bytes(), PolicyOwner::Bucket(BUCKET)).is_err());
 }
 
 /// What people write for MinIO and it takes, and what neither takes.
 #[test]
 fn identities_have_the_documents_that_people_have() {
-    let parse = |text: &str| Policy::parse(text.as_bytes(), Home::User);
+    let parse = |text: &str| Policy::parse(text.as_bytes(), PolicyOwner::User);
     let one = r#"{"Sid": "", "Effect": "Allow", "Action": ["s3:GetBucketLocation", "s3:HeadBucket"],
         "Resource": ["arn:aws:s3:::*"]}"#;
     let named = r#"{"Sid": "a", "Effect": "Allow", "Action": "admin:*", "Condition": {
@@ -461,19 +471,19 @@ fn declared_users_administer_what_is_named() {
             r#"{{"Version": "2012-10-17", "Statement": {{"Effect": "Allow", {action}, "Resource": "*"}}}}"#
         );
         let policy = Policy::parse(text.as_bytes(), home).expect("parses");
-        let (caller, facts) = (Caller::User("alice".to_owned()), Facts::default());
+        let (caller, facts) = (Caller::User("alice".to_owned()), ConditionValues::default());
         let resource = Resource::Object("bucket", "key");
-        let question = Question { caller: &caller, action: asked, resource, facts: &facts };
+        let question = AccessRequest { caller: &caller, action: asked, resource, facts: &facts };
         decide([&policy], &question) == Verdict::Allowed
     };
     for all in [r#""Action": "*""#, r#""NotAction": "s3:PutObject""#] {
-        assert!(allows(all, Home::Declared, Action::GetObject));
-        assert!(!allows(all, Home::Declared, Action::CreateUser), "{all}");
-        assert!(allows(all, Home::User, Action::CreateUser), "{all}");
+        assert!(allows(all, PolicyOwner::Declared, Action::GetObject));
+        assert!(!allows(all, PolicyOwner::Declared, Action::CreateUser), "{all}");
+        assert!(allows(all, PolicyOwner::User, Action::CreateUser), "{all}");
     }
-    assert!(allows(r#""Action": "admin:*""#, Home::Declared, Action::CreateUser));
+    assert!(allows(r#""Action": "admin:*""#, PolicyOwner::Declared, Action::CreateUser));
     let text = r#"{"Statement": {"Effect": "Allow", "Action": "*", "Resource": ["*", "arn:minio:kms:::key"]}}"#;
-    let all = Policy::parse(text.as_bytes(), Home::Declared).expect("parses");
+    let all = Policy::parse(text.as_bytes(), PolicyOwner::Declared).expect("parses");
     let verdict = ask([&all], &user("alice"), Action::KeysKeyStatus, Resource::MasterKey("key"));
     assert_eq!(verdict, Verdict::Silent, "keys have to be named by their actions too");
 }
@@ -506,6 +516,6 @@ fn statements_for_the_kms_of_aws_are_accepted_and_grant_nothing() {
     assert_eq!([read(BUCKET), read("other")], [Verdict::Allowed, Verdict::Silent]);
     for action in ["kms:Decript", "s3:GetObject"] {
         let text = format!(r#"{{"Statement": {{"Effect": "Deny", "Action": "{action}", {key}}}}}"#);
-        assert!(Policy::parse(text.as_bytes(), Home::User).is_err(), "{action}");
+        assert!(Policy::parse(text.as_bytes(), PolicyOwner::User).is_err(), "{action}");
     }
 }

@@ -21,10 +21,10 @@ use std::time::Duration;
 
 use basalt_config::catalog::Section;
 use basalt_config::environment::Environment;
-use basalt_config::error::Refusal;
+use basalt_config::error::CommandError;
 use basalt_config::parse::is_on;
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_transport::outbound::{Destination, Dialer};
 use basalt_wire::secret::Secret;
 use base64::Engine;
@@ -33,9 +33,9 @@ use futures_util::future::{Either, select};
 use futures_util::lock::Mutex;
 use sha2::{Digest, Sha256};
 
-use super::{Error, Guest, Source, misconfigured};
+use super::{Error, FederatedUser, Source, misconfigured};
 use filter::{Filter, User};
-use session::{Conversation, Found, Scope};
+use session::{LdapSession, Scope, SearchEntry};
 
 pub use dn::Dn;
 
@@ -54,13 +54,13 @@ pub struct Directory {
     starts_tls: bool,
     /// Name and password of the account that looks people up.
     account: (String, Secret),
-    people: Area,
-    groups: Option<Area>,
+    people: SearchConfig,
+    groups: Option<SearchConfig>,
 }
 
 /// The bases and filter of a search.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Area {
+struct SearchConfig {
     bases: Vec<String>,
     filter: Filter,
 }
@@ -74,7 +74,7 @@ pub enum Entry {
 
 impl Directory {
     /// Reads the LDAP settings; `None` if LDAP is not enabled.
-    pub fn decide(environment: &Environment) -> Result<Option<Self>, Refusal> {
+    pub fn decide(environment: &Environment) -> Result<Option<Self>, CommandError> {
         let section = Section::of(SUBSYSTEM, "").expect("it is there");
         let wrong = |cause: String, remedy: &str| misconfigured(SUBSYSTEM, cause, remedy);
         let get = |key: &str| {
@@ -105,7 +105,7 @@ impl Directory {
             }
             let remedy = "use a filter such as (uid=%s)";
             let filter = Filter::parse(&text).map_err(|cause| wrong(cause, remedy))?;
-            Ok(Some(Area { bases, filter }))
+            Ok(Some(SearchConfig { bases, filter }))
         };
         let people = area("user_dn_search_base_dn", "user_dn_search_filter")?;
         let people = people.filter(|people| people.filter.names_user()).ok_or_else(|| {
@@ -141,11 +141,11 @@ impl Directory {
     }
 
     /// Who has that distinguished name in it, signs in as `user`, and is in these groups.
-    fn guest(&self, dn: &str, user: String, groups: &[String]) -> Option<Guest> {
+    fn guest(&self, dn: &str, user: String, groups: &[String]) -> Option<FederatedUser> {
         let written = |dn: &str| Dn::parse(dn).map(|dn| dn.to_string());
         let groups = groups.iter().filter_map(|group| written(group)).collect();
         let source = Source::Ldap { directory: self.fingerprint(), user, groups };
-        Some(Guest { name: written(dn)?, source, says: BTreeMap::new() })
+        Some(FederatedUser { name: written(dn)?, source, says: BTreeMap::new() })
     }
 
     fn bases(&self, entry: Entry) -> &[String] {
@@ -166,7 +166,7 @@ fn host_and_port(address: &str) -> Option<(String, u16)> {
     (!host.is_empty() && !address.contains('@')).then(|| (host.to_owned(), port))
 }
 
-type Turns = BTreeMap<(IpAddr, String), Rc<Mutex<()>>>;
+type SignInQueues = BTreeMap<(IpAddr, String), Rc<Mutex<()>>>;
 
 /// The LDAP client of one core.
 pub struct Client {
@@ -174,7 +174,7 @@ pub struct Client {
     dialer: Dialer,
     /// By where somebody is, and the name that it signs in by: one at a time, so that nobody guesses fast, and nobody
     /// keeps the owner of a name from signing in elsewhere.
-    trying: RefCell<Turns>,
+    trying: RefCell<SignInQueues>,
 }
 
 impl Client {
@@ -188,7 +188,7 @@ impl Client {
         directory: &Directory,
         (name, password): (&str, &str),
         from: IpAddr,
-    ) -> Result<Guest, Error> {
+    ) -> Result<FederatedUser, Error> {
         let turn = self.turn((from, folded(name)))?;
         let _turn = turn.lock().await;
         let began = self.runtime.now();
@@ -211,7 +211,11 @@ impl Client {
     }
 
     /// Looks up a user by login name without authenticating it. For admin calls only.
-    pub async fn known(&self, directory: &Directory, name: &str) -> Result<Option<Guest>, Error> {
+    pub async fn known(
+        &self,
+        directory: &Directory,
+        name: &str,
+    ) -> Result<Option<FederatedUser>, Error> {
         self.in_time(self.look_up(directory, name, None)).await
     }
 
@@ -273,8 +277,8 @@ impl Client {
         }
     }
 
-    async fn connect(&self, directory: &Directory) -> Result<Conversation, session::Error> {
-        let mut conversation = Conversation::new((self.dialer)(directory.to.clone()).await?);
+    async fn connect(&self, directory: &Directory) -> Result<LdapSession, session::Error> {
+        let mut conversation = LdapSession::new((self.dialer)(directory.to.clone()).await?);
         if directory.starts_tls {
             conversation = conversation.start_tls().await?;
         }
@@ -288,9 +292,10 @@ impl Client {
         directory: &Directory,
         name: &str,
         password: Option<&str>,
-    ) -> Result<Option<Guest>, session::Error> {
+    ) -> Result<Option<FederatedUser>, session::Error> {
         let mut conversation = self.connect(directory).await?;
-        let Some(Person { dn, name }) = person(&mut conversation, directory, name).await? else {
+        let Some(LdapUserEntry { dn, name }) = person(&mut conversation, directory, name).await?
+        else {
             return Ok(None);
         };
         if let Some(password) = password {
@@ -300,7 +305,7 @@ impl Client {
             take_account(&mut conversation, directory).await?;
         }
         let mut groups = Vec::new();
-        if let Some(Area { bases, filter }) = &directory.groups {
+        if let Some(SearchConfig { bases, filter }) = &directory.groups {
             for base in bases {
                 let filter = filter.with(User { name: &name, dn: &dn });
                 let found = conversation.search(base, Scope::Subtree, filter, &[]).await?;
@@ -318,7 +323,7 @@ fn every() -> rasn_ldap::Filter {
 }
 
 async fn take_account(
-    conversation: &mut Conversation,
+    conversation: &mut LdapSession,
     directory: &Directory,
 ) -> Result<(), session::Error> {
     let (dn, password) = &directory.account;
@@ -328,7 +333,7 @@ async fn take_account(
     }
 }
 
-struct Person {
+struct LdapUserEntry {
     dn: String,
     /// By which it signs in.
     name: String,
@@ -341,18 +346,18 @@ fn folded(name: &str) -> String {
 
 /// The one entry of this name. Several are none: nobody could say which is meant.
 async fn person(
-    conversation: &mut Conversation,
+    conversation: &mut LdapSession,
     directory: &Directory,
     typed: &str,
-) -> Result<Option<Person>, session::Error> {
-    let Area { bases, filter } = &directory.people;
+) -> Result<Option<LdapUserEntry>, session::Error> {
+    let SearchConfig { bases, filter } = &directory.people;
     let (attributes, mut found) = (filter.naming_attributes().unwrap_or_default(), Vec::new());
     for base in bases {
         let filter = filter.with(User { name: typed, dn: "" });
         let more = conversation.search(base, Scope::Subtree, filter, &attributes).await?;
         found.extend(more.unwrap_or_default());
     }
-    let Some(Found { dn, values }) = found.pop() else { return Ok(None) };
+    let Some(SearchEntry { dn, values }) = found.pop() else { return Ok(None) };
     if !found.is_empty() {
         return Err(session::Error::Ambiguous);
     }
@@ -360,7 +365,7 @@ async fn person(
     let is_hidden = attributes.is_empty() || values.len() < attributes.len();
     let written = values.into_iter().flatten().find(|value| folded(value) == folded(typed));
     let name = written.or_else(|| is_hidden.then(|| typed.to_owned()));
-    Ok(name.map(|name| Person { dn, name }))
+    Ok(name.map(|name| LdapUserEntry { dn, name }))
 }
 
 #[cfg(any(test, feature = "testing"))]

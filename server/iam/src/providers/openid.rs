@@ -10,12 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use basalt_config::catalog::{Section, subsystem};
 use basalt_config::environment::Environment;
-use basalt_config::error::Refusal;
+use basalt_config::error::CommandError;
 use basalt_config::parse::is_on;
 use basalt_config::stored::Stored;
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_transport::outbound::{Runner, masked};
+use basalt_transport::outbound::{OutboundClient, masked};
 use basalt_wire::secret::Secret;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -24,12 +23,12 @@ use serde_json::Value;
 use sha1::Sha1;
 use sha2::{Digest, Sha256};
 
-use super::{Error, Guest, Said, Source, misconfigured};
+use super::{ClaimValue, Error, FederatedUser, Source, misconfigured};
 use crate::policy::{Key, Kind};
 use issuer::Issuers;
-use token::{Checked, Claims, Doubt, Expected};
+use token::{Checked, Claims, Expected, TokenError};
 
-pub use code_flow::{Attempt, Brought, Client};
+pub use code_flow::{Attempt, CallbackParameters, Client};
 
 const SUBSYSTEM: &str = "identity_openid";
 /// Longer claims are none that a policy could ask about.
@@ -57,7 +56,7 @@ pub enum Grants {
 
 /// The credentials that a client presents for a sign-in.
 #[derive(Clone, Copy, Debug)]
-pub struct Shown<'a> {
+pub struct PresentedToken<'a> {
     pub token: &'a str,
     /// Lets its bearer read claims that the token does not have.
     pub access_token: Option<&'a str>,
@@ -65,10 +64,10 @@ pub struct Shown<'a> {
     pub nonce: Option<&'a str>,
 }
 
-impl From<Doubt> for Error {
-    fn from(doubt: Doubt) -> Self {
+impl From<TokenError> for Error {
+    fn from(doubt: TokenError) -> Self {
         match doubt {
-            Doubt::Expired => Self::Expired,
+            TokenError::Expired => Self::Expired,
             other => Self::Refused(format!("the token is refused: {other}")),
         }
     }
@@ -76,7 +75,7 @@ impl From<Doubt> for Error {
 
 /// The enabled providers. At most one may lack a role, because a request could not select among
 /// several.
-pub(super) fn providers(environment: &Environment) -> Result<Vec<Provider>, Refusal> {
+pub(super) fn providers(environment: &Environment) -> Result<Vec<Provider>, CommandError> {
     let subsystem = subsystem(SUBSYSTEM).expect("it is there");
     let mut providers = Vec::new();
     for name in Stored::default().targets(subsystem, environment) {
@@ -99,7 +98,7 @@ pub(super) fn providers(environment: &Environment) -> Result<Vec<Provider>, Refu
 
 impl Provider {
     /// Reads the LDAP settings; `None` if LDAP is not enabled.
-    fn decide(environment: &Environment, name: &str) -> Result<Option<Self>, Refusal> {
+    fn decide(environment: &Environment, name: &str) -> Result<Option<Self>, CommandError> {
         let section = Section::of(SUBSYSTEM, name);
         let Some(section) = section else {
             let remedy = "use only letters, digits, dots, dashes and underscores";
@@ -194,7 +193,7 @@ pub struct Verifier {
 }
 
 impl Verifier {
-    pub fn new(runtime: RuntimeHandle, runner: Runner) -> Self {
+    pub fn new(runtime: RuntimeHandle, runner: OutboundClient) -> Self {
         Self { issuers: Issuers::new(runtime, runner) }
     }
 
@@ -202,13 +201,13 @@ impl Verifier {
     pub async fn guest(
         &self,
         provider: &Provider,
-        shown: Shown<'_>,
+        shown: PresentedToken<'_>,
         now_ms: u64,
-    ) -> Result<(Guest, u64), Error> {
+    ) -> Result<(FederatedUser, u64), Error> {
         let at = &provider.config_url;
         let mut issuer = self.issuers.get(at).await.map_err(Error::Unanswered)?;
         let mut claims = match token::verified(shown.token, &issuer.keys) {
-            Err(Doubt::Signature) => {
+            Err(TokenError::Signature) => {
                 issuer = self.issuers.renewed(at).await.map_err(Error::Unanswered)?;
                 token::verified(shown.token, &issuer.keys)?
             }
@@ -221,7 +220,7 @@ impl Verifier {
             .nonce
             .is_some_and(|nonce| claims.get("nonce").and_then(Value::as_str) != Some(nonce))
         {
-            return Err(Doubt::Nonce.into());
+            return Err(TokenError::Nonce.into());
         }
         let subject = subject.to_owned();
         if provider.asks_userinfo {
@@ -234,7 +233,7 @@ impl Verifier {
             Grants::Role { .. } => Vec::new(),
             Grants::Claim(claim) => named_by(&claims, claim)?,
         };
-        let guest = Guest {
+        let guest = FederatedUser {
             name,
             source: Source::OpenId { provider: provider.fingerprint(), subject, policies },
             says: said(&claims),
@@ -276,19 +275,19 @@ fn named_by(claims: &Claims, claim: &str) -> Result<Vec<String>, Error> {
 }
 
 /// What policies may ask about, of all that is claimed.
-fn said(claims: &Claims) -> BTreeMap<String, Said> {
+fn said(claims: &Claims) -> BTreeMap<String, ClaimValue> {
     let said = |claim: &str, value: &Value| {
         let name = format!("jwt:{claim}");
         // Keys are compared without case, claims are not: another one does not pass itself off as this.
         let key = Key::parse(&name).filter(|key| key.is_written(&name))?;
         let said = match (key.kind(), value) {
             (Kind::Text, Value::String(text)) if text.len() <= CLAIM_BYTES_MAX => {
-                Said::Text(text.clone())
+                ClaimValue::Text(text.clone())
             }
-            (Kind::Texts, Value::String(text)) => Said::Texts(vec![text.clone()]),
+            (Kind::Texts, Value::String(text)) => ClaimValue::Texts(vec![text.clone()]),
             (Kind::Texts, Value::Array(list)) => {
                 let texts = list.iter().filter_map(Value::as_str).map(str::to_owned);
-                Said::Texts(texts.collect())
+                ClaimValue::Texts(texts.collect())
             }
             _ => return None,
         };

@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use basalt_engine::seam::Moment;
-use basalt_net::wire::message::{Awaited, Told};
+use basalt_net::wire::message::{EventStreamFilter, StreamBatch};
 use serde::Deserialize;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -20,22 +20,22 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const BYTES_MAX: usize = 4 << 20;
 
 /// One listener's event filter.
-pub struct Interest {
+pub struct ListenerFilter {
     pub kinds: Kinds,
     /// `None`: all.
     pub bucket: Option<String>,
     pub filter: Filter,
 }
 
-impl Interest {
+impl ListenerFilter {
     /// The filter sent to nodes, which may match more events.
-    pub fn awaited(&self) -> Awaited {
-        Awaited { kinds: self.kinds.0, bucket: self.bucket.as_deref().map(fingerprint) }
+    pub fn awaited(&self) -> EventStreamFilter {
+        EventStreamFilter { kinds: self.kinds.0, bucket: self.bucket.as_deref().map(fingerprint) }
     }
 
     /// The matching lines from the nodes' replies, each with its bucket, ordered by the nodes'
     /// clocks.
-    pub fn lines<'a>(&self, told: &'a [Told]) -> Vec<(&'a str, &'a str)> {
+    pub fn lines<'a>(&self, told: &'a [StreamBatch]) -> Vec<(&'a str, &'a str)> {
         let lines = told.iter().flat_map(|told| told.lines.split_inclusive('\n'));
         let mut lines: Vec<_> = lines.filter_map(|line| Some((self.wanted(line)?, line))).collect();
         lines.sort_by_key(|(record, _)| record.time);
@@ -44,7 +44,7 @@ impl Interest {
 
     fn wanted<'a>(&self, line: &'a str) -> Option<Record<'a>> {
         let Line { records: [record] } = serde_json::from_str(line).ok()?;
-        let About { bucket, object } = &record.s3;
+        let RecordEntity { bucket, object } = &record.s3;
         let is_of_bucket = self.bucket.as_ref().is_none_or(|wanted| wanted == bucket.name);
         (is_of_bucket && self.filter.passes(&object.key)).then_some(record)
     }
@@ -61,11 +61,11 @@ struct Line<'a> {
 struct Record<'a> {
     #[serde(rename = "eventTime")]
     time: &'a str,
-    s3: About<'a>,
+    s3: RecordEntity<'a>,
 }
 
 #[derive(Deserialize)]
-struct About<'a> {
+struct RecordEntity<'a> {
     #[serde(borrow)]
     bucket: Bucket<'a>,
     object: Object,
@@ -85,17 +85,17 @@ fn fingerprint(bucket: &str) -> u64 {
     xxh3_64(bucket.as_bytes())
 }
 
-fn includes(awaited: Awaited, kind: Kind, bucket: u64) -> bool {
+fn includes(awaited: EventStreamFilter, kind: Kind, bucket: u64) -> bool {
     Kinds(awaited.kinds).have(kind) && awaited.bucket.is_none_or(|awaited| awaited == bucket)
 }
 
 pub struct Listeners {
     /// Each until when.
-    awaited: RefCell<Vec<(Awaited, Moment)>>,
-    recent: RefCell<Ring<Kept>>,
+    awaited: RefCell<Vec<(EventStreamFilter, Moment)>>,
+    recent: RefCell<Ring<BufferedEvent>>,
 }
 
-struct Kept {
+struct BufferedEvent {
     kind: Kind,
     bucket: u64,
     line: String,
@@ -123,12 +123,21 @@ impl Listeners {
     }
 
     pub fn keep(&self, now: Moment, event: &Event<'_>) {
-        let kept = Kept { kind: event.kind, bucket: fingerprint(event.bucket), line: event.line() };
+        let kept = BufferedEvent {
+            kind: event.kind,
+            bucket: fingerprint(event.bucket),
+            line: event.line(),
+        };
         self.recent.borrow_mut().push(now.0, kept.line.len(), kept);
     }
 
     /// Returns the events in `(after, until]` and keeps collecting such events for a while.
-    pub fn tell(&self, awaited: Awaited, after: Moment, until: Moment) -> Vec<(Moment, String)> {
+    pub fn tell(
+        &self,
+        awaited: EventStreamFilter,
+        after: Moment,
+        until: Moment,
+    ) -> Vec<(Moment, String)> {
         let mut all = self.awaited.borrow_mut();
         all.retain(|(other, end)| *other != awaited && until <= *end);
         all.push((awaited, until.plus(PATIENCE)));
@@ -148,13 +157,13 @@ mod tests {
     use basalt_engine::units::DeploymentId;
 
     use super::*;
-    use crate::events::{Cause, Version};
+    use crate::events::{EventSource, Version};
 
     #[test]
     fn events_of_several_nodes_are_ordered_within_a_second() {
         let line = |kind, bucket, at_ms| {
             let (version, cause, deployment) =
-                (Version::default(), Cause::default(), DeploymentId(1));
+                (Version::default(), EventSource::default(), DeploymentId(1));
             let (key, sequencer, region, host_id) = ("key", 0, "", "");
             Event {
                 kind,
@@ -172,9 +181,12 @@ mod tests {
         };
         let lines =
             [line(Kind::Delete, "one", 2), line(Kind::Put, "one", 1), line(Kind::Put, "other", 1)];
-        let interest =
-            Interest { kinds: Kinds(!0), bucket: Some("one".into()), filter: Filter::default() };
-        let told = lines.clone().map(|lines| Told { until: 1, lines });
+        let interest = ListenerFilter {
+            kinds: Kinds(!0),
+            bucket: Some("one".into()),
+            filter: Filter::default(),
+        };
+        let told = lines.clone().map(|lines| StreamBatch { until: 1, lines });
         assert_eq!(interest.lines(&told), [("one", &*lines[1]), ("one", &*lines[0])]);
     }
 }

@@ -5,7 +5,7 @@ use std::fmt::{self, Write};
 use std::sync::{Mutex, PoisonError};
 
 use basalt_engine::units::DeploymentId;
-use basalt_net::wire::message::Told;
+use basalt_net::wire::message::StreamBatch;
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 use tracing::field::{Field, Visit};
@@ -36,9 +36,9 @@ struct Line {
 }
 
 /// The tracing layer that fills the buffer.
-pub(super) struct Keeper;
+pub(super) struct RecentLogLayer;
 
-impl<S: Subscriber> Layer<S> for Keeper {
+impl<S: Subscriber> Layer<S> for RecentLogLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let mut line = Line {
             time: String::new(),
@@ -85,17 +85,17 @@ impl Visit for Line {
 }
 
 /// The lines after line `number`, in the format of `mc admin logs`.
-pub fn since(number: u64, deployment: DeploymentId, node: &str) -> Told {
+pub fn since(number: u64, deployment: DeploymentId, node: &str) -> StreamBatch {
     let lines = LINES.lock().unwrap_or_else(PoisonError::into_inner);
     // Numbers of a process that ended say nothing about this one.
     let number = if number > lines.count { 0 } else { number };
     let told = lines.ring.after(number).map(|(_, line)| line.told(deployment, node));
-    Told { until: lines.count, lines: told.collect() }
+    StreamBatch { until: lines.count, lines: told.collect() }
 }
 
 /// Returns the last line's number, and the warnings and errors after line `number` in webhook
 /// format.
-pub fn troubles_since(number: u64, deployment: DeploymentId) -> (u64, Vec<Bytes>) {
+pub fn warnings_since(number: u64, deployment: DeploymentId) -> (u64, Vec<Bytes>) {
     let lines = LINES.lock().unwrap_or_else(PoisonError::into_inner);
     let troubles = lines.ring.after(number).filter(|(_, line)| line.level <= Level::WARN);
     let entries = troubles.map(|(_, line)| line.entry(deployment).to_string().into());
@@ -161,7 +161,7 @@ mod tests {
             (told.until, lines.collect::<Vec<Value>>())
         };
         let before = told(0).0;
-        tracing::subscriber::with_default(registry().with(Keeper), || {
+        tracing::subscriber::with_default(registry().with(RecentLogLayer), || {
             tracing::warn!(drive = "/mnt/\"1\"", set = 3, "drive is {}", "slow");
             tracing::info!(%deployment, "formed");
         });

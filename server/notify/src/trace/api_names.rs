@@ -56,7 +56,7 @@ const ABBREVIATIONS: [&str; 3] = ["iam", "kms", "kv"];
 
 /// The API name of a call; `None` if the path is not an admin path.
 pub fn name_of_call(method: &str, path: &str) -> Option<String> {
-    let folder = if path.starts_with(paths::PREFIX_OF_MASTER_KEYS) { "kms/" } else { "" };
+    let folder = if path.starts_with(paths::KMS_PATH_PREFIX) { "kms/" } else { "" };
     let operation = format!("{folder}{}", paths::operation(path)?);
     let fits = |(of, there, _): &(&str, &str, &str)| {
         let is_below = there.ends_with('/') && operation.starts_with(there);

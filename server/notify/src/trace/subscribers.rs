@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::Moment;
-use basalt_net::wire::message::Wanted;
+use basalt_net::wire::message::TraceStreamFilter;
 
 use super::{Service, Trace};
 use crate::ring_buffer::Ring;
@@ -15,12 +15,12 @@ const PATIENCE: Duration = Duration::from_secs(3);
 /// What a core keeps for those who look on. They ask four times a second.
 const BYTES_MAX: usize = 4 << 20;
 
-pub struct Onlookers {
+pub struct TraceSubscribers {
     /// Whether there are any: all that a request looks at while there are none.
     are_there: Cell<bool>,
     /// Until then somebody looks on.
     wanted_until: Cell<Moment>,
-    recent: RefCell<Ring<Seen>>,
+    recent: RefCell<Ring<BufferedTrace>>,
     audit: RefCell<Option<Audit>>,
     /// What operators call this node.
     node: String,
@@ -30,15 +30,15 @@ pub struct Onlookers {
 pub type Audit = Rc<dyn Fn(&Trace)>;
 
 /// A formatted trace with the fields that subscribers filter on.
-struct Seen {
+struct BufferedTrace {
     is_of_s3: bool,
     has_failed: bool,
     lasted: Duration,
     event: String,
 }
 
-impl Seen {
-    fn is(&self, wanted: &Wanted) -> bool {
+impl BufferedTrace {
+    fn is(&self, wanted: &TraceStreamFilter) -> bool {
         let is_of_kind = if self.is_of_s3 { wanted.s3 } else { wanted.internal };
         is_of_kind
             && (self.has_failed || !wanted.only_failed)
@@ -46,7 +46,7 @@ impl Seen {
     }
 }
 
-impl Onlookers {
+impl TraceSubscribers {
     pub fn new(node: String) -> Self {
         Self {
             are_there: Cell::new(false),
@@ -81,7 +81,7 @@ impl Onlookers {
             return;
         }
         let event = trace.event(&self.node);
-        let seen = Seen {
+        let seen = BufferedTrace {
             is_of_s3: trace.asked.of == Service::S3,
             has_failed: trace.has_failed(),
             lasted: trace.lasted,
@@ -92,7 +92,12 @@ impl Onlookers {
 
     /// Returns the requests that ended in `(after, until]` and keeps collecting such traces for a
     /// while.
-    pub fn tell(&self, wanted: &Wanted, after: Moment, until: Moment) -> Vec<(Moment, String)> {
+    pub fn tell(
+        &self,
+        wanted: &TraceStreamFilter,
+        after: Moment,
+        until: Moment,
+    ) -> Vec<(Moment, String)> {
         self.wanted_until.set(until.plus(PATIENCE));
         self.are_there.set(true);
         let recent = self.recent.borrow();

@@ -8,18 +8,18 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_transport::outbound::{Errand, Runner, retry_after};
+use basalt_engine::seam::{Clock, Spawn, SpawnBlocking};
+use basalt_transport::outbound::{OutboundClient, OutboundRequest, retry_after};
 use bytes::Bytes;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures_util::{StreamExt, stream};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
 use http::{HeaderMap, HeaderValue, Method};
 
-use super::queue_dir::{self, Kept};
-use super::status::Trouble;
+use super::queue_dir::{self, QueueFile};
+use super::status::FailureState;
 use super::target::Target;
-use super::{Part, Sent};
+use super::{CoreShare, DeliveryStats};
 
 /// Documents that are packed together at most.
 const PACK_DOCUMENTS_MAX: usize = 1000;
@@ -32,23 +32,23 @@ const READS_MAX: u32 = 6;
 /// The rest of a longer response is not read.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
-pub(super) struct Courier {
-    way: Rc<Way>,
+pub(super) struct DeliveryQueue {
+    way: Rc<DeliveryState>,
     documents: UnboundedSender<Bytes>,
 }
 
-struct Way {
+struct DeliveryState {
     runtime: RuntimeHandle,
-    errands: Runner,
-    part: Part,
+    errands: OutboundClient,
+    part: CoreShare,
     target: RefCell<Target>,
     /// Where files are, if there are any.
     folder: Option<PathBuf>,
     /// Nobody leaves anything any more: what cannot be sent at once is not waited with.
     is_dismissed: Cell<bool>,
-    endpoint: Trouble,
-    directory: Trouble,
-    sent: Cell<Sent>,
+    endpoint: FailureState,
+    directory: FailureState,
+    sent: Cell<DeliveryStats>,
     /// Of those that wait, the ones that would be lost with this process.
     unsettled: Cell<usize>,
     /// Of all that wait. Those of a pack count until its last document is through.
@@ -56,12 +56,12 @@ struct Way {
 }
 
 /// A batch of entries that is delivered before the next one is started.
-enum Pack {
+enum DeliveryBatch {
     Held(Vec<Bytes>),
-    Kept(Kept),
+    Kept(QueueFile),
 }
 
-impl Pack {
+impl DeliveryBatch {
     fn bytes(&self) -> usize {
         match self {
             Self::Held(documents) => documents.iter().map(Bytes::len).sum(),
@@ -70,29 +70,29 @@ impl Pack {
     }
 }
 
-impl Drop for Courier {
+impl Drop for DeliveryQueue {
     fn drop(&mut self) {
         self.way.is_dismissed.set(true);
     }
 }
 
-impl Courier {
+impl DeliveryQueue {
     pub(super) fn new(
         runtime: &RuntimeHandle,
-        errands: &Runner,
-        part: &Part,
+        errands: &OutboundClient,
+        part: &CoreShare,
         target: &Target,
     ) -> Self {
         let folder = |directory: &PathBuf| queue_dir::folder(directory, part, &target.name);
-        let way = Rc::new(Way {
+        let way = Rc::new(DeliveryState {
             runtime: runtime.clone(),
             errands: Rc::clone(errands),
             part: part.clone(),
             folder: target.directory.as_ref().map(folder),
             target: RefCell::new(target.clone()),
             is_dismissed: Cell::new(false),
-            endpoint: Trouble::new(target.name.clone()),
-            directory: Trouble::new(format!("queue_dir of {}", target.name)),
+            endpoint: FailureState::new(target.name.clone()),
+            directory: FailureState::new(format!("queue_dir of {}", target.name)),
             sent: Cell::default(),
             unsettled: Cell::new(0),
             bytes: Cell::new(0),
@@ -105,7 +105,7 @@ impl Courier {
     }
 
     /// Whether the existing queue can be used with this new target configuration.
-    pub(super) fn can_turn_to(&self, target: &Target) -> bool {
+    pub(super) fn can_retarget(&self, target: &Target) -> bool {
         self.way.target.borrow().directory == target.directory
     }
 
@@ -126,7 +126,7 @@ impl Courier {
         });
     }
 
-    pub(super) fn sent(&self) -> Sent {
+    pub(super) fn sent(&self) -> DeliveryStats {
         self.way.sent.get()
     }
 
@@ -135,7 +135,7 @@ impl Courier {
     }
 }
 
-impl Way {
+impl DeliveryState {
     /// In this core's share of the queue, for one more document however long.
     fn has_room(&self) -> bool {
         let (target, cores) = (self.target.borrow(), usize::from(self.part.cores));
@@ -143,7 +143,7 @@ impl Way {
             && self.bytes.get() < target.queue_bytes().div_ceil(cores)
     }
 
-    fn count(&self, change: impl FnOnce(&mut Sent)) {
+    fn count(&self, change: impl FnOnce(&mut DeliveryStats)) {
         let mut sent = self.sent.get();
         change(&mut sent);
         self.sent.set(sent);
@@ -152,7 +152,7 @@ impl Way {
     async fn pack(
         self: Rc<Self>,
         documents: UnboundedReceiver<Bytes>,
-        packs: UnboundedSender<Pack>,
+        packs: UnboundedSender<DeliveryBatch>,
     ) {
         let mut number = self.look_for_left(&packs).await;
         let mut documents = documents.ready_chunks(PACK_DOCUMENTS_MAX);
@@ -161,9 +161,9 @@ impl Way {
                 Some(kept) => {
                     number = kept.next_number();
                     self.unsettled.set(self.unsettled.get() - documents.len());
-                    Pack::Kept(kept)
+                    DeliveryBatch::Kept(kept)
                 }
-                None => Pack::Held(documents),
+                None => DeliveryBatch::Held(documents),
             };
             if packs.unbounded_send(pack).is_err() {
                 return;
@@ -172,26 +172,29 @@ impl Way {
     }
 
     /// Has sent what an earlier process left, and gives out the number of the next file.
-    async fn look_for_left(&self, packs: &UnboundedSender<Pack>) -> u64 {
+    async fn look_for_left(&self, packs: &UnboundedSender<DeliveryBatch>) -> u64 {
         let Some(folder) = self.folder.clone() else { return 0 };
         let part = self.part.clone();
-        let left = self.aside(move || queue_dir::left(&folder, &part)).await.unwrap_or_default();
+        let left = self
+            .aside(move || queue_dir::recover_queue_files(&folder, &part))
+            .await
+            .unwrap_or_default();
         // Files that are written from now on have greater numbers than all before.
-        let next = left.last().map_or(0, Kept::next_number).max(self.runtime.wall().0);
+        let next = left.last().map_or(0, QueueFile::next_number).max(self.runtime.wall().0);
         for kept in left {
             self.count(|sent| sent.waiting += kept.documents as u64);
             self.bytes.update(|all| all + kept.bytes);
             // Whoever sends lives as long as this.
-            let _ = packs.unbounded_send(Pack::Kept(kept));
+            let _ = packs.unbounded_send(DeliveryBatch::Kept(kept));
         }
         next
     }
 
     /// `None` where there is no directory, or it cannot be written: then they are held in memory.
-    async fn keep(&self, number: u64, documents: &[Bytes]) -> Option<Kept> {
+    async fn keep(&self, number: u64, documents: &[Bytes]) -> Option<QueueFile> {
         let (folder, core) = (self.folder.clone()?, self.part.core);
         let documents = documents.to_vec();
-        self.aside(move || queue_dir::keep(&folder, core, number, &documents)).await
+        self.aside(move || queue_dir::write_queue_file(&folder, core, number, &documents)).await
     }
 
     /// Makes a call on the directory. What fails is told, and nothing waits for it.
@@ -213,16 +216,16 @@ impl Way {
         }
     }
 
-    async fn send_all(self: Rc<Self>, mut packs: UnboundedReceiver<Pack>) {
+    async fn send_all(self: Rc<Self>, mut packs: UnboundedReceiver<DeliveryBatch>) {
         while let Some(pack) = packs.next().await {
             let bytes = pack.bytes();
             match pack {
-                Pack::Held(documents) => {
+                DeliveryBatch::Held(documents) => {
                     let count = documents.len();
                     self.send_each(&documents).await;
                     self.unsettled.set(self.unsettled.get() - count);
                 }
-                Pack::Kept(kept) => {
+                DeliveryBatch::Kept(kept) => {
                     let Some(documents) = self.read(&kept).await else {
                         let lost = kept.documents as u64;
                         self.count(|sent| {
@@ -244,7 +247,7 @@ impl Way {
     }
 
     /// A lack of descriptors or of memory passes. A file that stays unreadable is left for the next start.
-    async fn read(&self, kept: &Kept) -> Option<Vec<Bytes>> {
+    async fn read(&self, kept: &QueueFile) -> Option<Vec<Bytes>> {
         for attempt in 0..READS_MAX {
             if attempt > 0 {
                 self.runtime.sleep(Duration::from_secs(1 << attempt)).await;
@@ -306,7 +309,7 @@ impl Way {
     }
 }
 
-fn errand(target: &Target, documents: &[Bytes]) -> Errand {
+fn errand(target: &Target, documents: &[Bytes]) -> OutboundRequest {
     let mut headers = HeaderMap::new();
     headers.insert(
         USER_AGENT,
@@ -318,7 +321,7 @@ fn errand(target: &Target, documents: &[Bytes]) -> Errand {
         value.set_sensitive(true);
         headers.insert(AUTHORIZATION, value);
     }
-    Errand {
+    OutboundRequest {
         method: Method::POST,
         to: target.endpoint.clone(),
         headers,

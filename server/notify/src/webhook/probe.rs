@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Runtime, SpawnBlocking};
 use basalt_transport::outbound::Transport;
 use futures_util::future::{Either, select};
 use http::Uri;
@@ -45,7 +45,7 @@ impl Webhooks {
             return Err(unusable("the path is not absolute"));
         }
         let folder = queue_dir::folder(directory, &self.part, name);
-        let tried = self.runtime.aside(move || queue_dir::try_out(&folder)).await;
+        let tried = self.runtime.aside(move || queue_dir::check_queue_dir(&folder)).await;
         tried.and_then(|tried| tried).map_err(|error| unusable(&error.to_string()))
     }
 }

@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use super::Part;
+use super::CoreShare;
 
 const EXTENSION: &str = "ndjson";
 
 /// A file, and how many documents are in it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Kept {
+pub(super) struct QueueFile {
     /// The order in which they were written.
     number: u64,
     pub(super) documents: usize,
@@ -25,13 +25,13 @@ pub(super) struct Kept {
 }
 
 /// The folder of one target of this node. Several nodes may have the same directory.
-pub(super) fn folder(directory: &Path, part: &Part, target: &str) -> PathBuf {
+pub(super) fn folder(directory: &Path, part: &CoreShare, target: &str) -> PathBuf {
     let plain = |text: &str| text.replace(['/', ':'], "_");
     directory.join(plain(&part.node)).join(plain(target))
 }
 
 /// Makes the folder, and fails unless files can be made in it.
-pub(super) fn try_out(folder: &Path) -> io::Result<()> {
+pub(super) fn check_queue_dir(folder: &Path) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     let path = folder.join("trial");
     File::create(&path)?;
@@ -41,7 +41,12 @@ pub(super) fn try_out(folder: &Path) -> io::Result<()> {
 }
 
 /// Writes a queue file, which is durable on return.
-pub(super) fn keep(folder: &Path, core: u16, number: u64, documents: &[Bytes]) -> io::Result<Kept> {
+pub(super) fn write_queue_file(
+    folder: &Path,
+    core: u16,
+    number: u64,
+    documents: &[Bytes],
+) -> io::Result<QueueFile> {
     fs::create_dir_all(folder)?;
     let documents_count = documents.len();
     let path = folder.join(format!("{core}-{number}-{documents_count}.{EXTENSION}"));
@@ -57,12 +62,12 @@ pub(super) fn keep(folder: &Path, core: u16, number: u64, documents: &[Bytes]) -
     file.sync_all()?;
     fs::rename(&unfinished, &path)?;
     File::open(folder)?.sync_all()?;
-    Ok(Kept { number, documents: documents_count, bytes: lines.len() - documents_count, path })
+    Ok(QueueFile { number, documents: documents_count, bytes: lines.len() - documents_count, path })
 }
 
 /// This core's share of the files left by an earlier process, oldest first. That process may have
 /// had a different number of cores.
-pub(super) fn left(folder: &Path, part: &Part) -> io::Result<Vec<Kept>> {
+pub(super) fn recover_queue_files(folder: &Path, part: &CoreShare) -> io::Result<Vec<QueueFile>> {
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -76,24 +81,24 @@ pub(super) fn left(folder: &Path, part: &Part) -> io::Result<Vec<Kept>> {
         {
             // What is wrong with the file is told when it is read.
             let length = fs::metadata(&kept.path).map_or(0, |file| file.len() as usize);
-            left.push(Kept { bytes: length.saturating_sub(kept.documents), ..kept });
+            left.push(QueueFile { bytes: length.saturating_sub(kept.documents), ..kept });
         }
     }
     left.sort_unstable();
     Ok(left)
 }
 
-fn parse(path: PathBuf) -> Option<(u16, Kept)> {
+fn parse(path: PathBuf) -> Option<(u16, QueueFile)> {
     if path.extension()? != EXTENSION {
         return None;
     }
     let mut fields = path.file_stem()?.to_str()?.split('-');
     let core = fields.next()?.parse().ok()?;
     let (number, documents) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
-    Some((core, Kept { number, documents, bytes: 0, path }))
+    Some((core, QueueFile { number, documents, bytes: 0, path }))
 }
 
-impl Kept {
+impl QueueFile {
     pub(super) fn next_number(&self) -> u64 {
         self.number + 1
     }

@@ -18,12 +18,12 @@ pub fn is_online(target: &str) -> bool {
 }
 
 /// The failure state of one endpoint or queue directory, on one core.
-pub(super) struct Trouble {
+pub(super) struct FailureState {
     of: String,
     is_there: Cell<bool>,
 }
 
-impl Trouble {
+impl FailureState {
     pub(super) fn new(of: String) -> Self {
         Self { of, is_there: Cell::new(false) }
     }
@@ -41,7 +41,7 @@ impl Trouble {
     }
 }
 
-impl Drop for Trouble {
+impl Drop for FailureState {
     fn drop(&mut self) {
         if self.is_there.get() {
             told().remove(&self.of);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use basalt_config::catalog::{self, Section, subsystem};
 use basalt_config::environment::{Environment, Variable};
-use basalt_config::error::Refusal;
+use basalt_config::error::CommandError;
 use basalt_config::stored::Stored;
 use basalt_transport::outbound::{host_and_port, masked, redacted};
 use basalt_wire::duration::parse_duration;
@@ -41,13 +41,13 @@ pub struct Target {
 }
 
 /// The enabled targets of a subsystem.
-pub fn targets(name: &str, environment: &Environment) -> Result<Vec<Target>, Refusal> {
+pub fn targets(name: &str, environment: &Environment) -> Result<Vec<Target>, CommandError> {
     let subsystem = subsystem(name).expect("it is there");
     let mut targets = Vec::new();
     for target in Stored::default().targets(subsystem, environment) {
         // The first release passed over the variables for events: they keep no node from starting.
         if name == catalog::SUBSYSTEM
-            && let Err(Refusal { cause, remedy, .. }) =
+            && let Err(CommandError { cause, remedy, .. }) =
                 named(name, &target, &environment.over(std::iter::empty()))
         {
             tracing::warn!(
@@ -61,9 +61,13 @@ pub fn targets(name: &str, environment: &Environment) -> Result<Vec<Target>, Ref
     Ok(targets)
 }
 
-fn named(name: &str, target: &str, environment: &Environment) -> Result<Option<Target>, Refusal> {
+fn named(
+    name: &str,
+    target: &str,
+    environment: &Environment,
+) -> Result<Option<Target>, CommandError> {
     let section = Section::of(name, target).ok_or_else(|| {
-        Refusal::usage(
+        CommandError::usage(
             format!("{name} cannot have the target {target:?}"),
             "the name is not valid",
             "use only letters, digits, dots, dashes and underscores",
@@ -77,7 +81,7 @@ impl Target {
     pub fn decide(
         section: &Section<'_>,
         environment: &Environment,
-    ) -> Result<Option<Self>, Refusal> {
+    ) -> Result<Option<Self>, CommandError> {
         let get = |key: &str| {
             let setting = section.subsystem.setting(key)?;
             environment.get(&section.variable(setting))
@@ -107,7 +111,7 @@ impl Target {
         if let Some(token) = &token
             && HeaderValue::from_str(token.value).is_err()
         {
-            return Err(Refusal::usage(
+            return Err(CommandError::usage(
                 format!("{} cannot be used", token.name),
                 "it contains characters that are not allowed in an HTTP header",
                 "write it as the endpoint expects it: Bearer …",
@@ -153,7 +157,7 @@ impl Target {
     }
 }
 
-fn address(variable: &Variable<'_>) -> Result<Uri, Refusal> {
+fn address(variable: &Variable<'_>) -> Result<Uri, CommandError> {
     let address = variable.value.trim().parse::<Uri>().ok().filter(|address| {
         let is_web = [Some(&Scheme::HTTP), Some(&Scheme::HTTPS)].contains(&address.scheme());
         is_web && address.host().is_some_and(|host| !host.is_empty())
@@ -168,6 +172,6 @@ fn address(variable: &Variable<'_>) -> Result<Uri, Refusal> {
     })
 }
 
-fn refuse(variable: &Variable<'_>, cause: &str, remedy: &str) -> Refusal {
-    Refusal::usage(format!("{}={} is not valid", variable.name, variable.value), cause, remedy)
+fn refuse(variable: &Variable<'_>, cause: &str, remedy: &str) -> CommandError {
+    CommandError::usage(format!("{}={} is not valid", variable.name, variable.value), cause, remedy)
 }

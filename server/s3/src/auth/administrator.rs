@@ -1,20 +1,20 @@
 //! Authenticates admin API callers by an ordinary header signature. Each action is then authorized
 //! against the caller's policies.
 
-use basalt_iam::admin_caller::{About, Asking};
-use basalt_iam::policy::{Action, Fact, Name, Resource, Verdict};
+use basalt_iam::admin_caller::{ActionDetails, AdminCaller};
+use basalt_iam::policy::{Action, ConditionValue, Name, Resource, Verdict};
 use basalt_notify::trace::Signer;
 use basalt_wire::secret::Secret;
 
 use super::conditions::Arrival;
-use super::decision::{Asker, asker};
+use super::decision::{Requester, new_requester};
 use super::payload::Payload;
 use super::signature_fields::header_fields;
-use super::{Gate, Head, Identity, Kind, Purpose, denied};
-use crate::error::Failure;
+use super::{AuthHead, Authenticator, Identity, Kind, Purpose, denied};
+use crate::error::S3Error;
 
 pub struct Administrator {
-    pub asker: Asker,
+    pub asker: Requester,
     access_key: String,
     /// Whose the access key is.
     user: String,
@@ -25,15 +25,15 @@ pub struct Administrator {
 
 impl Administrator {
     /// The combined result of all applicable policies.
-    pub fn verdict(&self, action: Action, about: &About) -> Verdict {
+    pub fn verdict(&self, action: Action, about: &ActionDetails) -> Verdict {
         let ask = |resource, more: &[_]| self.asker.about_deployment(action, resource, more);
         match about {
-            About::Deployment => ask(Resource::Service, &[]),
-            About::Lasting(seconds) => {
-                let lifetime = (Name::AccessKeySeconds, Fact::Number(*seconds));
+            ActionDetails::Deployment => ask(Resource::Service, &[]),
+            ActionDetails::Lasting(seconds) => {
+                let lifetime = (Name::AccessKeySeconds, ConditionValue::Number(*seconds));
                 ask(Resource::Service, &[lifetime])
             }
-            About::MasterKey(name) => ask(Resource::MasterKey(name), &[]),
+            ActionDetails::MasterKey(name) => ask(Resource::MasterKey(name), &[]),
         }
     }
 
@@ -41,8 +41,11 @@ impl Administrator {
         Signer { access_key: self.access_key.clone(), user: self.user.clone() }
     }
 
-    pub fn asking_by<'a>(&'a self, verdict: &'a dyn Fn(Action, About) -> Verdict) -> Asking<'a> {
-        Asking {
+    pub fn asking_by<'a>(
+        &'a self,
+        verdict: &'a dyn Fn(Action, ActionDetails) -> Verdict,
+    ) -> AdminCaller<'a> {
+        AdminCaller {
             access_key: &self.access_key,
             user: &self.user,
             guest: self.asker.guest(),
@@ -52,20 +55,20 @@ impl Administrator {
         }
     }
 
-    pub fn asking<T>(&self, check: impl FnOnce(&Asking<'_>) -> T) -> T {
+    pub fn asking<T>(&self, check: impl FnOnce(&AdminCaller<'_>) -> T) -> T {
         check(&self.asking_by(&|action, about| self.verdict(action, &about)))
     }
 }
 
-impl Gate {
+impl Authenticator {
     /// Requires a valid header signature. Any region is accepted, because `mc admin` signs without
     /// one. Policies are evaluated at `now_ms`.
     pub fn administrator(
         &self,
-        head: &Head<'_>,
+        head: &AuthHead<'_>,
         arrival: Arrival,
         now_ms: u64,
-    ) -> Result<Administrator, Failure> {
+    ) -> Result<Administrator, S3Error> {
         let Kind::HeaderV4(fields) = Kind::of(head) else {
             self.authenticate(head, arrival.now_ms)?;
             return Err(denied("The admin API requires a signature in the Authorization header."));
@@ -83,7 +86,7 @@ impl Gate {
             }
         };
         Ok(Administrator {
-            asker: asker(&authenticated, Arrival { now_ms, ..arrival }),
+            asker: new_requester(&authenticated, Arrival { now_ms, ..arrival }),
             access_key: access_key.to_owned(),
             user: user.to_owned(),
             secret: Secret::new(secret),

@@ -7,15 +7,15 @@ use basalt_notify::trace::Signer;
 use basalt_store::Store;
 use basalt_wire::trusted_proxies::TrustedProxies;
 
-use super::decision::Policies;
-use super::{Authenticated, Gate};
+use super::decision::PolicyCache;
+use super::{Authenticated, Authenticator};
 
 pub struct Authorizer {
-    pub gate: Gate,
+    pub gate: Authenticator,
     pub identities: Identities,
     pub trusted_proxies: TrustedProxies,
     pub store: Store,
-    pub policies: Policies,
+    pub policies: PolicyCache,
     pub scheme: &'static str,
 }
 
@@ -23,11 +23,11 @@ impl Authorizer {
     pub fn new(
         store: Store,
         identities: Identities,
-        gate: Gate,
+        gate: Authenticator,
         scheme: &'static str,
         trusted_proxies: TrustedProxies,
     ) -> Self {
-        Self { gate, identities, trusted_proxies, store, policies: Policies::default(), scheme }
+        Self { gate, identities, trusted_proxies, store, policies: PolicyCache::default(), scheme }
     }
 
     /// `None` if clients may sign for any region.

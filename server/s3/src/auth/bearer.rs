@@ -2,9 +2,7 @@
 //! them. Only HS512, keyed with the named access key's secret, is accepted, whichever algorithm the
 //! token declares.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_iam::policy::{Action, Resource, Verdict};
-use basalt_net::mailbox::Mailbox;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac::{Hmac, KeyInit, Mac};
@@ -15,17 +13,17 @@ use sha2::Sha512;
 
 use super::authorizer::Authorizer;
 use super::conditions::Arrival;
-use super::decision::asker;
+use super::decision::new_requester;
 use super::payload::Payload;
-use super::{Authenticated, Proof, denied};
-use crate::error::Failure;
+use super::{Authenticated, SignatureSource, denied};
+use crate::error::S3Error;
 
 /// Longer ones are not looked at, in bytes.
 const TOKEN_BYTES_MAX: usize = 4096;
 
 impl Authorizer {
     /// Fails unless the request carries the token of a user who may read metrics.
-    pub async fn check_bearer(&self, headers: &HeaderMap, arrival: Arrival) -> Result<(), Failure> {
+    pub async fn check_bearer(&self, headers: &HeaderMap, arrival: Arrival) -> Result<(), S3Error> {
         let token = token(headers).ok_or_else(refusal)?;
         let (signed, signature) = token.rsplit_once('.').ok_or_else(refusal)?;
         let (header, claims) = signed.split_once('.').ok_or_else(refusal)?;
@@ -42,12 +40,15 @@ impl Authorizer {
         }
         let bearer = Authenticated {
             identity,
-            proof: Proof::Nothing,
+            proof: SignatureSource::Nothing,
             payload: Payload::Unsigned,
             hoisted: Vec::new(),
         };
-        let verdict =
-            asker(&bearer, arrival).about_deployment(Action::Prometheus, Resource::Service, &[]);
+        let verdict = new_requester(&bearer, arrival).about_deployment(
+            Action::Prometheus,
+            Resource::Service,
+            &[],
+        );
         if verdict != Verdict::Allowed {
             return Err(refusal());
         }
@@ -69,12 +70,12 @@ fn token(headers: &HeaderMap) -> Option<&str> {
     (is_one && token.len() <= TOKEN_BYTES_MAX).then_some(token)
 }
 
-fn json(part: &str) -> Result<Value, Failure> {
+fn json(part: &str) -> Result<Value, S3Error> {
     let text = URL_SAFE_NO_PAD.decode(part).map_err(|_| refusal())?;
     serde_json::from_slice(&text).map_err(|_| refusal())
 }
 
-fn refusal() -> Failure {
+fn refusal() -> S3Error {
     denied(
         "Metrics require the bearer token of a user with the admin:Prometheus permission, or \
          MINIO_PROMETHEUS_AUTH_TYPE=public.",

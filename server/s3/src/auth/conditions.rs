@@ -4,17 +4,16 @@
 
 use std::net::IpAddr;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_iam::policy::{Caller, Fact, Facts, Key, Name};
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::seam::Clock;
+use basalt_iam::policy::{Caller, ConditionValue, ConditionValues, Key, Name};
 use basalt_store::{Condition, DAY_MS, Tags};
 use http::HeaderMap;
 use http::request::Parts;
 
 use super::authorizer::Authorizer;
-use super::{Authenticated, Identity, Proof, parse_decimal};
-use crate::error::{Code, Failure};
-use crate::object::lock::document::{Asked, hold_name, mode_name};
+use super::{Authenticated, Identity, SignatureSource, parse_decimal};
+use crate::error::{Code, S3Error};
+use crate::object::lock::document::{RequestedLock, hold_name, mode_name};
 use crate::object::tagging;
 use crate::protocol::attributes;
 use crate::protocol::operation::Operation;
@@ -62,18 +61,18 @@ const HEADERS: [(Name, &str); 14] = [
 
 impl Arrival {
     /// The condition values that are known before the request itself is examined.
-    pub(super) fn facts(self, caller: &Caller) -> Facts {
-        let mut facts = Facts::default();
+    pub(super) fn facts(self, caller: &Caller) -> ConditionValues {
+        let mut facts = ConditionValues::default();
         let now = seconds(self.now_ms);
-        facts.set(Key::Named(Name::CurrentTime), Fact::Moment(now));
-        facts.set(Key::Named(Name::EpochTime), Fact::Moment(now));
-        facts.set(Key::Named(Name::SecureTransport), Fact::Flag(self.is_secure));
-        facts.set(Key::Named(Name::SourceIp), Fact::Address(self.peer.to_canonical()));
+        facts.set(Key::Named(Name::CurrentTime), ConditionValue::Moment(now));
+        facts.set(Key::Named(Name::EpochTime), ConditionValue::Moment(now));
+        facts.set(Key::Named(Name::SecureTransport), ConditionValue::Flag(self.is_secure));
+        facts.set(Key::Named(Name::SourceIp), ConditionValue::Address(self.peer.to_canonical()));
         match caller {
             Caller::Anonymous => facts.set_text(Name::PrincipalType, "Anonymous"),
             Caller::User(name) => {
                 facts.set_text(Name::PrincipalType, "User");
-                facts.set(Key::TypeOfCredentials, Fact::Text("User".to_owned()));
+                facts.set(Key::TypeOfCredentials, ConditionValue::Text("User".to_owned()));
                 facts.set_text(Name::PrincipalArn, caller.arn().expect("a user has one"));
                 facts.set_text(Name::UserName, name.as_str());
                 facts.set_text(Name::UserId, name.as_str());
@@ -93,20 +92,20 @@ impl Authenticated {
     }
 
     /// As [`Arrival::facts`], with what the signature says.
-    pub(super) fn facts(&self, arrival: Arrival) -> Facts {
+    pub(super) fn facts(&self, arrival: Arrival) -> ConditionValues {
         let mut facts = arrival.facts(&self.caller());
         if let Identity::User(subject) = &self.identity {
             facts.extend(&subject.facts);
         }
         let (auth_type, algorithm) = match self.proof {
-            Proof::Nothing => return facts,
-            Proof::Header { algorithm } => ("REST-HEADER", algorithm),
-            Proof::Form { algorithm } => ("POST", algorithm),
-            Proof::Query { algorithm, signed_at_ms } => {
+            SignatureSource::Nothing => return facts,
+            SignatureSource::Header { algorithm } => ("REST-HEADER", algorithm),
+            SignatureSource::Form { algorithm } => ("POST", algorithm),
+            SignatureSource::Query { algorithm, signed_at_ms } => {
                 let age = signed_at_ms.map(|since| arrival.now_ms.saturating_sub(since));
                 // Who allows young links only, or denies old ones, gets no link whose age is not known.
                 let age = age.and_then(|age| i64::try_from(age).ok()).unwrap_or(i64::MAX);
-                facts.set(Key::Named(Name::SignatureAge), Fact::Number(age));
+                facts.set(Key::Named(Name::SignatureAge), ConditionValue::Number(age));
                 ("REST-QUERY-STRING", algorithm)
             }
         };
@@ -122,10 +121,10 @@ fn seconds(ms: u64) -> i64 {
 
 /// Adds the condition values that come from the request.
 pub(super) fn add_request(
-    facts: &mut Facts,
+    facts: &mut ConditionValues,
     request: &Request,
     now_ms: u64,
-) -> Result<(), Failure> {
+) -> Result<(), S3Error> {
     use Operation as O;
     add_headers(facts, &request.headers)?;
     let is_listing = matches!(
@@ -144,9 +143,9 @@ pub(super) fn add_request(
             // The listing refuses what is no number.
             let keys = parse_decimal(value).and_then(|keys| i64::try_from(keys).ok());
             let keys = keys.ok_or_else(|| {
-                Failure::new(Code::InvalidArgument, "max-keys must be a whole number.")
+                S3Error::new(Code::InvalidArgument, "max-keys must be a whole number.")
             })?;
-            facts.set(Key::Named(Name::MaxKeys), Fact::Number(keys));
+            facts.set(Key::Named(Name::MaxKeys), ConditionValue::Number(keys));
         }
     }
     if let Some(origin) = &request.origin {
@@ -154,7 +153,7 @@ pub(super) fn add_request(
         facts.set_text(Name::CopySource, format!("{}/{key}", origin.bucket()));
     }
     if matches!(request.operation, O::PutObject | O::PutTarball | O::CreateUpload | O::CopyObject) {
-        add_protection(facts, Asked::of(&request.headers)?, now_ms);
+        add_protection(facts, RequestedLock::of(&request.headers)?, now_ms);
     }
     match request.operation {
         O::PutObject | O::PutTarball | O::CopyObject | O::CompleteUpload => {
@@ -176,13 +175,13 @@ pub(super) fn add_request(
 }
 
 /// Whether a write makes an object, or only prepares one.
-pub(super) fn add_creation(facts: &mut Facts, creates: bool) {
-    facts.set(Key::Named(Name::ObjectCreation), Fact::Flag(creates));
+pub(super) fn add_creation(facts: &mut ConditionValues, creates: bool) {
+    facts.set(Key::Named(Name::ObjectCreation), ConditionValue::Flag(creates));
 }
 
 /// Sets a key only for a condition that the operation enforces. `If-None-Match` with an ETag does not prevent an
 /// overwrite, so it sets none. The operation itself refuses a condition that is not valid.
-fn add_condition(facts: &mut Facts, request: &Request) {
+fn add_condition(facts: &mut ConditionValues, request: &Request) {
     let condition = match request.operation {
         Operation::PutObject | Operation::CopyObject | Operation::CompleteUpload => {
             attributes::write_condition(&request.headers)
@@ -202,43 +201,43 @@ fn add_condition(facts: &mut Facts, request: &Request) {
 
 /// Adds condition values from headers. Repeated headers are rejected, because other code might read
 /// the other value.
-pub(super) fn add_headers(facts: &mut Facts, headers: &HeaderMap) -> Result<(), Failure> {
+pub(super) fn add_headers(facts: &mut ConditionValues, headers: &HeaderMap) -> Result<(), S3Error> {
     for (name, header) in HEADERS {
         let mut values = headers.get_all(header).iter();
         let Some(value) = values.next() else { continue };
         if values.next().is_some() {
             let text = format!("The header {header} occurs more than once.");
-            return Err(Failure::new(Code::InvalidArgument, text));
+            return Err(S3Error::new(Code::InvalidArgument, text));
         }
         facts.set_text(name, String::from_utf8_lossy(value.as_bytes()));
     }
     Ok(())
 }
 
-pub(super) fn add_tags(facts: &mut Facts, tags: &Tags) {
+pub(super) fn add_tags(facts: &mut ConditionValues, tags: &Tags) {
     for (key, value) in tags {
-        facts.set(Key::RequestObjectTag(key.clone()), Fact::Text(value.clone()));
+        facts.set(Key::RequestObjectTag(key.clone()), ConditionValue::Text(value.clone()));
     }
     let keys: Vec<String> = tags.iter().map(|(key, _)| key.clone()).collect();
     if !keys.is_empty() {
-        facts.set(Key::Named(Name::RequestObjectTagKeys), Fact::Texts(keys));
+        facts.set(Key::Named(Name::RequestObjectTagKeys), ConditionValue::Texts(keys));
     }
 }
 
-pub(super) fn add_protection(facts: &mut Facts, asked: Asked, now_ms: u64) {
+pub(super) fn add_protection(facts: &mut ConditionValues, asked: RequestedLock, now_ms: u64) {
     if let Some(retention) = asked.retention {
         let days = retention.until_ms.saturating_sub(now_ms).div_ceil(DAY_MS);
         facts.set_text(Name::LockMode, mode_name(retention.mode));
-        facts.set(Key::Named(Name::LockUntil), Fact::Moment(seconds(retention.until_ms)));
-        facts.set(Key::Named(Name::LockDaysLeft), Fact::Number(days.cast_signed()));
+        facts.set(Key::Named(Name::LockUntil), ConditionValue::Moment(seconds(retention.until_ms)));
+        facts.set(Key::Named(Name::LockDaysLeft), ConditionValue::Number(days.cast_signed()));
     }
     if let Some(is_held) = asked.is_held {
         facts.set_text(Name::LockLegalHold, hold_name(is_held));
     }
 }
 
-pub(super) fn add_existing_tags(facts: &mut Facts, tags: &Tags) {
+pub(super) fn add_existing_tags(facts: &mut ConditionValues, tags: &Tags) {
     for (key, value) in tags {
-        facts.set(Key::ExistingObjectTag(key.clone()), Fact::Text(value.clone()));
+        facts.set(Key::ExistingObjectTag(key.clone()), ConditionValue::Text(value.clone()));
     }
 }

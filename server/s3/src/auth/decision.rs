@@ -9,13 +9,12 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_iam::identity::Rights;
 use basalt_iam::policy::{
-    Action, Caller, Fact, Facts, Home, Key, Name, Policy, Question, Resource, Verdict, decide_part,
+    AccessRequest, Action, Caller, ConditionValue, ConditionValues, Key, Name, Policy, PolicyOwner,
+    Resource, Verdict, decide_part,
 };
-use basalt_iam::providers::Guest;
-use basalt_net::mailbox::Mailbox;
+use basalt_iam::providers::FederatedUser;
 use basalt_store::{Error, Tags};
 use bytes::Bytes;
 use http::HeaderMap;
@@ -23,20 +22,20 @@ use http::HeaderMap;
 use super::authorizer::Authorizer;
 use super::conditions::{self, Arrival};
 use super::payload::Payload;
-use super::permissions::{GET, Need};
+use super::permissions::{GET, RequiredPermission};
 use super::{Authenticated, Identity, denied};
 use crate::bucket::policy::POLICY;
 use crate::bucket::versioning::parse_name;
-use crate::error::{Code, Failure};
-use crate::object::lock::document::Asked;
+use crate::error::{Code, S3Error};
+use crate::object::lock::document::RequestedLock;
 use crate::protocol::operation::Operation;
 use crate::protocol::request::{Request, check_key};
 
 /// The caller, with the policies that apply in the buckets that the request names.
-pub struct Asker {
+pub struct Requester {
     identity: Identity,
     caller: Caller,
-    facts: Facts,
+    facts: ConditionValues,
     /// Of each bucket that the request names; `None` where it has none.
     policies: BTreeMap<String, Option<Rc<Policy>>>,
 }
@@ -50,17 +49,17 @@ pub struct Access {
 }
 
 /// An authenticated request with its policies loaded. It is not authorized yet.
-pub struct Admitted {
-    pub(crate) asker: Asker,
+pub struct PendingAuthorization {
+    pub(crate) asker: Requester,
     pub(crate) payload: Payload,
 }
 
 /// Proof that a request may do what it asks for.
 pub struct Authorized {
-    asker: Rc<Asker>,
+    asker: Rc<Requester>,
     payload: Payload,
     /// The tags of the objects that the decision went by.
-    seen: Vec<(Need, Tags)>,
+    seen: Vec<(RequiredPermission, Tags)>,
 }
 
 impl From<Authorized> for Payload {
@@ -70,7 +69,7 @@ impl From<Authorized> for Payload {
 }
 
 impl Authorized {
-    pub(crate) fn asker(&self) -> Rc<Asker> {
+    pub(crate) fn asker(&self) -> Rc<Requester> {
         Rc::clone(&self.asker)
     }
 
@@ -82,8 +81,8 @@ impl Authorized {
         key: &[u8],
         version: Option<&str>,
         tags: &Tags,
-    ) -> Result<(), Failure> {
-        let is_other = |(need, seen): &(Need, Tags)| {
+    ) -> Result<(), S3Error> {
+        let is_other = |(need, seen): &(RequiredPermission, Tags)| {
             let is_this = need
                 .object()
                 .is_some_and(|(there, name)| there == bucket && name.as_bytes() == key);
@@ -91,13 +90,13 @@ impl Authorized {
         };
         if self.seen.iter().any(is_other) {
             let text = "The object changed while the request was being authorized; try again.";
-            return Err(Failure::new(Code::SlowDown, text));
+            return Err(S3Error::new(Code::SlowDown, text));
         }
         Ok(())
     }
 }
 
-impl Asker {
+impl Requester {
     pub fn is_root(&self) -> bool {
         matches!(self.identity, Identity::Root)
     }
@@ -118,12 +117,12 @@ impl Asker {
         matches!(self.identity, Identity::Anonymous)
     }
 
-    pub(super) fn facts(&self) -> &Facts {
+    pub(super) fn facts(&self) -> &ConditionValues {
         &self.facts
     }
 
     /// The same caller with different condition values.
-    pub(super) fn with_facts(&self, facts: Facts) -> Self {
+    pub(super) fn with_facts(&self, facts: ConditionValues) -> Self {
         let (identity, caller) = (self.identity.clone(), self.caller.clone());
         Self { identity, caller, facts, policies: self.policies.clone() }
     }
@@ -133,7 +132,7 @@ impl Asker {
         conditions::add_tags(&mut self.facts, tags);
     }
 
-    pub(crate) fn add_protection(&mut self, asked: Asked, now_ms: u64) {
+    pub(crate) fn add_protection(&mut self, asked: RequestedLock, now_ms: u64) {
         conditions::add_protection(&mut self.facts, asked, now_ms);
     }
 
@@ -142,7 +141,7 @@ impl Asker {
     }
 
     /// Fails if no policy exists that could allow the request, so that its body is never read.
-    pub(crate) fn check_hope(&self) -> Result<(), Failure> {
+    pub(crate) fn require_any_policy(&self) -> Result<(), S3Error> {
         let mut of_buckets = self.policies.values().flatten();
         let has_policy = !self.own().is_empty()
             || of_buckets.any(|policy| policy.allows_anything_to(&self.caller));
@@ -154,9 +153,9 @@ impl Asker {
 
     /// Builds AccessDenied. The message is S3's standard text for anonymous callers, and `why` for
     /// users.
-    pub(crate) fn refusal(&self, why: String) -> Failure {
+    pub(crate) fn refusal(&self, why: String) -> S3Error {
         match self.is_anonymous() {
-            true => Failure::told(Code::AccessDenied, "Access Denied.", why),
+            true => S3Error::told(Code::AccessDenied, "Access Denied.", why),
             false => denied(why),
         }
     }
@@ -172,7 +171,7 @@ impl Asker {
     }
 
     /// The caller, if it is a federated user.
-    pub fn guest(&self) -> Option<&Guest> {
+    pub fn guest(&self) -> Option<&FederatedUser> {
         match &self.identity {
             Identity::Root | Identity::Anonymous => None,
             Identity::User(subject) => subject.guest.as_deref(),
@@ -196,13 +195,13 @@ impl Asker {
         }
     }
 
-    fn decide(&self, question: &Question<'_>, bucket: Option<&str>) -> bool {
+    fn decide(&self, question: &AccessRequest<'_>, bucket: Option<&str>) -> bool {
         self.verdict(question, bucket, None) == Verdict::Allowed
     }
 
     fn verdict(
         &self,
-        question: &Question<'_>,
+        question: &AccessRequest<'_>,
         bucket: Option<&str>,
         whole: Option<Action>,
     ) -> Verdict {
@@ -223,13 +222,13 @@ impl Asker {
         &self,
         action: Action,
         resource: Resource<'_>,
-        more: &[(Name, Fact)],
+        more: &[(Name, ConditionValue)],
     ) -> Verdict {
         let mut facts = Cow::Borrowed(&self.facts);
         for (name, fact) in more {
             facts.to_mut().set(Key::Named(*name), fact.clone());
         }
-        let question = Question { caller: &self.caller, action, resource, facts: &facts };
+        let question = AccessRequest { caller: &self.caller, action, resource, facts: &facts };
         self.verdict(&question, None, None)
     }
 
@@ -239,13 +238,13 @@ impl Asker {
         self.own().iter().map(Rc::as_ref).chain(of_bucket.and_then(Option::as_deref))
     }
 
-    fn uses_existing_tags(&self, need: &Need) -> bool {
+    fn uses_existing_tags(&self, need: &RequiredPermission) -> bool {
         let mut policies = self.policies(need.bucket()).chain(self.bounds());
         !self.is_root() && policies.any(Policy::uses_existing_tags)
     }
 
     /// The one decision about what somebody may do.
-    fn judge(&self, need: &Need, tags: Option<&Tags>) -> Result<(), Failure> {
+    fn judge(&self, need: &RequiredPermission, tags: Option<&Tags>) -> Result<(), S3Error> {
         match self.identity {
             Identity::Root => return Ok(()),
             Identity::User(_) | Identity::Anonymous => {}
@@ -257,7 +256,7 @@ impl Asker {
         if let Some(tags) = tags {
             conditions::add_existing_tags(facts.to_mut(), tags);
         }
-        let question = Question {
+        let question = AccessRequest {
             caller: &self.caller,
             action: need.action,
             resource: need.resource(),
@@ -287,8 +286,8 @@ impl Asker {
         self.may_list_with(bucket, &facts)
     }
 
-    fn may_list_with(&self, bucket: &str, facts: &Facts) -> bool {
-        let question = Question {
+    fn may_list_with(&self, bucket: &str, facts: &ConditionValues) -> bool {
+        let question = AccessRequest {
             caller: &self.caller,
             action: Action::ListBucket,
             resource: Resource::Bucket(bucket),
@@ -305,8 +304,8 @@ impl Authorizer {
         authenticated: Authenticated,
         request: &Request,
         arrival: Arrival,
-    ) -> Result<Admitted, Failure> {
-        let mut asker = asker(&authenticated, arrival);
+    ) -> Result<PendingAuthorization, S3Error> {
+        let mut asker = new_requester(&authenticated, arrival);
         if asker.is_anonymous() {
             refuse_overrides(request)?;
         }
@@ -320,7 +319,7 @@ impl Authorizer {
                 self.add_policy_if_any(&mut asker, bucket).await?;
             }
         }
-        Ok(Admitted { asker, payload: authenticated.payload })
+        Ok(PendingAuthorization { asker, payload: authenticated.payload })
     }
 
     /// As [`Self::admit`] and [`Self::authorize`], for an upload by a form. Its headers are those that
@@ -332,27 +331,27 @@ impl Authorizer {
         tags: &Tags,
         (bucket, key): (&str, &[u8]),
         arrival: Arrival,
-    ) -> Result<Authorized, Failure> {
-        let mut asker = asker(&authenticated, arrival);
+    ) -> Result<Authorized, S3Error> {
+        let mut asker = new_requester(&authenticated, arrival);
         if !asker.is_root() {
             conditions::add_headers(&mut asker.facts, headers)?;
             conditions::add_creation(&mut asker.facts, true);
             conditions::add_tags(&mut asker.facts, tags);
-            asker.add_protection(Asked::of(headers)?, arrival.now_ms);
+            asker.add_protection(RequestedLock::of(headers)?, arrival.now_ms);
             self.add_policy_if_any(&mut asker, bucket).await?;
         }
-        let needs = super::permissions::putting(bucket, key, !tags.is_empty(), headers);
-        self.authorize(Admitted { asker, payload: authenticated.payload }, &needs).await
+        let needs = super::permissions::write_permissions(bucket, key, !tags.is_empty(), headers);
+        self.authorize(PendingAuthorization { asker, payload: authenticated.payload }, &needs).await
     }
 
     /// Checks every required permission. This is the only constructor of [`Authorized`].
     pub(crate) async fn authorize(
         &self,
-        admitted: Admitted,
-        needs: &[Need],
-    ) -> Result<Authorized, Failure> {
+        admitted: PendingAuthorization,
+        needs: &[RequiredPermission],
+    ) -> Result<Authorized, S3Error> {
         assert!(!needs.is_empty(), "everything needs something");
-        let Admitted { asker, payload } = admitted;
+        let PendingAuthorization { asker, payload } = admitted;
         let mut seen = Vec::new();
         for need in needs {
             match self.check(&asker, need).await {
@@ -367,22 +366,26 @@ impl Authorizer {
     /// Whether an action is allowed on a bucket that the request does not name.
     pub(crate) async fn allows_in(
         &self,
-        asker: &mut Asker,
+        asker: &mut Requester,
         action: Action,
         bucket: &str,
-    ) -> Result<bool, Failure> {
+    ) -> Result<bool, S3Error> {
         if asker.is_root() {
             return Ok(true);
         }
         match self.add_policy(asker, bucket).await {
             Err(failure) if failure.code == Code::AccessDenied => Ok(false),
             Err(failure) if failure.code != Code::NoSuchBucket => Err(failure),
-            _ => Ok(asker.judge(&Need::of_bucket(action, bucket), None).is_ok()),
+            _ => Ok(asker.judge(&RequiredPermission::of_bucket(action, bucket), None).is_ok()),
         }
     }
 
     /// Checks one permission and returns the object tags used for the decision.
-    pub async fn check(&self, asker: &Asker, need: &Need) -> Result<Option<Tags>, Failure> {
+    pub async fn check(
+        &self,
+        asker: &Requester,
+        need: &RequiredPermission,
+    ) -> Result<Option<Tags>, S3Error> {
         let tags = match need.object() {
             Some(object) if asker.uses_existing_tags(need) => {
                 Some(self.tags_of(object, need).await?)
@@ -393,7 +396,7 @@ impl Authorizer {
     }
 
     /// Whoever may list learns that a key is absent, though it may not be read.
-    async fn absence(&self, asker: &Asker, need: &Need) -> Option<Failure> {
+    async fn absence(&self, asker: &Requester, need: &RequiredPermission) -> Option<S3Error> {
         let (bucket, key) = need.object().filter(|_| GET.contains(&need.action))?;
         if !asker.may_list(bucket, key) {
             return None;
@@ -401,16 +404,20 @@ impl Authorizer {
         let key = Bytes::copy_from_slice(key.as_bytes());
         let version = need.version.as_deref().map(parse_name).transpose().ok()?;
         let absent = self.store.head(bucket, &key, version).await.err();
-        absent.filter(is_absence).map(Failure::from)
+        absent.filter(is_absence).map(S3Error::from)
     }
 
     /// Whether a bucket is visible to a caller who may not list all buckets.
-    pub(crate) async fn may_see(&self, asker: &mut Asker, bucket: &str) -> Result<bool, Failure> {
+    pub(crate) async fn may_see(
+        &self,
+        asker: &mut Requester,
+        bucket: &str,
+    ) -> Result<bool, S3Error> {
         Ok(self.access(asker, bucket).await?.reads)
     }
 
     /// Summarizes the caller's read and write access to a bucket.
-    pub async fn access(&self, asker: &mut Asker, bucket: &str) -> Result<Access, Failure> {
+    pub async fn access(&self, asker: &mut Requester, bucket: &str) -> Result<Access, S3Error> {
         if asker.is_root() {
             return Ok(Access { reads: true, writes: true });
         }
@@ -419,24 +426,24 @@ impl Authorizer {
             Err(failure) if failure.code == Code::NoSuchBucket => return Ok(Access::default()),
             Err(failure) => return Err(failure),
         }
-        let may = |need: &Need| asker.judge(need, None).is_ok();
-        let reads = may(&Need::of_bucket(Action::ListBucket, bucket))
+        let may = |need: &RequiredPermission| asker.judge(need, None).is_ok();
+        let reads = may(&RequiredPermission::of_bucket(Action::ListBucket, bucket))
             || asker.may_list_top(bucket)
-            || may(&Need::of_bucket(Action::GetBucketLocation, bucket));
-        let writes = may(&Need::of_object(Action::PutObject, bucket, b""));
+            || may(&RequiredPermission::of_bucket(Action::GetBucketLocation, bucket));
+        let writes = may(&RequiredPermission::of_object(Action::PutObject, bucket, b""));
         asker.policies.clear();
         Ok(Access { reads, writes })
     }
 
     /// A bucket that does not exist is decided about like one without a policy. Only a request that is allowed finds out.
-    async fn add_policy_if_any(&self, asker: &mut Asker, bucket: &str) -> Result<(), Failure> {
+    async fn add_policy_if_any(&self, asker: &mut Requester, bucket: &str) -> Result<(), S3Error> {
         match self.add_policy(asker, bucket).await {
             Err(failure) if failure.code == Code::NoSuchBucket => Ok(()),
             outcome => outcome,
         }
     }
 
-    async fn add_policy(&self, asker: &mut Asker, bucket: &str) -> Result<(), Failure> {
+    async fn add_policy(&self, asker: &mut Requester, bucket: &str) -> Result<(), S3Error> {
         if asker.policies.contains_key(bucket) {
             return Ok(());
         }
@@ -454,7 +461,11 @@ impl Authorizer {
     }
 
     /// The tags of an object; one that is not there has none.
-    async fn tags_of(&self, (bucket, key): (&str, &str), need: &Need) -> Result<Tags, Failure> {
+    async fn tags_of(
+        &self,
+        (bucket, key): (&str, &str),
+        need: &RequiredPermission,
+    ) -> Result<Tags, S3Error> {
         // The body of a request may name a key that no object can have.
         check_key(key.as_bytes())?;
         let version = need.version.as_deref().map(parse_name).transpose()?;
@@ -477,15 +488,15 @@ pub(super) fn is_absence(error: &Error) -> bool {
 
 /// Makes a missing key look like a forbidden one to callers who may not list the bucket.
 pub fn hide_absence<T>(
-    asker: &Asker,
-    needs: &[Need],
-    outcome: Result<T, Failure>,
-) -> Result<T, Failure> {
+    asker: &Requester,
+    needs: &[RequiredPermission],
+    outcome: Result<T, S3Error>,
+) -> Result<T, S3Error> {
     let Err(failure) = &outcome else { return outcome };
     if asker.is_root() || !matches!(failure.code, Code::NoSuchKey | Code::NoSuchVersion) {
         return outcome;
     }
-    let mut objects = needs.iter().filter_map(Need::object);
+    let mut objects = needs.iter().filter_map(RequiredPermission::object);
     if objects.all(|(bucket, key)| asker.may_list(bucket, key)) {
         return outcome;
     }
@@ -493,42 +504,42 @@ pub fn hide_absence<T>(
 }
 
 /// What an answer says of itself is chosen by its owner, not by whoever makes others follow a link.
-fn refuse_overrides(request: &Request) -> Result<(), Failure> {
+fn refuse_overrides(request: &Request) -> Result<(), S3Error> {
     if request.target.query.iter().any(|one| one.name.starts_with("response-")) {
         let text = "Request specific response headers cannot be used for anonymous GET requests.";
-        return Err(Failure::new(Code::InvalidRequest, text));
+        return Err(S3Error::new(Code::InvalidRequest, text));
     }
     Ok(())
 }
 
-pub(super) fn asker(authenticated: &Authenticated, arrival: Arrival) -> Asker {
+pub(super) fn new_requester(authenticated: &Authenticated, arrival: Arrival) -> Requester {
     let identity = authenticated.identity.clone();
     let (caller, policies) = (authenticated.caller(), BTreeMap::new());
     let facts = match identity {
-        Identity::Root => Facts::default(),
+        Identity::Root => ConditionValues::default(),
         Identity::User(_) | Identity::Anonymous => authenticated.facts(arrival),
     };
-    Asker { identity, caller, facts, policies }
+    Requester { identity, caller, facts, policies }
 }
 
 /// Caches parsed policies with their source text. An entry is used only if it matches the text just
 /// read.
 #[derive(Default)]
-pub struct Policies {
+pub struct PolicyCache {
     parsed: RefCell<BTreeMap<String, (Bytes, Rc<Policy>)>>,
 }
 
-impl Policies {
+impl PolicyCache {
     const POLICIES_MAX: usize = 64;
 
-    fn read(&self, bucket: &str, text: Bytes) -> Result<Rc<Policy>, Failure> {
+    fn read(&self, bucket: &str, text: Bytes) -> Result<Rc<Policy>, S3Error> {
         let mut parsed = self.parsed.borrow_mut();
         if let Some((of, policy)) = parsed.get(bucket)
             && *of == text
         {
             return Ok(Rc::clone(policy));
         }
-        let policy = Policy::parse(&text, Home::Bucket(bucket)).map_err(|reason| {
+        let policy = Policy::parse(&text, PolicyOwner::Bucket(bucket)).map_err(|reason| {
             tracing::error!(
                 bucket,
                 reason,

@@ -6,10 +6,9 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
-use basalt_engine::record::Protection;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_iam::policy::{Action, Facts, Name};
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::record::ObjectLockState;
+use basalt_engine::seam::Clock;
+use basalt_iam::policy::{Action, ConditionValues, Name};
 use basalt_store::{
     Deletion, Encryption, Envelope, Error, StorageClass, Tags, VersionName, Versioning,
 };
@@ -17,11 +16,11 @@ use http::HeaderMap;
 
 use super::authorizer::Authorizer;
 use super::conditions;
-use super::decision::{Asker, is_absence};
-use super::permissions::{DELETE, Need, putting};
-use crate::error::Failure;
+use super::decision::{Requester, is_absence};
+use super::permissions::{DELETE, RequiredPermission, write_permissions};
+use crate::error::S3Error;
 use crate::object::encryption::{AES, KEY_ARN, KMS};
-use crate::object::lock::document::Asked;
+use crate::object::lock::document::RequestedLock;
 use crate::object::multipart::upload_id;
 use crate::protocol::attributes::storage_class_name;
 use crate::protocol::operation::Operation;
@@ -34,22 +33,22 @@ pub(crate) const DECISIONS_AT_ONCE: usize = 32;
 struct Attributes {
     class: StorageClass,
     tags: Tags,
-    protection: Protection,
+    protection: ObjectLockState,
     envelope: Option<Envelope>,
 }
 
 /// A forced deletion that is under way.
-pub(crate) struct Forced<'a> {
-    asker: &'a Asker,
+pub(crate) struct ForcedDeletion<'a> {
+    asker: &'a Requester,
     bucket: &'a str,
     has_versions: bool,
     decisions: Cell<usize>,
-    first_refusal: RefCell<Option<Failure>>,
+    first_refusal: RefCell<Option<S3Error>>,
 }
 
-impl Forced<'_> {
+impl ForcedDeletion<'_> {
     /// Fails if a version was left in place.
-    pub(crate) fn outcome(&self) -> Result<(), Failure> {
+    pub(crate) fn outcome(&self) -> Result<(), S3Error> {
         self.first_refusal.take().map_or(Ok(()), Err)
     }
 }
@@ -58,11 +57,11 @@ impl Authorizer {
     /// Fails unless a PUT of `key` would be allowed with these tags, and with the storage class and protection in `headers`.
     pub(crate) async fn check_write(
         &self,
-        asker: &Asker,
+        asker: &Requester,
         (bucket, key): (&str, &[u8]),
         headers: &HeaderMap,
         tags: &Tags,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), S3Error> {
         if asker.is_root() {
             return Ok(());
         }
@@ -72,7 +71,7 @@ impl Authorizer {
             facts.set_text(Name::StorageClass, String::from_utf8_lossy(class.as_bytes()));
         }
         let asker = asker.with_facts(facts);
-        for need in putting(bucket, key, !tags.is_empty(), headers) {
+        for need in write_permissions(bucket, key, !tags.is_empty(), headers) {
             self.check(&asker, &need).await?;
         }
         Ok(())
@@ -80,19 +79,20 @@ impl Authorizer {
 
     /// Authorizes a part or a completion against the attributes of its multipart upload, which its
     /// own headers do not repeat.
-    pub(crate) async fn judge_by_upload(
+    pub(crate) async fn apply_upload_attributes(
         &self,
-        asker: &mut Asker,
+        asker: &mut Requester,
         request: &Request,
         now_ms: u64,
-    ) -> Result<(), Failure> {
-        if asker.is_root() || asker.check_hope().is_err() {
+    ) -> Result<(), S3Error> {
+        if asker.is_root() || asker.require_any_policy().is_err() {
             return Ok(());
         }
         let Some(attributes) = self.attributes_of_upload(request).await? else { return Ok(()) };
         let is_default =
             attributes.envelope.is_some() && self.store.encrypts(request.bucket()).await?;
-        let need = Need::of_object(Action::PutObject, request.bucket(), request.key());
+        let need =
+            RequiredPermission::of_object(Action::PutObject, request.bucket(), request.key());
         // If none is allowed, the last one stays, and the request is refused by it.
         for facts in attributes.spellings(asker.facts(), is_default, now_ms) {
             *asker = asker.with_facts(facts);
@@ -133,16 +133,20 @@ impl Authorizer {
 
     pub(crate) async fn begin_forced<'a>(
         &self,
-        asker: &'a Asker,
+        asker: &'a Requester,
         bucket: &'a str,
-    ) -> Result<Forced<'a>, Failure> {
+    ) -> Result<ForcedDeletion<'a>, S3Error> {
         let has_versions = self.store.bucket(bucket).await?.versioning != Versioning::Unset;
         let (decisions, first_refusal) = Default::default();
-        Ok(Forced { asker, bucket, has_versions, decisions, first_refusal })
+        Ok(ForcedDeletion { asker, bucket, has_versions, decisions, first_refusal })
     }
 
     /// Whether a forced deletion may remove a version: its key may be deleted, and so may the version itself.
-    pub(crate) async fn may_remove(&self, forced: &Forced<'_>, deletion: &Deletion) -> bool {
+    pub(crate) async fn may_remove(
+        &self,
+        forced: &ForcedDeletion<'_>,
+        deletion: &Deletion,
+    ) -> bool {
         if forced.asker.is_root() {
             return true;
         }
@@ -153,7 +157,8 @@ impl Authorizer {
         let version = deletion.version.filter(|it| forced.has_versions || *it != VersionName::Null);
         let version = version.map(|version| version.to_string());
         for version in [None].into_iter().chain(version.as_deref().map(Some)) {
-            let need = Need::of_version(DELETE, forced.bucket, &deletion.key, version);
+            let need =
+                RequiredPermission::of_version(DELETE, forced.bucket, &deletion.key, version);
             if let Err(refusal) = self.check(forced.asker, &need).await {
                 forced.first_refusal.borrow_mut().get_or_insert(refusal);
                 return false;
@@ -166,7 +171,12 @@ impl Authorizer {
 impl Attributes {
     /// The facts of each PUT that would store these attributes. A header may be left out where the default is the same, and
     /// an upload does not record whether it was. `is_default`: the bucket encrypts what names no encryption.
-    fn spellings(&self, request: &Facts, is_default: bool, now_ms: u64) -> Vec<Facts> {
+    fn spellings(
+        &self,
+        request: &ConditionValues,
+        is_default: bool,
+        now_ms: u64,
+    ) -> Vec<ConditionValues> {
         let mut common = request.clone();
         for name in [
             Name::StorageClass,
@@ -179,10 +189,12 @@ impl Attributes {
         conditions::add_tags(&mut common, &self.tags);
         let mut protected = common.clone();
         let is_held = self.protection.is_held.then_some(true);
-        let asked = Asked { retention: self.protection.retention, is_held };
+        let asked = RequestedLock { retention: self.protection.retention, is_held };
         conditions::add_protection(&mut protected, asked, now_ms);
         let mut spellings = Vec::new();
-        for base in [common].into_iter().chain((asked != Asked::default()).then_some(protected)) {
+        for base in
+            [common].into_iter().chain((asked != RequestedLock::default()).then_some(protected))
+        {
             for encryption in self.encryption_headers(is_default) {
                 let mut facts = base.clone();
                 encryption.into_iter().for_each(|(name, value)| facts.set_text(name, value));

@@ -1,15 +1,14 @@
 //! Looks up the stored identity for a request's access key. The lookup precedes signature
 //! verification, which needs the secret.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_iam::policy::is_user_name;
-use basalt_net::mailbox::Mailbox;
 use basalt_wire::secret::Secret;
 
 use super::authorizer::Authorizer;
-use super::users::Claimant;
-use super::{Head, Kind};
-use crate::error::Failure;
+use super::users::ClaimedIdentity;
+use super::{AuthHead, Kind};
+use crate::error::S3Error;
 use crate::protocol::form::Form;
 
 pub(super) const TOKEN: &str = "x-amz-security-token";
@@ -23,35 +22,38 @@ pub struct Credential {
 
 /// The access key and session token in a request. Authentication reports malformed values later.
 #[derive(Debug, PartialEq, Eq)]
-struct Named<'a> {
+struct ClaimedKey<'a> {
     access_key: &'a str,
     token: Option<&'a str>,
 }
 
 impl Authorizer {
-    pub async fn claimant(&self, head: &Head<'_>) -> Result<Option<Claimant>, Failure> {
+    pub async fn claimant(&self, head: &AuthHead<'_>) -> Result<Option<ClaimedIdentity>, S3Error> {
         self.look_up(named(head)).await
     }
 
-    pub(crate) async fn claimant_of_form(&self, form: &Form) -> Result<Option<Claimant>, Failure> {
+    pub(crate) async fn claimant_of_form(
+        &self,
+        form: &Form,
+    ) -> Result<Option<ClaimedIdentity>, S3Error> {
         let token = form.get("x-amz-security-token");
-        let named = access_key_of_form(form).map(|access_key| Named { access_key, token });
+        let named = access_key_of_form(form).map(|access_key| ClaimedKey { access_key, token });
         self.look_up(named).await
     }
 
     pub(super) async fn claimant_named(
         &self,
         access_key: &str,
-    ) -> Result<Option<Claimant>, Failure> {
-        self.look_up(Some(Named { access_key, token: None })).await
+    ) -> Result<Option<ClaimedIdentity>, S3Error> {
+        self.look_up(Some(ClaimedKey { access_key, token: None })).await
     }
 
     /// Returns the secret that verifies signatures for this access key and session token.
     pub async fn secret_of(
         &self,
         (access_key, token): (&str, Option<&str>),
-    ) -> Result<Option<Credential>, Failure> {
-        let claimant = self.look_up(Some(Named { access_key, token })).await?;
+    ) -> Result<Option<Credential>, S3Error> {
+        let claimant = self.look_up(Some(ClaimedKey { access_key, token })).await?;
         let expires_ms = claimant.as_ref().and_then(|one| one.subject.expires_ms);
         let found = self.gate.users.find(access_key, claimant.as_ref(), token.is_some());
         let user = claimant.as_ref().map_or(access_key, |one| &one.subject.name).to_owned();
@@ -62,8 +64,11 @@ impl Authorizer {
         }))
     }
 
-    async fn look_up(&self, named: Option<Named<'_>>) -> Result<Option<Claimant>, Failure> {
-        let Some(Named { access_key, token }) = named else { return Ok(None) };
+    async fn look_up(
+        &self,
+        named: Option<ClaimedKey<'_>>,
+    ) -> Result<Option<ClaimedIdentity>, S3Error> {
+        let Some(ClaimedKey { access_key, token }) = named else { return Ok(None) };
         if self.gate.users.have(access_key) || !is_user_name(access_key) {
             return Ok(None);
         }
@@ -75,11 +80,11 @@ impl Authorizer {
         let now_ms = self.store.runtime().wall().0;
         let subject = subject.filter(|one| one.expires_ms.is_none_or(|expires| now_ms < expires));
         let (access_key, has_token) = (access_key.to_owned(), token.is_some());
-        Ok(subject.map(|subject| Claimant { access_key, subject, has_token }))
+        Ok(subject.map(|subject| ClaimedIdentity { access_key, subject, has_token }))
     }
 }
 
-impl<'a> Head<'a> {
+impl<'a> AuthHead<'a> {
     /// The access key that the request claims to be signed with.
     pub fn access_key(&self) -> Option<&'a str> {
         Some(named(self)?.access_key)
@@ -91,7 +96,7 @@ pub(crate) fn access_key_of_form(form: &Form) -> Option<&str> {
     credential.or_else(|| form.get("awsaccesskeyid"))
 }
 
-fn named<'a>(head: &Head<'a>) -> Option<Named<'a>> {
+fn named<'a>(head: &AuthHead<'a>) -> Option<ClaimedKey<'a>> {
     let parameter = |name| head.target.query.get(name);
     let access_key = match Kind::of(head) {
         Kind::HeaderV4(fields) => {
@@ -103,11 +108,11 @@ fn named<'a>(head: &Head<'a>) -> Option<Named<'a>> {
         Kind::QueryV2 => parameter("AWSAccessKeyId")?,
         Kind::Anonymous | Kind::PostForm | Kind::Unknown(_) | Kind::Conflicting => return None,
     };
-    Some(Named { access_key, token: session_token(head) })
+    Some(ClaimedKey { access_key, token: session_token(head) })
 }
 
 /// The session token of temporary credentials. Presigned URLs spell its parameter in two ways.
-pub(super) fn session_token<'a>(head: &Head<'a>) -> Option<&'a str> {
+pub(super) fn session_token<'a>(head: &AuthHead<'a>) -> Option<&'a str> {
     let header = head.headers.get(TOKEN).and_then(|value| value.to_str().ok());
     let mut parameters = head.target.query.iter();
     let mut parameter = || parameters.find(|one| one.name.eq_ignore_ascii_case(TOKEN));

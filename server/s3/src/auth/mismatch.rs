@@ -9,8 +9,8 @@ use std::fmt::Write;
 use basalt_wire::date;
 
 use super::SKEW_MS_MAX;
-use crate::error::{Code, Failure};
-use crate::signature::sigv4::Signed;
+use crate::error::{Code, S3Error};
+use crate::signature::sigv4::SignedPartsV4;
 
 /// Headers that clients sign, but for those that begin with `x-amz-`.
 const OF_CLIENTS: [&str; 20] = [
@@ -38,25 +38,25 @@ const OF_CLIENTS: [&str; 20] = [
 /// A key of the client's own, which no log is to hold.
 const ENDS_OF_KEYS: [&str; 2] = ["customer-key", "security-token"];
 
-pub(super) fn unknown_key(access_key: &str) -> Failure {
-    Failure::of(Code::InvalidAccessKeyId).with("AWSAccessKeyId", access_key)
+pub(super) fn unknown_key(access_key: &str) -> S3Error {
+    S3Error::of(Code::InvalidAccessKeyId).with("AWSAccessKeyId", access_key)
 }
 
-pub(super) fn mismatch(access_key: &str, provided: &str) -> Failure {
-    Failure::of(Code::SignatureDoesNotMatch)
+pub(super) fn mismatch(access_key: &str, provided: &str) -> S3Error {
+    S3Error::of(Code::SignatureDoesNotMatch)
         .with("AWSAccessKeyId", access_key)
         .with("SignatureProvided", provided)
 }
 
 /// Adds the text whose signature was expected.
-pub(super) fn with_string_to_sign(failure: Failure, text: &[u8]) -> Failure {
+pub(super) fn with_string_to_sign(failure: S3Error, text: &[u8]) -> S3Error {
     failure
         .with("StringToSign", String::from_utf8_lossy(text))
         .with("StringToSignBytes", spaced_hex(text))
 }
 
 /// Adds the version 4 canonical request.
-pub(super) fn with_canonical_request(failure: Failure, signed: &Signed<'_>) -> Failure {
+pub(super) fn with_canonical_request(failure: S3Error, signed: &SignedPartsV4<'_>) -> S3Error {
     let may_be_told = signed.header_names.iter().all(|name| is_of_client(name));
     if failure.code != Code::SignatureDoesNotMatch || !may_be_told {
         return failure;
@@ -74,17 +74,17 @@ pub(super) fn is_of_client(header: &str) -> bool {
 }
 
 /// The error for clock skew. `time` is the timestamp in the request.
-pub(super) fn skewed(time: &str, now_ms: u64) -> Failure {
+pub(super) fn skewed(time: &str, now_ms: u64) -> S3Error {
     let text = "The difference between the request's time and the server's is too large.";
-    Failure::new(Code::RequestTimeTooSkewed, text)
+    S3Error::new(Code::RequestTimeTooSkewed, text)
         .with("RequestTime", time)
         .with("ServerTime", date::iso(now_ms))
         .with("MaxAllowedSkewMilliseconds", SKEW_MS_MAX.to_string())
 }
 
 /// The error for an expired presigned URL.
-pub(super) fn expired(end_ms: u64, now_ms: u64) -> Failure {
-    Failure::new(Code::AccessDenied, "Request has expired.")
+pub(super) fn expired(end_ms: u64, now_ms: u64) -> S3Error {
+    S3Error::new(Code::AccessDenied, "Request has expired.")
         .with("Expires", date::iso(end_ms))
         .with("ServerTime", date::iso(now_ms))
 }

@@ -10,8 +10,8 @@ use http::header::USER_AGENT;
 
 use super::payload::Payload;
 use super::signature_fields::header_fields;
-use super::{Authenticated, Gate, Head, Kind, Purpose};
-use crate::error::{Code, Failure};
+use super::{AuthHead, Authenticated, Authenticator, Kind, Purpose};
+use crate::error::{Code, S3Error};
 use crate::protocol::operation::Operation;
 use crate::signature::sigv4::UNSIGNED_PAYLOAD;
 
@@ -22,20 +22,20 @@ const MISMATCH: &str = "Without a header x-amz-content-sha256 the signature has 
 const TOO_LONG: &str =
     "The body is too long for a request of this kind without x-amz-content-sha256.";
 
-impl Gate {
+impl Authenticator {
     /// Whether verification must wait for the hash of a non-empty body. Fails for any other fault
     /// in the head: syntax, time, region or access key.
     pub fn awaits_hash(
         &self,
-        head: &Head<'_>,
+        head: &AuthHead<'_>,
         now_ms: u64,
         is_administration: bool,
-    ) -> Result<bool, Failure> {
+    ) -> Result<bool, S3Error> {
         let Kind::HeaderV4(fields) = Kind::of(head) else { return Ok(false) };
         let purpose = if is_administration { Purpose::Administration } else { Purpose::Objects };
         match self.header_over(OF_NO_BODY, head, fields, now_ms, purpose) {
             Ok(_) if purpose == Purpose::Objects && is_file_of_curl(head, fields) => Ok(false),
-            Ok(_) => Err(Failure::new(Code::SignatureDoesNotMatch, MISMATCH)),
+            Ok(_) => Err(S3Error::new(Code::SignatureDoesNotMatch, MISMATCH)),
             Err(failure) if failure.code == Code::SignatureDoesNotMatch => Ok(true),
             Err(failure) => Err(failure),
         }
@@ -43,11 +43,11 @@ impl Gate {
 
     pub(super) fn header_without_hash(
         &self,
-        head: &Head<'_>,
+        head: &AuthHead<'_>,
         fields: &str,
         now_ms: u64,
         purpose: Purpose,
-    ) -> Result<Authenticated, Failure> {
+    ) -> Result<Authenticated, S3Error> {
         let over = |content| self.header_over(content, head, fields, now_ms, purpose);
         let refusal = match head.body_sha256.map(over) {
             Some(Err(mut failure)) if failure.code == Code::SignatureDoesNotMatch => {
@@ -55,7 +55,7 @@ impl Gate {
                 failure
             }
             Some(outcome) => return outcome,
-            None => Failure::new(Code::InvalidRequest, TOO_LONG),
+            None => S3Error::new(Code::InvalidRequest, TOO_LONG),
         };
         if purpose != Purpose::Objects || !is_file_of_curl(head, fields) {
             return Err(refusal);
@@ -73,7 +73,7 @@ impl Gate {
 }
 
 /// One whole object: no part, tarball or document, and no folder, behind whose name curl would put that of its file.
-fn is_file_of_curl(head: &Head<'_>, fields: &str) -> bool {
+fn is_file_of_curl(head: &AuthHead<'_>, fields: &str) -> bool {
     // Anybody can say so: it keeps faults of other clients from going unnoticed, and keeps nobody out.
     let is_curl =
         head.headers.get(USER_AGENT).is_some_and(|name| name.as_bytes().starts_with(b"curl/7."));

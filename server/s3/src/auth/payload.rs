@@ -1,7 +1,7 @@
 //! How the body of a request is protected, as `x-amz-content-sha256` says.
 
-use super::signature_fields::Claim;
-use crate::error::Failure;
+use super::signature_fields::SignatureClaim;
+use crate::error::S3Error;
 use crate::signature::sigv4::{self, ChunkChain, SigningKey};
 
 /// Bodies in chunks that are signed, without trailers and with them.
@@ -24,7 +24,7 @@ pub enum Payload {
 }
 
 impl Payload {
-    pub fn new(content: &str, key: SigningKey, claim: Claim<'_>) -> Result<Self, Failure> {
+    pub fn new(content: &str, key: SigningKey, claim: SignatureClaim<'_>) -> Result<Self, S3Error> {
         let Some(form) = SIGNED_CHUNKS.iter().position(|form| *form == content) else {
             return Self::without_key(content);
         };
@@ -34,7 +34,7 @@ impl Payload {
     }
 
     /// Validates the header's syntax. This error takes precedence over signature errors.
-    pub(super) fn check_form(content: &str) -> Result<(), Failure> {
+    pub(super) fn check_form(content: &str) -> Result<(), S3Error> {
         match SIGNED_CHUNKS.contains(&content) {
             true => Ok(()),
             false => Self::without_key(content).map(drop),
@@ -42,7 +42,7 @@ impl Payload {
     }
 
     /// Parses the payload modes that do not need the request's signing key.
-    pub(super) fn without_key(content: &str) -> Result<Self, Failure> {
+    pub(super) fn without_key(content: &str) -> Result<Self, S3Error> {
         match content {
             sigv4::UNSIGNED_PAYLOAD => Ok(Self::Unsigned),
             "STREAMING-UNSIGNED-PAYLOAD-TRAILER" => Ok(Self::UnsignedChunks),
@@ -52,7 +52,7 @@ impl Payload {
                             STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER, \
                             STREAMING-AWS4-ECDSA-P256-SHA256-PAYLOAD, \
                             STREAMING-AWS4-ECDSA-P256-SHA256-PAYLOAD-TRAILER or a valid sha256 value.";
-                Failure::argument("x-amz-content-sha256", other, text)
+                S3Error::argument("x-amz-content-sha256", other, text)
                     .with("Reason", "ECDSA payload signatures are not implemented.")
             }),
         }

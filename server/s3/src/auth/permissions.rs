@@ -5,17 +5,17 @@ use basalt_iam::policy::{Action, Resource};
 use http::HeaderMap;
 
 use crate::bucket::configuration::Configuration;
-use crate::error::Failure;
-use crate::object::copy::Origin;
+use crate::error::S3Error;
+use crate::object::copy::CopySourceObject;
 use crate::object::delete::is_forced;
 use crate::object::lock::document::{HOLD, MODE};
 use crate::object::{replica, tagging};
-use crate::protocol::operation::{Operation, Unset};
+use crate::protocol::operation::{Operation, UnsupportedConfiguration};
 use crate::protocol::request::Request;
 
 /// One action on one resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Need {
+pub struct RequiredPermission {
     pub(super) action: Action,
     bucket: Option<String>,
     key: Option<String>,
@@ -26,14 +26,14 @@ pub struct Need {
 
 /// The permissions of an operation, unless they depend on its body.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Needs {
+pub(crate) enum RequiredPermissions {
     /// From the head of the request.
-    Known(Vec<Need>),
+    Known(Vec<RequiredPermission>),
     /// Only with the content of its body, or of the store.
     OfContent,
 }
 
-impl Need {
+impl RequiredPermission {
     pub(crate) fn of_service(action: Action) -> Self {
         Self { action, bucket: None, key: None, version: None, whole: None }
     }
@@ -97,17 +97,19 @@ const PUT_ACL: [Action; 2] = [Action::PutObjectAcl, Action::PutObjectVersionAcl]
 const GET_ATTRIBUTES: [Action; 2] =
     [Action::GetObjectAttributes, Action::GetObjectVersionAttributes];
 
-impl Needs {
-    pub(crate) fn of(request: &Request) -> Result<Self, Failure> {
+impl RequiredPermissions {
+    pub(crate) fn of(request: &Request) -> Result<Self, S3Error> {
         use Operation as O;
-        let bucket = |action| Ok(vec![Need::of_bucket(action, request.bucket())]);
-        let object = |action| Ok(vec![Need::of_object(action, request.bucket(), request.key())]);
+        let bucket = |action| Ok(vec![RequiredPermission::of_bucket(action, request.bucket())]);
+        let object = |action| {
+            Ok(vec![RequiredPermission::of_object(action, request.bucket(), request.key())])
+        };
         let version = |actions| {
             let version = request.parameter("versionId");
-            Need::of_version(actions, request.bucket(), request.key(), version)
+            RequiredPermission::of_version(actions, request.bucket(), request.key(), version)
         };
         let replicating = replica::need(request)?;
-        let needs: Result<Vec<Need>, Failure> = match request.operation {
+        let needs: Result<Vec<RequiredPermission>, S3Error> = match request.operation {
             O::ListBuckets
             | O::CreateBucket
             | O::DeleteObjects
@@ -120,7 +122,7 @@ impl Needs {
             O::HeadBucket | O::ListObjects | O::ListObjectsV2 => bucket(Action::ListBucket),
             O::ListObjectVersions => bucket(Action::ListBucketVersions),
             O::DeleteBucket => {
-                let delete = Need::of_bucket(Action::DeleteBucket, request.bucket());
+                let delete = RequiredPermission::of_bucket(Action::DeleteBucket, request.bucket());
                 Ok([delete].into_iter().chain(forcing(request)?).collect())
             }
             O::GetBucketLocation => bucket(Action::GetBucketLocation),
@@ -167,40 +169,47 @@ impl Needs {
             O::Listen if request.target.bucket.is_some() => {
                 bucket(Action::ListenBucketNotification)
             }
-            O::Listen => Ok(vec![Need::of_service(Action::ListenNotification)]),
+            O::Listen => Ok(vec![RequiredPermission::of_service(Action::ListenNotification)]),
             O::GetNotification => bucket(Action::GetBucketNotification),
             O::PutNotification => bucket(Action::PutBucketNotification),
-            O::Unset(Unset::Acl) if request.target.key.is_some() => Ok(vec![version(GET_ACL)]),
+            O::Unset(UnsupportedConfiguration::Acl) if request.target.key.is_some() => {
+                Ok(vec![version(GET_ACL)])
+            }
             O::Unset(unset) => bucket(reading(unset)),
             O::DeleteUnset(unset) => bucket(removing(unset)),
         };
         let mut needs = needs?;
         if replicating.is_some() && has_tags(request) {
-            let tags = Need::of_object(Action::ReplicateTags, request.bucket(), request.key());
-            needs.push(Need { whole: Some(Action::ReplicateObject), ..tags });
+            let tags = RequiredPermission::of_object(
+                Action::ReplicateTags,
+                request.bucket(),
+                request.key(),
+            );
+            needs.push(RequiredPermission { whole: Some(Action::ReplicateObject), ..tags });
         }
         needs.extend(replicating);
         Ok(Self::Known(needs))
     }
 }
 
-fn writing(request: &Request, with_tags: bool) -> Vec<Need> {
-    let mut needs = putting(request.bucket(), request.key(), with_tags, &request.headers);
+fn writing(request: &Request, with_tags: bool) -> Vec<RequiredPermission> {
+    let mut needs = write_permissions(request.bucket(), request.key(), with_tags, &request.headers);
     needs.extend(comparing(request));
     needs
 }
 
 /// Whoever learns whether an ETag is that of an object reads it.
-fn comparing(request: &Request) -> Option<Need> {
+fn comparing(request: &Request) -> Option<RequiredPermission> {
     let is_etag = |value: &http::HeaderValue| value.as_bytes().trim_ascii() != b"*";
     let compares = request.headers.contains_key(http::header::IF_MATCH)
         || request.headers.get_all(http::header::IF_NONE_MATCH).iter().any(is_etag);
-    compares.then(|| Need::of_object(Action::GetObject, request.bucket(), request.key()))
+    compares
+        .then(|| RequiredPermission::of_object(Action::GetObject, request.bucket(), request.key()))
 }
 
 /// Each object that is removed is decided as well ([`super::effect`]).
-fn forcing(request: &Request) -> Result<Option<Need>, Failure> {
-    let need = || Need::of_bucket(Action::ForceDeleteBucket, request.bucket());
+fn forcing(request: &Request) -> Result<Option<RequiredPermission>, S3Error> {
+    let need = || RequiredPermission::of_bucket(Action::ForceDeleteBucket, request.bucket());
     Ok(is_forced(&request.headers)?.then(need))
 }
 
@@ -208,7 +217,7 @@ fn has_tags(request: &Request) -> bool {
     request.headers.contains_key("x-amz-tagging")
 }
 
-fn copying(request: &Request) -> Result<Vec<Need>, Failure> {
+fn copying(request: &Request) -> Result<Vec<RequiredPermission>, S3Error> {
     let replaces_tags = tagging::are_replaced(&request.headers)?;
     let mut needs = writing(request, replaces_tags && has_tags(request));
     needs.push(read(request.origin(), GET));
@@ -216,25 +225,35 @@ fn copying(request: &Request) -> Result<Vec<Need>, Failure> {
 }
 
 /// The permission required on a copy's source if it has tags that are copied.
-pub(crate) fn of_copied_tags(request: &Request) -> Need {
+pub(crate) fn of_copied_tags(request: &Request) -> RequiredPermission {
     let whole = Some(read(request.origin(), GET).action);
-    Need { whole, ..read(request.origin(), GET_TAGS) }
+    RequiredPermission { whole, ..read(request.origin(), GET_TAGS) }
 }
 
-fn read(origin: &Origin, actions: [Action; 2]) -> Need {
-    Need::of_version(actions, origin.bucket(), origin.key(), origin.version().as_deref())
+fn read(origin: &CopySourceObject, actions: [Action; 2]) -> RequiredPermission {
+    RequiredPermission::of_version(
+        actions,
+        origin.bucket(),
+        origin.key(),
+        origin.version().as_deref(),
+    )
 }
 
 /// The permissions required by every kind of object write.
-pub(super) fn putting(bucket: &str, key: &[u8], with_tags: bool, headers: &HeaderMap) -> Vec<Need> {
-    let mut needs = vec![Need::of_object(Action::PutObject, bucket, key)];
+pub(super) fn write_permissions(
+    bucket: &str,
+    key: &[u8],
+    with_tags: bool,
+    headers: &HeaderMap,
+) -> Vec<RequiredPermission> {
+    let mut needs = vec![RequiredPermission::of_object(Action::PutObject, bucket, key)];
     if with_tags {
-        needs.push(Need::of_tags_written(bucket, key));
+        needs.push(RequiredPermission::of_tags_written(bucket, key));
     }
     for (header, action) in [(MODE, Action::PutObjectRetention), (HOLD, Action::PutObjectLegalHold)]
     {
         if headers.contains_key(header) {
-            needs.push(Need::of_object(action, bucket, key));
+            needs.push(RequiredPermission::of_object(action, bucket, key));
         }
     }
     needs
@@ -257,30 +276,30 @@ fn changing(which: Configuration) -> Action {
     }
 }
 
-fn reading(unset: Unset) -> Action {
+fn reading(unset: UnsupportedConfiguration) -> Action {
     match unset {
-        Unset::Accelerate => Action::GetAccelerateConfiguration,
-        Unset::Analytics => Action::GetAnalyticsConfiguration,
-        Unset::IntelligentTiering => Action::GetIntelligentTieringConfiguration,
-        Unset::Inventory => Action::GetInventoryConfiguration,
-        Unset::Metrics => Action::GetMetricsConfiguration,
-        Unset::Acl => Action::GetBucketAcl,
-        Unset::Logging => Action::GetBucketLogging,
-        Unset::RequestPayment => Action::GetBucketRequestPayment,
-        Unset::Website => Action::GetBucketWebsite,
+        UnsupportedConfiguration::Accelerate => Action::GetAccelerateConfiguration,
+        UnsupportedConfiguration::Analytics => Action::GetAnalyticsConfiguration,
+        UnsupportedConfiguration::IntelligentTiering => Action::GetIntelligentTieringConfiguration,
+        UnsupportedConfiguration::Inventory => Action::GetInventoryConfiguration,
+        UnsupportedConfiguration::Metrics => Action::GetMetricsConfiguration,
+        UnsupportedConfiguration::Acl => Action::GetBucketAcl,
+        UnsupportedConfiguration::Logging => Action::GetBucketLogging,
+        UnsupportedConfiguration::RequestPayment => Action::GetBucketRequestPayment,
+        UnsupportedConfiguration::Website => Action::GetBucketWebsite,
     }
 }
 
-fn removing(unset: Unset) -> Action {
+fn removing(unset: UnsupportedConfiguration) -> Action {
     match unset {
-        Unset::Accelerate => Action::PutAccelerateConfiguration,
-        Unset::Analytics => Action::PutAnalyticsConfiguration,
-        Unset::IntelligentTiering => Action::PutIntelligentTieringConfiguration,
-        Unset::Inventory => Action::PutInventoryConfiguration,
-        Unset::Metrics => Action::PutMetricsConfiguration,
-        Unset::Acl => Action::PutBucketAcl,
-        Unset::Logging => Action::PutBucketLogging,
-        Unset::RequestPayment => Action::PutBucketRequestPayment,
-        Unset::Website => Action::DeleteBucketWebsite,
+        UnsupportedConfiguration::Accelerate => Action::PutAccelerateConfiguration,
+        UnsupportedConfiguration::Analytics => Action::PutAnalyticsConfiguration,
+        UnsupportedConfiguration::IntelligentTiering => Action::PutIntelligentTieringConfiguration,
+        UnsupportedConfiguration::Inventory => Action::PutInventoryConfiguration,
+        UnsupportedConfiguration::Metrics => Action::PutMetricsConfiguration,
+        UnsupportedConfiguration::Acl => Action::PutBucketAcl,
+        UnsupportedConfiguration::Logging => Action::PutBucketLogging,
+        UnsupportedConfiguration::RequestPayment => Action::PutBucketRequestPayment,
+        UnsupportedConfiguration::Website => Action::DeleteBucketWebsite,
     }
 }

@@ -7,7 +7,7 @@ use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Iso8601;
 
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 
 /// Longest policy, in bytes of JSON.
 const POLICY_BYTES_MAX: usize = 20 << 10;
@@ -40,7 +40,7 @@ enum Matcher {
 
 impl PostPolicy {
     /// The policy in base64, as the form carries it and its signature covers it.
-    pub(crate) fn parse(encoded: &str) -> Result<Self, Failure> {
+    pub(crate) fn parse(encoded: &str) -> Result<Self, S3Error> {
         let json = BASE64.decode(encoded).map_err(|_| invalid("invalid Base64 encoding."))?;
         if json.len() > POLICY_BYTES_MAX {
             return Err(invalid(&format!("it has more than {POLICY_BYTES_MAX} bytes.")));
@@ -70,7 +70,7 @@ impl PostPolicy {
         Ok(policy)
     }
 
-    fn add(&mut self, condition: &Value) -> Result<(), Failure> {
+    fn add(&mut self, condition: &Value) -> Result<(), S3Error> {
         match condition {
             Value::Object(pairs) => {
                 for (field, value) in pairs {
@@ -88,7 +88,7 @@ impl PostPolicy {
         }
     }
 
-    fn add_list(&mut self, items: &[Value]) -> Result<(), Failure> {
+    fn add_list(&mut self, items: &[Value]) -> Result<(), S3Error> {
         let written = items
             .first()
             .and_then(Value::as_str)
@@ -131,7 +131,7 @@ impl PostPolicy {
 
     /// Fails unless the policy allows a form of these fields at this time. The bucket and the key
     /// must be among them, as they will be used.
-    pub(crate) fn check(&self, fields: &[(String, String)], now_ms: u64) -> Result<(), Failure> {
+    pub(crate) fn check(&self, fields: &[(String, String)], now_ms: u64) -> Result<(), S3Error> {
         if i128::from(now_ms) >= self.expires_ms {
             return Err(denied("Policy expired.".to_owned()));
         }
@@ -158,17 +158,17 @@ impl PostPolicy {
         }
     }
 
-    pub(crate) fn check_length(&self, size: u64) -> Result<(), Failure> {
+    pub(crate) fn check_length(&self, size: u64) -> Result<(), S3Error> {
         let Some((least, most)) = self.length else { return Ok(()) };
         if size < least {
             let text = format!("The file has {size} bytes; the policy requires at least {least}.");
-            return Err(Failure::new(Code::EntityTooSmall, text)
+            return Err(S3Error::new(Code::EntityTooSmall, text)
                 .with("ProposedSize", size.to_string())
                 .with("MinSizeAllowed", least.to_string()));
         }
         if size > most {
             let text = format!("The file has {size} bytes; the policy allows {most}.");
-            return Err(Failure::too_large(Code::EntityTooLarge, size, most, text));
+            return Err(S3Error::too_large(Code::EntityTooLarge, size, most, text));
         }
         Ok(())
     }
@@ -183,16 +183,16 @@ impl Matcher {
     }
 }
 
-fn invalid(what: &str) -> Failure {
-    Failure::new(Code::InvalidPolicyDocument, format!("Invalid Policy: {what}"))
+fn invalid(what: &str) -> S3Error {
+    S3Error::new(Code::InvalidPolicyDocument, format!("Invalid Policy: {what}"))
 }
 
-fn not_json() -> Failure {
+fn not_json() -> S3Error {
     invalid("Invalid JSON.")
 }
 
-fn denied(text: String) -> Failure {
-    Failure::new(Code::AccessDenied, format!("Invalid according to Policy: {text}"))
+fn denied(text: String) -> S3Error {
+    S3Error::new(Code::AccessDenied, format!("Invalid according to Policy: {text}"))
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use basalt_wire::date;
 use http::HeaderMap;
 
 use super::denied;
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 use crate::object::delete::FORCE;
 use crate::protocol::target::Query;
 use crate::signature::sigv4::{self, Scope};
@@ -31,36 +31,36 @@ const REGION_BYTES_MAX: usize = 253;
 
 /// The part of the request that holds the signature fields.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stands {
+pub(super) enum ClaimLocation {
     Header,
     Query,
     /// In the fields of a form.
     Form,
 }
 
-impl Stands {
+impl ClaimLocation {
     /// The error for a malformed version 4 credential.
-    pub(super) fn malformed(self, credential: &str, what: impl Display) -> Failure {
+    pub(super) fn malformed(self, credential: &str, what: impl Display) -> S3Error {
         match self {
             Self::Header => {
                 let text = format!("The authorization header is malformed; {what}");
-                Failure::new(Code::AuthorizationHeaderMalformed, text)
+                S3Error::new(Code::AuthorizationHeaderMalformed, text)
             }
             Self::Query => {
                 query_error(format!("Error parsing the X-Amz-Credential parameter; {what}"))
             }
-            Self::Form => Failure::argument("x-amz-credential", credential, what.to_string()),
+            Self::Form => S3Error::argument("x-amz-credential", credential, what.to_string()),
         }
     }
 }
 
 /// The error for a malformed version 4 presigned URL.
-pub(super) fn query_error(text: impl Into<Cow<'static, str>>) -> Failure {
-    Failure::new(Code::AuthorizationQueryParametersError, text)
+pub(super) fn query_error(text: impl Into<Cow<'static, str>>) -> S3Error {
+    S3Error::new(Code::AuthorizationQueryParametersError, text)
 }
 
 /// The fields common to all kinds of version 4 signature.
-pub struct Claim<'a> {
+pub struct SignatureClaim<'a> {
     pub(super) credential: &'a str,
     pub(super) access_key: &'a str,
     pub(super) scope: Scope,
@@ -69,14 +69,14 @@ pub struct Claim<'a> {
     pub(super) signature: &'a str,
 }
 
-impl<'a> Claim<'a> {
+impl<'a> SignatureClaim<'a> {
     pub(super) fn new(
         credential: &'a str,
         timestamp: &str,
         header_names: &'a str,
         signature: &'a str,
-        stands: Stands,
-    ) -> Result<Self, Failure> {
+        stands: ClaimLocation,
+    ) -> Result<Self, S3Error> {
         let malformed = |what: String| stands.malformed(credential, what);
         let of_other_form = || {
             let form = "<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request";
@@ -111,22 +111,22 @@ impl<'a> Claim<'a> {
             return Err(malformed("the region is not valid.".to_owned()));
         }
         let signed_at_ms = date::parse_compact(timestamp).ok_or_else(|| match stands {
-            Stands::Header => denied(NO_DATE),
-            Stands::Query => query_error(
+            ClaimLocation::Header => denied(NO_DATE),
+            ClaimLocation::Query => query_error(
                 "X-Amz-Date must be in the ISO8601 Long Format \"yyyyMMdd'T'HHmmss'Z'\"",
             ),
-            Stands::Form => {
+            ClaimLocation::Form => {
                 let why = "X-Amz-Date must be formated via ISO8601 Long format";
-                Failure::argument("X-Amz-Date", timestamp, why)
+                S3Error::argument("X-Amz-Date", timestamp, why)
             }
         })?;
         if day != &timestamp[..8] {
             let (is, signed) = (format!("Invalid credential date \"{day}\"."), &timestamp[..8]);
             return Err(match stands {
-                Stands::Header | Stands::Form => malformed(
+                ClaimLocation::Header | ClaimLocation::Form => malformed(
                     "Invalid credential date. Date is not the same as X-Amz-Date.".to_owned(),
                 ),
-                Stands::Query => query_error(format!(
+                ClaimLocation::Query => query_error(format!(
                     "{is} This date is not the same as X-Amz-Date: \"{signed}\"."
                 )),
             });
@@ -146,8 +146,8 @@ impl<'a> Claim<'a> {
 const FIELDS: [&str; 3] = ["Credential", "SignedHeaders", "Signature"];
 
 /// `Credential=..., SignedHeaders=..., Signature=...`, each exactly once, in any order.
-pub(super) fn header_fields(fields: &str) -> Result<[&str; 3], Failure> {
-    let malformed = |what: String| Stands::Header.malformed("", what);
+pub(super) fn header_fields(fields: &str) -> Result<[&str; 3], S3Error> {
+    let malformed = |what: String| ClaimLocation::Header.malformed("", what);
     if fields.split(',').count() != FIELDS.len() {
         let text = "the authorization header requires three components: Credential, SignedHeaders, and \
                     Signature.";
@@ -171,7 +171,7 @@ pub(super) fn header_fields(fields: &str) -> Result<[&str; 3], Failure> {
 
 /// Checks that every signed header is present, except `Expect`, which a proxy may remove, and that
 /// every header that could change the request's meaning is signed.
-pub(super) fn check_signed_headers(headers: &HeaderMap, names: &[&str]) -> Result<(), Failure> {
+pub(super) fn check_signed_headers(headers: &HeaderMap, names: &[&str]) -> Result<(), S3Error> {
     for name in names {
         let is_lower_case = !name.bytes().any(|byte| byte.is_ascii_uppercase());
         let is_there = headers.contains_key(*name) || *name == sigv4::EXPECT;
@@ -213,18 +213,18 @@ pub(super) fn hoisted_headers(query: &Query) -> Vec<(String, String)> {
 pub(super) fn single_header<'a>(
     headers: &'a HeaderMap,
     name: &str,
-) -> Result<Option<&'a str>, Failure> {
+) -> Result<Option<&'a str>, S3Error> {
     let mut values = headers.get_all(name).iter();
     let first = values.next();
     if values.next().is_some() {
         let text = format!("The header {name} occurs more than once.");
-        return Err(Failure::new(Code::InvalidArgument, text));
+        return Err(S3Error::new(Code::InvalidArgument, text));
     }
     match first.map(http::HeaderValue::to_str) {
         None => Ok(None),
         Some(Ok(value)) => Ok(Some(value.trim())),
         Some(Err(_)) => {
-            Err(Failure::new(Code::InvalidArgument, format!("The header {name} is not text.")))
+            Err(S3Error::new(Code::InvalidArgument, format!("The header {name} is not text.")))
         }
     }
 }

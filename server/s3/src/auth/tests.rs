@@ -79,10 +79,10 @@ fn parts_of_a_signature_are_never_taken_for_none() {
 /// A known class: what was derived for one user verified another one's requests.
 #[test]
 fn a_signature_is_that_of_the_user_it_names() {
-    let gate = Gate::new(Credentials::new(ACCESS, SECRET), users(), None, true);
+    let gate = Authenticator::new(Credentials::new(ACCESS, SECRET), users(), None, true);
     let ask = |request: &TestRequest| {
         let (target, headers) = (request.target().expect("parses"), request.header_map());
-        let head = Head {
+        let head = AuthHead {
             method: request.method,
             target: &target,
             headers: &headers,
@@ -368,7 +368,7 @@ fn session_tokens_belong_to_nobody_here() {
 fn the_payload_form_is_known_or_refused() {
     let form = |content: &str| {
         let request = TestRequest::new("PUT", "/bucket/key", content).sign();
-        Ok::<_, Failure>(request.authenticate(None, NOW_MS)?.payload)
+        Ok::<_, S3Error>(request.authenticate(None, NOW_MS)?.payload)
     };
     assert!(matches!(form(EMPTY), Ok(Payload::Hash(_))));
     assert!(matches!(form("UNSIGNED-PAYLOAD"), Ok(Payload::Unsigned)));
@@ -398,10 +398,10 @@ fn the_payload_form_is_known_or_refused() {
 
 #[test]
 fn a_key_is_kept_only_after_it_verified() {
-    let gate = Gate::new(Credentials::new(ACCESS, SECRET), users(), None, true);
+    let gate = Authenticator::new(Credentials::new(ACCESS, SECRET), users(), None, true);
     let ask = |request: &TestRequest| {
         let (target, headers) = (request.target().expect("parses"), request.header_map());
-        let head = Head {
+        let head = AuthHead {
             method: request.method,
             target: &target,
             headers: &headers,

@@ -4,14 +4,14 @@
 use std::rc::Rc;
 
 use basalt_iam::policy::{
-    Action, Caller, Fact, Key, Name, Policy, Question, Resource, Verdict, decide,
+    AccessRequest, Action, Caller, ConditionValue, Key, Name, Policy, Resource, Verdict, decide,
 };
-use basalt_iam::providers::Guest;
+use basalt_iam::providers::FederatedUser;
 
 use super::conditions::Arrival;
 use super::payload::Payload;
-use super::{Gate, Head, Identity, Kind, Purpose, denied};
-use crate::error::Failure;
+use super::{AuthHead, Authenticator, Identity, Kind, Purpose, denied};
+use crate::error::S3Error;
 
 /// Who has signed a request to the token service.
 pub struct TokenCaller {
@@ -25,7 +25,7 @@ pub struct TokenCaller {
 impl TokenCaller {
     /// Rejects temporary credentials and service accounts, because the new credentials could
     /// outlive them.
-    pub fn check_may_assume_role(&self) -> Result<(), Failure> {
+    pub fn check_may_assume_role(&self) -> Result<(), S3Error> {
         match self.is_own {
             true => Ok(()),
             false => Err(denied("Only a user's own access key can ask for temporary credentials.")),
@@ -33,12 +33,12 @@ impl TokenCaller {
     }
 }
 
-impl Gate {
+impl Authenticator {
     pub fn owner_of_token(
         &self,
-        head: &Head<'_>,
+        head: &AuthHead<'_>,
         now_ms: u64,
-    ) -> Result<(TokenCaller, Payload), Failure> {
+    ) -> Result<(TokenCaller, Payload), S3Error> {
         let unsigned =
             || denied("The token service needs a version 4 signature in the Authorization header.");
         let Kind::HeaderV4(fields) = Kind::of(head) else { return Err(unsigned()) };
@@ -57,19 +57,19 @@ impl Gate {
 
 /// Fails if a federated user's policy denies credentials of this duration. No explicit allow is
 /// required.
-pub fn check_guest(
-    guest: &Guest,
+pub fn check_federated_user(
+    guest: &FederatedUser,
     policies: &[Rc<Policy>],
     seconds: u64,
     arrival: Arrival,
-) -> Result<(), Failure> {
+) -> Result<(), S3Error> {
     let caller = Caller::User(guest.name.clone());
     let mut facts = arrival.facts(&caller);
     facts.extend(&guest.facts());
     let lasting = i64::try_from(seconds).unwrap_or(i64::MAX);
-    facts.set(Key::Named(Name::SessionSeconds), Fact::Number(lasting));
+    facts.set(Key::Named(Name::SessionSeconds), ConditionValue::Number(lasting));
     let (action, resource) = (Action::AssumeRoleWithWebIdentity, Resource::Service);
-    let question = Question { caller: &caller, action, resource, facts: &facts };
+    let question = AccessRequest { caller: &caller, action, resource, facts: &facts };
     match decide(policies.iter().map(Rc::as_ref), &question) {
         Verdict::Allowed | Verdict::Silent => Ok(()),
         Verdict::Denied => Err(denied(format!(

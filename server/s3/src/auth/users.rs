@@ -3,14 +3,14 @@
 
 use std::rc::Rc;
 
-use basalt_iam::identity::{Declared, Rights, Subject};
-use basalt_iam::policy::Facts;
+use basalt_iam::identity::{FileUsers, Rights, Subject};
+use basalt_iam::policy::ConditionValues;
 use basalt_iam::users_file::User;
 use basalt_wire::secret::Secret;
 
 use super::Identity;
 use super::mismatch::unknown_key;
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 
 /// The root user's access key and secret.
 #[derive(Clone)]
@@ -36,7 +36,7 @@ impl std::fmt::Debug for Credentials {
 }
 
 /// The stored identity that a request claims. Its signature is not verified yet.
-pub struct Claimant {
+pub struct ClaimedIdentity {
     pub(crate) access_key: String,
     pub(crate) subject: Rc<Subject>,
     /// By a session token, which goes with the access key.
@@ -45,7 +45,7 @@ pub struct Claimant {
 
 pub(super) struct Users {
     root: Credentials,
-    pub(super) declared: Rc<Declared>,
+    pub(super) declared: Rc<FileUsers>,
 }
 
 impl Users {
@@ -58,7 +58,7 @@ impl Users {
                 bounds: None,
                 expires_ms: None,
                 guest: None,
-                facts: Facts::default(),
+                facts: ConditionValues::default(),
             };
             (user.name, Rc::new(subject))
         });
@@ -75,12 +75,12 @@ impl Users {
     pub(super) fn find<'a>(
         &'a self,
         access_key: &str,
-        claimant: Option<&'a Claimant>,
+        claimant: Option<&'a ClaimedIdentity>,
         has_token: bool,
-    ) -> Result<(Identity, &'a str), Failure> {
+    ) -> Result<(Identity, &'a str), S3Error> {
         let claimant = claimant.filter(|claimant| claimant.access_key == access_key);
         if has_token != claimant.is_some_and(|claimant| claimant.has_token) {
-            return Err(Failure::new(Code::InvalidToken, "The session token is not valid."));
+            return Err(S3Error::new(Code::InvalidToken, "The session token is not valid."));
         }
         if access_key == self.root.access_key {
             return Ok((Identity::Root, &self.root.secret_key));

@@ -7,29 +7,32 @@ use super::lookup::{TOKEN, session_token};
 use super::mismatch::{expired, is_of_client, mismatch, skewed, with_string_to_sign};
 use super::payload::Payload;
 use super::signature_fields::{NO_DATE, PRESIGN_PARAMETERS, hoisted_headers, single_header};
-use super::users::Claimant;
-use super::{Authenticated, Gate, Head, Identity, Proof, SKEW_MS_MAX, denied, parse_decimal};
-use crate::error::{Code, Failure};
+use super::users::ClaimedIdentity;
+use super::{
+    AuthHead, Authenticated, Authenticator, Identity, SKEW_MS_MAX, SignatureSource, denied,
+    parse_decimal,
+};
+use crate::error::{Code, S3Error};
 use crate::protocol::form::Form;
-use crate::signature::sigv2::{self, Signed};
+use crate::signature::sigv2::{self, SignedPartsV2};
 use crate::signature::sigv4;
 
 /// What a link of this version may say in place of headers, beside `x-amz-*`; all of it is signed as the
 /// headers are.
 const OF_BODY: [&str; 2] = ["content-md5", "content-type"];
 
-impl Gate {
+impl Authenticator {
     /// `fields` is what follows the name of the algorithm.
     pub(super) fn header_2(
         &self,
-        head: &Head<'_>,
+        head: &AuthHead<'_>,
         fields: &str,
         now_ms: u64,
-    ) -> Result<Authenticated, Failure> {
+    ) -> Result<Authenticated, S3Error> {
         let (access_key, signature) = fields.rsplit_once(':').ok_or_else(|| {
             let text =
                 "The authorization header must hold AWS, an access key, ':' and a signature.";
-            Failure::new(Code::InvalidArgument, text)
+            S3Error::new(Code::InvalidArgument, text)
         })?;
         let own = single_header(head.headers, "x-amz-date")?;
         let common = single_header(head.headers, "date")?;
@@ -40,17 +43,17 @@ impl Gate {
         }
         let date = if own.is_some() { "" } else { common.unwrap_or_default() };
         let signed =
-            Signed { method: head.method, date, target: head.target, headers: head.headers };
+            SignedPartsV2 { method: head.method, date, target: head.target, headers: head.headers };
         let identity = self.verify_2((access_key, head.claimant), &signed, signature)?;
-        let proof = Proof::Header { algorithm: sigv2::ALGORITHM };
+        let proof = SignatureSource::Header { algorithm: sigv2::ALGORITHM };
         Ok(Authenticated { identity, proof, payload: payload(head.headers)?, hoisted: Vec::new() })
     }
 
     pub(super) fn presigned_2(
         &self,
-        head: &Head<'_>,
+        head: &AuthHead<'_>,
         now_ms: u64,
-    ) -> Result<Authenticated, Failure> {
+    ) -> Result<Authenticated, S3Error> {
         let parameter = |name: &str| {
             let value = head.target.query.filled(name);
             value.ok_or_else(|| denied(format!("The presigned URL lacks the parameter {name}.")))
@@ -74,9 +77,10 @@ impl Gate {
         let token = session_token(head).map(|token| (TOKEN.to_owned(), token.to_owned()));
         let covered: Vec<_> = hoisted.iter().cloned().chain(token).collect();
         let headers = with_hoisted(head.headers, &covered)?;
-        let signed = Signed { method: head.method, date, target: head.target, headers: &headers };
+        let signed =
+            SignedPartsV2 { method: head.method, date, target: head.target, headers: &headers };
         let identity = self.verify_2((access_key, head.claimant), &signed, signature)?;
-        let proof = Proof::Query { algorithm: sigv2::ALGORITHM, signed_at_ms: None };
+        let proof = SignatureSource::Query { algorithm: sigv2::ALGORITHM, signed_at_ms: None };
         Ok(Authenticated { identity, proof, payload: payload(&headers)?, hoisted })
     }
 
@@ -85,10 +89,10 @@ impl Gate {
         &self,
         form: &Form,
         policy: &str,
-        claimant: Option<&Claimant>,
-    ) -> Result<Identity, Failure> {
+        claimant: Option<&ClaimedIdentity>,
+    ) -> Result<Identity, S3Error> {
         if form.fields.iter().any(|(name, _)| PRESIGN_PARAMETERS.contains(&name.as_str())) {
-            return Err(Failure::new(
+            return Err(S3Error::new(
                 Code::InvalidArgument,
                 "The form mixes fields of signature versions 2 and 4; use only one version.",
             ));
@@ -97,7 +101,7 @@ impl Gate {
             (form.get("awsaccesskeyid"), form.get("signature"))
         else {
             let text = "A signed form needs both of the fields AWSAccessKeyId and signature.";
-            return Err(Failure::new(Code::InvalidArgument, text));
+            return Err(S3Error::new(Code::InvalidArgument, text));
         };
         let has_token = form.get("x-amz-security-token").is_some();
         let (identity, secret) = self.users.find(access_key, claimant, has_token)?;
@@ -109,10 +113,10 @@ impl Gate {
 
     fn verify_2(
         &self,
-        (access_key, claimant): (&str, Option<&Claimant>),
-        signed: &Signed<'_>,
+        (access_key, claimant): (&str, Option<&ClaimedIdentity>),
+        signed: &SignedPartsV2<'_>,
         signature: &str,
-    ) -> Result<Identity, Failure> {
+    ) -> Result<Identity, S3Error> {
         let has_token = signed.headers.contains_key("x-amz-security-token");
         let (identity, secret) = self.users.find(access_key, claimant, has_token)?;
         // This header is signed, and no other operation has it: it stands for its subresource, both ways.
@@ -142,7 +146,7 @@ impl Gate {
 }
 
 /// Were it taken, a link that lists a bucket, or makes one, would read or change what the bucket is set to.
-fn uncovered(subresource: &str) -> Failure {
+fn uncovered(subresource: &str) -> S3Error {
     denied(format!(
         "The version 2 signature does not cover ?{subresource}, so it is not valid for this \
          request. Use version 4; in boto3: Config(signature_version='s3v4')."
@@ -151,13 +155,13 @@ fn uncovered(subresource: &str) -> Failure {
 
 /// The headers as they were signed. Where a link and a header speak of the same, the header counts here;
 /// that they differ is refused when they are merged.
-fn with_hoisted(headers: &HeaderMap, hoisted: &[(String, String)]) -> Result<HeaderMap, Failure> {
+fn with_hoisted(headers: &HeaderMap, hoisted: &[(String, String)]) -> Result<HeaderMap, S3Error> {
     let mut all = headers.clone();
     for (name, value) in hoisted {
         let parsed = (name.parse::<HeaderName>(), HeaderValue::from_bytes(value.as_bytes()));
         let (Ok(header), Ok(value)) = parsed else {
             let text = format!("The parameter {name} is not a valid header.");
-            return Err(Failure::new(Code::InvalidArgument, text));
+            return Err(S3Error::new(Code::InvalidArgument, text));
         };
         all.entry(header).or_insert(value);
     }
@@ -165,7 +169,7 @@ fn with_hoisted(headers: &HeaderMap, hoisted: &[(String, String)]) -> Result<Hea
 }
 
 /// This version covers no hash of the body, but a header that states one.
-fn payload(headers: &HeaderMap) -> Result<Payload, Failure> {
+fn payload(headers: &HeaderMap) -> Result<Payload, S3Error> {
     let content = single_header(headers, "x-amz-content-sha256")?;
     Payload::without_key(content.unwrap_or(sigv4::UNSIGNED_PAYLOAD))
 }

@@ -1,8 +1,6 @@
 //! Handles bucket configuration documents: CORS rules, the public access block and ownership
 //! controls. A document is validated before it is stored, and returned in S3's format.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
 use http_body::Body;
@@ -10,11 +8,11 @@ use http_body::Body;
 use super::BucketApi;
 use super::cors::Rules;
 use crate::auth::{Authorized, Authorizer};
-use crate::error::{Code, Failure};
-use crate::limits::timeouts::Watch;
+use crate::error::{Code, S3Error};
+use crate::limits::timeouts::ConnectionWatchdog;
 use crate::protocol::body::document;
 use crate::protocol::request::Request;
-use crate::protocol::response::{self, Answer};
+use crate::protocol::response::{self, S3Response};
 use crate::xml::{self, Writer, malformed};
 
 /// Canned ACLs that give something to anybody, and those that give something to anybody but the owner.
@@ -29,7 +27,7 @@ const ACLS_OF_OTHERS: [&str; 6] = [
 ];
 
 /// Whether headers ask for a canned ACL that gives something to others.
-pub(crate) fn gives_to_others(headers: &HeaderMap) -> bool {
+pub(crate) fn grants_to_others(headers: &HeaderMap) -> bool {
     let acl = headers.get("x-amz-acl").and_then(|acl| acl.to_str().ok());
     acl.is_some_and(|acl| ACLS_OF_OTHERS.contains(&acl))
 }
@@ -52,7 +50,7 @@ impl Configuration {
     }
 
     /// The document as it is kept.
-    fn understood(self, document: &[u8]) -> Result<String, Failure> {
+    fn understood(self, document: &[u8]) -> Result<String, S3Error> {
         Ok(match self {
             Self::Cors => Rules::parse(document)?.document(),
             Self::Ownership => Ownership::parse(document)?.document(),
@@ -62,15 +60,15 @@ impl Configuration {
 
     /// The error for a stored configuration that cannot be parsed. Such a configuration is never
     /// ignored.
-    pub fn unreadable(self) -> Failure {
+    pub fn unreadable(self) -> S3Error {
         let name = self.setting();
         let text =
             format!("The bucket's stored configuration '{name}' cannot be parsed; set it again.");
-        Failure::new(Code::InternalError, text)
+        S3Error::new(Code::InternalError, text)
     }
 
-    fn missing(self) -> Failure {
-        Failure::of(match self {
+    fn missing(self) -> S3Error {
+        S3Error::of(match self {
             Self::Cors => Code::NoSuchCorsConfiguration,
             Self::Ownership => Code::OwnershipControlsNotFound,
             Self::PublicAccess => Code::NoSuchPublicAccessBlock,
@@ -84,7 +82,7 @@ impl BucketApi {
         request: &Request,
         _authorized: Authorized,
         which: Configuration,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let kept = self.store.bucket_setting(request.bucket(), which.setting()).await?;
         let kept = kept.ok_or_else(|| which.missing())?;
         Ok(response::xml(String::from_utf8_lossy(&kept).into_owned()))
@@ -96,8 +94,8 @@ impl BucketApi {
         authorized: Authorized,
         which: Configuration,
         body: &mut B,
-        watch: &Watch,
-    ) -> Result<Answer, Failure> {
+        watch: &ConnectionWatchdog,
+    ) -> Result<S3Response, S3Error> {
         let text = document(request, authorized, body, watch).await?;
         self.configure_bucket(request.bucket(), which, &text).await?;
         Ok(response::empty(StatusCode::OK))
@@ -109,7 +107,7 @@ impl BucketApi {
         bucket: &str,
         which: Configuration,
         document: &[u8],
-    ) -> Result<(), Failure> {
+    ) -> Result<(), S3Error> {
         self.store.bucket(bucket).await?;
         let kept = Bytes::from(which.understood(document)?);
         Ok(self.store.set_bucket_setting(bucket, which.setting(), Some(kept)).await?)
@@ -120,7 +118,7 @@ impl BucketApi {
         request: &Request,
         _authorized: Authorized,
         which: Configuration,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         self.store.set_bucket_setting(request.bucket(), which.setting(), None).await?;
         Ok(response::empty(StatusCode::NO_CONTENT))
     }
@@ -128,7 +126,7 @@ impl BucketApi {
 
 impl Authorizer {
     /// Nothing is blocked where nothing is set.
-    pub(crate) async fn public_access(&self, bucket: &str) -> Result<PublicAccess, Failure> {
+    pub(crate) async fn public_access(&self, bucket: &str) -> Result<PublicAccess, S3Error> {
         let which = Configuration::PublicAccess;
         match self.store.bucket_setting(bucket, which.setting()).await? {
             None => Ok(PublicAccess::default()),
@@ -136,7 +134,7 @@ impl Authorizer {
         }
     }
 
-    pub(crate) async fn ownership(&self, bucket: &str) -> Result<Option<Ownership>, Failure> {
+    pub(crate) async fn ownership(&self, bucket: &str) -> Result<Option<Ownership>, S3Error> {
         let which = Configuration::Ownership;
         let kept = self.store.bucket_setting(bucket, which.setting()).await?;
         kept.map(|kept| Ownership::parse(&kept).map_err(|_| which.unreadable())).transpose()
@@ -144,7 +142,7 @@ impl Authorizer {
 
     /// Rejects an unknown canned ACL, or one that grants access to others in a bucket that forbids
     /// it.
-    pub(crate) async fn check_acl(&self, bucket: &str, headers: &HeaderMap) -> Result<(), Failure> {
+    pub(crate) async fn check_acl(&self, bucket: &str, headers: &HeaderMap) -> Result<(), S3Error> {
         let Some(acl) = headers.get("x-amz-acl") else { return Ok(()) };
         let acl = acl.to_str().unwrap_or_default();
         if matches!(acl, "private" | "bucket-owner-full-control") {
@@ -152,15 +150,15 @@ impl Authorizer {
         }
         if !ACLS_OF_OTHERS.contains(&acl) {
             let text = "x-amz-acl is not a valid canned ACL.";
-            return Err(Failure::argument("x-amz-acl", acl, text));
+            return Err(S3Error::argument("x-amz-acl", acl, text));
         }
         if self.ownership(bucket).await? == Some(Ownership::BucketOwnerEnforced) {
             let text = "The bucket's ownership controls do not allow ACLs.";
-            return Err(Failure::new(Code::AccessControlListNotSupported, text));
+            return Err(S3Error::new(Code::AccessControlListNotSupported, text));
         }
         if PUBLIC_ACLS.contains(&acl) && self.public_access(bucket).await?.blocks_acls {
             let text = "The bucket's public access block does not allow public ACLs.";
-            return Err(Failure::new(Code::AccessDenied, text));
+            return Err(S3Error::new(Code::AccessDenied, text));
         }
         Ok(())
     }
@@ -171,7 +169,7 @@ impl Authorizer {
 pub struct PublicAccess {
     pub blocks_acls: bool,
     /// There are no public ACLs, so this changes nothing.
-    ignores_acls: bool,
+    pub ignores_acls: bool,
     pub blocks_policy: bool,
     /// A public policy lets only users in.
     pub restricts: bool,
@@ -182,7 +180,7 @@ impl PublicAccess {
     const FLAGS: [&str; 4] =
         ["BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"];
 
-    pub fn parse(document: &[u8]) -> Result<Self, Failure> {
+    pub fn parse(document: &[u8]) -> Result<Self, S3Error> {
         let root = xml::parse(document, Self::ROOT)?;
         root.allow(&Self::FLAGS)?;
         let flag = |name: &str| root.flag(name).map(|flag| flag.unwrap_or(false));
@@ -230,7 +228,7 @@ impl Ownership {
         Self::ALL.into_iter().find(|one| one.name() == name)
     }
 
-    pub fn parse(document: &[u8]) -> Result<Self, Failure> {
+    pub fn parse(document: &[u8]) -> Result<Self, S3Error> {
         let root = xml::parse(document, "OwnershipControls")?;
         let named = root.one("Rule")?.word("ObjectOwnership")?.and_then(Self::of_name);
         named.ok_or_else(|| {

@@ -1,14 +1,14 @@
 //! Parses and evaluates a bucket's CORS rules. A bucket without rules uses the server's allowed
 //! origins.
 
-use basalt_wire::allowed_origins::fits;
+use basalt_wire::allowed_origins::matches_wildcard;
 use http::Response;
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, VARY,
 };
 
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 use crate::protocol::response;
 use crate::xml::{self, Element, Writer, malformed};
 
@@ -37,7 +37,7 @@ pub struct Rule {
 
 /// The origin, method and headers to match against the rules.
 #[derive(Debug, Clone, Copy)]
-pub struct Wish<'a> {
+pub struct CorsQuery<'a> {
     pub origin: &'a str,
     pub method: &'a str,
     /// The headers that a preflight asks for.
@@ -45,7 +45,7 @@ pub struct Wish<'a> {
 }
 
 impl Rules {
-    pub fn parse(document: &[u8]) -> Result<Self, Failure> {
+    pub fn parse(document: &[u8]) -> Result<Self, S3Error> {
         if document.len() > DOCUMENT_BYTES_MAX {
             return Err(malformed("a CORS configuration may have at most 64 KiB"));
         }
@@ -65,13 +65,13 @@ impl Rules {
         xml.finish()
     }
 
-    pub fn find(&self, wish: Wish<'_>) -> Option<&Rule> {
+    pub fn find(&self, wish: CorsQuery<'_>) -> Option<&Rule> {
         self.0.iter().find(|rule| rule.allows(wish))
     }
 }
 
 impl Rule {
-    fn parse(rule: &Element) -> Result<Self, Failure> {
+    fn parse(rule: &Element) -> Result<Self, S3Error> {
         let mut parsed = Self::default();
         for child in &rule.children {
             let value = child.text.trim().to_owned();
@@ -92,11 +92,11 @@ impl Rule {
         parsed.check().map(|()| parsed)
     }
 
-    pub(crate) fn check(&self) -> Result<(), Failure> {
+    pub(crate) fn check(&self) -> Result<(), S3Error> {
         if self.origins.is_empty() || self.methods.is_empty() {
             return Err(malformed("a rule needs an AllowedOrigin and an AllowedMethod"));
         }
-        let invalid = |text: String| Err(Failure::new(Code::InvalidRequest, text));
+        let invalid = |text: String| Err(S3Error::new(Code::InvalidRequest, text));
         if self.id.as_ref().is_some_and(|id| id.chars().count() > ID_CHARACTERS_MAX) {
             return invalid("The ID of a CORS rule may have at most 255 characters.".to_owned());
         }
@@ -149,19 +149,21 @@ impl Rule {
         }
     }
 
-    fn allows(&self, wish: Wish<'_>) -> bool {
+    fn allows(&self, wish: CorsQuery<'_>) -> bool {
         let headers = wish.headers.unwrap_or_default().split(',').map(str::trim);
         let is_allowed = |name: &str| {
             let name = name.to_ascii_lowercase();
-            self.headers.iter().any(|pattern| fits(&pattern.to_ascii_lowercase(), &name))
+            self.headers
+                .iter()
+                .any(|pattern| matches_wildcard(&pattern.to_ascii_lowercase(), &name))
         };
         self.methods.iter().any(|method| method == wish.method)
-            && self.origins.iter().any(|pattern| fits(pattern, wish.origin))
+            && self.origins.iter().any(|pattern| matches_wildcard(pattern, wish.origin))
             && headers.filter(|name| !name.is_empty()).all(is_allowed)
     }
 
     /// Adds this rule's CORS response headers.
-    pub fn open<B>(&self, answer: &mut Response<B>, wish: Wish<'_>) {
+    pub fn open<B>(&self, answer: &mut Response<B>, wish: CorsQuery<'_>) {
         let is_anybodys = self.origins.iter().any(|pattern| pattern == "*");
         if is_anybodys {
             response::set(answer, ACCESS_CONTROL_ALLOW_ORIGIN, "*");
@@ -237,7 +239,7 @@ mod tests {
             <AllowedMethod>GET</AllowedMethod></CORSRule>";
         let rules = rules(two).expect("rules");
         let id = |origin, method, headers| {
-            let rule = rules.find(Wish { origin, method, headers })?;
+            let rule = rules.find(CorsQuery { origin, method, headers })?;
             rule.id.as_deref()
         };
         assert_eq!(id("http://x.a", "PUT", None), Some("a"));
@@ -246,6 +248,6 @@ mod tests {
         assert_eq!(id("http://x.a", "GET", None), Some("b"));
         assert_eq!(id("http://b", "PUT", Some("")), Some("b"));
         assert_eq!(id("http://b", "DELETE", None), None);
-        assert!(!fits("ab*ba", "aba"), "the star stands for none of the ends");
+        assert!(!matches_wildcard("ab*ba", "aba"), "the star stands for none of the ends");
     }
 }

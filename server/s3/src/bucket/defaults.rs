@@ -1,21 +1,19 @@
 //! Handles configuration that clients routinely query but that is never set here. It returns S3's
 //! "no such" codes or empty documents, and the fixed private ACL.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use http::StatusCode;
 use http_body::Body;
 
-use super::versioning::version_asked;
+use super::versioning::requested_version;
 use super::{BucketApi, owner};
 use crate::auth::Authorized;
-use crate::error::{Code, Failure};
-use crate::limits::timeouts::Watch;
+use crate::error::{Code, S3Error};
+use crate::limits::timeouts::ConnectionWatchdog;
 use crate::protocol::body::document;
-use crate::protocol::operation::Unset;
+use crate::protocol::operation::UnsupportedConfiguration;
 use crate::protocol::request::{OWNER_ID, OWNER_NAME, Request};
-use crate::protocol::response::{self, Answer};
+use crate::protocol::response::{self, S3Response};
 use crate::xml::{self, Writer};
 
 impl BucketApi {
@@ -23,8 +21,8 @@ impl BucketApi {
         &self,
         request: &Request,
         _authorized: Authorized,
-        unset: Unset,
-    ) -> Result<Answer, Failure> {
+        unset: UnsupportedConfiguration,
+    ) -> Result<S3Response, S3Error> {
         self.check_exists(request).await?;
         nothing_set(unset, request.parameter("id")).map(response::xml)
     }
@@ -34,7 +32,7 @@ impl BucketApi {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         self.check_exists(request).await?;
         Ok(response::empty(StatusCode::NO_CONTENT))
     }
@@ -45,8 +43,8 @@ impl BucketApi {
         request: &Request,
         authorized: Authorized,
         body: &mut B,
-        watch: &Watch,
-    ) -> Result<Answer, Failure> {
+        watch: &ConnectionWatchdog,
+    ) -> Result<S3Response, S3Error> {
         let canned = request.header("x-amz-acl").map(str::to_owned);
         let document = document(request, authorized, body, watch).await?;
         self.check_exists(request).await?;
@@ -59,16 +57,16 @@ impl BucketApi {
         if is_private {
             return Ok(response::empty(StatusCode::OK));
         }
-        Err(Failure::not_implemented("An ACL other than private"))
+        Err(S3Error::not_implemented("An ACL other than private"))
     }
 
     /// Fails unless the bucket or object that the request names is there.
-    async fn check_exists(&self, request: &Request) -> Result<(), Failure> {
+    async fn check_exists(&self, request: &Request) -> Result<(), S3Error> {
         let bucket = request.bucket();
         match &request.target.key {
             None => drop(self.store.bucket(bucket).await?),
             Some(key) => {
-                let version = version_asked(request)?;
+                let version = requested_version(request)?;
                 drop(self.store.head(bucket, key, version).await?);
             }
         }
@@ -77,27 +75,31 @@ impl BucketApi {
 }
 
 /// `id` names one of those configurations of which a bucket may have several.
-fn nothing_set(unset: Unset, id: Option<&str>) -> Result<String, Failure> {
+fn nothing_set(unset: UnsupportedConfiguration, id: Option<&str>) -> Result<String, S3Error> {
     let none_of = |root| match id {
         None => Ok(none(root)),
-        Some(_) => Err(Failure::of(Code::NoSuchConfiguration)),
+        Some(_) => Err(S3Error::of(Code::NoSuchConfiguration)),
     };
     let code = match unset {
-        Unset::Analytics => return none_of("ListBucketAnalyticsConfigurationResult"),
-        Unset::IntelligentTiering => {
+        UnsupportedConfiguration::Analytics => {
+            return none_of("ListBucketAnalyticsConfigurationResult");
+        }
+        UnsupportedConfiguration::IntelligentTiering => {
             return none_of("ListBucketIntelligentTieringConfigurationsOutput");
         }
-        Unset::Inventory => return none_of("ListInventoryConfigurationsResult"),
-        Unset::Metrics => return none_of("ListMetricsConfigurationsResult"),
-        Unset::Accelerate => return Ok(Writer::s3("AccelerateConfiguration").finish()),
-        Unset::Acl => return Ok(private_acl()),
-        Unset::Logging => return Ok(Writer::s3("BucketLoggingStatus").finish()),
-        Unset::RequestPayment => {
+        UnsupportedConfiguration::Inventory => return none_of("ListInventoryConfigurationsResult"),
+        UnsupportedConfiguration::Metrics => return none_of("ListMetricsConfigurationsResult"),
+        UnsupportedConfiguration::Accelerate => {
+            return Ok(Writer::s3("AccelerateConfiguration").finish());
+        }
+        UnsupportedConfiguration::Acl => return Ok(private_acl()),
+        UnsupportedConfiguration::Logging => return Ok(Writer::s3("BucketLoggingStatus").finish()),
+        UnsupportedConfiguration::RequestPayment => {
             return Ok(one("RequestPaymentConfiguration", "Payer", "BucketOwner"));
         }
-        Unset::Website => Code::NoSuchWebsiteConfiguration,
+        UnsupportedConfiguration::Website => Code::NoSuchWebsiteConfiguration,
     };
-    Err(Failure::of(code))
+    Err(S3Error::of(code))
 }
 
 /// A list that is empty.
@@ -132,7 +134,7 @@ fn private_acl() -> String {
 }
 
 /// Whether a document grants full control to the owner, and nothing to anybody else.
-fn is_private_acl(document: &[u8]) -> Result<bool, Failure> {
+fn is_private_acl(document: &[u8]) -> Result<bool, S3Error> {
     let root = xml::parse(document, "AccessControlPolicy")?;
     let list = root
         .child("AccessControlList")

@@ -2,9 +2,8 @@
 
 pub mod document;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Random;
 use basalt_iam::identity::Tier;
-use basalt_net::mailbox::Mailbox;
 use basalt_store::rules::lifecycle::{Presentation, Rules};
 use basalt_store::{ObjectInfo, Tags, Written};
 use basalt_wire::date;
@@ -13,10 +12,10 @@ use http::{HeaderName, StatusCode};
 
 use super::BucketApi;
 use crate::auth::Authorized;
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 use crate::object::ObjectApi;
 use crate::protocol::request::Request;
-use crate::protocol::response::{self, Answer};
+use crate::protocol::response::{self, S3Response};
 
 pub const EXPIRATION: HeaderName = HeaderName::from_static("x-amz-expiration");
 const MINIMUM_SIZE: HeaderName =
@@ -29,10 +28,10 @@ impl BucketApi {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let rules = self.store.presented_rules(request.bucket()).await?;
         let (rules, Presentation { minimum_size, filters }) =
-            rules.ok_or_else(|| Failure::of(Code::NoSuchLifecycleConfiguration))?;
+            rules.ok_or_else(|| S3Error::of(Code::NoSuchLifecycleConfiguration))?;
         let mut answer = response::xml(document::write(&rules, &filters));
         response::set(
             &mut answer,
@@ -46,11 +45,11 @@ impl BucketApi {
         &self,
         request: &Request,
         text: &[u8],
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let minimum_size = request.header(MINIMUM_SIZE.as_str());
         if let Some(other) = minimum_size.filter(|value| !MINIMUM_SIZES.contains(value)) {
             let text = format!("{MINIMUM_SIZE} must be {}.", MINIMUM_SIZES.join(" or "));
-            return Err(Failure::argument(MINIMUM_SIZE.as_str(), other, text));
+            return Err(S3Error::argument(MINIMUM_SIZE.as_str(), other, text));
         }
         self.set_lifecycle(request.bucket(), text, minimum_size).await?;
         let mut answer = response::empty(StatusCode::OK);
@@ -63,12 +62,12 @@ impl BucketApi {
         bucket: &str,
         text: &[u8],
         minimum_size: Option<&str>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), S3Error> {
         let has_lock = self.store.bucket(bucket).await?.lock.is_some();
         let (mut rules, filters) = document::parse(text)?;
         if has_lock && rules.take_all_versions() {
             let text = "ExpiredObjectAllVersions and DelMarkerExpiration cannot be used in a bucket with object lock.";
-            return Err(Failure::new(Code::InvalidArgument, text));
+            return Err(S3Error::new(Code::InvalidArgument, text));
         }
         self.check_tiers_of(&rules).await?;
         for rule in rules.0.iter_mut().filter(|rule| rule.id.is_empty()) {
@@ -82,13 +81,13 @@ impl BucketApi {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         self.store.set_rules(request.bucket(), None).await?;
         Ok(response::empty(StatusCode::NO_CONTENT))
     }
 
     /// Fails unless every tier that the rules name exists.
-    pub(crate) async fn check_tiers_of(&self, rules: &Rules) -> Result<(), Failure> {
+    pub(crate) async fn check_tiers_of(&self, rules: &Rules) -> Result<(), S3Error> {
         let mut named = rules.0.iter().flat_map(|rule| rule.tiers()).peekable();
         if named.peek().is_none() {
             return Ok(());
@@ -98,21 +97,21 @@ impl BucketApi {
             return Ok(());
         };
         let reason = format!("There is no tier {name}; add it with `mc ilm tier add` first.");
-        Err(Failure::told(Code::InvalidStorageClass, "Invalid storage class.", reason))
+        Err(S3Error::told(Code::InvalidStorageClass, "Invalid storage class.", reason))
     }
 }
 
 impl ObjectApi {
     /// Adds the expiration header to a read response, unless the request names a version, which may
     /// be noncurrent.
-    pub(crate) async fn tell_expiry(
+    pub(crate) async fn set_expiration_header(
         &self,
-        answer: &mut Answer,
+        answer: &mut S3Response,
         request: &Request,
         info: &ObjectInfo,
     ) {
         if request.parameter("versionId").is_none()
-            && let Some(rules) = self.store.rules_to_tell(request.bucket()).await
+            && let Some(rules) = self.store.rules_for_response(request.bucket()).await
             && let Some(told) = expiry(&rules, request, info.size, &info.tags, info.modified_ms)
         {
             response::set(answer, EXPIRATION, &told);
@@ -120,13 +119,13 @@ impl ObjectApi {
     }
 
     /// Adds the expiration header to a write response.
-    pub(crate) async fn tell_written_expiry(
+    pub(crate) async fn set_write_expiration_header(
         &self,
-        answer: &mut Answer,
+        answer: &mut S3Response,
         request: &Request,
         written: &Written,
     ) {
-        if let Some(rules) = self.store.rules_to_tell(request.bucket()).await
+        if let Some(rules) = self.store.rules_for_response(request.bucket()).await
             && let Some(told) =
                 expiry(&rules, request, written.size, &written.tags, written.modified_ms)
         {

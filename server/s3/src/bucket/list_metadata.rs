@@ -3,14 +3,13 @@
 
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::seam::Clock;
 use basalt_store::{ListedObject, Metadata, Tags};
 use basalt_wire::percent::encode_into;
 
 use super::BucketApi;
-use crate::auth::{Asker, GET, GET_TAGS, Need};
-use crate::error::Failure;
+use crate::auth::{GET, GET_TAGS, Requester, RequiredPermission};
+use crate::error::S3Error;
 use crate::protocol::request::Request;
 use crate::xml::Writer;
 
@@ -18,7 +17,7 @@ use crate::xml::Writer;
 const DECISIONS_AT_ONCE: usize = 32;
 
 #[derive(Debug, Default)]
-pub(crate) struct Extras {
+pub(crate) struct ListedMetadata {
     metadata: Metadata,
     tags: Tags,
 }
@@ -29,9 +28,9 @@ impl BucketApi {
     pub(crate) async fn extras<'a>(
         &self,
         request: &Request,
-        asker: &Asker,
+        asker: &Requester,
         objects: impl Iterator<Item = (&'a ListedObject, Option<String>)>,
-    ) -> Result<Vec<Extras>, Failure> {
+    ) -> Result<Vec<ListedMetadata>, S3Error> {
         if request.parameter("metadata") != Some("true") {
             return Ok(Vec::new());
         }
@@ -42,7 +41,12 @@ impl BucketApi {
             }
             let (mut metadata, mut tags) = object.attributes();
             let need = |actions| {
-                Need::of_version(actions, request.bucket(), &object.key, version.as_deref())
+                RequiredPermission::of_version(
+                    actions,
+                    request.bucket(),
+                    &object.key,
+                    version.as_deref(),
+                )
             };
             if self.auth.check(asker, &need(GET)).await.is_err() {
                 metadata.clear();
@@ -50,13 +54,13 @@ impl BucketApi {
             if self.auth.check(asker, &need(GET_TAGS)).await.is_err() {
                 tags.clear();
             }
-            extras.push(Extras { metadata, tags });
+            extras.push(ListedMetadata { metadata, tags });
         }
         Ok(extras)
     }
 }
 
-impl Extras {
+impl ListedMetadata {
     pub(crate) fn write(&self, xml: &mut Writer) {
         xml.element("UserMetadata", |xml| {
             for (name, value) in &self.metadata {

@@ -1,7 +1,5 @@
 //! Handles ListObjects and ListObjectsV2, which list a bucket's current objects.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
 use basalt_store::{List, ListFrom, Listed, ListedObject, Listing};
 use basalt_wire::date;
 use basalt_wire::percent::encode_into;
@@ -9,13 +7,13 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
 
-use super::list_metadata::Extras;
+use super::list_metadata::ListedMetadata;
 use super::{BucketApi, owner};
-use crate::auth::{Asker, Authorized, parse_decimal};
-use crate::error::Failure;
+use crate::auth::{Authorized, Requester, parse_decimal};
+use crate::error::S3Error;
 use crate::protocol::operation::Operation;
 use crate::protocol::request::{Request, check_key};
-use crate::protocol::response::{self, Answer};
+use crate::protocol::response::{self, S3Response};
 use crate::protocol::{attributes, checksum};
 use crate::xml::Writer;
 
@@ -23,24 +21,24 @@ use crate::xml::Writer;
 pub(crate) const KEYS_MAX: u32 = 1000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum ListApiVersion {
     V1,
     V2,
 }
 
 /// The listing parameters as the client sent them.
-struct Page<'a> {
-    form: Form,
+struct ListObjectsQuery<'a> {
+    form: ListApiVersion,
     request: &'a Request,
     prefix: &'a str,
     delimiter: Option<&'a str>,
     limit: u32,
-    shown: Shown,
+    shown: NameEncoding,
 }
 
 /// Whether names in the response are percent-encoded.
 #[derive(Clone, Copy)]
-pub(crate) struct Shown {
+pub(crate) struct NameEncoding {
     url_encoded: bool,
 }
 
@@ -49,19 +47,23 @@ impl BucketApi {
         &self,
         request: &Request,
         authorized: Authorized,
-    ) -> Result<Answer, Failure> {
-        self.list(Page::of(request, Form::V1)?, &authorized.asker()).await
+    ) -> Result<S3Response, S3Error> {
+        self.list(ListObjectsQuery::of(request, ListApiVersion::V1)?, &authorized.asker()).await
     }
 
     pub(crate) async fn list_objects_v2(
         &self,
         request: &Request,
         authorized: Authorized,
-    ) -> Result<Answer, Failure> {
-        self.list(Page::of(request, Form::V2)?, &authorized.asker()).await
+    ) -> Result<S3Response, S3Error> {
+        self.list(ListObjectsQuery::of(request, ListApiVersion::V2)?, &authorized.asker()).await
     }
 
-    async fn list(&self, page: Page<'_>, asker: &Asker) -> Result<Answer, Failure> {
+    async fn list(
+        &self,
+        page: ListObjectsQuery<'_>,
+        asker: &Requester,
+    ) -> Result<S3Response, S3Error> {
         let after = page.after()?;
         check_key(page.prefix.as_bytes())?;
         if let Some(ListFrom::Key(from) | ListFrom::Prefix(from)) = &after {
@@ -106,8 +108,8 @@ pub(crate) fn memory_bytes(request: &Request) -> u64 {
     ENTRY_BYTES * entries.unwrap_or(PAGE_MAX).min(PAGE_MAX)
 }
 
-impl<'a> Page<'a> {
-    fn of(request: &'a Request, form: Form) -> Result<Self, Failure> {
+impl<'a> ListObjectsQuery<'a> {
+    fn of(request: &'a Request, form: ListApiVersion) -> Result<Self, S3Error> {
         let query = &request.target.query;
         Ok(Self {
             form,
@@ -115,20 +117,20 @@ impl<'a> Page<'a> {
             prefix: query.get("prefix").unwrap_or_default(),
             delimiter: query.filled("delimiter"),
             limit: limit(request, "max-keys", KEYS_MAX)?,
-            shown: Shown::of(request)?,
+            shown: NameEncoding::of(request)?,
         })
     }
 
     /// Where the page begins.
-    fn after(&self) -> Result<Option<ListFrom>, Failure> {
+    fn after(&self) -> Result<Option<ListFrom>, S3Error> {
         let query = &self.request.target.query;
         let marker = match self.form {
-            Form::V1 => query.filled("marker"),
-            Form::V2 => match query.filled("continuation-token") {
+            ListApiVersion::V1 => query.filled("marker"),
+            ListApiVersion::V2 => match query.filled("continuation-token") {
                 Some(token) => {
                     let from = read_token(token).ok_or_else(|| {
                         let text = "The continuation token provided is incorrect";
-                        Failure::argument("continuation-token", token, text)
+                        S3Error::argument("continuation-token", token, text)
                     })?;
                     return Ok(Some(from));
                 }
@@ -149,7 +151,7 @@ impl<'a> Page<'a> {
     }
 
     /// `extras` are those of the objects, in order, where they are asked for.
-    fn document(&self, listing: &Listing, extras: &[Extras]) -> String {
+    fn document(&self, listing: &Listing, extras: &[ListedMetadata]) -> String {
         let mut extras = extras.iter();
         let mut xml = Writer::s3("ListBucketResult");
         xml.text("Name", self.request.bucket());
@@ -185,13 +187,13 @@ impl<'a> Page<'a> {
             ListFrom::Key(bytes) | ListFrom::Prefix(bytes) => self.shown_bytes(bytes),
         });
         match self.form {
-            Form::V1 => {
+            ListApiVersion::V1 => {
                 xml.text("Marker", &self.shown(query.get("marker").unwrap_or_default()));
                 if let Some(next) = next {
                     xml.text("NextMarker", &next);
                 }
             }
-            Form::V2 => {
+            ListApiVersion::V2 => {
                 xml.number("KeyCount", listing.entries.len() as u64);
                 if let Some(start) = query.get("start-after") {
                     xml.text("StartAfter", &self.shown(start));
@@ -206,7 +208,7 @@ impl<'a> Page<'a> {
         }
     }
 
-    fn object(&self, object: &ListedObject, extras: Option<&Extras>, xml: &mut Writer) {
+    fn object(&self, object: &ListedObject, extras: Option<&ListedMetadata>, xml: &mut Writer) {
         xml.element("Contents", |xml| {
             xml.text("Key", &self.shown_bytes(&object.key));
             xml.text("LastModified", &date::iso(object.modified_ms));
@@ -216,7 +218,7 @@ impl<'a> Page<'a> {
                 xml.text("ChecksumType", checksum::type_name(one.composite));
             }
             xml.number("Size", object.size);
-            let shows_owner = self.form != Form::V2
+            let shows_owner = self.form != ListApiVersion::V2
                 || self.request.parameter("fetch-owner").is_some_and(|value| value == "true");
             if shows_owner {
                 owner(xml);
@@ -233,8 +235,8 @@ impl<'a> Page<'a> {
     fn shown_prefix(&self) -> String {
         let differs = |one: char| matches!(one, '%' | '+') || (one.is_control() && one != '\n');
         match self.form {
-            Form::V1 if !self.prefix.contains(differs) => self.prefix.to_owned(),
-            Form::V1 | Form::V2 => self.shown(self.prefix),
+            ListApiVersion::V1 if !self.prefix.contains(differs) => self.prefix.to_owned(),
+            ListApiVersion::V1 | ListApiVersion::V2 => self.shown(self.prefix),
         }
     }
 
@@ -254,14 +256,14 @@ pub(crate) fn is_common_prefix(marker: &str, prefix: &str, delimiter: Option<&st
     })
 }
 
-impl Shown {
-    pub(crate) fn of(request: &Request) -> Result<Self, Failure> {
+impl NameEncoding {
+    pub(crate) fn of(request: &Request) -> Result<Self, S3Error> {
         match request.target.query.filled("encoding-type") {
             None => Ok(Self { url_encoded: false }),
             Some("url") => Ok(Self { url_encoded: true }),
             Some(other) => {
                 let text = "Invalid Encoding Method specified in Request";
-                Err(Failure::argument("encoding-type", other, text))
+                Err(S3Error::argument("encoding-type", other, text))
             }
         }
     }
@@ -285,11 +287,11 @@ impl Shown {
 }
 
 /// Reads the page size from the parameter `name`, capped at `most`.
-pub(crate) fn limit(request: &Request, name: &str, most: u32) -> Result<u32, Failure> {
+pub(crate) fn limit(request: &Request, name: &str, most: u32) -> Result<u32, S3Error> {
     let Some(text) = request.target.query.filled(name) else { return Ok(most) };
     let limit = parse_decimal(text).filter(|&limit| limit <= i32::MAX as u64).ok_or_else(|| {
         let why = format!("Argument {name} must be an integer between 0 and 2147483647");
-        Failure::argument(name, text, why)
+        S3Error::argument(name, text, why)
     })?;
     Ok(u32::try_from(limit).expect("below the limit").min(most))
 }
@@ -341,12 +343,16 @@ mod tests {
     fn keys_with_control_characters_are_shown_as_references_or_encoded() {
         let listing = listing(b"a b\x01<+/", b"p/");
         let plain = request("/bucket?delimiter=/");
-        let document = Page::of(&plain, Form::V1).expect("valid").document(&listing, &[]);
+        let document = ListObjectsQuery::of(&plain, ListApiVersion::V1)
+            .expect("valid")
+            .document(&listing, &[]);
         assert!(document.contains("<Key>a b&#x1;&lt;+/</Key>"), "{document}");
         assert!(document.contains("<NextMarker>p/</NextMarker>"), "{document}");
         assert!(document.contains("<ETag>&quot;01010101010101010101010101010101-2&quot;</ETag>"));
         let encoded = request("/bucket?list-type=2&encoding-type=url");
-        let document = Page::of(&encoded, Form::V2).expect("valid").document(&listing, &[]);
+        let document = ListObjectsQuery::of(&encoded, ListApiVersion::V2)
+            .expect("valid")
+            .document(&listing, &[]);
         assert!(document.contains("<Key>a%20b%01%3C%2B/</Key>"), "{document}");
         assert!(document.contains("<KeyCount>2</KeyCount>"), "{document}");
         assert!(!document.contains("<Owner>"), "{document}");
@@ -377,20 +383,27 @@ mod tests {
         ];
         for (raw, is_prefix) in cases {
             let request = request(raw);
-            let after = Page::of(&request, Form::V1).expect("valid").after().expect("valid");
+            let after = ListObjectsQuery::of(&request, ListApiVersion::V1)
+                .expect("valid")
+                .after()
+                .expect("valid");
             assert_eq!(matches!(after, Some(ListFrom::Prefix(_))), is_prefix, "{raw}");
         }
     }
 
     #[test]
     fn limits_are_numbers_up_to_a_thousand() {
-        let limit = |raw: &str| Page::of(&request(raw), Form::V1).map(|page| page.limit);
+        let limit = |raw: &str| {
+            ListObjectsQuery::of(&request(raw), ListApiVersion::V1).map(|page| page.limit)
+        };
         assert_eq!(limit("/bucket"), Ok(1000));
         assert_eq!(limit("/bucket?max-keys=0"), Ok(0));
         assert_eq!(limit("/bucket?max-keys=5000"), Ok(1000));
         for raw in ["/bucket?max-keys=-1", "/bucket?max-keys=a", "/bucket?max-keys=2147483648"] {
             assert!(limit(raw).is_err(), "{raw}");
         }
-        assert!(Page::of(&request("/bucket?encoding-type=x"), Form::V1).is_err());
+        assert!(
+            ListObjectsQuery::of(&request("/bucket?encoding-type=x"), ListApiVersion::V1).is_err()
+        );
     }
 }

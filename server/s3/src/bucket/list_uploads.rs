@@ -1,7 +1,5 @@
 //! Handles ListMultipartUploads and ListParts.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
 use basalt_store::{
     ListUploads, ListedPart, ListedUpload, OpenUpload, PART_NUMBER_MAX, PartListing,
     UploadChecksum, UploadListing, UploadsFrom,
@@ -9,13 +7,13 @@ use basalt_store::{
 use basalt_wire::date;
 use bytes::Bytes;
 
-use super::list_objects::{Shown, limit};
+use super::list_objects::{NameEncoding, limit};
 use super::{BucketApi, owner};
 use crate::auth::Authorized;
-use crate::error::Failure;
+use crate::error::S3Error;
 use crate::object::multipart::upload_id;
 use crate::protocol::request::{OWNER_ID, OWNER_NAME, Request, check_key};
-use crate::protocol::response::{self, Answer};
+use crate::protocol::response::{self, S3Response};
 use crate::protocol::{attributes, checksum};
 use crate::xml::Writer;
 
@@ -27,7 +25,7 @@ impl BucketApi {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let page = UploadsPage::of(request)?;
         let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
         let listing = if page.limit == 0 {
@@ -50,7 +48,7 @@ impl BucketApi {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let limit = limit(request, "max-parts", ENTRIES_MAX)?;
         let after = part_marker(request.parameter("part-number-marker"))?;
         let (bucket, key, id) = (request.bucket(), request.key(), upload_id(request));
@@ -60,12 +58,12 @@ impl BucketApi {
 }
 
 /// Parses the part number after which the listing starts. 0 lists all parts.
-pub(crate) fn part_marker(text: Option<&str>) -> Result<u32, Failure> {
+pub(crate) fn part_marker(text: Option<&str>) -> Result<u32, S3Error> {
     let text = text.filter(|text| !text.is_empty()).unwrap_or("0");
     let number = crate::auth::parse_decimal(text).filter(|number| *number <= i32::MAX as u64);
     let number = number.ok_or_else(|| {
         let why = "The part number marker must be a number from 0 to 2147483647.";
-        Failure::argument("part-number-marker", text, why)
+        S3Error::argument("part-number-marker", text, why)
     })?;
     Ok(u32::try_from(number).expect("below the limit").min(PART_NUMBER_MAX))
 }
@@ -75,11 +73,11 @@ struct UploadsPage<'a> {
     prefix: &'a str,
     delimiter: Option<&'a str>,
     limit: u32,
-    shown: Shown,
+    shown: NameEncoding,
 }
 
 impl<'a> UploadsPage<'a> {
-    fn of(request: &'a Request) -> Result<Self, Failure> {
+    fn of(request: &'a Request) -> Result<Self, S3Error> {
         let query = &request.target.query;
         for name in ["prefix", "key-marker"] {
             check_key(query.get(name).unwrap_or_default().as_bytes())?;
@@ -89,7 +87,7 @@ impl<'a> UploadsPage<'a> {
             prefix: query.get("prefix").unwrap_or_default(),
             delimiter: query.filled("delimiter"),
             limit: limit(request, "max-uploads", ENTRIES_MAX)?,
-            shown: Shown::of(request)?,
+            shown: NameEncoding::of(request)?,
         })
     }
 
@@ -175,8 +173,8 @@ fn parts_document(
     after: u32,
     limit: u32,
     listing: &PartListing,
-) -> Result<String, Failure> {
-    let shown = Shown::of(request)?;
+) -> Result<String, S3Error> {
+    let shown = NameEncoding::of(request)?;
     let mut xml = Writer::s3("ListPartsResult");
     xml.text("Bucket", request.bucket());
     xml.text("Key", &shown.bytes(request.key()));

@@ -1,31 +1,29 @@
 //! ListObjectVersions: every version and delete marker, in order of keys, the newest of a key first.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
 use basalt_store::{
     ListVersions, ListedObject, ListedVersion, VersionListing, VersionName, VersionsFrom,
 };
 use basalt_wire::date;
 use bytes::Bytes;
 
-use super::list_metadata::Extras;
-use super::list_objects::{KEYS_MAX, Shown, is_common_prefix, limit};
+use super::list_metadata::ListedMetadata;
+use super::list_objects::{KEYS_MAX, NameEncoding, is_common_prefix, limit};
 use super::versioning::parse_name;
 use super::{BucketApi, owner};
 use crate::auth::Authorized;
-use crate::error::Failure;
+use crate::error::S3Error;
 use crate::protocol::request::{Request, check_key};
-use crate::protocol::response::{self, Answer};
+use crate::protocol::response::{self, S3Response};
 use crate::protocol::{attributes, checksum};
 use crate::xml::Writer;
 
 /// The listing parameters as the client sent them.
-struct Page<'a> {
+struct ListVersionsQuery<'a> {
     request: &'a Request,
     prefix: &'a str,
     delimiter: Option<&'a str>,
     limit: u32,
-    shown: Shown,
+    shown: NameEncoding,
 }
 
 impl BucketApi {
@@ -33,8 +31,8 @@ impl BucketApi {
         &self,
         request: &Request,
         authorized: Authorized,
-    ) -> Result<Answer, Failure> {
-        let page = Page::of(request)?;
+    ) -> Result<S3Response, S3Error> {
+        let page = ListVersionsQuery::of(request)?;
         let after = page.after()?;
         check_key(page.prefix.as_bytes())?;
         let listing = if page.limit == 0 {
@@ -59,27 +57,27 @@ impl BucketApi {
     }
 }
 
-impl<'a> Page<'a> {
-    fn of(request: &'a Request) -> Result<Self, Failure> {
+impl<'a> ListVersionsQuery<'a> {
+    fn of(request: &'a Request) -> Result<Self, S3Error> {
         let query = &request.target.query;
         Ok(Self {
             request,
             prefix: query.get("prefix").unwrap_or_default(),
             delimiter: query.filled("delimiter"),
             limit: limit(request, "max-keys", KEYS_MAX)?,
-            shown: Shown::of(request)?,
+            shown: NameEncoding::of(request)?,
         })
     }
 
     /// Where the page begins.
-    fn after(&self) -> Result<Option<VersionsFrom>, Failure> {
+    fn after(&self) -> Result<Option<VersionsFrom>, S3Error> {
         let query = &self.request.target.query;
         let marker = query.filled("version-id-marker");
         let version = marker.map(parse_name).transpose()?;
         let Some(marker) = query.filled("key-marker") else {
             let text = "A version-id marker cannot be specified without a key marker.";
             return match marker {
-                Some(marker) => Err(Failure::argument("version-id-marker", marker, text)),
+                Some(marker) => Err(S3Error::argument("version-id-marker", marker, text)),
                 None => Ok(None),
             };
         };
@@ -95,7 +93,7 @@ impl<'a> Page<'a> {
     }
 
     /// `extras` are those of the versions, in order, where they are asked for.
-    fn document(&self, listing: &VersionListing, extras: &[Extras]) -> String {
+    fn document(&self, listing: &VersionListing, extras: &[ListedMetadata]) -> String {
         let mut extras = extras.iter();
         let query = &self.request.target.query;
         let mut xml = Writer::s3("ListVersionsResult");
@@ -143,7 +141,7 @@ impl<'a> Page<'a> {
         name: VersionName,
         is_latest: bool,
         is_marker: bool,
-        extras: Option<&Extras>,
+        extras: Option<&ListedMetadata>,
         xml: &mut Writer,
     ) {
         xml.element(if is_marker { "DeleteMarker" } else { "Version" }, |xml| {

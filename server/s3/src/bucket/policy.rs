@@ -4,9 +4,7 @@
 //! Where S3 and MinIO respond differently to a PUT, MinIO's clients (`mc`, its consoles and SDKs)
 //! get MinIO's response. Authorization and the meaning of a policy never depend on the client.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_iam::policy::{Flaw, Home, Json, POLICY_BYTES_MAX, Policy, compact};
-use basalt_net::mailbox::Mailbox;
+use basalt_iam::policy::{Json, POLICY_BYTES_MAX, Policy, PolicyError, PolicyOwner, compact};
 use basalt_wire::text_encoding;
 use bytes::Bytes;
 use http::StatusCode;
@@ -15,11 +13,11 @@ use http_body::Body;
 
 use super::BucketApi;
 use crate::auth::Authorized;
-use crate::error::{Code, Failure};
-use crate::limits::timeouts::Watch;
+use crate::error::{Code, S3Error};
+use crate::limits::timeouts::ConnectionWatchdog;
 use crate::protocol::body::document_within;
 use crate::protocol::request::Request;
-use crate::protocol::response::{self, Answer};
+use crate::protocol::response::{self, S3Response};
 use crate::xml::Writer;
 
 /// The setting of a bucket that holds its policy.
@@ -32,9 +30,9 @@ impl BucketApi {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let kept = self.store.bucket_setting(request.bucket(), POLICY).await?;
-        let kept = kept.ok_or_else(|| Failure::of(Code::NoSuchBucketPolicy))?;
+        let kept = kept.ok_or_else(|| S3Error::of(Code::NoSuchBucketPolicy))?;
         let mut answer = response::text(String::from_utf8_lossy(&kept).into_owned());
         response::set(&mut answer, CONTENT_TYPE, "application/json");
         Ok(answer)
@@ -45,8 +43,8 @@ impl BucketApi {
         request: &Request,
         authorized: Authorized,
         body: &mut B,
-        watch: &Watch,
-    ) -> Result<Answer, Failure> {
+        watch: &ConnectionWatchdog,
+    ) -> Result<S3Response, S3Error> {
         let bucket = request.bucket();
         let long = || too_large(BODY_BYTES_MAX, "with");
         let text = document_within(BODY_BYTES_MAX, long, request, authorized, body, watch).await?;
@@ -60,7 +58,7 @@ impl BucketApi {
     /// Sets a policy as MinIO does. A document without statements deletes the policy, which is how
     /// consoles make a bucket private. Errors give their cause in Message, the only field that
     /// these clients show.
-    pub async fn set_policy_as_minio(&self, bucket: &str, text: Bytes) -> Result<(), Failure> {
+    pub async fn set_policy_as_minio(&self, bucket: &str, text: Bytes) -> Result<(), S3Error> {
         if has_no_statements(&text) {
             return Ok(self.store.set_bucket_setting(bucket, POLICY, None).await?);
         }
@@ -73,12 +71,12 @@ impl BucketApi {
     }
 
     /// Puts a bucket under the policy that a document is.
-    async fn set_policy(&self, bucket: &str, text: Bytes) -> Result<(), Failure> {
+    async fn set_policy(&self, bucket: &str, text: Bytes) -> Result<(), S3Error> {
         self.store.bucket(bucket).await?;
-        let malformed = |flaw: Flaw| {
+        let malformed = |flaw: PolicyError| {
             let reason = format!("The policy is not valid: {}.", flaw.reason);
             let text = flaw.summary.unwrap_or_else(|| reason.clone());
-            Failure::told(Code::MalformedPolicy, text, reason)
+            S3Error::told(Code::MalformedPolicy, text, reason)
         };
         // Kept as plain UTF-8, which clients and all releases read.
         let text =
@@ -87,10 +85,10 @@ impl BucketApi {
         if compact(&text).count() > POLICY_BYTES_MAX {
             return Err(too_large(POLICY_BYTES_MAX, "without"));
         }
-        let policy = Policy::accept(&text, Home::Bucket(bucket)).map_err(malformed)?;
+        let policy = Policy::accept(&text, PolicyOwner::Bucket(bucket)).map_err(malformed)?;
         if policy.is_public() && self.auth.public_access(bucket).await?.blocks_policy {
             let text = "The bucket's public access block does not allow public policies.";
-            return Err(Failure::new(Code::AccessDenied, text));
+            return Err(S3Error::new(Code::AccessDenied, text));
         }
         // Nodes of earlier releases count the white space.
         let text = if text.len() > POLICY_BYTES_MAX { compact(&text).collect() } else { text };
@@ -101,7 +99,7 @@ impl BucketApi {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         self.store.set_bucket_setting(request.bucket(), POLICY, None).await?;
         Ok(response::empty(StatusCode::NO_CONTENT))
     }
@@ -110,14 +108,13 @@ impl BucketApi {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let bucket = request.bucket();
         let is_public = match self.store.bucket_setting(bucket, POLICY).await? {
             None => false,
             // One that is not understood allows nothing.
-            Some(text) => {
-                Policy::parse(&text, Home::Bucket(bucket)).is_ok_and(|policy| policy.is_public())
-            }
+            Some(text) => Policy::parse(&text, PolicyOwner::Bucket(bucket))
+                .is_ok_and(|policy| policy.is_public()),
         };
         let mut xml = Writer::s3("PolicyStatus");
         xml.text("IsPublic", if is_public { "true" } else { "false" });
@@ -125,9 +122,9 @@ impl BucketApi {
     }
 }
 
-fn too_large(bytes_max: usize, with: &str) -> Failure {
+fn too_large(bytes_max: usize, with: &str) -> S3Error {
     let text = format!("A policy may have at most {bytes_max} bytes {with} white space.");
-    Failure::new(Code::EntityTooLarge, text).with("MaxSizeAllowed", bytes_max.to_string())
+    S3Error::new(Code::EntityTooLarge, text).with("MaxSizeAllowed", bytes_max.to_string())
 }
 
 /// Whether a document says so, and nothing else: a misspelt element must not end a policy.

@@ -6,24 +6,23 @@ pub mod config;
 mod document;
 pub mod stats;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::seam::Random;
 use basalt_store::{Error, Versioning};
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::error::{AdminError, Reason};
 use http::StatusCode;
 
 use super::BucketApi;
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 use crate::protocol::request::Request;
-use crate::protocol::response::{self, Answer};
+use crate::protocol::response::{self, S3Response};
 
 pub(super) use config::refuse_own_source;
 
 impl BucketApi {
-    pub(crate) async fn get_replication(&self, request: &Request) -> Result<Answer, Failure> {
+    pub(crate) async fn get_replication(&self, request: &Request) -> Result<S3Response, S3Error> {
         let bucket = self.store.bucket(request.bucket()).await?;
         let rules = self.store.replication(&bucket).await?;
-        let rules = rules.ok_or_else(|| Failure::of(Code::ReplicationConfigurationNotFound))?;
+        let rules = rules.ok_or_else(|| S3Error::of(Code::ReplicationConfigurationNotFound))?;
         Ok(match request.parameter("replication-metrics") {
             Some(version) => response::json(
                 self.replication.replication_metrics(&bucket, &rules, version).await?,
@@ -36,7 +35,7 @@ impl BucketApi {
         &self,
         request: &Request,
         text: &[u8],
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let bucket = self.store.bucket(request.bucket()).await?;
         self.replication.refuse_rules_at_site().await?;
         let mut rules = document::parse(text)?;
@@ -47,7 +46,7 @@ impl BucketApi {
         for rule in &mut rules.0 {
             if !targets.iter().any(|target| target.arn == rule.arn) {
                 let what = format!("{}; `mc replicate add` sets one", rule.arn);
-                return Err(Refusal::because(Reason::RemoteTargetMissing, what).into());
+                return Err(AdminError::because(Reason::RemoteTargetMissing, what).into());
             }
             if rule.id.is_empty() {
                 rule.id = format!("{:032x}", self.store.runtime().random_u128());
@@ -58,7 +57,10 @@ impl BucketApi {
     }
 
     /// Deletes the replication rules and their targets.
-    pub(crate) async fn delete_replication(&self, request: &Request) -> Result<Answer, Failure> {
+    pub(crate) async fn delete_replication(
+        &self,
+        request: &Request,
+    ) -> Result<S3Response, S3Error> {
         let bucket = self.store.bucket(request.bucket()).await?;
         if bucket.replication.is_none() {
             return Ok(response::empty(StatusCode::NO_CONTENT));

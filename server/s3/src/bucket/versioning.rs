@@ -1,8 +1,6 @@
 //! The versioning of a bucket, and how versions are named in requests and answers.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
-use basalt_store::{Bucket, Exempt, VersionName, Versioning};
+use basalt_store::{Bucket, VersionName, Versioning, VersioningExclusions};
 use bytes::Bytes;
 use http::header::HeaderName;
 use http::{Response, StatusCode};
@@ -11,11 +9,11 @@ use http_body::Body;
 use super::BucketApi;
 use super::replication::refuse_own_source;
 use crate::auth::Authorized;
-use crate::error::{Code, Failure};
-use crate::limits::timeouts::Watch;
+use crate::error::{Code, S3Error};
+use crate::limits::timeouts::ConnectionWatchdog;
 use crate::protocol::body::document;
 use crate::protocol::request::{Request, check_key};
-use crate::protocol::response::{self, Answer};
+use crate::protocol::response::{self, S3Response};
 use crate::xml::{self, Element, Writer, malformed};
 
 pub const VERSION_ID: HeaderName = HeaderName::from_static("x-amz-version-id");
@@ -28,7 +26,7 @@ impl BucketApi {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let bucket = self.store.bucket(request.bucket()).await?;
         refuse_own_source(&request.headers, &bucket)?;
         Ok(response::xml(configuration(&bucket)))
@@ -39,8 +37,8 @@ impl BucketApi {
         request: &Request,
         authorized: Authorized,
         body: &mut B,
-        watch: &Watch,
-    ) -> Result<Answer, Failure> {
+        watch: &ConnectionWatchdog,
+    ) -> Result<S3Response, S3Error> {
         let names_device = request.headers.contains_key("x-amz-mfa");
         let (versioning, exempt) = parse(&document(request, authorized, body, watch).await?)?;
         if names_device {
@@ -68,7 +66,7 @@ pub fn configuration(bucket: &Bucket) -> String {
     xml.finish()
 }
 
-pub fn parse(document: &[u8]) -> Result<(Versioning, Exempt), Failure> {
+pub fn parse(document: &[u8]) -> Result<(Versioning, VersioningExclusions), S3Error> {
     let root = xml::parse(document, "VersioningConfiguration")?;
     let mfa = root.word("MfaDelete")?.or(root.word("MFADelete")?);
     match mfa {
@@ -79,21 +77,23 @@ pub fn parse(document: &[u8]) -> Result<(Versioning, Exempt), Failure> {
     let exempt = exempt(&root)?;
     match root.child_text("Status").map(str::trim) {
         Some("Enabled") => Ok((Versioning::Enabled, exempt)),
-        Some("Suspended") if exempt == Exempt::default() => Ok((Versioning::Suspended, exempt)),
+        Some("Suspended") if exempt == VersioningExclusions::default() => {
+            Ok((Versioning::Suspended, exempt))
+        }
         Some("Suspended") => {
             let text = "ExcludedPrefixes and ExcludeFolders need a Status of Enabled.";
-            Err(Failure::new(Code::IllegalVersioningConfiguration, text))
+            Err(S3Error::new(Code::IllegalVersioningConfiguration, text))
         }
         Some(_) => Err(malformed("Status must be Enabled or Suspended")),
         None => {
             let text = "The Versioning element must be specified.";
-            Err(Failure::new(Code::IllegalVersioningConfiguration, text))
+            Err(S3Error::new(Code::IllegalVersioningConfiguration, text))
         }
     }
 }
 
 /// MinIO's extension: keys whose versions are not kept.
-fn exempt(root: &Element) -> Result<Exempt, Failure> {
+fn exempt(root: &Element) -> Result<VersioningExclusions, S3Error> {
     let folders = root.flag("ExcludeFolders")?.unwrap_or(false);
     let mut prefixes = Vec::new();
     for excluded in root.all("ExcludedPrefixes") {
@@ -105,21 +105,21 @@ fn exempt(root: &Element) -> Result<Exempt, Failure> {
             prefixes.push(prefix.text.clone());
         }
     }
-    Ok(Exempt { folders, prefixes })
+    Ok(VersioningExclusions { folders, prefixes })
 }
 
-fn no_mfa() -> Failure {
-    Failure::not_implemented("MFA delete (MfaDelete)")
+fn no_mfa() -> S3Error {
+    S3Error::not_implemented("MFA delete (MfaDelete)")
 }
 
 /// The version that the request asks for.
-pub(crate) fn version_asked(request: &Request) -> Result<Option<VersionName>, Failure> {
+pub(crate) fn requested_version(request: &Request) -> Result<Option<VersionName>, S3Error> {
     request.parameter("versionId").map(parse_name).transpose()
 }
 
-pub(crate) fn parse_name(text: &str) -> Result<VersionName, Failure> {
+pub(crate) fn parse_name(text: &str) -> Result<VersionName, S3Error> {
     VersionName::parse(text)
-        .ok_or_else(|| Failure::argument("versionId", text, "Invalid version id specified"))
+        .ok_or_else(|| S3Error::argument("versionId", text, "Invalid version id specified"))
 }
 
 /// Names the version that an answer is about, where versions are kept.

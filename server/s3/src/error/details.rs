@@ -5,10 +5,10 @@ use std::borrow::Cow;
 
 use http::Method;
 
-use super::{Code, Failure};
+use super::{Code, S3Error};
 use crate::protocol::target::Target;
 
-impl Failure {
+impl S3Error {
     /// Creates an error with one of S3's several messages for the code. `reason` is the specific
     /// cause.
     pub fn told(code: Code, text: impl Into<Cow<'static, str>>, reason: impl Into<String>) -> Self {

@@ -6,7 +6,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_net::mailbox::Mailbox;
 use basalt_store::bucket::SYSTEM_SET;
 use bytes::Bytes;
@@ -18,11 +18,11 @@ use http_body::Body;
 use super::Notifier;
 use super::rules::Rules;
 use crate::auth::Authorized;
-use crate::error::Failure;
-use crate::limits::timeouts::Watch;
+use crate::error::S3Error;
+use crate::limits::timeouts::ConnectionWatchdog;
 use crate::protocol::body::document;
 use crate::protocol::request::Request;
-use crate::protocol::response::{self, Answer};
+use crate::protocol::response::{self, S3Response};
 
 /// The setting of a bucket that holds them.
 const SETTING: &str = "notification";
@@ -33,7 +33,7 @@ const FAILING: Duration = Duration::from_secs(10);
 
 /// One core's cached rules for a bucket.
 #[derive(Clone)]
-pub(super) struct Remembered {
+pub(super) struct CachedNotificationRules {
     /// When the last read began. All who come while that is fresh share its answer.
     asked: Moment,
     answer: Shared<oneshot::Receiver<basalt_store::Result<Rc<Rules>>>>,
@@ -46,7 +46,7 @@ impl Notifier {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         Ok(response::xml(self.notification(request.bucket()).await?))
     }
 
@@ -55,8 +55,8 @@ impl Notifier {
         request: &Request,
         authorized: Authorized,
         body: &mut B,
-        watch: &Watch,
-    ) -> Result<Answer, Failure> {
+        watch: &ConnectionWatchdog,
+    ) -> Result<S3Response, S3Error> {
         let document = document(request, authorized, body, watch).await?;
         self.set_notification(request.bucket(), &document).await?;
         Ok(response::empty(StatusCode::OK))
@@ -73,7 +73,7 @@ impl Notifier {
         Ok(rules.document(self.auth.region().as_deref().unwrap_or_default()))
     }
 
-    pub async fn set_notification(&self, bucket: &str, document: &[u8]) -> Result<(), Failure> {
+    pub async fn set_notification(&self, bucket: &str, document: &[u8]) -> Result<(), S3Error> {
         let before = self.store.bucket_setting(bucket, SETTING).await?;
         self.require_targets().await?;
         let is_target = |target: &str| self.targets.have(target);
@@ -90,7 +90,7 @@ impl Notifier {
 
     /// Fails while this core does not know the stored targets.
     async fn require_targets(&self) -> basalt_store::Result<()> {
-        self.settings.await_first_look().await;
+        self.settings.await_first_load().await;
         let (set, action) = (SYSTEM_SET, "read the notification targets");
         match self.settings.are_unread() {
             true => Err(basalt_store::Error::Unavailable { set, action, short_by: 1 }),
@@ -99,10 +99,10 @@ impl Notifier {
     }
 
     /// Returns the bucket's rules, or the last known rules while the drives cannot be read.
-    pub async fn recent_rules(self: &Rc<Self>, bucket: &str) -> Result<Rc<Rules>, Failure> {
+    pub async fn recent_rules(self: &Rc<Self>, bucket: &str) -> Result<Rc<Rules>, S3Error> {
         let now = self.store.runtime().now();
         let known = self.rules.borrow().get(bucket).cloned();
-        let Remembered { answer, last, failed, .. } = match known {
+        let CachedNotificationRules { answer, last, failed, .. } = match known {
             Some(known) if now.since(known.asked) < FRESH => known,
             known => self.ask_for_rules(bucket, known),
         };
@@ -115,10 +115,14 @@ impl Notifier {
         }
     }
 
-    fn ask_for_rules(self: &Rc<Self>, bucket: &str, before: Option<Remembered>) -> Remembered {
+    fn ask_for_rules(
+        self: &Rc<Self>,
+        bucket: &str,
+        before: Option<CachedNotificationRules>,
+    ) -> CachedNotificationRules {
         let (sender, receiver) = oneshot::channel();
         let (last, failed) = before.map(|before| (before.last, before.failed)).unwrap_or_default();
-        let known = Remembered {
+        let known = CachedNotificationRules {
             asked: self.store.runtime().now(),
             answer: receiver.shared(),
             last,
@@ -148,7 +152,7 @@ impl Notifier {
 
     /// Waits for a deleted bucket's cached rules to expire, so that a new bucket of that name does
     /// not use them.
-    pub(crate) async fn outlast_rules(&self, request: &Request) {
+    pub(crate) async fn await_rule_cache_expiry(&self, request: &Request) {
         if request.occasion.rules.as_ref().is_some_and(|rules| !rules.is_empty()) {
             self.store.runtime().sleep(FRESH).await;
         }

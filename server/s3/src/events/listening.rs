@@ -7,11 +7,10 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_iam::policy::Action;
-use basalt_net::mailbox::Mailbox;
-use basalt_net::wire::message::{Told, Topic};
-use basalt_notify::events::{Filter, Interest, Kinds};
+use basalt_net::wire::message::{StreamBatch, Topic};
+use basalt_notify::events::{Filter, Kinds, ListenerFilter};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
@@ -19,10 +18,10 @@ use http::{HeaderMap, HeaderName, Response};
 
 use super::Notifier;
 use super::rules::with_kind;
-use crate::auth::{Arrival, Authorized, Head, Need, parse_decimal};
-use crate::error::{Code, Failure};
+use crate::auth::{Arrival, AuthHead, Authorized, RequiredPermission, parse_decimal};
+use crate::error::{Code, S3Error};
 use crate::protocol::request::Request;
-use crate::protocol::response::{self, Answer, AnswerBody};
+use crate::protocol::response::{self, S3Response, S3ResponseBody};
 
 /// Between two looks at the nodes.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -32,15 +31,15 @@ const PING_SECONDS_MAX: u64 = 10;
 pub const LISTENERS_MAX: usize = 64;
 
 /// The data needed, besides the target, to authenticate a listener again.
-pub(crate) struct Signed {
+pub(crate) struct SignedListenRequest {
     headers: HeaderMap,
     body_sha256: Option<String>,
     arrival: Arrival,
 }
 
-impl Signed {
+impl SignedListenRequest {
     /// Returns `None` unless this is a listen request.
-    pub(crate) fn of(head: &Head<'_>, arrival: Arrival) -> Option<Box<Self>> {
+    pub(crate) fn of(head: &AuthHead<'_>, arrival: Arrival) -> Option<Box<Self>> {
         head.target.query.has("events").then(|| {
             let body_sha256 = head.body_sha256.map(str::to_owned);
             Box::new(Self { headers: head.headers.clone(), body_sha256, arrival })
@@ -51,9 +50,9 @@ impl Signed {
 struct Listener {
     server: Rc<Notifier>,
     request: Request,
-    signed: Box<Signed>,
-    needs: Vec<Need>,
-    interest: Interest,
+    signed: Box<SignedListenRequest>,
+    needs: Vec<RequiredPermission>,
+    interest: ListenerFilter,
     /// After so long a silence, this is sent.
     ping: (Duration, &'static str),
     /// Until when each node has told.
@@ -64,9 +63,9 @@ struct Listener {
 impl Notifier {
     pub(crate) async fn listen(
         self: &Rc<Self>,
-        (request, signed, needs): (Request, Box<Signed>, Vec<Need>),
+        (request, signed, needs): (Request, Box<SignedListenRequest>, Vec<RequiredPermission>),
         _authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let (interest, ping) = (interest(&request)?, ping(&request)?);
         if let Some(bucket) = &interest.bucket {
             self.store.bucket(bucket).await?;
@@ -75,7 +74,7 @@ impl Notifier {
         if Rc::strong_count(&self.listening) > LISTENERS_MAX {
             let text =
                 format!("A core serves {LISTENERS_MAX} event listeners; use fewer, or a webhook.");
-            return Err(Failure::new(Code::SlowDown, text));
+            return Err(S3Error::new(Code::SlowDown, text));
         }
         let (server, seen, _counted) = (self.clone(), Vec::new(), Rc::clone(&self.listening));
         let mut listener =
@@ -85,7 +84,7 @@ impl Notifier {
         let news = stream::unfold(listener, |mut listener| async move {
             Some((listener.next().await?, listener))
         });
-        let mut answer = Response::new(AnswerBody::endless(news.boxed_local()));
+        let mut answer = Response::new(S3ResponseBody::endless(news.boxed_local()));
         response::set(&mut answer, CONTENT_TYPE, "text/event-stream");
         response::set(&mut answer, CACHE_CONTROL, "no-cache");
         // Or nginx would hold lines back.
@@ -122,7 +121,7 @@ impl Listener {
         }
     }
 
-    async fn look(&self) -> (Vec<Told>, Vec<u64>) {
+    async fn look(&self) -> (Vec<StreamBatch>, Vec<u64>) {
         let topic = Topic::Events(self.interest.awaited());
         let told = (self.server.look)(topic, self.seen.clone()).await;
         let seen = told.iter().map(|told| told.until).collect();
@@ -130,9 +129,9 @@ impl Listener {
     }
 
     /// The lines that it may hear, by the keys and policies of now. Only the age of the signature is that of its arrival.
-    async fn allowed(&self, lines: &[(&str, &str)]) -> Result<String, Failure> {
+    async fn allowed(&self, lines: &[(&str, &str)]) -> Result<String, S3Error> {
         let Self { server, request, signed, .. } = self;
-        let mut head = Head {
+        let mut head = AuthHead {
             method: "GET",
             target: &request.target,
             headers: &signed.headers,
@@ -163,18 +162,22 @@ impl Listener {
     }
 }
 
-fn interest(request: &Request) -> Result<Interest, Failure> {
+fn interest(request: &Request) -> Result<ListenerFilter, S3Error> {
     let query = &request.target.query;
     let mut names = query.iter().filter(|one| one.name == "events");
     let kinds = names.try_fold(Kinds::default(), |kinds, one| with_kind(kinds, &one.value))?;
     let [prefix, suffix] = ["prefix", "suffix"].map(|name| query.get(name).map(str::to_owned));
-    Ok(Interest { kinds, bucket: request.target.bucket.clone(), filter: Filter { prefix, suffix } })
+    Ok(ListenerFilter {
+        kinds,
+        bucket: request.target.bucket.clone(),
+        filter: Filter { prefix, suffix },
+    })
 }
 
-fn ping(request: &Request) -> Result<(Duration, &'static str), Failure> {
+fn ping(request: &Request) -> Result<(Duration, &'static str), S3Error> {
     let Some(text) = request.parameter("ping") else { return Ok((Duration::from_secs(1), " ")) };
     let seconds = parse_decimal(text).filter(|seconds| *seconds > 0);
-    let wrong = || Failure::argument("ping", text, "ping must be a number of seconds, at least 1.");
+    let wrong = || S3Error::argument("ping", text, "ping must be a number of seconds, at least 1.");
     let seconds = seconds.ok_or_else(wrong)?.min(PING_SECONDS_MAX);
     Ok((Duration::from_secs(seconds), "{\"Records\":null}\n"))
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use basalt_notify::events::{Filter, Kind, Kinds, arn, parse_arn};
 
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 use crate::xml::{self, Element, Writer, malformed};
 
 const ROOT: &str = "NotificationConfiguration";
@@ -34,11 +34,11 @@ impl Rules {
         document: &[u8],
         region: Option<&str>,
         is_target: &dyn Fn(&str) -> bool,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, S3Error> {
         let root = xml::parse(document, ROOT)?;
         if let Some(name) = UNSUPPORTED.iter().find(|name| root.child(name).is_some()) {
             let text = format!("{name} is not supported: name a webhook in a {RULE}.");
-            return Err(Failure::new(Code::UnsupportedNotification, text));
+            return Err(S3Error::new(Code::UnsupportedNotification, text));
         }
         root.allow(&[RULE])?;
         if root.children.len() > RULES_MAX {
@@ -50,7 +50,7 @@ impl Rules {
             if rules.contains(&rule) {
                 let text = "An object key name filtering rule defined with overlapping prefixes, overlapping \
                             suffixes, or overlapping combinations of prefixes and suffixes for the same event types.";
-                return Err(Failure::argument("Id", rule.id, text));
+                return Err(S3Error::argument("Id", rule.id, text));
             }
             rules.push(rule);
         }
@@ -93,7 +93,7 @@ impl Rule {
         rule: &Element,
         region: Option<&str>,
         is_target: &dyn Fn(&str) -> bool,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, S3Error> {
         rule.allow(&["Id", "Event", "Filter", "Queue"])?;
         let (mut names, mut kinds) = (Vec::new(), Kinds::default());
         for event in rule.children.iter().filter(|child| child.name == "Event") {
@@ -102,7 +102,7 @@ impl Rule {
             if names.contains(&name) {
                 let text = "Configurations overlap. Configurations on the same bucket cannot share a common \
                             event type.";
-                return Err(Failure::argument("Event", name, text));
+                return Err(S3Error::argument("Event", name, text));
             }
             names.push(name);
         }
@@ -114,23 +114,23 @@ impl Rule {
         let Some((stated, target)) = parse_arn(arn).filter(|(_, target)| is_target(target)) else {
             let text = "A specified destination ARN does not exist or is not well-formed. Verify the \
                         destination ARN.";
-            return Err(Failure::argument("Queue", arn, text));
+            return Err(S3Error::argument("Queue", arn, text));
         };
         if !stated.is_empty() && region.is_some_and(|region| region != stated) {
             let text = "A specified destination is in a different region than the bucket.";
-            return Err(Failure::argument("Queue", arn, text));
+            return Err(S3Error::argument("Queue", arn, text));
         }
         let id = rule.child_text("Id").unwrap_or_default().to_owned();
         Ok(Self { id, names, kinds, filter, target })
     }
 }
 
-pub(super) fn with_kind(kinds: Kinds, name: &str) -> Result<Kinds, Failure> {
+pub(super) fn with_kind(kinds: Kinds, name: &str) -> Result<Kinds, S3Error> {
     let text = "A specified event is not supported for notifications.";
-    kinds.with(name).ok_or_else(|| Failure::argument("Event", name, text))
+    kinds.with(name).ok_or_else(|| S3Error::argument("Event", name, text))
 }
 
-fn parse_filter(element: &Element) -> Result<Filter, Failure> {
+fn parse_filter(element: &Element) -> Result<Filter, S3Error> {
     element.allow(&["S3Key"])?;
     let mut filter = Filter::default();
     for rule in element.children.iter().flat_map(|key| &key.children) {
@@ -141,16 +141,16 @@ fn parse_filter(element: &Element) -> Result<Filter, Failure> {
             "suffix" => &mut filter.suffix,
             _ => {
                 let text = "filter rule name must be either prefix or suffix";
-                return Err(Failure::argument("Name", name, text));
+                return Err(S3Error::argument("Name", name, text));
             }
         };
         if value.len() > FILTER_BYTES_MAX {
             let text = "Size of filter rule value cannot exceed 1024 bytes in UTF-8 representation";
-            return Err(Failure::argument("Name", name, text));
+            return Err(S3Error::argument("Name", name, text));
         }
         if end.replace(value.to_owned()).is_some() {
             let text = format!("Cannot specify more than one {name} rule in a filter.");
-            return Err(Failure::argument("Name", name, text));
+            return Err(S3Error::argument("Name", name, text));
         }
     }
     Ok(filter)

@@ -19,7 +19,7 @@ use basalt_wire::client_address::ClientAddress;
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 
 /// A request may hold this much without a reservation. The limit on connections accounts for it.
 pub(crate) const UNRESERVED_BYTES: u64 = 16 << 10;
@@ -44,8 +44,8 @@ impl RequestMemory {
     }
 
     /// The account of a connection from `peer`.
-    pub fn account(&self, peer: IpAddr) -> Account {
-        Account { pools: self.clone(), client: Client::at(peer).into(), held: None.into() }
+    pub fn account(&self, peer: IpAddr) -> MemoryAccount {
+        MemoryAccount { pools: self.clone(), client: Client::at(peer).into(), held: None.into() }
     }
 }
 
@@ -64,13 +64,13 @@ impl Client {
 }
 
 /// The memory held by a connection's current request.
-pub struct Account {
+pub struct MemoryAccount {
     pools: RequestMemory,
     client: Cell<Client>,
     held: RefCell<Option<Reservation>>,
 }
 
-impl Account {
+impl MemoryAccount {
     /// A request begins, and is anonymous so far. Behind a proxy, each request of a connection may have another address.
     pub fn begin(&self, from: IpAddr) {
         self.release();
@@ -90,7 +90,7 @@ impl Account {
     }
 
     /// Waits until the request may hold `bytes` in total.
-    pub(crate) async fn reserve(&self, bytes: u64, clock: &impl Clock) -> Result<(), Failure> {
+    pub(crate) async fn reserve(&self, bytes: u64, clock: &impl Clock) -> Result<(), S3Error> {
         let held = self.held.borrow().as_ref().map_or(0, |held| held.claim.bytes);
         if bytes <= UNRESERVED_BYTES.max(held) {
             return Ok(());
@@ -128,7 +128,7 @@ impl Account {
     /// The request now holds only its response, of which `bytes` wait in memory until the client takes them.
     ///
     /// Fails if the request `may_fail`, has reserved less, and responses already exceed the pool or the client's share.
-    pub fn hold_response(&self, bytes: u64, may_fail: bool) -> Result<(), Failure> {
+    pub fn hold_response(&self, bytes: u64, may_fail: bool) -> Result<(), S3Error> {
         let was_reserved = self.held.take().is_some_and(|held| held.claim.bytes >= bytes);
         if bytes <= UNRESERVED_BYTES {
             return Ok(());
@@ -164,7 +164,7 @@ impl Account {
         }
     }
 
-    fn exhausted(&self) -> Failure {
+    fn exhausted(&self) -> S3Error {
         let what = match self.client.get() {
             Client::User(_) => "requests, or this user's share of it",
             Client::Anonymous(_) => "unauthenticated requests, or this address's share of it",
@@ -172,7 +172,7 @@ impl Account {
         let text = format!(
             "The node's memory for {what}, is in use. Send fewer requests at a time, or raise BASALT_MEMORY."
         );
-        Failure::new(Code::SlowDown, text)
+        S3Error::new(Code::SlowDown, text)
     }
 }
 

@@ -16,12 +16,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Spawn, SpawnBlocking};
 use basalt_wire::client_address::ClientAddress;
 use bytes::Bytes;
 use futures_util::stream::{self, LocalBoxStream, StreamExt};
 
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 
 /// The size of each read or write, and therefore a body's memory use.
 pub const PIECE_BYTES: usize = 256 << 10;
@@ -72,37 +72,37 @@ impl Spool {
         &self,
         client: ClientAddress,
         runtime: &RuntimeHandle,
-    ) -> Result<Spooled, Failure> {
+    ) -> Result<Spooled, S3Error> {
         let room = self.room_for(client).map_err(|error| self.refusal(&error))?;
         let made = runtime.aside(move || {
-            Ok(Kept { file: tempfile::tempfile_in(&room.spool.0.directory)?, room })
+            Ok(SpoolFile { file: tempfile::tempfile_in(&room.spool.0.directory)?, room })
         });
         let kept = made.await.flatten().map_err(|error| self.refusal(&error))?;
         Ok(Spooled { runtime: runtime.clone(), spool: self.clone(), kept: Some(kept) })
     }
 
-    fn room_for(&self, client: ClientAddress) -> io::Result<Room> {
+    fn room_for(&self, client: ClientAddress) -> io::Result<SpoolReservation> {
         let mut bodies = self.bodies();
         let of_client = bodies.iter().filter(|other| **other == client).count();
         if bodies.len() >= BODIES_MAX || of_client >= BODIES_PER_CLIENT_MAX {
             return Err(io::ErrorKind::QuotaExceeded.into());
         }
         bodies.push(client);
-        Ok(Room { spool: self.clone(), client, bytes: 0 })
+        Ok(SpoolReservation { spool: self.clone(), client, bytes: 0 })
     }
 
     fn bodies(&self) -> MutexGuard<'_, Vec<ClientAddress>> {
         self.0.bodies.lock().expect("no code panics while it holds the lock")
     }
 
-    fn refusal(&self, error: &io::Error) -> Failure {
+    fn refusal(&self, error: &io::Error) -> S3Error {
         if error.kind() != io::ErrorKind::QuotaExceeded {
             self.complain(error);
         }
         let text = "No temporary space is available to buffer the request body. Bodies without \
             the header x-amz-content-sha256 need it, and so do POST uploads when memory \
             is low. Try again later.";
-        Failure::new(Code::SlowDown, text)
+        S3Error::new(Code::SlowDown, text)
     }
 
     /// Ever more seldom: anybody can bring it about.
@@ -128,13 +128,13 @@ fn take(taken: &AtomicU64, more: u64, limit: u64) -> io::Result<()> {
 }
 
 /// The space reserved by one body, released on drop.
-struct Room {
+struct SpoolReservation {
     spool: Spool,
     client: ClientAddress,
     bytes: u64,
 }
 
-impl Drop for Room {
+impl Drop for SpoolReservation {
     fn drop(&mut self) {
         self.spool.0.bytes.fetch_sub(self.bytes, Relaxed);
         let mut bodies = self.spool.bodies();
@@ -145,12 +145,12 @@ impl Drop for Room {
 
 /// A temporary file. Every operation may block, including drop. The file is closed before its
 /// reservation is released.
-struct Kept {
+struct SpoolFile {
     file: File,
-    room: Room,
+    room: SpoolReservation,
 }
 
-impl Kept {
+impl SpoolFile {
     fn append(&mut self, piece: &[u8]) -> io::Result<()> {
         let shared = &self.room.spool.0;
         let space = rustix::fs::fstatvfs(&self.file)?;
@@ -178,11 +178,11 @@ pub struct Spooled {
     runtime: RuntimeHandle,
     spool: Spool,
     /// `None` while another thread has it, and after a failure.
-    kept: Option<Kept>,
+    kept: Option<SpoolFile>,
 }
 
 impl Spooled {
-    pub(crate) async fn append(&mut self, piece: Bytes) -> Result<(), Failure> {
+    pub(crate) async fn append(&mut self, piece: Bytes) -> Result<(), S3Error> {
         let appended = self.aside(move |kept| kept.append(&piece)).await;
         appended.map_err(|error| self.spool.refusal(&error))
     }
@@ -200,7 +200,7 @@ impl Spooled {
 
     async fn aside<T: Send + 'static>(
         &mut self,
-        work: impl FnOnce(&mut Kept) -> io::Result<T> + Send + 'static,
+        work: impl FnOnce(&mut SpoolFile) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let mut kept = self.kept.take().expect("nobody goes on after a failure");
         let (done, kept) =

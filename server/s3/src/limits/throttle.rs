@@ -14,8 +14,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use http::HeaderName;
 
-use crate::error::{Code, Failure};
-use crate::stats::Flight;
+use crate::error::{Code, S3Error};
+use crate::stats::InFlightRequest;
 
 const LIMIT: HeaderName = HeaderName::from_static("x-ratelimit-limit");
 const REMAINING: HeaderName = HeaderName::from_static("x-ratelimit-remaining");
@@ -29,12 +29,12 @@ pub struct Throttle {
 }
 
 /// A request counts towards the limit while it holds this permit.
-pub struct Ticket {
-    _serving: Counted,
-    _anonymous_upload: Option<Counted>,
+pub struct ThrottlePermit {
+    _serving: CounterGuard,
+    _anonymous_upload: Option<CounterGuard>,
 }
 
-struct Counted(Arc<AtomicUsize>);
+struct CounterGuard(Arc<AtomicUsize>);
 
 impl Throttle {
     /// Creates the limiter for one node of a cluster of the given size.
@@ -47,16 +47,16 @@ impl Throttle {
         &self,
         requests_max: NonZero<usize>,
         is_anonymous_upload: bool,
-    ) -> Result<Ticket, Failure> {
+    ) -> Result<ThrottlePermit, S3Error> {
         let share = (requests_max.get() / self.nodes).max(1);
         let anonymous_upload = match is_anonymous_upload {
-            true => Counted::below(share.div_ceil(2), &self.anonymous_uploads).map(Some),
+            true => CounterGuard::below(share.div_ceil(2), &self.anonymous_uploads).map(Some),
             false => Some(None),
         };
         let reason = match anonymous_upload {
-            Some(upload) => match Counted::below(share, &self.serving) {
+            Some(upload) => match CounterGuard::below(share, &self.serving) {
                 Some(serving) => {
-                    return Ok(Ticket { _serving: serving, _anonymous_upload: upload });
+                    return Ok(ThrottlePermit { _serving: serving, _anonymous_upload: upload });
                 }
                 None => format!("This node is at its share of api requests_max, which is {share}."),
             },
@@ -65,20 +65,20 @@ impl Throttle {
             ),
         };
         let mut failure =
-            Failure::told(Code::TooManyRequests, "Please reduce your request rate", reason);
+            S3Error::told(Code::TooManyRequests, "Please reduce your request rate", reason);
         failure.headers.extend([(LIMIT, share.into()), (REMAINING, 0.into())]);
         Err(failure)
     }
 }
 
-impl Counted {
+impl CounterGuard {
     fn below(limit: usize, count: &Arc<AtomicUsize>) -> Option<Self> {
         let one_more = |count| (count < limit).then_some(count + 1);
         count.fetch_update(Relaxed, Relaxed, one_more).ok().map(|_| Self(Arc::clone(count)))
     }
 }
 
-impl Drop for Counted {
+impl Drop for CounterGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Relaxed);
     }
@@ -91,7 +91,11 @@ pub struct RequestLimit {
 }
 
 impl RequestLimit {
-    pub fn throttle(&self, flight: &Flight, is_anonymous_upload: bool) -> Result<(), Failure> {
+    pub fn throttle(
+        &self,
+        flight: &InFlightRequest,
+        is_anonymous_upload: bool,
+    ) -> Result<(), S3Error> {
         if let Some(requests_max) = self.requests_max.get() {
             flight.holds(self.throttle.ticket(requests_max, is_anonymous_upload)?);
         }
@@ -101,7 +105,6 @@ impl RequestLimit {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
 
     use super::*;
 
@@ -110,7 +113,8 @@ mod tests {
         for (requests_max, share) in [(13, 3), (1, 1)] {
             let cores = vec![Throttle::new(4); 2];
             let ticket = |core: &Throttle| core.ticket(NonZero::new(requests_max)?, false).ok();
-            let held: Vec<Ticket> = cores.iter().cycle().take(20).filter_map(ticket).collect();
+            let held: Vec<ThrottlePermit> =
+                cores.iter().cycle().take(20).filter_map(ticket).collect();
             assert_eq!(held.len(), share);
         }
     }

@@ -13,11 +13,11 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Moment};
 use basalt_store::error::SourceError;
 
-use super::memory::Account;
-use crate::error::Failure;
+use super::memory::MemoryAccount;
+use crate::error::S3Error;
 
 /// The shortest time between two looks at the deadlines.
 const REST_MIN: Duration = Duration::from_millis(500);
@@ -28,7 +28,7 @@ const BYTES_PER_SECOND_MIN: u64 = 1024;
 
 /// How long a connection may wait for its peer.
 #[derive(Clone, Copy, Debug)]
-pub struct Patience {
+pub struct ConnectionTimeouts {
     /// Between two requests.
     pub idle: Duration,
     /// From the first byte of a head to its last.
@@ -43,7 +43,7 @@ pub struct Patience {
     pub linger: Duration,
 }
 
-impl Default for Patience {
+impl Default for ConnectionTimeouts {
     fn default() -> Self {
         Self {
             idle: Duration::from_secs(90),
@@ -56,9 +56,9 @@ impl Default for Patience {
     }
 }
 
-impl Patience {
+impl ConnectionTimeouts {
     /// Short timeouts for a connection that is only sent a rejection.
-    pub fn of_the_turned_away() -> Self {
+    pub fn for_rejected_connection() -> Self {
         let short = Duration::from_secs(5);
         Self { idle: short, head: short, body: short, write: short, pause: short, linger: short }
     }
@@ -66,7 +66,7 @@ impl Patience {
 
 /// What to do when a deadline has passed.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum TimeoutAction {
     /// Progress was made since; look again later.
     Wait,
     /// The request is told by its body; the connection lives until it is answered.
@@ -76,19 +76,19 @@ pub enum Verdict {
     Close,
 }
 
-pub struct Watch {
+pub struct ConnectionWatchdog {
     runtime: RuntimeHandle,
-    patience: Patience,
+    patience: ConnectionTimeouts,
     /// `None` on a connection whose requests are not served.
-    memory: Option<Account>,
+    memory: Option<MemoryAccount>,
     idle_since: Cell<Option<Moment>>,
     head_since: Cell<Option<Moment>>,
     body_since: Cell<Option<Moment>>,
     /// What is left of the patience for this body.
-    body_patience: Cell<Duration>,
+    body_allowance: Cell<Duration>,
     write_since: Cell<Option<Moment>>,
     /// What is left of the patience for this answer.
-    write_patience: Cell<Duration>,
+    write_allowance: Cell<Duration>,
     /// Has drives keep the rest of the answer, which was called last at that time.
     keeper: RefCell<Option<Box<dyn Fn()>>>,
     kept: Cell<Moment>,
@@ -101,8 +101,8 @@ pub struct Watch {
     body_timed_out: Cell<bool>,
 }
 
-impl Watch {
-    pub fn new(runtime: RuntimeHandle, patience: Patience) -> Self {
+impl ConnectionWatchdog {
+    pub fn new(runtime: RuntimeHandle, patience: ConnectionTimeouts) -> Self {
         let idle_since = Cell::new(Some(runtime.now()));
         Self {
             patience,
@@ -110,9 +110,9 @@ impl Watch {
             idle_since,
             head_since: Cell::new(None),
             body_since: Cell::new(None),
-            body_patience: Cell::new(patience.body),
+            body_allowance: Cell::new(patience.body),
             write_since: Cell::new(None),
-            write_patience: Cell::new(patience.write),
+            write_allowance: Cell::new(patience.write),
             keeper: RefCell::new(None),
             kept: Cell::new(runtime.now()),
             has_rest: Cell::new(false),
@@ -125,12 +125,12 @@ impl Watch {
     }
 
     /// The connection's requests count against `memory`.
-    pub fn with_memory(self, memory: Account) -> Self {
+    pub fn with_memory(self, memory: MemoryAccount) -> Self {
         Self { memory: Some(memory), ..self }
     }
 
     /// Waits until the current request may hold `bytes` in total.
-    pub(crate) async fn reserve(&self, bytes: u64) -> Result<(), Failure> {
+    pub(crate) async fn reserve(&self, bytes: u64) -> Result<(), S3Error> {
         match &self.memory {
             Some(memory) => memory.reserve(bytes, &self.runtime).await,
             None => Ok(()),
@@ -156,7 +156,7 @@ impl Watch {
         self.memory.as_ref().is_none_or(|memory| memory.has_plenty(bytes))
     }
 
-    pub fn memory(&self) -> Option<&Account> {
+    pub fn memory(&self) -> Option<&MemoryAccount> {
         self.memory.as_ref()
     }
 
@@ -177,8 +177,8 @@ impl Watch {
     pub fn request_begins(&self) {
         self.idle_since.set(None);
         self.head_since.set(None);
-        self.body_patience.set(self.patience.body);
-        self.write_patience.set(self.patience.write);
+        self.body_allowance.set(self.patience.body);
+        self.write_allowance.set(self.patience.write);
     }
 
     pub(crate) fn answer_begins(&self, keeper: Option<Box<dyn Fn()>>) {
@@ -208,7 +208,7 @@ impl Watch {
     }
 
     /// Ends open-ended streaming responses.
-    pub fn ends_endless(&self) {
+    pub fn end_streaming_responses(&self) {
         self.is_stopping.set(true);
     }
 
@@ -235,8 +235,8 @@ impl Watch {
     /// The peer took bytes, or nothing is left that it could take.
     pub fn write_progress(&self, bytes: usize) {
         let waited = self.write_since.take().map(|since| self.runtime.now().since(since));
-        let left = self.write_patience.get().saturating_sub(waited.unwrap_or_default());
-        self.write_patience.set(restored(left, bytes).min(self.patience.write));
+        let left = self.write_allowance.get().saturating_sub(waited.unwrap_or_default());
+        self.write_allowance.set(restored(left, bytes).min(self.patience.write));
         if waited.is_some() && self.idle_since.get().is_some() {
             self.idle_since.set(Some(self.runtime.now()));
         }
@@ -252,7 +252,7 @@ impl Watch {
             Poll::Ready(value) => {
                 if let Some(since) = self.body_since.take() {
                     let waited = self.runtime.now().since(since);
-                    self.body_patience.set(self.body_patience.get().saturating_sub(waited));
+                    self.body_allowance.set(self.body_allowance.get().saturating_sub(waited));
                 }
                 Poll::Ready(Ok(value))
             }
@@ -269,8 +269,8 @@ impl Watch {
 
     /// Bytes of the body arrived.
     pub fn body_progress(&self, bytes: usize) {
-        let patience = restored(self.body_patience.get(), bytes);
-        self.body_patience.set(patience.min(self.patience.body));
+        let patience = restored(self.body_allowance.get(), bytes);
+        self.body_allowance.set(patience.min(self.patience.body));
     }
 
     /// How long until the earliest deadline could pass.
@@ -283,7 +283,7 @@ impl Watch {
         rests.into_iter().min().expect("there are five").max(REST_MIN)
     }
 
-    pub fn verdict(&self) -> Verdict {
+    pub fn verdict(&self) -> TimeoutAction {
         let now = self.runtime.now();
         let [idle, head, body, write, linger] = self
             .waits()
@@ -292,7 +292,7 @@ impl Watch {
         let is_gone = takes_nothing.is_some_and(|pause| pause >= self.patience.pause);
         // Who has not taken the end of the last answer yet is not idle.
         if (idle && takes_nothing.is_none()) || head || linger || is_gone {
-            return Verdict::Close;
+            return TimeoutAction::Close;
         }
         if body {
             self.body_since.set(None);
@@ -300,17 +300,17 @@ impl Watch {
             if let Some(waker) = self.body_waker.take() {
                 waker.wake();
             }
-            return Verdict::BodyTimedOut;
+            return TimeoutAction::BodyTimedOut;
         }
-        if write { Verdict::Paused } else { Verdict::Wait }
+        if write { TimeoutAction::Paused } else { TimeoutAction::Wait }
     }
 
     fn waits(&self) -> [(Option<Moment>, Duration); 5] {
         [
             (self.idle_since.get(), self.patience.idle),
             (self.head_since.get(), self.patience.head),
-            (self.body_since.get(), self.body_patience.get()),
-            (self.write_since.get(), self.write_patience.get()),
+            (self.body_since.get(), self.body_allowance.get()),
+            (self.write_since.get(), self.write_allowance.get()),
             (self.linger_since.get(), self.patience.linger),
         ]
     }

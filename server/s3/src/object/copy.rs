@@ -2,34 +2,33 @@
 //!
 //! The copy reads a single version of the source, so concurrent writes to its key are not visible.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::seam::Clock;
 use basalt_notify::events::{Kind, Version};
 use basalt_store::error::SourceError;
 use basalt_store::{
-    Algorithm, Body, Checksum, Hasher, ObjectBody, ObjectInfo, Put, Source, Span, Store, Sums,
-    UploadChecksum, VersionName, Written,
+    Algorithm, Body, BodyDigests, Checksum, Hasher, ObjectBody, ObjectInfo, Put, Source, Span,
+    Store, UploadChecksum, VersionName, Written,
 };
 use basalt_wire::date;
 use basalt_wire::percent::decode;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName};
 
-use super::get::{EXCHANGES_MAX, unsatisfiable};
+use super::get::{OVERWRITE_RETRIES_MAX, unsatisfiable};
 use super::multipart::{part_number, upload_id};
 use super::{ObjectApi, check_size, encryption, tagging};
 use crate::auth::{Authorized, of_copied_tags, parse_decimal};
 use crate::bucket::versioning::{parse_name, set_written_version};
-use crate::error::{Code, Failure};
-use crate::protocol::attributes::{self, ReadConditions, Verdict};
+use crate::error::{Code, S3Error};
+use crate::protocol::attributes::{self, PreconditionResult, ReadConditions};
 use crate::protocol::checksum;
 use crate::protocol::request::{Request, check_bucket_name, check_key};
-use crate::protocol::response::{self, Answer};
+use crate::protocol::response::{self, S3Response};
 use crate::xml::Writer;
 
 /// Where a copy comes from.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Origin {
+pub(crate) struct CopySourceObject {
     bucket: String,
     key: Bytes,
     version: Option<VersionName>,
@@ -40,7 +39,7 @@ impl ObjectApi {
         &self,
         request: &Request,
         authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let headers = &request.headers;
         let origin = request.origin();
         let replaces = replaces_metadata(headers)?;
@@ -49,7 +48,7 @@ impl ObjectApi {
         let class = attributes::storage_class(headers)?;
         let condition = attributes::write_condition(headers)?;
         let algorithm = checksum::algorithm_of_copy(headers)?;
-        let annex = self.annex_asked(request.bucket(), headers).await?;
+        let annex = self.requested_extension(request.bucket(), headers).await?;
         let store = self.store_to_write(headers)?;
         let is_same = origin.bucket == request.bucket() && origin.key == *request.key();
         let (info, body) = self.open(&authorized, origin, headers, None).await?;
@@ -62,7 +61,8 @@ impl ObjectApi {
         let is_same = is_same && origin.version.is_none();
         let is_described_anew =
             replaces || replaces_tags || class != info.class || info.tier.is_some();
-        let is_encrypted_anew = encryption::is_spoken_of(headers) || info.envelope.is_some();
+        let is_encrypted_anew =
+            encryption::has_encryption_headers(headers) || info.envelope.is_some();
         if is_same
             && !is_described_anew
             && !is_encrypted_anew
@@ -71,7 +71,7 @@ impl ObjectApi {
             let text = "This copy request is illegal because it is trying to copy an object to itself \
                         without changing the object's metadata, storage class, website redirect \
                         location or encryption attributes.";
-            return Err(Failure::new(Code::InvalidRequest, text));
+            return Err(S3Error::new(Code::InvalidRequest, text));
         }
         check_size(info.size)?;
         let metadata = || match replaces {
@@ -88,16 +88,16 @@ impl ObjectApi {
             condition,
         };
         let kept = algorithm.or(info.checksums.first().map(|checksum| checksum.algorithm));
-        let mut copied = Copied::new(body, kept.unwrap_or(Algorithm::DEFAULT));
-        let written = store.put_annexed(put, annex, &mut copied).await;
+        let mut copied = CopyStream::new(body, kept.unwrap_or(Algorithm::DEFAULT));
+        let written = store.put_extended(put, annex, &mut copied).await;
         let written = written.map_err(|error| copied.cause(error))?;
         self.events.announce(request, Kind::Copy, || {
             Version::written(&written, metadata().unwrap_or_default())
         });
         let mut answer = self.copied("CopyObjectResult", &written, &info);
         set_written_version(&mut answer, written.name);
-        encryption::tell(&mut answer, written.envelope.as_ref(), headers);
-        self.tell_written_expiry(&mut answer, request, &written).await;
+        encryption::set_encryption_headers(&mut answer, written.envelope.as_ref(), headers);
+        self.set_write_expiration_header(&mut answer, request, &written).await;
         Ok(answer)
     }
 
@@ -105,7 +105,7 @@ impl ObjectApi {
         &self,
         request: &Request,
         authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let number = part_number(request.parameter("partNumber").unwrap_or_default())?;
         let range = request.header("x-amz-copy-source-range").map(parse_range).transpose()?;
         let (bucket, key, id) = (request.bucket(), request.key(), upload_id(request));
@@ -115,14 +115,18 @@ impl ObjectApi {
         let size = range.map_or(info.size, |span| span.end - span.start);
         check_size(size)?;
         let sum = upload.checksum.unwrap_or(UploadChecksum::DEFAULT);
-        let mut copied = Copied::new(body, sum.algorithm);
+        let mut copied = CopyStream::new(body, sum.algorithm);
         let written = self
             .store_to_write(&request.headers)?
             .put_part(bucket, key, id, number, size, &mut copied)
             .await;
         let written = written.map_err(|error| copied.cause(error))?;
         let mut answer = self.copied("CopyPartResult", &written, &info);
-        encryption::tell(&mut answer, written.envelope.as_ref(), &request.headers);
+        encryption::set_encryption_headers(
+            &mut answer,
+            written.envelope.as_ref(),
+            &request.headers,
+        );
         Ok(answer)
     }
 
@@ -130,12 +134,12 @@ impl ObjectApi {
     async fn open(
         &self,
         authorized: &Authorized,
-        origin: &Origin,
+        origin: &CopySourceObject,
         headers: &HeaderMap,
         range: Option<Span>,
-    ) -> Result<(ObjectInfo, Option<ObjectBody>), Failure> {
+    ) -> Result<(ObjectInfo, Option<ObjectBody>), S3Error> {
         let conditions = ReadConditions::of_copy(headers)?;
-        let Origin { bucket, key, version } = origin;
+        let CopySourceObject { bucket, key, version } = origin;
         let store = self.store_to_copy_from(headers)?;
         let mut exchanges = 0;
         loop {
@@ -145,10 +149,10 @@ impl ObjectApi {
             // It is read when there is room to write it. Whether it can be is seen then.
             exchanges += 1;
             if body.hold().await
-                || exchanges == EXCHANGES_MAX
+                || exchanges == OVERWRITE_RETRIES_MAX
                 || !self.is_exchanged(bucket, key, *version, &info).await
             {
-                return Ok((info, Some(body.past_the_line())));
+                return Ok((info, Some(body.without_admission())));
             }
         }
     }
@@ -156,19 +160,19 @@ impl ObjectApi {
     async fn find_source(
         store: &Store,
         authorized: &Authorized,
-        origin: &Origin,
+        origin: &CopySourceObject,
         conditions: &ReadConditions<'_>,
         range: Option<Span>,
-    ) -> Result<(ObjectInfo, Option<ObjectBody>), Failure> {
+    ) -> Result<(ObjectInfo, Option<ObjectBody>), S3Error> {
         let mut refusal = None;
         let select = |info: &ObjectInfo| {
             if let Err(error) = store.check_key(info.envelope.as_ref()) {
                 refusal = Some(error.into());
                 return None;
             }
-            if conditions.check(info) != Verdict::Holds {
+            if conditions.check(info) != PreconditionResult::Holds {
                 let text = "A condition on the source of the copy does not hold.";
-                refusal = Some(Failure::new(Code::PreconditionFailed, text));
+                refusal = Some(S3Error::new(Code::PreconditionFailed, text));
                 return None;
             }
             if range.is_some_and(|span| span.end > info.size) {
@@ -182,7 +186,7 @@ impl ObjectApi {
         let (info, body) = source.map_err(|error| match error {
             basalt_store::Error::IsMarker { .. } => {
                 let text = "The source of a copy must not be a delete marker.";
-                Failure::new(Code::InvalidRequest, text)
+                S3Error::new(Code::InvalidRequest, text)
             }
             error => origin.named_in(error.into()),
         })?;
@@ -191,7 +195,7 @@ impl ObjectApi {
         refusal.map_or(Ok((info, body)), Err)
     }
 
-    fn copied(&self, root: &'static str, written: &Written, source: &ObjectInfo) -> Answer {
+    fn copied(&self, root: &'static str, written: &Written, source: &ObjectInfo) -> S3Response {
         let mut xml = Writer::s3(root);
         xml.text("LastModified", &date::iso(self.store.runtime().wall().0));
         xml.text("ETag", &format!("\"{}\"", written.etag));
@@ -208,7 +212,7 @@ impl ObjectApi {
     }
 }
 
-impl Origin {
+impl CopySourceObject {
     pub(crate) fn bucket(&self) -> &str {
         &self.bucket
     }
@@ -218,7 +222,7 @@ impl Origin {
     }
 
     /// A failure is about the source, not about what the request writes.
-    fn named_in(&self, failure: Failure) -> Failure {
+    fn named_in(&self, failure: S3Error) -> S3Error {
         let key = String::from_utf8_lossy(&self.key);
         match failure.code {
             Code::NoSuchBucket => failure.with("BucketName", &self.bucket),
@@ -235,10 +239,10 @@ impl Origin {
         self.version.map(|version| version.to_string())
     }
 
-    pub(crate) fn of(headers: &HeaderMap) -> Result<Self, Failure> {
+    pub(crate) fn of(headers: &HeaderMap) -> Result<Self, S3Error> {
         let value = headers.get("x-amz-copy-source").expect("the operation was told by it");
         let shown = String::from_utf8_lossy(value.as_bytes());
-        let invalid = |text: &'static str| Failure::argument("x-amz-copy-source", &*shown, text);
+        let invalid = |text: &'static str| S3Error::argument("x-amz-copy-source", &*shown, text);
         let value = value.to_str().map_err(|_| invalid("x-amz-copy-source is not text."))?;
         let (path, version) = match value.split_once("?versionId=") {
             Some((path, version)) => (path, Some(version)),
@@ -259,20 +263,20 @@ impl Origin {
     }
 }
 
-fn replaces_metadata(headers: &HeaderMap) -> Result<bool, Failure> {
+fn replaces_metadata(headers: &HeaderMap) -> Result<bool, S3Error> {
     match headers.get("x-amz-metadata-directive").map(http::HeaderValue::as_bytes) {
         None | Some(b"COPY") => Ok(false),
         Some(b"REPLACE") => Ok(true),
         Some(other) => {
             let text = "Unknown metadata directive.";
             let value = String::from_utf8_lossy(other);
-            Err(Failure::argument("x-amz-metadata-directive", value, text))
+            Err(S3Error::argument("x-amz-metadata-directive", value, text))
         }
     }
 }
 
 /// `bytes=first-last`, both of them there.
-pub fn parse_range(text: &str) -> Result<Span, Failure> {
+pub fn parse_range(text: &str) -> Result<Span, S3Error> {
     let span = text.strip_prefix("bytes=").and_then(|range| range.split_once('-'));
     let span = span.and_then(|(first, last)| {
         let end = parse_decimal(last)?.checked_add(1)?;
@@ -281,12 +285,12 @@ pub fn parse_range(text: &str) -> Result<Span, Failure> {
     span.filter(|span| span.start < span.end).ok_or_else(|| {
         let why = "The x-amz-copy-source-range value must be of the form bytes=first-last where first \
                    and last are the zero-based offsets of the first and last bytes to copy";
-        Failure::argument("x-amz-copy-source-range", text, why)
+        S3Error::argument("x-amz-copy-source-range", text, why)
     })
 }
 
 /// Streams the source object's data into the destination.
-struct Copied<B> {
+struct CopyStream<B> {
     body: Option<B>,
     kept: Algorithm,
     /// `None` where it is among the sums that every body gets.
@@ -295,9 +299,9 @@ struct Copied<B> {
     failed: Option<basalt_store::Error>,
 }
 
-impl<B: Body> Copied<B> {
+impl<B: Body> CopyStream<B> {
     fn new(body: Option<B>, kept: Algorithm) -> Self {
-        let hasher = (!Sums::have(kept)).then(|| Hasher::new(kept));
+        let hasher = (!BodyDigests::have(kept)).then(|| Hasher::new(kept));
         Self { body, kept, hasher, failed: None }
     }
 
@@ -307,7 +311,7 @@ impl<B: Body> Copied<B> {
     }
 }
 
-impl<B: Body> Source for Copied<B> {
+impl<B: Body> Source for CopyStream<B> {
     async fn next(&mut self) -> Result<Option<Bytes>, SourceError> {
         let Some(body) = &mut self.body else { return Ok(None) };
         match body.next().await {
@@ -328,7 +332,7 @@ impl<B: Body> Source for Copied<B> {
         }
     }
 
-    fn finish(&mut self, sums: &Sums) -> Result<Vec<Checksum>, SourceError> {
+    fn finish(&mut self, sums: &BodyDigests) -> Result<Vec<Checksum>, SourceError> {
         if self.body.is_some() || self.failed.is_some() {
             return Err(SourceError::Incomplete);
         }
@@ -349,23 +353,23 @@ mod tests {
     use super::*;
     use crate::testing::run;
 
-    fn origin(value: &str) -> Result<Origin, Code> {
+    fn origin(value: &str) -> Result<CopySourceObject, Code> {
         let mut headers = HeaderMap::new();
         headers.insert("x-amz-copy-source", value.parse().expect("a value"));
-        Origin::of(&headers).map_err(|failure| failure.code)
+        CopySourceObject::of(&headers).map_err(|failure| failure.code)
     }
 
     #[test]
     fn a_source_is_a_bucket_and_a_key() {
         let expected = |key: &str| {
             let key = Bytes::copy_from_slice(key.as_bytes());
-            Ok(Origin { bucket: "bucket".to_owned(), key, version: None })
+            Ok(CopySourceObject { bucket: "bucket".to_owned(), key, version: None })
         };
         assert_eq!(origin("/bucket/key"), expected("key"));
         assert_eq!(origin("bucket/a/../b"), expected("a/../b"));
         assert_eq!(origin("bucket/a%20b+c%2F"), expected("a b+c/"));
-        let of_version =
-            expected("key").map(|origin| Origin { version: Some(VersionName::Null), ..origin });
+        let of_version = expected("key")
+            .map(|origin| CopySourceObject { version: Some(VersionName::Null), ..origin });
         assert_eq!(origin("bucket/key?versionId=null"), of_version);
         assert_eq!(origin("bucket/a%3FversionId=x"), expected("a?versionId=x"));
         assert_eq!(origin("bucket/key?versionId=x"), Err(Code::InvalidArgument));
@@ -395,20 +399,20 @@ mod tests {
     fn a_source_that_fails_is_the_cause() {
         let lost = basalt_store::Error::Unreadable { set: SetIndex(1), short_by: 1 };
         let pieces = VecDeque::from([Ok(Bytes::from_static(b"a")), Err(lost.clone())]);
-        let mut copied = Copied::new(Some(Pieces(pieces)), Algorithm::Crc32);
+        let mut copied = CopyStream::new(Some(Pieces(pieces)), Algorithm::Crc32);
         assert!(run(copied.next()).is_ok());
-        assert_eq!(copied.finish(&Sums::of(b"")), Err(SourceError::Incomplete));
+        assert_eq!(copied.finish(&BodyDigests::of(b"")), Err(SourceError::Incomplete));
         assert_eq!(run(copied.next()), Err(SourceError::Incomplete));
-        assert_eq!(copied.finish(&Sums::of(b"")), Err(SourceError::Incomplete));
+        assert_eq!(copied.finish(&BodyDigests::of(b"")), Err(SourceError::Incomplete));
         assert_eq!(copied.cause(SourceError::Incomplete.into()), lost);
     }
 
     #[test]
     fn a_copy_keeps_a_checksum() {
         let pieces = VecDeque::from([Ok(Bytes::from_static(b"123456789"))]);
-        let mut copied = Copied::new(Some(Pieces(pieces)), Algorithm::Crc32);
+        let mut copied = CopyStream::new(Some(Pieces(pieces)), Algorithm::Crc32);
         while run(copied.next()).expect("readable").is_some() {}
-        let kept = copied.finish(&Sums::of(b"")).expect("complete");
+        let kept = copied.finish(&BodyDigests::of(b"")).expect("complete");
         assert_eq!(kept[0].value, 0xcbf4_3926_u32.to_be_bytes());
     }
 }

@@ -3,23 +3,23 @@
 
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::seam::Clock;
 use basalt_store::{Condition, Deleted, Deletion, Error};
 use bytes::Bytes;
 use http::HeaderMap;
-use http_body::Body;
 
 use super::ObjectApi;
-use crate::auth::{Admitted, Asker, DECISIONS_AT_ONCE, DELETE, GET, Need};
+use crate::auth::{
+    DECISIONS_AT_ONCE, DELETE, GET, PendingAuthorization, Requester, RequiredPermission,
+};
 use crate::bucket::versioning::parse_name;
-use crate::error::{Code, Failure};
-use crate::limits::timeouts::Watch;
+use crate::error::{Code, S3Error};
+use crate::limits::timeouts::ConnectionWatchdog;
 use crate::protocol::attributes::unquoted;
-use crate::protocol::body::{Checksums, Expected, RequestBody};
+use crate::protocol::body::{BodyExpectations, ChecksumScope, RequestBody};
 use crate::protocol::incoming::Incoming;
 use crate::protocol::request::{Request, check_key};
-use crate::protocol::response::{self, Answer};
+use crate::protocol::response::{self, S3Response};
 use crate::xml::{self, Element, Writer, malformed};
 
 const KEYS_MAX: usize = 1000;
@@ -29,12 +29,12 @@ const DOCUMENT_BYTES_MAX: usize = 8 << 20;
 pub(crate) const FORCE: &str = "x-minio-force-delete";
 
 /// Whether MinIO's force-delete header requests deletion of everything in the bucket or prefix.
-pub(crate) fn is_forced(headers: &HeaderMap) -> Result<bool, Failure> {
+pub(crate) fn is_forced(headers: &HeaderMap) -> Result<bool, S3Error> {
     let Some(value) = headers.get(FORCE) else { return Ok(false) };
     match value.as_bytes() {
         b"1" | b"t" | b"T" | b"true" | b"TRUE" | b"True" => Ok(true),
         b"0" | b"f" | b"F" | b"false" | b"FALSE" | b"False" => Ok(false),
-        _ => Err(Failure::new(Code::InvalidRequest, "x-minio-force-delete must be true or false.")),
+        _ => Err(S3Error::new(Code::InvalidRequest, "x-minio-force-delete must be true or false.")),
     }
 }
 
@@ -50,23 +50,23 @@ struct Entry {
     key: String,
     version: Option<String>,
     /// What is to be deleted, or why it cannot be.
-    deletion: Result<Deletion, Failure>,
+    deletion: Result<Deletion, S3Error>,
 }
 
 impl ObjectApi {
     pub(crate) async fn delete_objects(
         &self,
         request: &Request,
-        admitted: Admitted,
+        admitted: PendingAuthorization,
         body: &mut Incoming<'_>,
-        watch: &Watch,
-    ) -> Result<Answer, Failure> {
-        let Admitted { asker, payload } = admitted;
-        asker.check_hope()?;
-        let expected = Expected::new(payload, &request.headers, Checksums::BODY)?;
+        watch: &ConnectionWatchdog,
+    ) -> Result<S3Response, S3Error> {
+        let PendingAuthorization { asker, payload } = admitted;
+        asker.require_any_policy()?;
+        let expected = BodyExpectations::new(payload, &request.headers, ChecksumScope::BODY)?;
         if !expected.is_checked() {
             let text = "The request lacks Content-MD5 or an x-amz-checksum of its body.";
-            return Err(Failure::new(Code::InvalidRequest, text));
+            return Err(S3Error::new(Code::InvalidRequest, text));
         }
         let too_long = || xml::too_long(DOCUMENT_BYTES_MAX);
         let document = RequestBody::new(body, watch, expected);
@@ -79,8 +79,8 @@ impl ObjectApi {
             entry.allow(self.check_entry(&asker, request.bucket(), entry).await);
             if let Ok(deletion) = &mut entry.deletion {
                 let version = entry.version.as_deref();
-                deletion.may_govern =
-                    self.may_govern(request, &asker, &deletion.key, version).await;
+                deletion.may_bypass_governance =
+                    self.may_bypass_governance(request, &asker, &deletion.key, version).await;
             }
         }
         if let Some(traced) = body.flight.traced() {
@@ -96,11 +96,20 @@ impl ObjectApi {
     }
 
     /// Each entry is a deletion of its own, and one with a condition a look at the object as well.
-    async fn check_entry(&self, asker: &Asker, bucket: &str, entry: &Entry) -> Result<(), Failure> {
+    async fn check_entry(
+        &self,
+        asker: &Requester,
+        bucket: &str,
+        entry: &Entry,
+    ) -> Result<(), S3Error> {
         let (key, version) = (entry.key.as_bytes(), entry.version.as_deref());
-        self.auth.check(asker, &Need::of_version(DELETE, bucket, key, version)).await?;
+        self.auth
+            .check(asker, &RequiredPermission::of_version(DELETE, bucket, key, version))
+            .await?;
         if !entry.is_unconditional() {
-            self.auth.check(asker, &Need::of_version(GET, bucket, key, version)).await?;
+            self.auth
+                .check(asker, &RequiredPermission::of_version(GET, bucket, key, version))
+                .await?;
         }
         Ok(())
     }
@@ -109,9 +118,9 @@ impl ObjectApi {
     async fn delete_entries(
         &self,
         request: &Request,
-        asker: &Asker,
+        asker: &Requester,
         entries: &[Entry],
-    ) -> Result<Vec<Result<Deleted, Failure>>, Failure> {
+    ) -> Result<Vec<Result<Deleted, S3Error>>, S3Error> {
         let valid: Vec<Deletion> =
             entries.iter().filter_map(|entry| entry.deletion.clone().ok()).collect();
         let removed =
@@ -134,7 +143,7 @@ impl ObjectApi {
 }
 
 impl Deletions {
-    fn parse(document: &[u8]) -> Result<Self, Failure> {
+    fn parse(document: &[u8]) -> Result<Self, S3Error> {
         let root = xml::parse_any(document)?;
         if root.name != "Delete" {
             return Err(malformed(&root.name));
@@ -149,7 +158,7 @@ impl Deletions {
         Ok(Self { quiet, entries })
     }
 
-    fn answer(&self, outcomes: &[Result<Deleted, Failure>]) -> String {
+    fn answer(&self, outcomes: &[Result<Deleted, S3Error>]) -> String {
         let mut xml = Writer::s3("DeleteResult");
         for (entry, outcome) in self.entries.iter().zip(outcomes) {
             match outcome {
@@ -173,7 +182,7 @@ impl Deletions {
 }
 
 impl Entry {
-    fn parse(object: &Element) -> Result<Self, Failure> {
+    fn parse(object: &Element) -> Result<Self, S3Error> {
         object.allow(&["Key", "VersionId", "ETag", "LastModifiedTime", "Size"])?;
         let key = object.child_text("Key").filter(|key| !key.is_empty());
         let key = key.ok_or_else(|| malformed("an object without a key"))?.to_owned();
@@ -182,11 +191,11 @@ impl Entry {
         Ok(Self { key, version: version.map(str::to_owned), deletion })
     }
 
-    fn deletion(object: &Element, key: &str, version: Option<&str>) -> Result<Deletion, Failure> {
+    fn deletion(object: &Element, key: &str, version: Option<&str>) -> Result<Deletion, S3Error> {
         check_key(key.as_bytes())?;
         let version = version.map(parse_name).transpose()?;
         if object.child("LastModifiedTime").is_some() || object.child("Size").is_some() {
-            return Err(Failure::not_implemented(
+            return Err(S3Error::not_implemented(
                 "A conditional delete by modification time or size",
             ));
         }
@@ -199,7 +208,7 @@ impl Entry {
             key: Bytes::copy_from_slice(key.as_bytes()),
             version,
             condition,
-            may_govern: false,
+            may_bypass_governance: false,
         })
     }
 
@@ -208,7 +217,7 @@ impl Entry {
     }
 
     /// What may not be done is not looked at any further.
-    fn allow(&mut self, allowed: Result<(), Failure>) {
+    fn allow(&mut self, allowed: Result<(), S3Error>) {
         if let Err(failure) = allowed {
             self.deletion = Err(failure);
         }
@@ -239,7 +248,7 @@ mod tests {
         assert_eq!(condition(&deletion.entries[0]), Ok(Condition::None));
         assert_eq!(condition(&deletion.entries[1]), Ok(Condition::Matches("e".to_owned())));
         assert!(deletion.entries[2].deletion.is_err());
-        let no_key = Failure::new(Code::AccessDenied, "No.");
+        let no_key = S3Error::new(Code::AccessDenied, "No.");
         let answer =
             deletion.answer(&[Ok(Deleted::default()), Err(no_key), Ok(Deleted::default())]);
         assert!(!answer.contains("<Deleted>"), "{answer}");

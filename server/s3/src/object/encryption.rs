@@ -3,10 +3,8 @@
 //! Invariants: an encryption header is either honoured or rejected. An SSE-C key is accepted only
 //! over HTTPS and never appears in a response.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
 use basalt_store::{
-    AskedEncryption as Asked, Bucket, CustomerKey, DefaultEncryption, Encryption, Envelope, Store,
+    Bucket, CustomerKey, DefaultEncryption, Encryption, Envelope, RequestedEncryption, Store,
 };
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -16,9 +14,9 @@ use md5::{Digest, Md5};
 use super::ObjectApi;
 use crate::auth::Authorized;
 use crate::bucket::BucketApi;
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 use crate::protocol::request::Request;
-use crate::protocol::response::{self, Answer};
+use crate::protocol::response::{self, S3Response};
 use crate::xml::{self, Element, Writer, malformed};
 
 /// The algorithm header, and the prefix of the other encryption headers of a read or write.
@@ -56,45 +54,49 @@ pub(crate) fn is_known(name: &str) -> bool {
 }
 
 /// Whether the headers say anything about the encryption of the request's own object.
-pub(crate) fn is_spoken_of(headers: &HeaderMap) -> bool {
+pub(crate) fn has_encryption_headers(headers: &HeaderMap) -> bool {
     headers.keys().any(|name| name.as_str().starts_with(ALGORITHM))
 }
 
 impl ObjectApi {
     /// Returns a store handle that encrypts an object or part as these headers request.
-    pub(crate) fn store_to_write(&self, headers: &HeaderMap) -> Result<Store, Failure> {
-        if !is_spoken_of(headers) {
+    pub(crate) fn store_to_write(&self, headers: &HeaderMap) -> Result<Store, S3Error> {
+        if !has_encryption_headers(headers) {
             return Ok(self.store.clone());
         }
         match (of_server(headers)?, self.of_customer(headers, CUSTOMER)?) {
             (Some(_), Some(_)) => {
                 let text = "Server Side Encryption with Customer provided key is incompatible with the encryption \
                             method specified";
-                Err(Failure::new(Code::InvalidArgument, text))
+                Err(S3Error::new(Code::InvalidArgument, text))
             }
             (one, other) => Ok(self.store.under(one.or(other))),
         }
     }
 
     /// Returns a store handle for reading an object with these encryption headers.
-    pub(crate) fn store_to_read(&self, headers: &HeaderMap) -> Result<Store, Failure> {
-        if !is_spoken_of(headers) {
+    pub(crate) fn store_to_read(&self, headers: &HeaderMap) -> Result<Store, S3Error> {
+        if !has_encryption_headers(headers) {
             return Ok(self.store.clone());
         }
         if of_server(headers)?.is_some() {
             let text = "x-amz-server-side-encryption header is not supported for this operation.";
-            return Err(Failure::new(Code::InvalidArgument, text));
+            return Err(S3Error::new(Code::InvalidArgument, text));
         }
         Ok(self.store.under(self.of_customer(headers, CUSTOMER)?))
     }
 
     /// Returns a store handle for reading a copy source with these encryption headers.
-    pub(crate) fn store_to_copy_from(&self, headers: &HeaderMap) -> Result<Store, Failure> {
+    pub(crate) fn store_to_copy_from(&self, headers: &HeaderMap) -> Result<Store, S3Error> {
         Ok(self.store.under(self.of_customer(headers, CUSTOMER_OF_SOURCE)?))
     }
 
     /// No failure repeats a value: any of them may be the key.
-    fn of_customer(&self, headers: &HeaderMap, names: [&str; 3]) -> Result<Option<Asked>, Failure> {
+    fn of_customer(
+        &self,
+        headers: &HeaderMap,
+        names: [&str; 3],
+    ) -> Result<Option<RequestedEncryption>, S3Error> {
         let (algorithm, key, md5) =
             (one(headers, names[0])?, one(headers, names[1])?, one(headers, names[2])?);
         if (algorithm, key, md5) == (None, None, None) {
@@ -102,7 +104,7 @@ impl ObjectApi {
         }
         let must = |code, what: &str| {
             let who = "Requests specifying Server Side Encryption with Customer provided keys";
-            Failure::new(code, format!("{who} must {what}."))
+            S3Error::new(code, format!("{who} must {what}."))
         };
         if self.endpoint.scheme != "https" {
             return Err(must(Code::InvalidRequest, "be made over a secure connection"));
@@ -118,14 +120,14 @@ impl ObjectApi {
         let key = BASE64.decode(key).ok().and_then(|key| key.try_into().ok()).map(CustomerKey);
         let key = key.ok_or_else(|| {
             let text = "The secret key was invalid for the specified algorithm.";
-            Failure::told(Code::InvalidArgument, text, "The key must be 32 bytes in base64.")
+            S3Error::told(Code::InvalidArgument, text, "The key must be 32 bytes in base64.")
         })?;
         if BASE64.encode(Md5::digest(key.0)) != md5 {
             let text =
                 "The calculated MD5 hash of the key did not match the hash that was provided.";
-            return Err(Failure::new(Code::InvalidArgument, text));
+            return Err(S3Error::new(Code::InvalidArgument, text));
         }
-        Ok(Some(Asked::Customer(key)))
+        Ok(Some(RequestedEncryption::Customer(key)))
     }
 }
 
@@ -134,9 +136,9 @@ impl BucketApi {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let bucket = self.store.bucket(request.bucket()).await?;
-        let none = || Failure::of(Code::ServerSideEncryptionConfigurationNotFound);
+        let none = || S3Error::of(Code::ServerSideEncryptionConfigurationNotFound);
         Ok(response::xml(self.encryption_document(&bucket).await?.ok_or_else(none)?))
     }
 
@@ -150,7 +152,7 @@ impl BucketApi {
     }
 
     /// Replaces the default encryption and the blocked types.
-    pub async fn set_encryption(&self, bucket: &str, document: &[u8]) -> Result<(), Failure> {
+    pub async fn set_encryption(&self, bucket: &str, document: &[u8]) -> Result<(), S3Error> {
         let (default, blocks) = parse(document)?;
         self.set_default(bucket, default).await?;
         Ok(self.store.block_customer_keys(bucket, blocks).await?)
@@ -161,7 +163,7 @@ impl BucketApi {
         &self,
         bucket: &str,
         document: &[u8],
-    ) -> Result<(), Failure> {
+    ) -> Result<(), S3Error> {
         self.set_default(bucket, parse(document)?.0).await
     }
 
@@ -169,7 +171,7 @@ impl BucketApi {
         &self,
         bucket: &str,
         default: Option<DefaultEncryption>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), S3Error> {
         let named = default.as_ref().and_then(|default| default.master_key.clone());
         let named = named.as_deref().filter(|named| !named.is_empty()).map(name_in);
         Ok(self.store.set_encryption(bucket, default, named).await?)
@@ -179,7 +181,7 @@ impl BucketApi {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         self.store.set_encryption(request.bucket(), None, None).await?;
         self.store.block_customer_keys(request.bucket(), None).await?;
         Ok(response::empty(StatusCode::NO_CONTENT))
@@ -187,36 +189,36 @@ impl BucketApi {
 }
 
 /// A policy is asked about one value, so there must be no other.
-pub fn one<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Failure> {
+pub fn one<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, S3Error> {
     let mut values = headers.get_all(name).iter().map(http::HeaderValue::to_str);
     match (values.next().transpose(), values.next()) {
         (Ok(value), None) => Ok(value),
-        _ => Err(Failure::new(
+        _ => Err(S3Error::new(
             Code::InvalidArgument,
             format!("{name} must be a single ASCII value."),
         )),
     }
 }
 
-fn of_server(headers: &HeaderMap) -> Result<Option<Asked>, Failure> {
+fn of_server(headers: &HeaderMap) -> Result<Option<RequestedEncryption>, S3Error> {
     if let Some(value) = one(headers, BUCKET_KEY)?.filter(|value| !is_flag(value)) {
-        return Err(Failure::argument(BUCKET_KEY, value, "The value must be true or false."));
+        return Err(S3Error::argument(BUCKET_KEY, value, "The value must be true or false."));
     }
     match (one(headers, ALGORITHM)?, one(headers, KEY_ID)?, one(headers, CONTEXT)?) {
         (None, None, None) => Ok(None),
-        (Some(AES), None, None) => Ok(Some(Asked::Server)),
+        (Some(AES), None, None) => Ok(Some(RequestedEncryption::Server)),
         (Some(KMS), named, context) => {
             let name =
                 named.filter(|named| !named.is_empty()).map(|named| name_in(named).to_owned());
             let context = context.map(checked_context).transpose()?.unwrap_or_default();
-            Ok(Some(Asked::Master { name, context }))
+            Ok(Some(RequestedEncryption::Master { name, context }))
         }
         (None | Some(AES), ..) => {
             let text = "Server Side Encryption with AWS KMS managed key requires HTTP header \
                         x-amz-server-side-encryption : aws:kms";
-            Err(Failure::new(Code::InvalidArgument, text))
+            Err(S3Error::new(Code::InvalidArgument, text))
         }
-        (Some(other), ..) => Err(Failure::argument(
+        (Some(other), ..) => Err(S3Error::argument(
             ALGORITHM,
             other,
             "The encryption method specified is not supported",
@@ -232,7 +234,7 @@ fn name_in(named: &str) -> &str {
     named.strip_prefix(KEY_ARN).unwrap_or(named)
 }
 
-fn checked_context(text: &str) -> Result<String, Failure> {
+fn checked_context(text: &str) -> Result<String, S3Error> {
     type Pairs = std::collections::BTreeMap<String, String>;
     let are_pairs =
         BASE64.decode(text).is_ok_and(|json| serde_json::from_slice::<Pairs>(&json).is_ok());
@@ -243,11 +245,15 @@ fn checked_context(text: &str) -> Result<String, Failure> {
         "The encryption context must be a JSON object of strings, in at most \
          {CONTEXT_BYTES_MAX} bytes of base64."
     );
-    Err(Failure::argument(CONTEXT, text, why))
+    Err(S3Error::argument(CONTEXT, text, why))
 }
 
 /// Adds the response headers that describe the encryption of an object or upload.
-pub(crate) fn tell(answer: &mut Answer, envelope: Option<&Envelope>, asked: &HeaderMap) {
+pub(crate) fn set_encryption_headers(
+    answer: &mut S3Response,
+    envelope: Option<&Envelope>,
+    asked: &HeaderMap,
+) {
     let mut set = |name, value: &str| response::set(answer, HeaderName::from_static(name), value);
     match envelope.map(Envelope::encryption) {
         None => {}
@@ -269,7 +275,7 @@ pub(crate) fn tell(answer: &mut Answer, envelope: Option<&Envelope>, asked: &Hea
 }
 
 /// The default encryption, and whether SSE-C is blocked.
-fn parse(document: &[u8]) -> Result<(Option<DefaultEncryption>, Option<bool>), Failure> {
+fn parse(document: &[u8]) -> Result<(Option<DefaultEncryption>, Option<bool>), S3Error> {
     let root = xml::parse(document, ROOT)?;
     root.allow_only(&["Rule"], &[])?;
     let rule = root.one("Rule")?;
@@ -283,7 +289,7 @@ fn parse(document: &[u8]) -> Result<(Option<DefaultEncryption>, Option<bool>), F
     Ok((default.transpose()?, blocks))
 }
 
-fn parse_blocked(blocked: &Element) -> Result<Option<bool>, Failure> {
+fn parse_blocked(blocked: &Element) -> Result<Option<bool>, S3Error> {
     blocked.allow_only(&[], &["EncryptionType"])?;
     blocked.children.iter().try_fold(None, |blocks, one| match one.text.trim() {
         "SSE-C" => Ok(Some(true)),
@@ -292,7 +298,7 @@ fn parse_blocked(blocked: &Element) -> Result<Option<bool>, Failure> {
     })
 }
 
-fn parse_default(default: &Element, has_bucket_key: bool) -> Result<DefaultEncryption, Failure> {
+fn parse_default(default: &Element, has_bucket_key: bool) -> Result<DefaultEncryption, S3Error> {
     default.allow_only(&["SSEAlgorithm", "KMSMasterKeyID"], &[])?;
     let named = default.leaf("KMSMasterKeyID")?.unwrap_or_default().trim();
     let master_key = match default.leaf("SSEAlgorithm")?.map(str::trim) {

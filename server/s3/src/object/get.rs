@@ -2,8 +2,6 @@
 
 pub mod veeam;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
 use basalt_notify::events::{Kind, Version};
 use basalt_store::{ObjectBody, ObjectInfo, ObjectPart, Span, StorageClass, VersionName};
 use basalt_wire::date;
@@ -15,12 +13,12 @@ use http::{HeaderValue, StatusCode};
 
 use super::{ObjectApi, encryption, set_checksum_type, set_checksums};
 use crate::auth::Authorized;
-use crate::bucket::versioning::{set_version, version_asked};
-use crate::error::{Code, Failure};
-use crate::protocol::attributes::{self, ReadConditions, Selection, Verdict};
+use crate::bucket::versioning::{requested_version, set_version};
+use crate::error::{Code, S3Error};
+use crate::protocol::attributes::{self, PreconditionResult, ReadConditions, Selection};
 use crate::protocol::checksum;
 use crate::protocol::request::Request;
-use crate::protocol::response::{self, Answer, AnswerBody};
+use crate::protocol::response::{self, S3Response, S3ResponseBody};
 use crate::xml::Writer;
 
 /// Headers of the answer that a GET may choose, with the parameter that chooses.
@@ -37,11 +35,11 @@ const USUAL_HEADERS: usize = 10;
 /// Parts that GetObjectAttributes tells of at once.
 const PARTS_MAX: u32 = 1000;
 /// How many concurrent overwrites a read tolerates while it fetches its first bytes.
-pub(crate) const EXCHANGES_MAX: u32 = 8;
+pub(crate) const OVERWRITE_RETRIES_MAX: u32 = 8;
 
 /// What a GET or HEAD sends of an object.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Sent {
+enum ReadSelection {
     Whole,
     Part(Span),
     NotModified,
@@ -50,7 +48,7 @@ enum Sent {
     NoSuchPart,
 }
 
-impl Sent {
+impl ReadSelection {
     /// Bytes of the answer's body.
     fn length(self, info: &ObjectInfo) -> u64 {
         match self {
@@ -70,16 +68,16 @@ impl Sent {
     }
 }
 
-type Found = (ObjectInfo, Vec<ObjectPart>, Result<Sent, Failure>, Option<ObjectBody>);
+type OpenedRead = (ObjectInfo, Vec<ObjectPart>, Result<ReadSelection, S3Error>, Option<ObjectBody>);
 
 impl ObjectApi {
     pub(crate) async fn get_object(
         &self,
         request: &Request,
         authorized: Authorized,
-    ) -> Result<Answer, Failure> {
-        let asked = Asked::of(request)?;
-        let (bucket, key, version) = (request.bucket(), request.key(), version_asked(request)?);
+    ) -> Result<S3Response, S3Error> {
+        let asked = ReadParameters::of(request)?;
+        let (bucket, key, version) = (request.bucket(), request.key(), requested_version(request)?);
         let mut exchanges = 0;
         loop {
             let (info, parts, sent, body) = match self.find(request, &asked).await {
@@ -90,16 +88,16 @@ impl ObjectApi {
             authorized.check_tags(bucket, key, request.parameter("versionId"), &info.tags)?;
             let sent = sent?;
             let mut answer = asked.head_of_answer(&info, &parts, sent)?;
-            self.tell_protection(&mut answer, request, &authorized, &info).await;
-            self.tell_expiry(&mut answer, request, &info).await;
+            self.set_lock_headers(&mut answer, request, &authorized, &info).await;
+            self.set_expiration_header(&mut answer, request, &info).await;
             let Some(body) = body else {
                 assert_eq!(sent.length(&info), 0, "bytes were selected, and none are sent");
-                if sent != Sent::NotModified {
+                if sent != ReadSelection::NotModified {
                     self.events.announce(request, Kind::Get, || Version::read(&info));
                 }
                 return Ok(answer);
             };
-            let error = match AnswerBody::streamed(body, sent.length(&info)).await {
+            let error = match S3ResponseBody::streamed(body, sent.length(&info)).await {
                 Ok(body) => {
                     *answer.body_mut() = body;
                     self.events.announce(request, Kind::Get, || Version::read(&info));
@@ -109,7 +107,7 @@ impl ObjectApi {
             };
             exchanges += 1;
             if !matches!(error, basalt_store::Error::Unreadable { .. })
-                || exchanges == EXCHANGES_MAX
+                || exchanges == OVERWRITE_RETRIES_MAX
                 || !self.is_exchanged(bucket, key, version, &info).await
             {
                 return Err(error.into());
@@ -135,12 +133,16 @@ impl ObjectApi {
 
     /// The object that a GET asks for, with its parts where one of them is asked for, and what is sent of it, or
     /// why nothing is.
-    async fn find(&self, request: &Request, asked: &Asked<'_>) -> Result<Found, Failure> {
-        let (bucket, key, version) = (request.bucket(), request.key(), version_asked(request)?);
+    async fn find(
+        &self,
+        request: &Request,
+        asked: &ReadParameters<'_>,
+    ) -> Result<OpenedRead, S3Error> {
+        let (bucket, key, version) = (request.bucket(), request.key(), requested_version(request)?);
         let store = self.store_to_read(&request.headers)?.for_client(request.is_anonymous);
         let mut sent = None;
         let mut select = |info: &ObjectInfo, parts: &[ObjectPart]| {
-            let has_key = store.check_key(info.envelope.as_ref()).map_err(Failure::from);
+            let has_key = store.check_key(info.envelope.as_ref()).map_err(S3Error::from);
             let selected = has_key.and_then(|()| asked.select(info, parts));
             let span = selected.as_ref().ok().and_then(|sent| sent.span(info));
             sent = Some(selected);
@@ -162,10 +164,10 @@ impl ObjectApi {
         &self,
         request: &Request,
         authorized: Authorized,
-    ) -> Result<Answer, Failure> {
-        let asked = Asked::of(request)?;
-        let (bucket, key, version) = (request.bucket(), request.key(), version_asked(request)?);
-        self.receive_question(request).await?;
+    ) -> Result<S3Response, S3Error> {
+        let asked = ReadParameters::of(request)?;
+        let (bucket, key, version) = (request.bucket(), request.key(), requested_version(request)?);
+        self.receive_version_probe(request).await?;
         let store = self.store_to_read(&request.headers)?;
         let found = match asked.part {
             Some(_) => store.head_with_parts(bucket, key, version).await,
@@ -179,9 +181,9 @@ impl ObjectApi {
         store.check_key(info.envelope.as_ref())?;
         let sent = asked.select(&info, &parts)?;
         let mut answer = asked.head_of_answer(&info, &parts, sent)?;
-        self.tell_protection(&mut answer, request, &authorized, &info).await;
-        self.tell_expiry(&mut answer, request, &info).await;
-        if sent != Sent::NotModified {
+        self.set_lock_headers(&mut answer, request, &authorized, &info).await;
+        self.set_expiration_header(&mut answer, request, &info).await;
+        if sent != ReadSelection::NotModified {
             self.events.announce(request, Kind::Head, || Version::read(&info));
         }
         Ok(answer)
@@ -191,9 +193,9 @@ impl ObjectApi {
         &self,
         request: &Request,
         authorized: Authorized,
-    ) -> Result<Answer, Failure> {
-        let (bucket, key, version) = (request.bucket(), request.key(), version_asked(request)?);
-        let wanted = Wanted::of(request);
+    ) -> Result<S3Response, S3Error> {
+        let (bucket, key, version) = (request.bucket(), request.key(), requested_version(request)?);
+        let wanted = RequestedAttributes::of(request);
         if wanted.is_err() {
             // That there is no such bucket says more.
             self.store.bucket(bucket).await?;
@@ -214,14 +216,14 @@ impl ObjectApi {
 }
 
 /// What a GetObjectAttributes asks for.
-struct Wanted {
+struct RequestedAttributes {
     names: Vec<String>,
     parts_after: u32,
     parts_max: u32,
 }
 
-impl Wanted {
-    fn of(request: &Request) -> Result<Self, Failure> {
+impl RequestedAttributes {
+    fn of(request: &Request) -> Result<Self, S3Error> {
         let known = ["ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"];
         let mut names = Vec::new();
         for value in request.headers.get_all("x-amz-object-attributes") {
@@ -231,11 +233,11 @@ impl Wanted {
         if names.is_empty() {
             let text = "The x-amz-object-attributes header specifying the attributes to be retrieved is \
                         either missing or empty";
-            return Err(Failure::new(Code::InvalidRequest, text));
+            return Err(S3Error::new(Code::InvalidRequest, text));
         }
         if names.iter().any(|name| !known.contains(&name.as_str())) {
             let text = "Invalid attribute name specified.";
-            return Err(Failure::argument("x-amz-object-attributes", names.join(","), text));
+            return Err(S3Error::argument("x-amz-object-attributes", names.join(","), text));
         }
         let parts_after =
             crate::bucket::list_uploads::part_marker(request.header("x-amz-part-number-marker"))?;
@@ -246,7 +248,7 @@ impl Wanted {
                 let number = number.and_then(|number| u32::try_from(number).ok());
                 let invalid = || {
                     let why = "x-amz-max-parts must be a number.";
-                    Failure::argument("x-amz-max-parts", text, why)
+                    S3Error::argument("x-amz-max-parts", text, why)
                 };
                 number.ok_or_else(invalid)?.min(PARTS_MAX)
             }
@@ -308,19 +310,19 @@ impl Wanted {
 }
 
 /// What a GET or HEAD asks for.
-struct Asked<'a> {
+struct ReadParameters<'a> {
     request: &'a Request,
     conditions: ReadConditions<'a>,
     part: Option<u32>,
 }
 
-impl<'a> Asked<'a> {
-    fn of(request: &'a Request) -> Result<Self, Failure> {
+impl<'a> ReadParameters<'a> {
+    fn of(request: &'a Request) -> Result<Self, S3Error> {
         let part = match request.parameter("partNumber") {
             None => None,
             Some(_) if request.headers.contains_key("range") => {
                 let text = "Cannot specify both Range header and partNumber query parameter";
-                return Err(Failure::new(Code::InvalidRequest, text));
+                return Err(S3Error::new(Code::InvalidRequest, text));
             }
             Some(text) => Some(super::multipart::part_number(text)?),
         };
@@ -328,17 +330,17 @@ impl<'a> Asked<'a> {
     }
 
     /// `parts` are the object's, where one of them is asked for.
-    fn select(&self, info: &ObjectInfo, parts: &[ObjectPart]) -> Result<Sent, Failure> {
+    fn select(&self, info: &ObjectInfo, parts: &[ObjectPart]) -> Result<ReadSelection, S3Error> {
         match self.conditions.check(info) {
-            Verdict::NotModified => return Ok(Sent::NotModified),
-            Verdict::Failed => return Ok(Sent::PreconditionFailed),
-            Verdict::Holds => {}
+            PreconditionResult::NotModified => return Ok(ReadSelection::NotModified),
+            PreconditionResult::Failed => return Ok(ReadSelection::PreconditionFailed),
+            PreconditionResult::Holds => {}
         }
         let Some(number) = self.part else {
             return Ok(match attributes::select(&self.request.headers, info)? {
-                Selection::Whole => Sent::Whole,
-                Selection::Part(span) => Sent::Part(span),
-                Selection::Unsatisfiable => Sent::Unsatisfiable,
+                Selection::Whole => ReadSelection::Whole,
+                Selection::Part(span) => ReadSelection::Part(span),
+                Selection::Unsatisfiable => ReadSelection::Unsatisfiable,
             });
         };
         let whole = Span { start: 0, end: info.size };
@@ -348,10 +350,10 @@ impl<'a> Asked<'a> {
             _ => parts.iter().find(|part| part.number == number).map(|part| part.span),
         };
         Ok(match span {
-            None => Sent::NoSuchPart,
-            Some(span) if span.start < span.end => Sent::Part(span),
-            Some(span) if span == whole => Sent::Whole,
-            Some(_) => Sent::Unsatisfiable,
+            None => ReadSelection::NoSuchPart,
+            Some(span) if span.start < span.end => ReadSelection::Part(span),
+            Some(span) if span == whole => ReadSelection::Whole,
+            Some(_) => ReadSelection::Unsatisfiable,
         })
     }
 
@@ -360,22 +362,22 @@ impl<'a> Asked<'a> {
         &self,
         info: &ObjectInfo,
         parts: &[ObjectPart],
-        sent: Sent,
-    ) -> Result<Answer, Failure> {
+        sent: ReadSelection,
+    ) -> Result<S3Response, S3Error> {
         let status = match sent {
-            Sent::Whole => StatusCode::OK,
-            Sent::Part(_) => StatusCode::PARTIAL_CONTENT,
-            Sent::NotModified => {
+            ReadSelection::Whole => StatusCode::OK,
+            ReadSelection::Part(_) => StatusCode::PARTIAL_CONTENT,
+            ReadSelection::NotModified => {
                 let mut answer = response::empty(StatusCode::NOT_MODIFIED);
                 set_validators(&mut answer, info);
                 return Ok(answer);
             }
-            Sent::PreconditionFailed => return Err(Failure::of(Code::PreconditionFailed)),
-            Sent::Unsatisfiable => {
+            ReadSelection::PreconditionFailed => return Err(S3Error::of(Code::PreconditionFailed)),
+            ReadSelection::Unsatisfiable => {
                 return Err(unsatisfiable(self.request.header("range"), info.size));
             }
-            Sent::NoSuchPart => {
-                return Err(Failure::of(Code::InvalidPartNumber)
+            ReadSelection::NoSuchPart => {
+                return Err(S3Error::of(Code::InvalidPartNumber)
                     .with("PartNumberRequested", self.part.unwrap_or_default().to_string())
                     .with("ActualPartCount", info.etag.parts.max(1).to_string()));
             }
@@ -383,7 +385,7 @@ impl<'a> Asked<'a> {
         let mut answer = response::empty(status);
         answer.headers_mut().reserve(USUAL_HEADERS + info.metadata.len());
         for (name, value) in &info.metadata {
-            let value = attributes::sent(name, value);
+            let value = attributes::response_header_value(name, value);
             if let Ok(name) = HeaderName::from_bytes(name.as_bytes()) {
                 response::set(&mut answer, name, &value);
             }
@@ -395,7 +397,7 @@ impl<'a> Asked<'a> {
         set_validators(&mut answer, info);
         answer.headers_mut().insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
         answer.headers_mut().insert(CONTENT_LENGTH, sent.length(info).into());
-        if let Sent::Part(Span { start, end }) = sent {
+        if let ReadSelection::Part(Span { start, end }) = sent {
             let range = format!("bytes {start}-{}/{}", end - 1, info.size);
             response::set(&mut answer, CONTENT_RANGE, &range);
         }
@@ -416,23 +418,27 @@ impl<'a> Asked<'a> {
             response::set(&mut answer, name, &info.etag.parts.to_string());
         }
         self.set_checksums(&mut answer, info, parts, sent);
-        encryption::tell(&mut answer, info.envelope.as_ref(), &self.request.headers);
+        encryption::set_encryption_headers(
+            &mut answer,
+            info.envelope.as_ref(),
+            &self.request.headers,
+        );
         Ok(answer)
     }
 
     /// Those of what is sent, where it is the whole or a part: of a range nothing is kept.
     fn set_checksums(
         &self,
-        answer: &mut Answer,
+        answer: &mut S3Response,
         info: &ObjectInfo,
         parts: &[ObjectPart],
-        sent: Sent,
+        sent: ReadSelection,
     ) {
         let mode = self.request.header("x-amz-checksum-mode");
         if !mode.is_some_and(|mode| mode.eq_ignore_ascii_case("enabled")) {
             return;
         }
-        let is_whole = sent == Sent::Whole || sent.length(info) == info.size;
+        let is_whole = sent == ReadSelection::Whole || sent.length(info) == info.size;
         let part = parts.iter().find(|part| Some(part.number) == self.part);
         if let Some(part) = part.filter(|_| info.etag.parts > 0) {
             set_checksums(answer, &part.checksums, 0);
@@ -443,12 +449,12 @@ impl<'a> Asked<'a> {
         }
     }
 
-    fn override_headers(&self, answer: &mut Answer) -> Result<(), Failure> {
+    fn override_headers(&self, answer: &mut S3Response) -> Result<(), S3Error> {
         for (parameter, name) in OVERRIDES {
             let Some(value) = self.request.target.query.filled(parameter) else { continue };
             let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| {
                 let text = format!("The value of {parameter} is not a valid header value.");
-                Failure::argument(parameter, value, text)
+                S3Error::argument(parameter, value, text)
             })?;
             answer.headers_mut().insert(HeaderName::from_static(name), value);
         }
@@ -456,15 +462,15 @@ impl<'a> Asked<'a> {
     }
 }
 
-fn set_validators(answer: &mut Answer, info: &ObjectInfo) {
+fn set_validators(answer: &mut S3Response, info: &ObjectInfo) {
     response::set(answer, ETAG, &format!("\"{}\"", info.etag));
     response::set(answer, LAST_MODIFIED, &date::http(info.modified_ms));
     set_version(answer, info.version);
 }
 
 /// Clients learn the size of an empty object from this.
-pub(crate) fn unsatisfiable(asked: Option<&str>, size: u64) -> Failure {
-    let mut failure = Failure::of(Code::InvalidRange);
+pub(crate) fn unsatisfiable(asked: Option<&str>, size: u64) -> S3Error {
+    let mut failure = S3Error::of(Code::InvalidRange);
     if let Some(asked) = asked {
         failure = failure.with("RangeRequested", asked);
     }

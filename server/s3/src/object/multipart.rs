@@ -1,8 +1,6 @@
 //! Multipart uploads: begin, parts, complete, abort.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
-use basalt_store::{Algorithm, Checksum, Claims, NewUpload, PartName, Written};
+use basalt_store::{Algorithm, Checksum, CompletionClaims, NewUpload, PartName, Written};
 use bytes::Bytes;
 use http::header::HeaderName;
 use http::{HeaderMap, StatusCode};
@@ -11,13 +9,13 @@ use http_body::Body;
 use super::{ObjectApi, checked_size, encryption, replica, tagging, written_answer};
 use crate::auth::{Authorized, parse_decimal};
 use crate::bucket::versioning::set_written_version;
-use crate::error::{Code, Failure};
-use crate::limits::timeouts::Watch;
+use crate::error::{Code, S3Error};
+use crate::limits::timeouts::ConnectionWatchdog;
 use crate::protocol::attributes::{self, unquoted};
-use crate::protocol::body::{Checksums, Expected, RequestBody};
+use crate::protocol::body::{BodyExpectations, ChecksumScope, RequestBody};
 use crate::protocol::checksum;
 use crate::protocol::request::Request;
-use crate::protocol::response::{self, Answer};
+use crate::protocol::response::{self, S3Response};
 use crate::xml::{self, Element, Writer, malformed};
 
 /// Parts are numbered from 1.
@@ -30,7 +28,7 @@ impl ObjectApi {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let headers = &request.headers;
         let sum = checksum::of_upload(headers)?;
         let new = NewUpload {
@@ -38,7 +36,7 @@ impl ObjectApi {
             metadata: attributes::metadata(headers)?,
             tags: tagging::of_headers(headers)?,
             checksum: sum,
-            protection: self.annex_asked(request.bucket(), headers).await?.protection,
+            protection: self.requested_extension(request.bucket(), headers).await?.protection,
             original: replica::original_id(request)?,
         };
         let (bucket, key) = (request.bucket(), request.key());
@@ -48,7 +46,7 @@ impl ObjectApi {
         xml.text("Key", &String::from_utf8_lossy(key));
         xml.text("UploadId", &id);
         let mut answer = response::xml(xml.finish());
-        encryption::tell(&mut answer, envelope.as_ref(), headers);
+        encryption::set_encryption_headers(&mut answer, envelope.as_ref(), headers);
         if let Some(sum) = sum {
             let name = HeaderName::from_static("x-amz-checksum-algorithm");
             response::set(&mut answer, name, sum.algorithm.name());
@@ -63,18 +61,18 @@ impl ObjectApi {
         request: &Request,
         authorized: Authorized,
         body: &mut B,
-        watch: &Watch,
-    ) -> Result<Answer, Failure> {
+        watch: &ConnectionWatchdog,
+    ) -> Result<S3Response, S3Error> {
         let number = part_number(request.parameter("partNumber").unwrap_or_default())?;
         let (bucket, key, id) = (request.bucket(), request.key(), upload_id(request));
         let upload = self.store.upload(bucket, key, id).await?;
         // The checksum of the whole is made from those of the parts, so a part gets one even where
         // the client states none, or another.
         let checksums = match &upload.checksum {
-            Some(sum) => Checksums::BodyOr(sum.algorithm),
-            None => Checksums::BodyAnd(Algorithm::DEFAULT),
+            Some(sum) => ChecksumScope::BodyOr(sum.algorithm),
+            None => ChecksumScope::BodyAnd(Algorithm::DEFAULT),
         };
-        let expected = Expected::new(authorized, &request.headers, checksums)?;
+        let expected = BodyExpectations::new(authorized, &request.headers, checksums)?;
         if let (Some(sum), Some(stated)) = (&upload.checksum, expected.stated_algorithm()) {
             check_algorithm(sum.algorithm, stated)?;
         }
@@ -83,7 +81,11 @@ impl ObjectApi {
         let store = self.store_to_write(&request.headers)?.for_client(request.is_anonymous);
         let written = store.put_part(bucket, key, id, number, size, &mut body).await?;
         let mut answer = written_answer(&written);
-        encryption::tell(&mut answer, written.envelope.as_ref(), &request.headers);
+        encryption::set_encryption_headers(
+            &mut answer,
+            written.envelope.as_ref(),
+            &request.headers,
+        );
         Ok(answer)
     }
 
@@ -92,12 +94,14 @@ impl ObjectApi {
         request: &Request,
         authorized: Authorized,
         body: &mut B,
-        watch: &Watch,
-    ) -> Result<Answer, Failure> {
+        watch: &ConnectionWatchdog,
+    ) -> Result<S3Response, S3Error> {
         let condition = attributes::write_condition(&request.headers)?;
-        let claims =
-            Claims { original_ms: self.original_ms(request)?, ..claims(&request.headers)? };
-        let expected = Expected::new(authorized, &request.headers, Checksums::Object)?;
+        let claims = CompletionClaims {
+            original_ms: self.original_ms(request)?,
+            ..claims(&request.headers)?
+        };
+        let expected = BodyExpectations::new(authorized, &request.headers, ChecksumScope::Object)?;
         let body = RequestBody::new(body, watch, expected);
         let too_long = || xml::too_long(COMPLETION_BYTES_MAX);
         let document = body.document_within(COMPLETION_BYTES_MAX, too_long).await?;
@@ -112,8 +116,12 @@ impl ObjectApi {
         let location = self.endpoint.location(&request.headers, bucket, key);
         let mut answer = response::xml(completion(request, &location, &written));
         set_written_version(&mut answer, written.name);
-        encryption::tell(&mut answer, written.envelope.as_ref(), &request.headers);
-        self.tell_written_expiry(&mut answer, request, &written).await;
+        encryption::set_encryption_headers(
+            &mut answer,
+            written.envelope.as_ref(),
+            &request.headers,
+        );
+        self.set_write_expiration_header(&mut answer, request, &written).await;
         Ok(answer)
     }
 
@@ -121,7 +129,7 @@ impl ObjectApi {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         let (bucket, key) = (request.bucket(), request.key());
         self.store.abort_upload(bucket, key, upload_id(request)).await?;
         Ok(response::empty(StatusCode::NO_CONTENT))
@@ -132,15 +140,15 @@ pub(crate) fn upload_id(request: &Request) -> &str {
     request.parameter("uploadId").expect("the operation was told by it")
 }
 
-pub(crate) fn part_number(text: &str) -> Result<u32, Failure> {
+pub(crate) fn part_number(text: &str) -> Result<u32, S3Error> {
     let number = parse_decimal(text).and_then(|number| u32::try_from(number).ok());
     number.filter(|number| (1..=PARTS_MAX).contains(number)).ok_or_else(|| {
         let why = "Part number must be an integer between 1 and 10000, inclusive.";
-        Failure::argument("partNumber", text, why)
+        S3Error::argument("partNumber", text, why)
     })
 }
 
-fn check_algorithm(of_upload: Algorithm, stated: Algorithm) -> Result<(), Failure> {
+fn check_algorithm(of_upload: Algorithm, stated: Algorithm) -> Result<(), S3Error> {
     if of_upload == stated {
         return Ok(());
     }
@@ -149,12 +157,12 @@ fn check_algorithm(of_upload: Algorithm, stated: Algorithm) -> Result<(), Failur
         of_upload.name(),
         stated.name()
     );
-    Err(Failure::new(Code::InvalidRequest, text))
+    Err(S3Error::new(Code::InvalidRequest, text))
 }
 
 /// What the headers of a completion state of the whole object.
-fn claims(headers: &HeaderMap) -> Result<Claims, Failure> {
-    let text = |name: &str| -> Result<Option<&str>, Failure> {
+fn claims(headers: &HeaderMap) -> Result<CompletionClaims, S3Error> {
+    let text = |name: &str| -> Result<Option<&str>, S3Error> {
         let value = headers.get(name).map(http::HeaderValue::to_str).transpose();
         value.map_err(|_| checksum::invalid_header(name))
     };
@@ -163,17 +171,22 @@ fn claims(headers: &HeaderMap) -> Result<Claims, Failure> {
         None => parse_decimal(size).ok_or_else(|| checksum::invalid_header(name)),
         Some(_) => {
             let text = format!("Value for {name} header is less than zero: '{size}'");
-            Err(Failure::new(Code::InvalidRequest, text))
+            Err(S3Error::new(Code::InvalidRequest, text))
         }
     });
     let size = size.transpose()?;
     let composite = text("x-amz-checksum-type")?.map(checksum::is_composite).transpose()?;
-    Ok(Claims { checksums: stated_for_whole(headers)?, size, composite, original_ms: None })
+    Ok(CompletionClaims {
+        checksums: stated_for_whole(headers)?,
+        size,
+        composite,
+        original_ms: None,
+    })
 }
 
 /// The checksum that the headers of a completion state for the whole object. A composite one ends
 /// in the number of parts.
-fn stated_for_whole(headers: &HeaderMap) -> Result<Vec<Checksum>, Failure> {
+fn stated_for_whole(headers: &HeaderMap) -> Result<Vec<Checksum>, S3Error> {
     let Some((algorithm, text)) = checksum::stated(headers)? else { return Ok(Vec::new()) };
     let (value, composite) = match text.split_once('-') {
         Some((value, parts)) if parse_decimal(parts).is_some() => (value, true),
@@ -184,7 +197,7 @@ fn stated_for_whole(headers: &HeaderMap) -> Result<Vec<Checksum>, Failure> {
     Ok(vec![Checksum { algorithm, value, composite }])
 }
 
-pub fn parse_completion(document: &[u8]) -> Result<Vec<PartName>, Failure> {
+pub fn parse_completion(document: &[u8]) -> Result<Vec<PartName>, S3Error> {
     // SDKs have given the root various names.
     let root = xml::parse_any(document)?;
     root.allow(&["Part"])?;
@@ -194,7 +207,7 @@ pub fn parse_completion(document: &[u8]) -> Result<Vec<PartName>, Failure> {
     let parts = root.children.iter().map(parse_part).collect::<Result<Vec<_>, _>>()?;
     if !parts.is_sorted_by_key(|part| part.number) {
         let text = "The parts are not in ascending order.";
-        return Err(Failure::new(Code::InvalidPartOrder, text));
+        return Err(S3Error::new(Code::InvalidPartOrder, text));
     }
     Ok(last_of_each(parts))
 }
@@ -211,11 +224,11 @@ fn last_of_each(parts: Vec<PartName>) -> Vec<PartName> {
     kept
 }
 
-fn parse_part(part: &Element) -> Result<PartName, Failure> {
+fn parse_part(part: &Element) -> Result<PartName, S3Error> {
     let text = |name| part.child_text(name).map(str::trim);
     let number = text("PartNumber").ok_or_else(|| malformed("a part without a PartNumber"))?;
     if number == "0" || number.starts_with('-') {
-        return Err(Failure::argument("PartNumber", number, "PartNumber must be >= 1"));
+        return Err(S3Error::argument("PartNumber", number, "PartNumber must be >= 1"));
     }
     let number = part_number(number)?;
     let etag = text("ETag").ok_or_else(|| malformed("a part without an ETag"))?;
@@ -232,7 +245,7 @@ fn parse_part(part: &Element) -> Result<PartName, Failure> {
             .ok_or_else(|| malformed(&format!("{name} in Part")))?;
         let value = checksum::parse(algorithm, child.text.trim()).ok_or_else(|| {
             let why = "Invalid Base64 or multiple checksums present in request";
-            Failure::argument("Checksum", child.text.trim(), why)
+            S3Error::argument("Checksum", child.text.trim(), why)
         })?;
         checksums.push(Checksum { algorithm, value, composite: false });
     }

@@ -1,9 +1,8 @@
 //! Handles POST uploads from HTML forms. The signed POST policy authorizes the upload, and the form
 //! fields act as the headers of a PUT.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_engine::units::OBJECT_KEY_BYTES_MAX;
-use basalt_net::mailbox::Mailbox;
 use basalt_notify::events::{Kind, Version};
 use basalt_store::{Condition, Put, Tags, Written};
 use basalt_wire::client_address::ClientAddress;
@@ -11,22 +10,21 @@ use basalt_wire::percent::encode_into;
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, LOCATION, REFERER, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
-use http_body::Body;
 
 use super::{ObjectApi, checked_size, tagging, written_answer};
 use crate::auth::{Arrival, access_key_of_form, parse_decimal};
 use crate::bucket::versioning::set_written_version;
-use crate::error::{Code, Failure};
-use crate::events::Occasion;
+use crate::error::{Code, S3Error};
+use crate::events::EventContext;
 use crate::limits::spool::PIECE_BYTES;
-use crate::limits::timeouts::Watch;
+use crate::limits::timeouts::ConnectionWatchdog;
 use crate::protocol::attributes::{self, CONTENT_HEADERS};
-use crate::protocol::body::{Checksums, Expected, RequestBody};
+use crate::protocol::body::{BodyExpectations, ChecksumScope, RequestBody};
 use crate::protocol::form::{self, Form};
 use crate::protocol::incoming::Incoming;
 use crate::protocol::operation::refuse_headers;
 use crate::protocol::request::{check_bucket_name, check_key};
-use crate::protocol::response::{self, Answer};
+use crate::protocol::response::{self, S3Response};
 use crate::protocol::target::Target;
 use crate::xml::Writer;
 
@@ -48,16 +46,16 @@ impl ObjectApi {
         headers: &HeaderMap,
         (id, arrival): (u64, Arrival),
         body: &mut Incoming<'_>,
-        watch: &Watch,
-    ) -> Result<Answer, Failure> {
+        watch: &ConnectionWatchdog,
+    ) -> Result<S3Response, S3Error> {
         let flight = body.flight;
         let (Some(bucket), None) = (&target.bucket, &target.key) else {
             let text = "A POST upload must be sent to a bucket.";
-            return Err(Failure::new(Code::MethodNotAllowed, text));
+            return Err(S3Error::new(Code::MethodNotAllowed, text));
         };
         if target.query.iter().next().is_some() {
             let text = "A POST upload must be sent to a bucket, without query parameters.";
-            return Err(Failure::new(Code::MethodNotAllowed, text));
+            return Err(S3Error::new(Code::MethodNotAllowed, text));
         }
         check_bucket_name(bucket)?;
         let length = content_length(headers)?;
@@ -87,7 +85,7 @@ impl ObjectApi {
         crate::protocol::request::remove_empty(&mut headers);
         refuse_headers(&headers)?;
         if form.get("x-minio-fanout-list").is_some() {
-            return Err(Failure::not_implemented("The field x-minio-fanout-list"));
+            return Err(S3Error::not_implemented("The field x-minio-fanout-list"));
         }
         for name in [REFERER, USER_AGENT] {
             // No field speaks of these; policies ask about them.
@@ -97,13 +95,13 @@ impl ObjectApi {
         }
         let tags = tags_of(&form)?;
         let named = (bucket.as_str(), key.as_bytes());
-        let mut occasion = Occasion::new(id, authenticated.identity(), arrival.peer);
+        let mut occasion = EventContext::new(id, authenticated.identity(), arrival.peer);
         let authorized = self.auth.authorize_form(authenticated, &headers, &tags, named, arrival);
         let authorized = authorized.await?;
         self.limit.throttle(flight, is_anonymous)?;
-        self.events.learn_rules(&mut occasion, bucket).await?;
+        self.events.load_notification_rules(&mut occasion, bucket).await?;
         self.auth.check_acl(bucket, &headers).await?;
-        let annex = self.annex_asked(bucket, &headers).await?;
+        let annex = self.requested_extension(bucket, &headers).await?;
         let store = self.store_to_write(&headers)?.for_client(is_anonymous);
         // A browser may take minutes for a form that has to arrive whole, and does not retry. If memory is short, it waits in a file.
         if file
@@ -118,7 +116,7 @@ impl ObjectApi {
             policy.check_length(file.size())?;
         }
         headers.insert(CONTENT_LENGTH, HeaderValue::from(file.size()));
-        let expected = Expected::new(authorized, &headers, Checksums::BODY)?;
+        let expected = BodyExpectations::new(authorized, &headers, ChecksumScope::BODY)?;
         let put = Put {
             bucket: bucket.clone(),
             key: Bytes::from(key.clone()),
@@ -129,7 +127,7 @@ impl ObjectApi {
             condition: Condition::None,
         };
         let mut source = RequestBody::new(&mut file, watch, expected);
-        let written = store.put_annexed(put, annex, &mut source).await;
+        let written = store.put_extended(put, annex, &mut source).await;
         drop(source);
         match (written, file.fault()) {
             (Ok(written), _) => {
@@ -145,7 +143,11 @@ impl ObjectApi {
                 );
                 let location = self.endpoint.location(request, bucket, key.as_bytes());
                 let mut answer = posted(&form, bucket, &key, location, &written);
-                super::encryption::tell(&mut answer, written.envelope.as_ref(), &headers);
+                super::encryption::set_encryption_headers(
+                    &mut answer,
+                    written.envelope.as_ref(),
+                    &headers,
+                );
                 Ok(answer)
             }
             (Err(_), Some(fault)) => Err(fault),
@@ -154,15 +156,18 @@ impl ObjectApi {
     }
 }
 
-fn content_length(headers: &HeaderMap) -> Result<u64, Failure> {
+fn content_length(headers: &HeaderMap) -> Result<u64, S3Error> {
     let value = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok());
     value.and_then(parse_decimal).ok_or_else(|| {
-        Failure::new(Code::MissingContentLength, "The request needs a Content-Length.")
+        S3Error::new(Code::MissingContentLength, "The request needs a Content-Length.")
     })
 }
 
-fn key_of(form: &Form) -> Result<String, Failure> {
-    let key = form.get("key").filter(|key| !key.is_empty()).ok_or_else(|| form::lacks("key"))?;
+fn key_of(form: &Form) -> Result<String, S3Error> {
+    let key = form
+        .get("key")
+        .filter(|key| !key.is_empty())
+        .ok_or_else(|| form::missing_form_field("key"))?;
     // Some browsers send the path of the file; only its last part is its name.
     let name = form.file_name.rsplit(['/', '\\']).next().unwrap_or_default();
     let uses = key.matches(FILE_NAME).count();
@@ -173,21 +178,21 @@ fn key_of(form: &Form) -> Result<String, Failure> {
             "The key has {bytes} bytes with {FILE_NAME} expanded; {OBJECT_KEY_BYTES_MAX} are allowed."
         );
         let (bytes, allowed) = (bytes as u64, OBJECT_KEY_BYTES_MAX as u64);
-        return Err(Failure::too_large(Code::KeyTooLong, bytes, allowed, text));
+        return Err(S3Error::too_large(Code::KeyTooLong, bytes, allowed, text));
     }
     let key = key.replace(FILE_NAME, name);
     if key.is_empty() || key.contains('\0') {
-        return Err(Failure::argument("key", key, "The key of the form is not valid."));
+        return Err(S3Error::argument("key", key, "The key of the form is not valid."));
     }
     check_key(key.as_bytes())?;
     Ok(key)
 }
 
 /// What the policy is asked about: the fields, with the bucket and key that will be written.
-fn fields_as_used(form: &Form, bucket: &str, key: &str) -> Result<Vec<(String, String)>, Failure> {
+fn fields_as_used(form: &Form, bucket: &str, key: &str) -> Result<Vec<(String, String)>, S3Error> {
     if form.get("bucket").is_some_and(|stated| stated != bucket) {
         let text = "The bucket field of the form does not match the bucket in the URL.";
-        return Err(Failure::new(Code::AccessDenied, text));
+        return Err(S3Error::new(Code::AccessDenied, text));
     }
     let others = form.fields.iter().filter(|(name, _)| name != "bucket" && name != "key").cloned();
     let used = [("bucket", bucket), ("key", key)];
@@ -199,7 +204,7 @@ fn fields_as_used(form: &Form, bucket: &str, key: &str) -> Result<Vec<(String, S
 }
 
 /// The fields that a PUT would have as headers.
-fn headers_of(form: &Form) -> Result<HeaderMap, Failure> {
+fn headers_of(form: &Form) -> Result<HeaderMap, S3Error> {
     let mut headers = HeaderMap::new();
     for (name, value) in &form.fields {
         // The one field that is named otherwise than its header.
@@ -209,7 +214,7 @@ fn headers_of(form: &Form) -> Result<HeaderMap, Failure> {
         if !is_header {
             continue;
         }
-        let invalid = || Failure::argument(name, value, format!("The field {name} is not valid."));
+        let invalid = || S3Error::argument(name, value, format!("The field {name} is not valid."));
         let header: HeaderName = name.parse().map_err(|_| invalid())?;
         let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?;
         headers.insert(header, value);
@@ -217,7 +222,7 @@ fn headers_of(form: &Form) -> Result<HeaderMap, Failure> {
     Ok(headers)
 }
 
-fn tags_of(form: &Form) -> Result<Tags, Failure> {
+fn tags_of(form: &Form) -> Result<Tags, S3Error> {
     let Some(document) = form.get("tagging") else { return Ok(Tags::new()) };
     let tags = tagging::parse(document.as_bytes())?;
     tagging::check_of_object(&tags)?;
@@ -225,7 +230,7 @@ fn tags_of(form: &Form) -> Result<Tags, Failure> {
 }
 
 /// The answer that the form asks for.
-fn posted(form: &Form, bucket: &str, key: &str, location: String, written: &Written) -> Answer {
+fn posted(form: &Form, bucket: &str, key: &str, location: String, written: &Written) -> S3Response {
     let encoded = |text: &str| {
         let mut encoded = Vec::new();
         encode_into(text.as_bytes(), false, &mut encoded);

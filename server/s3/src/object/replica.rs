@@ -4,14 +4,13 @@
 //! Invariant: a replication request requires the ordinary permissions of its operation and the
 //! replication permission. It never bypasses retention.
 
-use basalt_engine::record::GivenId;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::record::ExternalVersionId;
+use basalt_engine::seam::Clock;
 use basalt_iam::policy::Action;
-use basalt_net::mailbox::Mailbox;
 use basalt_notify::events::{Kind, Version};
 use basalt_store::rules::replication::uuid;
 use basalt_store::{
-    Amendment, Condition, Deleted, Deletion, Error, ObjectInfo, Original, Put, VersionName,
+    Condition, Deleted, Deletion, Error, ObjectInfo, Put, ReplicaOrigin, ReplicaUpdate, VersionName,
 };
 use basalt_wire::date;
 use bytes::Bytes;
@@ -20,17 +19,17 @@ use http_body::Body;
 use md5::{Digest, Md5};
 
 use super::delete::FORCE;
-use super::lock::document::Asked;
+use super::lock::document::RequestedLock;
 use super::{ObjectApi, checked_size, tagging, written_answer};
-use crate::auth::{Authorized, Need};
-use crate::bucket::versioning::{DELETE_MARKER, set_version, version_asked};
-use crate::error::{Code, Failure};
-use crate::limits::timeouts::Watch;
+use crate::auth::{Authorized, RequiredPermission};
+use crate::bucket::versioning::{DELETE_MARKER, requested_version, set_version};
+use crate::error::{Code, S3Error};
+use crate::limits::timeouts::ConnectionWatchdog;
 use crate::protocol::attributes;
-use crate::protocol::body::{Checksums, Expected, RequestBody};
+use crate::protocol::body::{BodyExpectations, ChecksumScope, RequestBody};
 use crate::protocol::operation::Operation;
 use crate::protocol::request::Request;
-use crate::protocol::response::{self, Answer};
+use crate::protocol::response::{self, S3Response};
 use crate::xml::Writer;
 
 /// Marks a replication request, whatever its value.
@@ -39,7 +38,7 @@ pub const STATUS: &str = "x-amz-replication-status";
 pub const REPLICA: &str = "REPLICA";
 pub const MODIFIED: &str = "x-minio-source-mtime";
 /// With the value `false`, stops MinIO from looking for the version on its own targets.
-pub const QUESTION: &str = "x-minio-source-proxy-request";
+pub const PROXY_REQUEST: &str = "x-minio-source-proxy-request";
 pub const MARKER: &str = "x-minio-source-deletemarker";
 /// What such a request may say, and no other. An ETag is made of the bytes that come, and changes count as they come.
 const OWN_HEADERS: [&str; 7] = [
@@ -80,7 +79,7 @@ pub(crate) fn names_version(operation: Operation) -> bool {
 
 /// The additional permission that a replication request requires. Fails if the request is not valid
 /// as replication.
-pub(crate) fn need(request: &Request) -> Result<Option<Need>, Failure> {
+pub(crate) fn need(request: &Request) -> Result<Option<RequiredPermission>, S3Error> {
     if !is_replication(&request.headers) {
         return Ok(None);
     }
@@ -89,7 +88,7 @@ pub(crate) fn need(request: &Request) -> Result<Option<Need>, Failure> {
         Operation::PutPart | Operation::CompleteUpload => Action::ReplicateObject,
         operation if names_version(operation) => Action::ReplicateObject,
         other => {
-            return Err(Failure::not_implemented(&format!(
+            return Err(S3Error::not_implemented(&format!(
                 "{} as a replication request",
                 other.name()
             )));
@@ -100,16 +99,16 @@ pub(crate) fn need(request: &Request) -> Result<Option<Need>, Failure> {
         request.header(STATUS) == Some(REPLICA) && request.parameter("versionId").is_some();
     if names_version(request.operation) && !is_whole {
         let text = format!("A replication request needs a versionId and {STATUS}: {REPLICA}.");
-        return Err(Failure::new(Code::InvalidRequest, text));
+        return Err(S3Error::new(Code::InvalidRequest, text));
     }
     if ["if-match", "if-none-match", FORCE].iter().any(|name| request.headers.contains_key(*name)) {
-        return Err(Failure::not_implemented("A conditional or forced replication request"));
+        return Err(S3Error::not_implemented("A conditional or forced replication request"));
     }
-    Ok(Some(Need::of_object(action, request.bucket(), request.key())))
+    Ok(Some(RequiredPermission::of_object(action, request.bucket(), request.key())))
 }
 
 /// The null version of another store is not the one of this: it gets an id, the same each time.
-fn id_of(request: &Request, name: VersionName, telling: &str) -> GivenId {
+fn id_of(request: &Request, name: VersionName, telling: &str) -> ExternalVersionId {
     let name = match name {
         VersionName::Null => {
             let sum = Md5::new().chain_update(request.key()).chain_update(telling).finalize();
@@ -117,29 +116,29 @@ fn id_of(request: &Request, name: VersionName, telling: &str) -> GivenId {
         }
         name => name.to_string(),
     };
-    GivenId::new(name.as_bytes()).expect("no name is longer")
+    ExternalVersionId::new(name.as_bytes()).expect("no name is longer")
 }
 
 /// The source version ID of a replication request.
-pub(crate) fn original_id(request: &Request) -> Result<Option<GivenId>, Failure> {
-    let name = version_asked(request)?.filter(|_| is_replication(&request.headers));
+pub(crate) fn original_id(request: &Request) -> Result<Option<ExternalVersionId>, S3Error> {
+    let name = requested_version(request)?.filter(|_| is_replication(&request.headers));
     // The beginning of an upload tells no time.
     let telling = request.header("x-minio-source-etag").or(request.header(MODIFIED));
     Ok(name.map(|name| id_of(request, name, telling.unwrap_or_default())))
 }
 
-fn amendment(request: &Request) -> Result<Amendment, Failure> {
-    let Asked { retention, is_held } = Asked::of(&request.headers)?;
+fn amendment(request: &Request) -> Result<ReplicaUpdate, S3Error> {
+    let RequestedLock { retention, is_held } = RequestedLock::of(&request.headers)?;
     let keeps_tags =
         request.operation == Operation::CopyObject && !tagging::are_replaced(&request.headers)?;
     let has_tags = !keeps_tags && request.headers.contains_key("x-amz-tagging");
     let tags = has_tags.then(|| tagging::of_headers(&request.headers)).transpose()?;
-    Ok(Amendment { tags, retention, is_held })
+    Ok(ReplicaUpdate { tags, retention, is_held })
 }
 
 impl ObjectApi {
     /// The source modification time of a replication request.
-    pub(crate) fn original_ms(&self, request: &Request) -> Result<Option<u64>, Failure> {
+    pub(crate) fn original_ms(&self, request: &Request) -> Result<Option<u64>, S3Error> {
         if !is_replication(&request.headers) {
             return Ok(None);
         }
@@ -148,13 +147,13 @@ impl ObjectApi {
         let modified_ms = date::parse_iso(said).filter(|said| *said <= now_ms + AHEAD_MS_MAX);
         let text = "A replica needs the modification time of its source version, in ISO 8601 \
             and not in the future; check the clocks of both servers.";
-        modified_ms.map(Some).ok_or_else(|| Failure::argument(MODIFIED, said, text))
+        modified_ms.map(Some).ok_or_else(|| S3Error::argument(MODIFIED, said, text))
     }
 
-    fn original(&self, request: &Request) -> Result<Original, Failure> {
+    fn original(&self, request: &Request) -> Result<ReplicaOrigin, S3Error> {
         let both = original_id(request)?.zip(self.original_ms(request)?);
         let (id, modified_ms) = both.expect("it is a request of replication that names a version");
-        Ok(Original { id, modified_ms })
+        Ok(ReplicaOrigin { id, modified_ms })
     }
 
     pub(crate) async fn receive_version<B: Body<Data = Bytes> + Unpin>(
@@ -162,10 +161,10 @@ impl ObjectApi {
         request: &Request,
         authorized: Authorized,
         body: &mut B,
-        watch: &Watch,
-    ) -> Result<Answer, Failure> {
+        watch: &ConnectionWatchdog,
+    ) -> Result<S3Response, S3Error> {
         let (original, headers) = (self.original(request)?, &request.headers);
-        let expected = Expected::new(authorized, headers, Checksums::BODY)?;
+        let expected = BodyExpectations::new(authorized, headers, ChecksumScope::BODY)?;
         let metadata = attributes::metadata(headers)?;
         let put = Put {
             bucket: request.bucket().to_owned(),
@@ -176,13 +175,17 @@ impl ObjectApi {
             tags: tagging::of_headers(headers)?,
             condition: Condition::None,
         };
-        let annex = self.annex_asked(&put.bucket, headers).await?;
+        let annex = self.requested_extension(&put.bucket, headers).await?;
         let mut body = RequestBody::new(body, watch, expected);
         let store = self.store_to_write(headers)?;
         if let Some(written) = store.put_replica(put, annex, original, &mut body).await? {
             self.events.announce(request, Kind::Put, || Version::written(&written, metadata));
             let mut answer = written_answer(&written);
-            super::encryption::tell(&mut answer, written.envelope.as_ref(), headers);
+            super::encryption::set_encryption_headers(
+                &mut answer,
+                written.envelope.as_ref(),
+                headers,
+            );
             return Ok(answer);
         }
         let info = self.amended(request, original.id).await?;
@@ -194,31 +197,38 @@ impl ObjectApi {
 
     /// Runs before a sender's HEAD for a version. A version that exists is not sent again, but its
     /// first delivery may have been interrupted before the latest version was made current again.
-    pub(crate) async fn receive_question(&self, request: &Request) -> Result<(), Failure> {
-        if request.header(QUESTION) == Some("false") {
+    pub(crate) async fn receive_version_probe(&self, request: &Request) -> Result<(), S3Error> {
+        if request.header(PROXY_REQUEST) == Some("false") {
             Box::pin(self.store.make_latest_current(request.bucket(), request.key())).await?;
         }
         Ok(())
     }
 
     /// The version, with the tags and the protection that the request says.
-    async fn amended(&self, request: &Request, id: GivenId) -> Result<ObjectInfo, Failure> {
+    async fn amended(
+        &self,
+        request: &Request,
+        id: ExternalVersionId,
+    ) -> Result<ObjectInfo, S3Error> {
         let (bucket, key, amendment) = (request.bucket(), request.key(), amendment(request)?);
-        if amendment != Amendment::default() {
+        if amendment != ReplicaUpdate::default() {
             // Fails where there is no lock for what is asked.
-            self.annex_asked(bucket, &request.headers).await?;
+            self.requested_extension(bucket, &request.headers).await?;
             self.store.amend(bucket, key, id, &amendment).await?;
         }
         Ok(self.store.head(bucket, key, VersionName::parse(id.as_str())).await?)
     }
 
     /// Applies a replicated metadata change, which arrives as a copy of a version onto itself.
-    pub(crate) async fn receive_amendment(&self, request: &Request) -> Result<Answer, Failure> {
+    pub(crate) async fn receive_metadata_update(
+        &self,
+        request: &Request,
+    ) -> Result<S3Response, S3Error> {
         let origin = request.origin();
         let is_itself = (origin.bucket(), origin.key()) == (request.bucket(), request.key())
             && origin.version().as_deref() == request.parameter("versionId");
         if !is_itself {
-            return Err(Failure::not_implemented(
+            return Err(S3Error::not_implemented(
                 "A replication request that copies a different version",
             ));
         }
@@ -234,10 +244,10 @@ impl ObjectApi {
     }
 
     /// A delete marker, or the removal of a version.
-    pub(crate) async fn receive_deletion(&self, request: &Request) -> Result<Answer, Failure> {
+    pub(crate) async fn receive_deletion(&self, request: &Request) -> Result<S3Response, S3Error> {
         let (bucket, key) = (request.bucket(), request.key());
         let mut deletion = Deletion::of(key.clone());
-        let deleted = match (is_marker(request), version_asked(request)?) {
+        let deleted = match (is_marker(request), requested_version(request)?) {
             (true, _) => {
                 self.store.put_marker_replica(bucket, key, self.original(request)?).await?
             }

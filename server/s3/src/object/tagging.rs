@@ -1,8 +1,6 @@
 //! Tags of objects and buckets: how they are written in headers and documents, and their limits.
 //! Tags are kept and shown in the order of their keys.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
 use basalt_notify::events::Kind;
 use basalt_store::Tags;
 use basalt_wire::percent::decode;
@@ -11,14 +9,14 @@ use http::{HeaderMap, StatusCode};
 use http_body::Body;
 
 use super::ObjectApi;
-use crate::auth::{Admitted, Authorized, Need, PUT_TAGS};
+use crate::auth::{Authorized, PUT_TAGS, PendingAuthorization, RequiredPermission};
 use crate::bucket::BucketApi;
-use crate::bucket::versioning::{set_version, version_asked};
-use crate::error::{Code, Failure};
-use crate::limits::timeouts::Watch;
+use crate::bucket::versioning::{requested_version, set_version};
+use crate::error::{Code, S3Error};
+use crate::limits::timeouts::ConnectionWatchdog;
 use crate::protocol::body;
 use crate::protocol::request::Request;
-use crate::protocol::response::{self, Answer};
+use crate::protocol::response::{self, S3Response};
 use crate::xml::{self, Element, Writer};
 
 pub(crate) const OBJECT_TAGS_MAX: usize = 10;
@@ -34,8 +32,8 @@ impl ObjectApi {
         &self,
         request: &Request,
         authorized: Authorized,
-    ) -> Result<Answer, Failure> {
-        let version = version_asked(request)?;
+    ) -> Result<S3Response, S3Error> {
+        let version = requested_version(request)?;
         let info = self.store.head(request.bucket(), request.key(), version).await?;
         let asked = request.parameter("versionId");
         authorized.check_tags(request.bucket(), request.key(), asked, &info.tags)?;
@@ -47,17 +45,18 @@ impl ObjectApi {
     pub(crate) async fn put_object_tags<B: Body<Data = Bytes> + Unpin>(
         &self,
         request: &Request,
-        admitted: Admitted,
+        admitted: PendingAuthorization,
         body: &mut B,
-        watch: &Watch,
-    ) -> Result<Answer, Failure> {
-        let Admitted { mut asker, payload } = admitted;
-        asker.check_hope()?;
+        watch: &ConnectionWatchdog,
+    ) -> Result<S3Response, S3Error> {
+        let PendingAuthorization { mut asker, payload } = admitted;
+        asker.require_any_policy()?;
         let tags = parse(&body::document(request, payload, body, watch).await?)?;
         check_of_object(&tags)?;
         asker.add_tags(&tags);
         let version = request.parameter("versionId");
-        let need = Need::of_version(PUT_TAGS, request.bucket(), request.key(), version);
+        let need =
+            RequiredPermission::of_version(PUT_TAGS, request.bucket(), request.key(), version);
         self.auth.check(&asker, &need).await?;
         self.set_tags(request, &tags, Kind::PutTags, StatusCode::OK).await
     }
@@ -66,7 +65,7 @@ impl ObjectApi {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         self.set_tags(request, &Tags::new(), Kind::DeleteTags, StatusCode::NO_CONTENT).await
     }
 
@@ -76,8 +75,8 @@ impl ObjectApi {
         tags: &Tags,
         kind: Kind,
         status: StatusCode,
-    ) -> Result<Answer, Failure> {
-        let asked = version_asked(request)?;
+    ) -> Result<S3Response, S3Error> {
+        let asked = requested_version(request)?;
         let version = self.store.set_tags(request.bucket(), request.key(), asked, tags).await?;
         self.events.announce_unread(request, kind, version).await;
         let mut answer = response::empty(status);
@@ -91,10 +90,10 @@ impl BucketApi {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         match self.store.bucket_setting(request.bucket(), BUCKET_TAGS).await? {
             Some(kept) => Ok(response::xml(document(&parse(&kept)?))),
-            None => Err(Failure::of(Code::NoSuchTagSet)),
+            None => Err(S3Error::of(Code::NoSuchTagSet)),
         }
     }
 
@@ -103,42 +102,42 @@ impl BucketApi {
         request: &Request,
         authorized: Authorized,
         body: &mut B,
-        watch: &Watch,
-    ) -> Result<Answer, Failure> {
+        watch: &ConnectionWatchdog,
+    ) -> Result<S3Response, S3Error> {
         let document = body::document(request, authorized, body, watch).await?;
         self.tag_bucket(request.bucket(), &document).await?;
         Ok(response::empty(StatusCode::NO_CONTENT))
     }
 
     /// Gives a bucket the tags of a document.
-    pub async fn tag_bucket(&self, bucket: &str, document: &[u8]) -> Result<(), Failure> {
+    pub async fn tag_bucket(&self, bucket: &str, document: &[u8]) -> Result<(), S3Error> {
         let tags = parse(document)?;
         check_of_bucket(&tags)?;
-        Ok(self.store.set_bucket_setting(bucket, BUCKET_TAGS, kept_of_bucket(&tags)).await?)
+        Ok(self.store.set_bucket_setting(bucket, BUCKET_TAGS, encode_bucket_tags(&tags)).await?)
     }
 
     pub(crate) async fn delete_bucket_tags(
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<S3Response, S3Error> {
         self.store.set_bucket_setting(request.bucket(), BUCKET_TAGS, None).await?;
         Ok(response::empty(StatusCode::NO_CONTENT))
     }
 }
 
 /// Encodes tags as the stored bucket setting.
-pub(crate) fn kept_of_bucket(tags: &Tags) -> Option<Bytes> {
+pub(crate) fn encode_bucket_tags(tags: &Tags) -> Option<Bytes> {
     (!tags.is_empty()).then(|| Bytes::from(document(tags)))
 }
 
 /// Parses x-amz-tagging, which uses query string syntax. A missing value is empty.
-pub(crate) fn of_headers(headers: &HeaderMap) -> Result<Tags, Failure> {
+pub(crate) fn of_headers(headers: &HeaderMap) -> Result<Tags, S3Error> {
     let Some(value) = headers.get("x-amz-tagging") else { return Ok(Tags::new()) };
     let invalid = || {
         let text = "The header 'x-amz-tagging' shall be encoded as UTF-8 then URLEncoded URL query \
                     parameters without tag name duplicates.";
-        Failure::argument("x-amz-tagging", String::from_utf8_lossy(value.as_bytes()), text)
+        S3Error::argument("x-amz-tagging", String::from_utf8_lossy(value.as_bytes()), text)
     };
     let text = value.to_str().map_err(|_| invalid())?;
     let mut tags = Tags::new();
@@ -156,31 +155,31 @@ pub(crate) fn of_headers(headers: &HeaderMap) -> Result<Tags, Failure> {
 }
 
 /// Whether a copy takes the tags of its request instead of those of its source.
-pub(crate) fn are_replaced(headers: &HeaderMap) -> Result<bool, Failure> {
+pub(crate) fn are_replaced(headers: &HeaderMap) -> Result<bool, S3Error> {
     match headers.get("x-amz-tagging-directive").map(http::HeaderValue::as_bytes) {
         None | Some(b"COPY") => Ok(false),
         Some(b"REPLACE") => Ok(true),
         Some(other) => {
             let text = "Unknown tagging directive.";
             let value = String::from_utf8_lossy(other);
-            Err(Failure::argument("x-amz-tagging-directive", value, text))
+            Err(S3Error::argument("x-amz-tagging-directive", value, text))
         }
     }
 }
 
 /// The tags of a document, by key, not yet checked for their limits.
-pub(crate) fn parse(document: &[u8]) -> Result<Tags, Failure> {
+pub(crate) fn parse(document: &[u8]) -> Result<Tags, S3Error> {
     parse_set(xml::parse(document, "Tagging")?.one("TagSet")?)
 }
 
 /// The tags that a bucket is created with.
-pub(crate) fn of_new_bucket(set: &Element) -> Result<Tags, Failure> {
+pub(crate) fn of_new_bucket(set: &Element) -> Result<Tags, S3Error> {
     let tags = parse_set(set)?;
     check_of_bucket(&tags).map(|()| tags)
 }
 
 /// Unknown elements are ignored, unless they may be a misspelt `Tag` or `Value`: policies and rules go by tags.
-fn parse_set(set: &Element) -> Result<Tags, Failure> {
+fn parse_set(set: &Element) -> Result<Tags, S3Error> {
     if set.child("Tag").is_none() {
         set.allow(&[])?;
     }
@@ -189,7 +188,7 @@ fn parse_set(set: &Element) -> Result<Tags, Failure> {
     Ok(tags)
 }
 
-fn parse_tag(tag: &Element) -> Result<(String, String), Failure> {
+fn parse_tag(tag: &Element) -> Result<(String, String), S3Error> {
     let value = match tag.child("Value") {
         Some(_) => tag.one("Value")?.text.clone(),
         None => tag.allow(&["Key"]).map(|()| String::new())?,
@@ -218,22 +217,22 @@ fn has_repeated_key(tags: &Tags) -> bool {
     tags.windows(2).any(|two| two[0].0 == two[1].0)
 }
 
-fn check_of_bucket(tags: &Tags) -> Result<(), Failure> {
+fn check_of_bucket(tags: &Tags) -> Result<(), S3Error> {
     if tags.len() > BUCKET_TAGS_MAX {
         let text = format!("Bucket tag count cannot be greater than {BUCKET_TAGS_MAX}");
-        return Err(Failure::new(Code::BadRequest, text));
+        return Err(S3Error::new(Code::BadRequest, text));
     }
     check(tags)
 }
 
-pub(crate) fn check_of_object(tags: &Tags) -> Result<(), Failure> {
+pub(crate) fn check_of_object(tags: &Tags) -> Result<(), S3Error> {
     if tags.len() > OBJECT_TAGS_MAX {
         return Err(invalid(format!("Object tags cannot be greater than {OBJECT_TAGS_MAX}")));
     }
     check(tags)
 }
 
-fn check(tags: &Tags) -> Result<(), Failure> {
+fn check(tags: &Tags) -> Result<(), S3Error> {
     if has_repeated_key(tags) {
         return Err(invalid("Cannot provide multiple Tags with the same key".into()));
     }
@@ -268,8 +267,8 @@ fn is_allowed(character: char) -> bool {
         || "+-=._:/@".contains(character)
 }
 
-fn invalid(text: String) -> Failure {
-    Failure::new(Code::InvalidTag, text)
+fn invalid(text: String) -> S3Error {
+    S3Error::new(Code::InvalidTag, text)
 }
 
 /// What of a tag is wrong, as S3 says it.
@@ -277,8 +276,8 @@ const KEY: &str = "The TagKey you have provided is invalid";
 const VALUE: &str = "The TagValue you have provided is invalid";
 
 /// Of one tag.
-fn wrong(what: &'static str, (key, value): (&str, &str), why: &str) -> Failure {
-    let failure = Failure::new(Code::InvalidTag, what).with("Reason", why);
+fn wrong(what: &'static str, (key, value): (&str, &str), why: &str) -> S3Error {
+    let failure = S3Error::new(Code::InvalidTag, what).with("Reason", why);
     failure.with("TagKey", key).with("TagValue", value)
 }
 

@@ -13,9 +13,7 @@ mod s2;
 mod unpacked;
 mod writers;
 
-use basalt_engine::record::Annex;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::record::RecordExtension;
 use basalt_notify::events::{Kind, Version};
 use basalt_store::{Condition, Error, Put, Source, Tags};
 use bytes::Bytes;
@@ -23,19 +21,19 @@ use http::header::ETAG;
 use http::{HeaderMap, StatusCode};
 use http_body::Body;
 
-use super::lock::document::Asked;
+use super::lock::document::RequestedLock;
 use super::{ObjectApi, check_size, checked_size, set_checksum_type, set_checksums, tagging};
-use crate::auth::{Admitted, Asker};
-use crate::error::{Code, Failure};
-use crate::limits::timeouts::Watch;
+use crate::auth::{PendingAuthorization, Requester};
+use crate::error::{Code, S3Error};
+use crate::limits::timeouts::ConnectionWatchdog;
 use crate::protocol::attributes;
-use crate::protocol::body::{Checksums, Expected, RequestBody};
+use crate::protocol::body::{BodyExpectations, ChecksumScope, RequestBody};
 use crate::protocol::operation::refuse_headers;
 use crate::protocol::request::{Request, check_key};
-use crate::protocol::response::{self, Answer};
+use crate::protocol::response::{self, S3Response};
 use crate::signature::sigv4::hex_into;
-use entries::{Arrived, Arriving, Entries, Entry};
-use unpacked::Unpacked;
+use entries::{BufferedEntry, Entries, Entry, StreamedEntry};
+use unpacked::TarStream;
 use writers::Writers;
 
 /// What asks for it: S3's name of old, and the one without `meta`.
@@ -48,7 +46,7 @@ const SMALL_BYTES_MAX: u64 = 128 << 10;
 const ENTRIES_BYTES: u64 = (writers::AT_ONCE_MAX as u64 + 2) * SMALL_BYTES_MAX;
 
 /// The settings shared by all objects of a tarball.
-struct Plan<'a> {
+struct ExtractOptions<'a> {
     request: &'a Request,
     bucket: &'a str,
     /// Stands before all names; empty, or with a slash at its end.
@@ -59,11 +57,11 @@ struct Plan<'a> {
     headers: HeaderMap,
     tags: Tags,
     /// A failure tells something about the bucket, so it is reported only to a sender who may write an entry.
-    annex: Result<Annex, Failure>,
+    annex: Result<RecordExtension, S3Error>,
 }
 
 /// Whether a PUT with these headers requests tarball extraction.
-pub(crate) fn is_asked_for(headers: &HeaderMap) -> bool {
+pub(crate) fn is_extract_request(headers: &HeaderMap) -> bool {
     ASKING.iter().any(|name| is_true(headers, name))
 }
 
@@ -75,25 +73,25 @@ impl ObjectApi {
     pub(crate) async fn put_tarball<B: Body<Data = Bytes> + Unpin>(
         &self,
         request: &Request,
-        admitted: Admitted,
+        admitted: PendingAuthorization,
         body: &mut B,
-        watch: &Watch,
-    ) -> Result<Answer, Failure> {
-        let Admitted { asker, payload } = admitted;
-        asker.check_hope()?;
+        watch: &ConnectionWatchdog,
+    ) -> Result<S3Response, S3Error> {
+        let PendingAuthorization { asker, payload } = admitted;
+        asker.require_any_policy()?;
         self.store_to_write(&request.headers)?;
         let annex = async {
-            let annex = self.annex_asked(request.bucket(), &request.headers).await?;
+            let annex = self.requested_extension(request.bucket(), &request.headers).await?;
             self.auth.check_acl(request.bucket(), &request.headers).await.map(|()| annex)
         };
-        let plan = Plan::of(request, annex.await)?;
+        let plan = ExtractOptions::of(request, annex.await)?;
         if asker.is_root() {
             plan.annex()?;
         }
-        let expected = Expected::new(payload, &request.headers, Checksums::BODY)?;
+        let expected = BodyExpectations::new(payload, &request.headers, ChecksumScope::BODY)?;
         checked_size(&expected)?;
         let body = RequestBody::new(body, watch, expected);
-        let mut unpacked = Unpacked::new(body, self.store.runtime().clone());
+        let mut unpacked = TarStream::new(body, self.store.runtime().clone());
         watch.reserve(ENTRIES_BYTES + unpacked.decoder_bytes().await?).await?;
         let mut entries = Entries::new(unpacked);
         self.write_entries(&asker, &plan, &mut entries).await?;
@@ -110,10 +108,10 @@ impl ObjectApi {
     /// Small files are written beside each other, while more of the tarball arrives.
     async fn write_entries<S: Source>(
         &self,
-        asker: &Asker,
-        plan: &Plan<'_>,
+        asker: &Requester,
+        plan: &ExtractOptions<'_>,
         entries: &mut Entries<S>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), S3Error> {
         let mut writers = Writers::new(plan.goes_on);
         let (mut is_any_allowed, mut denial) = (false, None);
         let outcome = async {
@@ -135,19 +133,20 @@ impl ObjectApi {
                 let key = put.key.clone();
                 writers.make_room(&key).await;
                 if put.size <= SMALL_BYTES_MAX {
-                    let mut content = Arrived(writers.beside(entries.whole()).await?);
+                    let mut content = BufferedEntry(writers.beside(entries.whole()).await?);
                     writers.begin(key, async move {
-                        self.write_entry(plan, put, &mut content).await.map_err(Failure::from)
+                        self.write_entry(plan, put, &mut content).await.map_err(S3Error::from)
                     });
                     continue;
                 }
-                match writers.beside(self.write_entry(plan, put, &mut Arriving(entries))).await {
+                match writers.beside(self.write_entry(plan, put, &mut StreamedEntry(entries))).await
+                {
                     // The tarball itself failed.
                     Err(Error::Body(fault)) => return Err(fault.into()),
-                    outcome => writers.ended(&key, outcome.map_err(Failure::from)),
+                    outcome => writers.ended(&key, outcome.map_err(S3Error::from)),
                 }
             }
-            Ok::<(), Failure>(())
+            Ok::<(), S3Error>(())
         };
         let outcome = outcome.await;
         // Whatever happened, what was begun is ended.
@@ -167,7 +166,7 @@ impl ObjectApi {
 
     async fn write_entry(
         &self,
-        plan: &Plan<'_>,
+        plan: &ExtractOptions<'_>,
         put: Put,
         content: &mut impl Source,
     ) -> Result<(), Error> {
@@ -178,7 +177,7 @@ impl ObjectApi {
         let store = self.store_to_write(headers).expect("that was checked at the beginning");
         let store = store.for_client(plan.request.is_anonymous);
         let annex = plan.annex().expect("that was checked before the first entry").clone();
-        let written = store.put_annexed(put, annex, content).await?;
+        let written = store.put_extended(put, annex, content).await?;
         self.events.announce_of((occasion, headers), what, || Version::written(&written, metadata));
         Ok(())
     }
@@ -186,10 +185,10 @@ impl ObjectApi {
     /// What is to be written for an entry, if anything, and if it may be.
     async fn planned(
         &self,
-        asker: &Asker,
-        plan: &Plan<'_>,
+        asker: &Requester,
+        plan: &ExtractOptions<'_>,
         entry: &Entry,
-    ) -> Result<Option<Put>, Failure> {
+    ) -> Result<Option<Put>, S3Error> {
         if entry.is_folder && plan.without_folders {
             return Ok(None);
         }
@@ -209,11 +208,11 @@ impl ObjectApi {
     }
 }
 
-impl<'a> Plan<'a> {
-    fn of(request: &'a Request, annex: Result<Annex, Failure>) -> Result<Self, Failure> {
+impl<'a> ExtractOptions<'a> {
+    fn of(request: &'a Request, annex: Result<RecordExtension, S3Error>) -> Result<Self, S3Error> {
         let headers = &request.headers;
         if attributes::write_condition(headers)? != Condition::None {
-            return Err(Failure::not_implemented("A conditional write with tarball extraction"));
+            return Err(S3Error::not_implemented("A conditional write with tarball extraction"));
         }
         let option = |name: &str| {
             let mut named = OPTIONS.iter().map(|beginning| format!("{beginning}{name}"));
@@ -225,7 +224,7 @@ impl<'a> Plan<'a> {
             Some(name) => {
                 let value = String::from_utf8_lossy(headers[&name].as_bytes());
                 let path = inner_path(&value).ok_or_else(|| {
-                    Failure::argument(&name, &*value, "The prefix points outside the bucket.")
+                    S3Error::argument(&name, &*value, "The prefix points outside the bucket.")
                 })?;
                 if path.is_empty() { path } else { path + "/" }
             }
@@ -251,19 +250,19 @@ impl<'a> Plan<'a> {
         })
     }
 
-    fn annex(&self) -> Result<&Annex, Failure> {
-        self.annex.as_ref().map_err(Failure::clone)
+    fn annex(&self) -> Result<&RecordExtension, S3Error> {
+        self.annex.as_ref().map_err(S3Error::clone)
     }
 
     /// The key of an entry's object; `None` where it is the folder that holds all others.
-    fn key(&self, entry: &Entry) -> Result<Option<String>, Failure> {
+    fn key(&self, entry: &Entry) -> Result<Option<String>, S3Error> {
         let name = std::str::from_utf8(&entry.name).ok().filter(|name| !name.contains('\0'));
         let name = name.ok_or_else(|| {
-            Failure::new(Code::InvalidRequest, "The tarball has a name that is not UTF-8.")
+            S3Error::new(Code::InvalidRequest, "The tarball has a name that is not UTF-8.")
         })?;
         let path = inner_path(name).ok_or_else(|| {
             let text = format!("The tarball entry '{name}' points outside the tarball.");
-            Failure::new(Code::InvalidRequest, text)
+            S3Error::new(Code::InvalidRequest, text)
         })?;
         if path.is_empty() {
             return Ok(None);
@@ -275,22 +274,22 @@ impl<'a> Plan<'a> {
     }
 
     /// The headers that a PUT of this object alone would have.
-    fn headers(&self, entry: &Entry) -> Result<HeaderMap, Failure> {
+    fn headers(&self, entry: &Entry) -> Result<HeaderMap, S3Error> {
         let own = &entry.records.headers;
         refuse_headers(own)?;
-        if Asked::of(own)? != Asked::default() {
-            return Err(Failure::not_implemented(
+        if RequestedLock::of(own)? != RequestedLock::default() {
+            return Err(S3Error::not_implemented(
                 "A tarball entry with its own retention or legal hold",
             ));
         }
-        if super::encryption::is_spoken_of(own) {
-            return Err(Failure::not_implemented(
+        if super::encryption::has_encryption_headers(own) {
+            return Err(S3Error::not_implemented(
                 "A tarball entry with its own encryption settings",
             ));
         }
         if own.contains_key("x-amz-tagging") || entry.records.names_version {
             let text = "A tarball entry with tags or a version ID";
-            return Err(Failure::not_implemented(text));
+            return Err(S3Error::not_implemented(text));
         }
         let mut headers = self.headers.clone();
         for (name, value) in own {

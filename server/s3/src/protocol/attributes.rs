@@ -10,7 +10,7 @@ use basalt_wire::date;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::encoded_word;
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 use crate::object::lock::document::HOLD;
 
 /// Content headers that are kept with an object.
@@ -32,7 +32,7 @@ const USER_PREFIX: &str = "x-amz-meta-";
 /// Where a website would send who asks for the object. Nothing here follows it; it is kept and sent.
 const REDIRECT: &str = "x-amz-website-redirect-location";
 
-pub(crate) fn metadata(headers: &HeaderMap) -> Result<Metadata, Failure> {
+pub(crate) fn metadata(headers: &HeaderMap) -> Result<Metadata, S3Error> {
     let mut metadata = Metadata::new();
     let mut user_bytes = 0;
     for name in headers.keys() {
@@ -44,7 +44,7 @@ pub(crate) fn metadata(headers: &HeaderMap) -> Result<Metadata, Failure> {
         let mut value = joined(headers, name)?;
         let leads_somewhere = ["/", "http://", "https://"].iter().any(|way| value.starts_with(way));
         if name_text == REDIRECT && !leads_somewhere {
-            return Err(Failure::of(Code::InvalidRedirectLocation));
+            return Err(S3Error::of(Code::InvalidRedirectLocation));
         }
         if name_text == "content-encoding" {
             value = without_aws_chunked(&value);
@@ -72,7 +72,7 @@ pub(crate) fn metadata(headers: &HeaderMap) -> Result<Metadata, Failure> {
 
 /// The metadata that a copy inherits from its source: everything except the redirect and the legal
 /// hold.
-pub(crate) fn copied(source: &Metadata, headers: &HeaderMap) -> Result<Metadata, Failure> {
+pub(crate) fn copied(source: &Metadata, headers: &HeaderMap) -> Result<Metadata, S3Error> {
     let is_own = |(name, _): &&(String, String)| name == REDIRECT || name == HOLD_OFF.0;
     let own = metadata(headers)?;
     let kept = source.iter().filter(|pair| !is_own(pair));
@@ -80,7 +80,7 @@ pub(crate) fn copied(source: &Metadata, headers: &HeaderMap) -> Result<Metadata,
     check_length(&copied).map(|()| copied)
 }
 
-fn check_length(metadata: &Metadata) -> Result<(), Failure> {
+fn check_length(metadata: &Metadata) -> Result<(), S3Error> {
     let bytes: usize = metadata.iter().map(|(name, value)| name.len() + value.len()).sum();
     let bytes_max = METADATA_BYTES_MAX.min(STORED_BYTES_MAX.saturating_sub(4 * metadata.len()));
     if bytes <= bytes_max {
@@ -93,16 +93,16 @@ fn check_length(metadata: &Metadata) -> Result<(), Failure> {
     ))
 }
 
-fn too_large(bytes: usize, bytes_max: usize, text: String) -> Failure {
-    Failure::too_large(Code::MetadataTooLarge, bytes as u64, bytes_max as u64, text)
+fn too_large(bytes: usize, bytes_max: usize, text: String) -> S3Error {
+    S3Error::too_large(Code::MetadataTooLarge, bytes as u64, bytes_max as u64, text)
 }
 
-fn joined(headers: &HeaderMap, name: &HeaderName) -> Result<String, Failure> {
+fn joined(headers: &HeaderMap, name: &HeaderName) -> Result<String, S3Error> {
     let mut joined = String::new();
     for value in headers.get_all(name) {
         let value = std::str::from_utf8(value.as_bytes()).map_err(|_| {
             let shown = String::from_utf8_lossy(value.as_bytes());
-            Failure::argument(name.as_str(), shown, format!("The header {name} is not UTF-8."))
+            S3Error::argument(name.as_str(), shown, format!("The header {name} is not UTF-8."))
         })?;
         if !joined.is_empty() {
             joined.push(',');
@@ -123,18 +123,18 @@ fn without_aws_chunked(value: &str) -> String {
 }
 
 /// Encodes a stored metadata value for a response header.
-pub fn sent<'a>(name: &str, value: &'a str) -> Cow<'a, str> {
+pub fn response_header_value<'a>(name: &str, value: &'a str) -> Cow<'a, str> {
     match name.starts_with(USER_PREFIX) {
         true => encoded_word::encode(value),
         false => encoded_word::encode_within(value),
     }
 }
 
-pub(crate) fn storage_class(headers: &HeaderMap) -> Result<StorageClass, Failure> {
+pub(crate) fn storage_class(headers: &HeaderMap) -> Result<StorageClass, S3Error> {
     match headers.get("x-amz-storage-class").map(http::HeaderValue::as_bytes) {
         None | Some(b"STANDARD") => Ok(StorageClass::Standard),
         Some(b"REDUCED_REDUNDANCY") => Ok(StorageClass::ReducedRedundancy),
-        Some(other) => Err(Failure::new(
+        Some(other) => Err(S3Error::new(
             Code::InvalidStorageClass,
             "The storage class is not supported; STANDARD and REDUCED_REDUNDANCY are.",
         )
@@ -155,16 +155,16 @@ pub fn storage_class_name(class: StorageClass) -> &'static str {
 }
 
 /// The one text value of a header.
-fn text<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Failure> {
+fn text<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, S3Error> {
     let mut values = headers.get_all(name).iter();
     let Some(value) = values.next() else { return Ok(None) };
     if values.next().is_some() {
         let text = format!("The header {name} occurs more than once.");
-        return Err(Failure::argument(name, String::from_utf8_lossy(value.as_bytes()), text));
+        return Err(S3Error::argument(name, String::from_utf8_lossy(value.as_bytes()), text));
     }
     let value = value.to_str().map_err(|_| {
         let shown = String::from_utf8_lossy(value.as_bytes());
-        Failure::argument(name, shown, format!("The header {name} is not text."))
+        S3Error::argument(name, shown, format!("The header {name} is not text."))
     })?;
     Ok(Some(value.trim()))
 }
@@ -180,10 +180,10 @@ fn is_etag(text: &str) -> bool {
 }
 
 /// Parses the precondition of a write. Conditions that S3 defines only for reads are rejected.
-pub(crate) fn write_condition(headers: &HeaderMap) -> Result<Condition, Failure> {
+pub(crate) fn write_condition(headers: &HeaderMap) -> Result<Condition, S3Error> {
     for name in ["if-modified-since", "if-unmodified-since"] {
         if headers.contains_key(name) {
-            return Err(Failure::not_implemented(&format!("The header {name} on a write request")));
+            return Err(S3Error::not_implemented(&format!("The header {name} on a write request")));
         }
     }
     match (text(headers, "if-match")?, text(headers, "if-none-match")?) {
@@ -195,20 +195,20 @@ pub(crate) fn write_condition(headers: &HeaderMap) -> Result<Condition, Failure>
         // Taken for an ETag it would hold for every object.
         (None, Some(other)) => {
             let text = "If-None-Match on a write request must be * or a single ETag.";
-            Err(Failure::argument("If-None-Match", other, text))
+            Err(S3Error::argument("If-None-Match", other, text))
         }
         (Some("*"), None) => Ok(Condition::Present),
         (Some(etag), None) => Ok(Condition::Matches(unquoted(etag).to_owned())),
         (Some(_), Some(_)) => {
-            Err(Failure::not_implemented("If-Match together with If-None-Match on a write request"))
+            Err(S3Error::not_implemented("If-Match together with If-None-Match on a write request"))
         }
     }
 }
 
 /// Parses the precondition of a delete. `If-None-Match` is rejected.
-pub(crate) fn delete_condition(headers: &HeaderMap) -> Result<Condition, Failure> {
+pub(crate) fn delete_condition(headers: &HeaderMap) -> Result<Condition, S3Error> {
     match headers.contains_key("if-none-match") {
-        true => Err(Failure::not_implemented("The header if-none-match on a delete request")),
+        true => Err(S3Error::not_implemented("The header if-none-match on a delete request")),
         false => write_condition(headers),
     }
 }
@@ -223,20 +223,20 @@ pub(crate) struct ReadConditions<'a> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum PreconditionResult {
     Holds,
     NotModified,
     Failed,
 }
 
 impl<'a> ReadConditions<'a> {
-    pub(crate) fn of(headers: &'a HeaderMap) -> Result<Self, Failure> {
+    pub(crate) fn of(headers: &'a HeaderMap) -> Result<Self, S3Error> {
         let names = ["if-match", "if-none-match", "if-modified-since", "if-unmodified-since"];
         Self::named(headers, names)
     }
 
     /// The conditions on the source of a copy.
-    pub(crate) fn of_copy(headers: &'a HeaderMap) -> Result<Self, Failure> {
+    pub(crate) fn of_copy(headers: &'a HeaderMap) -> Result<Self, S3Error> {
         let names = [
             "x-amz-copy-source-if-match",
             "x-amz-copy-source-if-none-match",
@@ -246,9 +246,9 @@ impl<'a> ReadConditions<'a> {
         Self::named(headers, names)
     }
 
-    fn named(headers: &'a HeaderMap, names: [&str; 4]) -> Result<Self, Failure> {
+    fn named(headers: &'a HeaderMap, names: [&str; 4]) -> Result<Self, S3Error> {
         let [if_match, if_none_match, if_modified_since, if_unmodified_since] = names;
-        let since = |name| -> Result<Option<i64>, Failure> {
+        let since = |name| -> Result<Option<i64>, S3Error> {
             Ok(text(headers, name)?.and_then(date::parse_http))
         };
         Ok(Self {
@@ -260,7 +260,7 @@ impl<'a> ReadConditions<'a> {
     }
 
     /// In the order of RFC 9110, 13.2.2: a condition on ETags makes the one on dates moot.
-    pub(crate) fn check(&self, info: &ObjectInfo) -> Verdict {
+    pub(crate) fn check(&self, info: &ObjectInfo) -> PreconditionResult {
         let etag = info.etag.to_string();
         let modified = i64::try_from(info.modified_ms / 1000).unwrap_or(i64::MAX);
         let failed = match (self.matches, self.unmodified_since) {
@@ -269,14 +269,14 @@ impl<'a> ReadConditions<'a> {
             (None, None) => false,
         };
         if failed {
-            return Verdict::Failed;
+            return PreconditionResult::Failed;
         }
         let not_modified = match (self.matches_none, self.modified_since) {
             (Some(list), _) => lists(list, &etag),
             (None, Some(since)) => modified <= since,
             (None, None) => false,
         };
-        if not_modified { Verdict::NotModified } else { Verdict::Holds }
+        if not_modified { PreconditionResult::NotModified } else { PreconditionResult::Holds }
     }
 }
 
@@ -311,7 +311,7 @@ pub(crate) enum Selection {
 
 /// Evaluates the Range header. Anything but a single byte range selects the whole object, as HTTP
 /// specifies.
-pub(crate) fn select(headers: &HeaderMap, info: &ObjectInfo) -> Result<Selection, Failure> {
+pub(crate) fn select(headers: &HeaderMap, info: &ObjectInfo) -> Result<Selection, S3Error> {
     let Some(range) = text(headers, "range")? else { return Ok(Selection::Whole) };
     if let Some(validator) = text(headers, "if-range")?
         && unquoted(validator) != info.etag.to_string()
@@ -456,8 +456,8 @@ mod tests {
 
     #[test]
     fn conditions_are_weighed_as_http_says() {
-        use Verdict::{Failed, Holds, NotModified};
-        let expected: [(&[(&'static str, &str)], Verdict); 11] = [
+        use PreconditionResult::{Failed, Holds, NotModified};
+        let expected: [(&[(&'static str, &str)], PreconditionResult); 11] = [
             (&[], Holds),
             (&[("if-match", ETAG)], Holds),
             (&[("if-match", "\"x\"")], Failed),

@@ -7,9 +7,8 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_store::error::SourceError;
-use basalt_store::{Algorithm, Checksum, Hasher, Source, Sums};
+use basalt_store::{Algorithm, BodyDigests, Checksum, Hasher, Source};
 use bytes::{Bytes, BytesMut};
 use http::HeaderMap;
 use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
@@ -19,16 +18,16 @@ use super::checksum;
 use super::chunked::Decoder;
 use super::request::Request;
 use crate::auth::{Payload, parse_decimal};
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 use crate::limits::memory::UNRESERVED_BYTES;
-use crate::limits::timeouts::Watch;
+use crate::limits::timeouts::ConnectionWatchdog;
 use crate::xml::{DOCUMENT_BYTES_MAX, too_long};
 
 /// A request holds its document, what was parsed from it, and what it makes of that.
 const DOCUMENT_COPIES: u64 = 3;
 
 /// The encoding, length and checksums that the request head declares for the body.
-pub struct Expected {
+pub struct BodyExpectations {
     decoder: Option<Decoder>,
     /// Decoded length; `None` only where neither header says it.
     length: Option<u64>,
@@ -43,12 +42,12 @@ struct Check {
     algorithm: Algorithm,
     /// `None` where it is among the sums that `finish` is given.
     hasher: Option<Hasher>,
-    stated: Stated,
+    stated: ChecksumSource,
     /// The payload hash of the signature, where it is this algorithm's.
     signed: Option<[u8; 32]>,
 }
 
-enum Stated {
+enum ChecksumSource {
     /// By a header.
     Value(Vec<u8>),
     /// By a trailer that was announced.
@@ -61,7 +60,7 @@ enum Stated {
 
 /// The data that a request's x-amz-checksum headers apply to.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Checksums {
+pub enum ChecksumScope {
     /// Of the body; this one is computed and kept where the client states none.
     BodyOr(Algorithm),
     /// Of the body; this one is computed and kept in any case.
@@ -70,24 +69,24 @@ pub enum Checksums {
     Object,
 }
 
-impl Checksums {
+impl ChecksumScope {
     /// Of a body that is an object, or a document.
     pub const BODY: Self = Self::BodyOr(Algorithm::DEFAULT);
 }
 
-impl Expected {
+impl BodyExpectations {
     pub fn new(
         payload: impl Into<Payload>,
         headers: &HeaderMap,
-        checksums: Checksums,
-    ) -> Result<Self, Failure> {
+        checksums: ChecksumScope,
+    ) -> Result<Self, S3Error> {
         let announced = announced_trailer(headers)?;
-        let length_of = |name: &str| -> Result<Option<u64>, Failure> {
+        let length_of = |name: &str| -> Result<Option<u64>, S3Error> {
             let Some(value) = headers.get(name) else { return Ok(None) };
             let length = value.to_str().ok().and_then(parse_decimal);
             length.map(Some).ok_or_else(|| {
                 let shown = String::from_utf8_lossy(value.as_bytes());
-                Failure::argument(name, shown, format!("The header {name} is not a valid length."))
+                S3Error::argument(name, shown, format!("The header {name} is not a valid length."))
             })
         };
         let has_no_length =
@@ -97,7 +96,7 @@ impl Expected {
             Ok(Some(length)) => Ok(Some(length)),
             Ok(None) | Err(_) => {
                 let text = "A chunked upload needs its length in x-amz-decoded-content-length.";
-                Err(Failure::new(Code::MissingContentLength, text))
+                Err(S3Error::new(Code::MissingContentLength, text))
             }
         };
         let mut signed_hash = None;
@@ -118,7 +117,7 @@ impl Expected {
         };
         if announced.is_some() && !has_trailers {
             let text = "x-amz-trailer is set, but x-amz-content-sha256 says there is no trailer.";
-            return Err(Failure::new(Code::InvalidRequest, text));
+            return Err(S3Error::new(Code::InvalidRequest, text));
         }
         let checks = checks(headers, announced, checksums, signed_hash)?;
         let is_open = has_no_length && length.is_none();
@@ -126,9 +125,9 @@ impl Expected {
     }
 
     /// The decoded length, for operations that cannot do without.
-    pub fn length(&self) -> Result<u64, Failure> {
+    pub fn length(&self) -> Result<u64, S3Error> {
         self.length.ok_or_else(|| {
-            Failure::new(Code::MissingContentLength, "The request needs a Content-Length.")
+            S3Error::new(Code::MissingContentLength, "The request needs a Content-Length.")
         })
     }
 
@@ -139,7 +138,9 @@ impl Expected {
 
     /// The algorithm of the checksum that the client states.
     pub(crate) fn stated_algorithm(&self) -> Option<Algorithm> {
-        let stated = |check: &&Check| matches!(check.stated, Stated::Value(_) | Stated::Trailer);
+        let stated = |check: &&Check| {
+            matches!(check.stated, ChecksumSource::Value(_) | ChecksumSource::Trailer)
+        };
         self.checks.iter().find(stated).map(|check| check.algorithm)
     }
 
@@ -154,9 +155,9 @@ pub async fn document<B: Body<Data = Bytes> + Unpin>(
     request: &Request,
     payload: impl Into<Payload>,
     body: &mut B,
-    watch: &Watch,
-) -> Result<Bytes, Failure> {
-    let expected = Expected::new(payload, &request.headers, Checksums::BODY)?;
+    watch: &ConnectionWatchdog,
+) -> Result<Bytes, S3Error> {
+    let expected = BodyExpectations::new(payload, &request.headers, ChecksumScope::BODY)?;
     RequestBody::new(body, watch, expected).document().await
 }
 
@@ -164,29 +165,29 @@ pub async fn document<B: Body<Data = Bytes> + Unpin>(
 /// reading it.
 pub(crate) async fn document_within<B: Body<Data = Bytes> + Unpin>(
     bytes_max: usize,
-    long: impl Fn() -> Failure,
+    long: impl Fn() -> S3Error,
     request: &Request,
     payload: impl Into<Payload>,
     body: &mut B,
-    watch: &Watch,
-) -> Result<Bytes, Failure> {
-    let expected = Expected::new(payload, &request.headers, Checksums::BODY)?;
+    watch: &ConnectionWatchdog,
+) -> Result<Bytes, S3Error> {
+    let expected = BodyExpectations::new(payload, &request.headers, ChecksumScope::BODY)?;
     RequestBody::new(body, watch, expected).document_within(bytes_max, long).await
 }
 
 /// The checksum that a trailer will carry.
-fn announced_trailer(headers: &HeaderMap) -> Result<Option<Algorithm>, Failure> {
+fn announced_trailer(headers: &HeaderMap) -> Result<Option<Algorithm>, S3Error> {
     let mut announced = None;
     for value in headers.get_all("x-amz-trailer") {
         for name in value.to_str().unwrap_or("?").split(',') {
             let name = name.trim().to_ascii_lowercase();
             let algorithm = checksum::algorithm_of_header(&name).ok_or_else(|| {
                 let text = "The value specified in the x-amz-trailer header is not supported";
-                Failure::new(Code::InvalidRequest, text).with("Header", &name)
+                S3Error::new(Code::InvalidRequest, text).with("Header", &name)
             })?;
             if announced.replace(algorithm).is_some() {
                 let text = "More than one trailer is announced; one is allowed.";
-                return Err(Failure::new(Code::InvalidRequest, text));
+                return Err(S3Error::new(Code::InvalidRequest, text));
             }
         }
     }
@@ -196,40 +197,43 @@ fn announced_trailer(headers: &HeaderMap) -> Result<Option<Algorithm>, Failure> 
 fn checks(
     headers: &HeaderMap,
     announced: Option<Algorithm>,
-    checksums: Checksums,
+    checksums: ChecksumScope,
     signed_hash: Option<[u8; 32]>,
-) -> Result<Vec<Check>, Failure> {
+) -> Result<Vec<Check>, S3Error> {
     let mut checks = Vec::new();
     let mut add = |algorithm, stated| checks.push(Check::new(algorithm, stated));
     let stated = match checksums {
-        Checksums::BodyOr(_) | Checksums::BodyAnd(_) => checksum::stated(headers)?,
-        Checksums::Object => None,
+        ChecksumScope::BodyOr(_) | ChecksumScope::BodyAnd(_) => checksum::stated(headers)?,
+        ChecksumScope::Object => None,
     };
     match (stated, announced) {
         (Some(_), Some(_)) => return Err(checksum::several()),
         (Some((algorithm, text)), None) => {
             checksum::check_announced(headers, algorithm)?;
             let value = checksum::parse(algorithm, text);
-            add(algorithm, Stated::Value(value.ok_or_else(|| checksum::invalid(algorithm))?));
+            add(
+                algorithm,
+                ChecksumSource::Value(value.ok_or_else(|| checksum::invalid(algorithm))?),
+            );
         }
         (None, Some(algorithm)) => {
             checksum::check_announced(headers, algorithm)?;
-            add(algorithm, Stated::Trailer);
+            add(algorithm, ChecksumSource::Trailer);
         }
         (None, None) => {
-            if let Checksums::BodyOr(algorithm) = checksums {
-                add(algorithm, Stated::Kept);
+            if let ChecksumScope::BodyOr(algorithm) = checksums {
+                add(algorithm, ChecksumSource::Kept);
             }
         }
     }
-    if let Checksums::BodyAnd(algorithm) = checksums
+    if let ChecksumScope::BodyAnd(algorithm) = checksums
         && !checks.iter().any(|check| check.algorithm == algorithm)
     {
-        checks.push(Check::new(algorithm, Stated::Kept));
+        checks.push(Check::new(algorithm, ChecksumSource::Kept));
     }
     if signed_hash.is_some() {
         if !checks.iter().any(|check| check.algorithm == Algorithm::Sha256) {
-            checks.push(Check::new(Algorithm::Sha256, Stated::Nothing));
+            checks.push(Check::new(Algorithm::Sha256, ChecksumSource::Nothing));
         }
         let sha256 = checks.iter_mut().find(|check| check.algorithm == Algorithm::Sha256);
         sha256.expect("there is one now").signed = signed_hash;
@@ -238,8 +242,8 @@ fn checks(
 }
 
 impl Check {
-    fn new(algorithm: Algorithm, stated: Stated) -> Self {
-        let hasher = (!Sums::have(algorithm)).then(|| Hasher::new(algorithm));
+    fn new(algorithm: Algorithm, stated: ChecksumSource) -> Self {
+        let hasher = (!BodyDigests::have(algorithm)).then(|| Hasher::new(algorithm));
         Self { algorithm, hasher, stated, signed: None }
     }
 }
@@ -247,8 +251,8 @@ impl Check {
 /// A body as it arrives.
 pub struct RequestBody<'a, B> {
     incoming: &'a mut B,
-    watch: &'a Watch,
-    expected: Expected,
+    watch: &'a ConnectionWatchdog,
+    expected: BodyExpectations,
     /// What the decoder has not taken yet.
     encoded: Bytes,
     received: u64,
@@ -257,12 +261,16 @@ pub struct RequestBody<'a, B> {
 }
 
 impl<'a, B: Body<Data = Bytes> + Unpin> RequestBody<'a, B> {
-    pub fn new(incoming: &'a mut B, watch: &'a Watch, expected: Expected) -> Self {
+    pub fn new(
+        incoming: &'a mut B,
+        watch: &'a ConnectionWatchdog,
+        expected: BodyExpectations,
+    ) -> Self {
         Self { incoming, watch, expected, encoded: Bytes::new(), received: 0, complete: false }
     }
 
     /// The whole body of a request that carries a document, verified.
-    pub async fn document(self) -> Result<Bytes, Failure> {
+    pub async fn document(self) -> Result<Bytes, S3Error> {
         self.document_within(DOCUMENT_BYTES_MAX, || too_long(DOCUMENT_BYTES_MAX)).await
     }
 
@@ -271,8 +279,8 @@ impl<'a, B: Body<Data = Bytes> + Unpin> RequestBody<'a, B> {
     pub async fn document_within(
         mut self,
         bytes_max: usize,
-        long: impl Fn() -> Failure,
-    ) -> Result<Bytes, Failure> {
+        long: impl Fn() -> S3Error,
+    ) -> Result<Bytes, S3Error> {
         if self.expected.length.is_some_and(|length| length > bytes_max as u64) {
             return Err(long());
         }
@@ -289,7 +297,7 @@ impl<'a, B: Body<Data = Bytes> + Unpin> RequestBody<'a, B> {
             }
             document.extend_from_slice(&bytes);
         }
-        self.finish(&Sums::of(&document))?;
+        self.finish(&BodyDigests::of(&document))?;
         Ok(document.freeze())
     }
 
@@ -360,7 +368,7 @@ impl<B: Body<Data = Bytes> + Unpin> Source for RequestBody<'_, B> {
         self.received == 0 && check.is_some_and(|check| check.hasher.take().is_some())
     }
 
-    fn finish(&mut self, sums: &Sums) -> Result<Vec<Checksum>, SourceError> {
+    fn finish(&mut self, sums: &BodyDigests) -> Result<Vec<Checksum>, SourceError> {
         if !self.complete {
             return Err(SourceError::Incomplete);
         }
@@ -386,10 +394,10 @@ impl<B: Body<Data = Bytes> + Unpin> Source for RequestBody<'_, B> {
                 return Err(SourceError::PayloadHashMismatch { signed, found });
             }
             let stated = match check.stated {
-                Stated::Nothing => continue,
-                Stated::Kept => value.clone(),
-                Stated::Value(stated) => stated,
-                Stated::Trailer => {
+                ChecksumSource::Nothing => continue,
+                ChecksumSource::Kept => value.clone(),
+                ChecksumSource::Value(stated) => stated,
+                ChecksumSource::Trailer => {
                     trailers_used += 1;
                     stated_by_trailer(check.algorithm, trailers)?
                 }

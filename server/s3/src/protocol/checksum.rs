@@ -5,7 +5,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::HeaderMap;
 
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 
 /// What the header of that name is called where it does not match.
 pub(crate) const CONTENT_MD5: &str = "Content-MD5";
@@ -74,7 +74,7 @@ const ABOUT_CHECKSUMS: [&str; 3] =
 
 /// Returns the single checksum in the request headers, as text. Unsupported algorithms are
 /// rejected.
-pub(crate) fn stated(headers: &HeaderMap) -> Result<Option<(Algorithm, &str)>, Failure> {
+pub(crate) fn stated(headers: &HeaderMap) -> Result<Option<(Algorithm, &str)>, S3Error> {
     for name in ["x-amz-sdk-checksum-algorithm", "x-amz-checksum-algorithm"] {
         let announced = headers.get(name).map(|value| value.to_str().ok());
         if announced.is_some_and(|name| name.and_then(algorithm_of_name).is_none()) {
@@ -100,14 +100,14 @@ pub(crate) fn stated(headers: &HeaderMap) -> Result<Option<(Algorithm, &str)>, F
 }
 
 /// More than one checksum of one body, in headers or trailers.
-pub(crate) fn several() -> Failure {
+pub(crate) fn several() -> S3Error {
     let text =
         "Expecting a single x-amz-checksum- header. Multiple checksum Types are not allowed.";
     wrong(text.into())
 }
 
 /// Fails where an SDK says that it computes another checksum than the one that is stated.
-pub(crate) fn check_announced(headers: &HeaderMap, stated: Algorithm) -> Result<(), Failure> {
+pub(crate) fn check_announced(headers: &HeaderMap, stated: Algorithm) -> Result<(), S3Error> {
     let name = "x-amz-sdk-checksum-algorithm";
     let Some(value) = headers.get(name) else { return Ok(()) };
     match value.to_str().ok().and_then(algorithm_of_name) {
@@ -117,7 +117,7 @@ pub(crate) fn check_announced(headers: &HeaderMap, stated: Algorithm) -> Result<
 }
 
 /// Whether a header or element says that the checksum is composite.
-pub(crate) fn is_composite(kind: &str) -> Result<bool, Failure> {
+pub(crate) fn is_composite(kind: &str) -> Result<bool, S3Error> {
     match kind.to_ascii_uppercase().as_str() {
         "COMPOSITE" => Ok(true),
         "FULL_OBJECT" => Ok(false),
@@ -125,39 +125,39 @@ pub(crate) fn is_composite(kind: &str) -> Result<bool, Failure> {
     }
 }
 
-pub(crate) fn invalid_header(name: &str) -> Failure {
+pub(crate) fn invalid_header(name: &str) -> S3Error {
     wrong(format!("Value for {name} header is invalid."))
 }
 
 /// The error for a malformed checksum value.
-pub(crate) fn invalid(algorithm: Algorithm) -> Failure {
+pub(crate) fn invalid(algorithm: Algorithm) -> S3Error {
     let text = format!("Value for {} header is invalid.", header_name(algorithm));
-    Failure::new(Code::BadDigest, text)
+    S3Error::new(Code::BadDigest, text)
 }
 
 /// The MD5 that Content-MD5 states.
-pub(crate) fn content_md5(headers: &HeaderMap) -> Result<Option<[u8; 16]>, Failure> {
+pub(crate) fn content_md5(headers: &HeaderMap) -> Result<Option<[u8; 16]>, S3Error> {
     let Some(value) = headers.get("content-md5") else { return Ok(None) };
     let decoded = BASE64.decode(value.as_bytes()).ok().and_then(|md5| md5.try_into().ok());
     match decoded {
         Some(md5) => Ok(Some(md5)),
         None => {
             let stated = String::from_utf8_lossy(value.as_bytes());
-            Err(Failure::of(Code::InvalidDigest).with(CONTENT_MD5, stated))
+            Err(S3Error::of(Code::InvalidDigest).with(CONTENT_MD5, stated))
         }
     }
 }
 
 /// The checksum that a copy is to be kept with.
-pub(crate) fn algorithm_of_copy(headers: &HeaderMap) -> Result<Option<Algorithm>, Failure> {
+pub(crate) fn algorithm_of_copy(headers: &HeaderMap) -> Result<Option<Algorithm>, S3Error> {
     let Some(value) = headers.get("x-amz-checksum-algorithm") else { return Ok(None) };
     let algorithm = value.to_str().ok().and_then(algorithm_of_name);
     algorithm.map(Some).ok_or_else(not_supported)
 }
 
 /// What CreateMultipartUpload says about the checksum of the whole.
-pub(crate) fn of_upload(headers: &HeaderMap) -> Result<Option<UploadChecksum>, Failure> {
-    let text = |name: &str| -> Result<Option<String>, Failure> {
+pub(crate) fn of_upload(headers: &HeaderMap) -> Result<Option<UploadChecksum>, S3Error> {
+    let text = |name: &str| -> Result<Option<String>, S3Error> {
         let Some(value) = headers.get(name) else { return Ok(None) };
         let value = value.to_str().map_err(|_| wrong(format!("The header {name} is not text.")))?;
         Ok(Some(value.to_ascii_uppercase()))
@@ -189,7 +189,7 @@ pub(crate) fn of_upload(headers: &HeaderMap) -> Result<Option<UploadChecksum>, F
     Ok(Some(UploadChecksum { algorithm, composite }))
 }
 
-fn not_supported() -> Failure {
+fn not_supported() -> S3Error {
     let mut names = Algorithm::ALL.map(Algorithm::name);
     names.sort_unstable();
     wrong(format!(
@@ -199,8 +199,8 @@ fn not_supported() -> Failure {
     ))
 }
 
-fn wrong(text: String) -> Failure {
-    Failure::new(Code::InvalidRequest, text)
+fn wrong(text: String) -> S3Error {
+    S3Error::new(Code::InvalidRequest, text)
 }
 
 #[cfg(test)]

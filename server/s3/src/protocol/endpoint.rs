@@ -1,12 +1,10 @@
 //! Builds an object's full URL as the client sees it, for the Location of completed multipart and
 //! POST uploads.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
 use basalt_wire::percent::encode_into;
 use basalt_wire::public_url::PublicUrl;
+use http::HeaderMap;
 use http::header::HOST;
-use http::{HeaderMap, Uri};
 
 use super::virtual_hosts::Domains;
 

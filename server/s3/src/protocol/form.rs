@@ -9,7 +9,6 @@ use std::convert::Infallible;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_store::error::SourceError;
 use bytes::{Bytes, BytesMut};
 use futures_channel::mpsc;
@@ -18,9 +17,9 @@ use http::header::CONTENT_DISPOSITION;
 use http_body::{Body, Frame};
 use multer::Multipart;
 
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 use crate::limits::memory::UNRESERVED_BYTES;
-use crate::limits::timeouts::Watch;
+use crate::limits::timeouts::ConnectionWatchdog;
 
 /// All fields before the file, with their heads, in bytes.
 const FIELDS_BYTES_MAX: usize = 64 << 10;
@@ -74,26 +73,26 @@ enum State {
     Broken,
 }
 
-pub(crate) fn malformed(text: &'static str) -> Failure {
-    Failure::new(Code::MalformedPost, text)
+pub(crate) fn malformed(text: &'static str) -> S3Error {
+    S3Error::new(Code::MalformedPost, text)
 }
 
-fn too_long() -> Failure {
+fn too_long() -> S3Error {
     let text = format!("The fields before the file have more than {FIELDS_BYTES_MAX} bytes.");
-    Failure::new(Code::FormTooLong, text)
+    S3Error::new(Code::FormTooLong, text)
 }
 
 /// The error for a missing required field.
-pub(crate) fn lacks(field: &str) -> Failure {
+pub(crate) fn missing_form_field(field: &str) -> S3Error {
     let text = format!(
         "Bucket POST must contain a field named '{field}'.  If it is specified, please check the order of the \
          fields."
     );
-    Failure::argument(field, "", text)
+    S3Error::argument(field, "", text)
 }
 
 /// The boundary that a Content-Type names.
-pub(crate) fn boundary(content_type: &str) -> Result<&str, Failure> {
+pub(crate) fn boundary(content_type: &str) -> Result<&str, S3Error> {
     let parameter = |one: &'_ str| -> Option<usize> {
         let (name, _) = one.split_once('=')?;
         name.trim().eq_ignore_ascii_case("boundary").then_some(0)
@@ -112,10 +111,10 @@ pub(crate) fn boundary(content_type: &str) -> Result<&str, Failure> {
 /// Reads the fields; the file begins where this ends. `length` is that of the whole request.
 pub(crate) async fn read<'a, B: Body<Data = Bytes> + Unpin>(
     incoming: &'a mut B,
-    watch: &Watch,
+    watch: &ConnectionWatchdog,
     boundary: &str,
     length: u64,
-) -> Result<(Form, File<'a, B>), Failure> {
+) -> Result<(Form, File<'a, B>), S3Error> {
     let mut arrived = BytesMut::new();
     let mut taken = 0u64;
     let mut look_at = LOOK_BYTES;
@@ -163,8 +162,8 @@ pub(crate) async fn read<'a, B: Body<Data = Bytes> + Unpin>(
 
 async fn next<B: Body<Data = Bytes> + Unpin>(
     incoming: &mut B,
-    watch: &Watch,
-) -> Result<Option<Bytes>, Failure> {
+    watch: &ConnectionWatchdog,
+) -> Result<Option<Bytes>, S3Error> {
     loop {
         let frame = std::future::poll_fn(|task| {
             watch.poll_body(task, |task| Pin::new(&mut *incoming).poll_frame(task))
@@ -183,7 +182,7 @@ async fn next<B: Body<Data = Bytes> + Unpin>(
 }
 
 /// The form up to the first byte of the file, and where that is; `None` if it is not all there yet.
-pub(crate) fn parse(bytes: &[u8], boundary: &str) -> Result<Option<(Form, usize)>, Failure> {
+pub(crate) fn parse(bytes: &[u8], boundary: &str) -> Result<Option<(Form, usize)>, S3Error> {
     let delimiter = format!("\r\n--{boundary}");
     let opening = &delimiter.as_bytes()[2..];
     if !bytes.starts_with(opening) && !opening.starts_with(bytes) {
@@ -209,7 +208,7 @@ pub(crate) fn parse(bytes: &[u8], boundary: &str) -> Result<Option<(Form, usize)
 }
 
 /// Reads up to the headers of the field `file`.
-async fn read_fields(mut parser: Multipart<'_>) -> Result<Form, Failure> {
+async fn read_fields(mut parser: Multipart<'_>) -> Result<Form, S3Error> {
     let invalid = || malformed("A boundary of the form, or the headers of a field, are not valid.");
     let mut fields: Vec<(String, String)> = Vec::new();
     while let Some(field) = parser.next_field().await.map_err(|_| invalid())? {
@@ -226,7 +225,7 @@ async fn read_fields(mut parser: Multipart<'_>) -> Result<Form, Failure> {
         fields.push((name, value));
         if fields.len() > FIELDS_MAX {
             let text = format!("The form has more than {FIELDS_MAX} fields before the file.");
-            return Err(Failure::new(Code::FormTooLong, text));
+            return Err(S3Error::new(Code::FormTooLong, text));
         }
     }
     Err(malformed("The form has no field named file."))
@@ -275,7 +274,7 @@ fn find(bytes: &[u8], wanted: &[u8]) -> Option<usize> {
 impl<B: Body<Data = Bytes> + Unpin> File<'_, B> {
     /// Determines the file size, buffering the rest of a short form. Call it only after
     /// authorization.
-    pub(crate) async fn begin(&mut self, watch: &Watch) -> Result<(), Failure> {
+    pub(crate) async fn begin(&mut self, watch: &ConnectionWatchdog) -> Result<(), S3Error> {
         if self.rest <= WHOLE_BYTES_MAX {
             return self.take_whole(watch).await;
         }
@@ -297,13 +296,13 @@ impl<B: Body<Data = Bytes> + Unpin> File<'_, B> {
     }
 
     /// Why a write of the file failed, where that is the form's fault.
-    pub(crate) fn fault(&self) -> Option<Failure> {
+    pub(crate) fn fault(&self) -> Option<S3Error> {
         let text = "The file must be the last field of the form, and the form's closing boundary \
                     the end of the request.";
         (self.state == State::Broken).then(|| malformed(text))
     }
 
-    async fn take_whole(&mut self, watch: &Watch) -> Result<(), Failure> {
+    async fn take_whole(&mut self, watch: &ConnectionWatchdog) -> Result<(), S3Error> {
         watch.reserve(self.rest).await?;
         self.pending.reserve((self.rest as usize).saturating_sub(self.pending.len()));
         while let Some(bytes) = next(self.incoming, watch).await? {
@@ -351,20 +350,20 @@ impl<B: Body<Data = Bytes> + Unpin> File<'_, B> {
 
 /// The form's end does not match its declared length.
 #[derive(Debug)]
-pub(crate) struct Broken;
+pub(crate) struct FormBodyError;
 
 impl<B: Body<Data = Bytes> + Unpin> Body for File<'_, B> {
     type Data = Bytes;
-    type Error = Broken;
+    type Error = FormBodyError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         task: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Broken>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, FormBodyError>>> {
         loop {
             match self.state {
                 State::Ended => return Poll::Ready(None),
-                State::Broken => return Poll::Ready(Some(Err(Broken))),
+                State::Broken => return Poll::Ready(Some(Err(FormBodyError))),
                 State::Arriving | State::Whole => {}
             }
             if let Some(bytes) = self.ready() {
@@ -380,7 +379,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for File<'_, B> {
                         self.pending.extend_from_slice(&data);
                     }
                 }
-                Some(Err(_)) => return Poll::Ready(Some(Err(Broken))),
+                Some(Err(_)) => return Poll::Ready(Some(Err(FormBodyError))),
                 None => self.end(),
             }
         }
@@ -390,7 +389,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for File<'_, B> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::timeouts::Patience;
+    use crate::limits::timeouts::ConnectionTimeouts;
     use crate::testing::{Frames, TestRuntime, run};
 
     fn part(head: &str, content: &[u8]) -> Vec<u8> {
@@ -403,7 +402,7 @@ mod tests {
 
     fn read_pieces(body: &[u8], piece: usize) -> Outcome {
         let runtime = TestRuntime::default();
-        let watch = Watch::new(runtime.handle(), Patience::default());
+        let watch = ConnectionWatchdog::new(runtime.handle(), ConnectionTimeouts::default());
         let mut frames = Frames::of(body.chunks(piece));
         run(async {
             let (form, mut file) = read(&mut frames, &watch, "B", body.len() as u64)
@@ -416,7 +415,7 @@ mod tests {
                 match frame.await {
                     None => break,
                     Some(Ok(frame)) => bytes.extend_from_slice(frame.data_ref().expect("data")),
-                    Some(Err(Broken)) => {
+                    Some(Err(FormBodyError)) => {
                         return Ok((form, Err(file.fault().expect("it is broken").code)));
                     }
                 }

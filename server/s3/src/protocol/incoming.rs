@@ -5,7 +5,6 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_store::error::SourceError;
 use basalt_wire::client_address::ClientAddress;
 use bytes::{Bytes, BytesMut};
@@ -13,13 +12,13 @@ use futures_util::stream::{self, LocalBoxStream, StreamExt};
 use http_body::{Body, Frame};
 use sha2::{Digest, Sha256};
 
-use crate::error::Failure;
+use crate::error::S3Error;
 use crate::limits::memory::UNRESERVED_BYTES;
 use crate::limits::spool::{PIECE_BYTES, Spool};
-use crate::limits::timeouts::Watch;
+use crate::limits::timeouts::ConnectionWatchdog;
 use crate::object::check_size;
 use crate::signature::sigv4::hex_into;
-use crate::stats::Flight;
+use crate::stats::InFlightRequest;
 
 /// An unread rest of a body that is read before the request is answered.
 const DRAIN_BYTES_MAX: usize = 256 << 10;
@@ -32,7 +31,7 @@ pub type RawBody<'a> = &'a mut (dyn Body<Data = Bytes, Error = hyper::Error> + U
 /// The body of a request, which knows whether it was read to its end.
 pub struct Incoming<'a> {
     body: RawBody<'a>,
-    pub flight: &'a Flight,
+    pub flight: &'a InFlightRequest,
     /// What was taken already, and is still to be given out.
     held: Option<LocalBoxStream<'static, Bytes>>,
     pub began_ended: bool,
@@ -41,14 +40,14 @@ pub struct Incoming<'a> {
 }
 
 impl<'a> Incoming<'a> {
-    pub fn new(body: RawBody<'a>, flight: &'a Flight) -> Self {
+    pub fn new(body: RawBody<'a>, flight: &'a InFlightRequest) -> Self {
         let ended = body.is_end_stream();
         Self { body, flight, held: None, began_ended: ended, ended }
     }
 
     /// Buffers the whole body for later reading and returns its SHA-256 in hexadecimal, or `None`
     /// if it is too long.
-    pub async fn hold(&mut self, watch: &Watch) -> Result<Option<String>, Failure> {
+    pub async fn hold(&mut self, watch: &ConnectionWatchdog) -> Result<Option<String>, S3Error> {
         if self.body.size_hint().lower() > HELD_BYTES_MAX as u64 {
             return Ok(None);
         }
@@ -78,8 +77,8 @@ impl<'a> Incoming<'a> {
         &mut self,
         (spool, client): (&Spool, ClientAddress),
         runtime: &RuntimeHandle,
-        watch: &Watch,
-    ) -> Result<String, Failure> {
+        watch: &ConnectionWatchdog,
+    ) -> Result<String, S3Error> {
         check_size(self.body.size_hint().lower())?;
         watch.reserve(PIECE_BYTES as u64).await?;
         let mut spooled = spool.begin(client, runtime).await?;
@@ -107,7 +106,7 @@ impl<'a> Incoming<'a> {
     }
 
     /// Discards a short unread remainder so that the connection can be reused.
-    pub async fn drain(&mut self, watch: &Watch) {
+    pub async fn drain(&mut self, watch: &ConnectionWatchdog) {
         if self.body.size_hint().lower() > DRAIN_BYTES_MAX as u64 {
             return;
         }
@@ -123,7 +122,7 @@ impl<'a> Incoming<'a> {
     /// The next bytes from the connection.
     async fn next(
         &mut self,
-        watch: &Watch,
+        watch: &ConnectionWatchdog,
     ) -> Result<Option<Result<Bytes, hyper::Error>>, SourceError> {
         let frame =
             poll_fn(|task| watch.poll_body(task, |task| Pin::new(&mut *self).poll_frame(task)));

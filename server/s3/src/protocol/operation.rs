@@ -7,9 +7,9 @@ use http::{HeaderMap, Method};
 
 use super::target::{Query, Target};
 use crate::bucket::configuration::Configuration;
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 use crate::object::{replica, tarball};
-use unsupported::{check_part, check_version, refuse_look_into_zip, refuse_unknown_subresource};
+use unsupported::{check_part, check_version, refuse_unknown_subresource, refuse_zip_extract};
 
 pub(crate) use unsupported::refuse_headers;
 
@@ -77,14 +77,14 @@ pub enum Operation {
     /// For the events of a bucket, or of all.
     Listen,
     /// A question whose answer is always that nothing is set.
-    Unset(Unset),
+    Unset(UnsupportedConfiguration),
     /// The removal of what is never set.
-    DeleteUnset(Unset),
+    DeleteUnset(UnsupportedConfiguration),
 }
 
 /// Configuration that clients routinely query and that is never set here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unset {
+pub enum UnsupportedConfiguration {
     Accelerate,
     Acl,
     Analytics,
@@ -96,7 +96,7 @@ pub enum Unset {
     Website,
 }
 
-impl Unset {
+impl UnsupportedConfiguration {
     fn name(self) -> &'static str {
         match self {
             Self::Accelerate => "GetBucketAccelerate",
@@ -231,7 +231,7 @@ impl Operation {
         }
     }
 
-    pub fn of(method: &Method, target: &Target, headers: &HeaderMap) -> Result<Self, Failure> {
+    pub fn of(method: &Method, target: &Target, headers: &HeaderMap) -> Result<Self, S3Error> {
         let subresource = subresource(&target.query)?;
         refuse_unknown_subresource(method, target.key.is_some(), &target.query)?;
         let is_replication = replica::is_replication(headers);
@@ -239,7 +239,7 @@ impl Operation {
             true => refuse_headers(&replica::other_headers(headers))?,
             false => refuse_headers(headers)?,
         }
-        refuse_look_into_zip(method, target, headers)?;
+        refuse_zip_extract(method, target, headers)?;
         let operation = match (&target.bucket, &target.key) {
             (None, _) => of_service(method, subresource),
             (Some(_), None) => {
@@ -252,7 +252,7 @@ impl Operation {
             (Some(_), Some(_)) => {
                 let copies = headers.contains_key(COPY_SOURCE);
                 let operation = match of_object(method, subresource, &target.query, copies) {
-                    Some(Self::PutObject) if tarball::is_asked_for(headers) => {
+                    Some(Self::PutObject) if tarball::is_extract_request(headers) => {
                         Some(Self::PutTarball)
                     }
                     operation => operation,
@@ -269,16 +269,16 @@ impl Operation {
         operation.ok_or_else(|| match subresource {
             Some("uploads") if method == Method::GET && target.key.is_some() => {
                 let text = "Key is not expected for the GET method ?uploads subresource";
-                Failure::new(Code::InvalidRequest, text)
+                S3Error::new(Code::InvalidRequest, text)
             }
             Some("versions") if target.key.is_some() => {
                 let text = "There is no such thing as the ?versions sub-resource for a key";
-                Failure::new(Code::InvalidRequest, text)
+                S3Error::new(Code::InvalidRequest, text)
             }
-            Some(name) => Failure::not_implemented(&format!("{method} of '{name}'")),
+            Some(name) => S3Error::not_implemented(&format!("{method} of '{name}'")),
             None => {
                 let text = format!("The method {method} is not allowed here.");
-                Failure::new(Code::MethodNotAllowed, text)
+                S3Error::new(Code::MethodNotAllowed, text)
             }
         })
     }
@@ -290,7 +290,7 @@ pub(crate) fn is_subresource(parameter: &str) -> bool {
 }
 
 /// The one subresource that a request names.
-fn subresource(query: &Query) -> Result<Option<&str>, Failure> {
+fn subresource(query: &Query) -> Result<Option<&str>, S3Error> {
     let mut names =
         query.iter().map(|one| one.name.as_str()).filter(|name| SUBRESOURCES.contains(name));
     let first = names.next();
@@ -298,7 +298,7 @@ fn subresource(query: &Query) -> Result<Option<&str>, Failure> {
         (first, None) => Ok(first),
         (_, Some(second)) => {
             let text = "The request names more than one subresource.";
-            Err(Failure::argument("ResourceType", second, text))
+            Err(S3Error::argument("ResourceType", second, text))
         }
     }
 }
@@ -383,7 +383,7 @@ fn of_object(
         }
         (&Method::POST, Some("uploadId")) => Some(Operation::CompleteUpload),
         (&Method::DELETE, Some("uploadId")) => Some(Operation::AbortUpload),
-        (&Method::GET, Some("acl")) => Some(Operation::Unset(Unset::Acl)),
+        (&Method::GET, Some("acl")) => Some(Operation::Unset(UnsupportedConfiguration::Acl)),
         (&Method::PUT, Some("acl")) => Some(Operation::PutAcl),
         (&Method::GET, Some("retention")) => Some(Operation::GetRetention),
         (&Method::PUT, Some("retention")) => Some(Operation::PutRetention),
@@ -407,17 +407,17 @@ fn configuration(subresource: &str) -> Option<Configuration> {
     }
 }
 
-fn unset(subresource: &str) -> Option<Unset> {
+fn unset(subresource: &str) -> Option<UnsupportedConfiguration> {
     Some(match subresource {
-        "accelerate" => Unset::Accelerate,
-        "acl" => Unset::Acl,
-        "analytics" => Unset::Analytics,
-        "intelligent-tiering" => Unset::IntelligentTiering,
-        "inventory" => Unset::Inventory,
-        "logging" => Unset::Logging,
-        "metrics" => Unset::Metrics,
-        "requestPayment" => Unset::RequestPayment,
-        "website" => Unset::Website,
+        "accelerate" => UnsupportedConfiguration::Accelerate,
+        "acl" => UnsupportedConfiguration::Acl,
+        "analytics" => UnsupportedConfiguration::Analytics,
+        "intelligent-tiering" => UnsupportedConfiguration::IntelligentTiering,
+        "inventory" => UnsupportedConfiguration::Inventory,
+        "logging" => UnsupportedConfiguration::Logging,
+        "metrics" => UnsupportedConfiguration::Metrics,
+        "requestPayment" => UnsupportedConfiguration::RequestPayment,
+        "website" => UnsupportedConfiguration::Website,
         _ => return None,
     })
 }
@@ -452,8 +452,8 @@ mod tests {
             ("PUT", "/b?versioning", O::PutBucketVersioning),
             ("GET", "/b?location=", O::GetBucketLocation),
             ("POST", "/b?delete", O::DeleteObjects),
-            ("GET", "/b?acl", O::Unset(Unset::Acl)),
-            ("GET", "/b/k?acl", O::Unset(Unset::Acl)),
+            ("GET", "/b?acl", O::Unset(UnsupportedConfiguration::Acl)),
+            ("GET", "/b/k?acl", O::Unset(UnsupportedConfiguration::Acl)),
             ("GET", "/b?policyStatus", O::GetBucketPolicyStatus),
             ("GET", "/b?policy", O::GetBucketPolicy),
             ("PUT", "/b?policy", O::PutBucketPolicy),
@@ -470,7 +470,7 @@ mod tests {
             ("GET", "/b/k?v12", O::GetObject),
             ("GET", "/b/k?1700000000&response-expires=", O::GetObject),
             ("GET", "/b?prefix=&delimiter=&marker=", O::ListObjects),
-            ("GET", "/b?inventory&id=a", O::Unset(Unset::Inventory)),
+            ("GET", "/b?inventory&id=a", O::Unset(UnsupportedConfiguration::Inventory)),
             ("PUT", "/b/k?partNumber=1&uploadId=u", O::PutPart),
             ("POST", "/b/k?uploads", O::CreateUpload),
             ("POST", "/b/k?uploadId=u", O::CompleteUpload),

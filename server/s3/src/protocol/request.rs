@@ -1,6 +1,5 @@
 //! A request after its signature was verified: names checked, headers merged.
 
-use basalt_engine::seam::{Aside, Clock, Random, Spawn};
 use basalt_engine::units::OBJECT_KEY_BYTES_MAX;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
@@ -8,9 +7,9 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use super::checksum;
 use super::operation::Operation;
 use super::target::Target;
-use crate::error::{Code, Failure};
-use crate::events::Occasion;
-use crate::object::copy::Origin;
+use crate::error::{Code, S3Error};
+use crate::events::EventContext;
+use crate::object::copy::CopySourceObject;
 
 /// The id that this server shows as the owner of everything.
 pub const OWNER_ID: &str = "6261736c74000000000000000000000000000000000000000000000000000001";
@@ -45,8 +44,8 @@ pub struct Request {
     pub(crate) target: Target,
     pub(crate) headers: HeaderMap,
     /// What a copy comes from: read once, for the check and for the copy.
-    pub(crate) origin: Option<Origin>,
-    pub(crate) occasion: Occasion,
+    pub(crate) origin: Option<CopySourceObject>,
+    pub(crate) occasion: EventContext,
     pub(crate) is_anonymous: bool,
 }
 
@@ -58,7 +57,7 @@ impl Request {
         mut target: Target,
         mut headers: HeaderMap,
         hoisted: Vec<(String, String)>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, S3Error> {
         let (of_body, others) = hoisted.into_iter().partition(|(name, _)| states_checksum(name));
         merge(&mut headers, others)?;
         remove_empty(&mut headers);
@@ -78,11 +77,11 @@ impl Request {
         for name in ["x-amz-expected-bucket-owner", "x-amz-source-expected-bucket-owner"] {
             if headers.get_all(name).iter().any(|owner| owner.as_bytes() != OWNER_ID.as_bytes()) {
                 let reason = "The bucket's owner is not the expected one.";
-                return Err(Failure::told(Code::AccessDenied, "Access Denied.", reason));
+                return Err(S3Error::told(Code::AccessDenied, "Access Denied.", reason));
             }
         }
         let origin = match operation {
-            Operation::CopyObject | Operation::CopyPart => Some(Origin::of(&headers)?),
+            Operation::CopyObject | Operation::CopyPart => Some(CopySourceObject::of(&headers)?),
             _ => None,
         };
         Ok(Self {
@@ -90,7 +89,7 @@ impl Request {
             target,
             headers,
             origin,
-            occasion: Occasion::default(),
+            occasion: EventContext::default(),
             is_anonymous: false,
         })
     }
@@ -106,7 +105,7 @@ impl Request {
     }
 
     /// Of a copy.
-    pub(crate) fn origin(&self) -> &Origin {
+    pub(crate) fn origin(&self) -> &CopySourceObject {
         self.origin.as_ref().expect("the operation was told by it")
     }
 
@@ -141,17 +140,17 @@ fn states_checksum(parameter: &str) -> bool {
     checksum::algorithm_of_header(parameter).is_some()
 }
 
-fn merge(headers: &mut HeaderMap, hoisted: Vec<(String, String)>) -> Result<(), Failure> {
+fn merge(headers: &mut HeaderMap, hoisted: Vec<(String, String)>) -> Result<(), S3Error> {
     for (name, value) in hoisted {
         let invalid = || {
             let text = format!("The parameter {name} is not a valid header.");
-            Failure::argument(&name, &value, text)
+            S3Error::argument(&name, &value, text)
         };
         let header: HeaderName = name.parse().map_err(|_| invalid())?;
         let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?;
         if headers.get(&header).is_some_and(|there| *there != value) {
             let text = format!("{name} has different values as a query parameter and as a header.");
-            return Err(Failure::argument(
+            return Err(S3Error::argument(
                 &name,
                 &*String::from_utf8_lossy(value.as_bytes()),
                 text,
@@ -162,16 +161,16 @@ fn merge(headers: &mut HeaderMap, hoisted: Vec<(String, String)>) -> Result<(), 
     Ok(())
 }
 
-pub(crate) fn check_key(key: &[u8]) -> Result<(), Failure> {
+pub(crate) fn check_key(key: &[u8]) -> Result<(), S3Error> {
     if key.len() <= OBJECT_KEY_BYTES_MAX {
         return Ok(());
     }
     let text = format!("The key has {} bytes; {OBJECT_KEY_BYTES_MAX} are allowed.", key.len());
-    Err(Failure::too_large(Code::KeyTooLong, key.len() as u64, OBJECT_KEY_BYTES_MAX as u64, text))
+    Err(S3Error::too_large(Code::KeyTooLong, key.len() as u64, OBJECT_KEY_BYTES_MAX as u64, text))
 }
 
 /// S3's rules for names of buckets, and this server's own reserved one.
-pub fn check_bucket_name(name: &str) -> Result<(), Failure> {
+pub fn check_bucket_name(name: &str) -> Result<(), S3Error> {
     let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     let bytes = name.as_bytes();
     let well_formed = (3..=63).contains(&bytes.len())
@@ -188,7 +187,7 @@ pub fn check_bucket_name(name: &str) -> Result<(), Failure> {
     if well_formed && !is_address && !is_reserved {
         return Ok(());
     }
-    Err(Failure::new(
+    Err(S3Error::new(
         Code::InvalidBucketName,
         "The bucket name is not valid: use 3 to 63 characters from a-z, 0-9, '-' and '.', \
          beginning and ending with a letter or digit. IP addresses and reserved names are not \

@@ -6,8 +6,6 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
 use basalt_store::ObjectBody;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -16,23 +14,23 @@ use http::header::{CONTENT_TYPE, HeaderName};
 use http::{HeaderValue, Response, StatusCode};
 use http_body::{Frame, SizeHint};
 
-use crate::limits::timeouts::Watch;
-use crate::stats::Flight;
+use crate::limits::timeouts::ConnectionWatchdog;
+use crate::stats::InFlightRequest;
 
 /// So many bytes of an object are sent before more are verified: they are still in the processor's second cache then.
 const WARM_BYTES: usize = 256 << 10;
 
-pub type Answer = Response<AnswerBody<ObjectBody>>;
+pub type S3Response = Response<S3ResponseBody<ObjectBody>>;
 
 /// A response body. The request is in progress until the body is dropped.
-pub struct AnswerBody<S> {
+pub struct S3ResponseBody<S> {
     content: Content<S>,
     /// The size of a document that was built for this response. Object data is not counted here.
     document_bytes: usize,
     /// For a peer that pauses.
     keeper: Option<Box<dyn Fn()>>,
-    watch: Option<Rc<Watch>>,
-    flight: Option<Flight>,
+    watch: Option<Rc<ConnectionWatchdog>>,
+    flight: Option<InFlightRequest>,
 }
 
 enum Content<S> {
@@ -54,14 +52,14 @@ type Next<S> = Pin<Box<dyn Future<Output = (S, basalt_store::Result<Option<Bytes
 
 /// Why a body was cut off.
 #[derive(Debug, thiserror::Error)]
-pub enum Broken {
+pub enum ResponseBodyError {
     #[error("the object cannot be read: {0}")]
     Unreadable(basalt_store::Error),
     #[error("the length of the object's data differs from the size in its record")]
     Length,
 }
 
-impl<S: basalt_store::Body + 'static> AnswerBody<S> {
+impl<S: basalt_store::Body + 'static> S3ResponseBody<S> {
     pub fn empty() -> Self {
         Self::whole(Bytes::new())
     }
@@ -103,18 +101,18 @@ impl<S: basalt_store::Body + 'static> AnswerBody<S> {
     }
 
     /// The request ends, for `watch`, when this body is dropped.
-    pub fn ends_request_of(&mut self, watch: Rc<Watch>) {
+    pub fn ends_request_of(&mut self, watch: Rc<ConnectionWatchdog>) {
         watch.answer_begins(self.keeper.take());
         self.watch = Some(watch);
     }
 
     /// The request is counted when this body is dropped.
-    pub fn ends(&mut self, flight: Flight) {
+    pub fn ends(&mut self, flight: InFlightRequest) {
         self.flight = Some(flight);
     }
 }
 
-impl<S> Drop for AnswerBody<S> {
+impl<S> Drop for S3ResponseBody<S> {
     fn drop(&mut self) {
         if let Some(watch) = &self.watch {
             watch.request_ends();
@@ -126,14 +124,14 @@ impl<S> Drop for AnswerBody<S> {
     }
 }
 
-impl<S: basalt_store::Body + 'static> http_body::Body for AnswerBody<S> {
+impl<S: basalt_store::Body + 'static> http_body::Body for S3ResponseBody<S> {
     type Data = Bytes;
-    type Error = Broken;
+    type Error = ResponseBodyError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         task: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Broken>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, ResponseBodyError>>> {
         let frame = ready!(self.poll_content(task));
         if let (Some(flight), Some(Ok(bytes))) = (&self.flight, &frame) {
             flight.sent(bytes.len());
@@ -155,8 +153,11 @@ impl<S: basalt_store::Body + 'static> http_body::Body for AnswerBody<S> {
     }
 }
 
-impl<S: basalt_store::Body + 'static> AnswerBody<S> {
-    fn poll_content(&mut self, task: &mut Context<'_>) -> Poll<Option<Result<Bytes, Broken>>> {
+impl<S: basalt_store::Body + 'static> S3ResponseBody<S> {
+    fn poll_content(
+        &mut self,
+        task: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, ResponseBodyError>>> {
         let (next, remaining, warm) = match &mut self.content {
             Content::Whole(bytes) => return Poll::Ready(bytes.take().map(Ok)),
             Content::Ended => return Poll::Ready(None),
@@ -180,10 +181,10 @@ impl<S: basalt_store::Body + 'static> AnswerBody<S> {
         let outcome = match outcome {
             Ok(Some(bytes)) => match remaining.checked_sub(bytes.len() as u64) {
                 Some(left) => Ok((bytes, left)),
-                None => Err(Broken::Length),
+                None => Err(ResponseBodyError::Length),
             },
-            Ok(None) => Err(Broken::Length),
-            Err(error) => Err(Broken::Unreadable(error)),
+            Ok(None) => Err(ResponseBodyError::Length),
+            Err(error) => Err(ResponseBodyError::Unreadable(error)),
         };
         match outcome {
             Ok((bytes, 0)) => {
@@ -208,26 +209,26 @@ impl<S: basalt_store::Body + 'static> AnswerBody<S> {
     }
 }
 
-pub fn empty(status: StatusCode) -> Answer {
-    let mut answer = Response::new(AnswerBody::empty());
+pub fn empty(status: StatusCode) -> S3Response {
+    let mut answer = Response::new(S3ResponseBody::empty());
     *answer.status_mut() = status;
     answer
 }
 
-pub fn xml(document: String) -> Answer {
-    let mut answer = Response::new(AnswerBody::document(Bytes::from(document)));
+pub fn xml(document: String) -> S3Response {
+    let mut answer = Response::new(S3ResponseBody::document(Bytes::from(document)));
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
     answer
 }
 
-pub fn json(document: impl Into<Bytes>) -> Answer {
-    let mut answer = Response::new(AnswerBody::document(document.into()));
+pub fn json(document: impl Into<Bytes>) -> S3Response {
+    let mut answer = Response::new(S3ResponseBody::document(document.into()));
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     answer
 }
 
-pub fn text(text: String) -> Answer {
-    let mut answer = Response::new(AnswerBody::document(Bytes::from(text)));
+pub fn text(text: String) -> S3Response {
+    let mut answer = Response::new(S3ResponseBody::document(Bytes::from(text)));
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
     answer
 }
@@ -251,7 +252,7 @@ mod tests {
     use http_body::Body;
 
     use super::*;
-    use crate::limits::timeouts::Patience;
+    use crate::limits::timeouts::ConnectionTimeouts;
     use crate::testing::{TestRuntime, run};
 
     /// An object whose bytes are read in these pieces.
@@ -272,7 +273,7 @@ mod tests {
         length: u64,
     ) -> basalt_store::Result<(Vec<u8>, bool)> {
         let pieces = pieces.into_iter().map(|piece| piece.map(Bytes::from_static)).collect();
-        let body = run(AnswerBody::<Pieces>::streamed(Pieces(pieces), length))?;
+        let body = run(S3ResponseBody::<Pieces>::streamed(Pieces(pieces), length))?;
         assert_eq!(body.size_hint().exact(), Some(length));
         let mut body = std::pin::pin!(body);
         let mut sent = Vec::new();
@@ -308,14 +309,15 @@ mod tests {
     #[test]
     fn what_has_no_end_ends_when_the_server_stops() {
         let runtime = TestRuntime::default();
-        let watch = Rc::new(Watch::new(runtime.handle(), Patience::default()));
+        let watch =
+            Rc::new(ConnectionWatchdog::new(runtime.handle(), ConnectionTimeouts::default()));
         let news = futures_util::stream::repeat(Bytes::from_static(b"news")).boxed_local();
-        let mut body = AnswerBody::<Pieces>::endless(news);
+        let mut body = S3ResponseBody::<Pieces>::endless(news);
         body.ends_request_of(Rc::clone(&watch));
         assert_eq!(body.size_hint().exact(), None);
         let mut next = || run(std::future::poll_fn(|task| Pin::new(&mut body).poll_frame(task)));
         assert!(next().is_some() && next().is_some());
-        watch.ends_endless();
+        watch.end_streaming_responses();
         assert!(next().is_none());
     }
 

@@ -3,11 +3,11 @@
 //! Percent-decoding happens once. Nothing is normalised: no dot segments, no merged slashes; a key
 //! is whatever follows the bucket's slash. What does not decode to UTF-8 without NUL is refused.
 
-use basalt_wire::percent::{decode, encoded};
+use basalt_wire::percent::decode;
 use bytes::Bytes;
 use http::Uri;
 
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 
 /// Path and query of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub struct Parameter {
 
 impl Target {
     /// Parses a request target. `hosted` is the bucket from the host name, if any.
-    pub fn of(hosted: Option<String>, uri: &Uri) -> Result<Self, Failure> {
+    pub fn of(hosted: Option<String>, uri: &Uri) -> Result<Self, S3Error> {
         match hosted {
             Some(bucket) => Self::hosted(bucket, uri.path(), uri.query()),
             None => Self::parse(uri.path(), uri.query()),
@@ -46,7 +46,7 @@ impl Target {
         bucket: String,
         raw_path: &str,
         raw_query: Option<&str>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, S3Error> {
         let query = Query::parse(raw_query.unwrap_or_default())?;
         let key = raw_path.strip_prefix('/').ok_or_else(|| malformed("path"))?;
         let key = decode(key, false).ok_or_else(|| malformed("key"))?;
@@ -59,14 +59,14 @@ impl Target {
         })
     }
 
-    pub fn parse(raw_path: &str, raw_query: Option<&str>) -> Result<Self, Failure> {
+    pub fn parse(raw_path: &str, raw_query: Option<&str>) -> Result<Self, S3Error> {
         let query = Query::parse(raw_query.unwrap_or_default())?;
         let below_root = raw_path.strip_prefix('/').ok_or_else(|| malformed("path"))?;
         let (bucket, key) = below_root.split_once('/').unwrap_or((below_root, ""));
         let bucket = decode(bucket, false).ok_or_else(|| malformed("bucket name"))?;
         let key = decode(key, false).ok_or_else(|| malformed("key"))?;
         if bucket.is_empty() && !key.is_empty() {
-            return Err(Failure::new(Code::InvalidBucketName, "The bucket name is empty."));
+            return Err(S3Error::new(Code::InvalidBucketName, "The bucket name is empty."));
         }
         Ok(Self {
             raw_path: raw_path.to_owned(),
@@ -79,7 +79,7 @@ impl Target {
 }
 
 impl Query {
-    fn parse(raw: &str) -> Result<Self, Failure> {
+    fn parse(raw: &str) -> Result<Self, S3Error> {
         let mut parameters: Vec<Parameter> = Vec::new();
         for pair in raw.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -88,12 +88,12 @@ impl Query {
             let is_there = parameters.iter().any(|earlier| earlier.name == name);
             if is_there && !REPEATED.contains(&name.as_str()) {
                 let message = format!("The query parameter {name} occurs more than once.");
-                return Err(Failure::argument(&name, value, message));
+                return Err(S3Error::argument(&name, value, message));
             }
             parameters.push(Parameter { name, value });
             if parameters.len() > PARAMETERS_MAX {
                 let text = format!("The query has more than {PARAMETERS_MAX} parameters.");
-                return Err(Failure::new(Code::InvalidUri, text));
+                return Err(S3Error::new(Code::InvalidUri, text));
             }
         }
         Ok(Self { parameters })
@@ -121,16 +121,16 @@ const PARAMETERS_MAX: usize = 64;
 /// Names that stand there once for each of their values, in questions of administrators and for events.
 const REPEATED: [&str; 6] = ["events", "group", "policy", "user", "userDNs", "users"];
 
-fn malformed(what: &'static str) -> Failure {
+fn malformed(what: &'static str) -> S3Error {
     let message = format!("The {what} of the request is not valid percent-encoded UTF-8.");
-    Failure::new(Code::InvalidUri, message)
+    S3Error::new(Code::InvalidUri, message)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn parse(raw: &str) -> Result<Target, Failure> {
+    fn parse(raw: &str) -> Result<Target, S3Error> {
         let (path, query) = raw.split_once('?').map_or((raw, None), |(p, q)| (p, Some(q)));
         Target::parse(path, query)
     }

@@ -31,7 +31,7 @@ const LEFT_OUT: [&str; 10] = [
 ];
 
 /// The parts of a request that the signature covers.
-pub(crate) struct Signed<'a> {
+pub(crate) struct SignedPartsV2<'a> {
     pub(crate) method: &'a str,
     /// The header Date, or a link's Expires; empty where a header `x-amz-date` stands for it.
     pub(crate) date: &'a str,
@@ -39,7 +39,7 @@ pub(crate) struct Signed<'a> {
     pub(crate) headers: &'a HeaderMap,
 }
 
-impl Signed<'_> {
+impl SignedPartsV2<'_> {
     /// Checks the base64 `signature` of this request in constant time.
     pub(crate) fn verifies(&self, secret: &str, signature: &str) -> bool {
         self.verifies_without(None, secret, signature)
@@ -157,7 +157,7 @@ mod tests {
         for (name, value) in headers {
             map.append(*name, value.parse().expect("a value"));
         }
-        let signed = Signed { method, date, target, headers: &map };
+        let signed = SignedPartsV2 { method, date, target, headers: &map };
         assert_eq!(signed.sign(SECRET), signature, "{target:?}");
         assert!(signed.verifies(SECRET, signature), "{target:?}");
     }
@@ -223,7 +223,8 @@ mod tests {
         let headers = HeaderMap::new();
         let signature = |path: &str, end: &str| {
             let target = Target::parse(path, Some("acl")).expect("parses");
-            let signed = Signed { method: "GET", date: "", target: &target, headers: &headers };
+            let signed =
+                SignedPartsV2 { method: "GET", date: "", target: &target, headers: &headers };
             let with_slash = sign(SECRET, b"GET\n\n\n\n/b/?acl");
             let is_own = signed.verifies(SECRET, &sign(SECRET, &signed.string_to_sign(end)));
             (is_own, signed.verifies(SECRET, &with_slash))

@@ -111,7 +111,7 @@ impl SigningKeys {
 }
 
 /// The parts of a request that the signature covers.
-pub struct Signed<'a> {
+pub struct SignedPartsV4<'a> {
     pub method: &'a str,
     pub raw_path: &'a str,
     pub query: &'a Query,
@@ -121,7 +121,7 @@ pub struct Signed<'a> {
     pub payload: &'a str,
 }
 
-impl Signed<'_> {
+impl SignedPartsV4<'_> {
     pub(crate) fn canonical_request(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(1024);
         out.extend_from_slice(self.method.as_bytes());
@@ -322,7 +322,7 @@ mod tests {
         let mut names: Vec<&str> = headers.iter().map(|(name, _)| *name).collect();
         names.sort_unstable();
         names.dedup();
-        let signed = Signed {
+        let signed = SignedPartsV4 {
             method,
             raw_path: &target.raw_path,
             query: &target.query,

@@ -2,29 +2,29 @@
 //! if it has a subscriber.
 
 use std::cell::RefCell;
-use std::net::IpAddr;
 use std::rc::Rc;
-use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
-use basalt_notify::trace::{Answered, Headers, Onlookers, Service, Signer, Trace, redact};
-use http::request::Parts;
-use http::{Method, StatusCode};
+use basalt_engine::seam::{Clock, Moment};
+use basalt_notify::trace::{Headers, Signer, Trace, TraceSubscribers, TracedResponse, redact};
+use http::StatusCode;
 
-use crate::error::Failure;
+use crate::error::S3Error;
 
-pub struct Traced {
+pub struct ActiveTrace {
     trace: RefCell<Trace>,
     began: Moment,
     runtime: RuntimeHandle,
-    onlookers: Rc<Onlookers>,
+    trace_subscribers: Rc<TraceSubscribers>,
 }
 
-impl Traced {
-    pub fn new(trace: Trace, runtime: RuntimeHandle, onlookers: Rc<Onlookers>) -> Self {
-        Self { trace: RefCell::new(trace), began: runtime.now(), runtime, onlookers }
+impl ActiveTrace {
+    pub fn new(
+        trace: Trace,
+        runtime: RuntimeHandle,
+        trace_subscribers: Rc<TraceSubscribers>,
+    ) -> Self {
+        Self { trace: RefCell::new(trace), began: runtime.now(), runtime, trace_subscribers }
     }
 
     pub fn is_signed_by(&self, signer: Option<Signer>) {
@@ -47,7 +47,7 @@ impl Traced {
         self.trace.borrow_mut().asked.objects.push(object);
     }
 
-    pub fn fails(&self, failure: &Failure) {
+    pub fn fails(&self, failure: &S3Error) {
         let error = format!("{}: {}", failure.code.name(), failure.message);
         let mut trace = self.trace.borrow_mut();
         trace.error = Some(error);
@@ -60,7 +60,7 @@ impl Traced {
 
     pub fn is_answered(&self, status: StatusCode, headers: Headers) {
         let after = self.runtime.now().since(self.began);
-        let answered = Answered { status: status.as_u16(), headers, after };
+        let answered = TracedResponse { status: status.as_u16(), headers, after };
         self.trace.borrow_mut().answered = Some(answered);
     }
 
@@ -71,6 +71,6 @@ impl Traced {
         trace.lasted = now.since(self.began);
         trace.received_bytes = received_bytes;
         trace.sent_bytes = sent_bytes;
-        self.onlookers.see(now, &trace);
+        self.trace_subscribers.see(now, &trace);
     }
 }

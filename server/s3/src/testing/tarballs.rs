@@ -5,8 +5,6 @@ use std::io::Write;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use super::bytes;
-
 /// What Go's `s2.NewWriter` makes of a tar with a file `s2.txt` that says "packed by S2" ten times.
 const BY_GO: &str = "\
     ff06000053327354774f006b0000630cac9280101873322e74787400110115004d1830303030363434050808\

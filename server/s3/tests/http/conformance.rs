@@ -22,9 +22,6 @@ pub(crate) mod unknown_length;
 
 use basalt_fixture::requests::content_md5;
 use basalt_fixture::world::{Response, World};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
-use md5::{Digest, Md5};
 
 /// Deletes these keys in one request.
 fn delete_all(world: &World, keys: impl IntoIterator<Item = String>) -> Response {

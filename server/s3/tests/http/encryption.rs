@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Random, Spawn};
+use basalt_engine::seam::Spawn;
 use basalt_fixture::form::TestForm;
 use basalt_fixture::requests::{begin, complete, content_md5, keyed, master};
 use basalt_fixture::world::{Response, World, crc32, etag, refused, world};
 use basalt_s3::object::encryption::{
-    AES, ALGORITHM, BUCKET_KEY, CONTEXT, CUSTOMER, CUSTOMER_OF_SOURCE, KEY_ID, KMS, ROOT, one,
+    AES, ALGORITHM, BUCKET_KEY, CONTEXT, CUSTOMER, CUSTOMER_OF_SOURCE, KEY_ID, KMS, ROOT,
 };
 use basalt_s3::testing::tarballs::tar;
 use basalt_s3::testing::{TestRequest, bytes};
@@ -27,7 +27,7 @@ const PACKAGE: usize = 64 << 10;
 /// As after a start with these keys.
 fn restart(world: &World, wrapping: WrappingKeys) {
     world.store.wrap_with(wrapping);
-    world.runtime.spawn(world.store.clone().wrap_anew_at_start());
+    world.runtime.spawn(world.store.clone().rewrap_at_start());
     world.simulation.run_for(Duration::from_secs(1));
 }
 

@@ -154,7 +154,7 @@ fn a_document_tells_of_the_object_and_proves_nothing() {
             key: "old".into(),
             version: None,
             condition: Condition::None,
-            may_govern: false,
+            may_bypass_governance: false,
         };
         server.notifier().announce_expiry("bucket", &deletion, Deleted::default()).await;
     });

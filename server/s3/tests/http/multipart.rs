@@ -1,9 +1,7 @@
 //! Multipart uploads.
 
-use basalt_engine::seam::{Aside, Clock, Random, Spawn};
 use basalt_fixture::world::{refused, world};
 use basalt_s3::object::multipart::{COMPLETION_BYTES_MAX, PARTS_MAX, parse_completion};
-use http_body::Body;
 
 #[test]
 fn the_largest_completion_is_read_as_any_sdk_writes_it() {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use basalt_engine::sim::Ended;
+use basalt_engine::sim::RunEnd;
 use basalt_fixture::world::{crc32, etag, refused, world};
 use basalt_s3::testing::{ACCESS, TestRequest, bytes};
 use base64::Engine;
@@ -590,7 +590,7 @@ fn who_may_not_upload_is_told_before_everything_came() {
     let is_read = || pipe.unread() == 0;
     assert_eq!(
         world.simulation.run_until(is_read, Duration::from_secs(1)),
-        Ended::Reached,
+        RunEnd::Reached,
         "it is read on"
     );
     pipe.close();

@@ -1,7 +1,7 @@
 //! Tests that valid version 2 requests are accepted and altered ones are rejected.
 
 use basalt_fixture::world::{refused, world};
-use basalt_s3::auth::{Credentials, Gate, Head, SKEW_MS_MAX};
+use basalt_s3::auth::{AuthHead, Authenticator, Credentials, SKEW_MS_MAX};
 use basalt_s3::error::Code;
 use basalt_s3::testing::{ACCESS, ALICE, NOW_MS, SECRET, TestRequest, users};
 
@@ -209,11 +209,11 @@ fn nobody_signs_by_both_versions() {
 
 #[test]
 fn it_can_be_turned_off() {
-    let gate = Gate::new(Credentials::new(ACCESS, SECRET), users(), None, false);
+    let gate = Authenticator::new(Credentials::new(ACCESS, SECRET), users(), None, false);
     let get = || request("GET", "/bucket/key");
     for signed in [get().sign_2(), get().presign_2(NOW_SECONDS)] {
         let (target, headers) = (signed.target().expect("parses"), signed.header_map());
-        let head = Head {
+        let head = AuthHead {
             method: "GET",
             target: &target,
             headers: &headers,

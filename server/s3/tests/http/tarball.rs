@@ -1,12 +1,8 @@
 //! Tarballs over HTTP: what becomes of each kind of entry, and of what goes wrong.
 
-use std::io::Write;
-
 use basalt_fixture::world::{Response, World, etag, refused, world};
 use basalt_s3::testing::tarballs::{by_go, gzip, tar};
 use basalt_s3::testing::{ALICE, CAROL, bytes};
-use flate2::Compression;
-use flate2::write::GzEncoder;
 
 const UNPACK: (&str, &str) = ("x-amz-meta-snowball-auto-extract", "true");
 

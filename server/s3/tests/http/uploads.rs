@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use basalt_cluster::workers::maintenance::Seats;
-use basalt_engine::drive::KEPT_FOR;
+use basalt_cluster::workers::maintenance::SetPositions;
+use basalt_engine::drive::READ_GRACE_PERIOD;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
 use basalt_fixture::world::{Response, World, crc32, etag, payloads, refused, world};
 use basalt_net::mailbox::Mailbox;
 use basalt_s3::testing::bytes;
-use basalt_store::repair::settle::Settled;
-use basalt_store::{Body, ObjectInfo, Span, Swept};
+use basalt_store::repair::settle::SettleOutcome;
+use basalt_store::{Body, ObjectInfo, Span, UploadSweepCounts};
 use bytes::Bytes;
 
 const PART_BYTES: usize = 5 << 20;
@@ -56,7 +56,7 @@ fn completion(parts: &[(u32, String)]) -> String {
     format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>")
 }
 
-fn sweep(world: &World, age: Duration) -> Swept {
+fn sweep(world: &World, age: Duration) -> UploadSweepCounts {
     let store = world.store.clone();
     world.simulation.block_on(&world.runtime, async move {
         store.sweep_uploads(SET, age).await.expect("every drive answers")
@@ -252,7 +252,7 @@ fn upload(world: &World, key: &str, count: u32, data: &[u8]) {
 fn release(world: &World) -> usize {
     let store = world.store.clone();
     world.simulation.block_on(&world.runtime, async move {
-        let seats = Seats::all_here(store.mailbox().drive_count(SET));
+        let seats = SetPositions::all_here(store.mailbox().drive_count(SET));
         basalt_store::testing::settle_all(&store).await;
         let released = store.release_relocated(SET, seats.drives(), None).await;
         let released = released.expect("every drive answers");
@@ -302,7 +302,7 @@ fn who_reads_an_object_gets_all_of_its_parts_though_it_is_gone() {
             read += bytes.len();
             // So slowly that nothing would be kept for as long as the whole takes.
             if read % (1 << 20) == 0 {
-                world.simulation.run_for(KEPT_FOR / 2);
+                world.simulation.run_for(READ_GRACE_PERIOD / 2);
                 release(&world);
                 free_orphans(&world);
             }
@@ -360,7 +360,7 @@ fn stale_uploads_are_aborted_and_completed_ones_forgotten() {
     put_part(&world, "fresh", &fresh, 1, b"kept");
 
     let swept = sweep(&world, REST);
-    let expected = Swept { aborted: 1, forgotten: 1, ..Swept::default() };
+    let expected = UploadSweepCounts { aborted: 1, forgotten: 1, ..UploadSweepCounts::default() };
     assert_eq!(swept, expected);
     assert_eq!(world.ask("GET", "/bucket?uploads", &[], b"").elements("Key"), ["fresh"]);
     assert!(listed_parts(&world, "stale", &stale).is_empty());
@@ -474,7 +474,10 @@ fn parts_that_an_abort_left_behind_are_removed() {
         }
         let swept = sweep(&world, REST);
         left += swept.orphaned;
-        assert_eq!(swept, Swept { orphaned: swept.orphaned, ..Swept::default() });
+        assert_eq!(
+            swept,
+            UploadSweepCounts { orphaned: swept.orphaned, ..UploadSweepCounts::default() }
+        );
         assert!(sweep(&world, REST).is_nothing());
     }
     assert!(left > 0, "no moment was in between");
@@ -488,7 +491,10 @@ fn uploads_end_with_their_bucket() {
     assert_eq!(world.ask("DELETE", "/bucket", &[], b"").status, 204);
     assert_eq!(world.ask("PUT", "/bucket", &[], b"").status, 200);
     assert!(world.ask("GET", "/bucket?uploads", &[], b"").elements("Key").is_empty());
-    assert_eq!(sweep(&world, REST), Swept { aborted: 1, ..Swept::default() });
+    assert_eq!(
+        sweep(&world, REST),
+        UploadSweepCounts { aborted: 1, ..UploadSweepCounts::default() }
+    );
     assert!(sweep(&world, REST).is_nothing());
 }
 
@@ -522,7 +528,7 @@ fn rebuild_a_part(world: &World, key: &'static str) {
         let Some((_, Reply::Scanned { entries, .. })) = told else { panic!("{told:?}") };
         let keys: Vec<&Key> = entries.iter().map(|entry| &entry.key).collect();
         assert_eq!(keys, [&object]);
-        assert_eq!(store.settle_key(SET, &object).await.expect("settled"), Settled::Fully);
+        assert_eq!(store.settle_key(SET, &object).await.expect("settled"), SettleOutcome::Fully);
     });
 }
 

@@ -1,10 +1,8 @@
 //! The documents of Veeam's Smart Object Storage API.
 
-use basalt_engine::seam::{Aside, Clock, Random, Spawn};
 use basalt_fixture::world::{etag, refused, world};
-use basalt_s3::object::get::veeam::{FOLDER, system};
+use basalt_s3::object::get::veeam::FOLDER;
 use basalt_s3::testing::ALICE;
-use md5::Digest;
 
 fn target(file: &str) -> String {
     format!("/bucket/{}{file}", FOLDER.escape_ascii())

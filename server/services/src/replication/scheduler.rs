@@ -10,23 +10,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
-use basalt_engine::unfinished::Unfinished;
+use basalt_engine::abort_guard::AbortGuard;
+use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::units::Incarnation;
 use basalt_iam::identity::{Identities, RemoteTarget};
 use basalt_net::mailbox::Mailbox;
 use basalt_s3::bucket::replication::config::ReplicationConfig;
-use basalt_s3::bucket::replication::stats::Unwritten;
-use basalt_s3::stats::Replicated;
+use basalt_s3::bucket::replication::stats::UnsavedStatistics;
+use basalt_s3::stats::ReplicationCounts;
 use basalt_store::rules::replication::{Rules, TargetId, Targets};
-use basalt_store::{Bucket, Debt, OwedRemoval, Owing, Result, Store, Subject, Sweep};
+use basalt_store::{
+    BacklogScan, Bucket, PendingItem, PendingRemoval, PendingSubject, PendingVersion, Result, Store,
+};
 use bytes::Bytes;
 use futures_channel::mpsc;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 
-use super::transfer::{Sending, Sent};
-use crate::remote::{Remote, RemoteClient, Trouble};
+use super::transfer::{KeyReplication, ReplicationOutcome};
+use crate::remote::{Remote, RemoteClient, RemoteError};
 
 const KEYS_IN_FLIGHT: usize = 16;
 /// Between two looks at what is pending, where the last has seen all of it.
@@ -46,12 +48,12 @@ const REMOVAL_TAKES_MS: u64 = 3600 * 1000;
 
 /// An increasing retry delay.
 #[derive(Clone, Copy)]
-struct Pause {
+struct RetryBackoff {
     length: Duration,
     until: Moment,
 }
 
-impl Pause {
+impl RetryBackoff {
     fn after(former: Option<Self>, max: Duration, now: Moment) -> Self {
         let length = former.map_or(FIRST_PAUSE, |former| former.length * 2).min(max);
         Self { length, until: now.plus(length) }
@@ -60,10 +62,10 @@ impl Pause {
 
 /// The backoff and logging state of one target.
 #[derive(Default)]
-struct Link {
+struct TargetState {
     target: Option<(Rc<RemoteTarget>, Moment)>,
     /// While it takes nothing.
-    pause: Option<Pause>,
+    pause: Option<RetryBackoff>,
     told: BTreeMap<String, Moment>,
 }
 
@@ -71,14 +73,14 @@ struct Sender {
     server: Rc<Replicator>,
     /// The keys that are worked on; the empty one stands for the catching up.
     busy: RefCell<BTreeSet<(Incarnation, Bytes)>>,
-    pauses: RefCell<BTreeMap<Owing, Pause>>,
-    links: RefCell<BTreeMap<(Incarnation, TargetId), Link>>,
-    unwritten: RefCell<BTreeMap<String, BTreeMap<TargetId, Unwritten>>>,
+    pauses: RefCell<BTreeMap<PendingItem, RetryBackoff>>,
+    links: RefCell<BTreeMap<(Incarnation, TargetId), TargetState>>,
+    unwritten: RefCell<BTreeMap<String, BTreeMap<TargetId, UnsavedStatistics>>>,
     has_got_on: Cell<bool>,
 }
 
 /// A bucket and its rules at the start of a pass.
-struct Source {
+struct SourceBucket {
     bucket: Bucket,
     /// None where the bucket has no more.
     rules: Rc<Rules>,
@@ -87,7 +89,7 @@ struct Source {
 /// The operation to replicate to a target.
 #[derive(Clone, Copy)]
 enum Task<'a> {
-    Version(&'a Debt),
+    Version(&'a PendingVersion),
     Removal { name: &'a str, alias: &'a str },
 }
 
@@ -98,7 +100,7 @@ pub struct Replicator {
     pub replication: Rc<ReplicationConfig>,
     pub client: RemoteClient,
     /// Versions that this core has sent, or failed to send.
-    pub replicated: Cell<Replicated>,
+    pub replicated: Cell<ReplicationCounts>,
 }
 
 impl Replicator {
@@ -116,7 +118,7 @@ impl Replicator {
         let (room, mut rooms) = mpsc::unbounded();
         let give_back = move || room.unbounded_send(()).unwrap_or_default();
         (0..KEYS_IN_FLIGHT).for_each(|_| give_back());
-        let (mut sweep, mut names) = (Sweep::default(), BTreeMap::new());
+        let (mut sweep, mut names) = (BacklogScan::default(), BTreeMap::new());
         let mut written = runtime.now();
         loop {
             let found = match is_in_charge().await {
@@ -124,7 +126,7 @@ impl Replicator {
                 false => Vec::new(),
             };
             let is_under_way = sweep.is_under_way() && !found.is_empty();
-            let found: Vec<Owing> =
+            let found: Vec<PendingItem> =
                 found.into_iter().filter(|owing| sender.is_due(owing)).collect();
             for owings in found.chunk_by(|one, next| one.bucket == next.bucket) {
                 let Some(source) = sender.source(owings[0].bucket, &mut names).await else {
@@ -135,13 +137,13 @@ impl Replicator {
                     let (sender, source) = (Rc::clone(&sender), Rc::clone(&source));
                     let (owing, give_back) = (owing.clone(), give_back.clone());
                     runtime.spawn(async move {
-                        let _room = Unfinished::new(give_back);
+                        let _room = AbortGuard::new(give_back);
                         Box::pin(sender.work(&source, owing)).await;
                     });
                 }
             }
             if runtime.now().since(written) >= INTERVAL {
-                sender.write_figures().await;
+                sender.save_statistics().await;
                 written = runtime.now();
             }
             match (is_under_way, sender.has_got_on.take()) {
@@ -158,7 +160,7 @@ impl Sender {
         self.server.store.runtime().now()
     }
 
-    fn is_due(&self, owing: &Owing) -> bool {
+    fn is_due(&self, owing: &PendingItem) -> bool {
         self.pauses.borrow().get(owing).is_none_or(|pause| pause.until <= self.now())
     }
 
@@ -167,7 +169,7 @@ impl Sender {
         &self,
         incarnation: Incarnation,
         names: &mut BTreeMap<Incarnation, String>,
-    ) -> Option<Rc<Source>> {
+    ) -> Option<Rc<SourceBucket>> {
         // That the first set cannot be read is logged by who watches its drives.
         let store = &self.server.store;
         if !names.contains_key(&incarnation) {
@@ -177,31 +179,33 @@ impl Sender {
         }
         let bucket = store.bucket(names.get(&incarnation)?).await.ok()?;
         let rules = store.replication(&bucket).await.ok()?.unwrap_or_default();
-        (bucket.incarnation == incarnation).then(|| Rc::new(Source { bucket, rules }))
+        (bucket.incarnation == incarnation).then(|| Rc::new(SourceBucket { bucket, rules }))
     }
 
-    async fn work(&self, source: &Source, owing: Owing) {
+    async fn work(&self, source: &SourceBucket, owing: PendingItem) {
         let (store, bucket) = (&self.server.store, &source.bucket);
         let outcome = match &owing.subject {
-            Subject::Versions(key) => {
+            PendingSubject::Versions(key) => {
                 self.alone(bucket, key, self.send_versions(source, key)).await
             }
-            Subject::Removal(chore) => self.send_removal(source, chore).await,
-            Subject::CatchingUp => {
+            PendingSubject::Removal(chore) => self.send_removal(source, chore).await,
+            PendingSubject::CatchingUp => {
                 self.alone(bucket, &Bytes::new(), store.catch_up_with_rules(bucket)).await
             }
         };
         let (mut pauses, now) = (self.pauses.borrow_mut(), self.now());
         match &outcome {
-            Err(error) if owing.subject == Subject::CatchingUp && !pauses.contains_key(&owing) => {
+            Err(error)
+                if owing.subject == PendingSubject::CatchingUp && !pauses.contains_key(&owing) =>
+            {
                 tracing::warn!(bucket = bucket.name, %error, "replication of existing versions is delayed and \
                     will be retried; lifecycle rules wait for it");
             }
             Err(error) => {
                 let name = match &owing.subject {
-                    Subject::Versions(key) => &key[..],
-                    Subject::Removal(chore) => chore.as_bytes(),
-                    Subject::CatchingUp => b"",
+                    PendingSubject::Versions(key) => &key[..],
+                    PendingSubject::Removal(chore) => chore.as_bytes(),
+                    PendingSubject::CatchingUp => b"",
                 };
                 store.set_aside("replication", (&bucket.name, name), error);
             }
@@ -217,7 +221,7 @@ impl Sender {
                 if pauses.len() >= PAUSES_MAX {
                     pauses.clear();
                 }
-                let pause = Pause::after(pauses.get(&owing).copied(), PAUSE_MAX, now);
+                let pause = RetryBackoff::after(pauses.get(&owing).copied(), PAUSE_MAX, now);
                 pauses.insert(owing, pause);
             }
         }
@@ -235,25 +239,25 @@ impl Sender {
             return Ok(None);
         }
         // However the work ends.
-        let _claim = Unfinished::new(|| drop(self.busy.borrow_mut().take(&claim)));
+        let _claim = AbortGuard::new(|| drop(self.busy.borrow_mut().take(&claim)));
         work.await.map(Some)
     }
 
     /// Those of `owed` that no rule names any more. A write may have gone by newer rules than the turn has.
-    async fn unnamed(&self, source: &Source, owed: &Targets) -> Result<Targets> {
+    async fn unnamed(&self, source: &SourceBucket, owed: &Targets) -> Result<Targets> {
         if owed.is_subset(&source.rules.targets()) {
             return Ok(Targets::new());
         }
         Ok(owed - &self.present_rules(source).await?.targets())
     }
 
-    async fn present_rules(&self, source: &Source) -> Result<Rc<Rules>> {
+    async fn present_rules(&self, source: &SourceBucket) -> Result<Rc<Rules>> {
         let store = &self.server.store;
         let rules = store.replication(&store.bucket(&source.bucket.name).await?).await?;
         Ok(rules.unwrap_or_default())
     }
 
-    async fn send_versions(&self, source: &Source, key: &Bytes) -> Result<bool> {
+    async fn send_versions(&self, source: &SourceBucket, key: &Bytes) -> Result<bool> {
         let (store, bucket) = (&self.server.store, &source.bucket);
         let (mut behind, mut has_got_on) = (Targets::new(), false);
         for debt in store.debts(bucket, key).await? {
@@ -262,8 +266,8 @@ impl Sender {
             let targets = &(&debt.owed - &void) - &behind;
             for (target, sent) in self.send(source, key, &targets, Task::Version(&debt)).await {
                 match sent {
-                    Some(Ok(Sent::Arrived(_))) => drop(arrived.insert(target)),
-                    Some(Ok(Sent::Void)) => drop(void.insert(target)),
+                    Some(Ok(ReplicationOutcome::Arrived(_))) => drop(arrived.insert(target)),
+                    Some(Ok(ReplicationOutcome::Void)) => drop(void.insert(target)),
                     unsent => {
                         has_failed |= unsent.is_some();
                         if !debt.is_replica && !debt.arrived.contains(&target) {
@@ -272,15 +276,15 @@ impl Sender {
                     }
                 }
             }
-            store.note_debt((bucket, key), &debt, (&arrived, &void), has_failed).await?;
+            store.record_replication((bucket, key), &debt, (&arrived, &void), has_failed).await?;
             has_got_on |= !arrived.is_empty() || !void.is_empty();
         }
         Ok(has_got_on)
     }
 
-    async fn send_removal(&self, source: &Source, chore: &str) -> Result<Option<bool>> {
+    async fn send_removal(&self, source: &SourceBucket, chore: &str) -> Result<Option<bool>> {
         let (store, bucket) = (&self.server.store, &source.bucket);
-        let Some(removal) = store.owed_removal(bucket, chore).await? else {
+        let Some(removal) = store.pending_removal(bucket, chore).await? else {
             return Ok(Some(false));
         };
         let key = Bytes::from(removal.key.clone());
@@ -304,7 +308,10 @@ impl Sender {
             if owed == removal.owed {
                 return Ok(false);
             }
-            store.note_removal(bucket, chore, &OwedRemoval { owed, ..removal }).await.map(|()| true)
+            store
+                .note_removal(bucket, chore, &PendingRemoval { owed, ..removal })
+                .await
+                .map(|()| true)
         };
         self.alone(bucket, &key, send).await
     }
@@ -312,11 +319,11 @@ impl Sender {
     /// To all at the same time. `None` for a target that is not tried now.
     async fn send(
         &self,
-        source: &Source,
+        source: &SourceBucket,
         key: &Bytes,
         targets: &Targets,
         task: Task<'_>,
-    ) -> Vec<(TargetId, Option<std::result::Result<Sent, Trouble>>)> {
+    ) -> Vec<(TargetId, Option<std::result::Result<ReplicationOutcome, RemoteError>>)> {
         let (bucket, rules) = (&source.bucket, &*source.rules);
         let to_one = async |id: TargetId| {
             if rules.is_paused(id) || !self.may_try(bucket, id) {
@@ -326,7 +333,7 @@ impl Sender {
             let sent = match &target {
                 Ok(target) => {
                     let remote = Remote { client: &self.server.client, target };
-                    let sending = Sending {
+                    let sending = KeyReplication {
                         store: &self.server.store,
                         remote,
                         target: id,
@@ -356,7 +363,9 @@ impl Sender {
         let max = link.target.as_ref().map(|(target, _)| Duration::from_secs(target.pause_max_s));
         match link.pause {
             Some(pause) if now < pause.until => return false,
-            Some(_) => link.pause = Some(Pause::after(link.pause, max.unwrap_or(PAUSE_MAX), now)),
+            Some(_) => {
+                link.pause = Some(RetryBackoff::after(link.pause, max.unwrap_or(PAUSE_MAX), now))
+            }
             None => {}
         }
         true
@@ -366,14 +375,14 @@ impl Sender {
         &self,
         bucket: &Bucket,
         id: TargetId,
-    ) -> std::result::Result<Rc<RemoteTarget>, Trouble> {
+    ) -> std::result::Result<Rc<RemoteTarget>, RemoteError> {
         let (link, now) = ((bucket.incarnation, id), self.now());
         let known = self.links.borrow().get(&link).and_then(|link| link.target.clone());
         if let Some((target, _)) = known.filter(|(_, read)| now.since(*read) < TARGET_LASTS) {
             return Ok(target);
         }
         let target = self.server.replication.target(bucket, id).await;
-        let target = Rc::new(target.map_err(|failure| Trouble::of_target(failure.message))?);
+        let target = Rc::new(target.map_err(|failure| RemoteError::of_target(failure.message))?);
         self.links.borrow_mut().entry(link).or_default().target = Some((Rc::clone(&target), now));
         Ok(target)
     }
@@ -383,7 +392,7 @@ impl Sender {
         &self,
         (bucket, key): (&Bucket, &Bytes),
         (id, target): (TargetId, Option<&RemoteTarget>),
-        sent: &std::result::Result<Sent, Trouble>,
+        sent: &std::result::Result<ReplicationOutcome, RemoteError>,
     ) {
         let (mut links, now) = (self.links.borrow_mut(), self.now());
         let link = links.entry((bucket.incarnation, id)).or_default();
@@ -393,7 +402,7 @@ impl Sender {
         match sent {
             Err(trouble) if trouble.is_of_target => {
                 if link.pause.is_none() {
-                    link.pause = Some(Pause::after(None, PAUSE_MAX, now));
+                    link.pause = Some(RetryBackoff::after(None, PAUSE_MAX, now));
                     tracing::warn!(
                         bucket,
                         target,
@@ -414,14 +423,14 @@ impl Sender {
                         hour: {trouble}");
                 }
             }
-            Ok(Sent::Arrived(_)) => {
+            Ok(ReplicationOutcome::Arrived(_)) => {
                 if link.pause.take().is_some() {
                     // What has waited for it need not wait out its own pause.
                     self.pauses.borrow_mut().clear();
                     tracing::info!(bucket, target, "replication resumed");
                 }
             }
-            Ok(Sent::Void) => {}
+            Ok(ReplicationOutcome::Void) => {}
         }
     }
 
@@ -430,11 +439,11 @@ impl Sender {
         bucket: &Bucket,
         id: TargetId,
         task: Task<'_>,
-        sent: &std::result::Result<Sent, Trouble>,
+        sent: &std::result::Result<ReplicationOutcome, RemoteError>,
     ) {
-        let mut more = Replicated::default();
+        let mut more = ReplicationCounts::default();
         match (sent, task) {
-            (Ok(Sent::Arrived(bytes)), Task::Version(debt)) if !debt.is_marker => {
+            (Ok(ReplicationOutcome::Arrived(bytes)), Task::Version(debt)) if !debt.is_marker => {
                 more.sent.add(u64::from(!debt.is_replica && !debt.arrived.contains(&id)), *bytes);
             }
             (Ok(_), _) => {}
@@ -449,9 +458,9 @@ impl Sender {
         self.server.replicated.set(more);
     }
 
-    pub(crate) async fn write_figures(&self) {
+    pub(crate) async fn save_statistics(&self) {
         for (bucket, unwritten) in self.unwritten.take() {
-            if let Err(error) = self.server.replication.write_figures(&bucket, unwritten).await {
+            if let Err(error) = self.server.replication.save_statistics(&bucket, unwritten).await {
                 tracing::debug!(bucket, %error, "replication statistics could not be saved");
             }
         }

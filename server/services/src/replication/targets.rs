@@ -4,22 +4,21 @@
 //! Invariants: no response contains a secret. A target is accepted only if it responds and its
 //! bucket can accept the replicas.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Random};
 use basalt_iam::identity::RemoteTarget;
-use basalt_net::mailbox::Mailbox;
 use basalt_s3::bucket::replication::config::{SOURCE, name_of};
-use basalt_s3::error::Failure;
+use basalt_s3::error::S3Error;
 use basalt_s3::protocol::request::check_bucket_name;
 use basalt_s3::xml;
 use basalt_store::Bucket;
 use basalt_store::rules::replication::{ARN_PREFIX, TargetId, uuid};
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::date;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use http::{HeaderValue, Method, StatusCode};
 use serde_json::{Value, json};
 
 use super::scheduler::Replicator;
-use crate::remote::{Call, Remote, Trouble, region_of_location};
+use crate::remote::{Remote, RemoteCall, RemoteError, region_of_location};
 
 /// Each stands in the record of a version that it is owed.
 const TARGETS_MAX: usize = 16;
@@ -31,7 +30,7 @@ impl Replicator {
         bucket: &Bucket,
         mut target: RemoteTarget,
         is_update: bool,
-    ) -> Result<String, Failure> {
+    ) -> Result<String, S3Error> {
         self.store.require_all_upgraded("replication").await?;
         self.replication.refuse_rules_at_site().await?;
         check_bucket_name(&target.bucket)?;
@@ -44,12 +43,12 @@ impl Replicator {
             false => leads_there(other),
         });
         let id_of =
-            |arn: &str| TargetId::of_arn(arn).ok_or(Refusal::from(Reason::RemoteTargetMissing));
+            |arn: &str| TargetId::of_arn(arn).ok_or(AdminError::from(Reason::RemoteTargetMissing));
         match former {
             Some(former) if former.bucket != target.bucket => {
                 let why = "the target bucket cannot be changed, because versions are marked as \
                     replicated to it; add a rule for the new bucket";
-                return Err(Refusal::because(Reason::InvalidArgument, why).into());
+                return Err(AdminError::because(Reason::InvalidArgument, why).into());
             }
             Some(former) => {
                 let is_same = leads_there(former) && former.is_secure == target.is_secure;
@@ -59,10 +58,10 @@ impl Replicator {
                 }
                 target.arn.clone_from(&former.arn);
             }
-            None if is_update => return Err(Refusal::from(Reason::RemoteTargetMissing).into()),
+            None if is_update => return Err(AdminError::from(Reason::RemoteTargetMissing).into()),
             None if others.len() >= TARGETS_MAX => {
                 let why = format!("a bucket may have {TARGETS_MAX} targets at most");
-                return Err(Refusal::because(Reason::InvalidArgument, why).into());
+                return Err(AdminError::because(Reason::InvalidArgument, why).into());
             }
             None => {
                 let uuid = uuid(self.store.runtime().random_u128());
@@ -70,7 +69,7 @@ impl Replicator {
             }
         }
         if target.access_key.is_empty() || target.secret.reveal().is_empty() {
-            return Err(Refusal::from(Reason::SecretMissing).into());
+            return Err(AdminError::from(Reason::SecretMissing).into());
         }
         target.source = bucket.incarnation.0;
         let target = self.checked(bucket, target).await?;
@@ -85,18 +84,18 @@ impl Replicator {
         &self,
         bucket: &Bucket,
         mut target: RemoteTarget,
-    ) -> Result<RemoteTarget, Refusal> {
+    ) -> Result<RemoteTarget, AdminError> {
         let ask = async |target: &RemoteTarget, subresource: &str| {
-            let mut call = Call::of_bucket(Method::GET, subresource);
+            let mut call = RemoteCall::of_bucket(Method::GET, subresource);
             call.headers.insert(SOURCE, HeaderValue::from(bucket.incarnation.0));
             Remote { client: &self.client, target }.ask(call).await
         };
         let text = |document: &[u8], root: &str, name: &str| {
             xml::parse(document, root).ok()?.child_text(name).map(str::to_owned)
         };
-        let refusal = |trouble: Trouble| match trouble.code.as_str() {
-            "NoSuchBucket" => Refusal::because(Reason::RemoteTargetMissing, trouble),
-            _ => Refusal::because(Reason::RemoteTargetUnanswered, trouble),
+        let refusal = |trouble: RemoteError| match trouble.code.as_str() {
+            "NoSuchBucket" => AdminError::because(Reason::RemoteTargetMissing, trouble),
+            _ => AdminError::because(Reason::RemoteTargetUnanswered, trouble),
         };
         let is_region_unknown = target.region.is_empty();
         if is_region_unknown {
@@ -132,19 +131,19 @@ impl Replicator {
         Ok(target)
     }
 
-    pub async fn remove_target(&self, bucket: &Bucket, arn: &str) -> Result<(), Failure> {
+    pub async fn remove_target(&self, bucket: &Bucket, arn: &str) -> Result<(), S3Error> {
         let is_there =
             self.replication.targets_of(bucket).await?.iter().any(|target| target.arn == arn);
         let id = TargetId::of_arn(arn).filter(|_| is_there);
-        let id = id.ok_or(Refusal::from(Reason::RemoteTargetMissing))?;
+        let id = id.ok_or(AdminError::from(Reason::RemoteTargetMissing))?;
         if self.store.replication(bucket).await?.is_some_and(|rules| rules.targets().contains(&id))
         {
-            return Err(Refusal::from(Reason::RemoteTargetInUse).into());
+            return Err(AdminError::from(Reason::RemoteTargetInUse).into());
         }
         self.replication.keep_target(&name_of(&bucket.name, id), None).await
     }
 
-    pub async fn tell_targets(&self, buckets: &[Bucket]) -> Result<Vec<Value>, Failure> {
+    pub async fn tell_targets(&self, buckets: &[Bucket]) -> Result<Vec<Value>, S3Error> {
         let mut told = Vec::new();
         for (_, target) in self.identities.list::<RemoteTarget>().await? {
             let Some(bucket) = buckets.iter().find(|one| one.incarnation.0 == target.source) else {

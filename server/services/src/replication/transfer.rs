@@ -5,21 +5,21 @@
 //! read.
 
 use basalt_engine::record::Retention;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::seam::Clock;
 use basalt_s3::bucket::versioning::VERSION_ID;
 use basalt_s3::object::lock::document::{
     HOLD, MODE, UNTIL, hold_document, hold_name, mode_name, retention_document,
 };
-use basalt_s3::object::replica::{MARKER, MODIFIED, QUESTION, REPLICA, REQUEST, STATUS};
+use basalt_s3::object::replica::{MARKER, MODIFIED, PROXY_REQUEST, REPLICA, REQUEST, STATUS};
 use basalt_s3::object::{encryption, tagging};
 use basalt_s3::protocol::attributes::{self, unquoted};
 use basalt_s3::xml::{self, Writer};
 use basalt_store::rules::replication::{Rules, TargetId};
 use basalt_store::{
-    Body, Bucket, Debt, Error, ObjectBody, ObjectInfo, ObjectPart, Span, Store, VersionName,
+    Body, Bucket, Error, ObjectBody, ObjectInfo, ObjectPart, PendingVersion, Span, Store,
+    VersionName,
 };
-use basalt_transport::outbound::{Flow, Response};
+use basalt_transport::outbound::{Response, StreamingBody};
 use basalt_wire::date;
 use basalt_wire::percent::encoded;
 use base64::Engine;
@@ -29,11 +29,11 @@ use futures_util::stream;
 use http::{Method, StatusCode};
 use md5::{Digest, Md5};
 
-use crate::remote::{Call, Remote, Trouble};
+use crate::remote::{Remote, RemoteCall, RemoteError};
 
 /// The outcome of a pending replication to one target.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Sent {
+pub(crate) enum ReplicationOutcome {
     /// With so many bytes.
     Arrived(u64),
     /// There is nothing to send: the version is gone, lost or under a customer's key, or is a replica that the target does
@@ -42,7 +42,7 @@ pub(crate) enum Sent {
 }
 
 /// The replication of one key to one target.
-pub(crate) struct Sending<'a> {
+pub(crate) struct KeyReplication<'a> {
     pub(crate) store: &'a Store,
     pub(crate) remote: Remote<'a>,
     pub(crate) target: TargetId,
@@ -61,38 +61,41 @@ fn is_encrypted(answer: &Response) -> bool {
 }
 
 /// What is encrypted here is so at the target, under the key that it has, or is not there.
-fn ask_for_encryption(call: &mut Call, info: &ObjectInfo) -> Result<(), Trouble> {
+fn ask_for_encryption(call: &mut RemoteCall, info: &ObjectInfo) -> Result<(), RemoteError> {
     info.envelope.iter().try_for_each(|_| call.set(encryption::ALGORITHM, encryption::AES))
 }
 
 /// A store that knows nothing of replicas would make a version of its own.
-fn check_id(answer: &Response, id: &str) -> Result<(), Trouble> {
+fn check_id(answer: &Response, id: &str) -> Result<(), RemoteError> {
     match header(answer, VERSION_ID.as_str()) == Some(id) {
         true => Ok(()),
-        false => Err(Trouble::of_target(
+        false => Err(RemoteError::of_target(
             "the target does not preserve version IDs; check that its versioning is enabled",
         )),
     }
 }
 
-impl Sending<'_> {
-    pub(crate) async fn version(&self, debt: &Debt) -> Result<Sent, Trouble> {
+impl KeyReplication<'_> {
+    pub(crate) async fn version(
+        &self,
+        debt: &PendingVersion,
+    ) -> Result<ReplicationOutcome, RemoteError> {
         let store = self.store;
         let found = match store.head_with_parts(&self.bucket.name, self.key, Some(debt.name)).await
         {
             Ok((info, _)) if store.check_key(info.envelope.as_ref()).is_err() => {
-                return Ok(Sent::Void);
+                return Ok(ReplicationOutcome::Void);
             }
             Ok(found) => Some(found),
             Err(Error::IsMarker { .. }) => None,
-            Err(Error::NoSuchVersion | Error::Lost { .. }) => return Ok(Sent::Void),
-            Err(error) => return Err(Trouble::own(error)),
+            Err(Error::NoSuchVersion | Error::Lost { .. }) => return Ok(ReplicationOutcome::Void),
+            Err(error) => return Err(RemoteError::own(error)),
         };
         let (id, is_there) = self.find(&debt.name.to_string(), &debt.alias).await?;
         let (answer, bytes) = match (found, is_there) {
-            (None, true) => return Ok(Sent::Arrived(0)),
+            (None, true) => return Ok(ReplicationOutcome::Arrived(0)),
             (_, false) if debt.is_replica && !self.rules.hand_on(self.target, debt.modified_ms) => {
-                return Ok(Sent::Void);
+                return Ok(ReplicationOutcome::Void);
             }
             (None, false) => {
                 let mut call = self.of_replica(Method::DELETE, &id, "")?;
@@ -108,24 +111,28 @@ impl Sending<'_> {
                 (self.in_parts(&id, debt.name, &info, &parts).await?, info.size)
             }
         };
-        check_id(&answer, &id).map(|()| Sent::Arrived(bytes))
+        check_id(&answer, &id).map(|()| ReplicationOutcome::Arrived(bytes))
     }
 
-    pub(crate) async fn removal(&self, name: &str, alias: &str) -> Result<Sent, Trouble> {
+    pub(crate) async fn removal(
+        &self,
+        name: &str,
+        alias: &str,
+    ) -> Result<ReplicationOutcome, RemoteError> {
         let (id, is_there) = self.find(name, alias).await?;
         if is_there {
             self.remote.ask(self.of_replica(Method::DELETE, &id, "")?).await?;
         }
-        Ok(Sent::Arrived(0))
+        Ok(ReplicationOutcome::Arrived(0))
     }
 
     /// What the version is called at the target, and whether it is there. The target's own null version is another one.
-    async fn find(&self, name: &str, alias: &str) -> Result<(String, bool), Trouble> {
+    async fn find(&self, name: &str, alias: &str) -> Result<(String, bool), RemoteError> {
         let mut id = if name == VersionName::Null.to_string() { alias } else { name };
         loop {
             let mut call =
-                Call::of_object(Method::HEAD, self.key, format!("versionId={}", encoded(id)));
-            call.set(QUESTION, "false")?;
+                RemoteCall::of_object(Method::HEAD, self.key, format!("versionId={}", encoded(id)));
+            call.set(PROXY_REQUEST, "false")?;
             let Err(trouble) = self.remote.ask(call).await else {
                 return Ok((id.to_owned(), true));
             };
@@ -135,7 +142,8 @@ impl Sending<'_> {
                 Some(StatusCode::BAD_REQUEST) if id != alias => id = alias,
                 // The answer to a HEAD does not say why.
                 Some(StatusCode::FORBIDDEN | StatusCode::BAD_REQUEST) => {
-                    let why = self.remote.ask(Call::of_bucket(Method::GET, "versioning")).await;
+                    let why =
+                        self.remote.ask(RemoteCall::of_bucket(Method::GET, "versioning")).await;
                     return Err(why.err().filter(|why| why.is_of_target).unwrap_or(trouble));
                 }
                 _ => return Err(trouble),
@@ -143,21 +151,26 @@ impl Sending<'_> {
         }
     }
 
-    fn call(&self, method: Method, query: String) -> Result<Call, Trouble> {
-        let mut call = Call::of_object(method, self.key, query);
+    fn call(&self, method: Method, query: String) -> Result<RemoteCall, RemoteError> {
+        let mut call = RemoteCall::of_object(method, self.key, query);
         call.set(REQUEST, "true").map(|()| call)
     }
 
-    fn of_replica(&self, method: Method, id: &str, subresource: &str) -> Result<Call, Trouble> {
+    fn of_replica(
+        &self,
+        method: Method,
+        id: &str,
+        subresource: &str,
+    ) -> Result<RemoteCall, RemoteError> {
         let mut call = self.call(method, format!("{subresource}versionId={}", encoded(id)))?;
         call.set(STATUS, REPLICA).map(|()| call)
     }
 
     /// Says all of a version but its bytes.
-    fn describe(&self, call: &mut Call, info: &ObjectInfo) -> Result<(), Trouble> {
+    fn describe(&self, call: &mut RemoteCall, info: &ObjectInfo) -> Result<(), RemoteError> {
         let now_ms = self.store.runtime().wall().0;
         for (name, value) in info.metadata.iter().filter(|(name, _)| name != STATUS) {
-            call.set(name, &attributes::sent(name, value))?;
+            call.set(name, &attributes::response_header_value(name, value))?;
         }
         let rule = self.rules.deciding(self.target, self.key, Some(&info.tags));
         let class = rule.and_then(|rule| rule.class.as_deref());
@@ -195,7 +208,7 @@ impl Sending<'_> {
         id: &str,
         info: &ObjectInfo,
         is_released: bool,
-    ) -> Result<Response, Trouble> {
+    ) -> Result<Response, RemoteError> {
         // A copy would cost it its ETag at MinIO, which writes it anew in one piece.
         if info.etag.parts > 0 {
             let unheard = [StatusCode::NOT_IMPLEMENTED, StatusCode::FORBIDDEN].map(Some);
@@ -212,7 +225,7 @@ impl Sending<'_> {
         id: &str,
         info: &ObjectInfo,
         is_released: bool,
-    ) -> Result<Response, Trouble> {
+    ) -> Result<Response, RemoteError> {
         let put = async |subresource: &str, document: String| {
             let mut call =
                 self.call(Method::PUT, format!("{subresource}=&versionId={}", encoded(id)))?;
@@ -242,7 +255,7 @@ impl Sending<'_> {
         id: &str,
         info: &ObjectInfo,
         is_released: bool,
-    ) -> Result<Response, Trouble> {
+    ) -> Result<Response, RemoteError> {
         let mut call = self.of_replica(Method::PUT, id, "")?;
         let source = format!("{}?versionId={}", self.remote.path(self.key), encoded(id));
         call.set("x-amz-copy-source", &source)?;
@@ -261,15 +274,15 @@ impl Sending<'_> {
         name: VersionName,
         info: &ObjectInfo,
         span: Span,
-    ) -> Result<Option<ObjectBody>, Trouble> {
+    ) -> Result<Option<ObjectBody>, RemoteError> {
         let is_it = |now: &ObjectInfo| (now.size, now.etag) == (info.size, info.etag);
         let select = |now: &ObjectInfo| (is_it(now) && span.start < span.end).then_some(span);
         let found = self.store.get(&self.bucket.name, self.key, Some(name), select).await;
-        let (now, body) = found.map_err(Trouble::own)?;
+        let (now, body) = found.map_err(RemoteError::own)?;
         if is_it(&now) {
             Ok(body)
         } else {
-            Err(Trouble::own("the version was overwritten during replication"))
+            Err(RemoteError::own("the version was overwritten during replication"))
         }
     }
 
@@ -278,10 +291,10 @@ impl Sending<'_> {
         name: VersionName,
         info: &ObjectInfo,
         span: Span,
-    ) -> Result<String, Trouble> {
+    ) -> Result<String, RemoteError> {
         let mut md5 = Md5::new();
         if let Some(mut body) = self.open(name, info, span).await? {
-            while let Some(bytes) = body.next().await.map_err(Trouble::own)? {
+            while let Some(bytes) = body.next().await.map_err(RemoteError::own)? {
                 md5.update(bytes);
             }
         }
@@ -293,14 +306,14 @@ impl Sending<'_> {
         name: VersionName,
         info: &ObjectInfo,
         span: Span,
-    ) -> Result<Option<Flow>, Trouble> {
+    ) -> Result<Option<StreamingBody>, RemoteError> {
         let body = self.open(name, info, span).await?;
         Ok(body.map(|body| {
             let pieces = stream::try_unfold(body, async |mut body| {
                 let next = body.next().await.map_err(|error| error.to_string())?;
                 Ok(next.map(|bytes| (bytes, body)))
             });
-            Flow::new(span.end - span.start, pieces)
+            StreamingBody::new(span.end - span.start, pieces)
         }))
     }
 
@@ -309,7 +322,7 @@ impl Sending<'_> {
         id: &str,
         name: VersionName,
         info: &ObjectInfo,
-    ) -> Result<Response, Trouble> {
+    ) -> Result<Response, RemoteError> {
         let mut call = self.of_replica(Method::PUT, id, "")?;
         self.describe(&mut call, info)?;
         ask_for_encryption(&mut call, info)?;
@@ -327,7 +340,7 @@ impl Sending<'_> {
         name: VersionName,
         info: &ObjectInfo,
         parts: &[ObjectPart],
-    ) -> Result<Response, Trouble> {
+    ) -> Result<Response, RemoteError> {
         let mut call = self.of_replica(Method::POST, id, "uploads=&")?;
         self.describe(&mut call, info)?;
         ask_for_encryption(&mut call, info)?;
@@ -336,13 +349,13 @@ impl Sending<'_> {
         let begun = xml::parse(&answer.body, "InitiateMultipartUploadResult").ok();
         let upload = begun.as_ref().and_then(|begun| begun.child_text("UploadId"));
         let upload = upload.ok_or_else(|| {
-            Trouble::of_target("the target returned no ID for the multipart upload")
+            RemoteError::of_target("the target returned no ID for the multipart upload")
         })?;
         let upload = format!("uploadId={}", encoded(upload));
         let outcome = self.fill_upload((&upload, is_comparable), name, info, parts).await;
         if outcome.is_err()
             && let Err(trouble) =
-                self.remote.ask(Call::of_object(Method::DELETE, self.key, upload)).await
+                self.remote.ask(RemoteCall::of_object(Method::DELETE, self.key, upload)).await
         {
             tracing::debug!(bucket = self.bucket.name, %trouble, "a multipart upload could not be aborted on the replication target");
         }
@@ -356,7 +369,7 @@ impl Sending<'_> {
         name: VersionName,
         info: &ObjectInfo,
         parts: &[ObjectPart],
-    ) -> Result<Response, Trouble> {
+    ) -> Result<Response, RemoteError> {
         let mut document = Writer::s3("CompleteMultipartUpload");
         let mut sums = Md5::new();
         for part in parts {
@@ -375,7 +388,7 @@ impl Sending<'_> {
             });
         }
         if is_comparable && sums.finalize()[..] != info.etag.md5 {
-            return Err(Trouble::own(
+            return Err(RemoteError::own(
                 "the part ETags on the target differ from those of the source",
             ));
         }

@@ -5,27 +5,23 @@
 //! Rules and targets set by an operator are left unchanged. A bucket accepts no writes from a site
 //! until it has the rules that replicate its deletes.
 
-use std::time::Duration;
-
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_iam::identity::RemoteTarget;
-use basalt_net::mailbox::Mailbox;
 use basalt_notify::events::{Kind, Version};
 use basalt_s3::bucket::configuration::Configuration;
 use basalt_s3::bucket::policy;
 use basalt_s3::bucket::replication::config::REMOVALS_OWED;
-use basalt_s3::error::{Code, Failure};
-use basalt_s3::events::Occasion;
+use basalt_s3::error::{Code, S3Error};
+use basalt_s3::events::EventContext;
 use basalt_s3::object::encryption;
 use basalt_s3::object::lock::document::lock_document;
 use basalt_s3::object::tagging::BUCKET_TAGS;
 use basalt_s3::protocol::request::check_bucket_name;
 use basalt_store::rules::replication::{ARN_PREFIX, Rule, Rules, SITE_RULE_PREFIX, TargetId, uuid};
-use basalt_store::{Bucket, Error, Exempt, Versioning};
+use basalt_store::{Bucket, Error, Versioning, VersioningExclusions};
 use bytes::Bytes;
 
-use super::League;
-use super::merge::{Found, Life, POLICY, Values, fingerprint};
+use super::SiteGroup;
+use super::merge::{ItemGeneration, LocalItem, POLICY, Values, fingerprint};
 
 pub(super) const LOCK: &str = "lock";
 pub(super) const ENCRYPTION: &str = "encryption";
@@ -44,8 +40,8 @@ const NOT_PUBLIC: &[u8] =
     <IgnorePublicAcls>true</IgnorePublicAcls><BlockPublicPolicy>true</BlockPublicPolicy>\
     <RestrictPublicBuckets>true</RestrictPublicBuckets></PublicAccessBlockConfiguration>";
 
-impl League<'_> {
-    pub(super) async fn find_bucket(&self, name: &str) -> Result<Option<Found>, Failure> {
+impl SiteGroup<'_> {
+    pub(super) async fn find_bucket(&self, name: &str) -> Result<Option<LocalItem>, S3Error> {
         let store = &self.server.store;
         let bucket = match store.bucket(name).await {
             Err(Error::NoSuchBucket) => return Ok(None),
@@ -61,7 +57,7 @@ impl League<'_> {
             fields.push((field, kept.map(|text| String::from_utf8_lossy(&text).into_owned())));
         }
         let set = fields.into_iter().filter_map(|(field, value)| Some((field.to_owned(), value?)));
-        Ok(Some(Found { mark: bucket.incarnation.0, values: set.collect() }))
+        Ok(Some(LocalItem { mark: bucket.incarnation.0, values: set.collect() }))
     }
 
     /// Brings the bucket to the `wanted` state and returns its mark. Any remaining difference is
@@ -69,12 +65,12 @@ impl League<'_> {
     pub(super) async fn make_bucket(
         &self,
         name: &str,
-        found: Option<&Found>,
+        found: Option<&LocalItem>,
         wanted: Option<&Values>,
-    ) -> Result<u64, Failure> {
+    ) -> Result<u64, S3Error> {
         let (server, store) = (self.server, &self.server.store);
         let announce = |kind| {
-            let nobody = (&Occasion::default(), &http::HeaderMap::new());
+            let nobody = (&EventContext::default(), &http::HeaderMap::new());
             server.events.announce_of(nobody, (kind, name, b""), Version::default);
         };
         let (mark, wanted) = match (found, wanted) {
@@ -84,8 +80,8 @@ impl League<'_> {
                 let bucket = store.bucket(name).await?;
                 let deleted = match store.is_empty(bucket.incarnation).await? {
                     false => Err(Error::BucketNotEmpty),
-                    true if store.owes_removals(&bucket).await? => {
-                        return Err(Failure::new(Code::BucketNotEmpty, REMOVALS_OWED));
+                    true if store.has_pending_removals(&bucket).await? => {
+                        return Err(S3Error::new(Code::BucketNotEmpty, REMOVALS_OWED));
                     }
                     true => store.delete_bucket(name).await,
                 };
@@ -118,7 +114,9 @@ impl League<'_> {
             (None, Some(wanted)) => {
                 check_bucket_name(name)?;
                 let bucket = store.create_bucket(name).await?;
-                store.set_versioning(name, Versioning::Enabled, Exempt::default()).await?;
+                store
+                    .set_versioning(name, Versioning::Enabled, VersioningExclusions::default())
+                    .await?;
                 announce(Kind::BucketCreated);
                 (bucket.incarnation.0, wanted)
             }
@@ -152,10 +150,16 @@ impl League<'_> {
 
     /// Gives a bucket one rule per peer site and removes those of former sites. A different `life`
     /// gets new targets, which receive the existing versions.
-    pub(super) async fn wire(&self, bucket: &Bucket, life: Option<Life>) -> Result<(), Failure> {
+    pub(super) async fn wire(
+        &self,
+        bucket: &Bucket,
+        life: Option<ItemGeneration>,
+    ) -> Result<(), S3Error> {
         let (store, name) = (&self.server.store, &bucket.name);
         if !self.others.is_empty() && bucket.versioning != Versioning::Enabled {
-            store.set_versioning(name, Versioning::Enabled, Exempt::default()).await?;
+            store
+                .set_versioning(name, Versioning::Enabled, VersioningExclusions::default())
+                .await?;
         }
         let before = store.replication(bucket).await?.map(|rules| rules.0.clone());
         let before = before.unwrap_or_default();

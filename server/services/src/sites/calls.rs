@@ -1,10 +1,10 @@
 //! Defines the site replication calls: those of operators and those between sites.
 
-use basalt_iam::admin_caller::Asking;
-use basalt_iam::identity::{Address, Kept, Site};
+use basalt_iam::admin_caller::AdminCaller;
+use basalt_iam::identity::{Address, IamRecord, Site};
 use basalt_iam::policy::Action;
-use basalt_wire::admin::call::Form;
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::call::BodyFormat;
+use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::secret::Secret;
 use http::Uri;
 use serde::Deserialize;
@@ -23,14 +23,14 @@ pub enum Call {
     Exchange,
 }
 
-const CALLS: [(&str, &str, Call, Form); 7] = [
-    ("PUT", "site-replication/add", Call::Add, Form::Sealed),
-    ("GET", "site-replication/info", Call::Info, Form::Nothing),
-    ("GET", "site-replication/status", Call::Status, Form::Nothing),
-    ("PUT", "site-replication/remove", Call::Remove, Form::Plain),
-    ("GET", "site-replication/basalt-1/introduce", Call::Introduce, Form::Nothing),
-    ("PUT", "site-replication/basalt-1/invite", Call::Invite, Form::Sealed),
-    ("POST", "site-replication/basalt-1/exchange", Call::Exchange, Form::Plain),
+const CALLS: [(&str, &str, Call, BodyFormat); 7] = [
+    ("PUT", "site-replication/add", Call::Add, BodyFormat::Sealed),
+    ("GET", "site-replication/info", Call::Info, BodyFormat::Nothing),
+    ("GET", "site-replication/status", Call::Status, BodyFormat::Nothing),
+    ("PUT", "site-replication/remove", Call::Remove, BodyFormat::Plain),
+    ("GET", "site-replication/basalt-1/introduce", Call::Introduce, BodyFormat::Nothing),
+    ("PUT", "site-replication/basalt-1/invite", Call::Invite, BodyFormat::Sealed),
+    ("POST", "site-replication/basalt-1/exchange", Call::Exchange, BodyFormat::Plain),
 ];
 
 impl Call {
@@ -39,38 +39,38 @@ impl Call {
     }
 
     /// The call's method, path and body format.
-    pub fn line(self) -> (&'static str, &'static str, Form) {
+    pub fn line(self) -> (&'static str, &'static str, BodyFormat) {
         let line = CALLS.iter().find(|line| line.2 == self).expect("every call has its line");
         (line.0, line.1, line.3)
     }
 
-    pub fn check(self, asking: &Asking<'_>) -> Result<(), Refusal> {
+    pub fn check(self, asking: &AdminCaller<'_>) -> Result<(), AdminError> {
         match self {
             Self::Add | Self::Introduce | Self::Invite => {
                 asking.check(&[Action::SiteReplicationAdd])
             }
             Self::Info | Self::Status => asking.check(&[Action::SiteReplicationInfo]),
             Self::Remove => asking.check(&[Action::SiteReplicationRemove]),
-            Self::Exchange => ticket(asking).map(drop),
+            Self::Exchange => caller_site_id(asking).map(drop),
         }
     }
 }
 
 /// The ID of the calling site. No policy can make a user count as a site.
-pub fn ticket<'a>(asking: &Asking<'a>) -> Result<&'a str, Refusal> {
+pub fn caller_site_id<'a>(asking: &AdminCaller<'a>) -> Result<&'a str, AdminError> {
     let ticket = asking.user.strip_prefix(Site::FOLDER);
     ticket.filter(|_| asking.guest.is_none() && !asking.is_root).ok_or(Reason::AccessDenied.into())
 }
 
 /// A deployment that is to be joined, with the credentials of its administrator.
-pub struct Named {
+pub struct SiteToAdd {
     /// Without what only the deployment can tell.
     pub address: Address,
     pub access_key: String,
     pub secret: Secret,
 }
 
-pub fn parse_named(document: &[u8]) -> Result<Vec<Named>, Refusal> {
+pub fn parse_sites_to_add(document: &[u8]) -> Result<Vec<SiteToAdd>, AdminError> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Told {
@@ -90,14 +90,14 @@ pub fn parse_named(document: &[u8]) -> Result<Vec<Named>, Refusal> {
         let url = told.endpoints.parse().ok().filter(is_plain).filter(|_| !told.name.is_empty());
         let why = "each site needs a name and an address of the form http://HOST[:PORT] or \
          https://HOST[:PORT]";
-        let url = url.ok_or(Refusal::because(Reason::SitesRefused, why))?;
+        let url = url.ok_or(AdminError::because(Reason::SitesRefused, why))?;
         let address = Address {
             name: told.name,
             endpoint: url.authority().map(ToString::to_string).unwrap_or_default(),
             is_secure: url.scheme_str() == Some("https"),
             ..Address::default()
         };
-        Ok(Named { address, access_key: told.access_key, secret: Secret::new(told.secret_key) })
+        Ok(SiteToAdd { address, access_key: told.access_key, secret: Secret::new(told.secret_key) })
     };
     told.into_iter().map(named).collect()
 }
@@ -105,7 +105,7 @@ pub fn parse_named(document: &[u8]) -> Result<Vec<Named>, Refusal> {
 /// The sites that are to be removed.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub struct Unwanted {
+pub struct SitesToRemove {
     pub sites: Option<Vec<String>>,
     pub all: bool,
 }

@@ -9,13 +9,12 @@ use std::time::Duration;
 
 use aws_lc_rs::aead::LessSafeKey;
 use aws_lc_rs::hmac;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_iam::identity::{Address, Site};
-use basalt_net::mailbox::Mailbox;
-use basalt_s3::error::Failure;
+use basalt_s3::error::S3Error;
 use basalt_store::wrapping::{cipher, open, seal};
 use basalt_transport::outbound::Retries;
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::admin::paths;
 use basalt_wire::secret::Secret;
 use bytes::Bytes;
@@ -23,15 +22,15 @@ use futures_util::future::{Either, select};
 use serde::{Deserialize, Serialize};
 
 use super::merge::{Item, State, Summary};
-use super::{League, SiteReplicator, calls};
-use crate::remote::{Call, Remote, Trouble};
+use super::{SiteGroup, SiteReplicator, calls};
+use crate::remote::{Remote, RemoteCall, RemoteError};
 
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// A site that says nothing holds up the others for so long.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 #[derive(Serialize, Deserialize)]
-struct Question {
+struct SyncRequest {
     /// Tickets of the sites that are removed, as far as who asks knows.
     removed: BTreeSet<String>,
     /// Without one the summary is wanted.
@@ -39,7 +38,7 @@ struct Question {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Account {
+pub(super) struct SyncResponse {
     pub(super) removed: BTreeSet<String>,
     pub(super) summary: Summary,
     states: Vec<(Item, State)>,
@@ -58,32 +57,34 @@ impl SiteReplicator {
         (access_key, secret): (&str, &Secret),
         call: calls::Call,
         body: Bytes,
-    ) -> Result<Bytes, Trouble> {
+    ) -> Result<Bytes, RemoteError> {
         let (method, path, _) = call.line();
         let is_idempotent = call == calls::Call::Exchange;
         let target = address.target("minio", access_key.to_owned(), secret.clone());
         let path = Bytes::from(format!("admin/{}/{path}", paths::VERSION));
-        let mut call = Call::of_object(method.parse().expect("a method"), &path, String::new());
+        let mut call =
+            RemoteCall::of_object(method.parse().expect("a method"), &path, String::new());
         (call.body, call.answer_bytes_max) = (body, ANSWER_BYTES_MAX);
         // The periodic exchange, or the administrator, repeats a call that has failed.
         (call.is_idempotent, call.retries) = (is_idempotent, Retries::NONE);
         let remote = Remote { client: &self.client, target: &target };
         match select(pin!(remote.ask(call)), pin!(self.store.runtime().sleep(PATIENCE))).await {
             Either::Left((answer, _)) => Ok(answer?.body),
-            Either::Right(_) => Err(Trouble::of_target("the request timed out")),
+            Either::Right(_) => Err(RemoteError::of_target("the request timed out")),
         }
     }
 
-    pub(super) async fn answer_site(&self, ticket: &str, body: &[u8]) -> Result<String, Failure> {
-        let denied = || Refusal::from(Reason::AccessDenied);
+    pub(super) async fn answer_site(&self, ticket: &str, body: &[u8]) -> Result<String, S3Error> {
+        let denied = || AdminError::from(Reason::AccessDenied);
         let league = self.league().await?.ok_or_else(denied)?;
         let key = key_of(league.others.get(ticket).ok_or_else(denied)?);
         let sealed = String::from_utf8_lossy(body);
         let opened = open(&key, ticket, &sealed).ok_or_else(denied)?;
-        let question: Question =
-            serde_json::from_slice(&opened).map_err(|_| Refusal::from(Reason::BodyUnreadable))?;
+        let question: SyncRequest = serde_json::from_slice(&opened)
+            .map_err(|_| AdminError::from(Reason::BodyUnreadable))?;
         league.remove(&question.removed).await?;
-        let mut account = Account { removed: league.own.removed.clone(), ..Account::default() };
+        let mut account =
+            SyncResponse { removed: league.own.removed.clone(), ..SyncResponse::default() };
         match question.page {
             Some(page) => account.states.extend(league.page(page).await?),
             None => account.summary = league.summary().await?,
@@ -92,8 +93,8 @@ impl SiteReplicator {
     }
 }
 
-impl League<'_> {
-    async fn page(&self, page: u8) -> Result<BTreeMap<Item, State>, Failure> {
+impl SiteGroup<'_> {
+    async fn page(&self, page: u8) -> Result<BTreeMap<Item, State>, S3Error> {
         let mut states = BTreeMap::new();
         self.each_entry(Some(page), |entry| {
             states.extend(entry.state.map(|one| (entry.item, one)))
@@ -102,8 +103,12 @@ impl League<'_> {
         Ok(states)
     }
 
-    pub(super) async fn ask(&self, site: &Site, page: Option<u8>) -> Result<Account, Trouble> {
-        let question = Question { removed: self.own.removed.clone(), page };
+    pub(super) async fn ask(
+        &self,
+        site: &Site,
+        page: Option<u8>,
+    ) -> Result<SyncResponse, RemoteError> {
+        let question = SyncRequest { removed: self.own.removed.clone(), page };
         let key = key_of(site);
         let sealed = seal(&key, &self.own.ticket, &serde_json::to_vec(&question).expect("texts"));
         let (signer, body) = ((&*self.own.access_key(), &site.secret), sealed.clone().into());
@@ -111,7 +116,7 @@ impl League<'_> {
             self.server.call_site(&site.address, signer, calls::Call::Exchange, body).await?;
         let opened = open(&key, &sealed, &String::from_utf8_lossy(&answer));
         let account = opened.and_then(|opened| serde_json::from_slice(&opened).ok());
-        account.ok_or_else(|| Trouble::of_target("the response is not from the expected site"))
+        account.ok_or_else(|| RemoteError::of_target("the response is not from the expected site"))
     }
 
     /// Returns the local and remote state of each item in these pages that differs on the other
@@ -120,12 +125,12 @@ impl League<'_> {
         &self,
         site: &Site,
         pages: impl Iterator<Item = u8>,
-    ) -> Result<BTreeMap<Item, [Option<State>; 2]>, Trouble> {
+    ) -> Result<BTreeMap<Item, [Option<State>; 2]>, RemoteError> {
         let mut differences = BTreeMap::new();
         for page in pages {
             let theirs = self.ask(site, Some(page)).await?.states;
             let mut ours =
-                self.page(page).await.map_err(|failure| Trouble::own(failure.message))?;
+                self.page(page).await.map_err(|failure| RemoteError::own(failure.message))?;
             for (item, theirs) in theirs {
                 let ours = ours.remove(&item);
                 if ours.as_ref() != Some(&theirs) {

@@ -7,16 +7,15 @@
 
 use std::collections::BTreeMap;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_iam::identity::{AccessKey, Group, Kept, NamedPolicy, Sessions, User};
+use basalt_engine::seam::{Clock, Random};
+use basalt_iam::identity::{AccessKey, Group, IamRecord, NamedPolicy, Sessions, User};
 use basalt_iam::policy::BUILTIN;
-use basalt_net::mailbox::Mailbox;
-use basalt_s3::error::{Code, Failure};
+use basalt_s3::error::{Code, S3Error};
 use basalt_store::Error;
 use basalt_wire::secret::Secret;
 
-use super::League;
-use super::merge::{Entry, Found, Item, Kind, SECRET, Values, fingerprint};
+use super::SiteGroup;
+use super::merge::{Entry, Item, Kind, LocalItem, SECRET, Values, fingerprint};
 
 const ENABLED: &str = "enabled";
 const ATTACHED: &str = "policy/";
@@ -31,13 +30,13 @@ const NAME: &str = "name";
 const DESCRIPTION: &str = "description";
 const YES: &str = "yes";
 
-fn found<const N: usize>(mark: u64, is_enabled: bool, texts: [(&str, String); N]) -> Found {
+fn found<const N: usize>(mark: u64, is_enabled: bool, texts: [(&str, String); N]) -> LocalItem {
     let texts = texts.into_iter().chain(is_enabled.then(|| (ENABLED, YES.to_owned())));
     let set = texts.filter(|(_, value)| !value.is_empty());
-    Found { mark, values: set.map(|(name, value)| (name.to_owned(), value)).collect() }
+    LocalItem { mark, values: set.map(|(name, value)| (name.to_owned(), value)).collect() }
 }
 
-fn with(mut found: Found, prefix: &str, names: &[String]) -> Found {
+fn with(mut found: LocalItem, prefix: &str, names: &[String]) -> LocalItem {
     found.values.extend(names.iter().map(|name| (format!("{prefix}{name}"), YES.to_owned())));
     found
 }
@@ -50,15 +49,15 @@ fn text(values: &Values, name: &str) -> String {
     values.get(name).cloned().unwrap_or_default()
 }
 
-fn of_policy(policy: &NamedPolicy) -> Option<Found> {
+fn of_policy(policy: &NamedPolicy) -> Option<LocalItem> {
     Some(found(policy.created_ms, false, [(DOCUMENT, policy.document.clone())]))
 }
 
-fn of_group(group: &Group) -> Option<Found> {
+fn of_group(group: &Group) -> Option<LocalItem> {
     Some(with(found(0, group.enabled, []), ATTACHED, &group.policies))
 }
 
-fn of_user(user: &User) -> Option<Found> {
+fn of_user(user: &User) -> Option<LocalItem> {
     let texts = [(SECRET, user.secret.reveal().to_owned()), (REVOKED, user.revoked_ms.to_string())];
     let found = found(user.birth.unwrap_or_default(), user.enabled, texts);
     Some(with(with(found, ATTACHED, &user.policies), MEMBER, &user.groups))
@@ -69,7 +68,7 @@ fn is_of_user(key: &AccessKey) -> bool {
 }
 
 /// `None` of one that stays at this site.
-fn of_key(key: &AccessKey, birth_of_parent: Option<u64>) -> Option<Found> {
+fn of_key(key: &AccessKey, birth_of_parent: Option<u64>) -> Option<LocalItem> {
     let texts = [
         (SECRET, key.secret.reveal().to_owned()),
         (PARENT, key.parent.clone()),
@@ -82,43 +81,44 @@ fn of_key(key: &AccessKey, birth_of_parent: Option<u64>) -> Option<Found> {
     Some(found(key.created_ms, key.enabled, texts))
 }
 
-fn name_is_taken() -> Failure {
+fn name_is_taken() -> S3Error {
     let text = "On this site the name belongs to root, a user in the users file or an access key; \
          remove the identity on the other site.";
-    Failure::new(Code::InvalidRequest, text)
+    S3Error::new(Code::InvalidRequest, text)
 }
 
-impl League<'_> {
+impl SiteGroup<'_> {
     /// Returns the identities that differ from the site metadata, whose fingerprints are in
     /// `noted`.
     pub(super) async fn changed_identities(
         &self,
         mut noted: BTreeMap<Item, u64>,
-    ) -> Result<Vec<Item>, Failure> {
+    ) -> Result<Vec<Item>, S3Error> {
         let (kept, mut changed, mut births) =
             (&self.server.identities, Vec::new(), BTreeMap::new());
-        let mut compare = |kind, name, found: Option<Found>| {
+        let mut compare = |kind, name, found: Option<LocalItem>| {
             let item = Item { kind, name };
             if noted.remove(&item) != found.as_ref().map(fingerprint) {
                 changed.push(item);
             }
         };
-        kept.each_opened("", |name, one| compare(Kind::Policy, name, of_policy(&one))).await?;
-        kept.each_opened("", |name, one| compare(Kind::Group, name, of_group(&one))).await?;
+        kept.for_each_decrypted("", |name, one| compare(Kind::Policy, name, of_policy(&one)))
+            .await?;
+        kept.for_each_decrypted("", |name, one| compare(Kind::Group, name, of_group(&one))).await?;
         let user = |name: String, one: User| {
             births.insert(name.clone(), one.birth.unwrap_or_default());
             compare(Kind::User, name, of_user(&one));
         };
-        kept.each_opened("", user).await?;
+        kept.for_each_decrypted("", user).await?;
         let key = |name, one: AccessKey| {
             compare(Kind::AccessKey, name, of_key(&one, births.get(&one.parent).copied()));
         };
-        kept.each_opened("", key).await?;
+        kept.for_each_decrypted("", key).await?;
         changed.extend(noted.into_keys());
         Ok(changed)
     }
 
-    pub(super) async fn find_identity(&self, item: &Item) -> Result<Option<Found>, Failure> {
+    pub(super) async fn find_identity(&self, item: &Item) -> Result<Option<LocalItem>, S3Error> {
         let (kept, name) = (&self.server.identities, &item.name);
         Ok(match item.kind {
             Kind::Policy => kept.read(name).await?.as_ref().and_then(of_policy),
@@ -138,7 +138,7 @@ impl League<'_> {
     }
 
     /// With a birth, which it is given where it has none yet. Later ones are greater.
-    async fn user(&self, name: &str) -> Result<Option<User>, Failure> {
+    async fn user(&self, name: &str) -> Result<Option<User>, S3Error> {
         let mut user = self.server.identities.read::<User>(name).await?;
         if user.as_ref().is_some_and(|user| user.birth.is_none()) {
             let runtime = self.server.store.runtime();
@@ -153,12 +153,12 @@ impl League<'_> {
     }
 
     /// Fails where it is not as its `entry` says any more.
-    async fn replace<T: Kept + Clone>(
+    async fn replace<T: IamRecord + Clone>(
         &self,
         entry: &Entry,
-        of: impl Fn(&T) -> Option<Found>,
+        of: impl Fn(&T) -> Option<LocalItem>,
         new: Option<T>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), S3Error> {
         let change = |held: Option<T>| match held.as_ref().map(&of) {
             Some(None) => Err(name_is_taken()),
             found if found.as_ref().and_then(Option::as_ref) == entry.found().as_ref() => {
@@ -170,7 +170,7 @@ impl League<'_> {
     }
 
     /// Fails where it gets a policy or a group that this site has not heard of yet: that may deny what the others allow.
-    async fn check_references(&self, entry: &Entry, wanted: &Found) -> Result<(), Failure> {
+    async fn check_references(&self, entry: &Entry, wanted: &LocalItem) -> Result<(), S3Error> {
         let before = entry.found().map(|found| found.values).unwrap_or_default();
         for (kind, prefix) in [(Kind::Policy, ATTACHED), (Kind::Group, MEMBER)] {
             for name in names(&wanted.values, prefix) {
@@ -186,7 +186,7 @@ impl League<'_> {
                          exist, remove the reference to it.",
                         item.name
                     );
-                    return Err(Failure::new(Code::InvalidRequest, text));
+                    return Err(S3Error::new(Code::InvalidRequest, text));
                 }
             }
         }
@@ -197,15 +197,15 @@ impl League<'_> {
     pub(super) async fn make_identity(
         &self,
         entry: &Entry,
-        wanted: Option<&Found>,
-    ) -> Result<(), Failure> {
+        wanted: Option<&LocalItem>,
+    ) -> Result<(), S3Error> {
         if let Some(wanted) = wanted.filter(|wanted| wanted.values.contains_key(ENABLED)) {
             self.check_references(entry, wanted).await?;
         }
         let updated_ms = self.server.store.runtime().wall().0;
         match entry.item.kind {
             Kind::Policy => {
-                let policy = |Found { mark, values }: &Found| NamedPolicy {
+                let policy = |LocalItem { mark, values }: &LocalItem| NamedPolicy {
                     document: text(values, DOCUMENT),
                     created_ms: *mark,
                     updated_ms,
@@ -213,7 +213,7 @@ impl League<'_> {
                 self.replace(entry, of_policy, wanted.map(policy)).await
             }
             Kind::Group => {
-                let group = |Found { values, .. }: &Found| Group {
+                let group = |LocalItem { values, .. }: &LocalItem| Group {
                     enabled: values.contains_key(ENABLED),
                     policies: names(values, ATTACHED),
                     updated_ms,
@@ -229,9 +229,9 @@ impl League<'_> {
     async fn make_user(
         &self,
         entry: &Entry,
-        wanted: Option<&Found>,
+        wanted: Option<&LocalItem>,
         now_ms: u64,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), S3Error> {
         let (name, before) = (&entry.item.name, entry.found());
         if wanted.is_some()
             && (self.server.auth.gate.is_reserved(name)
@@ -240,7 +240,7 @@ impl League<'_> {
             return Err(name_is_taken());
         }
         let is_same = before.as_ref().map(|one| one.mark) == wanted.map(|one| one.mark);
-        let revoked = |found: &Found| text(&found.values, REVOKED).parse().unwrap_or(now_ms);
+        let revoked = |found: &LocalItem| text(&found.values, REVOKED).parse().unwrap_or(now_ms);
         // Temporary keys of whoever had the name here are not good for this one.
         let revoked_here = match &before {
             Some(before) if is_same => revoked(before),
@@ -270,7 +270,7 @@ impl League<'_> {
         self.remove_keys(name).await
     }
 
-    async fn remove_keys(&self, parent: &str) -> Result<(), Failure> {
+    async fn remove_keys(&self, parent: &str) -> Result<(), S3Error> {
         let is_its = |key: &AccessKey| key.parent == parent && is_of_user(key);
         let keys = self.server.identities.list_with::<AccessKey>(&[parent]).await?;
         for (name, _) in keys.iter().filter(|(_, key)| is_its(key)) {
@@ -279,10 +279,10 @@ impl League<'_> {
         Ok(())
     }
 
-    async fn make_key(&self, entry: &Entry, wanted: Option<&Found>) -> Result<(), Failure> {
-        let birth = |found: &Found| text(&found.values, BIRTH_OF_PARENT).parse::<u64>().ok();
+    async fn make_key(&self, entry: &Entry, wanted: Option<&LocalItem>) -> Result<(), S3Error> {
+        let birth = |found: &LocalItem| text(&found.values, BIRTH_OF_PARENT).parse::<u64>().ok();
         let of = |key: &AccessKey| of_key(key, birth(&entry.found()?));
-        let Some(wanted @ Found { mark, values }) = wanted else {
+        let Some(wanted @ LocalItem { mark, values }) = wanted else {
             return self.replace(entry, of, None).await;
         };
         let (name, parent, kept) =
@@ -293,7 +293,7 @@ impl League<'_> {
         }
         let check_parent = async || match kept.read::<User>(&parent).await? {
             Some(user) if user.birth.is_some() && user.birth == birth(wanted) => Ok(()),
-            _ => Err(Failure::new(
+            _ => Err(S3Error::new(
                 Code::InvalidRequest,
                 "The access key's parent user does not exist on this site.",
             )),

@@ -6,34 +6,33 @@
 
 use std::collections::BTreeSet;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Random, SpawnBlocking};
 use basalt_iam::identity::{Address, Membership, Site};
-use basalt_net::mailbox::Mailbox;
-use basalt_s3::error::Failure;
+use basalt_s3::error::S3Error;
 use basalt_s3::protocol::target::Query;
 use basalt_wire::admin::encryption;
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::secret::Secret;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use super::calls::{Call, Named, Unwanted, parse_named};
+use super::calls::{Call, SiteToAdd, SitesToRemove, parse_sites_to_add};
 use super::join::{Introduction, Invitation, invitations};
-use super::{League, SiteReplicator};
+use super::{SiteGroup, SiteReplicator};
 
-fn refusal(why: impl std::fmt::Display) -> Failure {
-    Refusal::because(Reason::SitesRefused, why).into()
+fn refusal(why: impl std::fmt::Display) -> S3Error {
+    AdminError::because(Reason::SitesRefused, why).into()
 }
 
 impl SiteReplicator {
-    pub(super) async fn add_sites(&self, query: &Query, body: &[u8]) -> Result<Value, Failure> {
+    pub(super) async fn add_sites(&self, query: &Query, body: &[u8]) -> Result<Value, S3Error> {
         if query.get("replicateILMExpiry") == Some("true") {
-            return Err(Failure::not_implemented("--replicate-ilm-expiry"));
+            return Err(S3Error::not_implemented("--replicate-ilm-expiry"));
         }
         self.store.require_all_upgraded("site replication").await?;
-        let (named, mut all) = (parse_named(body)?, Vec::new());
+        let (named, mut all) = (parse_sites_to_add(body)?, Vec::new());
         for one in &named {
             let told = self.introduction_of(one).await?;
             let (deployment, region) = (told.deployment.clone(), told.region.clone());
@@ -45,10 +44,13 @@ impl SiteReplicator {
         let mut invited: Vec<_> = named.iter().zip(invitations.map_err(refusal)?).collect();
         // If this is cut off and repeated, the founder is known by being a site already.
         invited.sort_by_key(|(_, invitation)| invitation.membership.is_newcomer);
-        for (Named { address, access_key, secret }, invitation) in invited {
+        for (SiteToAdd { address, access_key, secret }, invitation) in invited {
             let (text, key) = (serde_json::to_vec(&invitation).expect("texts"), secret.clone());
-            let sealing = self.store.runtime().aside(move || encryption::seal(key.reveal(), &text));
-            let body = sealing.await.map_err(Failure::no_thread)?.into();
+            let sealing = self
+                .store
+                .runtime()
+                .aside(move || encryption::encrypt_admin_body(key.reveal(), &text));
+            let body = sealing.await.map_err(S3Error::no_thread)?.into();
             if let Err(trouble) =
                 self.call_site(address, (access_key, secret), Call::Invite, body).await
             {
@@ -61,8 +63,8 @@ impl SiteReplicator {
         Ok(json!({ "success": true, "status": "The sites replicate to each other from now on." }))
     }
 
-    async fn introduction_of(&self, named: &Named) -> Result<Introduction, Failure> {
-        let Named { address, access_key, secret } = named;
+    async fn introduction_of(&self, named: &SiteToAdd) -> Result<Introduction, S3Error> {
+        let SiteToAdd { address, access_key, secret } = named;
         let site = format!("{} at {}", address.name, address.url());
         let told = self.call_site(address, (access_key, secret), Call::Introduce, Bytes::new());
         let is_foreign = |status: StatusCode| {
@@ -86,7 +88,7 @@ impl SiteReplicator {
         })
     }
 
-    pub(super) async fn introduce(&self) -> Result<String, Failure> {
+    pub(super) async fn introduce(&self) -> Result<String, S3Error> {
         self.store.require_all_upgraded("site replication").await?;
         let (membership, others) = self.league().await?.map(|one| (one.own, one.others)).unzip();
         let others = others.into_iter().flatten().map(|(ticket, site)| (ticket, site.address));
@@ -100,10 +102,10 @@ impl SiteReplicator {
         Ok(serde_json::to_string(&introduction).expect("texts"))
     }
 
-    pub(super) async fn follow_invitation(&self, body: &[u8]) -> Result<(), Failure> {
+    pub(super) async fn follow_invitation(&self, body: &[u8]) -> Result<(), S3Error> {
         self.store.require_all_upgraded("site replication").await?;
         let Invitation { membership, others } =
-            serde_json::from_slice(body).map_err(|_| Refusal::from(Reason::BodyUnreadable))?;
+            serde_json::from_slice(body).map_err(|_| AdminError::from(Reason::BodyUnreadable))?;
         let is_ticket =
             |text: &str| text.len() <= 64 && text.bytes().all(|one| one.is_ascii_alphanumeric());
         if membership.address.deployment != self.store.deployment().to_string()
@@ -134,9 +136,9 @@ impl SiteReplicator {
         Ok(self.identities.publish().await?)
     }
 
-    pub(super) async fn remove_sites(&self, body: &[u8]) -> Result<Value, Failure> {
-        let unwanted: Unwanted =
-            serde_json::from_slice(body).map_err(|_| Refusal::from(Reason::BodyUnreadable))?;
+    pub(super) async fn remove_sites(&self, body: &[u8]) -> Result<Value, S3Error> {
+        let unwanted: SitesToRemove =
+            serde_json::from_slice(body).map_err(|_| AdminError::from(Reason::BodyUnreadable))?;
         let mut league = self
             .league()
             .await?
@@ -173,13 +175,13 @@ impl SiteReplicator {
         );
         // Of the removal of all `mc` shows nothing but a refusal.
         if unwanted.all {
-            return Err(Refusal::because(Reason::SitesUntold, detail).into());
+            return Err(AdminError::because(Reason::SitesUntold, detail).into());
         }
         Ok(json!({ "status": "Partial", "errorDetail": detail }))
     }
 
     /// Revokes the credentials of these sites and returns whether any existed.
-    pub(super) async fn shut_out(&self, is_meant: impl Fn(&str) -> bool) -> Result<bool, Failure> {
+    pub(super) async fn shut_out(&self, is_meant: impl Fn(&str) -> bool) -> Result<bool, S3Error> {
         let mut sites = self.identities.list::<Site>().await?;
         sites.retain(|(ticket, _)| is_meant(ticket));
         for (ticket, site) in &sites {
@@ -190,7 +192,7 @@ impl SiteReplicator {
     }
 }
 
-impl League<'_> {
+impl SiteGroup<'_> {
     /// All sites with their site IDs, this site first.
     pub(super) fn all(&self) -> impl Iterator<Item = (&str, &Address)> {
         let others = self.others.iter().map(|(ticket, site)| (ticket.as_str(), &site.address));
@@ -198,7 +200,7 @@ impl League<'_> {
     }
 
     /// Removes sites. This site leaves the group if it is among them or is the only one left.
-    pub(super) async fn remove(&self, tickets: &BTreeSet<String>) -> Result<(), Failure> {
+    pub(super) async fn remove(&self, tickets: &BTreeSet<String>) -> Result<(), S3Error> {
         if tickets.is_subset(&self.own.removed) {
             return Ok(());
         }

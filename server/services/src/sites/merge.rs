@@ -42,7 +42,7 @@ impl Item {
 /// One generation of the items that successively had a name. The greater generation wins, with all
 /// its fields.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-pub struct Life {
+pub struct ItemGeneration {
     /// 0 for what a newcomer has brought along.
     pub number: u64,
     /// Of what was brought along: the greater, the earlier its site has joined. Otherwise 0.
@@ -69,7 +69,7 @@ pub type Values = BTreeMap<String, String>;
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
-    pub life: Life,
+    pub life: ItemGeneration,
     fields: BTreeMap<String, Field>,
 }
 
@@ -123,7 +123,7 @@ pub fn fingerprint(of: &impl Serialize) -> u64 {
 
 /// An item as this site has it.
 #[derive(Clone, PartialEq, Eq, Serialize)]
-pub struct Found {
+pub struct LocalItem {
     /// Another one for each that has the name. Of a bucket it is this site's own; of the others, their birth.
     pub mark: u64,
     pub values: Values,
@@ -137,7 +137,7 @@ pub struct Entry {
     /// As it was found here.
     pub mark: u64,
     /// What is being made here after another site. Who is cut off in between does not take it for something newer.
-    pub expected: Option<Life>,
+    pub expected: Option<ItemGeneration>,
 }
 
 impl Entry {
@@ -146,21 +146,31 @@ impl Entry {
     }
 
     /// The expected local item, if it has not changed since this entry was written.
-    pub fn found(&self) -> Option<Found> {
-        Some(Found { mark: self.mark, values: self.state.as_ref()?.values()? })
+    pub fn found(&self) -> Option<LocalItem> {
+        Some(LocalItem { mark: self.mark, values: self.state.as_ref()?.values()? })
     }
 
     /// This entry updated with the local changes to the item. `joined_ms` is set if this site has
     /// newly joined.
-    pub fn noticing(&self, found: Option<&Found>, joined_ms: Option<u64>, stamp: Stamp) -> Self {
+    pub fn with_local_changes(
+        &self,
+        found: Option<&LocalItem>,
+        joined_ms: Option<u64>,
+        stamp: Stamp,
+    ) -> Self {
         let anew = |life| State { life, fields: BTreeMap::new() };
         let Some(found) = found else {
-            let state = self.state.as_ref().map(|state| anew(Life { is_over: true, ..state.life }));
+            let state = self
+                .state
+                .as_ref()
+                .map(|state| anew(ItemGeneration { is_over: true, ..state.life }));
             return Self { state, ..self.clone() };
         };
-        let is_meant = |life: &Life| self.item.kind == Kind::Bucket || life.birth == found.mark;
-        let born =
-            |number, seniority| anew(Life { number, seniority, birth: found.mark, is_over: false });
+        let is_meant =
+            |life: &ItemGeneration| self.item.kind == Kind::Bucket || life.birth == found.mark;
+        let born = |number, seniority| {
+            anew(ItemGeneration { number, seniority, birth: found.mark, is_over: false })
+        };
         let (mut state, expected) = match (&self.state, self.expected.filter(is_meant)) {
             (Some(state), _) if !state.life.is_over && self.mark == found.mark => {
                 (state.clone(), self.expected)
@@ -183,7 +193,7 @@ mod tests {
 
     fn after(entry: &Entry, mark: u64, values: &[(&str, &str)], at: u64) -> Entry {
         let values = values.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
-        entry.noticing(Some(&Found { mark, values }), None, Stamp(at, 0))
+        entry.with_local_changes(Some(&LocalItem { mark, values }), None, Stamp(at, 0))
     }
 
     fn blank() -> Entry {
@@ -196,7 +206,7 @@ mod tests {
         let entries = [
             after(&first, 1, &[(SECRET, "b"), (POLICY, "q")], 9),
             after(&first, 1, &[(SECRET, "c")], 2),
-            first.noticing(None, None, Stamp(3, 0)),
+            first.with_local_changes(None, None, Stamp(3, 0)),
             after(&blank(), 2, &[(SECRET, "d")], 4),
             first,
         ];
@@ -219,7 +229,7 @@ mod tests {
         let expected = theirs.state.as_ref().map(|state| state.life);
         let ours = Entry { expected, ..after(&blank(), 1, &[(SECRET, "ours")], 1) };
         let ours = after(&ours, 2, &[(SECRET, "theirs")], 9).state.expect("noticed");
-        let removed = theirs.noticing(None, None, Stamp(2, 0)).state.expect("noticed");
+        let removed = theirs.with_local_changes(None, None, Stamp(2, 0)).state.expect("noticed");
         assert_eq!(ours.merged(&removed).values(), None);
     }
 }

@@ -6,15 +6,14 @@
 //! unchanged. Local changes are recorded before remote ones are applied. A deployment that rejoins
 //! starts with new site metadata.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_iam::identity::{self, SealedEntry};
-use basalt_net::mailbox::Mailbox;
-use basalt_s3::error::{Code, Failure};
+use basalt_engine::seam::{Clock, Random};
+use basalt_iam::identity::{self, EncryptedSiteEntry};
+use basalt_s3::error::{Code, S3Error};
 use basalt_store::Error;
 use basalt_wire::secret::Secret;
 
-use super::League;
-use super::merge::{Entry, Found, Item, Kind, Stamp, State, Summary};
+use super::SiteGroup;
+use super::merge::{Entry, Item, Kind, LocalItem, Stamp, State, Summary};
 
 /// The key that holds the site ID and the summary of the site metadata.
 pub(super) const SUMMARY: &str = "site-summary/own";
@@ -22,13 +21,13 @@ pub(super) const SUMMARY: &str = "site-summary/own";
 /// Times that an item is taken which is changed here meanwhile.
 const RACES_MAX: usize = 16;
 
-fn read(sealed: &SealedEntry) -> Result<Entry, Failure> {
+fn read(sealed: &EncryptedSiteEntry) -> Result<Entry, S3Error> {
     let (what, reason) = ("a site metadata entry".into(), "its format is not recognized".into());
     let unclear = |_| identity::Error::Unclear { what, reason }.into();
     serde_json::from_str(sealed.text.reveal()).map_err(unclear)
 }
 
-impl League<'_> {
+impl SiteGroup<'_> {
     fn name_of(&self, item: &Item) -> String {
         format!("{}/{:02x}/{}/{}", self.own.ticket, item.page(), item.kind as u8, item.name)
     }
@@ -38,24 +37,24 @@ impl League<'_> {
         &self,
         page: Option<u8>,
         mut show: impl FnMut(Entry),
-    ) -> Result<(), Failure> {
+    ) -> Result<(), S3Error> {
         let page = page.map(|page| format!("{page:02x}/")).unwrap_or_default();
         let (beginning, mut outcome) = (format!("{}/{page}", self.own.ticket), Ok(()));
         let each = |_, sealed| match read(&sealed) {
             Ok(entry) => show(entry),
             Err(failure) => outcome = Err(failure),
         };
-        self.server.identities.each_opened(&beginning, each).await?;
+        self.server.identities.for_each_decrypted(&beginning, each).await?;
         outcome
     }
 
-    async fn write(&self, before: &Entry, entry: Entry) -> Result<Entry, Failure> {
+    async fn write(&self, before: &Entry, entry: Entry) -> Result<Entry, S3Error> {
         if *before != entry {
             let text = Secret::new(serde_json::to_string(&entry).expect("texts and numbers"));
-            let change = |held: Option<SealedEntry>| {
+            let change = |held: Option<EncryptedSiteEntry>| {
                 let held = held.as_ref().map(read).transpose()?;
                 match held.unwrap_or_else(|| Entry::blank(entry.item.clone())) == *before {
-                    true => Ok(Some(SealedEntry { text: text.clone() })),
+                    true => Ok(Some(EncryptedSiteEntry { text: text.clone() })),
                     false => Err(Error::Conflict.into()),
                 }
             };
@@ -64,26 +63,26 @@ impl League<'_> {
         Ok(entry)
     }
 
-    pub(super) async fn entry(&self, item: &Item) -> Result<Entry, Failure> {
+    pub(super) async fn entry(&self, item: &Item) -> Result<Entry, S3Error> {
         let held = self.server.identities.read(&self.name_of(item)).await?;
         Ok(held.as_ref().map(read).transpose()?.unwrap_or_else(|| Entry::blank(item.clone())))
     }
 
     /// Records any local change to the item and returns its entry.
-    pub(super) async fn notice(&self, item: &Item) -> Result<Entry, Failure> {
+    pub(super) async fn notice(&self, item: &Item) -> Result<Entry, S3Error> {
         let before = self.entry(item).await?;
-        let found: Option<Found> = match item.kind {
+        let found: Option<LocalItem> = match item.kind {
             Kind::Bucket => self.find_bucket(&item.name).await?,
             _ => self.find_identity(item).await?,
         };
         let runtime = self.server.store.runtime();
         let stamp = Stamp(runtime.wall().0, runtime.random_u64() as u32);
         let joined_ms = self.own.is_newcomer.then_some(self.own.address.joined_ms);
-        self.write(&before, before.noticing(found.as_ref(), joined_ms, stamp)).await
+        self.write(&before, before.with_local_changes(found.as_ref(), joined_ms, stamp)).await
     }
 
     /// Merges `theirs` with the local state and applies the result to the item.
-    pub(super) async fn take(&self, item: &Item, theirs: &State) -> Result<(), Failure> {
+    pub(super) async fn take(&self, item: &Item, theirs: &State) -> Result<(), S3Error> {
         // A user wins no time against what is said of it by changing its secret.
         for _ in 1..RACES_MAX {
             match self.take_once(item, theirs).await {
@@ -94,7 +93,7 @@ impl League<'_> {
         self.take_once(item, theirs).await
     }
 
-    async fn take_once(&self, item: &Item, theirs: &State) -> Result<(), Failure> {
+    async fn take_once(&self, item: &Item, theirs: &State) -> Result<(), S3Error> {
         let mut entry = self.notice(item).await?;
         let state = entry.state.as_ref().map_or(theirs.clone(), |ours| ours.merged(theirs));
         if !state.life.is_over && entry.state.as_ref().is_none_or(|ours| ours.life != state.life) {
@@ -105,7 +104,7 @@ impl League<'_> {
         let mark = match item.kind {
             Kind::Bucket => self.make_bucket(&item.name, found.as_ref(), values.as_ref()).await?,
             _ => {
-                let wanted = values.map(|values| Found { mark: state.life.birth, values });
+                let wanted = values.map(|values| LocalItem { mark: state.life.birth, values });
                 if wanted != found {
                     self.make_identity(&entry, wanted.as_ref()).await?;
                 }
@@ -123,14 +122,14 @@ impl League<'_> {
     }
 
     /// The summary that the site sync task last stored.
-    pub(super) async fn summary(&self) -> Result<Summary, Failure> {
+    pub(super) async fn summary(&self) -> Result<Summary, S3Error> {
         let kept = self.server.store.value(SUMMARY).await?.unwrap_or_default();
         let (ticket, summary): (String, Summary) =
             serde_json::from_slice(&kept).unwrap_or_default();
         Ok(if ticket == self.own.ticket { summary } else { Summary::new() })
     }
 
-    pub(super) async fn write_summary(&self, summary: &Summary) -> Result<(), Failure> {
+    pub(super) async fn write_summary(&self, summary: &Summary) -> Result<(), S3Error> {
         let text = serde_json::to_vec(&(&self.own.ticket, summary)).expect("numbers");
         let before = self.server.store.value_to_change(SUMMARY).await?;
         if before.bytes.as_deref() != Some(&text[..]) {

@@ -5,15 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_iam::identity::{Address, Site};
-use basalt_net::mailbox::Mailbox;
-use basalt_s3::error::Failure;
+use basalt_s3::error::S3Error;
 use basalt_s3::protocol::target::Query;
 use futures_util::future::join_all;
 use serde_json::{Map, Value, json};
 
-use super::League;
+use super::SiteGroup;
 use super::buckets::{ENCRYPTION, LOCK, QUOTA, TAGS};
 use super::merge::{Entry, Item, Kind, POLICY, State, Values};
 
@@ -38,7 +36,7 @@ fn told(address: &Address) -> Value {
     json!({ "name": name, "endpoint": address.url(), "deploymentID": deployment, "sync": "disable" })
 }
 
-pub(super) fn info(league: Option<&League<'_>>) -> Value {
+pub(super) fn info(league: Option<&SiteGroup<'_>>) -> Value {
     let Some(league) = league else { return json!({ "enabled": false }) };
     let sites: Vec<Value> = league.all().map(|(_, address)| told(address)).collect();
     json!({ "enabled": true, "name": league.own.address.name, "sites": sites })
@@ -62,13 +60,16 @@ fn compared(kind: Kind, here: Option<&Values>, there: Option<&Values>) -> Value 
     }
 }
 
-pub(super) async fn status(league: Option<&League<'_>>, query: &Query) -> Result<Value, Failure> {
+pub(super) async fn status(
+    league: Option<&SiteGroup<'_>>,
+    query: &Query,
+) -> Result<Value, S3Error> {
     let Some(league) = league else { return Ok(json!({ "Enabled": false })) };
     let asked = query.filled("entity").map(|word| {
         let kind = KINDS.iter().find(|kind| kind.1 == word).map(|kind| kind.0);
         let name = query.get("entityvalue").unwrap_or_default().to_owned();
         let unknown = || {
-            Failure::not_implemented(&format!("Site replication status for the entity type {word}"))
+            S3Error::not_implemented(&format!("Site replication status for the entity type {word}"))
         };
         kind.map(|kind| Item { kind, name }).ok_or_else(unknown)
     });

@@ -8,18 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
-use basalt_iam::identity::{Membership, SealedEntry, Site};
-use basalt_net::mailbox::Mailbox;
-use basalt_s3::error::Failure;
+use basalt_engine::seam::{Clock, Moment};
+use basalt_iam::identity::{EncryptedSiteEntry, Membership, Site};
+use basalt_s3::error::S3Error;
 use basalt_store::Bucket;
 use bytes::Bytes;
 use futures_util::future::join_all;
 
 use super::merge::{Entry, Item, Kind, State, Summary, fingerprint};
 use super::metadata::SUMMARY;
-use super::{League, SiteReplicator};
-use crate::remote::Trouble;
+use super::{SiteGroup, SiteReplicator};
+use crate::remote::RemoteError;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Nothing tells of a change of a bucket's policy or tags: so many buckets are looked at in each round, in turn.
@@ -34,7 +33,7 @@ const TOLD_EVERY: Duration = Duration::from_secs(3600);
 const TOLD_MAX: usize = 100;
 
 #[derive(Default)]
-struct Keeper {
+struct SiteSync {
     /// Of this site and the others, when the rest was learned.
     sites: (String, BTreeMap<String, Site>),
     /// The revision at which identities were compared last, and when.
@@ -47,13 +46,13 @@ struct Keeper {
     /// As they were when they were looked at last.
     buckets: BTreeMap<String, Bucket>,
     turn: usize,
-    links: BTreeMap<String, Link>,
+    links: BTreeMap<String, PeerSiteState>,
     told: BTreeMap<String, Moment>,
 }
 
 /// The sync state of one peer site.
 #[derive(Default)]
-struct Link {
+struct PeerSiteState {
     /// Its pages, as they were when they were taken.
     taken: Summary,
     /// Those of which something was left, and since when.
@@ -63,14 +62,14 @@ struct Link {
 
 impl SiteReplicator {
     /// Runs for as long as the core does, and works while it `is_in_charge`.
-    pub async fn keep_sites_forever(self: Rc<Self>, is_in_charge: impl AsyncFn() -> bool) {
-        let mut keeper = Keeper::default();
+    pub async fn sync_sites_forever(self: Rc<Self>, is_in_charge: impl AsyncFn() -> bool) {
+        let mut keeper = SiteSync::default();
         loop {
             self.store.runtime().sleep(INTERVAL).await;
             // That the first set cannot be read is logged by who watches its drives.
             let Ok(Some(own)) = self.replication.membership().await else { continue };
             if !is_in_charge().await {
-                keeper = Keeper::default();
+                keeper = SiteSync::default();
             } else if let Err(failure) = Box::pin(keeper.round(&self, own)).await {
                 let text = format!("site replication is delayed: {}", failure.message);
                 keeper.tell(self.store.runtime().now(), text);
@@ -79,7 +78,7 @@ impl SiteReplicator {
     }
 }
 
-impl Keeper {
+impl SiteSync {
     fn tell(&mut self, now: Moment, text: String) {
         self.told.retain(|_, told| now.since(*told) < TOLD_EVERY);
         if self.told.len() < TOLD_MAX && !self.told.contains_key(&text) {
@@ -88,7 +87,7 @@ impl Keeper {
         }
     }
 
-    async fn round(&mut self, server: &SiteReplicator, own: Membership) -> Result<(), Failure> {
+    async fn round(&mut self, server: &SiteReplicator, own: Membership) -> Result<(), S3Error> {
         let mut league = server.league_of(own).await?;
         let sites = (league.own.ticket.clone(), league.others.clone());
         if sites != self.sites || league.own.has_left {
@@ -121,7 +120,7 @@ impl Keeper {
         noticed
     }
 
-    async fn notice(&mut self, league: &mut League<'_>) -> Result<(), Failure> {
+    async fn notice(&mut self, league: &mut SiteGroup<'_>) -> Result<(), S3Error> {
         let of_identities = self.notice_identities(league).await;
         self.notice_buckets(league).await?;
         if league.own.is_newcomer && of_identities.is_ok() {
@@ -144,9 +143,9 @@ impl Keeper {
     /// Shows all entries, and makes their summary.
     async fn read_ledger(
         &mut self,
-        league: &League<'_>,
+        league: &SiteGroup<'_>,
         mut show: impl FnMut(&Entry),
-    ) -> Result<(), Failure> {
+    ) -> Result<(), S3Error> {
         let (mut summary, mut buckets) = (Summary::new(), BTreeMap::new());
         let each = |entry: Entry| {
             show(&entry);
@@ -164,7 +163,7 @@ impl Keeper {
         Ok(())
     }
 
-    async fn notice_identities(&mut self, league: &League<'_>) -> Result<(), Failure> {
+    async fn notice_identities(&mut self, league: &SiteGroup<'_>) -> Result<(), S3Error> {
         let (revision, now) =
             (league.server.identities.revision().await?, league.server.store.runtime().now());
         if let Some((compared, at)) = &self.compared
@@ -190,7 +189,7 @@ impl Keeper {
         outcome
     }
 
-    async fn notice_buckets(&mut self, league: &League<'_>) -> Result<(), Failure> {
+    async fn notice_buckets(&mut self, league: &SiteGroup<'_>) -> Result<(), S3Error> {
         let all = league.server.store.buckets().await?;
         let all: BTreeMap<_, _> = all.into_iter().map(|one| (one.name.clone(), one)).collect();
         self.buckets.retain(|name, seen| all.get(name) == Some(seen));
@@ -210,9 +209,9 @@ impl Keeper {
                     league.wire(bucket, Some(state.life)).await?;
                     self.buckets.insert(item.name.clone(), bucket.clone());
                 }
-                Ok::<(), Failure>(())
+                Ok::<(), S3Error>(())
             };
-            if let Err(Failure { message, .. }) = look.await {
+            if let Err(S3Error { message, .. }) = look.await {
                 let text = format!(
                     "bucket {} is not replicated to the other sites yet: {message}",
                     item.name
@@ -225,11 +224,11 @@ impl Keeper {
 
     async fn take_from(
         &mut self,
-        league: &League<'_>,
+        league: &SiteGroup<'_>,
         (ticket, site): (&str, &Site),
-        link: &mut Link,
-    ) -> Result<(), Trouble> {
-        let (server, own) = (league.server, |failure: Failure| Trouble::own(failure.message));
+        link: &mut PeerSiteState,
+    ) -> Result<(), RemoteError> {
+        let (server, own) = (league.server, |failure: S3Error| RemoteError::own(failure.message));
         let (account, now) = (league.ask(site, None).await?, server.store.runtime().now());
         league.remove(&account.removed).await.map_err(own)?;
         for (page, _) in link.left.extract_if(.., |_, since| now.since(*since) >= RETRIED_AFTER) {
@@ -261,7 +260,7 @@ impl Keeper {
                 }
                 self.is_stale |= taken.is_ok();
                 has_changed |= taken.is_ok() && *kind != Kind::Bucket;
-                if let Err(Failure { message, .. }) = taken {
+                if let Err(S3Error { message, .. }) = taken {
                     link.left.insert(item.page(), now);
                     let site = &site.address.name;
                     self.tell(
@@ -277,20 +276,20 @@ impl Keeper {
         link.taken.extend(pages);
         if has_changed {
             self.compared = None;
-            server.identities.publish().await.map_err(Trouble::own)?;
+            server.identities.publish().await.map_err(RemoteError::own)?;
         }
         Ok(())
     }
 }
 
-impl League<'_> {
+impl SiteGroup<'_> {
     /// What is left of sites that were removed and of former ledgers; of a site that has left, all.
-    async fn clear_away(&self) -> Result<(), Failure> {
+    async fn clear_away(&self) -> Result<(), S3Error> {
         let (server, own) = (self.server, &self.own);
         if server.shut_out(|ticket| own.removed.contains(ticket)).await? {
             server.identities.publish().await?;
         }
-        let mut former = server.identities.list::<SealedEntry>().await?;
+        let mut former = server.identities.list::<EncryptedSiteEntry>().await?;
         former.retain(|(name, _)| own.has_left || !name.starts_with(&own.ticket));
         let sites = server.identities.list::<Site>().await?;
         // What was listed is not that of a later membership.
@@ -306,7 +305,7 @@ impl League<'_> {
             }
         }
         for (name, _) in former {
-            server.change_kept::<SealedEntry>(&name, |_| Ok(None)).await?;
+            server.change_kept::<EncryptedSiteEntry>(&name, |_| Ok(None)).await?;
         }
         if own.has_left {
             let summary = server.store.value_to_change(SUMMARY).await?;

@@ -8,12 +8,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::Spawn;
-use basalt_fixture::admin::{ROOT, Told, ask, put_sealed};
+use basalt_fixture::admin::{ROOT, TestAdminResponse, ask, put_sealed};
 use basalt_fixture::world::{Response, World, refused};
 use basalt_s3::testing::{ACCESS, CAROL, NOW_MS, SECRET, TestRequest};
 use basalt_store::testing::{TestStore, free_orphans, settle_all};
 use basalt_store::wrapping::WrappingKeys;
-use basalt_transport::outbound::{self, Errand};
+use basalt_transport::outbound::{self, OutboundRequest};
 use serde_json::{Value, json};
 
 const STATUS: &str = "x-amz-replication-status";
@@ -58,7 +58,7 @@ impl Sites {
         world.connect_to(move |errand| sites.upgrade()?.answer(errand));
     }
 
-    fn answer(&self, errand: &Errand) -> Option<outbound::Response> {
+    fn answer(&self, errand: &OutboundRequest) -> Option<outbound::Response> {
         self.heard.borrow_mut().push(format!("{} {}", errand.method, errand.to));
         let site: usize = errand.to.host()?.strip_suffix(".test")?.parse().ok()?;
         if self.down.get() == Some(site) || self.is_answering.replace(true) {
@@ -81,7 +81,7 @@ impl Sites {
     }
 }
 
-fn deliver(world: &World, errand: &Errand) -> Option<outbound::Response> {
+fn deliver(world: &World, errand: &OutboundRequest) -> Option<outbound::Response> {
     let method =
         ["GET", "HEAD", "PUT", "POST", "DELETE"].into_iter().find(|one| errand.method == **one)?;
     let mut request = TestRequest::new(method, errand.to.path(), "");
@@ -107,7 +107,7 @@ fn start_sender(world: &World) {
     world.runtime.spawn(world.server().replicator().replicate_forever(async || true));
 }
 
-fn set_target(world: &World, site: usize, more: &Value) -> Told {
+fn set_target(world: &World, site: usize, more: &Value) -> TestAdminResponse {
     let mut target = json!({
         "endpoint": format!("{site}.test"),
         "credentials": { "accessKey": ACCESS, "secretKey": SECRET },

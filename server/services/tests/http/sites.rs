@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::Spawn;
-use basalt_fixture::admin::{self, Signer, Told};
+use basalt_fixture::admin::{self, Signer, TestAdminResponse};
 use basalt_fixture::world::{Response, World};
 use basalt_s3::auth::users::Credentials;
 use basalt_s3::testing::{CAROL, NOW_MS, TestRequest};
@@ -98,7 +98,7 @@ impl Sites {
         world.runtime.spawn(world.server().replicator().replicate_forever(async || true));
         let is_stopped = Rc::clone(&self.is_stopped);
         let is_in_charge = async move || !is_stopped[from].get();
-        world.runtime.spawn(world.server().site_replicator().keep_sites_forever(is_in_charge));
+        world.runtime.spawn(world.server().site_replicator().sync_sites_forever(is_in_charge));
         world
     }
 
@@ -158,17 +158,28 @@ impl Sites {
         response
     }
 
-    fn call_as(&self, site: usize, by: Signer, call: (&'static str, &str), body: &[u8]) -> Told {
+    fn call_as(
+        &self,
+        site: usize,
+        by: Signer,
+        call: (&'static str, &str),
+        body: &[u8],
+    ) -> TestAdminResponse {
         let response = self.send(site, &admin::request(by, call, body), body);
-        Told { status: response.status, document: admin::document(&response, by.1) }
+        TestAdminResponse { status: response.status, document: admin::document(&response, by.1) }
     }
 
-    fn call(&self, site: usize, method: &'static str, path: &str) -> Told {
+    fn call(&self, site: usize, method: &'static str, path: &str) -> TestAdminResponse {
         self.call_as(site, ROOTS[site], (method, path), b"")
     }
 
-    fn call_sealed(&self, site: usize, call: (&'static str, &str), body: &Value) -> Told {
-        let body = encryption::seal_fast(ROOTS[site].1, body.to_string().as_bytes());
+    fn call_sealed(
+        &self,
+        site: usize,
+        call: (&'static str, &str),
+        body: &Value,
+    ) -> TestAdminResponse {
+        let body = encryption::encrypt_admin_body_fast(ROOTS[site].1, body.to_string().as_bytes());
         self.call_as(site, ROOTS[site], call, &body)
     }
 
@@ -176,15 +187,15 @@ impl Sites {
         self.worlds[site].ask_as(ROOTS[site], method, target, &[], body)
     }
 
-    fn add(&self, site: usize, all: &[usize]) -> Told {
+    fn add(&self, site: usize, all: &[usize]) -> TestAdminResponse {
         self.add_named(site, &all.iter().map(|site| named(*site)).collect())
     }
 
-    fn add_named(&self, site: usize, all: &Value) -> Told {
+    fn add_named(&self, site: usize, all: &Value) -> TestAdminResponse {
         self.call_sealed(site, ("PUT", "site-replication/add"), all)
     }
 
-    fn remove(&self, site: usize, which: &Value) -> Told {
+    fn remove(&self, site: usize, which: &Value) -> TestAdminResponse {
         let call = ("PUT", "site-replication/remove");
         self.call_as(site, ROOTS[site], call, which.to_string().as_bytes())
     }

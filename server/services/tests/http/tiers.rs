@@ -4,18 +4,15 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use basalt_engine::seam::{Aside, Clock, Random, Spawn};
-use basalt_fixture::admin::{ROOT, Told, ask, put_sealed};
+use basalt_fixture::admin::{ROOT, TestAdminResponse, ask, put_sealed};
 use basalt_fixture::world::{World, refused, world};
-use basalt_s3::error::Code;
 use basalt_s3::testing::{ALICE, bytes};
-use basalt_store::Pass;
+use basalt_store::LifecyclePass;
 use basalt_transport::outbound::testing::response;
-use basalt_transport::outbound::{Errand, Response};
+use basalt_transport::outbound::{OutboundRequest, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use futures_util::FutureExt;
 use http::{HeaderMap, Method, StatusCode};
 use md5::{Digest, Md5};
 use serde_json::json;
@@ -33,7 +30,7 @@ struct Other {
 }
 
 impl Other {
-    fn answer(&self, errand: &Errand) -> Option<Response> {
+    fn answer(&self, errand: &OutboundRequest) -> Option<Response> {
         let answer = |status, body: Bytes| {
             Some(Response {
                 status: StatusCode::from_u16(status).unwrap(),
@@ -78,7 +75,7 @@ fn with_other() -> (World, Rc<Other>) {
 }
 
 /// With that member of its place, or of itself, said otherwise.
-fn add(world: &World, (member, value): (&str, &str)) -> Told {
+fn add(world: &World, (member, value): (&str, &str)) -> TestAdminResponse {
     let place = json!({
         "Endpoint": "http://cold.test", "AccessKey": "key", "SecretKey": "of the tier", "Bucket": "bucket", "Prefix": "moved/",
     });
@@ -93,7 +90,7 @@ const AS_IT_IS: (&str, &str) = ("Version", "v1");
 fn pass(world: &World) {
     let store = world.server().store().clone();
     world.simulation.block_on(&world.runtime, async move {
-        let mut pass = Pass::begin(&store, "bucket").await.unwrap().expect("it has rules");
+        let mut pass = LifecyclePass::begin(&store, "bucket").await.unwrap().expect("it has rules");
         while !Box::pin(pass.step(&async |_, _| ())).await.unwrap().is_last {}
     });
 }
@@ -235,7 +232,7 @@ fn a_tier_at_aws_learns_its_region_and_uses_virtual_host_style() {
         assert!(errand.headers["authorization"].to_str().unwrap().contains("/eu-west-3/s3/"));
         assert!(errand.to.path().starts_with("/moved/"), "{}", errand.to);
         let to = format!("http://cold.test/bucket{}", errand.to.path()).parse().unwrap();
-        other.answer(&Errand { to, ..errand.clone() })
+        other.answer(&OutboundRequest { to, ..errand.clone() })
     });
     add(&world, ("Endpoint", "https://s3.amazonaws.com")).is_done();
     assert_eq!(ask(&world, ROOT, "GET", "tier").document[0]["MinIO"]["Region"], "eu-west-3");

@@ -10,17 +10,17 @@ use std::io::IoSlice;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_cluster::drives::location::LocalBay;
+use basalt_cluster::drives::location::LocalDriveLocation;
 use basalt_cluster::drives::{self, Drive};
-use basalt_cluster::format::initialize::{Declined, Ground, Ticket};
-use basalt_cluster::format::{self, Decision, Found, Plan, Step};
+use basalt_cluster::format::initialize::{BootstrapRejection, BootstrapRound, BootstrapState};
+use basalt_cluster::format::{self, Decision, LocationContents, Plan, Step};
 use basalt_cluster::peers::config::Cluster;
 use basalt_cluster::peers::connection::{self, Caller, NodeDial};
-use basalt_cluster::supervisor::{Bay, Host, Sizes};
+use basalt_cluster::supervisor::{DriveLocation, DriveSupervisor, Sizes};
 use basalt_engine::Error;
 use basalt_engine::request::{Reply, SetMap};
 use basalt_engine::runtime::GlommioRuntime;
-use basalt_engine::runtime::net::{Listener, Listening, TcpStream};
+use basalt_engine::runtime::net::{Listener, ListenerHandle, TcpStream};
 use basalt_engine::seam::{Clock, Random, Spawn};
 use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
@@ -28,17 +28,17 @@ use basalt_net::link::Stream;
 use basalt_net::mailbox::Replies;
 use basalt_net::node::NodeIndex;
 use basalt_net::peers::Peers;
-use basalt_net::reach::Reach;
+use basalt_net::reachability::Reachability;
 use basalt_net::service::{self, Service};
-use basalt_net::wire::handshake::{Identity, Lane};
-use basalt_net::wire::message::{Asked, Call, CallAnswer, SeatFound};
+use basalt_net::wire::handshake::{ChannelKind, Identity};
+use basalt_net::wire::message::{Call, CallAnswer, PositionReport, RequestBatch};
 use basalt_transport::tls::Acceptor;
 use futures_util::FutureExt;
 use futures_util::future::{Either, LocalBoxFuture, join_all, select};
 use futures_util::lock::Mutex;
 
-use crate::node::peer_service::OwnSeats;
-use crate::node::{NodeConfig, Seat, StartFailure};
+use crate::node::peer_service::LocalDriveSlots;
+use crate::node::{DriveSlot, NodeConfig, StartFailure};
 
 /// A node asks the others again after this.
 const ASK_INTERVAL: Duration = Duration::from_millis(500);
@@ -48,7 +48,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(60);
 const TELL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What clients are told meanwhile.
-const COME_LATER: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/xml\r\n\
+const NOT_INITIALIZED_RESPONSE: &[u8] =
+    b"HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/xml\r\n\
     Retry-After: 2\r\nConnection: close\r\nContent-Length: 118\r\n\r\n\
     <Error><Code>XMinioServerNotInitialized</Code>\
     <Message>Server not initialized yet, please try again.</Message></Error>";
@@ -59,16 +60,17 @@ pub(crate) async fn agree(
     config: &NodeConfig,
     cluster: &Cluster,
 ) -> Result<Plan, StartFailure> {
-    let ground = Rc::new(RefCell::new(Ground::default()));
-    let seats = Rc::new(own_seats(config));
-    let here = Here { runtime: runtime.clone(), ground, seats, turns: Rc::default() };
+    let ground = Rc::new(RefCell::new(BootstrapState::default()));
+    let seats = Rc::new(local_drive_slots(config));
+    let here = LocalBootstrap { runtime: runtime.clone(), ground, seats, turns: Rc::default() };
     let listening = here.listen(config, cluster)?;
     let dial = NodeDial::new(Rc::new(cluster.clone()), config.certificates.clone());
     let identity = connection::identity(cluster, None);
-    let reach = Reach::new(cluster.nodes.len());
+    let reach = Reachability::new(cluster.nodes.len());
     let peers = Peers::new(runtime.clone(), dial, identity, reach, false);
-    peers.connect_all(&[Lane::Steps]);
-    let starting = Starting { here, peers, this: cluster.this, nodes: nodes(config, cluster.this) };
+    peers.connect_all(&[ChannelKind::Steps]);
+    let starting =
+        ClusterBootstrap { here, peers, this: cluster.this, nodes: nodes(config, cluster.this) };
     let agreed = starting.agree(config).await;
     for listening in listening {
         if let Err(error) = listening.end().await {
@@ -76,7 +78,9 @@ pub(crate) async fn agree(
         }
     }
     let mut plan = agreed?;
-    for (set, position, drive) in own_seats(config).iter().filter(|(_, _, drive)| drive.made) {
+    for (set, position, drive) in
+        local_drive_slots(config).iter().filter(|(_, _, drive)| drive.made)
+    {
         leave_missing(drive, &mut plan.steps[usize::from(set.0)][usize::from(position.0)]);
     }
     Ok(plan)
@@ -88,7 +92,7 @@ fn leave_missing(drive: &Drive, step: &mut Step) {
     if !matches!(step, Step::Join | Step::Refuse(_)) {
         return;
     }
-    if let Err(error) = drives::unmake(&drive.path) {
+    if let Err(error) = drives::remove_created_directory(&drive.path) {
         tracing::warn!(drive = %drive.path.display(), %error, "cannot remove the drive directory that this start created");
     }
     *step = Step::Refuse(
@@ -99,7 +103,7 @@ fn leave_missing(drive: &Drive, step: &mut Step) {
 }
 
 /// This node's drives with their positions.
-pub(crate) fn own_seats(config: &NodeConfig) -> OwnSeats {
+pub(crate) fn local_drive_slots(config: &NodeConfig) -> LocalDriveSlots {
     let sets = config.sets.iter().zip(0u16..).map(|(seats, set)| (SetIndex(set), seats));
     let own = sets.flat_map(|(set, seats)| {
         let seats = seats.iter().zip(0u8..).map(|(seat, at)| (DriveIndex(at), seat));
@@ -110,16 +114,16 @@ pub(crate) fn own_seats(config: &NodeConfig) -> OwnSeats {
 
 /// The node of each drive, by set, then by position.
 pub(crate) fn nodes(config: &NodeConfig, this: NodeIndex) -> Vec<Vec<NodeIndex>> {
-    let node = |seat: &Seat| match seat {
-        Seat::Here(_) => this,
-        Seat::There(node) => *node,
+    let node = |seat: &DriveSlot| match seat {
+        DriveSlot::Here(_) => this,
+        DriveSlot::There(node) => *node,
     };
     config.sets.iter().map(|seats| seats.iter().map(node).collect()).collect()
 }
 
 /// A node that starts, and what it learns from the others.
-struct Starting {
-    here: Here,
+struct ClusterBootstrap {
+    here: LocalBootstrap,
     peers: Peers<GlommioRuntime, NodeDial>,
     this: NodeIndex,
     nodes: Vec<Vec<NodeIndex>>,
@@ -127,10 +131,10 @@ struct Starting {
 
 /// The local side of bootstrap.
 #[derive(Clone)]
-struct Here {
+struct LocalBootstrap {
     runtime: GlommioRuntime,
-    ground: Rc<RefCell<Ground>>,
-    seats: Rc<OwnSeats>,
+    ground: Rc<RefCell<BootstrapState>>,
+    seats: Rc<LocalDriveSlots>,
     /// Who looks at a drive, or writes to it, locks it, and two of this process would take each other for
     /// another one. So questions and orders have the drives in turn.
     turns: Rc<Mutex<()>>,
@@ -138,19 +142,19 @@ struct Here {
 
 /// The bootstrap service offered to peers.
 #[derive(Clone)]
-struct ToPeers {
+struct BootstrapService {
     identity: Identity,
     credit_bytes: u32,
 }
 
 /// Tells a client on a secure connection to come later.
 async fn turn_away(stream: &impl Stream) {
-    if let Err(error) = stream.write(&[IoSlice::new(COME_LATER)]).await {
+    if let Err(error) = stream.write(&[IoSlice::new(NOT_INITIALIZED_RESPONSE)]).await {
         tracing::debug!(%error, "cannot send 503 to a client during start-up");
     }
 }
 
-impl Starting {
+impl ClusterBootstrap {
     async fn agree(self, config: &NodeConfig) -> Result<Plan, StartFailure> {
         let runtime = &self.here.runtime;
         let mut told = None;
@@ -160,13 +164,13 @@ impl Starting {
             match format::decide(&found, &self.nodes, self.this, || runtime.random_u128())? {
                 Decision::Start(plan) => {
                     if self.here.ground.borrow_mut().close().is_ok() {
-                        tell_misplaced(config, &found, &plan);
+                        log_misplaced(config, &found, &plan);
                         return Ok(plan);
                     }
                 }
                 Decision::Form(plan) => match self.form(ticket, &plan).await {
                     Ok(()) => {
-                        tell_formed(config, &plan);
+                        log_formatted(config, &plan);
                         continue;
                     }
                     Err(trouble) => tracing::warn!(
@@ -182,7 +186,7 @@ impl Starting {
                     });
                     if again {
                         tracing::info!("waiting: {waiting}");
-                        crate::node::systemd::tell_status(&format!("waiting: {waiting}"));
+                        crate::node::systemd::notify_status(&format!("waiting: {waiting}"));
                         told = Some((waiting, now));
                     }
                 }
@@ -192,7 +196,7 @@ impl Starting {
     }
 
     /// With the names and the troubles of the nodes that are waited for.
-    fn describe(&self, waiting: &format::Waiting) -> String {
+    fn describe(&self, waiting: &format::BootstrapWait) -> String {
         let mut text = waiting.to_string();
         for node in waiting.nodes() {
             let name = self.peers.name(node);
@@ -203,13 +207,13 @@ impl Starting {
         text
     }
 
-    async fn find(&self, ticket: Ticket) -> Vec<Vec<Found>> {
+    async fn find(&self, ticket: BootstrapRound) -> Vec<Vec<LocationContents>> {
         let told = self.order_from(SetIndex(0), &Call::Identify { ticket }).await;
-        let unreached = |nodes: &Vec<NodeIndex>| vec![Found::Unreached; nodes.len()];
-        let mut seen: Vec<Vec<Found>> = self.nodes.iter().map(unreached).collect();
+        let unreached = |nodes: &Vec<NodeIndex>| vec![LocationContents::Unreached; nodes.len()];
+        let mut seen: Vec<Vec<LocationContents>> = self.nodes.iter().map(unreached).collect();
         for (node, answer) in told {
             let Some(CallAnswer::Seats(seats)) = answer else { continue };
-            for SeatFound { set, position, standing } in seats {
+            for PositionReport { set, position, standing } in seats {
                 let (set, position) = (usize::from(set.0), usize::from(position.0));
                 // A node tells of its own seats only.
                 let its_own = self.nodes.get(set).and_then(|nodes| nodes.get(position));
@@ -221,7 +225,7 @@ impl Starting {
         seen
     }
 
-    async fn form(&self, ticket: Ticket, plan: &Plan) -> Result<(), String> {
+    async fn form(&self, ticket: BootstrapRound, plan: &Plan) -> Result<(), String> {
         let (deployment, founded_sets) = (plan.deployment, plan.founded_sets);
         let first = plan.forms.expect("a plan to form sets");
         let maps = plan.maps[usize::from(first.0)..].to_vec();
@@ -266,15 +270,16 @@ impl Starting {
     }
 }
 
-impl Here {
+impl LocalBootstrap {
     /// Answers peers, and turns clients away.
     fn listen(
         &self,
         config: &NodeConfig,
         cluster: &Cluster,
-    ) -> Result<Vec<Listening>, StartFailure> {
+    ) -> Result<Vec<ListenerHandle>, StartFailure> {
         let credit_bytes = connection::credit_bytes(cluster, config.arena_bytes);
-        let to_peers = ToPeers { identity: connection::identity(cluster, None), credit_bytes };
+        let to_peers =
+            BootstrapService { identity: connection::identity(cluster, None), credit_bytes };
         let certificates = config.certificates.as_ref();
         let acceptor = certificates.map(|found| Acceptor::watch(&self.runtime, found)).transpose();
         let acceptor = acceptor.map_err(|error| StartFailure::Address {
@@ -297,7 +302,12 @@ impl Here {
         Ok(all)
     }
 
-    async fn answer(self, stream: TcpStream, acceptor: Option<Acceptor>, to_peers: ToPeers) {
+    async fn answer(
+        self,
+        stream: TcpStream,
+        acceptor: Option<Acceptor>,
+        to_peers: BootstrapService,
+    ) {
         let runtime = self.runtime.clone();
         if let Some(acceptor) = acceptor {
             match acceptor.accept(stream).await {
@@ -312,7 +322,7 @@ impl Here {
         match Caller::of(&runtime, stream).await {
             Caller::Peer(stream) => self.serve(stream, to_peers).await,
             Caller::Client(stream) => {
-                if let Err(error) = stream.write_all(COME_LATER).await {
+                if let Err(error) = stream.write_all(NOT_INITIALIZED_RESPONSE).await {
                     tracing::debug!(%error, "cannot send 503 to a client during start-up");
                 }
             }
@@ -320,8 +330,8 @@ impl Here {
         }
     }
 
-    async fn serve(self, stream: impl Stream, to_peers: ToPeers) {
-        let ToPeers { identity, credit_bytes } = to_peers;
+    async fn serve(self, stream: impl Stream, to_peers: BootstrapService) {
+        let BootstrapService { identity, credit_bytes } = to_peers;
         let runtime = self.runtime.clone();
         match service::serve(runtime, stream, identity, credit_bytes, Rc::new(self), ()).await {
             (Some(peer), ended) => tracing::debug!(?peer, %ended, "a peer's connection ended"),
@@ -346,10 +356,14 @@ impl Here {
         carried_out.unwrap_or_else(CallAnswer::Refused)
     }
 
-    async fn tell(&self, asker: NodeIndex, ticket: Ticket) -> Result<Vec<SeatFound>, String> {
+    async fn tell(
+        &self,
+        asker: NodeIndex,
+        ticket: BootstrapRound,
+    ) -> Result<Vec<PositionReport>, String> {
         self.ground.borrow_mut().question(asker, ticket).map_err(text)?;
         let seats = self.seats.iter().zip(self.look(SetIndex(0)).await);
-        let seats = seats.map(|((set, position, _), found)| SeatFound {
+        let seats = seats.map(|((set, position, _), found)| PositionReport {
             set: *set,
             position: *position,
             standing: found.into(),
@@ -362,17 +376,17 @@ impl Here {
         self.seats.iter().filter(move |(set, _, _)| *set >= first)
     }
 
-    async fn look(&self, first: SetIndex) -> Vec<Found> {
+    async fn look(&self, first: SetIndex) -> Vec<LocationContents> {
         let _turn = self.turns.lock().await;
         let looks = self.seats_from(first).map(|(_, _, drive)| async move {
-            LocalBay::new(self.runtime.clone(), drive.clone()).look().await
+            LocalDriveLocation::new(self.runtime.clone(), drive.clone()).look().await
         });
         join_all(looks).await
     }
 
     async fn format(
         &self,
-        ticket: Ticket,
+        ticket: BootstrapRound,
         deployment: DeploymentId,
         founded: u16,
         first: SetIndex,
@@ -398,7 +412,7 @@ impl Here {
 
     async fn mark(
         &self,
-        ticket: Ticket,
+        ticket: BootstrapRound,
         deployment: DeploymentId,
         first: SetIndex,
     ) -> Result<(), String> {
@@ -427,18 +441,26 @@ impl Here {
         set: SetIndex,
         position: DriveIndex,
         drive: &Drive,
-    ) -> Rc<Host<LocalBay, GlommioRuntime>> {
-        let bay = LocalBay::new(self.runtime.clone(), drive.clone());
-        Host::new(bay, self.runtime.clone(), deployment, sets, set, position, Sizes::default())
+    ) -> Rc<DriveSupervisor<LocalDriveLocation, GlommioRuntime>> {
+        let bay = LocalDriveLocation::new(self.runtime.clone(), drive.clone());
+        DriveSupervisor::new(
+            bay,
+            self.runtime.clone(),
+            deployment,
+            sets,
+            set,
+            position,
+            Sizes::default(),
+        )
     }
 }
 
-fn text(declined: Declined) -> String {
+fn text(declined: BootstrapRejection) -> String {
     declined.to_string()
 }
 
-impl Service for Here {
-    fn ask(&self, asked: Asked) -> Replies {
+impl Service for LocalBootstrap {
+    fn ask(&self, asked: RequestBatch) -> Replies {
         let (answers, replies) = Replies::expect(asked.requests.len());
         for (drive, _) in asked.requests {
             let error = Error::Unavailable { reason: "its node is starting" };
@@ -453,7 +475,7 @@ impl Service for Here {
 }
 
 /// Logs the deployment or pools that this start formatted.
-pub(crate) fn tell_formed(config: &NodeConfig, plan: &Plan) {
+pub(crate) fn log_formatted(config: &NodeConfig, plan: &Plan) {
     let Some(first) = plan.forms.map(|set| usize::from(set.0)) else { return };
     if first == 0 {
         let drives: usize = config.sets.iter().map(Vec::len).sum();
@@ -471,7 +493,7 @@ pub(crate) fn tell_formed(config: &NodeConfig, plan: &Plan) {
     }
 }
 
-pub(crate) fn tell_misplaced(config: &NodeConfig, found: &[Vec<Found>], plan: &Plan) {
+pub(crate) fn log_misplaced(config: &NodeConfig, found: &[Vec<LocationContents>], plan: &Plan) {
     let misplaced = format::misplaced(found, plan, &config.names);
     if !misplaced.is_empty() {
         tracing::error!(
@@ -490,7 +512,7 @@ mod tests {
 
     #[test]
     fn the_answer_is_as_long_as_it_says() {
-        let text = std::str::from_utf8(COME_LATER).expect("text");
+        let text = std::str::from_utf8(NOT_INITIALIZED_RESPONSE).expect("text");
         let (head, body) = text.split_once("\r\n\r\n").expect("a head");
         assert!(head.ends_with(&format!("Content-Length: {}", body.len())), "{}", body.len());
     }

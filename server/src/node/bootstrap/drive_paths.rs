@@ -5,25 +5,28 @@
 use std::sync::Arc;
 
 use basalt_cluster::drives::Label;
-use basalt_cluster::drives::location::LocalBay;
-use basalt_cluster::format::Found;
+use basalt_cluster::drives::location::LocalDriveLocation;
+use basalt_cluster::format::LocationContents;
 use basalt_cluster::format::arrangement::{self, Move};
-use basalt_cluster::supervisor::Bay;
+use basalt_cluster::supervisor::DriveLocation;
 use basalt_engine::runtime::GlommioRuntime;
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
 use futures_util::future::join_all;
 
-use crate::node::{NodeConfig, Seat};
+use crate::node::{DriveSlot, NodeConfig};
 
 /// Reads the superblocks of this node's drives, and puts the paths in `config` into their order.
 pub(crate) async fn arrange(runtime: &GlommioRuntime, config: &mut NodeConfig) {
-    let look = async |seat: &Seat| match seat {
-        Seat::Here(drive) => LocalBay::new(runtime.clone(), drive.clone()).look().await,
-        Seat::There(_) => Found::Unreached,
+    let look = async |seat: &DriveSlot| match seat {
+        DriveSlot::Here(drive) => {
+            LocalDriveLocation::new(runtime.clone(), drive.clone()).look().await
+        }
+        DriveSlot::There(_) => LocationContents::Unreached,
     };
     let found = join_all(config.sets.iter().map(|seats| join_all(seats.iter().map(look)))).await;
     let (seats, names) = (config.sets.clone(), config.names.clone());
-    let index = |(set, position): arrangement::Seat| (usize::from(set.0), usize::from(position.0));
+    let index =
+        |(set, position): arrangement::SetPosition| (usize::from(set.0), usize::from(position.0));
     let mut told = Vec::new();
     for Move { from, to, has_drive } in arrangement::moves(&found) {
         let ((set, position), (to_set, to_position)) = (index(from), index(to));
@@ -45,11 +48,11 @@ pub(crate) async fn arrange(runtime: &GlommioRuntime, config: &mut NodeConfig) {
 
 /// Records for each drive location the expected drive and the node's other paths.
 pub(crate) fn label(config: &mut NodeConfig, deployment: DeploymentId) {
-    let drives = config.sets.iter().flatten().filter_map(Seat::here);
+    let drives = config.sets.iter().flatten().filter_map(DriveSlot::here);
     let paths: Arc<[_]> = drives.map(|drive| drive.path.clone()).collect();
     for (seats, set) in config.sets.iter_mut().zip((0..).map(SetIndex)) {
         for (seat, position) in seats.iter_mut().zip((0..).map(DriveIndex)) {
-            if let Seat::Here(drive) = seat {
+            if let DriveSlot::Here(drive) = seat {
                 drive.label = Some(Label { deployment, set, position, paths: Arc::clone(&paths) });
             }
         }

@@ -6,7 +6,7 @@
 //! that hold it may discard it.
 
 use basalt_engine::request::{Certificate, Digest, Reply, Request};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Random;
 use basalt_engine::units::{Ballot, DriveIndex, Key, SetIndex};
 use basalt_net::mailbox::Mailbox;
 

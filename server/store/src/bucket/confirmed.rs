@@ -6,9 +6,8 @@
 
 use ahash::AHashMap;
 use basalt_engine::record::{Kind, Record};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_engine::units::{Incarnation, Key, SetIndex};
-use basalt_net::mailbox::Mailbox;
 
 use crate::api::Bucket;
 use crate::error::{Error, Result};
@@ -18,7 +17,7 @@ const BUCKETS_MAX: usize = 10_000;
 
 /// The last confirmation of each bucket. Time is the number of generations that the core has
 /// learned, over all sets.
-pub(crate) struct Confirmed {
+pub(crate) struct BucketConfirmations {
     now: u64,
     /// When the generation of each set was learned.
     sets: Vec<u64>,
@@ -26,7 +25,7 @@ pub(crate) struct Confirmed {
     buckets: AHashMap<Incarnation, (u64, String)>,
 }
 
-impl Confirmed {
+impl BucketConfirmations {
     pub(crate) fn new(sets: usize) -> Self {
         Self { now: 0, sets: vec![0; sets], buckets: AHashMap::default() }
     }

@@ -1,12 +1,10 @@
 //! A bucket's default encryption. It is stored in the bucket's record, which every write reads
 //! anyway. Whether the bucket blocks SSE-C is a separate setting, which only SSE-C writes read.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::stored::Value;
-use crate::encryption::{Asked, Fault};
+use crate::encryption::{EncryptionError, RequestedEncryption};
 use crate::error::Result;
 use crate::store::Store;
 
@@ -23,10 +21,10 @@ pub struct DefaultEncryption {
 
 impl DefaultEncryption {
     /// It goes on when the master key gets another name.
-    pub(crate) fn asked(&self) -> Asked {
+    pub(crate) fn asked(&self) -> RequestedEncryption {
         match self.master_key {
-            None => Asked::Server,
-            Some(_) => Asked::Master { name: None, context: String::new() },
+            None => RequestedEncryption::Server,
+            Some(_) => RequestedEncryption::Master { name: None, context: String::new() },
         }
     }
 
@@ -70,9 +68,9 @@ impl Store {
 
     /// Fails if the request brings a customer's key for a write to a bucket that blocks SSE-C.
     pub(crate) async fn check_not_blocked(&self, bucket: &str) -> Result<()> {
-        let is_blocked = matches!(self.asked(), Some(Asked::Customer(_)))
+        let is_blocked = matches!(self.asked(), Some(RequestedEncryption::Customer(_)))
             && Box::pin(self.blocks_customer_keys(bucket)).await? == Some(true);
-        if is_blocked { Err(Fault::Blocked.into()) } else { Ok(()) }
+        if is_blocked { Err(EncryptionError::Blocked.into()) } else { Ok(()) }
     }
 
     /// Sets the default encryption for writes that start after this returns. Existing objects do

@@ -5,14 +5,14 @@ use bytes::{Buf, BufMut, BytesMut};
 
 /// Which keys of a bucket are exempt from versioning.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Exempt {
+pub struct VersioningExclusions {
     /// Those that end in a slash.
     pub folders: bool,
     /// Those that begin so; a star stands for anything.
     pub prefixes: Vec<String>,
 }
 
-impl Exempt {
+impl VersioningExclusions {
     pub(crate) fn holds(&self, key: &[u8]) -> bool {
         (self.folders && key.ends_with(b"/"))
             || self.prefixes.iter().any(|prefix| begins(key, prefix.as_bytes()))
@@ -53,8 +53,11 @@ fn begins(key: &[u8], pattern: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    fn exempt(folders: bool, prefixes: &[&str]) -> Exempt {
-        Exempt { folders, prefixes: prefixes.iter().map(|&one| one.to_owned()).collect() }
+    fn exempt(folders: bool, prefixes: &[&str]) -> VersioningExclusions {
+        VersioningExclusions {
+            folders,
+            prefixes: prefixes.iter().map(|&one| one.to_owned()).collect(),
+        }
     }
 
     #[test]
@@ -68,7 +71,11 @@ mod tests {
         assert!(holds("a*b*c", "a-b-b-c-d") && !holds("a*b*c", "a-c-b"));
         assert!(holds("a*a", "aa") && !holds("a*a", "a"));
         let folders = exempt(true, &[]);
-        assert!(folders.holds(b"a/") && !folders.holds(b"a/b") && !Exempt::default().holds(b"a/"));
+        assert!(
+            folders.holds(b"a/")
+                && !folders.holds(b"a/b")
+                && !VersioningExclusions::default().holds(b"a/")
+        );
     }
 
     #[test]
@@ -76,9 +83,9 @@ mod tests {
         for exempt in [exempt(false, &[]), exempt(true, &[]), exempt(false, &["a", "*/é"])] {
             let mut bytes = BytesMut::new();
             exempt.encode_prefixes_into(&mut bytes);
-            assert_eq!(Exempt::decode(exempt.folders, &bytes), Some(exempt));
+            assert_eq!(VersioningExclusions::decode(exempt.folders, &bytes), Some(exempt));
             bytes.put_u8(7);
-            assert_eq!(Exempt::decode(false, &bytes), None);
+            assert_eq!(VersioningExclusions::decode(false, &bytes), None);
         }
     }
 }

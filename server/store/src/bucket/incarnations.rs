@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, SetIndex};
 use basalt_net::mailbox::Mailbox;
 

@@ -4,9 +4,7 @@
 //! Invariants: object lock cannot be disabled, and a bucket with object lock keeps every version of
 //! every key.
 
-use basalt_engine::record::{Protection, Retention, RetentionMode};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::record::{ObjectLockState, Retention, RetentionMode};
 use bytes::{Buf, BufMut, BytesMut};
 
 use super::stored::Value;
@@ -38,13 +36,13 @@ impl Period {
 
 impl Lock {
     /// What protects a version that is written at `now_ms` by who has `asked` for that.
-    pub(crate) fn protection(self, asked: Protection, now_ms: u64) -> Protection {
+    pub(crate) fn protection(self, asked: ObjectLockState, now_ms: u64) -> ObjectLockState {
         let default = self
             .default
             .map(|(mode, period)| Retention { mode, until_ms: now_ms + period.days() * DAY_MS });
         // An upload may outlast what it has asked for.
         let binding = asked.retention.filter(|asked| now_ms < asked.until_ms);
-        Protection { retention: binding.or(default).or(asked.retention), ..asked }
+        ObjectLockState { retention: binding.or(default).or(asked.retention), ..asked }
     }
 
     /// The default's mode (u8; 0: there is none, and nothing follows), its unit (u8) and how many of that (u16).
@@ -94,8 +92,10 @@ mod tests {
     #[test]
     fn the_default_takes_the_place_of_a_retention_that_is_over() {
         let mode = RetentionMode::Compliance;
-        let until =
-            |until_ms| Protection { retention: Some(Retention { mode, until_ms }), is_held: false };
+        let until = |until_ms| ObjectLockState {
+            retention: Some(Retention { mode, until_ms }),
+            is_held: false,
+        };
         let lock = Lock { default: Some((mode, Period::Days(1))) };
         assert_eq!(lock.protection(until(5), 4), until(5));
         assert_eq!(lock.protection(until(5), 5), until(5 + DAY_MS));

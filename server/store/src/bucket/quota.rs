@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use ahash::AHashMap;
 use basalt_engine::record::Record;
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::units::Incarnation;
-use basalt_net::mailbox::Mailbox;
 
 use crate::api::Versioning;
 use crate::error::{Error, Result};
@@ -34,10 +33,10 @@ pub(crate) struct Quota {
 
 /// This core's cached usage of buckets that have a quota.
 #[derive(Clone, Default)]
-pub(crate) struct Known(Rc<RefCell<AHashMap<Incarnation, Used>>>);
+pub(crate) struct QuotaCache(Rc<RefCell<AHashMap<Incarnation, QuotaUsage>>>);
 
 #[derive(Clone, Copy, Default)]
-struct Used {
+struct QuotaUsage {
     told_bytes: u64,
     /// When the last question began, and when the last one ended.
     asked: Option<Moment>,
@@ -49,7 +48,7 @@ struct Used {
     told_ended: u64,
 }
 
-impl Used {
+impl QuotaUsage {
     /// Drives had `told_bytes` when so much had ended. Of questions that meet the later one counts.
     fn tell(&mut self, told_bytes: u64, ended: u64) {
         if ended >= self.told_ended {
@@ -65,21 +64,21 @@ impl Used {
 }
 
 /// Quota reserved for the duration of one write.
-pub(crate) struct Claimed {
-    known: Known,
+pub(crate) struct QuotaReservation {
+    known: QuotaCache,
     bucket: Incarnation,
     bytes: u64,
     is_written: bool,
 }
 
-impl Claimed {
+impl QuotaReservation {
     /// The write is decided.
     pub(crate) fn written(mut self) {
         self.is_written = true;
     }
 }
 
-impl Drop for Claimed {
+impl Drop for QuotaReservation {
     fn drop(&mut self) {
         self.known.with(self.bucket, |used| {
             used.under_way -= self.bytes;
@@ -88,8 +87,8 @@ impl Drop for Claimed {
     }
 }
 
-impl Known {
-    fn with<T>(&self, bucket: Incarnation, look: impl FnOnce(&mut Used) -> T) -> T {
+impl QuotaCache {
+    fn with<T>(&self, bucket: Incarnation, look: impl FnOnce(&mut QuotaUsage) -> T) -> T {
         look(self.0.borrow_mut().entry(bucket).or_default())
     }
 
@@ -104,7 +103,7 @@ impl Known {
         used.ended
     }
 
-    fn claim(&self, Quota { bucket, bytes_max }: Quota, bytes: u64) -> Result<Claimed> {
+    fn claim(&self, Quota { bucket, bytes_max }: Quota, bytes: u64) -> Result<QuotaReservation> {
         let bytes_max = bytes_max.unwrap_or(u64::MAX);
         self.with(bucket, |used| {
             if used.bytes().saturating_add(bytes) > bytes_max {
@@ -113,19 +112,23 @@ impl Known {
             used.under_way += bytes;
             Ok(())
         })?;
-        Ok(Claimed { known: self.clone(), bucket, bytes, is_written: false })
+        Ok(QuotaReservation { known: self.clone(), bucket, bytes, is_written: false })
     }
 }
 
 impl Store {
     /// Room for `bytes` more in a bucket. Nothing is asked where it has no quota.
-    pub(crate) async fn claim_room(&self, quota: Quota, bytes: u64) -> Result<Option<Claimed>> {
+    pub(crate) async fn claim_room(
+        &self,
+        quota: Quota,
+        bytes: u64,
+    ) -> Result<Option<QuotaReservation>> {
         if quota.bytes_max.is_none() {
             return Ok(None);
         }
         let now = self.runtime().now();
         let is_within = |limit, then: Option<Moment>| then.is_some_and(|at| now.since(at) < limit);
-        let Used { asked, answered, .. } = self.quotas().with(quota.bucket, |used| *used);
+        let QuotaUsage { asked, answered, .. } = self.quotas().with(quota.bucket, |used| *used);
         if !is_within(STALE, answered) {
             self.ask_for_usage(quota.bucket).await;
         } else if !is_within(FRESH, asked) {
@@ -166,7 +169,7 @@ mod tests {
 
     #[test]
     fn what_ended_since_a_question_counts_however_many_meet() {
-        let mut used = Used { ended: 100, ..Used::default() };
+        let mut used = QuotaUsage { ended: 100, ..QuotaUsage::default() };
         // Two ask now, and 50 more bytes are written before they are answered.
         used.ended += 50;
         used.tell(100, 100);

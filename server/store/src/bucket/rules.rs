@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::seam::{Clock, Moment, Random};
 
 use super::stored::Value;
 use super::{ATTEMPTS, SYSTEM_SET};
@@ -24,9 +23,9 @@ const RULES_MAX: usize = 10_000;
 
 /// Identifies a revision of rules, uniquely across all buckets.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Edition(pub(crate) u64);
+pub struct RulesRevision(pub(crate) u64);
 
-impl Edition {
+impl RulesRevision {
     fn setting(self) -> String {
         format!("lifecycle/{:016x}", self.0)
     }
@@ -38,17 +37,17 @@ impl Edition {
 
 /// The revisions that a core has cached, and when each was last seen to be current.
 #[derive(Default)]
-pub(crate) struct Editions(RefCell<BTreeMap<Edition, (Rc<Rules>, Moment)>>);
+pub(crate) struct LifecycleRulesCache(RefCell<BTreeMap<RulesRevision, (Rc<Rules>, Moment)>>);
 
-impl Editions {
-    fn confirm(&self, edition: Edition, now: Moment) -> Option<Rc<Rules>> {
+impl LifecycleRulesCache {
+    fn confirm(&self, edition: RulesRevision, now: Moment) -> Option<Rc<Rules>> {
         let mut known = self.0.borrow_mut();
         let (rules, seen) = known.get_mut(&edition)?;
         *seen = now;
         Some(Rc::clone(rules))
     }
 
-    fn learn(&self, edition: Edition, stored: &[u8], now: Moment) -> Result<Rc<Rules>> {
+    fn learn(&self, edition: RulesRevision, stored: &[u8], now: Moment) -> Result<Rc<Rules>> {
         let rules = Rc::new(serde_json::from_slice(stored).map_err(|_| Error::RulesUnreadable)?);
         let mut known = self.0.borrow_mut();
         if known.values().map(|(rules, _)| rules.0.len()).sum::<usize>() >= RULES_MAX {
@@ -72,7 +71,7 @@ impl Store {
         rules: Option<&Rules>,
         presentation: Option<&Presentation>,
     ) -> Result<()> {
-        let new = rules.map(|_| Edition(self.runtime().random_u64()));
+        let new = rules.map(|_| RulesRevision(self.runtime().random_u64()));
         if let Some((edition, rules)) = new.zip(rules) {
             self.require_upgraded(SYSTEM_SET, "a lifecycle rule").await?;
             let stored = serde_json::to_vec(rules).expect("texts, numbers and lists");
@@ -108,7 +107,7 @@ impl Store {
     }
 
     /// The current lifecycle rules.
-    pub async fn rules(&self, bucket: &str) -> Result<Option<(Edition, Rc<Rules>)>> {
+    pub async fn rules(&self, bucket: &str) -> Result<Option<(RulesRevision, Rc<Rules>)>> {
         for _ in 0..ATTEMPTS {
             let now = self.runtime().now();
             let Some(edition) = self.bucket(bucket).await?.rules else { return Ok(None) };
@@ -125,7 +124,7 @@ impl Store {
 
     /// The rules for response headers, never for deletion. Reads nothing if the bucket had no rules
     /// when this core last read it.
-    pub async fn rules_to_tell(&self, bucket: &str) -> Option<Rc<Rules>> {
+    pub async fn rules_for_response(&self, bucket: &str) -> Option<Rc<Rules>> {
         let edition = self.remembered_bucket(bucket)?.rules?;
         let known = self.editions().0.borrow().get(&edition).cloned();
         match known {

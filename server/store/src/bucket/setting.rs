@@ -2,9 +2,8 @@
 //! does not outlive the bucket. Values are stored as payloads because they may not fit in a record.
 
 use basalt_engine::record::{Etag, Fields, Kind, PayloadForm, Record};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, OperationId, VersionId};
-use basalt_net::mailbox::Mailbox;
 use bytes::{Bytes, BytesMut};
 
 use super::SYSTEM_SET;
@@ -15,7 +14,7 @@ use crate::key::register::Write;
 use crate::list::Range;
 use crate::payload::stage;
 use crate::repair::lost::refuse_lost;
-use crate::store::{Place, Store};
+use crate::store::{KeyLocation, Store};
 
 impl Store {
     pub async fn bucket_setting(&self, bucket: &str, name: &str) -> Result<Option<Bytes>> {
@@ -74,7 +73,7 @@ impl Store {
         let operation = OperationId(self.runtime().random_u128());
         let size = value.len() as u64;
         let layout = self.layout(operation, place, StorageClass::Standard, size, 0, before)?;
-        let mut body = stage::Whole::new(value);
+        let mut body = stage::BytesSource::new(value);
         let staged = match layout {
             Some(layout) => stage::stage(self, &key, operation, layout, &mut body).await?,
             None => stage::stage_nothing(self, operation, &mut body).await?,
@@ -123,6 +122,6 @@ impl Store {
     }
 }
 
-fn setting_place() -> Place {
-    Place { set: SYSTEM_SET, first_drive: DriveIndex(0) }
+fn setting_place() -> KeyLocation {
+    KeyLocation { set: SYSTEM_SET, first_drive: DriveIndex(0) }
 }

@@ -7,9 +7,9 @@ use basalt_engine::units::Incarnation;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::encryption::DefaultEncryption;
-use super::exempt::Exempt;
+use super::exempt::VersioningExclusions;
 use super::lock::Lock;
-use super::rules::Edition;
+use super::rules::RulesRevision;
 use crate::api::{Bucket, Versioning};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,11 +30,11 @@ pub(super) struct Value {
     pub created_ms: u64,
     pub state: State,
     pub versioning: Versioning,
-    pub exempt: Exempt,
+    pub exempt: VersioningExclusions,
     pub quota_bytes: Option<u64>,
     pub lock: Option<Lock>,
-    pub rules: Option<Edition>,
-    pub replication: Option<Edition>,
+    pub rules: Option<RulesRevision>,
+    pub replication: Option<RulesRevision>,
     pub encryption: Option<DefaultEncryption>,
 }
 
@@ -130,14 +130,14 @@ impl Value {
         };
         let mut edition = |flag: u8| match said & flag {
             0 => Some(None),
-            _ => rest.try_get_u64_le().ok().map(Edition).map(Some),
+            _ => rest.try_get_u64_le().ok().map(RulesRevision).map(Some),
         };
         let (rules, replication) = (edition(RULES)?, edition(REPLICATION)?);
         let encryption = match said & ENCRYPTION {
             0 => None,
             _ => Some(DefaultEncryption::take(&mut rest)?),
         };
-        let exempt = Exempt::decode(said & FOLDERS != 0, rest)?;
+        let exempt = VersioningExclusions::decode(said & FOLDERS != 0, rest)?;
         Some(Self {
             incarnation,
             created_ms,

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_engine::units::{DriveIndex, Incarnation, SetIndex};
 use basalt_engine::usage::Usage;
 use basalt_net::mailbox::Mailbox;
@@ -25,7 +25,7 @@ type Page = (Vec<(Incarnation, Usage)>, bool);
 
 impl Store {
     /// All buckets with their usage.
-    pub async fn used_buckets(&self) -> Result<Vec<(Bucket, Usage)>> {
+    pub async fn buckets_with_usage(&self) -> Result<Vec<(Bucket, Usage)>> {
         let buckets = self.buckets().await?;
         let mut usages = BTreeMap::<Incarnation, Usage>::new();
         for set in self.sets() {

@@ -4,14 +4,12 @@
 //! for an unencrypted body.
 
 use basalt_engine::record::Layout;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, OperationId};
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
 use super::envelope::ObjectKey;
-use super::packages::{Packages, Packing, stored_bytes};
-use crate::api::{Checksum, Source, Sums};
+use super::packages::{ChunkEncryptor, EncryptedChunks, stored_bytes};
+use crate::api::{BodyDigests, Checksum, Source};
 use crate::error::{Result, SourceError};
 use crate::payload::hashing::BodyHash;
 use crate::payload::stage::{self, Staged};
@@ -41,8 +39,8 @@ impl Store {
         let Some(object_key) = object_key else {
             return stage::stage_for_client(self, key, operation, layout, body).await;
         };
-        let packing = Packing::new(
-            Packages::of(layout.part, layout.bytes).expect("it was laid out for them"),
+        let packing = ChunkEncryptor::new(
+            EncryptedChunks::of(layout.part, layout.bytes).expect("it was laid out for them"),
         );
         let hash = Some(self.hashing().begin_for(body));
         let (pending, sums) = (Bytes::new(), None);
@@ -60,18 +58,18 @@ impl Store {
             Box::pin(stage::stage_for_client(self, key, operation, layout, &mut *encrypted))
                 .await?;
         let sums = encrypted.sums.expect("it was taken whole");
-        Ok(Staged { sums: Sums { md5: object_key.etag(sums.md5), ..sums }, ..staged })
+        Ok(Staged { sums: BodyDigests { md5: object_key.etag(sums.md5), ..sums }, ..staged })
     }
 }
 
 struct Encrypted<'a, S> {
     body: &'a mut S,
     object_key: &'a ObjectKey,
-    packing: Packing,
+    packing: ChunkEncryptor,
     pending: Bytes,
     /// Of the body as it came, until its end; its sums from then on.
     hash: Option<BodyHash>,
-    sums: Option<Sums>,
+    sums: Option<BodyDigests>,
     taken: u64,
     hashed: u64,
 }
@@ -104,7 +102,7 @@ impl<S: Source> Source for Encrypted<'_, S> {
         Ok(None)
     }
 
-    fn finish(&mut self, _stored: &Sums) -> std::result::Result<Vec<Checksum>, SourceError> {
+    fn finish(&mut self, _stored: &BodyDigests) -> std::result::Result<Vec<Checksum>, SourceError> {
         self.body.finish(self.sums.as_ref().ok_or(SourceError::Incomplete)?)
     }
 }

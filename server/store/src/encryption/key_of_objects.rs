@@ -10,12 +10,11 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_engine::veil::KEY_OF_OBJECTS as NAME;
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::drive_key::KEY_OF_OBJECTS as NAME;
+use basalt_engine::seam::Clock;
 use bytes::Bytes;
 
-use super::Fault;
+use super::EncryptionError;
 use crate::error::{Error, Result};
 use crate::store::Store;
 use crate::wrapping::{KEY_BYTES, WrappingKeys, random};
@@ -25,12 +24,12 @@ const WRAP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// One core's state for the key-encryption key.
 #[derive(Default)]
-pub(crate) struct KeyOfObjects {
+pub(crate) struct KeyEncryptionKey {
     wrapping: RefCell<Option<Rc<WrappingKeys>>>,
     opened: Cell<Option<[u8; KEY_BYTES]>>,
 }
 
-impl KeyOfObjects {
+impl KeyEncryptionKey {
     pub(super) fn wrapping(&self) -> Option<Rc<WrappingKeys>> {
         self.wrapping.borrow().clone()
     }
@@ -41,15 +40,15 @@ impl KeyOfObjects {
 
     /// The key, and whether it is wrapped with a former one.
     fn open(&self, wrapped: &[u8]) -> Result<([u8; KEY_BYTES], bool)> {
-        let wrapping = self.wrapping().ok_or(Fault::NoMasterKey)?;
+        let wrapping = self.wrapping().ok_or(EncryptionError::NoMasterKey)?;
         let opened = wrapping.unwrap(NAME, &String::from_utf8_lossy(wrapped));
-        let (key, is_former) = opened.ok_or(Fault::WrappedOtherwise)?;
+        let (key, is_former) = opened.ok_or(EncryptionError::WrappedOtherwise)?;
         self.opened.set(Some(key));
         Ok((key, is_former))
     }
 
     fn wrap(&self, key: &[u8; KEY_BYTES]) -> Result<Bytes> {
-        Ok(self.wrapping().ok_or(Fault::NoMasterKey)?.wrap(NAME, key).into())
+        Ok(self.wrapping().ok_or(EncryptionError::NoMasterKey)?.wrap(NAME, key).into())
     }
 }
 
@@ -64,7 +63,7 @@ impl Store {
         let known = self.key_of_objects();
         match known.opened.get() {
             Some(key) => Ok(key),
-            None => Ok(known.open(&self.value(NAME).await?.ok_or(Fault::Altered)?)?.0),
+            None => Ok(known.open(&self.value(NAME).await?.ok_or(EncryptionError::Altered)?)?.0),
         }
     }
 
@@ -89,7 +88,7 @@ impl Store {
 
     /// Once the drives respond, rewraps the key-encryption key with the current master key if it is
     /// wrapped with a previous one. Logs any action that the operator must take.
-    pub async fn wrap_anew_at_start(self) {
+    pub async fn rewrap_at_start(self) {
         loop {
             match self.wrap_anew().await {
                 Ok(()) => return,

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use aws_lc_rs::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::Fault;
+use super::EncryptionError;
 use crate::api::Span;
 use crate::wrapping::random;
 
@@ -26,12 +26,12 @@ pub(crate) fn stored_bytes(plain: u64) -> u64 {
 
 /// One encrypted payload.
 #[derive(Clone, Copy)]
-pub(crate) struct Packages {
+pub(crate) struct EncryptedChunks {
     part: u16,
     pub plain_bytes: u64,
 }
 
-impl Packages {
+impl EncryptedChunks {
     /// Those of a payload of so many bytes; `None` where nothing that is encrypted has that length.
     pub(crate) fn of(part: u16, bytes: u64) -> Option<Self> {
         let plain_bytes =
@@ -87,20 +87,20 @@ fn gather(package: &mut BytesMut, pending: &mut Bytes, length: usize) -> bool {
 }
 
 /// Encrypts one payload into chunks.
-pub(crate) struct Packing {
-    packages: Packages,
+pub(crate) struct ChunkEncryptor {
+    packages: EncryptedChunks,
     first_nonce: [u8; NONCE_LEN],
     number: u64,
     package: BytesMut,
 }
 
-impl Packing {
-    pub(super) fn new(packages: Packages) -> Self {
+impl ChunkEncryptor {
+    pub(super) fn new(packages: EncryptedChunks) -> Self {
         Self { packages, first_nonce: random(), number: 0, package: BytesMut::new() }
     }
 
     /// Under a key that is for these bytes alone: whoever packs them again makes the same packages.
-    pub(crate) fn repeatable(packages: Packages) -> Self {
+    pub(crate) fn repeatable(packages: EncryptedChunks) -> Self {
         Self { first_nonce: [0; NONCE_LEN], ..Self::new(packages) }
     }
 
@@ -130,24 +130,24 @@ impl Packing {
 }
 
 /// Decrypts the chunks of an object's payloads as they are read.
-pub(crate) struct Unpacking {
+pub(crate) struct ChunkDecryptor {
     cipher: LessSafeKey,
     /// What is still to be given out of each payload.
-    ahead: VecDeque<(Packages, Span)>,
+    ahead: VecDeque<(EncryptedChunks, Span)>,
     /// Of the first of these, once a package of it was seen.
     first_nonce: Option<[u8; NONCE_LEN]>,
     pending: Bytes,
     package: BytesMut,
 }
 
-impl Unpacking {
+impl ChunkDecryptor {
     pub(crate) fn new(cipher: LessSafeKey) -> Self {
         let (ahead, pending, package) = Default::default();
         Self { cipher, ahead, first_nonce: None, pending, package }
     }
 
     /// These bytes of a payload are to follow. Answers which of those that are stored it takes for that.
-    pub(crate) fn expect(&mut self, packages: Packages, span: Span) -> Span {
+    pub(crate) fn expect(&mut self, packages: EncryptedChunks, span: Span) -> Span {
         assert!(span.start < span.end && span.end <= packages.plain_bytes);
         self.ahead.push_back((packages, span));
         packages.stored(span)
@@ -160,7 +160,7 @@ impl Unpacking {
     }
 
     /// `None` where more has to be pushed, and at the end.
-    pub(crate) fn next(&mut self) -> Result<Option<Bytes>, Fault> {
+    pub(crate) fn next(&mut self) -> Result<Option<Bytes>, EncryptionError> {
         let Some((packages, span)) = self.ahead.front_mut() else { return Ok(None) };
         let number = span.start / PLAIN_BYTES;
         let length = packages.package_bytes(number);
@@ -173,12 +173,12 @@ impl Unpacking {
         // Another attempt at the same part has left packages whose tags are as good.
         let first_nonce = with_number(*nonce, number);
         if *self.first_nonce.get_or_insert(first_nonce) != first_nonce {
-            return Err(Fault::Altered);
+            return Err(EncryptionError::Altered);
         }
         let nonce = Nonce::assume_unique_for_key(*nonce);
         self.cipher
             .open_in_place(nonce, packages.covered(number), closed)
-            .map_err(|_| Fault::Altered)?;
+            .map_err(|_| EncryptionError::Altered)?;
         let held = packages.span(number);
         let within = |at: u64| NONCE_LEN + (at - held.start) as usize;
         let end = span.end.min(held.end);
@@ -204,12 +204,12 @@ mod tests {
         (0..length).map(|at| (at * 7 / 5) as u8).collect()
     }
 
-    fn of(part: u16, length: usize) -> Packages {
-        Packages { part, plain_bytes: length as u64 }
+    fn of(part: u16, length: usize) -> EncryptedChunks {
+        EncryptedChunks { part, plain_bytes: length as u64 }
     }
 
-    fn packed(packages: Packages) -> Vec<u8> {
-        let (mut packing, mut stored) = (Packing::new(packages), Vec::new());
+    fn packed(packages: EncryptedChunks) -> Vec<u8> {
+        let (mut packing, mut stored) = (ChunkEncryptor::new(packages), Vec::new());
         for piece in plain(packages.plain_bytes as usize).chunks(40_001) {
             let mut pending = Bytes::copy_from_slice(piece);
             while !pending.is_empty() {
@@ -220,8 +220,13 @@ mod tests {
         stored
     }
 
-    fn read(packages: Packages, stored: &[u8], start: usize, end: usize) -> Result<Vec<u8>, Fault> {
-        let mut unpacking = Unpacking::new(cipher(&[7; 32]));
+    fn read(
+        packages: EncryptedChunks,
+        stored: &[u8],
+        start: usize,
+        end: usize,
+    ) -> Result<Vec<u8>, EncryptionError> {
+        let mut unpacking = ChunkDecryptor::new(cipher(&[7; 32]));
         let span = unpacking.expect(packages, Span { start: start as u64, end: end as u64 });
         let mut read = Vec::new();
         for piece in stored[span.start as usize..span.end as usize].chunks(100_003) {
@@ -257,13 +262,21 @@ mod tests {
         for at in [0, NONCE_LEN, STORED - 1, 3 * STORED - 1] {
             let mut altered = stored.clone();
             altered[at] ^= 1;
-            assert_eq!(whole(&altered), Err(Fault::Altered), "byte {at}");
+            assert_eq!(whole(&altered), Err(EncryptionError::Altered), "byte {at}");
         }
         let moved = [&stored[STORED..2 * STORED], &stored[STORED..]].concat();
-        assert_eq!(read(packages, &moved, 0, 1), Err(Fault::Altered));
-        assert_eq!(read(of(2, 3 * PLAIN), &stored, 0, 1), Err(Fault::Altered), "another part");
-        assert_eq!(read(of(1, 2 * PLAIN), &stored, 0, 2 * PLAIN), Err(Fault::Altered), "cut");
+        assert_eq!(read(packages, &moved, 0, 1), Err(EncryptionError::Altered));
+        assert_eq!(
+            read(of(2, 3 * PLAIN), &stored, 0, 1),
+            Err(EncryptionError::Altered),
+            "another part"
+        );
+        assert_eq!(
+            read(of(1, 2 * PLAIN), &stored, 0, 2 * PLAIN),
+            Err(EncryptionError::Altered),
+            "cut"
+        );
         let mixed = [&stored[..STORED], &packed(packages)[STORED..]].concat();
-        assert_eq!(whole(&mixed), Err(Fault::Altered));
+        assert_eq!(whole(&mixed), Err(EncryptionError::Altered));
     }
 }

@@ -1,4 +1,4 @@
-use basalt_engine::record::Protection;
+use basalt_engine::record::ObjectLockState;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::WallSkew;
 use basalt_engine::units::BlockCount;
@@ -6,9 +6,9 @@ use futures_util::future::join;
 
 use super::*;
 use crate::api::{DAY_MS, NewUpload, Put, StorageClass, Versioning};
-use crate::bucket::exempt::Exempt;
-use crate::payload::stage::Whole;
-use crate::rules::lifecycle::{Expiration, Filter, Noncurrent, Rule};
+use crate::bucket::exempt::VersioningExclusions;
+use crate::payload::stage::BytesSource;
+use crate::rules::lifecycle::{Expiration, Filter, NoncurrentExpiry, Rule};
 use crate::testing::TestStore;
 use crate::version::VersionName;
 
@@ -17,7 +17,7 @@ const NOW_MS: i64 = 1_700_000_000_000;
 const BUCKET: &str = "bucket";
 static KEY: Bytes = Bytes::from_static(b"key");
 
-type TestPass = Pass;
+type TestPass = LifecyclePass;
 
 struct Tested(Store);
 
@@ -38,7 +38,7 @@ fn under(prefix: &str, expiration: Expiration) -> Rule {
 
 fn keeping(newer: u32) -> Rule {
     Rule {
-        noncurrent: Some(Noncurrent { days: 1, newer }),
+        noncurrent: Some(NoncurrentExpiry { days: 1, newer }),
         ..under("", Expiration::LoneMarker(true))
     }
 }
@@ -46,7 +46,9 @@ fn keeping(newer: u32) -> Rule {
 impl Tested {
     async fn set(&self, versioning: Versioning) {
         if versioning != Versioning::Unset {
-            Box::pin(self.0.set_versioning(BUCKET, versioning, Exempt::default())).await.unwrap();
+            Box::pin(self.0.set_versioning(BUCKET, versioning, VersioningExclusions::default()))
+                .await
+                .unwrap();
         }
     }
 
@@ -54,7 +56,7 @@ impl Tested {
         let (bucket, key, class) = (BUCKET.to_owned(), key.into(), StorageClass::Standard);
         let (metadata, tags, condition) = (Vec::new(), Vec::new(), Condition::None);
         let put = Put { bucket, key, size: 4, class, metadata, tags, condition };
-        let written = Box::pin(self.0.put(put, &mut Whole::new("data".into()))).await;
+        let written = Box::pin(self.0.put(put, &mut BytesSource::new("data".into()))).await;
         written.unwrap().name.unwrap_or(VersionName::Null)
     }
 
@@ -68,7 +70,7 @@ impl Tested {
         Box::pin(self.0.set_tags(BUCKET, &KEY, Some(name), &tags)).await.is_ok()
     }
 
-    async fn versions(&self) -> Vec<Seen> {
+    async fn versions(&self) -> Vec<ScannedVersion> {
         let (bucket, prefix) = (BUCKET.to_owned(), Bytes::new());
         let list = ListVersions { bucket, prefix, delimiter: None, after: None, limit: 100 };
         let listing = Box::pin(self.0.list_versions(list)).await.unwrap();
@@ -86,7 +88,10 @@ impl Tested {
     async fn begin(&self, day: i64, page: u32) -> TestPass {
         let offset_ms = day * DAY_MS.cast_signed();
         self.0.sim_runtime().set_wall(WallSkew { offset_ms, drift_ppm: 0 });
-        Pass { page, ..Box::pin(Pass::begin(&self.0, BUCKET)).await.unwrap().unwrap() }
+        LifecyclePass {
+            page,
+            ..Box::pin(LifecyclePass::begin(&self.0, BUCKET)).await.unwrap().unwrap()
+        }
     }
 
     async fn pass(&self, day: i64, page: u32) {
@@ -148,7 +153,7 @@ fn the_newest_and_the_held_stay_wherever_pages_end() {
                     .await;
                 names.push(tested.put("key").await);
             }
-            let hold = |from| Protection { is_held: true, ..from };
+            let hold = |from| ObjectLockState { is_held: true, ..from };
             tested.0.protect(BUCKET, &KEY, names[1], false, hold).await.unwrap();
             tested.pass(2, page).await;
             assert_eq!(tested.names().await, [6, 5, 4, 1].map(|place| names[place]));

@@ -4,27 +4,26 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use basalt_engine::drive::KEPT_FOR;
+use basalt_engine::drive::READ_GRACE_PERIOD;
 use basalt_engine::record::Layout;
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::units::{Key, SetIndex};
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{Either, join};
 
 use crate::api::{Body, Span};
-use crate::encryption::Fault;
+use crate::encryption::EncryptionError;
 use crate::encryption::envelope::ObjectKey;
-use crate::encryption::packages::{Packages, Unpacking};
+use crate::encryption::packages::{ChunkDecryptor, EncryptedChunks};
 use crate::error::{Error, Result};
-use crate::payload::read::{PayloadReader, Turn};
+use crate::payload::read::{PayloadReader, ReadAdmission};
 use crate::store::Store;
-use crate::tier::fetching::Fetching;
+use crate::tier::fetching::TierReader;
 use crate::tier::stub::Stub;
 
 /// Drives that keep payloads for a reader are told so again after this.
-const KEEP_AGAIN: Duration = KEPT_FOR.checked_div(3).expect("three is not zero");
+const KEEP_AGAIN: Duration = READ_GRACE_PERIOD.checked_div(3).expect("three is not zero");
 
 /// Streams an object: first the bytes already in memory, then each payload. A started read
 /// completes even if the object is deleted or overwritten: drives keep a payload once they have
@@ -37,11 +36,11 @@ pub struct ObjectBody {
     later: VecDeque<(Layout, Span)>,
     /// When drives were told last to keep what is still to come. `None`: nothing was read yet.
     kept: Option<Moment>,
-    turn: Turn,
+    turn: ReadAdmission,
     /// Where what is read is encrypted.
-    unpacking: Option<Box<Unpacking>>,
+    unpacking: Option<Box<ChunkDecryptor>>,
     /// Where it is on a tier.
-    fetching: Option<Box<Fetching>>,
+    fetching: Option<Box<TierReader>>,
 }
 
 impl ObjectBody {
@@ -53,8 +52,8 @@ impl ObjectBody {
 
     /// Bypasses read admission. For copies, which wait for write admission instead.
     #[must_use]
-    pub fn past_the_line(self) -> Self {
-        Self { turn: Turn::default(), ..self }
+    pub fn without_admission(self) -> Self {
+        Self { turn: ReadAdmission::default(), ..self }
     }
 
     /// Asks drives to keep all payloads for a later read. Returns whether they are present.
@@ -71,14 +70,14 @@ impl ObjectBody {
             current: None,
             later: VecDeque::new(),
             kept: None,
-            turn: Turn::default(),
+            turn: ReadAdmission::default(),
             unpacking: None,
             fetching: None,
         }
     }
 
     pub(super) fn decrypt_with(&mut self, key: ObjectKey) {
-        self.unpacking = Some(Box::new(Unpacking::new(key.cipher)));
+        self.unpacking = Some(Box::new(ChunkDecryptor::new(key.cipher)));
     }
 
     /// These bytes of a payload that came along with its record.
@@ -121,7 +120,7 @@ impl ObjectBody {
             }
             before += bytes;
         }
-        self.fetching = all.map(|span| Box::new(Fetching::new(stub, span)));
+        self.fetching = all.map(|span| Box::new(TierReader::new(stub, span)));
         self.holding(start, size)
     }
 
@@ -133,8 +132,10 @@ impl ObjectBody {
         start: &mut u64,
         span: Span,
     ) -> Result<Option<Span>> {
-        let packages =
-            self.unpacking.as_ref().map(|_| Packages::of(part, bytes).ok_or(Fault::Altered));
+        let packages = self
+            .unpacking
+            .as_ref()
+            .map(|_| EncryptedChunks::of(part, bytes).ok_or(EncryptionError::Altered));
         let packages = packages.transpose()?;
         let begins = *start;
         *start += packages.map_or(bytes, |packages| packages.plain_bytes);
@@ -150,7 +151,7 @@ impl ObjectBody {
 
     fn holding(self, bytes: u64, size: u64) -> Result<Self> {
         if self.unpacking.is_some() && bytes != size {
-            Err(Fault::Altered.into())
+            Err(EncryptionError::Altered.into())
         } else {
             Ok(self)
         }

@@ -1,7 +1,7 @@
 //! Sends requests to the drives of a set: chooses which to ask first, and how long to wait for
 //! optional replies.
 //!
-//! [`Asking`] holds a core's latency estimates. Every measured request goes through [`Store::ask`],
+//! [`DriveLatencies`] holds a core's latency estimates. Every measured request goes through [`Store::ask`],
 //! and each reply is timed on arrival even if the caller has stopped waiting. [`Store::run`]
 //! carries requests and replies between a slot protocol state machine and the drives.
 
@@ -12,16 +12,16 @@ use std::time::Duration;
 use basalt_engine::Error as DriveError;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Moment, Random};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, SET_DRIVES_MAX, SetIndex};
-use basalt_net::budget::Budget;
+use basalt_net::budget::HedgeBudget;
 use basalt_net::exchange::{Exchange, Step};
-use basalt_net::holdup::Holdup;
-use basalt_net::lag::{Lag, Repute};
-use basalt_net::mailbox::{Mailbox, Question, Replies, Watch};
+use basalt_net::lag::{Lag, LatencyBaseline};
+use basalt_net::latency::{LatencyClass, SetLatency};
+use basalt_net::mailbox::{BatchInfo, Mailbox, Replies, ReplyObserver};
 use basalt_net::node::NodeIndex;
-use basalt_net::pace::{Pace, Work};
+use basalt_net::queueing_delay::QueueingDelay;
 use basalt_net::quorum::Quorums;
 use futures_util::future::{Either, select};
 use smallvec::{SmallVec, smallvec};
@@ -46,33 +46,37 @@ pub(crate) const PATIENCE_MAX: Duration = Duration::from_millis(50);
 
 /// The least wait for late answers. What is cut off too soon costs: shards have to be rebuilt, objects are spread over
 /// fewer drives, others are asked in vain.
-fn patience_min(work: Work) -> Duration {
+fn patience_min(work: LatencyClass) -> Duration {
     Duration::from_millis(match work {
-        Work::Look | Work::ReadSmall | Work::ReadLarge => 2,
-        Work::Step | Work::WriteSmall | Work::WriteLarge => 5,
+        LatencyClass::Look | LatencyClass::ReadSmall | LatencyClass::ReadLarge => 2,
+        LatencyClass::Step | LatencyClass::WriteSmall | LatencyClass::WriteLarge => 5,
     })
 }
 
 /// A core's estimates of drive latency.
-pub(crate) struct Asking {
+pub(crate) struct DriveLatencies {
     clock: RuntimeHandle,
-    holdup: Rc<Holdup>,
+    queueing_delay: Rc<QueueingDelay>,
     /// By set.
-    paces: RefCell<Vec<Pace>>,
+    paces: RefCell<Vec<SetLatency>>,
     lags: RefCell<Vec<Lag>>,
-    budget: RefCell<Budget>,
+    budget: RefCell<HedgeBudget>,
     /// Runs of shards that are being written, by set and drive.
     writing: RefCell<Vec<[u32; SET_DRIVES_MAX]>>,
 }
 
-impl Asking {
-    pub(crate) fn new(clock: RuntimeHandle, holdup: Rc<Holdup>, quorums: &[Quorums]) -> Rc<Self> {
-        let paces = quorums.iter().map(|quorums| Pace::new(*quorums)).collect();
+impl DriveLatencies {
+    pub(crate) fn new(
+        clock: RuntimeHandle,
+        queueing_delay: Rc<QueueingDelay>,
+        quorums: &[Quorums],
+    ) -> Rc<Self> {
+        let paces = quorums.iter().map(|quorums| SetLatency::new(*quorums)).collect();
         let writing = RefCell::new(vec![[0; SET_DRIVES_MAX]; quorums.len()]);
         let lags = RefCell::new(quorums.iter().map(|quorums| Lag::new(quorums.drives)).collect());
         Rc::new(Self {
             clock,
-            holdup,
+            queueing_delay,
             paces: RefCell::new(paces),
             lags,
             budget: RefCell::default(),
@@ -80,9 +84,9 @@ impl Asking {
         })
     }
 
-    fn with<T>(&self, set: SetIndex, with: impl FnOnce(&mut Pace, Moment) -> T) -> T {
+    fn with<T>(&self, set: SetIndex, with: impl FnOnce(&mut SetLatency, Moment) -> T) -> T {
         let (pace, now) = (&mut self.paces.borrow_mut()[usize::from(set.0)], self.clock.now());
-        pace.allow_for(self.holdup.at(now));
+        pace.allow_for(self.queueing_delay.at(now));
         with(pace, now)
     }
 
@@ -90,10 +94,10 @@ impl Asking {
         RefMut::map(self.lags.borrow_mut(), |lags| &mut lags[usize::from(set.0)])
     }
 
-    fn repute(&self, set: SetIndex, work: Work) -> (Repute, Moment) {
+    fn repute(&self, set: SetIndex, work: LatencyClass) -> (LatencyBaseline, Moment) {
         self.with(set, |pace, now| {
             (
-                Repute {
+                LatencyBaseline {
                     usual: pace.usual(work).unwrap_or(PATIENCE_MAX),
                     resting: pace.resting(now),
                 },
@@ -102,30 +106,30 @@ impl Asking {
         })
     }
 
-    fn begin(&self, question: &Question) {
+    fn begin(&self, question: &BatchInfo) {
         if question.work.is_read() {
             self.lag(question.set).asked(question.open, question.sent);
         }
-        if question.work == Work::WriteLarge {
+        if question.work == LatencyClass::WriteLarge {
             let writing = &mut self.writing.borrow_mut()[usize::from(question.set.0)];
             question.open.iter().for_each(|drive| writing[usize::from(drive.0)] += 1);
         }
     }
 
-    fn end(&self, question: &Question, drive: DriveIndex) {
-        if question.work == Work::WriteLarge {
+    fn end(&self, question: &BatchInfo, drive: DriveIndex) {
+        if question.work == LatencyClass::WriteLarge {
             self.writing.borrow_mut()[usize::from(question.set.0)][usize::from(drive.0)] -= 1;
         }
     }
 }
 
-impl Watch for Asking {
-    fn answered(&self, question: &Question, drive: DriveIndex, reply: &Reply) {
+impl ReplyObserver for DriveLatencies {
+    fn answered(&self, question: &BatchInfo, drive: DriveIndex, reply: &Reply) {
         if matches!(reply, Reply::Failed(DriveError::Unavailable { .. })) {
             return self.unanswered(question, drive);
         }
         self.end(question, drive);
-        let Question { set, work, sent, .. } = *question;
+        let BatchInfo { set, work, sent, .. } = *question;
         self.with(set, |pace, now| pace.answered(drive, work, now.since(sent), now));
         if work.is_read() {
             let (repute, now) = self.repute(set, work);
@@ -133,7 +137,7 @@ impl Watch for Asking {
         }
     }
 
-    fn unanswered(&self, question: &Question, drive: DriveIndex) {
+    fn unanswered(&self, question: &BatchInfo, drive: DriveIndex) {
         self.end(question, drive);
         if question.work.is_read() {
             self.lag(question.set).failed(drive);
@@ -143,21 +147,27 @@ impl Watch for Asking {
 }
 
 /// [`Mailbox::send`] or [`Mailbox::insist`].
-pub(crate) type Sending = fn(&dyn Mailbox, SetIndex, Vec<(DriveIndex, Request)>) -> Replies;
+pub(crate) type SendFn = fn(&dyn Mailbox, SetIndex, Vec<(DriveIndex, Request)>) -> Replies;
 
 /// A request to several drives and the replies so far.
-pub(crate) struct Asked {
+pub(crate) struct DriveQuery {
     pub replies: Replies,
     set: SetIndex,
-    pub work: Work,
+    pub work: LatencyClass,
     pub sent: Moment,
     /// The drives that have not answered.
     pub open: DriveSet,
 }
 
-impl Asked {
+impl DriveQuery {
     fn nothing(set: SetIndex, now: Moment) -> Self {
-        Self { replies: Replies::none(), set, work: Work::Look, sent: now, open: DriveSet::EMPTY }
+        Self {
+            replies: Replies::none(),
+            set,
+            work: LatencyClass::Look,
+            sent: now,
+            open: DriveSet::EMPTY,
+        }
     }
 
     /// Takes in a later question of the same kind.
@@ -174,39 +184,44 @@ impl Asked {
 
 impl Store {
     /// Sends requests that are all of one kind, and has their answers timed.
-    pub(crate) fn ask(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Asked {
+    pub(crate) fn ask(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> DriveQuery {
         self.ask_by(<dyn Mailbox>::send, set, requests)
     }
 
     /// As [`Self::ask`], for who fails without the answers ([`Mailbox::insist`]).
-    pub(crate) fn insist(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Asked {
+    pub(crate) fn insist(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> DriveQuery {
         self.ask_by(<dyn Mailbox>::insist, set, requests)
     }
 
     /// The tries of who fails where too few drives answer: the second insists. Drives that were waited for in vain get none.
-    pub(crate) fn tries(&self) -> impl Iterator<Item = Sending> {
+    pub(crate) fn tries(&self) -> impl Iterator<Item = SendFn> {
         let patience = self.runtime().now().plus(STEP_DEADLINE);
-        let again = std::iter::once(<dyn Mailbox>::insist as Sending);
-        std::iter::once(<dyn Mailbox>::send as Sending)
+        let again = std::iter::once(<dyn Mailbox>::insist as SendFn);
+        std::iter::once(<dyn Mailbox>::send as SendFn)
             .chain(again.filter(move |_| self.runtime().now() < patience))
     }
 
-    fn ask_by(&self, send: Sending, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Asked {
+    fn ask_by(
+        &self,
+        send: SendFn,
+        set: SetIndex,
+        requests: Vec<(DriveIndex, Request)>,
+    ) -> DriveQuery {
         let sent = self.runtime().now();
-        let Some((_, first)) = requests.first() else { return Asked::nothing(set, sent) };
-        let work = Work::of(first);
+        let Some((_, first)) = requests.first() else { return DriveQuery::nothing(set, sent) };
+        let work = LatencyClass::of(first);
         let open = requests.iter().map(|(drive, _)| *drive).collect();
         self.asking().budget.borrow_mut().earn(requests.len());
-        let question = Question { set, work, sent, open };
+        let question = BatchInfo { set, work, sent, open };
         self.asking().begin(&question);
         let replies = send(self.mailbox(), set, requests).watched(self.asking().clone(), question);
-        Asked { replies, set, work, sent, open }
+        DriveQuery { replies, set, work, sent, open }
     }
 
     /// The next answer; `None` when there are no more or the deadline passed.
     pub(crate) async fn next_answer(
         &self,
-        asked: &mut Asked,
+        asked: &mut DriveQuery,
         deadline: Moment,
     ) -> Option<(DriveIndex, Reply)> {
         if let Some(answer) = asked.at_hand() {
@@ -232,7 +247,7 @@ impl Store {
     }
 
     /// How long an answer is waited for that others could do without.
-    pub(crate) fn patience(&self, set: SetIndex, work: Work) -> Duration {
+    pub(crate) fn patience(&self, set: SetIndex, work: LatencyClass) -> Duration {
         let usual = self.asking().with(set, |pace, _| pace.usual(work));
         usual.map_or(PATIENCE_MAX, |usual| {
             (usual * LATE_FACTOR).clamp(patience_min(work), PATIENCE_MAX)
@@ -241,11 +256,11 @@ impl Store {
 
     /// How long the slowest drive takes to answer a read of a key; `None` before enough have been timed.
     pub(crate) fn response_time(&self, set: SetIndex) -> Option<Duration> {
-        self.asking().with(set, |pace, _| pace.slowest(Work::Look))
+        self.asking().with(set, |pace, _| pace.slowest(LatencyClass::Look))
     }
 
     /// Takes note that the drives which are still open were waited for in vain.
-    pub(crate) fn note_late(&self, asked: &Asked) {
+    pub(crate) fn note_late(&self, asked: &DriveQuery) {
         self.asking().with(asked.set, |pace, now| {
             pace.late(asked.open, asked.work, now.since(asked.sent), now);
         });
@@ -257,13 +272,13 @@ impl Store {
     }
 
     /// After how long a shard that was asked for is late, by what drives take just now.
-    pub(crate) fn late_after(&self, asked: &Asked) -> Duration {
+    pub(crate) fn late_after(&self, asked: &DriveQuery) -> Duration {
         let (repute, now) = self.asking().repute(asked.set, asked.work);
         self.asking().lag(asked.set).limit(repute, now)
     }
 
     /// Takes note that the shards which are still open were waited for in vain, from `since` on.
-    pub(crate) fn note_waited(&self, asked: &Asked, since: Moment) {
+    pub(crate) fn note_waited(&self, asked: &DriveQuery, since: Moment) {
         let (repute, now) = self.asking().repute(asked.set, asked.work);
         self.asking().lag(asked.set).waited(asked.open, since, repute, now);
     }
@@ -355,9 +370,9 @@ impl Store {
         set: SetIndex,
         waiter: Waiter,
         machine: &mut E,
-    ) -> (E::Outcome, Asked) {
-        let mut asked = Asked::nothing(set, self.runtime().now());
-        let mut until = Until::Answered(asked.sent);
+    ) -> (E::Outcome, DriveQuery) {
+        let mut asked = DriveQuery::nothing(set, self.runtime().now());
+        let mut until = WaitUntil::Answered(asked.sent);
         let mut round = 0;
         let ask = |requests| match waiter {
             Waiter::Insistent => self.insist(set, requests),
@@ -368,32 +383,32 @@ impl Store {
             match step {
                 Step::Send(requests) => {
                     asked = ask(requests);
-                    until = Until::Answered(asked.sent.plus(STEP_DEADLINE));
+                    until = WaitUntil::Answered(asked.sent.plus(STEP_DEADLINE));
                 }
                 Step::SendSome(requests) => {
                     let others = self.quorums(set).drives - requests.len();
                     asked = ask(requests);
                     let late = asked.sent.plus(self.patience(set, asked.work));
-                    until = Until::OthersAreAsked(late, others);
+                    until = WaitUntil::OthersAreAsked(late, others);
                 }
                 Step::SendMore(requests) => {
                     asked.add(ask(requests));
-                    until = Until::Answered(self.runtime().now().plus(STEP_DEADLINE));
+                    until = WaitUntil::Answered(self.runtime().now().plus(STEP_DEADLINE));
                 }
                 Step::Linger => {
-                    if let Until::Answered(limit) = until {
+                    if let WaitUntil::Answered(limit) = until {
                         let patience = match waiter {
-                            Waiter::Client => self.patience(set, Work::Step),
+                            Waiter::Client => self.patience(set, LatencyClass::Step),
                             Waiter::Upkeep | Waiter::Insistent => PATIENCE_MAX,
                         };
                         let late = limit.min(self.runtime().now().plus(patience));
-                        until = Until::Late { late, limit };
+                        until = WaitUntil::Late { late, limit };
                     }
                 }
                 Step::Wait => {
                     // What it could have done without, it needs after all.
-                    if let Until::Late { limit, .. } = until {
-                        until = Until::Answered(limit);
+                    if let WaitUntil::Late { limit, .. } = until {
+                        until = WaitUntil::Answered(limit);
                     }
                 }
                 Step::CheckPayload(record) => {
@@ -429,30 +444,30 @@ impl Store {
     /// The next answer; `None` when no more is to be waited for.
     async fn next_until(
         &self,
-        asked: &mut Asked,
-        until: &mut Until,
+        asked: &mut DriveQuery,
+        until: &mut WaitUntil,
         waiter: Waiter,
     ) -> Option<(DriveIndex, Reply)> {
         let only_who_rests =
             waiter == Waiter::Client && asked.open.is_subset(self.resting(asked.set));
         let deadline = match *until {
-            Until::Answered(limit) => limit,
+            WaitUntil::Answered(limit) => limit,
             // What has come is taken, and nothing waited for.
-            Until::Late { .. } | Until::OthersAreAsked(..) if only_who_rests => {
+            WaitUntil::Late { .. } | WaitUntil::OthersAreAsked(..) if only_who_rests => {
                 self.runtime().now()
             }
-            Until::Late { late, .. } | Until::OthersAreAsked(late, _) => late,
+            WaitUntil::Late { late, .. } | WaitUntil::OthersAreAsked(late, _) => late,
         };
         let answer = self.next_answer(asked, deadline).await;
         match *until {
-            Until::OthersAreAsked(_, others)
+            WaitUntil::OthersAreAsked(_, others)
                 if answer.is_none()
                     && others > 0
                     && !only_who_rests
                     && !self.may_ask_extra(others) =>
             {
                 let late = asked.sent.plus(LAST_RESORT);
-                *until = Until::OthersAreAsked(late, 0);
+                *until = WaitUntil::OthersAreAsked(late, 0);
                 self.next_answer(asked, late).await
             }
             _ => answer,
@@ -462,7 +477,7 @@ impl Store {
 
 /// What ends the wait for the drives that have not answered.
 #[derive(Clone, Copy, Debug)]
-enum Until {
+enum WaitUntil {
     /// Nothing but this limit: the machine needs them.
     Answered(Moment),
     /// The machine could do without them, and does from `late` on. Should it need them after all, it

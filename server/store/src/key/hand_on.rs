@@ -8,7 +8,7 @@ use std::time::Duration;
 use basalt_engine::generation::has_expired;
 use basalt_engine::record::PayloadForm;
 use basalt_engine::request::{Certificate, Refusal, Reply, Request};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::{DriveIndex, Key, SetIndex};
 use basalt_net::mailbox::{Mailbox, Replies};
 use basalt_net::reader::Head;

@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use basalt_engine::generation;
 use basalt_engine::record::Record;
 use basalt_engine::request::{Certificate, Digest, Reply, Request, SmallShard};
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Epoch, Key, SetIndex, Slot};
-use basalt_net::lookup::{Found, Lookup};
+use basalt_net::lookup::{FoundHead, Lookup};
 use basalt_net::mailbox::Mailbox;
-use basalt_net::proposer::{Ended, Ground};
-use basalt_net::reader::{Head, Reading};
+use basalt_net::proposer::{ProposalContext, ProposalError};
+use basalt_net::reader::{Head, QuorumRead};
 use bytes::Bytes;
 
 use super::asking::{STEP_DEADLINE, Waiter};
@@ -27,7 +27,7 @@ pub(crate) const MAPS_MAX: u32 = 16;
 /// A key's head as it was read.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyRead {
-    pub(crate) found: Found,
+    pub(crate) found: FoundHead,
     /// The drives that answered.
     pub answered: DriveSet,
     /// The payload, where it was asked for, travels with the record and came along.
@@ -44,24 +44,24 @@ impl KeyRead {
     /// A head that was read with others.
     pub(crate) fn of_head(head: Head) -> Self {
         // Under no generation that a write could go by.
-        Self::of_found(Found { head: Some(head), generation: 0, answered: DriveSet::EMPTY })
+        Self::of_found(FoundHead { head: Some(head), generation: 0, answered: DriveSet::EMPTY })
     }
 
-    pub(super) fn of_found(found: Found) -> Self {
+    pub(super) fn of_found(found: FoundHead) -> Self {
         let answered = found.answered;
         Self { found, answered, copy: None, is_elsewhere: false, epoch: None, at: None }
     }
 
     /// What was read of an absent key, with the head that its log had on another set.
     pub(crate) fn with_head(self, head: Head) -> Self {
-        Self { found: Found { head: Some(head), ..self.found }, ..self }
+        Self { found: FoundHead { head: Some(head), ..self.found }, ..self }
     }
 
     pub(crate) fn head(&self) -> Option<&Head> {
         self.found.head.as_ref()
     }
 
-    pub(crate) fn found(&self) -> &Found {
+    pub(crate) fn found(&self) -> &FoundHead {
         &self.found
     }
 
@@ -173,7 +173,7 @@ impl Store {
         &self,
         (set, key): (SetIndex, &Key),
         mut waiter: Waiter,
-        lookup: impl Fn(Ground) -> Lookup,
+        lookup: impl Fn(ProposalContext) -> Lookup,
     ) -> Result<KeyRead> {
         // Drives that were asked for so long are not waited for once more.
         let patience = self.runtime().now().plus(STEP_DEADLINE);
@@ -193,7 +193,7 @@ impl Store {
             }
             let falls_short = match &outcome {
                 Ok(_) => lookup.falls_short(),
-                Err(ended) => matches!(ended, Ended::Short(_)),
+                Err(ended) => matches!(ended, ProposalError::Short(_)),
             };
             let untold = lookup.behind() - told;
             if falls_short && !untold.is_empty() {
@@ -235,14 +235,14 @@ impl Store {
     pub(crate) async fn take_newer_map(
         &self,
         set: SetIndex,
-        ended: Ended,
+        ended: ProposalError,
         action: &'static str,
     ) -> Result<()> {
         match ended {
-            Ended::OtherMap(map) => self.learn_map(set, *map),
-            Ended::NewerMapAt(drive) => self.fetch_map(set, drive).await,
-            Ended::NewerEpoch => self.install(set, &self.map(set)).await.map(drop)?,
-            Ended::OtherGeneration => {}
+            ProposalError::OtherMap(map) => self.learn_map(set, *map),
+            ProposalError::NewerMapAt(drive) => self.fetch_map(set, drive).await,
+            ProposalError::NewerEpoch => self.install(set, &self.map(set)).await.map(drop)?,
+            ProposalError::OtherGeneration => {}
             ended => return Err(self.error_of(set, ended, action)),
         }
         Ok(())
@@ -288,28 +288,33 @@ impl Store {
         self.runtime().spawn(async move { store.certify(set, &key, certificate, false).await });
     }
 
-    pub(crate) fn error_of(&self, set: SetIndex, ended: Ended, action: &'static str) -> Error {
+    pub(crate) fn error_of(
+        &self,
+        set: SetIndex,
+        ended: ProposalError,
+        action: &'static str,
+    ) -> Error {
         match ended {
-            Ended::Short(by) => {
+            ProposalError::Short(by) => {
                 let short_by = u32::try_from(by).expect("at most sixteen");
                 Error::Unavailable { set, action, short_by }
             }
-            Ended::PayloadOutOfReach => Error::Unreadable { set, short_by: 1 },
-            Ended::BucketClosing => Error::BucketClosing,
-            Ended::Full => Error::Full { set },
-            Ended::OtherGeneration => Error::Busy,
-            Ended::Unknown
-            | Ended::Nothing
-            | Ended::Passed(..)
-            | Ended::OtherMap(_)
-            | Ended::NewerMapAt(_)
-            | Ended::NewerEpoch => Error::unknown(set),
+            ProposalError::PayloadOutOfReach => Error::Unreadable { set, short_by: 1 },
+            ProposalError::BucketClosing => Error::BucketClosing,
+            ProposalError::Full => Error::Full { set },
+            ProposalError::OtherGeneration => Error::Busy,
+            ProposalError::Unknown
+            | ProposalError::Nothing
+            | ProposalError::Passed(..)
+            | ProposalError::OtherMap(_)
+            | ProposalError::NewerMapAt(_)
+            | ProposalError::NewerEpoch => Error::unknown(set),
         }
     }
 }
 
 /// The head's payload, where a digest brought it along and it is sound.
-fn copy_in(reading: &Reading, head: Option<&Head>) -> Option<Bytes> {
+fn copy_in(reading: &QuorumRead, head: Option<&Head>) -> Option<Bytes> {
     let layout = head?.1.payloads().next()?;
     let copies = reading.digests().values().filter_map(|digest| digest.copy.as_ref());
     let sound = |copy: &&SmallShard| copy.is_copy_of(&layout);

@@ -3,19 +3,17 @@
 //! outcome from a new read and from late replies to its proposals.
 
 use basalt_engine::request::{Reply, Request, SetMap};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{DriveIndex, Epoch, Key, OperationId, SetIndex};
 use basalt_net::exchange::{Exchange, Step};
-use basalt_net::mailbox::Mailbox;
 use basalt_net::reader::Head;
-use basalt_net::update::{Fate, Update, Wish};
+use basalt_net::update::{RereadOutcome, Update, WriteIntent};
 
-use super::asking::{Asked, STEP_DEADLINE};
+use super::asking::{DriveQuery, STEP_DEADLINE};
 use crate::error::Result;
 use crate::store::Store;
 
 /// Counts the drives that may have accepted the record of one write.
-pub(super) struct Exposure {
+pub(super) struct PossibleAccepts {
     operation: OperationId,
     /// The epoch and generation of the map under which the write began.
     began: (Epoch, u32),
@@ -24,17 +22,17 @@ pub(super) struct Exposure {
     /// Which of the two the present sending counts in.
     present: Option<usize>,
     /// Sendings whose answers nobody waited for.
-    late: Vec<(usize, Asked)>,
+    late: Vec<(usize, DriveQuery)>,
 }
 
-impl Exposure {
+impl PossibleAccepts {
     pub(super) fn new(operation: OperationId, epoch: Epoch, generation: u32) -> Self {
         let (began, late) = ((epoch, generation), Vec::new());
         Self { operation, began, unrefused: [0; 2], present: None, late }
     }
 
     /// Keeps the last sending of a run that has ended.
-    pub(super) fn keep(&mut self, asked: Asked) {
+    pub(super) fn keep(&mut self, asked: DriveQuery) {
         self.late.extend(self.present.take().map(|kind| (kind, asked)));
     }
 
@@ -64,9 +62,9 @@ impl Exposure {
 }
 
 /// A machine whose requests and answers are counted.
-pub(super) struct Counted<'a, E>(pub &'a mut E, pub &'a mut Exposure);
+pub(super) struct CountedMachine<'a, E>(pub &'a mut E, pub &'a mut PossibleAccepts);
 
-impl<E: Exchange> Exchange for Counted<'_, E> {
+impl<E: Exchange> Exchange for CountedMachine<'_, E> {
     type Outcome = E::Outcome;
 
     fn start(&mut self) -> Step<E::Outcome> {
@@ -95,13 +93,13 @@ impl<E: Exchange> Exchange for Counted<'_, E> {
 
 impl Store {
     /// What has become of a write whose read has expired.
-    pub(super) async fn fate_of<J: Fn(Option<&Head>) -> Wish>(
+    pub(super) async fn fate_of<J: Fn(Option<&Head>) -> WriteIntent>(
         &self,
         set: SetIndex,
         key: &Key,
         update: &mut Update<J>,
-        exposure: &mut Exposure,
-    ) -> Result<Fate> {
+        exposure: &mut PossibleAccepts,
+    ) -> Result<RereadOutcome> {
         for (kind, mut asked) in std::mem::take(&mut exposure.late) {
             let deadline = asked.sent.plus(STEP_DEADLINE);
             while let Some((_, reply)) = self.next_answer(&mut asked, deadline).await {

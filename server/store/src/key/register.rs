@@ -7,23 +7,23 @@ use std::time::Duration;
 use basalt_engine::generation::{is_bridge, is_end};
 use basalt_engine::record::{Fields, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::SmallShard;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex, Slot};
 use basalt_net::exchange::Exchange;
-use basalt_net::lookup::Found;
+use basalt_net::lookup::FoundHead;
 use basalt_net::mailbox::Mailbox;
-use basalt_net::proposer::{Ended, Value};
+use basalt_net::proposer::{ProposalError, Value};
 use basalt_net::reader::Head;
-use basalt_net::update::{Fate, Outcome, Update, Wish};
+use basalt_net::update::{Outcome, RereadOutcome, Update, WriteIntent};
 use futures_channel::oneshot;
 
-use super::asking::{Asked, PATIENCE_MAX, STEP_DEADLINE, Waiter};
+use super::asking::{DriveQuery, PATIENCE_MAX, STEP_DEADLINE, Waiter};
 use super::head::{KeyRead, MAPS_MAX, certificate_of, live};
-use super::overtaken::{Counted, Exposure};
+use super::overtaken::{CountedMachine, PossibleAccepts};
 use crate::api::{Condition, Versioning};
 use crate::error::{Error, Result};
-use crate::payload::unnamed::Unnamed;
+use crate::payload::unnamed::UncommittedPayloads;
 use crate::store::Store;
 use crate::version::archive::keeps_versions;
 
@@ -129,10 +129,10 @@ impl Write {
     }
 
     /// The payloads that may have no name but the one that the record gives them.
-    fn unnamed(&self) -> Unnamed {
+    fn unnamed(&self) -> UncommittedPayloads {
         let listed = self.record.payloads().filter(|layout| !layout.is_co_staged());
         let staged = listed.filter(|_| !self.restates).chain(self.tells_of.iter().cloned());
-        Unnamed::new(staged.collect(), self.before.epoch)
+        UncommittedPayloads::new(staged.collect(), self.before.epoch)
     }
 }
 
@@ -143,12 +143,16 @@ impl Store {
         &self,
         set: SetIndex,
         key: &Key,
-        ended: Ended,
+        ended: ProposalError,
         has_waited: &mut bool,
     ) -> Result<()> {
         match ended {
-            Ended::Short(_) | Ended::Unknown if !std::mem::replace(has_waited, true) => Ok(()),
-            Ended::BucketClosing => Box::pin(self.open_again(key)).await,
+            ProposalError::Short(_) | ProposalError::Unknown
+                if !std::mem::replace(has_waited, true) =>
+            {
+                Ok(())
+            }
+            ProposalError::BucketClosing => Box::pin(self.open_again(key)).await,
             ended => self.take_newer_map(set, ended, "write new versions").await,
         }
     }
@@ -205,11 +209,13 @@ impl Store {
         for _ in 0..MAPS_MAX {
             let wanted = condition.clone();
             let wish = move |head: Option<&Head>| match live(head) {
-                _ if is_sealed(head) && !unseals => Wish::Refuse,
-                _ if may_meet_versions && keeps_versions(Versioning::Unset, head) => Wish::Refuse,
-                head if !wanted.holds(head) => Wish::Refuse,
-                None if removes => Wish::Nothing,
-                _ => Wish::Write,
+                _ if is_sealed(head) && !unseals => WriteIntent::Refuse,
+                _ if may_meet_versions && keeps_versions(Versioning::Unset, head) => {
+                    WriteIntent::Refuse
+                }
+                head if !wanted.holds(head) => WriteIntent::Refuse,
+                None if removes => WriteIntent::Nothing,
+                _ => WriteIntent::Write,
             };
             self.confirm_bucket(set, &key, &own.record).await?;
             let ground = self.ground(set, &key).await?;
@@ -233,7 +239,7 @@ impl Store {
                     }
                     if may_meet_versions && keeps_versions(Versioning::Unset, head.as_ref()) {
                         // The bucket began to keep versions meanwhile.
-                        let found = Found { head, answered: DriveSet::EMPTY, ..found };
+                        let found = FoundHead { head, answered: DriveSet::EMPTY, ..found };
                         let versioning = Versioning::Unset;
                         return self
                             .write_version(set, &key, own, condition, found, versioning, unnamed)
@@ -265,9 +271,9 @@ impl Store {
         key: &Key,
         own: Value,
         condition: Condition,
-        found: Found,
+        found: FoundHead,
         versioning: Versioning,
-        mut unnamed: Unnamed,
+        mut unnamed: UncommittedPayloads,
     ) -> Result<Option<Head>> {
         // The versions that were met may be gone by now, and the bucket keeps versions all the same.
         let versioning =
@@ -297,9 +303,9 @@ impl Store {
             let base = read.certificate();
             let has_ended = read.head().is_none_or(|(_, record)| is_end(record));
             let wish = move |head: Option<&Head>| match head {
-                Some((_, record)) if has_ended && is_bridge(record) => Wish::Write,
-                head if head.map(certificate_of) == base => Wish::Write,
-                _ => Wish::Refuse,
+                Some((_, record)) if has_ended && is_bridge(record) => WriteIntent::Write,
+                head if head.map(certificate_of) == base => WriteIntent::Write,
+                _ => WriteIntent::Refuse,
             };
             self.confirm_bucket(set, key, &own.record).await?;
             let (ground, found) = (self.ground(set, key).await?, read.found.clone());
@@ -319,7 +325,7 @@ impl Store {
                         self.certify_in_background(set, key.clone(), certificate);
                     }
                     // Whoever lost a race expects company: no drive counts for the fast way.
-                    let found = Found { head, answered: DriveSet::EMPTY, ..found };
+                    let found = FoundHead { head, answered: DriveSet::EMPTY, ..found };
                     read = KeyRead::of_found(found);
                     races += 1;
                 }
@@ -341,18 +347,19 @@ impl Store {
         set: SetIndex,
         key: &Key,
         update: &mut Update<J>,
-        unnamed: &mut Unnamed,
-    ) -> Result<(Outcome, Asked)>
+        unnamed: &mut UncommittedPayloads,
+    ) -> Result<(Outcome, DriveQuery)>
     where
-        J: Fn(Option<&Head>) -> Wish,
+        J: Fn(Option<&Head>) -> WriteIntent,
     {
         // Whatever fails meanwhile: the write may have happened.
         let unknown = |_| Error::unknown(set);
         let (mut waiter, mut has_waited) = (Waiter::Client, false);
-        let mut exposure = Exposure::new(update.operation(), self.epoch(set), self.generation(set));
+        let mut exposure =
+            PossibleAccepts::new(update.operation(), self.epoch(set), self.generation(set));
         for _ in 0..MAPS_MAX {
             let epoch = self.epoch(set);
-            match self.run(set, waiter, &mut Counted(update, &mut exposure)).await {
+            match self.run(set, waiter, &mut CountedMachine(update, &mut exposure)).await {
                 (Outcome::Ended(ended), asked) if update.may_be_accepted() => {
                     exposure.keep(asked);
                     if update.met_full() {
@@ -383,12 +390,15 @@ impl Store {
                         let fate = Box::pin(self.fate_of(set, key, update, &mut exposure)).await;
                         let nothing = self.ask(set, Vec::new());
                         match fate.map_err(unknown)? {
-                            Fate::GoesOn => {}
-                            Fate::NotWritten => {
-                                return Ok((Outcome::Ended(Ended::OtherGeneration), nothing));
+                            RereadOutcome::GoesOn => {}
+                            RereadOutcome::NotWritten => {
+                                return Ok((
+                                    Outcome::Ended(ProposalError::OtherGeneration),
+                                    nothing,
+                                ));
                             }
-                            Fate::NothingToDo => return Ok((Outcome::Nothing, nothing)),
-                            Fate::Unknown => return Err(Error::unknown(set)),
+                            RereadOutcome::NothingToDo => return Ok((Outcome::Nothing, nothing)),
+                            RereadOutcome::Unknown => return Err(Error::unknown(set)),
                         }
                         ground = self.ground(set, key).await.map_err(unknown)?;
                     }
@@ -419,8 +429,8 @@ impl Store {
         set: SetIndex,
         key: &Key,
         record: Record,
-        mut found: Found,
-        wish: impl Fn(Option<&Head>) -> Wish + 'static,
+        mut found: FoundHead,
+        wish: impl Fn(Option<&Head>) -> WriteIntent + 'static,
     ) -> Result<()> {
         let (own, wish) = (Value { record, copy: None }, Rc::new(wish));
         let mut has_waited = false;
@@ -429,7 +439,7 @@ impl Store {
             let wish = move |head: Option<&Head>| wish(head);
             let mut update = Update::new(ground, key.clone(), own.clone(), &found, wish);
             let (outcome, asked) =
-                self.run_write(set, key, &mut update, &mut Unnamed::nothing()).await?;
+                self.run_write(set, key, &mut update, &mut UncommittedPayloads::nothing()).await?;
             match outcome {
                 Outcome::Written(_) => {
                     self.spread_certificate(set, key.clone(), own.record, update, asked);
@@ -438,7 +448,7 @@ impl Store {
                 Outcome::Nothing | Outcome::Refused(_) => return Ok(()),
                 Outcome::Busy => break,
                 // The read waits for drives that may be back in a moment.
-                Outcome::Ended(Ended::Short(_)) if !has_waited => has_waited = true,
+                Outcome::Ended(ProposalError::Short(_)) if !has_waited => has_waited = true,
                 Outcome::Ended(ended) => {
                     self.take_newer_map(set, ended, "write new versions").await?
                 }
@@ -460,9 +470,9 @@ impl Store {
         key: Key,
         record: Record,
         mut update: Update<J>,
-        mut asked: Asked,
+        mut asked: DriveQuery,
     ) where
-        J: Fn(Option<&Head>) -> Wish + 'static,
+        J: Fn(Option<&Head>) -> WriteIntent + 'static,
     {
         let store = self.clone();
         self.runtime().spawn(async move {

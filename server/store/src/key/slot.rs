@@ -5,10 +5,9 @@
 use basalt_engine::generation::is_bridge;
 use basalt_engine::record::Record;
 use basalt_engine::request::Certificate;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, OperationId, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
-use basalt_net::proposer::{Ended, Proposal};
+use basalt_net::proposer::{Proposal, ProposalError};
 
 use super::asking::Waiter;
 use super::head::MAPS_MAX;
@@ -50,8 +49,8 @@ impl Store {
                 self.certify(set, &key, certificate, false).await;
                 Ok(true)
             }
-            Err(Ended::Passed(..)) => Ok(true),
-            Err(Ended::Nothing) => {
+            Err(ProposalError::Passed(..)) => Ok(true),
+            Err(ProposalError::Nothing) => {
                 if let Some(requests) = proposal.abandonment() {
                     drop(self.mailbox().send(set, requests));
                 }
@@ -82,7 +81,7 @@ impl Store {
                 self.certify(set, key, certificate, false).await;
                 Ok(())
             }
-            Err(Ended::Passed(..) | Ended::Nothing) => Err(Error::Busy),
+            Err(ProposalError::Passed(..) | ProposalError::Nothing) => Err(Error::Busy),
             Err(ended) => Err(self.error_of(set, ended, "decide a lost version")),
         }
     }
@@ -105,12 +104,14 @@ impl Store {
                     self.certify_in_background(set, key.clone(), certificate);
                     return Ok(Winner::of(proposal.record()));
                 }
-                Err(Ended::Passed(at, record)) if at == slot => {
+                Err(ProposalError::Passed(at, record)) if at == slot => {
                     return Ok(Winner::of(&record));
                 }
-                Err(Ended::Passed(..)) => return Ok(Winner::Forgotten),
-                Err(Ended::Nothing) => return Ok(Winner::Nobody),
-                Err(Ended::Short(_) | Ended::Unknown) if waiter != Waiter::Insistent => {
+                Err(ProposalError::Passed(..)) => return Ok(Winner::Forgotten),
+                Err(ProposalError::Nothing) => return Ok(Winner::Nobody),
+                Err(ProposalError::Short(_) | ProposalError::Unknown)
+                    if waiter != Waiter::Insistent =>
+                {
                     waiter = Waiter::Insistent;
                 }
                 Err(ended) => self.take_newer_map(set, ended, "look up a version").await?,

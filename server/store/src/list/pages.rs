@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use basalt_engine::request::{ListAfter, ListPage, ListRequest, PageFingerprint, Reply, Request};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Random};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Keyspace};
 use basalt_net::mailbox::Mailbox;
 
-use super::{Range, Seals};
+use super::{Range, ShowForwarded};
 use crate::error::{Error, Result};
 use crate::key::head::MAPS_MAX;
 use crate::store::Store;
@@ -26,9 +26,9 @@ impl Range {
         after: Option<ListAfter>,
     ) -> Result<ListRequest> {
         let seals = match &mut self.seals {
-            Seals::Always => true,
-            Seals::Since(_) if self.prefix.space() == Keyspace::System => false,
-            Seals::Since(since) => {
+            ShowForwarded::Always => true,
+            ShowForwarded::Since(_) if self.prefix.space() == Keyspace::System => false,
+            ShowForwarded::Since(since) => {
                 let now = store.assignment().await?;
                 let since = *since.get_or_insert(now.number);
                 since != now.number || !now.moves().is_empty()

@@ -3,9 +3,8 @@
 //! end is found by bisection.
 
 use basalt_engine::request::ListAfter;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::SpawnBlocking;
 use basalt_engine::units::{KEY_BYTES_MAX, Key};
-use basalt_net::mailbox::Mailbox;
 
 use super::Range;
 use crate::error::{Error, Result};

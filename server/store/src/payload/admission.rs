@@ -93,7 +93,7 @@ impl Admission {
     }
 
     async fn wait_in_line(&self, bytes: u64) -> Permit {
-        let mut place = PlaceInLine { admission: self, ticket: None };
+        let mut place = QueuePosition { admission: self, ticket: None };
         poll_fn(|context| {
             place.stand(context.waker());
             match place.is_first().then(|| self.take(bytes)).flatten() {
@@ -153,12 +153,12 @@ impl Drop for Permit {
 }
 
 /// A position in the admission queue, given up on drop.
-struct PlaceInLine<'a> {
+struct QueuePosition<'a> {
     admission: &'a Admission,
     ticket: Option<u64>,
 }
 
-impl PlaceInLine<'_> {
+impl QueuePosition<'_> {
     fn stand(&mut self, waker: &Waker) {
         let state = &mut *self.admission.state.borrow_mut();
         match self.ticket {
@@ -180,7 +180,7 @@ impl PlaceInLine<'_> {
     }
 }
 
-impl Drop for PlaceInLine<'_> {
+impl Drop for QueuePosition<'_> {
     fn drop(&mut self) {
         let ticket = self.ticket;
         self.admission.state.borrow_mut().line.retain(|(other, _)| Some(*other) != ticket);

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::window::{Unverified, Window, rebuild};
 use crate::api::Span;
 
-pub(super) struct Gathered {
+pub(super) struct WindowShards {
     pub window: Window,
     /// The data shards that hold its bytes.
     pub wanted: ShardSet,
@@ -30,14 +30,14 @@ pub(super) struct Gathered {
 
 /// Why a window cannot yield bytes yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Hindrance {
+pub(super) enum DecodeBlocker {
     /// This shard has just turned out wrong.
     Wrong(usize),
     /// More shards are needed.
     Short,
 }
 
-impl Gathered {
+impl WindowShards {
     pub(super) fn new(layout: &Layout, window: Window) -> Self {
         Self {
             window,
@@ -65,7 +65,7 @@ impl Gathered {
     }
 
     /// The next piece; `None` at the window's end.
-    pub(super) fn next(&mut self, layout: &Layout) -> Result<Option<Bytes>, Hindrance> {
+    pub(super) fn next(&mut self, layout: &Layout) -> Result<Option<Bytes>, DecodeBlocker> {
         let Some(piece) = self.window.piece_at(layout, self.at) else { return Ok(None) };
         if piece.stripe != self.stripe {
             (self.stripe, self.wrong) = (piece.stripe, ShardSet::EMPTY);
@@ -80,23 +80,23 @@ impl Gathered {
         Ok(Some(self.sound[piece.shard].as_ref().expect("it was seen to").slice(piece.within)))
     }
 
-    fn verify(&mut self, layout: &Layout, shard: usize) -> Result<(), Hindrance> {
+    fn verify(&mut self, layout: &Layout, shard: usize) -> Result<(), DecodeBlocker> {
         if self.sound[shard].is_none() {
             let came = self.shards[shard].as_ref().expect("it is usable");
             self.sound[shard] = came.verified(layout, shard, self.stripe);
         }
         if self.sound[shard].is_none() {
             self.wrong.insert(shard);
-            return Err(Hindrance::Wrong(shard));
+            return Err(DecodeBlocker::Wrong(shard));
         }
         Ok(())
     }
 
     /// Rebuilds all that is wanted of the stripe and not there, in one pass.
-    fn rebuild(&mut self, layout: &Layout) -> Result<(), Hindrance> {
+    fn rebuild(&mut self, layout: &Layout) -> Result<(), DecodeBlocker> {
         let (usable, needed) = (self.usable(), usize::from(layout.data_shards));
         if usable.len() < needed {
-            return Err(Hindrance::Short);
+            return Err(DecodeBlocker::Short);
         }
         usable.iter().take(needed).try_for_each(|shard| self.verify(layout, shard))?;
         let missing = (self.wanted - usable).iter().filter(|shard| self.sound[*shard].is_none());
@@ -124,7 +124,7 @@ mod tests {
 
     /// Reads a payload of 2+1 shards, in which these stripes of these shards have a wrong byte, as far as that goes.
     /// Answers how many pieces came, and what hindered.
-    fn read(damage: &[(usize, usize)]) -> (usize, Vec<Hindrance>) {
+    fn read(damage: &[(usize, usize)]) -> (usize, Vec<DecodeBlocker>) {
         let unit = 8 * BLOCK_BYTES;
         let layout = Layout {
             payload: PayloadId(9),
@@ -142,7 +142,7 @@ mod tests {
         let [first, second, mut parity]: [Vec<u8>; 3] = [0, 1, 2].map(numbered);
         codec_for(layout.codec).expect("known").encode(&[&first, &second], &mut [&mut parity]);
         let window = Window::run(&layout, 0);
-        let mut gathered = Gathered::new(&layout, window);
+        let mut gathered = WindowShards::new(&layout, window);
         for (shard, bytes) in [first, second, parity].iter().enumerate() {
             let blocks = layout.shard_blocks().0;
             let mut buffer = Buffer::zeroed(BlockCount(1 + blocks));
@@ -157,7 +157,7 @@ mod tests {
             gathered.add(shard, window.take(&layout, shard, reply).expect("it has its length"));
         }
         let (mut pieces, mut hindrances) = (0, Vec::new());
-        while hindrances.last() != Some(&Hindrance::Short) {
+        while hindrances.last() != Some(&DecodeBlocker::Short) {
             match gathered.next(&layout) {
                 Ok(Some(bytes)) => {
                     assert!(bytes == vec![pieces as u8; unit], "piece {pieces}");
@@ -174,13 +174,14 @@ mod tests {
     fn shards_that_are_wrong_in_different_stripes_help_each_other() {
         assert_eq!(
             read(&[(0, 0), (2, 1), (1, 2)]),
-            (6, vec![Hindrance::Wrong(0), Hindrance::Wrong(1)])
+            (6, vec![DecodeBlocker::Wrong(0), DecodeBlocker::Wrong(1)])
         );
     }
 
     #[test]
     fn nothing_is_rebuilt_from_what_is_wrong() {
-        let hindrances = vec![Hindrance::Wrong(1), Hindrance::Wrong(2), Hindrance::Short];
+        let hindrances =
+            vec![DecodeBlocker::Wrong(1), DecodeBlocker::Wrong(2), DecodeBlocker::Short];
         assert_eq!(read(&[(1, 1), (2, 1)]), (3, hindrances));
     }
 }

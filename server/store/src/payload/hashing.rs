@@ -13,14 +13,14 @@ use std::rc::Rc;
 use std::task::Poll;
 
 use basalt_engine::checksum::{Crc64, RunChecksums};
-use basalt_engine::md5::{Hashes, Lent, StreamId, Streams};
+use basalt_engine::md5::{DetachedStream, Hashes, StreamId, Streams};
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::BLOCK_BYTES;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, MaybeDone, maybe_done};
 
-use crate::api::{Source, Sums};
+use crate::api::{BodyDigests, Source};
 
 /// Below this a body is hashed at once: company would save less than looking for it costs.
 const COMPANY_BYTES: usize = 16 << 10;
@@ -35,13 +35,13 @@ pub(crate) struct BodyHash {
     streams: Rc<RefCell<Streams>>,
     id: StreamId,
     pushed_bytes: u64,
-    elsewhere: Option<Box<Elsewhere>>,
+    elsewhere: Option<Box<OffloadedHash>>,
     finished: bool,
 }
 
 /// A body's hash state while another CPU works on it.
-struct Elsewhere {
-    hashed: MaybeDone<LocalBoxFuture<'static, Lent>>,
+struct OffloadedHash {
+    hashed: MaybeDone<LocalBoxFuture<'static, DetachedStream>>,
     /// Bytes of the body that were hashed before.
     from: u64,
     pushed_since: Vec<Bytes>,
@@ -110,7 +110,7 @@ impl BodyHash {
         let mut hashed = maybe_done(hashed.boxed_local());
         // It begins with the first look.
         let _ = futures_util::poll!(&mut hashed);
-        self.elsewhere = Some(Box::new(Elsewhere { hashed, from, pushed_since: Vec::new() }));
+        self.elsewhere = Some(Box::new(OffloadedHash { hashed, from, pushed_since: Vec::new() }));
     }
 
     async fn come_back(&mut self) {
@@ -146,7 +146,7 @@ impl BodyHash {
         }
     }
 
-    pub(crate) async fn finish(mut self) -> Sums {
+    pub(crate) async fn finish(mut self) -> BodyDigests {
         self.come_back().await;
         if self.pending_bytes() > COMPANY_BYTES {
             let_others_run().await;
@@ -154,7 +154,7 @@ impl BodyHash {
         }
         self.finished = true;
         let Hashes { md5, sha256 } = self.streams.borrow_mut().finish(self.id);
-        Sums { md5, crc64: self.crc.finish(), sha256 }
+        BodyDigests { md5, crc64: self.crc.finish(), sha256 }
     }
 
     fn pending_bytes(&self) -> usize {
@@ -205,7 +205,7 @@ mod tests {
                         hash.reach(70_001 * at as u64).await;
                     }
                 }
-                assert_eq!(hash.finish().await, Sums::of(&body));
+                assert_eq!(hash.finish().await, BodyDigests::of(&body));
             }
         });
         let mut all = Box::pin(join_all(bodies));
@@ -228,7 +228,7 @@ mod tests {
                 assert_eq!(hash.elsewhere.is_some(), company.is_none());
                 hash.reach(70_001 * at as u64).await;
             }
-            assert_eq!(hash.finish().await, Sums::of(&body));
+            assert_eq!(hash.finish().await, BodyDigests::of(&body));
         });
     }
 
@@ -239,6 +239,6 @@ mod tests {
         given_up.push(Bytes::from_static(b"half"));
         drop(given_up);
         let next = hashing.begin().finish().now_or_never().expect("it need not wait");
-        assert_eq!(next, Sums::of(b""));
+        assert_eq!(next, BodyDigests::of(b""));
     }
 }

@@ -8,7 +8,7 @@ use basalt_engine::units::{DriveIndex, OperationId, PayloadId, SET_DRIVES_MAX, S
 
 /// The inputs for choosing a layout.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Spread {
+pub(crate) struct LayoutParams {
     pub set: SetIndex,
     /// Drives in the set.
     pub drives: u8,
@@ -28,7 +28,7 @@ const UNIT_BYTES_WIDE: u32 = 64 * 1024;
 /// Sets with more data shards than this take the smaller unit, so that a stripe stays in cache.
 const WIDE_DATA_SHARDS: u8 = 6;
 
-pub(crate) fn choose(payload: PayloadId, bytes: u64, part: u16, spread: Spread) -> Layout {
+pub(crate) fn choose(payload: PayloadId, bytes: u64, part: u16, spread: LayoutParams) -> Layout {
     assert!(spread.data >= 1 && spread.data + spread.parity <= spread.drives);
     let copies = bytes <= COPY_BYTES_MAX || spread.data == 1;
     let (codec, data_shards) = if copies { (0, 1) } else { (1, spread.data) };
@@ -50,7 +50,7 @@ pub(crate) fn choose(payload: PayloadId, bytes: u64, part: u16, spread: Spread) 
 
 /// The rotation that begins at the key's first drive; drives that are down go to its end, so that
 /// as few shards as possible are owed.
-fn order(spread: Spread, shards: u8) -> [u8; SET_DRIVES_MAX] {
+fn order(spread: LayoutParams, shards: u8) -> [u8; SET_DRIVES_MAX] {
     let rotation = (0..spread.drives).map(|i| (spread.first_drive + i) % spread.drives);
     let is_down = |drive: &u8| spread.down.contains(DriveIndex(*drive));
     let mut order = [0; SET_DRIVES_MAX];
@@ -79,7 +79,7 @@ pub(crate) fn payload_of(operation: OperationId) -> PayloadId {
 mod tests {
     use super::*;
 
-    const SPREAD: Spread = Spread {
+    const SPREAD: LayoutParams = LayoutParams {
         set: SetIndex(0),
         drives: 4,
         parity: 2,
@@ -102,7 +102,7 @@ mod tests {
     #[test]
     fn drives_that_are_down_come_last() {
         let down = [0, 3].map(DriveIndex).into_iter().collect();
-        let layout = choose(PayloadId(1), 1 << 20, 0, Spread { down, ..SPREAD });
+        let layout = choose(PayloadId(1), 1 << 20, 0, LayoutParams { down, ..SPREAD });
         assert_eq!(layout.order[..4], [1, 2, 3, 0]);
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use basalt_engine::record::{Layout, Record};
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -25,16 +25,16 @@ const MAKING_UP_PAUSE: Duration = Duration::from_millis(200);
 
 /// How drives are asked for payloads.
 #[derive(Clone, Copy)]
-struct Question {
+struct PayloadProbe {
     request: fn(Vec<PayloadId>) -> Request,
     insists_at_once: bool,
 }
 
-const HOLDS: Question =
-    Question { request: |payloads| Request::Holds { payloads }, insists_at_once: false };
+const HOLDS: PayloadProbe =
+    PayloadProbe { request: |payloads| Request::Holds { payloads }, insists_at_once: false };
 /// Without the answers a read fails, and a drive that hangs would leave no time for a second try.
-const KEEP: Question =
-    Question { request: |payloads| Request::Keep { payloads }, insists_at_once: true };
+const KEEP: PayloadProbe =
+    PayloadProbe { request: |payloads| Request::Keep { payloads }, insists_at_once: true };
 
 impl Store {
     /// Whether k shards of each of the record's payloads are durable on drives that answer.
@@ -92,7 +92,7 @@ impl Store {
     async fn has_shards(
         &self,
         payloads: impl Iterator<Item = Layout>,
-        question: Question,
+        question: PayloadProbe,
         needed: impl Fn(&Layout) -> usize,
     ) -> bool {
         let mut by_set: BTreeMap<u16, Vec<Layout>> = BTreeMap::new();
@@ -111,7 +111,7 @@ impl Store {
         &self,
         set: SetIndex,
         layouts: &[Layout],
-        question: Question,
+        question: PayloadProbe,
         needed: &impl Fn(&Layout) -> usize,
     ) -> bool {
         let payloads: Vec<PayloadId> = layouts.iter().map(|layout| layout.payload).collect();

@@ -2,7 +2,7 @@
 //!
 //! A payload is read in windows ([`Window`]), and the next is prefetched while the current one is
 //! sent. If all shards are intact, the drives' buffers become the body without a copy
-//! ([`Gathered`]). A shard that is missing, corrupt or on a slow drive is rebuilt from k others. A
+//! ([`WindowShards`]). A shard that is missing, corrupt or on a slow drive is rebuilt from k others. A
 //! corrupt shard is also reported to its drive for healing.
 
 use std::collections::VecDeque;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use basalt_engine::record::Layout;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_engine::subset::{DriveSet, ShardSet};
 use basalt_engine::units::{DriveIndex, Key, SetIndex};
 use basalt_net::lag::Lag;
@@ -18,11 +18,11 @@ use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
 use super::admission::{Admission, Permit};
-use super::gathered::{Gathered, Hindrance};
-use super::window::{Fault, Window};
+use super::gathered::{DecodeBlocker, WindowShards};
+use super::window::{ShardFault, Window};
 use crate::api::Span;
 use crate::error::{Error, Result};
-use crate::key::asking::{Asked, LAST_RESORT, STEP_DEADLINE};
+use crate::key::asking::{DriveQuery, LAST_RESORT, STEP_DEADLINE};
 use crate::store::Store;
 
 /// Object bytes that a window aims at where memory is scarce. Elsewhere it is a run: one read of each drive, with the
@@ -62,11 +62,11 @@ pub(crate) struct PayloadReader {
     /// What is still to be asked for, in bytes of the payload.
     ahead: Span,
     /// The window that is given out, and the one after it.
-    current: Option<Box<Reading>>,
-    following: Option<Box<Reading>>,
+    current: Option<Box<WindowRead>>,
+    following: Option<Box<WindowRead>>,
     /// Pieces of the current one that were verified ahead.
     ready: VecDeque<Bytes>,
-    turn: Turn,
+    turn: ReadAdmission,
     /// Shards that turned out missing or wrong: asked for last.
     avoid: ShardSet,
     /// Those whose drives were told that they are wrong.
@@ -76,12 +76,12 @@ pub(crate) struct PayloadReader {
 /// Whether a reader is subject to admission, and whether it has started. A started read is not
 /// aborted for lack of memory.
 #[derive(Clone, Default)]
-pub(crate) struct Turn {
+pub(crate) struct ReadAdmission {
     pub admission: Option<Admission>,
     pub has_begun: bool,
 }
 
-impl Turn {
+impl ReadAdmission {
     pub(crate) async fn wait(&self, bytes: u64, clock: &impl Clock) -> Result<Option<Permit>> {
         let Some(admission) = &self.admission else { return Ok(None) };
         match self.has_begun {
@@ -100,9 +100,9 @@ impl Turn {
 }
 
 /// A window from its shard requests until it is returned.
-struct Reading {
-    gathered: Gathered,
-    asked: Asked,
+struct WindowRead {
+    gathered: WindowShards,
+    asked: DriveQuery,
     /// Shards that will not come; and those of them whose drives may have them in a moment.
     failed: ShardSet,
     away: ShardSet,
@@ -110,7 +110,13 @@ struct Reading {
 }
 
 impl PayloadReader {
-    pub(crate) fn new(store: Store, key: Key, layout: Layout, span: Span, turn: Turn) -> Self {
+    pub(crate) fn new(
+        store: Store,
+        key: Key,
+        layout: Layout,
+        span: Span,
+        turn: ReadAdmission,
+    ) -> Self {
         assert!(span.start <= span.end && span.end <= layout.bytes);
         let (avoid, reported) = (ShardSet::EMPTY, ShardSet::EMPTY);
         Self {
@@ -160,13 +166,13 @@ impl PayloadReader {
         }
     }
 
-    async fn next_of(&mut self, reading: &mut Reading) -> Result<Option<Bytes>> {
+    async fn next_of(&mut self, reading: &mut WindowRead) -> Result<Option<Bytes>> {
         let was_whole = reading.gathered.rebuilt.is_empty();
         let bytes = loop {
             match reading.gathered.next(&self.layout) {
                 Ok(bytes) => break bytes,
-                Err(Hindrance::Wrong(shard)) => self.give_up_shard(shard, Fault::Wrong),
-                Err(Hindrance::Short) => self.gather(reading).await?,
+                Err(DecodeBlocker::Wrong(shard)) => self.give_up_shard(shard, ShardFault::Wrong),
+                Err(DecodeBlocker::Short) => self.gather(reading).await?,
             }
         };
         if was_whole && !reading.gathered.rebuilt.is_empty() {
@@ -182,7 +188,7 @@ impl PayloadReader {
     }
 
     /// Asks for the window after it too, where there is room. Nothing is held while room is waited for.
-    async fn next_window(&mut self) -> Result<Option<Box<Reading>>> {
+    async fn next_window(&mut self) -> Result<Option<Box<WindowRead>>> {
         if self.following.is_none()
             && let Some(window) = self.window_ahead()
         {
@@ -210,12 +216,18 @@ impl PayloadReader {
         })
     }
 
-    fn begin(&mut self, window: Window, _room: Option<Permit>) -> Box<Reading> {
+    fn begin(&mut self, window: Window, _room: Option<Permit>) -> Box<WindowRead> {
         self.ahead.start = window.span.end;
         self.store.count_windows(|counts| counts.read += 1);
-        let gathered = Gathered::new(&self.layout, window);
+        let gathered = WindowShards::new(&self.layout, window);
         let asked = self.ask(window, self.first_choice(gathered.wanted));
-        Box::new(Reading { gathered, asked, failed: ShardSet::EMPTY, away: ShardSet::EMPTY, _room })
+        Box::new(WindowRead {
+            gathered,
+            asked,
+            failed: ShardSet::EMPTY,
+            away: ShardSet::EMPTY,
+            _room,
+        })
     }
 
     /// The shards to ask for where `wanted` are: others, where one of these is in doubt and k others are not.
@@ -251,7 +263,7 @@ impl PayloadReader {
         SetIndex(self.layout.set)
     }
 
-    fn ask(&self, window: Window, shards: ShardSet) -> Asked {
+    fn ask(&self, window: Window, shards: ShardSet) -> DriveQuery {
         self.store.ask(self.set(), self.requests(window, shards))
     }
 
@@ -263,8 +275,8 @@ impl PayloadReader {
     }
 
     /// Waits until the wanted shards are there, or k of any.
-    async fn gather(&mut self, reading: &mut Reading) -> Result<()> {
-        let Gathered { window, wanted, .. } = reading.gathered;
+    async fn gather(&mut self, reading: &mut WindowRead) -> Result<()> {
+        let WindowShards { window, wanted, .. } = reading.gathered;
         let needed = usize::from(self.layout.data_shards);
         let began = self.store.runtime().now();
         let ends = began.plus(DEADLINE);
@@ -310,7 +322,7 @@ impl PayloadReader {
                 None if now >= ends => return Err(unreadable),
                 // Nobody is left who may answer.
                 None if now < until => {
-                    coming.iter().for_each(|shard| self.fail(reading, shard, Fault::Missing));
+                    coming.iter().for_each(|shard| self.fail(reading, shard, ShardFault::Missing));
                     reading.asked.open = DriveSet::EMPTY;
                 }
                 None => {
@@ -328,7 +340,7 @@ impl PayloadReader {
         }
     }
 
-    fn take(&mut self, reading: &mut Reading, drive: DriveIndex, reply: Reply) {
+    fn take(&mut self, reading: &mut WindowRead, drive: DriveIndex, reply: Reply) {
         let Some(shard) = self.layout.shard_of(drive.0) else { return };
         match reading.gathered.window.take(&self.layout, shard, reply) {
             Ok(came) => reading.gathered.add(shard, came),
@@ -336,17 +348,17 @@ impl PayloadReader {
         }
     }
 
-    fn fail(&mut self, reading: &mut Reading, shard: usize, fault: Fault) {
+    fn fail(&mut self, reading: &mut WindowRead, shard: usize, fault: ShardFault) {
         reading.failed.insert(shard);
-        if fault == Fault::Missing {
+        if fault == ShardFault::Missing {
             reading.away.insert(shard);
         }
         self.give_up_shard(shard, fault);
     }
 
-    fn give_up_shard(&mut self, shard: usize, fault: Fault) {
+    fn give_up_shard(&mut self, shard: usize, fault: ShardFault) {
         self.avoid.insert(shard);
-        if fault == Fault::Wrong && !self.reported.contains(shard) {
+        if fault == ShardFault::Wrong && !self.reported.contains(shard) {
             self.reported.insert(shard);
             let drive = self.layout.drive_of(shard);
             self.store.report_wrong_shard(&self.key, self.set(), drive, self.layout.payload);

@@ -8,14 +8,14 @@ use basalt_engine::buffer::Buffer;
 use basalt_engine::checksum::{self, RUN_BLOCKS};
 use basalt_engine::record::{Layout, Record};
 use basalt_engine::request::{Reply, Request, SmallShard};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_engine::subset::{DriveSet, ShardSet};
 use basalt_engine::units::{BLOCK_BYTES, BlockCount, DriveIndex, Key, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
 use super::layout::checksum_shard;
-use super::window::{Fault, Window, rebuild};
+use super::window::{ShardFault, Window, rebuild};
 use crate::error::{Error, Result};
 use crate::store::Store;
 
@@ -32,7 +32,7 @@ pub(crate) async fn rebuild_shards(
     layout: &Layout,
     lacking: &[(DriveIndex, usize)],
 ) -> Vec<(DriveIndex, Result<()>)> {
-    let wanted = lacking.iter().map(|&(drive, shard)| Wanted { drive, shard, failed: None });
+    let wanted = lacking.iter().map(|&(drive, shard)| RebuildTarget { drive, shard, failed: None });
     let (wanted, lame) = (wanted.collect(), ShardSet::EMPTY);
     let mut rebuild = Rebuild { store, key, layout, wanted, lame };
     match layout.is_small() {
@@ -59,7 +59,8 @@ pub(super) async fn rebuild_run(
         Err(error) => return lacking.iter().map(|drive| (drive, Err(error.clone()))).collect(),
     };
     let shard_on = |drive: DriveIndex| layout.shard_of(drive.0).expect("the layout names it");
-    let wanted = lacking.iter().map(|drive| Wanted { drive, shard: shard_on(drive), failed: None });
+    let wanted =
+        lacking.iter().map(|drive| RebuildTarget { drive, shard: shard_on(drive), failed: None });
     let lame = (layout.drives() - sources).iter().map(shard_on).collect();
     let mut rebuild = Rebuild { store, key, layout, wanted: wanted.collect(), lame };
     rebuild.one_run(run).await;
@@ -70,13 +71,13 @@ struct Rebuild<'a> {
     store: &'a Store,
     key: &'a Key,
     layout: &'a Layout,
-    wanted: Vec<Wanted>,
+    wanted: Vec<RebuildTarget>,
     /// Shards that were late or not there before: they are read last.
     lame: ShardSet,
 }
 
 /// A shard and the drive that is to get it.
-struct Wanted {
+struct RebuildTarget {
     drive: DriveIndex,
     shard: usize,
     /// Why it will not.
@@ -85,7 +86,7 @@ struct Wanted {
 
 impl Rebuild<'_> {
     fn outcomes(self) -> Vec<(DriveIndex, Result<()>)> {
-        let became = |Wanted { drive, failed, .. }| (drive, failed.map_or(Ok(()), Err));
+        let became = |RebuildTarget { drive, failed, .. }| (drive, failed.map_or(Ok(()), Err));
         self.wanted.into_iter().map(became).collect()
     }
 
@@ -205,11 +206,11 @@ impl Rebuild<'_> {
                     shards[shard] = Some(bytes);
                     sound += 1;
                 }
-                Err(Fault::Wrong) if !self.is_wanted(shard) => {
+                Err(ShardFault::Wrong) if !self.is_wanted(shard) => {
                     store.report_wrong_shard(self.key, set, drive, layout.payload);
                 }
-                Err(Fault::Missing) => self.lame.insert(shard),
-                Err(Fault::Wrong) => {}
+                Err(ShardFault::Missing) => self.lame.insert(shard),
+                Err(ShardFault::Wrong) => {}
             }
         }
         (sound, unanswered)
@@ -235,7 +236,7 @@ impl Rebuild<'_> {
         self.wanted.iter().any(|wanted| wanted.shard == shard)
     }
 
-    fn open(&self) -> impl Iterator<Item = &Wanted> {
+    fn open(&self) -> impl Iterator<Item = &RebuildTarget> {
         self.wanted.iter().filter(|wanted| wanted.failed.is_none())
     }
 
@@ -256,7 +257,7 @@ impl Rebuild<'_> {
                 _ => {}
             }
         }
-        for Wanted { drive, failed, .. } in &mut self.wanted {
+        for RebuildTarget { drive, failed, .. } in &mut self.wanted {
             if (asked - done).contains(*drive) {
                 *failed = Some(match full.contains(*drive) {
                     true => Error::Full { set },

@@ -6,17 +6,17 @@
 use std::time::Duration;
 
 use basalt_engine::record::Layout;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Random};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Key, OperationId, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use basalt_net::quorum;
 use bytes::Bytes;
 
-use super::layout::{self, Spread};
-use super::read::{PayloadReader, Turn};
+use super::layout::{self, LayoutParams};
+use super::read::{PayloadReader, ReadAdmission};
 use super::stage::{Staged, stage};
-use crate::api::{Checksum, Source, Span, Sums};
+use crate::api::{BodyDigests, Checksum, Source, Span};
 use crate::error::{Error, Result, SourceError};
 use crate::store::Store;
 
@@ -52,13 +52,13 @@ pub(super) async fn restage(
 }
 
 /// The same parity over the drives that answer now; `None` without a write quorum.
-async fn spread_now(store: &Store, key: &Key, first: &Layout) -> Option<Spread> {
+async fn spread_now(store: &Store, key: &Key, first: &Layout) -> Option<LayoutParams> {
     let (set, parity) = (SetIndex(first.set), first.parity_shards);
     let online = store.for_records().read_key_here(set, key).await.ok()?.answered;
     let down = DriveSet::all(store.drive_count(set)) - online;
     let drives = u8::try_from(store.drive_count(set)).expect("at most sixteen");
     let data = quorum::data_shards(drives, parity, online.len())?;
-    Some(Spread { set, drives, parity, data, first_drive: first.order[0], down })
+    Some(LayoutParams { set, drives, parity, data, first_drive: first.order[0], down })
 }
 
 /// A stored payload as a body to write.
@@ -67,7 +67,13 @@ pub(crate) struct FromDrives(PayloadReader);
 impl FromDrives {
     pub(crate) fn new(store: &Store, key: &Key, layout: &Layout) -> Self {
         let span = Span { start: 0, end: layout.bytes };
-        Self(PayloadReader::new(store.clone(), key.clone(), layout.clone(), span, Turn::default()))
+        Self(PayloadReader::new(
+            store.clone(),
+            key.clone(),
+            layout.clone(),
+            span,
+            ReadAdmission::default(),
+        ))
     }
 }
 
@@ -77,7 +83,7 @@ impl Source for FromDrives {
         self.0.next().await.map_err(|_| SourceError::Incomplete)
     }
 
-    fn finish(&mut self, _sums: &Sums) -> std::result::Result<Vec<Checksum>, SourceError> {
+    fn finish(&mut self, _sums: &BodyDigests) -> std::result::Result<Vec<Checksum>, SourceError> {
         Ok(Vec::new())
     }
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use basalt_engine::buffer::SharedBuffer;
 use basalt_engine::record::Layout;
 use basalt_engine::request::{Reply, Request, SmallShard};
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, OperationId, PayloadId, SetIndex};
 use basalt_engine::{Error as DriveError, checksum};
@@ -29,7 +29,7 @@ use super::catch_up::{Recipients, Target};
 use super::hashing::BodyHash;
 use super::layout::checksum_shard;
 use crate::error::{Error, Result};
-use crate::key::asking::Asked;
+use crate::key::asking::DriveQuery;
 use crate::store::Store;
 
 /// Windows of which the shards are being written while the next one is filled.
@@ -62,9 +62,9 @@ enum Step {
 }
 
 /// A step in flight.
-struct Sent {
+struct SentStep {
     step: Step,
-    asked: Asked,
+    asked: DriveQuery,
     /// The drives that were just left behind because they were unavailable.
     unreached: DriveSet,
     /// Those that were asked for the second time.
@@ -73,7 +73,7 @@ struct Sent {
 
 /// A window that drives are writing.
 struct InFlight {
-    sent: Sent,
+    sent: SentStep,
     body_end: u64,
     /// Held until the window's memory is free.
     room: Permit,
@@ -255,7 +255,7 @@ impl<'a> Shards<'a> {
 
     /// Goes on without the drives that have not answered, once the others are enough. Their whole shards will have to be
     /// rebuilt, so those against which nothing is known are given a while from `start` on.
-    async fn leave_behind(&mut self, start: Moment, mut sent: Sent) {
+    async fn leave_behind(&mut self, start: Moment, mut sent: SentStep) {
         loop {
             let (late, others) = (self.alive() & sent.asked.open, self.alive() - sent.asked.open);
             let all_rest = late.is_subset(self.store.resting(self.set));
@@ -268,9 +268,9 @@ impl<'a> Shards<'a> {
         }
     }
 
-    fn send(&self, drives: DriveSet, step: Step) -> Sent {
+    fn send(&self, drives: DriveSet, step: Step) -> SentStep {
         let asked = self.store.ask(self.set, self.requests(drives, &step));
-        Sent { step, asked, unreached: DriveSet::EMPTY, insisted: DriveSet::EMPTY }
+        SentStep { step, asked, unreached: DriveSet::EMPTY, insisted: DriveSet::EMPTY }
     }
 
     /// One for each of `drives`.
@@ -299,7 +299,7 @@ impl<'a> Shards<'a> {
     /// As [`Self::gather`] for the step that makes shards durable. The late ones stay alive: their shard
     /// may yet arrive. The drives that were `behind` are sealed in the background, and are counted only where one of the
     /// others fails or falls silent.
-    async fn gather_durable(&mut self, mut sent: Sent, behind: DriveSet) -> Result<Durable> {
+    async fn gather_durable(&mut self, mut sent: SentStep, behind: DriveSet) -> Result<Durable> {
         let within = if behind.is_empty() { STEP_DEADLINE } else { LATE_SHARDS };
         let mut durable = self.gather_more(&mut sent, DriveSet::EMPTY, within).await;
         if !behind.is_empty() && !self.suffices(durable) {
@@ -315,14 +315,14 @@ impl<'a> Shards<'a> {
 
     /// Waits for the drives that were asked, as long as shards depend on them. Answers who has done it and is alive, one
     /// bit each; who failed is left behind, and who is late stays open.
-    async fn gather(&mut self, sent: &mut Sent) -> DriveSet {
+    async fn gather(&mut self, sent: &mut SentStep) -> DriveSet {
         self.gather_more(sent, DriveSet::EMPTY, STEP_DEADLINE).await
     }
 
     /// As [`Self::gather`], beside the drives that have `done` it.
     async fn gather_more(
         &mut self,
-        sent: &mut Sent,
+        sent: &mut SentStep,
         mut done: DriveSet,
         within: Duration,
     ) -> DriveSet {
@@ -345,7 +345,7 @@ impl<'a> Shards<'a> {
     /// of more drives where `others` suffice.
     async fn next(
         &mut self,
-        sent: &mut Sent,
+        sent: &mut SentStep,
         others: DriveSet,
         until: Moment,
     ) -> Option<DriveIndex> {
@@ -369,7 +369,7 @@ impl<'a> Shards<'a> {
     }
 
     /// Asks the drives once more that were not reached, and those whose answers are `lost`, if that can help. Whether it did.
-    fn insist(&mut self, sent: &mut Sent, lost: DriveSet) -> bool {
+    fn insist(&mut self, sent: &mut SentStep, lost: DriveSet) -> bool {
         let again = (sent.unreached | lost) - sent.insisted;
         if again.is_empty() || !self.is_readable(self.alive() | again) {
             return false;
@@ -381,7 +381,7 @@ impl<'a> Shards<'a> {
     }
 
     /// How much longer the others are waited for when these drives have done a step.
-    fn patience(&self, done: DriveSet, asked: &Asked) -> Duration {
+    fn patience(&self, done: DriveSet, asked: &DriveQuery) -> Duration {
         let only_who_rests = asked.open.is_subset(self.store.resting(self.set));
         match self.is_plenty(done) && !only_who_rests {
             true => self.store.patience(self.set, asked.work),
@@ -399,7 +399,7 @@ impl<'a> Shards<'a> {
     }
 
     /// A drive that has not done what it was asked is left behind.
-    fn take(&mut self, sent: &mut Sent, drive: DriveIndex, reply: &Reply) {
+    fn take(&mut self, sent: &mut SentStep, drive: DriveIndex, reply: &Reply) {
         match reply {
             Reply::Done => return,
             Reply::Failed(DriveError::Full { .. }) => self.full = true,
@@ -463,7 +463,7 @@ async fn seal_late(
     store: Store,
     set: SetIndex,
     payload: PayloadId,
-    behind: Vec<Asked>,
+    behind: Vec<DriveQuery>,
     mut drives: DriveSet,
 ) {
     let deadline = store.runtime().now().plus(STEP_DEADLINE);

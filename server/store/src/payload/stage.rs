@@ -15,11 +15,9 @@ use basalt_engine::checksum::{self, RUN_BLOCKS, RunChecksums};
 use basalt_engine::codec;
 use basalt_engine::record::Layout;
 use basalt_engine::request::SmallShard;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{
     BLOCK_BYTES, BlockCount, DriveIndex, Key, OperationId, PayloadId, SetIndex,
 };
-use basalt_net::mailbox::Mailbox;
 use bytes::{Bytes, BytesMut};
 use futures_util::future::{Either, select};
 
@@ -29,7 +27,7 @@ use super::hashing::BodyHash;
 use super::layout::checksum_shard;
 use super::restage::restage;
 use super::shards::{Durable, Shards, Window};
-use crate::api::{Source, Sums};
+use crate::api::{BodyDigests, Source};
 use crate::error::{Error, Result, SourceError};
 use crate::store::Store;
 
@@ -42,7 +40,7 @@ pub(crate) struct Staged {
     pub operation: OperationId,
     /// `None` for an empty body.
     pub layout: Option<Layout>,
-    pub sums: Sums,
+    pub sums: BodyDigests,
     pub checksums: Vec<crate::api::Checksum>,
     /// The whole payload, where it travels with the record instead.
     pub copy: Option<SmallShard>,
@@ -85,7 +83,7 @@ async fn stage_once<'a>(
     body: &mut impl Source,
 ) -> Result<(Staged, Option<(Error, DiscardOnDrop<'a>)>)> {
     let mut hash = store.hashing().begin_for(body);
-    let mut intake = Intake::new(body, layout.bytes);
+    let mut intake = IncomingBody::new(body, layout.bytes);
     if layout.is_co_staged() {
         let bytes = intake.take_all().await?;
         hash.push(bytes.clone());
@@ -123,7 +121,7 @@ async fn stage_once<'a>(
 async fn write_windows(
     target: &Target<'_>,
     shards: &mut Shards<'_>,
-    intake: &mut Intake<'_, impl Source>,
+    intake: &mut IncomingBody<'_, impl Source>,
     hash: &mut BodyHash,
 ) -> Result<()> {
     let writing = pin!(async {
@@ -154,26 +152,26 @@ pub(crate) async fn stage_nothing(
     operation: OperationId,
     body: &mut impl Source,
 ) -> Result<Staged> {
-    let (sums, checksums) = Intake::new(body, 0).finish(store.hashing().begin()).await?;
+    let (sums, checksums) = IncomingBody::new(body, 0).finish(store.hashing().begin()).await?;
     Ok(Staged { operation, layout: None, sums, checksums, copy: None })
 }
 
 /// An in-memory body that needs no verification.
-pub struct Whole(Option<Bytes>);
+pub struct BytesSource(Option<Bytes>);
 
-impl Whole {
+impl BytesSource {
     pub fn new(bytes: Bytes) -> Self {
         Self(Some(bytes).filter(|bytes| !bytes.is_empty()))
     }
 }
 
-impl Source for Whole {
+impl Source for BytesSource {
     async fn next(&mut self) -> std::result::Result<Option<Bytes>, SourceError> {
         Ok(self.0.take())
     }
     fn finish(
         &mut self,
-        _sums: &Sums,
+        _sums: &BodyDigests,
     ) -> std::result::Result<Vec<crate::api::Checksum>, SourceError> {
         Ok(Vec::new())
     }
@@ -208,7 +206,7 @@ impl Drop for DiscardOnDrop<'_> {
 }
 
 /// The body as it comes in.
-struct Intake<'a, S: Source> {
+struct IncomingBody<'a, S: Source> {
     source: &'a mut S,
     size: u64,
     taken: u64,
@@ -216,7 +214,7 @@ struct Intake<'a, S: Source> {
     has_ended: bool,
 }
 
-impl<'a, S: Source> Intake<'a, S> {
+impl<'a, S: Source> IncomingBody<'a, S> {
     fn new(source: &'a mut S, size: u64) -> Self {
         Self { source, size, taken: 0, pending: Bytes::new(), has_ended: false }
     }
@@ -268,7 +266,7 @@ impl<'a, S: Source> Intake<'a, S> {
     }
 
     /// After the last byte: nothing may follow, and every check of the body must hold.
-    async fn finish(mut self, hash: BodyHash) -> Result<(Sums, Vec<crate::api::Checksum>)> {
+    async fn finish(mut self, hash: BodyHash) -> Result<(BodyDigests, Vec<crate::api::Checksum>)> {
         self.end().await?;
         let sums = hash.finish().await;
         let checksums = self.source.finish(&sums)?;
@@ -280,7 +278,7 @@ impl<'a, S: Source> Intake<'a, S> {
 async fn small_shards(
     store: &Store,
     layout: &Layout,
-    intake: &mut Intake<'_, impl Source>,
+    intake: &mut IncomingBody<'_, impl Source>,
 ) -> Result<(Vec<Bytes>, Permit)> {
     intake.wait().await?;
     let all = layout.shard_bytes() * layout.shards() as u64;
@@ -305,7 +303,7 @@ fn piece_bytes(layout: &Layout, remaining: u64) -> usize {
 /// Takes one stripe: data into the first shards at `place`, parity into the others.
 async fn fill_stripe<S: Source, B: AsRef<[u8]> + AsMut<[u8]>>(
     layout: &Layout,
-    intake: &mut Intake<'_, S>,
+    intake: &mut IncomingBody<'_, S>,
     shards: &mut [B],
     place: std::ops::Range<usize>,
 ) -> Result<()> {
@@ -380,7 +378,7 @@ impl<'a> Windows<'a> {
     }
 
     /// Bytes of memory that the next window takes; `None` after the last byte.
-    fn next_bytes(&self, intake: &Intake<'_, impl Source>) -> Option<u64> {
+    fn next_bytes(&self, intake: &IncomingBody<'_, impl Source>) -> Option<u64> {
         let bytes = || self.run_blocks().0 * BLOCK_BYTES as u64 * self.layout.shards() as u64;
         (intake.remaining() > 0).then(bytes)
     }
@@ -395,7 +393,7 @@ impl<'a> Windows<'a> {
     /// The next window, sealed.
     async fn fill(
         &mut self,
-        intake: &mut Intake<'_, impl Source>,
+        intake: &mut IncomingBody<'_, impl Source>,
         hash: &mut BodyHash,
         room: Permit,
     ) -> Result<Window> {

@@ -12,27 +12,26 @@
 
 use std::time::Duration;
 
-use basalt_engine::drive::KEPT_FOR;
+use basalt_engine::drive::READ_GRACE_PERIOD;
 use basalt_engine::record::Layout;
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{Epoch, SetIndex};
-use basalt_net::mailbox::Mailbox;
 
 use crate::error::{Error, Result};
 use crate::store::Store;
 
 /// So long after the map was renewed payload may be freed. It is less than drives keep what they were asked to, so
 /// that nothing is freed which was asked for under the new map.
-const FENCE_LASTS: Duration = KEPT_FOR.checked_div(2).expect("two is not zero");
+const FENCE_LASTS: Duration = READ_GRACE_PERIOD.checked_div(2).expect("two is not zero");
 
 /// The staged payloads of a write whose record is undecided.
-pub(crate) struct Unnamed {
+pub(crate) struct UncommittedPayloads {
     layouts: Vec<Layout>,
     /// Under this map it is there.
     epoch: Option<Epoch>,
 }
 
-impl Unnamed {
+impl UncommittedPayloads {
     /// Payload that was staged after the map of `epoch` was seen.
     pub(crate) fn new(layouts: Vec<Layout>, epoch: Option<Epoch>) -> Self {
         Self { layouts, epoch }
@@ -45,14 +44,14 @@ impl Unnamed {
 
 /// When orphan collection renewed the set's map.
 #[derive(Default)]
-pub struct Renewal(Option<Moment>);
+pub struct MapRenewal(Option<Moment>);
 
 impl Store {
     /// To be called before a record is proposed that names the payload, under the map of `epoch`.
     pub(crate) async fn claim(
         &self,
         set: SetIndex,
-        unnamed: &mut Unnamed,
+        unnamed: &mut UncommittedPayloads,
         epoch: Epoch,
     ) -> Result<()> {
         if unnamed.epoch == Some(epoch) || unnamed.layouts.is_empty() {
@@ -67,7 +66,7 @@ impl Store {
     }
 
     /// Must be called before freeing a payload that a writer may still reference.
-    pub async fn fence_writers(&self, set: SetIndex, renewal: &mut Renewal) -> Result<()> {
+    pub async fn fence_writers(&self, set: SetIndex, renewal: &mut MapRenewal) -> Result<()> {
         let now = self.runtime().now();
         if renewal.0.is_none_or(|renewed| now.since(renewed) >= FENCE_LASTS) {
             self.renew_map(set).await?;
@@ -89,7 +88,7 @@ mod tests {
     use super::*;
     use crate::api::{Condition, StorageClass};
     use crate::key::register::Write;
-    use crate::payload::stage::{self, Whole};
+    use crate::payload::stage::{self, BytesSource};
     use crate::testing::TestStore;
 
     const BYTES: usize = 100_000;
@@ -108,11 +107,11 @@ mod tests {
             let layout =
                 store.layout(OPERATION, place, StorageClass::Standard, BYTES as u64, 0, &before);
             let layout = layout.expect("all drives are there").expect("it is not empty");
-            let mut body = Whole::new(Bytes::from(vec![1; BYTES]));
+            let mut body = BytesSource::new(Bytes::from(vec![1; BYTES]));
             let staged = stage::stage(&store, &key, OPERATION, layout.clone(), &mut body).await;
             let staged = staged.expect("all is well");
 
-            store.fence_writers(set, &mut Renewal::default()).await.expect("all is well");
+            store.fence_writers(set, &mut MapRenewal::default()).await.expect("all is well");
             if freed {
                 let orphan = Orphan {
                     payload: layout.payload,

@@ -66,7 +66,7 @@ impl Unverified {
 
 /// What is wrong with a shard's answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Fault {
+pub(crate) enum ShardFault {
     /// The drive does not have it, or not now.
     Missing,
     /// The bytes are not those that were written.
@@ -165,8 +165,10 @@ impl Window {
         layout: &Layout,
         shard: usize,
         reply: Reply,
-    ) -> Result<Bytes, Fault> {
-        self.take(layout, shard, reply)?.verified(layout, shard, self.shard).ok_or(Fault::Wrong)
+    ) -> Result<Bytes, ShardFault> {
+        self.take(layout, shard, reply)?
+            .verified(layout, shard, self.shard)
+            .ok_or(ShardFault::Wrong)
     }
 
     /// As [`Self::verify`], without a look at any block.
@@ -175,7 +177,7 @@ impl Window {
         layout: &Layout,
         shard: usize,
         reply: Reply,
-    ) -> Result<Unverified, Fault> {
+    ) -> Result<Unverified, ShardFault> {
         let start = self.shard.start;
         match reply {
             Reply::Small(small) => {
@@ -191,21 +193,21 @@ impl Window {
                         checksums: None,
                         crcs: None,
                     })
-                    .ok_or(Fault::Wrong)
+                    .ok_or(ShardFault::Wrong)
             }
             Reply::Run(read) => {
                 let from = usize::try_from(read.data_start_blocks).expect("fits") * BLOCK_BYTES;
                 let blocks = self.shard_bytes().div_ceil(BLOCK_BYTES);
                 if read.checksums.len() != blocks || read.buffer.len() < from + blocks * BLOCK_BYTES
                 {
-                    return Err(Fault::Wrong);
+                    return Err(ShardFault::Wrong);
                 }
                 let bytes = Bytes::from_owner(read.buffer).slice(from..);
                 Ok(Unverified { start, bytes, checksums: Some(read.checksums), crcs: read.crcs })
             }
             Reply::Failed(basalt_engine::Error::Io { .. })
-            | Reply::Failed(basalt_engine::Error::Corrupt { .. }) => Err(Fault::Wrong),
-            _ => Err(Fault::Missing),
+            | Reply::Failed(basalt_engine::Error::Corrupt { .. }) => Err(ShardFault::Wrong),
+            _ => Err(ShardFault::Missing),
         }
     }
 

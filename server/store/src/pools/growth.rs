@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use basalt_engine::request::{DriveStatus, Reply, Request};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -29,7 +28,7 @@ const SHARE_BYTES: u64 = 1 << 20;
 
 /// The progress of a scan over a source set's keys.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Walked {
+pub struct LogMoveProgress {
     pub keys: u64,
     /// Those of the partitions that move.
     pub moving: u64,
@@ -74,7 +73,7 @@ impl Store {
     }
 
     /// Reads the current assignment, bypassing the cache.
-    pub async fn present_assignment(&self) -> Result<std::rc::Rc<Assignment>> {
+    pub async fn current_assignment(&self) -> Result<std::rc::Rc<Assignment>> {
         self.read_assignment().await?;
         Ok(self.homes().known())
     }
@@ -84,7 +83,7 @@ impl Store {
     pub async fn begin_moves(&self) -> Result<bool> {
         let there = self.sets().count();
         let mut changed = false;
-        if self.present_assignment().await?.sets() < there {
+        if self.current_assignment().await?.sets() < there {
             let shares = self.shares().await?;
             let enter = |now: &Assignment| (now.sets() < there).then(|| now.entered(&shares));
             changed |= self.change_assignment(enter).await?;
@@ -148,13 +147,17 @@ impl Store {
     /// and can still be decided. After the move no reader would look for that write, and its key
     /// may have been rewritten. Each drive first receives the map under which no such write can
     /// begin.
-    pub async fn move_logs(&self, one: &Move, mut progress: impl FnMut(Walked)) -> Result<Walked> {
+    pub async fn move_logs(
+        &self,
+        one: &Move,
+        mut progress: impl FnMut(LogMoveProgress),
+    ) -> Result<LogMoveProgress> {
         let fenced = self.install(one.from, &self.map(one.from)).await?;
         let buckets = self.buckets().await?.into_iter();
         let buckets: BTreeMap<Incarnation, String> =
             buckets.map(|bucket| (bucket.incarnation, bucket.name)).collect();
         let unheard = self.voting_drives(one.from) - fenced;
-        let mut walked = Walked { unheard, ..Walked::default() };
+        let mut walked = LogMoveProgress { unheard, ..LogMoveProgress::default() };
         let mut after: Option<Key> = None;
         loop {
             let ScanPage { keys, next, unheard } = self.scan_page(one.from, after).await?;
@@ -172,7 +175,7 @@ impl Store {
                 for (key, taken) in keys.iter().zip(taken) {
                     if let Err(error) = taken {
                         walked.failed += 1;
-                        self.set_key_aside("rebalance", key, &error).await;
+                        self.report_skipped_key("rebalance", key, &error).await;
                     }
                 }
             }

@@ -15,9 +15,7 @@ use std::collections::BTreeSet;
 
 use basalt_engine::record::{Fields, Kind, Layout, Record};
 use basalt_engine::request::Orphan;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, Keyspace, OperationId, PayloadId, SetIndex};
-use basalt_net::mailbox::Mailbox;
 use futures_util::future::join_all;
 
 use super::seal::sealed;
@@ -26,11 +24,11 @@ use crate::error::{Error, Result};
 use crate::key::head::KeyRead;
 use crate::key::register::Write;
 use crate::list::Range;
-use crate::repair::settle::Settled;
-use crate::set_aside::SetAside;
+use crate::repair::settle::SettleOutcome;
+use crate::set_aside::SkippedItems;
 use crate::store::Store;
 use crate::upload::object_key;
-use crate::version::{Which, archived_in, archives_of, may_have_archives};
+use crate::version::{VersionSelector, archived_in, archives_of, may_have_archives};
 
 const JOB: &str = "rebalance";
 /// Objects that are worked on at the same time.
@@ -43,7 +41,7 @@ const SPACES: [Keyspace; 4] =
 
 /// The result of a scan over a set's forwarding records.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Followed {
+pub struct PayloadMoveProgress {
     /// Seals that were worked on.
     pub seals: u64,
     /// Those whose payload was brought home, or needed by nobody.
@@ -53,19 +51,19 @@ pub struct Followed {
 }
 
 /// The payloads that the versions of an object list.
-pub(super) struct Listed {
+pub(super) struct ReferencedPayloads {
     pub payloads: BTreeSet<PayloadId>,
     /// A version is lost, and may have listed others.
     pub has_lost: bool,
 }
 
-type Seal = (Key, Record);
+type ForwardedKey = (Key, Record);
 
 /// The forwarding records of one keyspace and bucket on a set, grouped by object.
-struct Seals {
+struct ForwardedKeys {
     range: Range,
     /// The first one of the next object.
-    ahead: Option<Seal>,
+    ahead: Option<ForwardedKey>,
 }
 
 /// The key of the object that `key` belongs to.
@@ -80,17 +78,17 @@ fn object_of(key: &Key) -> Option<Key> {
 impl Store {
     /// Moves the payloads that the set still holds for keys that left it. Calls `progress`
     /// periodically.
-    pub async fn follow_logs(
+    pub async fn rebalance_payloads(
         &self,
         set: SetIndex,
-        mut progress: impl FnMut(Followed),
-    ) -> Result<Followed> {
-        let (mut followed, aside) = (Followed::default(), SetAside::new(JOB));
+        mut progress: impl FnMut(PayloadMoveProgress),
+    ) -> Result<PayloadMoveProgress> {
+        let (mut followed, aside) = (PayloadMoveProgress::default(), SkippedItems::new(JOB));
         for space in SPACES {
             for incarnation in self.incarnations(set, &[space]).await? {
                 let range = Range::all(set, Key::new(space, incarnation, b""));
                 let range = range.with_markers().with_seals().setting_aside(Some(&aside));
-                let mut seals = Seals { range, ahead: None };
+                let mut seals = ForwardedKeys { range, ahead: None };
                 loop {
                     let objects = self.next_seals(set, &mut seals).await?;
                     if objects.is_empty() {
@@ -104,7 +102,7 @@ impl Store {
                                 followed.ended += ended.len() as u64;
                                 followed.bytes += ended.iter().map(|seal| seal.size()).sum::<u64>();
                             }
-                            Err(error) => self.set_key_aside(JOB, &seals[0].0, &error).await,
+                            Err(error) => self.report_skipped_key(JOB, &seals[0].0, &error).await,
                         }
                     }
                     progress(followed);
@@ -117,8 +115,12 @@ impl Store {
     }
 
     /// The next seals that have payload, or will be purged once they are over: those of a few objects, by object.
-    async fn next_seals(&self, set: SetIndex, seals: &mut Seals) -> Result<Vec<Vec<Seal>>> {
-        let mut objects: Vec<Vec<Seal>> = Vec::new();
+    async fn next_seals(
+        &self,
+        set: SetIndex,
+        seals: &mut ForwardedKeys,
+    ) -> Result<Vec<Vec<ForwardedKey>>> {
+        let mut objects: Vec<Vec<ForwardedKey>> = Vec::new();
         loop {
             let next = match seals.ahead.take() {
                 None => seals.range.next_here(self).await?,
@@ -143,7 +145,11 @@ impl Store {
     }
 
     /// Ends those seals of one object whose payload nothing needs any more, and answers them.
-    async fn end_seals<'a>(&self, set: SetIndex, seals: &'a [Seal]) -> Result<Vec<&'a Record>> {
+    async fn end_seals<'a>(
+        &self,
+        set: SetIndex,
+        seals: &'a [ForwardedKey],
+    ) -> Result<Vec<&'a Record>> {
         let (home, object) = (self.home_of(&seals[0].0).await?, object_of(&seals[0].0));
         let mut at_home = vec![None; seals.len()];
         if let Some(home) = home {
@@ -170,7 +176,7 @@ impl Store {
             };
             match ending.await {
                 Ok(has_ended) => ended.extend(has_ended.then_some(&seal.1)),
-                Err(error) => self.set_key_aside(JOB, &seal.0, &error).await,
+                Err(error) => self.report_skipped_key(JOB, &seal.0, &error).await,
             }
         }
         Ok(ended)
@@ -181,9 +187,9 @@ impl Store {
     async fn needs_seal(
         &self,
         home: SetIndex,
-        (key, seal): &Seal,
+        (key, seal): &ForwardedKey,
         at_home: Option<OperationId>,
-        listed: &mut Option<Listed>,
+        listed: &mut Option<ReferencedPayloads>,
     ) -> Result<bool> {
         let (object, head) = (object_of(key), sealed(seal).map(|sealed| sealed.head.1));
         if let (Some(object), Some(head)) = (&object, &head) {
@@ -193,7 +199,9 @@ impl Store {
         let is_current = at_home == Some(operation);
         let Some(Layout { payload, .. }) = seal.payloads().next() else {
             // Markers and uploads have no payload to wait for, and are not to rest on fewer drives than before.
-            return Ok(is_current && self.settle_key(home, key).await? == Settled::OnLiveDrives);
+            return Ok(
+                is_current && self.settle_key(home, key).await? == SettleOutcome::OnLiveDrives
+            );
         };
         if let (Some(object), Keyspace::Objects | Keyspace::Versions) = (&object, key.space()) {
             // A payload that no version lists is never listed again, so the walk may be older than this seal's turn.
@@ -210,8 +218,8 @@ impl Store {
         &self,
         home: SetIndex,
         object: &Key,
-        known: &'a mut Option<Listed>,
-    ) -> Result<&'a Listed> {
+        known: &'a mut Option<ReferencedPayloads>,
+    ) -> Result<&'a ReferencedPayloads> {
         if let Some(listed) = known.take() {
             return Ok(known.insert(listed));
         }
@@ -225,7 +233,7 @@ impl Store {
             payloads.extend(self.payloads_of(object, record).await?.iter().map(|one| one.payload));
             has_lost = record.kind() == Kind::Lost || !is_all;
         }
-        Ok(known.insert(Listed { payloads, has_lost }))
+        Ok(known.insert(ReferencedPayloads { payloads, has_lost }))
     }
 
     async fn end_seal(&self, set: SetIndex, key: &Key, seal: &Record) -> Result<()> {
@@ -254,13 +262,13 @@ impl Store {
                     let brought =
                         self.bring_payload(home, &archive, record, which, &archived).await;
                     if let Err(error) = &brought {
-                        self.set_key_aside(JOB, &archive, error).await;
+                        self.report_skipped_key(JOB, &archive, error).await;
                     }
                     are_whole &= brought == Ok(true);
                 }
             }
         }
-        let which = Which::of(*slot, record);
+        let which = VersionSelector::of(*slot, record);
         Ok(self.bring_payload(home, object, record, which, &read).await? && are_whole)
     }
 
@@ -270,7 +278,7 @@ impl Store {
         home: SetIndex,
         key: &Key,
         record: &Record,
-        which: Which,
+        which: VersionSelector,
         before: &KeyRead,
     ) -> Result<bool> {
         if record.kind() != Kind::Data {
@@ -278,7 +286,7 @@ impl Store {
         }
         let is_elsewhere = |layout: &Layout| layout.set != home.0;
         if !self.payloads_of(key, record).await?.iter().any(is_elsewhere) {
-            return Ok(matches!(self.settle_key(home, key).await?, Settled::Fully));
+            return Ok(matches!(self.settle_key(home, key).await?, SettleOutcome::Fully));
         }
         let (fields, copy) = self.rewritten(home, key, record, before).await?;
         let lineage = record.lineage().map(|lineage| which.described_anew(lineage));

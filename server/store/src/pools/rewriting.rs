@@ -11,13 +11,13 @@
 
 use basalt_engine::record::{Etag, Fields, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::SmallShard;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{DriveIndex, Key, OperationId, SetIndex, VersionId};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
-use super::payload_home::Listed;
+use super::payload_home::ReferencedPayloads;
 use crate::api::{Condition, Source, StorageClass};
 use crate::error::{Error, Result};
 use crate::key::head::KeyRead;
@@ -25,8 +25,8 @@ use crate::key::register::Write;
 use crate::payload::manifest;
 use crate::payload::restage::FromDrives;
 use crate::payload::stage::{self, Staged};
-use crate::store::{Place, Store};
-use crate::upload::{State, Upload, UploadPlace, new_id};
+use crate::store::{KeyLocation, Store};
+use crate::upload::{State, Upload, UploadLocation, new_id};
 use crate::version::archived_in;
 
 /// Parts that are written again at the same time.
@@ -44,9 +44,9 @@ impl Store {
     ) -> Result<(Fields, Option<SmallShard>)> {
         let drives = self.drive_count(home) as u64;
         let first_drive = DriveIndex((self.runtime().random_u64() % drives) as u8);
-        let place = Place { set: home, first_drive };
+        let place = KeyLocation { set: home, first_drive };
         let operation = OperationId(self.runtime().random_u128());
-        let rewriting = Rewriting { store: self, place, key, record, before, operation };
+        let rewriting = PayloadRewrite { store: self, place, key, record, before, operation };
         let (payloads, copy) = rewriting.payloads().await?;
         Ok((Fields { operation, payloads, ..record.fields() }, copy))
     }
@@ -58,28 +58,29 @@ impl Store {
         home: SetIndex,
         object: &Key,
         version: VersionId,
-        listed: &mut Option<Listed>,
+        listed: &mut Option<ReferencedPayloads>,
     ) -> Result<()> {
-        let place = Place { set: home, first_drive: DriveIndex(0) };
+        let place = KeyLocation { set: home, first_drive: DriveIndex(0) };
         let names = upload_of(place, object, version);
         let before = self.read_key(home, &names.upload).await?;
         if before.live().is_none() {
             return Ok(());
         }
-        let Listed { payloads, has_lost } = self.listed_once(home, object, listed).await?;
+        let ReferencedPayloads { payloads, has_lost } =
+            self.listed_once(home, object, listed).await?;
         self.end_parts(&names, |payload| *has_lost || payloads.contains(&payload)).await?;
         self.end_upload(&names, &before).await
     }
 }
 
 /// The names of the upload by which a version of an object moves.
-fn upload_of(place: Place, object: &Key, version: VersionId) -> UploadPlace {
-    UploadPlace::new(place, object.bucket(), object.name(), new_id(0, version.0))
+fn upload_of(place: KeyLocation, object: &Key, version: VersionId) -> UploadLocation {
+    UploadLocation::new(place, object.bucket(), object.name(), new_id(0, version.0))
 }
 
-struct Rewriting<'a> {
+struct PayloadRewrite<'a> {
     store: &'a Store,
-    place: Place,
+    place: KeyLocation,
     key: &'a Key,
     record: &'a Record,
     before: &'a KeyRead,
@@ -87,7 +88,7 @@ struct Rewriting<'a> {
     operation: OperationId,
 }
 
-impl Rewriting<'_> {
+impl PayloadRewrite<'_> {
     /// What the record names from now on, and the copy that travels with it.
     async fn payloads(&self) -> Result<(Vec<Layout>, Option<SmallShard>)> {
         let own: Vec<Layout> = self.record.payloads().collect();
@@ -96,7 +97,7 @@ impl Rewriting<'_> {
             let parts = self.parts(manifest.payloads).await?;
             let bytes = manifest::encode(&parts, &manifest.parts);
             let size = bytes.len() as u64;
-            let mut body = stage::Whole::new(bytes);
+            let mut body = stage::BytesSource::new(bytes);
             let staged = self.stage(self.key, self.operation, size, 0, &mut body).await?;
             return Ok((staged.layout.into_iter().collect(), None));
         }
@@ -122,7 +123,7 @@ impl Rewriting<'_> {
         stream::iter(parts).buffered(PARTS_IN_FLIGHT).try_collect().await
     }
 
-    async fn begin(&self, names: &UploadPlace) -> Result<()> {
+    async fn begin(&self, names: &UploadLocation) -> Result<()> {
         let (store, set) = (self.store, self.place.set);
         let before = store.read_key(set, &names.upload).await?;
         if before.live().is_some() {
@@ -147,7 +148,7 @@ impl Rewriting<'_> {
     }
 
     /// One payload of several, as the part of that number. It may be there from an earlier time.
-    async fn part(&self, names: &UploadPlace, number: u32, layout: &Layout) -> Result<Layout> {
+    async fn part(&self, names: &UploadLocation, number: u32, layout: &Layout) -> Result<Layout> {
         let set = self.place.set;
         if layout.set == set.0 {
             return Ok(layout.clone());

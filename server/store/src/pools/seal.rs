@@ -4,13 +4,13 @@
 //! A forwarding record references the payloads of the record that it replaces, so the old set keeps
 //! and heals them until a tombstone follows.
 
-use basalt_engine::record::{Fields, Kind, Lineage, Record, SEAL_BYTES_MAX};
+use basalt_engine::record::{FORWARDING_BYTES_MAX, Fields, Kind, Lineage, Record};
 use basalt_engine::units::{OperationId, SetIndex, Slot};
 use basalt_net::reader::Head;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 const PREFIX_BYTES: usize = 36;
-const _: () = assert!(PREFIX_BYTES <= SEAL_BYTES_MAX);
+const _: () = assert!(PREFIX_BYTES <= FORWARDING_BYTES_MAX);
 
 const HAS_LINEAGE: u8 = 1;
 const IS_NULL: u8 = 2;
@@ -20,7 +20,7 @@ const HAS_GIVEN_IDS: u8 = 16;
 
 /// The contents of a forwarding record.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Sealed {
+pub(crate) struct ForwardingRecord {
     /// Where the log goes on.
     pub to: SetIndex,
     /// What it goes on from.
@@ -61,7 +61,7 @@ pub(crate) fn seal((slot, record): &Head, to: SetIndex, operation: OperationId) 
 }
 
 /// What `record` seals, byte for byte; `None` if it is no seal.
-pub(crate) fn sealed(record: &Record) -> Option<Sealed> {
+pub(crate) fn sealed(record: &Record) -> Option<ForwardingRecord> {
     let mut metadata = record.metadata();
     if record.kind() != Kind::Moved || metadata.remaining() < PREFIX_BYTES {
         return None;
@@ -84,7 +84,7 @@ pub(crate) fn sealed(record: &Record) -> Option<Sealed> {
         has_given_ids: has(HAS_GIVEN_IDS),
     });
     let fields = Fields { kind, operation, lineage, metadata, ..record.fields() };
-    Some(Sealed { to, head: (at, Record::encode(&fields)) })
+    Some(ForwardingRecord { to, head: (at, Record::encode(&fields)) })
 }
 
 #[cfg(test)]
@@ -137,7 +137,7 @@ mod tests {
                     let to = SetIndex(3);
                     let seal = seal(&head, to, OperationId(8));
                     assert_eq!((seal.kind(), seal.operation()), (Kind::Moved, OperationId(8)));
-                    assert_eq!(sealed(&seal), Some(Sealed { to, head: head.clone() }));
+                    assert_eq!(sealed(&seal), Some(ForwardingRecord { to, head: head.clone() }));
                     assert_eq!(sealed(&head.1), None);
                 }
             }

@@ -11,14 +11,14 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Random;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, OperationId, SetIndex};
-use basalt_net::lookup::Found;
+use basalt_net::lookup::FoundHead;
 use basalt_net::mailbox::Mailbox;
 use basalt_net::reader::Head;
 use futures_util::future::join_all;
 
-use super::seal::{Sealed, seal, sealed};
+use super::seal::{ForwardingRecord, seal, sealed};
 use crate::error::{Error, Result};
 use crate::key::head::KeyRead;
 use crate::key::register::Write;
@@ -105,8 +105,8 @@ impl Store {
             return Ok(now);
         }
         let Some((_, record)) = there.head() else { return Ok(read) };
-        let Some(Sealed { head, .. }) = sealed(record) else {
-            let found = Found { generation: read.found.generation, ..there.found };
+        let Some(ForwardingRecord { head, .. }) = sealed(record) else {
+            let found = FoundHead { generation: read.found.generation, ..there.found };
             return Ok(KeyRead { found, is_elsewhere: true, epoch: None, ..there });
         };
         self.bring_over(home, key, &head, &read).await?;
@@ -141,7 +141,7 @@ impl Store {
             }
             let Some(found) = there.head() else { return Ok(read) };
             let head = match sealed(&found.1) {
-                Some(Sealed { head, .. }) => head,
+                Some(ForwardingRecord { head, .. }) => head,
                 None => match over_there.end_log(source, key, &there).await {
                     Ok(()) => found.clone(),
                     // Somebody wrote there, or sealed it.
@@ -191,7 +191,9 @@ impl Store {
     /// What a key comes to that drives of `set` know, wherever its log goes on.
     pub(crate) async fn read_on(&self, set: SetIndex, key: &Key) -> Result<(SetIndex, KeyRead)> {
         let (mut set, mut read) = (set, self.read_key(set, key).await?);
-        while let Some(Sealed { to, .. }) = read.head().and_then(|(_, record)| sealed(record)) {
+        while let Some(ForwardingRecord { to, .. }) =
+            read.head().and_then(|(_, record)| sealed(record))
+        {
             (set, read) = (to, self.read_key(to, key).await?);
         }
         Ok((set, read))

@@ -13,9 +13,9 @@ type Grown = Store;
 
 async fn open_next_move(store: &Grown) -> Move {
     store.begin_moves().await.unwrap();
-    let seen = store.present_assignment().await.unwrap();
+    let seen = store.current_assignment().await.unwrap();
     store.open_move(&seen, &seen.moves()[0]).await.unwrap();
-    store.present_assignment().await.unwrap().moves()[0].clone()
+    store.current_assignment().await.unwrap().moves()[0].clone()
 }
 
 /// The first move is open, and its source has a record without payload in a key that is to go.
@@ -47,12 +47,12 @@ fn a_seal_without_payload_stays_until_all_new_drives_have_its_record() {
         let (one, key) = about_to_move(&store, Kind::Marker).await;
         store.test_mailbox().off.borrow_mut().push(DriveIndex(2 * DRIVES));
         store.move_logs(&one, drop).await.unwrap();
-        store.follow_logs(one.from, drop).await.unwrap();
+        store.rebalance_payloads(one.from, drop).await.unwrap();
         assert_eq!(kind_on(&store, one.to, &key).await, Some(Kind::Marker));
         assert_eq!(kind_on(&store, one.from, &key).await, Some(Kind::Moved));
 
         store.test_mailbox().off.borrow_mut().clear();
-        store.follow_logs(one.from, drop).await.unwrap();
+        store.rebalance_payloads(one.from, drop).await.unwrap();
         assert_eq!(kind_on(&store, one.from, &key).await, Some(Kind::Tombstone));
     });
 }
@@ -68,7 +68,7 @@ fn a_later_move_does_not_bring_back_what_is_purged_and_still_sealed() {
             key: key.name_bytes(),
             version: None,
             condition: Condition::None,
-            may_govern: false,
+            may_bypass_governance: false,
         };
         store.delete("bucket", &deletion).await.unwrap();
         store.settle_key(first.to, &key).await.unwrap();

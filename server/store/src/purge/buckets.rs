@@ -10,11 +10,9 @@ use std::collections::BTreeSet;
 use basalt_engine::generation::has_expired;
 use basalt_engine::record::Kind;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::Incarnation;
-use basalt_net::mailbox::Mailbox;
 use basalt_net::reader::Head;
-use basalt_net::update::Wish;
+use basalt_net::update::WriteIntent;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::spent::scanned;
@@ -86,8 +84,10 @@ impl Purge {
                 }
                 let ends = page.iter().map(|found| async move {
                     let wish = |head: Option<&Head>| match head.map(|(_, record)| record.kind()) {
-                        Some(kind) if kind.is_version() || kind == Kind::Removed => Wish::Write,
-                        _ => Wish::Nothing,
+                        Some(kind) if kind.is_version() || kind == Kind::Removed => {
+                            WriteIntent::Write
+                        }
+                        _ => WriteIntent::Nothing,
                     };
                     let read = store.read_key_here(set, found.key()).await?;
                     store.write_after(set, found.key(), store.tombstone(), read.found, wish).await

@@ -11,12 +11,11 @@ use std::collections::BTreeSet;
 
 use basalt_engine::record::{Kind, PayloadForm, Record};
 use basalt_engine::request::{ListAfter, Reply, Request};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, Keyspace, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use futures_util::stream::{self, StreamExt};
 
-use super::spent::Spent;
+use super::spent::PurgeableKey;
 use super::{IN_FLIGHT, start_of};
 use crate::error::Result;
 use crate::list::Range;
@@ -26,7 +25,11 @@ use crate::version::{archives_of, may_have_archives};
 
 impl Store {
     /// Those of `keys`, which ascend in one keyspace, that may go.
-    pub(super) async fn without_kept(&self, set: SetIndex, keys: Vec<Spent>) -> Vec<Spent> {
+    pub(super) async fn without_kept(
+        &self,
+        set: SetIndex,
+        keys: Vec<PurgeableKey>,
+    ) -> Vec<PurgeableKey> {
         let groups = keys.chunk_by(|one, next| match one.key.space() {
             Keyspace::Parts => object_key(&one.key) == object_key(&next.key),
             _ => one.key.bucket() == next.key.bucket(),
@@ -42,7 +45,7 @@ impl Store {
     }
 
     /// Of keys of one bucket; of parts, those of one object.
-    async fn which_may_go(&self, set: SetIndex, group: &[Spent]) -> Result<Vec<bool>> {
+    async fn which_may_go(&self, set: SetIndex, group: &[PurgeableKey]) -> Result<Vec<bool>> {
         let (first, last) = (&group[0].key, &group[group.len() - 1].key);
         Ok(match (first.space(), object_key(first)) {
             (Keyspace::Objects, _) => {
@@ -51,7 +54,7 @@ impl Store {
             }
             (Keyspace::Parts, Some(object)) => {
                 let kept = self.uploads_listed(set, &object).await?;
-                let may_go = |spent: &Spent| {
+                let may_go = |spent: &PurgeableKey| {
                     kept.as_ref()
                         .zip(upload_key(&spent.key))
                         .is_some_and(|(kept, upload)| !kept.contains(&upload))

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 
 use basalt_engine::generation::is_turning;
 use basalt_engine::request::{Reply, Request, ScanEntry};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
@@ -21,7 +20,7 @@ pub(super) const PAGE_KEYS: u32 = 1024;
 
 /// A key, and the newest slot that any drive has of it.
 #[derive(Hash)]
-pub(super) struct Spent {
+pub(super) struct PurgeableKey {
     pub key: Key,
     pub slot: Slot,
     /// Otherwise there are only promises in that slot.
@@ -30,7 +29,7 @@ pub(super) struct Spent {
 
 pub(super) struct Page {
     /// Ascending.
-    pub keys: Vec<Spent>,
+    pub keys: Vec<PurgeableKey>,
     /// Behind which the next page begins; `None` at the end of the keyspace.
     pub next: Option<Key>,
 }
@@ -82,7 +81,7 @@ impl Store {
         let (mut keys, mut doubtful) = (Vec::new(), Vec::new());
         for (key, ((slot, is_decided), silent)) in told {
             if slot.generation <= generation || key.space() == Keyspace::Versions {
-                let spent = Spent { key, slot, is_decided };
+                let spent = PurgeableKey { key, slot, is_decided };
                 if silent.is_empty() { keys.push(spent) } else { doubtful.push((spent, silent)) }
             }
         }

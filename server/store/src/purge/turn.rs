@@ -8,10 +8,9 @@ use std::collections::BTreeSet;
 
 use basalt_engine::generation::{self, is_turning, steady, turned};
 use basalt_engine::request::{Request, SetMap};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Random;
 use basalt_engine::units::{Epoch, Key, Keyspace, OperationId, SetIndex};
-use basalt_net::mailbox::Mailbox;
-use basalt_net::proposer::{Ended, Proposal, Value};
+use basalt_net::proposer::{Proposal, ProposalError, Value};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::spent::{PAGE_KEYS, end_of, scanned};
@@ -83,7 +82,7 @@ impl Store {
                 self.certify(set, key, proposal.certificate().expect("it is decided"), false).await;
                 Ok(())
             }
-            Err(Ended::Passed(..)) => Ok(()),
+            Err(ProposalError::Passed(..)) => Ok(()),
             Err(ended) => Err(self.error_of(set, ended, "decide a pending version")),
         }
     }

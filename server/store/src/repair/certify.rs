@@ -4,7 +4,6 @@
 use basalt_engine::generation::is_end;
 use basalt_engine::record::{Layout, PayloadForm, Record};
 use basalt_engine::request::{Certificate, Reply, Request};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex};
 use basalt_net::mailbox::Mailbox;

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use basalt_engine::request::{Digest, RangeHash, Reply, Request, ScanEntry};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
 use futures_util::stream::{self, StreamExt};
@@ -33,11 +33,11 @@ const COMPARE_FOR: Duration = Duration::from_secs(60);
 
 /// Each responding drive's state for one key: its newest slot, and whether that is settled with its
 /// shards. `None` if the drive does not have the key.
-pub(crate) type Told = BTreeMap<DriveIndex, Option<(Slot, bool)>>;
+pub(crate) type DriveKeyStates = BTreeMap<DriveIndex, Option<(Slot, bool)>>;
 
 /// The slot in which a key is at rest on all drives but the newcomer, as these say; `None` where it has to be
 /// settled.
-pub(crate) fn rest_of(told: &Told, newcomer: DriveIndex) -> Option<Slot> {
+pub(crate) fn rest_of(told: &DriveKeyStates, newcomer: DriveIndex) -> Option<Slot> {
     let mut others = told.iter().filter(|(drive, _)| **drive != newcomer).map(|(_, said)| *said);
     let (slot, is_settled) = others.next()??;
     (is_settled && others.all(|said| said == Some((slot, true)))).then_some(slot)
@@ -63,7 +63,10 @@ impl Differences {
     }
 
     /// Looks at the next range. Answers the keys of it that are held differently; `None` at the end.
-    pub(crate) async fn next(&mut self, store: &Store) -> Result<Option<BTreeMap<Key, Told>>> {
+    pub(crate) async fn next(
+        &mut self,
+        store: &Store,
+    ) -> Result<Option<BTreeMap<Key, DriveKeyStates>>> {
         while !self.is_over {
             if !self.is_dense {
                 let hashes = self.hashes(store).await?;
@@ -102,7 +105,7 @@ impl Differences {
         same && ends && is_all
     }
 
-    fn is_different(&self, told: &Told) -> bool {
+    fn is_different(&self, told: &DriveKeyStates) -> bool {
         let first = told.values().next().copied().flatten();
         let same = told.values().all(|one| *one == first);
         !same || (self.newcomer.is_some() && first.is_none_or(|(_, is_settled)| !is_settled))
@@ -119,15 +122,15 @@ impl Differences {
 
     /// What drives tell of the keys of the range, and the last key of which all do; `None` where there are
     /// no more.
-    async fn keys(&self, store: &Store) -> Result<(BTreeMap<Key, Told>, Option<Key>)> {
+    async fn keys(&self, store: &Store) -> Result<(BTreeMap<Key, DriveKeyStates>, Option<Key>)> {
         let request = || Request::Scan { after: self.after.clone(), limit: self.limit };
         let pages = self.ask(store, request, |reply| match reply {
             Reply::Scanned { entries, more } => Some((entries, more)),
             _ => None,
         });
         let pages = pages.await?;
-        let (mut keys, mut end) = (BTreeMap::<Key, Told>::new(), None::<Key>);
-        let unknown: Told = pages.keys().map(|drive| (*drive, None)).collect();
+        let (mut keys, mut end) = (BTreeMap::<Key, DriveKeyStates>::new(), None::<Key>);
+        let unknown: DriveKeyStates = pages.keys().map(|drive| (*drive, None)).collect();
         for (drive, (entries, more)) in pages {
             if let Some(last) = entries.last().filter(|_| more) {
                 end = Some(end.map_or(last.key.clone(), |end| end.min(last.key.clone())));
@@ -206,7 +209,7 @@ impl Store {
     }
 
     /// What the drives that `told` something tell now.
-    async fn told_now(&self, set: SetIndex, key: &Key, told: &Told) -> Told {
+    async fn told_now(&self, set: SetIndex, key: &Key, told: &DriveKeyStates) -> DriveKeyStates {
         let newest = |digest: Digest| {
             let slot = digest.slots.last()?;
             Some((slot.slot, slot.settled && slot.has_shards))

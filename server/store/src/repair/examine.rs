@@ -7,14 +7,14 @@ use std::time::Duration;
 use basalt_engine::checksum::RUN_BLOCKS;
 use basalt_engine::record::Layout;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
 use crate::error::Result;
-use crate::payload::window::{Fault, Window};
+use crate::payload::window::{ShardFault, Window};
 use crate::store::Store;
 use crate::version::VersionName;
 
@@ -37,7 +37,7 @@ pub enum Health {
 pub type Drives = BTreeMap<(SetIndex, DriveIndex), Health>;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Examined {
+pub struct ExamineReport {
     pub size: u64,
     /// Shards of its first payload; 0 where it has none.
     pub data_shards: u8,
@@ -48,7 +48,7 @@ pub struct Examined {
 
 /// Options for inspecting a version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Care {
+pub struct ExamineOptions {
     /// Every byte is read; otherwise drives only say what they have.
     pub reads: bool,
     /// What is missing or wrong is rebuilt.
@@ -61,8 +61,8 @@ impl Store {
         bucket: &str,
         key: &Bytes,
         version: Option<VersionName>,
-        care: Care,
-    ) -> Result<Examined> {
+        care: ExamineOptions,
+    ) -> Result<ExamineReport> {
         let object = self.object(bucket, key, version, false).await?;
         let (set, store) = (self.place(bucket, key).set, self.for_records());
         let payloads = store.payloads_of(&object.key, &object.record).await?;
@@ -75,7 +75,7 @@ impl Store {
             after = store.look_over(&object.key, &payloads, care).await;
         }
         let shards = |count: fn(&Layout) -> u8| payloads.first().map_or(0, count);
-        Ok(Examined {
+        Ok(ExamineReport {
             size: object.record.size(),
             data_shards: shards(|layout| layout.data_shards),
             parity_shards: shards(|layout| layout.parity_shards),
@@ -85,7 +85,7 @@ impl Store {
     }
 
     /// Probes which drives of a set respond.
-    pub async fn look_around(&self, set: SetIndex) -> Drives {
+    pub async fn probe_set_drives(&self, set: SetIndex) -> Drives {
         let drives = DriveSet::all(self.mailbox().drive_count(set));
         let requests = drives.iter().map(|drive| (drive, Request::Status)).collect();
         let mut found: Drives = drives.iter().map(|drive| ((set, drive), Health::Away)).collect();
@@ -99,7 +99,7 @@ impl Store {
         found
     }
 
-    async fn look_over(&self, key: &Key, payloads: &[Layout], care: Care) -> Drives {
+    async fn look_over(&self, key: &Key, payloads: &[Layout], care: ExamineOptions) -> Drives {
         let mut drives = self.holding(payloads).await;
         if care.reads {
             for layout in payloads {
@@ -155,8 +155,8 @@ impl Store {
                 let Some(shard) = layout.shard_of(drive.0) else { continue };
                 let health = match window.verify(layout, shard, reply) {
                     Ok(_) => continue,
-                    Err(Fault::Missing) => Health::Missing,
-                    Err(Fault::Wrong) => {
+                    Err(ShardFault::Missing) => Health::Missing,
+                    Err(ShardFault::Wrong) => {
                         wrong.insert(drive);
                         Health::Wrong
                     }
@@ -190,11 +190,11 @@ fn note(drives: &mut Drives, seat: (SetIndex, DriveIndex), health: Health) {
 mod tests {
     use super::*;
     use crate::api::{Condition, Put, StorageClass};
-    use crate::payload::stage::Whole;
+    use crate::payload::stage::BytesSource;
     use crate::testing::TestStore;
 
-    const READS: Care = Care { reads: true, mends: false };
-    const MENDS: Care = Care { reads: false, mends: true };
+    const READS: ExamineOptions = ExamineOptions { reads: true, mends: false };
+    const MENDS: ExamineOptions = ExamineOptions { reads: false, mends: true };
 
     /// What is found of an object of so many bytes that drive 1 missed, before and after each look; during the
     /// second look drive 2 gives back wrong bytes.
@@ -214,11 +214,11 @@ mod tests {
                 tags: Vec::new(),
                 condition: Condition::None,
             };
-            let mut body = Whole::new(vec![7; bytes].into());
+            let mut body = BytesSource::new(vec![7; bytes].into());
             store.put(put, &mut body).await.expect("three drives are enough");
             mailbox.off.borrow_mut().clear();
             let mut looks = Vec::new();
-            let both = Care { reads: true, mends: true };
+            let both = ExamineOptions { reads: true, mends: true };
             for (wrong, care) in [(None, READS), (Some(2), both), (None, MENDS), (None, READS)] {
                 mailbox.wrong.set(wrong.map(DriveIndex));
                 let examined =

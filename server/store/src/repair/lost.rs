@@ -19,7 +19,7 @@
 //! - Every drive of the current map replies as a member with that map. The missing shards were thus
 //!   on drives that may never return, or were discarded.
 //! - The same record already lacked shards under an older map, and a newer map has since been
-//!   installed ([`Store::fence_writers_of_the_lost`]). A writer proposes in one epoch and drives
+//!   installed ([`Store::fence_lost_writers`]). A writer proposes in one epoch and drives
 //!   reject steps of older epochs, so no copy is in flight and the writer cannot succeed.
 
 use std::collections::BTreeMap;
@@ -28,16 +28,18 @@ use std::time::Duration;
 use basalt_engine::Error as DriveError;
 use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Moment, Random, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Epoch, Key, OperationId, SetIndex, Slot};
-use basalt_net::loss::{self, Census, Judgement, Newest, Suspicion, found_record, lost_record};
+use basalt_net::loss::{
+    self, LossVerdict, NewestRecord, ShardCensus, SuspectedLoss, found_record, lost_record,
+};
 use basalt_net::mailbox::Mailbox;
-use basalt_net::reader::{Head, Reading};
+use basalt_net::reader::{Head, QuorumRead};
 
 use crate::error::{Error, Result};
 use crate::store::Store;
-use crate::version::{Which, archived_in};
+use crate::version::{VersionSelector, archived_in};
 
 /// How long a version must be unreachable, with all drives responding, before it counts as lost.
 pub const LOST_AFTER: Duration = Duration::from_secs(6 * 3600);
@@ -48,28 +50,28 @@ const MISSED_MAX: usize = 65_536;
 
 /// The records that were found without enough shards.
 #[derive(Default)]
-pub(crate) struct Missed(BTreeMap<(SetIndex, Key), Miss>);
+pub(crate) struct LossCandidates(BTreeMap<(SetIndex, Key), LossCandidate>);
 
 #[derive(Clone, Copy)]
-struct Miss {
+struct LossCandidate {
     /// The record, and the map under which it was found so first.
-    what: Suspicion,
+    what: SuspectedLoss,
     since: Moment,
     is_gone: bool,
 }
 
 /// Whether enough shards of a payload remain on all drives together.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Left {
+enum RemainingShards {
     Enough,
     /// Enough only with shards that were found to be wrong.
     InDoubt,
     TooFew,
 }
 
-impl Missed {
+impl LossCandidates {
     /// Notes the record, and answers what is known of it by now.
-    fn note(&mut self, place: (SetIndex, Key), now: Miss) -> Option<Miss> {
+    fn note(&mut self, place: (SetIndex, Key), now: LossCandidate) -> Option<LossCandidate> {
         match self.0.get_mut(&place) {
             Some(known) if known.what.is_same(&now.what) => {
                 known.is_gone = now.is_gone;
@@ -102,25 +104,25 @@ impl Store {
             return Ok(false);
         };
         let (slot, record) = &newest.head;
-        let left = self.left_of(set, key, record).await.unwrap_or(Left::Enough);
-        if left == Left::Enough {
+        let left = self.left_of(set, key, record).await.unwrap_or(RemainingShards::Enough);
+        if left == RemainingShards::Enough {
             self.missed().borrow_mut().forget(set, key);
             return Ok(false);
         }
         let now = self.runtime().now();
-        let what = Suspicion::of(&newest.head, epoch);
-        let miss = Miss { what, since: now, is_gone: left == Left::TooFew };
+        let what = SuspectedLoss::of(&newest.head, epoch);
+        let miss = LossCandidate { what, since: now, is_gone: left == RemainingShards::TooFew };
         let known = self.missed().borrow_mut().note((set, key.clone()), miss);
         let known = known.filter(|_| self.map(set).epoch == epoch).unwrap_or(miss);
         let is_fenced = known.what.is_certain(&what);
         let has_lasted = now.since(known.since) >= self.lost_after();
         match loss::judge(newest.decided, miss.is_gone, is_fenced, has_lasted) {
-            Judgement::Wait => return Ok(false),
-            Judgement::Decide => {
+            LossVerdict::Wait => return Ok(false),
+            LossVerdict::Decide => {
                 let operation = record.operation();
                 self.decide_without_payload(set, key, *slot, newest.base, operation).await?;
             }
-            Judgement::Lost => {
+            LossVerdict::Lost => {
                 self.decide_lost(set, key, newest).await?;
                 self.missed().borrow_mut().forget(set, key);
             }
@@ -135,12 +137,12 @@ impl Store {
         let known = missed.0.get(&(set, key.clone()));
         known.is_some_and(|known| {
             let has_lasted = self.runtime().now().since(known.since) >= CORRUPT_AFTER;
-            (known.is_gone || has_lasted) && known.what.is_same(&Suspicion::of(head, Epoch(0)))
+            (known.is_gone || has_lasted) && known.what.is_same(&SuspectedLoss::of(head, Epoch(0)))
         })
     }
 
     /// Renews the map if records were found without enough shards under the current one.
-    pub async fn fence_writers_of_the_lost(&self, set: SetIndex) -> Result<()> {
+    pub async fn fence_lost_writers(&self, set: SetIndex) -> Result<()> {
         let epoch = self.map(set).epoch;
         let needed = self.missed().borrow().any_since(set, epoch);
         if needed { self.renew_map(set).await } else { Ok(()) }
@@ -148,23 +150,23 @@ impl Store {
 
     /// The newest record of the key that is decided, or else may be, and whether it is decided, as
     /// every member tells with the present map; `None` where one does not answer.
-    async fn newest(&self, set: SetIndex, key: &Key) -> Option<Newest> {
+    async fn newest(&self, set: SetIndex, key: &Key) -> Option<NewestRecord> {
         let map = self.map(set);
-        let mut reading = Reading::new(self.quorums(set), self.voting_drives(set));
+        let mut reading = QuorumRead::new(self.quorums(set), self.voting_drives(set));
         for (drive, digest) in self.digests(set, key).await {
             reading.add(drive, digest);
         }
-        Newest::of(&reading, DriveSet::all(map.drive_count()), map.epoch)
+        NewestRecord::of(&reading, DriveSet::all(map.drive_count()), map.epoch)
     }
 
     /// What all drives together have of the record's payloads; `None` where one does not say.
-    async fn left_of(&self, set: SetIndex, key: &Key, record: &Record) -> Option<Left> {
+    async fn left_of(&self, set: SetIndex, key: &Key, record: &Record) -> Option<RemainingShards> {
         if record.kind() != Kind::Data {
-            return Some(Left::Enough);
+            return Some(RemainingShards::Enough);
         }
         let own: Vec<Layout> = record.payloads().collect();
         match self.left_of_payloads(set, &own).await? {
-            Left::Enough if record.form() == PayloadForm::Manifest => {
+            RemainingShards::Enough if record.form() == PayloadForm::Manifest => {
                 let all = self.payloads_of(key, record).await.ok()?;
                 self.left_of_payloads(set, &all).await
             }
@@ -172,19 +174,19 @@ impl Store {
         }
     }
 
-    async fn left_of_payloads(&self, set: SetIndex, layouts: &[Layout]) -> Option<Left> {
+    async fn left_of_payloads(&self, set: SetIndex, layouts: &[Layout]) -> Option<RemainingShards> {
         // What lies on another set is that one's to miss.
         let here = layouts.iter().filter(|layout| layout.set == set.0).cloned().collect::<Vec<_>>();
         let short = self.short_of(set, here, |layouts| {
             let payloads = layouts.iter().map(|layout| layout.payload).collect();
             Request::Holds { payloads }
         });
-        let mut left = Left::Enough;
+        let mut left = RemainingShards::Enough;
         for layout in short.await? {
-            left = Left::InDoubt;
+            left = RemainingShards::InDoubt;
             let look = |layouts: &[Layout]| first_of(&layouts[0]);
             if !self.short_of(set, vec![layout], look).await?.is_empty() {
-                return Some(Left::TooFew);
+                return Some(RemainingShards::TooFew);
             }
         }
         Some(left)
@@ -204,7 +206,7 @@ impl Store {
         let drives = DriveSet::all(self.drive_count(set));
         let ask = |drive| (drive, question(&layouts));
         let mut replies = self.mailbox().send(set, drives.iter().map(ask).collect());
-        let mut census = Census::of(layouts);
+        let mut census = ShardCensus::of(layouts);
         while let Some((drive, reply)) = replies.next().await {
             match reply {
                 Reply::Holds(holds) => census.take(drive, &holds),
@@ -222,7 +224,7 @@ impl Store {
     }
 
     /// Has the record followed by one that says that it is lost, if it still is the head.
-    async fn decide_lost(&self, set: SetIndex, key: &Key, newest: Newest) -> Result<()> {
+    async fn decide_lost(&self, set: SetIndex, key: &Key, newest: NewestRecord) -> Result<()> {
         let (slot, record) = newest.head.clone();
         tracing::error!(
             set = set.0,
@@ -234,7 +236,8 @@ impl Store {
         );
         let lost = lost_record(&record, OperationId(self.runtime().random_u128()));
         let lost = described_anew(key, slot, lost);
-        let wish = move |head: Option<&Head>| loss::wish(record.operation(), slot, head);
+        let wish =
+            move |head: Option<&Head>| loss::loss_write_intent(record.operation(), slot, head);
         self.write_after(set, key, lost, newest.found(), wish).await
     }
 
@@ -254,7 +257,7 @@ impl Store {
         }
         let read = self.read_key_here(set, key).await?;
         let (operation, slot) = (lost.operation(), *slot);
-        let wish = move |head: Option<&Head>| loss::wish(operation, slot, head);
+        let wish = move |head: Option<&Head>| loss::loss_write_intent(operation, slot, head);
         let version = found.version();
         let found = described_anew(key, slot, found);
         self.write_after(set, key, found, read.found().clone(), wish).await?;
@@ -298,7 +301,7 @@ impl Store {
 /// The same version, described by another record than the one in `slot`.
 fn described_anew(key: &Key, slot: Slot, record: Record) -> Record {
     let archived = archived_in(key).map(|(_, which)| which);
-    let which = archived.unwrap_or_else(|| Which::of(slot, &record));
+    let which = archived.unwrap_or_else(|| VersionSelector::of(slot, &record));
     let lineage = record.lineage().map(|lineage| which.described_anew(lineage));
     record.with_lineage(lineage)
 }

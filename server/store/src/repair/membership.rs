@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use basalt_engine::request::{Member, Reply, Request, SetMap};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{
     Ballot, DriveId, DriveIndex, Epoch, Incarnation, Key, Keyspace, SET_DRIVES_MAX, SetIndex,
@@ -28,7 +28,7 @@ pub(crate) const MAPS: &str = "map/";
 
 /// How many drives of a set are online, and how many are required.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Muster {
+pub struct QuorumCount {
     /// Drives that do not answer, do not vote, or are damaged: what only these hold cannot be relied on.
     pub missing: usize,
     /// Drives that may be missing while every object of class STANDARD is read. One with less parity may need a
@@ -42,7 +42,7 @@ pub struct Muster {
 
 impl Store {
     /// Polls all drives of a set for whether they are online and voting.
-    pub async fn muster(&self, set: SetIndex) -> Muster {
+    pub async fn muster(&self, set: SetIndex) -> QuorumCount {
         let drives = DriveSet::all(self.drive_count(set)).iter();
         let requests = drives.map(|drive| (drive, Request::Status)).collect();
         let mut replies = self.mailbox().insist(set, requests);
@@ -70,7 +70,7 @@ impl Store {
             members[usize::from(position.0)] == Member { drive: *drive, voting: true }
         };
         let full = answered.iter().filter(is_full).count();
-        Muster {
+        QuorumCount {
             missing: members.len() - full,
             spare: self.parity(set, StorageClass::Standard).into(),
             deciding_without: members.len() - self.quorums(set).read,
@@ -251,7 +251,7 @@ pub fn proposer_of_map(random: u64, voting: DriveSet) -> u64 {
 }
 
 /// Whether the proposer of a map at `ballot` treats the drive at `position` as voting.
-pub fn is_taken_for_voting(ballot: Ballot, position: DriveIndex) -> bool {
+pub fn is_treated_as_voting(ballot: Ballot, position: DriveIndex) -> bool {
     ballot.proposer >> position.0 & 1 == 0
 }
 

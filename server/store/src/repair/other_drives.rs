@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use basalt_engine::drive::{KeyRange, Peers};
 use basalt_engine::record::Record;
 use basalt_engine::request::{DriveStatus, Member, Reply, Request, SetMap};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Random};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveId, DriveIndex, Incarnation, Key, PayloadId, SetIndex, Slot};
 use basalt_engine::{Error as DriveError, Result as DriveResult};
@@ -107,7 +107,7 @@ impl OtherDrives {
 
     /// Whether this drive should give up its vote, so that the set can decide a map again. With `is_overdue` it does
     /// not wait for offline drives, or for another damaged drive to do so.
-    pub async fn need_a_newcomer(&self, is_overdue: bool) -> bool {
+    pub async fn need_a_learner(&self, is_overdue: bool) -> bool {
         let voting = self.voting().await;
         let online: DriveSet = voting.keys().copied().collect();
         let able = self.able_to_decide_map(online | DriveSet::one(self.position)).await;

@@ -11,15 +11,15 @@ use std::time::Duration;
 use basalt_engine::generation::has_expired;
 use basalt_engine::record::{Layout, Record};
 use basalt_engine::request::{Certificate, Reply, Request};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
 use basalt_net::proposer::copy_for;
 use futures_util::stream::{self, StreamExt};
 
-use super::differences::{Differences, Told, rest_of};
-use super::settle::{LARGE_BYTES, LARGE_IN_FLIGHT_MAX, Settled};
+use super::differences::{Differences, DriveKeyStates, rest_of};
+use super::settle::{LARGE_BYTES, LARGE_IN_FLIGHT_MAX, SettleOutcome};
 use crate::error::Result;
 use crate::key::asking::STEP_DEADLINE;
 use crate::payload::admission::Admission;
@@ -34,7 +34,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
 /// The progress of a full comparison.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Compared {
+pub struct CompareProgress {
     /// Keys that were not at rest on the newcomer and all others, and are now, but for those lacking.
     pub brought: u64,
     /// Keys that the newcomer still lacks something of: it must not vote yet.
@@ -42,18 +42,18 @@ pub struct Compared {
 }
 
 /// A head that all others have settled, and the generation under which one of them said so.
-struct AtRest {
+struct SettledHead {
     slot: Slot,
     record: Record,
     seen: u32,
 }
 
 /// The progress of copying one key to the learner.
-enum Handed {
+enum KeyCopyState {
     /// It has everything.
     Entirely,
     /// Its shards are to be rebuilt before it learns the record, as in any write.
-    NeedsShards(Key, AtRest),
+    NeedsShards(Key, SettledHead),
     /// It has to be settled.
     Not(Key),
 }
@@ -65,8 +65,8 @@ impl Store {
     /// A key that stays incomplete on the learner, because it is being written or a drive did not
     /// reply, is retried before the end. Under load such keys always exist, so restarting the scan
     /// for them would never finish.
-    pub async fn compare(&self, set: SetIndex, newcomer: DriveIndex) -> Result<Compared> {
-        let mut compared = Compared::default();
+    pub async fn compare(&self, set: SetIndex, newcomer: DriveIndex) -> Result<CompareProgress> {
+        let mut compared = CompareProgress::default();
         let mut lacking = Vec::new();
         let mut differences = Differences::new(set, Some(newcomer));
         while let Some(keys) = differences.next(self).await? {
@@ -92,7 +92,7 @@ impl Store {
         &self,
         set: SetIndex,
         newcomer: DriveIndex,
-        keys: BTreeMap<Key, Told>,
+        keys: BTreeMap<Key, DriveKeyStates>,
     ) -> Vec<Key> {
         let handing =
             keys.into_iter().map(|(key, told)| self.hand_on_record(set, newcomer, key, told));
@@ -101,9 +101,9 @@ impl Store {
         let large = &Admission::new(LARGE_IN_FLIGHT_MAX as u64);
         let completed = handed.map(|handed| async move {
             match handed {
-                Handed::Entirely => None,
-                Handed::Not(key) => Some(key),
-                Handed::NeedsShards(key, head) => {
+                KeyCopyState::Entirely => None,
+                KeyCopyState::Not(key) => Some(key),
+                KeyCopyState::NeedsShards(key, head) => {
                     let _turn = match head.record.size() > LARGE_BYTES {
                         true => Some(large.admit_at_last(1).await),
                         false => None,
@@ -123,17 +123,17 @@ impl Store {
         set: SetIndex,
         newcomer: DriveIndex,
         key: Key,
-        told: Told,
-    ) -> Handed {
+        told: DriveKeyStates,
+    ) -> KeyCopyState {
         let Some(head) = self.record_at_rest(set, newcomer, &key, &told).await else {
-            return Handed::Not(key);
+            return KeyCopyState::Not(key);
         };
         if head.record.payloads().any(|layout| !layout.is_co_staged()) {
-            return Handed::NeedsShards(key, head);
+            return KeyCopyState::NeedsShards(key, head);
         }
         match self.teach_newcomer(set, newcomer, &key, &head, &[]).await {
-            true => Handed::Entirely,
-            false => Handed::Not(key),
+            true => KeyCopyState::Entirely,
+            false => KeyCopyState::Not(key),
         }
     }
 
@@ -143,8 +143,8 @@ impl Store {
         set: SetIndex,
         newcomer: DriveIndex,
         key: &Key,
-        told: &Told,
-    ) -> Option<AtRest> {
+        told: &DriveKeyStates,
+    ) -> Option<SettledHead> {
         let slot = rest_of(told, newcomer)?;
         let others = told.keys().copied().filter(|drive| *drive != newcomer);
         let source = others.min_by_key(|drive| self.mailbox().away(set, *drive))?;
@@ -155,7 +155,7 @@ impl Store {
         // Whatever came since has to be settled.
         let [held] = &digest.slots[..] else { return None };
         let (_, record) = held.accepted.clone()?;
-        (held.slot == slot && held.settled).then_some(AtRest {
+        (held.slot == slot && held.settled).then_some(SettledHead {
             slot,
             record,
             seen: digest.generation,
@@ -168,7 +168,7 @@ impl Store {
         set: SetIndex,
         newcomer: DriveIndex,
         key: &Key,
-        head: &AtRest,
+        head: &SettledHead,
     ) -> bool {
         let record = &head.record;
         let Ok(payloads) = self.payloads_of(key, record).await else { return false };
@@ -186,7 +186,7 @@ impl Store {
         set: SetIndex,
         newcomer: DriveIndex,
         key: &Key,
-        head: &AtRest,
+        head: &SettledHead,
         listed: &[Layout],
     ) -> bool {
         let (slot, record) = (head.slot, &head.record);
@@ -224,7 +224,7 @@ impl Store {
     async fn bring(&self, set: SetIndex, newcomer: DriveIndex, keys: Vec<Key>) -> Vec<Key> {
         let bringing = keys.into_iter().map(|key| async move {
             let brought = match self.settle_key(set, &key).await {
-                Ok(Settled::Absent) => Ok(true),
+                Ok(SettleOutcome::Absent) => Ok(true),
                 Ok(_) => self.is_complete_on(set, &key, newcomer).await,
                 Err(error) => Err(error),
             };

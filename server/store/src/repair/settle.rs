@@ -10,7 +10,6 @@ use std::time::Duration;
 use basalt_engine::generation::has_expired;
 use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::{Certificate, Digest, Orphan, Refusal, Reply, Request, SmallShard};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
@@ -30,7 +29,7 @@ const ATTEMPTS: u32 = 16;
 
 /// The result of settling one key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Settled {
+pub enum SettleOutcome {
     /// Every drive of the set has its record and its shards.
     Fully,
     /// Every drive that answers has; others are still owed theirs.
@@ -59,7 +58,7 @@ fn concurrency_at(response: Duration) -> usize {
 }
 
 /// The result of healing a record's shards.
-pub(crate) struct Completed {
+pub(crate) struct ShardHealOutcome {
     /// Drives that have everything.
     pub drives: DriveSet,
     /// No rebuilding failed for want of shards.
@@ -69,7 +68,7 @@ pub(crate) struct Completed {
 }
 
 /// The shards that drives report as missing.
-struct Missing {
+struct MissingShards {
     /// The drives that said so, each complete once it has what it lacks.
     complete: BTreeSet<DriveIndex>,
     /// What they lack, by the index of the payload.
@@ -78,7 +77,7 @@ struct Missing {
 
 impl Store {
     /// Settles one key as far as the responding drives allow. Works in any key scope.
-    pub async fn settle_key(&self, set: SetIndex, key: &Key) -> Result<Settled> {
+    pub async fn settle_key(&self, set: SetIndex, key: &Key) -> Result<SettleOutcome> {
         let store = self.for_records();
         let settled = match store.settle_head(set, key).await {
             Err(Error::BucketClosing) => {
@@ -87,7 +86,7 @@ impl Store {
             }
             settled => settled,
         };
-        if matches!(settled, Ok(Settled::Fully)) {
+        if matches!(settled, Ok(SettleOutcome::Fully)) {
             self.note_settled();
         }
         settled
@@ -98,7 +97,7 @@ impl Store {
         self.response_time(set).map_or(IN_FLIGHT, concurrency_at)
     }
 
-    async fn settle_head(&self, set: SetIndex, key: &Key) -> Result<Settled> {
+    async fn settle_head(&self, set: SetIndex, key: &Key) -> Result<SettleOutcome> {
         self.let_go(set, key).await?;
         if key.space() == Keyspace::Versions {
             self.tend_archive(set, key).await?;
@@ -112,7 +111,7 @@ impl Store {
         };
         let digests = self.digests(set, key).await;
         self.end_vain_proposals(set, key, head.as_ref(), &digests).await?;
-        let Some((slot, record)) = head else { return Ok(Settled::Absent) };
+        let Some((slot, record)) = head else { return Ok(SettleOutcome::Absent) };
         if key.space() == Keyspace::Objects {
             self.end_what_is_gone(set, key, slot, &record).await?;
         }
@@ -134,7 +133,7 @@ impl Store {
             if needed.is_subset(completed.drives) {
                 let listed = payloads.get(record.payload_count()..).unwrap_or_default();
                 self.certify_settled(set, needed, key, certificate, listed).await?;
-                return Ok(Settled::Fully);
+                return Ok(SettleOutcome::Fully);
             }
             if self.is_durable_on(set, completed.drives, &payloads) {
                 self.trim(set, key, certificate).await;
@@ -145,7 +144,7 @@ impl Store {
         if !is_readable && taught.len() == drives && self.consider_loss(set, key).await? {
             return Box::pin(self.settle_head(set, key)).await;
         }
-        if is_full { Err(Error::Full { set }) } else { Ok(Settled::OnLiveDrives) }
+        if is_full { Err(Error::Full { set }) } else { Ok(SettleOutcome::OnLiveDrives) }
     }
 
     /// Whether a write of these payloads would be acknowledged if only `drives` had its record and shards.
@@ -285,8 +284,8 @@ impl Store {
         record: &Record,
         payloads: &[Layout],
         drives: &BTreeSet<DriveIndex>,
-    ) -> Completed {
-        let Missing { mut complete, shards } = self.missing_on(set, drives, payloads).await;
+    ) -> ShardHealOutcome {
+        let MissingShards { mut complete, shards } = self.missing_on(set, drives, payloads).await;
         let (mut is_readable, mut is_full) = (true, false);
         for (payload, lacking) in shards {
             let layout = &payloads[payload];
@@ -299,7 +298,7 @@ impl Store {
                 }
             }
         }
-        Completed { drives: complete.into_iter().collect(), is_readable, is_full }
+        ShardHealOutcome { drives: complete.into_iter().collect(), is_readable, is_full }
     }
 
     /// The payloads that `record` asks of drives: first its own, then those that its manifest lists.
@@ -322,7 +321,7 @@ impl Store {
         set: SetIndex,
         drives: &BTreeSet<DriveIndex>,
         payloads: &[Layout],
-    ) -> Missing {
+    ) -> MissingShards {
         let owed_to = |drive: DriveIndex| {
             let here = payloads.iter().enumerate().filter(|(_, layout)| layout.set == set.0);
             here.filter_map(move |(payload, layout)| Some((payload, layout.shard_of(drive.0)?)))
@@ -333,7 +332,7 @@ impl Store {
             let owed = owed_to(drive).map(|(payload, _)| payloads[payload].payload).collect();
             (drive, Request::Holds { payloads: owed })
         };
-        let mut missing = Missing { complete: content, shards: BTreeMap::new() };
+        let mut missing = MissingShards { complete: content, shards: BTreeMap::new() };
         let mut replies = self.mailbox().send(set, asked.iter().map(request).collect());
         while let Some((drive, reply)) = replies.next().await {
             let Reply::Holds(holds) = reply else { continue };
@@ -387,7 +386,7 @@ impl Store {
 
     /// Whether a version of the orphan's object is lost, in which case it may have referenced the
     /// orphan.
-    pub async fn may_be_of_lost(&self, set: SetIndex, orphan: &Orphan) -> Result<bool> {
+    pub async fn may_belong_to_lost(&self, set: SetIndex, orphan: &Orphan) -> Result<bool> {
         let key = &orphan.key;
         let object = match key.space() {
             Keyspace::Versions => archived_in(key).map(|(object, _)| object),

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use basalt_engine::record::{Etag, Fields, Kind, PayloadForm, Record};
 use basalt_engine::request::{Certificate, Digest, Refusal, Reply, Request};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{
     DriveIndex, Epoch, Incarnation, Key, Keyspace, OperationId, SetIndex, Slot, VersionId,

@@ -6,29 +6,28 @@
 //! deletion was requested, not that it happened. A site that may have sent a version to another
 //! site also sends it the deletion, whatever its origin.
 
-use basalt_engine::record::{Annex, Fields, Kind, Pending, Record};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::record::{Fields, Kind, PendingFlags, Record, RecordExtension};
+use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Incarnation, Key, Keyspace};
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
-use super::tab::Tab;
+use super::tab::VersionReplication;
 use super::{QUICK_WRITE, own_id, tags_of};
 use crate::api::{
     Bucket, Condition, Deletion, ListVersions, ListedVersion, Tags, Versioning, VersionsFrom,
 };
 use crate::bucket::SYSTEM_SET;
-use crate::bucket::rules::Edition;
-use crate::delete::Deleter;
+use crate::bucket::rules::RulesRevision;
+use crate::delete::DeleteOrigin;
 use crate::error::{Error, Result};
-use crate::home::Home;
+use crate::home::RoutedKey;
 use crate::key::head::KeyRead;
 use crate::key::register::Write;
 use crate::list::Range;
-use crate::rules::replication::{News, Rules, TargetId, Targets};
-use crate::set_aside::SetAside;
+use crate::rules::replication::{ReplicatedChange, Rules, TargetId, Targets};
+use crate::set_aside::SkippedItems;
 use crate::store::Store;
 use crate::version::VersionName;
 use crate::version::archive::Version;
@@ -44,7 +43,7 @@ const REPEAT_AFTER_MS: u64 = 60 * 1000;
 
 /// A version deletion that is pending replication.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct OwedRemoval {
+pub struct PendingRemoval {
     pub key: String,
     pub name: String,
     /// What the version is called at a target that does not take its name. Each arrival here has another.
@@ -77,7 +76,8 @@ impl Store {
             return self.write_key(SYSTEM_SET, write).await;
         };
         let value = serde_json::to_vec(chore).expect("texts and numbers");
-        let annex = Annex { pending: Pending::REPLICATION, ..Annex::default() };
+        let annex =
+            RecordExtension { pending: PendingFlags::REPLICATION, ..RecordExtension::default() };
         let record = Record::encode(&Fields { annex, ..self.system_record(value.into()).fields() });
         self.write_key(SYSTEM_SET, Write::staged(key, record, condition, before, None)).await
     }
@@ -94,24 +94,24 @@ impl Store {
         object: &Key,
         version: &Version,
         rules: &Rules,
-        deleter: Deleter,
+        deleter: DeleteOrigin,
     ) -> Result<()> {
-        let (record, tab) = (&version.record, Tab::of(version.record.metadata()));
+        let (record, tab) = (&version.record, VersionReplication::of(version.record.metadata()));
         let owed = match deleter {
-            Deleter::Client => {
+            DeleteOrigin::Client => {
                 let is_filtered = record.kind() != Kind::Marker && tab.arrived.is_empty();
                 let tags = is_filtered.then(|| tags_of(record));
-                rules.owed(News::Removal, object.name(), tags.as_ref())
+                rules.owed(ReplicatedChange::Removal, object.name(), tags.as_ref())
             }
             // What was sent from here may have reached a site after the removal did.
-            Deleter::OtherStore => {
+            DeleteOrigin::OtherStore => {
                 let is_sent =
                     |site: &TargetId| !tab.is_replica || rules.hand_on(*site, record.modified_ms());
                 rules.sites().into_iter().filter(is_sent).collect()
             }
-            Deleter::Lifecycle(_) => Targets::new(),
+            DeleteOrigin::Lifecycle(_) => Targets::new(),
         };
-        let removal = OwedRemoval {
+        let removal = PendingRemoval {
             key: String::from_utf8_lossy(object.name()).into_owned(),
             name: version.name().to_string(),
             alias: own_id(record.version()).as_str().to_owned(),
@@ -125,7 +125,11 @@ impl Store {
         self.set_chore(chore_key(object.bucket(), &name), Some(&removal)).await
     }
 
-    pub async fn owed_removal(&self, bucket: &Bucket, chore: &str) -> Result<Option<OwedRemoval>> {
+    pub async fn pending_removal(
+        &self,
+        bucket: &Bucket,
+        chore: &str,
+    ) -> Result<Option<PendingRemoval>> {
         let read = self.read_key(SYSTEM_SET, &chore_key(bucket.incarnation, chore)).await?;
         Ok(read.live().and_then(|record| serde_json::from_slice(&record.metadata()).ok()))
     }
@@ -136,20 +140,20 @@ impl Store {
     pub async fn has_removed(
         &self,
         bucket: &Bucket,
-        removal: &OwedRemoval,
+        removal: &PendingRemoval,
         is_for_sites: bool,
     ) -> Result<bool> {
         let Some(name) = VersionName::parse(&removal.name) else { return Ok(false) };
         let key = Bytes::from(removal.key.clone());
         let object = Key::new(Keyspace::Objects, bucket.incarnation, &key);
-        let find = async |home: Home| {
+        let find = async |home: RoutedKey| {
             let read = home.read_key(home.place.set, &object).await?;
             home.version_named(home.place.set, &object, &read, name, false).await
         };
         let Some(Version { record, .. }) = self.at_home(&bucket.name, &key, find).await? else {
             return Ok(true);
         };
-        let has_returned = Tab::of(record.metadata()).is_replica
+        let has_returned = VersionReplication::of(record.metadata()).is_replica
             && own_id(record.version()).as_str() != removal.alias;
         if !has_returned || !is_for_sites {
             return Ok(false);
@@ -168,7 +172,7 @@ impl Store {
         Ok(true)
     }
 
-    pub async fn owes_removals(&self, bucket: &Bucket) -> Result<bool> {
+    pub async fn has_pending_removals(&self, bucket: &Bucket) -> Result<bool> {
         let mut chores = Range::all(SYSTEM_SET, chore_key(bucket.incarnation, REMOVALS));
         Ok(chores.next(self).await?.is_some())
     }
@@ -178,7 +182,7 @@ impl Store {
         &self,
         bucket: &Bucket,
         chore: &str,
-        left: &OwedRemoval,
+        left: &PendingRemoval,
     ) -> Result<()> {
         let left = Some(left).filter(|left| !left.owed.is_empty());
         self.set_chore(chore_key(bucket.incarnation, chore), left).await
@@ -188,7 +192,7 @@ impl Store {
     pub(super) async fn begin_catching_up(
         &self,
         bucket: Incarnation,
-        awaited: Option<Edition>,
+        awaited: Option<RulesRevision>,
     ) -> Result<()> {
         let awaited = awaited.map(|edition| edition.0);
         self.set_chore(chore_key(bucket, CATCHING_UP), Some(&awaited)).await
@@ -220,7 +224,7 @@ impl Store {
         // In this order: rules are named before their chore is written.
         let bucket = self.bucket(&bucket.name).await?;
         if let Ok(awaited) = serde_json::from_slice(&chore.metadata())
-            && bucket.replication != Some(Edition(awaited))
+            && bucket.replication != Some(RulesRevision(awaited))
             && self.runtime().wall().0 < chore.modified_ms() + NAMING_TAKES_MS
         {
             return Ok(false);
@@ -228,7 +232,7 @@ impl Store {
         if bookmark.is_none() {
             self.runtime().sleep(2 * QUICK_WRITE).await;
         }
-        let aside = SetAside::new("replication of existing versions");
+        let aside = SkippedItems::new("replication of existing versions");
         let next = match self.replication(&bucket).await?.filter(|rules| rules.send_existing()) {
             Some(rules) => self.catch_up_behind(&bucket, &rules, bookmark, &aside).await?,
             None => None,
@@ -252,7 +256,7 @@ impl Store {
         bucket: &Bucket,
         rules: &Rules,
         bookmark: Bookmark,
-        aside: &SetAside,
+        aside: &SkippedItems,
     ) -> Result<Bookmark> {
         let after = bookmark.and_then(|(key, name)| {
             Some(VersionsFrom::Version(key.into(), VersionName::parse(&name)?))
@@ -312,8 +316,9 @@ fn lacking(
         if !is_marker || covered.0 != object.key {
             covered = (object.key.clone(), object.attributes().1);
         }
-        let tab = Tab::of(object.kept);
-        let mut owed = rules.owed(News::Existing { is_marker }, &object.key, Some(&covered.1));
+        let tab = VersionReplication::of(object.kept);
+        let mut owed =
+            rules.owed(ReplicatedChange::Existing { is_marker }, &object.key, Some(&covered.1));
         owed.retain(|target| !tab.owed.contains(target) && !tab.arrived.contains(target));
         owed.retain(|target| !tab.is_replica || rules.hand_on(*target, object.modified_ms));
         let is_versioned = bucket.versioning_of(&object.key) == Versioning::Enabled;

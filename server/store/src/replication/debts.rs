@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, VecDeque};
 
 use basalt_engine::record::{Fields, Kind, Record};
 use basalt_engine::request::{ListAfter, Reply, Request};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, OperationId, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
@@ -15,15 +14,17 @@ use bytes::Bytes;
 
 use super::chores::{CATCHING_UP, REMOVALS};
 use super::own_id;
-use super::tab::Tab;
+use super::tab::VersionReplication;
 use crate::api::Bucket;
 use crate::error::{Error, Result};
-use crate::home::Home;
+use crate::home::RoutedKey;
 use crate::list::Range;
 use crate::rules::replication::Targets;
 use crate::store::Store;
 use crate::version::archive::Version;
-use crate::version::{VersionName, Which, archive_slot, archived_in, archives_of, generation_of};
+use crate::version::{
+    VersionName, VersionSelector, archive_slot, archived_in, archives_of, generation_of,
+};
 
 const PAGE: u32 = 256;
 /// The archives of a key with no more slots than this are all listed, without asking which are pending.
@@ -33,7 +34,7 @@ const DEBTS_MAX: usize = 1000;
 
 /// A version that is pending replication.
 #[derive(Clone, Debug)]
-pub struct Debt {
+pub struct PendingVersion {
     pub name: VersionName,
     /// What it is called at a target that does not take its name.
     pub alias: String,
@@ -49,9 +50,9 @@ pub struct Debt {
     has_failed: bool,
 }
 
-impl Debt {
-    fn of(which: Which, record: &Record) -> Option<Self> {
-        let tab = record.is_pending().then(|| Tab::of(record.metadata()))?;
+impl PendingVersion {
+    fn of(which: VersionSelector, record: &Record) -> Option<Self> {
+        let tab = record.is_pending().then(|| VersionReplication::of(record.metadata()))?;
         (!tab.owed.is_empty()).then(|| Self {
             name: which.name(record),
             alias: own_id(record.version()).as_str().to_owned(),
@@ -69,7 +70,7 @@ impl Debt {
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Subject {
+pub enum PendingSubject {
     /// Versions of this key.
     Versions(Bytes),
     /// The removal that this chore tells of.
@@ -79,20 +80,20 @@ pub enum Subject {
 
 /// An item that a drive lists as pending. Any write to the item yields a different value.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Owing {
+pub struct PendingItem {
     pub bucket: Incarnation,
-    pub subject: Subject,
+    pub subject: PendingSubject,
     slot: Slot,
 }
 
-impl Owing {
+impl PendingItem {
     fn of(key: &Key, slot: Slot) -> Option<Self> {
         let subject = match (key.space(), str::from_utf8(key.name())) {
-            (Keyspace::Objects, _) => Subject::Versions(key.name_bytes()),
-            (Keyspace::Versions, _) => Subject::Versions(archived_in(key)?.0.name_bytes()),
-            (Keyspace::System, Ok(CATCHING_UP)) => Subject::CatchingUp,
+            (Keyspace::Objects, _) => PendingSubject::Versions(key.name_bytes()),
+            (Keyspace::Versions, _) => PendingSubject::Versions(archived_in(key)?.0.name_bytes()),
+            (Keyspace::System, Ok(CATCHING_UP)) => PendingSubject::CatchingUp,
             (Keyspace::System, Ok(name)) if name.starts_with(REMOVALS) => {
-                Subject::Removal(name.to_owned())
+                PendingSubject::Removal(name.to_owned())
             }
             _ => return None,
         };
@@ -103,7 +104,7 @@ impl Owing {
 /// Scans pending replication. Buckets take turns page by page, so one bucket's backlog does not
 /// delay another.
 #[derive(Default)]
-pub struct Sweep {
+pub struct BacklogScan {
     /// Where each stretch goes on that has more than a page, by its set and its end.
     places: BTreeMap<(SetIndex, Key), Key>,
 }
@@ -113,9 +114,9 @@ fn end_of_stretch(key: &Key) -> Key {
     Key::new(key.space(), key.bucket(), &[0xff])
 }
 
-impl Sweep {
+impl BacklogScan {
     /// The next page of each bucket.
-    pub async fn turn(&mut self, store: &Store) -> Vec<Owing> {
+    pub async fn turn(&mut self, store: &Store) -> Vec<PendingItem> {
         let (mut found, former) = (Vec::new(), std::mem::take(&mut self.places));
         for set in store.sets() {
             let mut after = None;
@@ -130,7 +131,7 @@ impl Sweep {
                 if let Some(last) = page.keys().last().filter(|_| has_more && others.is_empty()) {
                     self.places.insert((set, end.clone()), last.clone());
                 }
-                found.extend(page.iter().filter_map(|(key, slot)| Owing::of(key, *slot)));
+                found.extend(page.iter().filter_map(|(key, slot)| PendingItem::of(key, *slot)));
                 if is_last {
                     break;
                 }
@@ -203,17 +204,17 @@ impl Store {
     }
 
     /// A key's pending versions, oldest first. They may include a version that was just deleted.
-    pub async fn debts(&self, bucket: &Bucket, key: &Bytes) -> Result<Vec<Debt>> {
+    pub async fn debts(&self, bucket: &Bucket, key: &Bytes) -> Result<Vec<PendingVersion>> {
         let object = Key::new(Keyspace::Objects, bucket.incarnation, key);
-        let find = async |home: Home| home.debts_at_home(&object).await;
+        let find = async |home: RoutedKey| home.debts_at_home(&object).await;
         self.at_home_to_write(&bucket.name, key, find).await
     }
 
     /// Records which targets have received the version, and which no longer need it.
-    pub async fn note_debt(
+    pub async fn record_replication(
         &self,
         (bucket, key): (&Bucket, &Bytes),
-        debt: &Debt,
+        debt: &PendingVersion,
         (arrived, void): (&Targets, &Targets),
         has_failed: bool,
     ) -> Result<()> {
@@ -223,7 +224,7 @@ impl Store {
         {
             return Ok(());
         }
-        let note = |tab: &mut Tab, operation| {
+        let note = |tab: &mut VersionReplication, operation| {
             if !tab.is_replica {
                 tab.arrived.retain(|target| !void.contains(target));
                 tab.arrived.extend(arrived);
@@ -242,16 +243,16 @@ impl Store {
         bucket: &Bucket,
         key: &Bytes,
         name: VersionName,
-        change: impl Fn(&mut Tab, OperationId),
+        change: impl Fn(&mut VersionReplication, OperationId),
     ) -> Result<()> {
         let object = Key::new(Keyspace::Objects, bucket.incarnation, key);
         let change = |fields: &mut Fields, former: &Record| {
-            let mut tab = Tab::of(fields.metadata.clone());
+            let mut tab = VersionReplication::of(fields.metadata.clone());
             change(&mut tab, former.operation());
             tab.write(fields);
             Ok(())
         };
-        let write = async |home: Home| {
+        let write = async |home: RoutedKey| {
             home.describe_any_anew(&object, (true, true), Some(name), change).await
         };
         match self.at_home_to_write(&bucket.name, key, write).await {
@@ -261,7 +262,7 @@ impl Store {
     }
 }
 
-impl Home {
+impl RoutedKey {
     /// The archives of `key` among which all pending ones are, and the last of those if it is known.
     async fn archives_with_debts(&self, key: &Key, head: Slot) -> (Range, Option<Key>) {
         let (set, prefix) = (self.place.set, archives_of(key));
@@ -285,8 +286,8 @@ impl Home {
             return (from(None).ended(), None);
         };
         let range = match (archived_in(first), archived_in(last)) {
-            (Some((_, Which::Of(newest))), Some((_, Which::Of(oldest)))) => {
-                let before = Which::Of(newest.next()).archive(key, newest.generation);
+            (Some((_, VersionSelector::Of(newest))), Some((_, VersionSelector::Of(oldest)))) => {
+                let before = VersionSelector::Of(newest.next()).archive(key, newest.generation);
                 let count = newest.sequence.abs_diff(oldest.sequence).saturating_add(2);
                 from(Some(ListAfter::Key(before))).in_pages_of(count)
             }
@@ -295,13 +296,13 @@ impl Home {
         (range, Some(last.clone()))
     }
 
-    async fn debts_at_home(&self, key: &Key) -> Result<Vec<Debt>> {
+    async fn debts_at_home(&self, key: &Key) -> Result<Vec<PendingVersion>> {
         let set = self.place.set;
         let read = self.read_key(set, key).await?;
         let (head, slot) = (Version::of_head(&read), read.slot());
-        let of_head = head.as_ref().and_then(|head| Debt::of(head.which, &head.record));
+        let of_head = head.as_ref().and_then(|head| PendingVersion::of(head.which, &head.record));
         let is_head_owed = of_head.is_some();
-        let mut debts: VecDeque<(Slot, Debt)> =
+        let mut debts: VecDeque<(Slot, PendingVersion)> =
             of_head.map(|debt| (archive_slot(slot), debt)).into_iter().collect();
         if slot.sequence > 1 {
             self.take_over_all(set, &archives_of(key)).await?;
@@ -310,7 +311,7 @@ impl Home {
                 && last.as_ref().is_none_or(|last| archive <= *last)
             {
                 let Some((_, which)) = archived_in(&archive) else { continue };
-                let Some(debt) = Debt::of(which, &record) else { continue };
+                let Some(debt) = PendingVersion::of(which, &record) else { continue };
                 if head.as_ref().is_some_and(|head| head.which == which) {
                     if !is_head_owed {
                         // A write that came to nothing has left it, as it was then.
@@ -319,8 +320,8 @@ impl Home {
                     continue;
                 }
                 let place = match which {
-                    Which::Of(of) => archive_slot(of),
-                    Which::Null => at,
+                    VersionSelector::Of(of) => archive_slot(of),
+                    VersionSelector::Null => at,
                 };
                 // What came after the head that was read would overtake it.
                 if generation_of(&archive) == slot.generation && place < archive_slot(slot) {

@@ -5,19 +5,19 @@
 //! the rules for a caller that cannot bypass retention.
 
 use basalt_engine::record::{
-    Annex, Fields, GivenId, Kind, Lineage, Protection, Record, Retention, RetentionMode,
+    ExternalVersionId, Fields, Kind, Lineage, ObjectLockState, Record, RecordExtension, Retention,
+    RetentionMode,
 };
 use basalt_engine::request::Certificate;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex, Slot};
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
-use super::tab::Tab;
+use super::tab::VersionReplication;
 use crate::api::{Condition, Deleted, Deletion, Put, Source, Tags, Written};
-use crate::delete::{Deleter, blank};
+use crate::delete::{DeleteOrigin, blank};
 use crate::error::{Error, Result};
-use crate::home::Home;
+use crate::home::RoutedKey;
 use crate::key::head::KeyRead;
 use crate::key::register::Write;
 use crate::list::Range;
@@ -26,7 +26,7 @@ use crate::store::Store;
 use crate::version::annex::name_of;
 use crate::version::archive::Version;
 use crate::version::{
-    Removal, Which, archive_slot, archived_in, archives_of, generation_of, has_given_ids,
+    Removal, VersionSelector, archive_slot, archived_in, archives_of, generation_of, has_given_ids,
 };
 
 /// Races against other writers of the key that are lost before it is given up for now.
@@ -35,31 +35,31 @@ const ID_IS_TAKEN: Error = Error::InvalidAnnex("another version of the key has t
 
 /// The attributes that a replica keeps from its source version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Original {
-    pub id: GivenId,
+pub struct ReplicaOrigin {
+    pub id: ExternalVersionId,
     pub modified_ms: u64,
 }
 
-impl Original {
+impl ReplicaOrigin {
     pub(crate) fn stamp(self, fields: &mut Fields) {
         fields.modified_ms = self.modified_ms;
         fields.annex.given_id = Some(self.id);
-        Tab::replica().write(fields);
+        VersionReplication::replica().write(fields);
     }
 }
 
 /// A metadata update from the source. Omitted fields are unchanged.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct Amendment {
+pub struct ReplicaUpdate {
     pub tags: Option<Tags>,
     pub retention: Option<Retention>,
     pub is_held: Option<bool>,
 }
 
-impl Amendment {
+impl ReplicaUpdate {
     /// A retention that binds gives way to one that is as long and as strict. Another one may be this store's own, and is no
     /// reason to refuse what else is said.
-    fn protection(&self, from: Protection, now_ms: u64) -> Protection {
+    fn protection(&self, from: ObjectLockState, now_ms: u64) -> ObjectLockState {
         let binding = from.retention.filter(|from| now_ms < from.until_ms);
         let is_taken = |to: &Retention| {
             binding.is_none_or(|from| {
@@ -68,17 +68,17 @@ impl Amendment {
             })
         };
         let retention = self.retention.filter(is_taken).or(from.retention);
-        Protection { retention, is_held: self.is_held.unwrap_or(from.is_held) }
+        ObjectLockState { retention, is_held: self.is_held.unwrap_or(from.is_held) }
     }
 }
 
 impl Store {
-    /// As [`Self::put_annexed`]. Returns `None` if the replica exists; the body may then be unread.
+    /// As [`Self::put_extended`]. Returns `None` if the replica exists; the body may then be unread.
     pub async fn put_replica(
         &self,
         put: Put,
-        annex: Annex,
-        original: Original,
+        annex: RecordExtension,
+        original: ReplicaOrigin,
         body: &mut impl Source,
     ) -> Result<Option<Written>> {
         let (bucket, key, size) = (put.bucket.clone(), put.key.clone(), put.size);
@@ -89,7 +89,7 @@ impl Store {
             Err(Error::NoSuchVersion) => Ok(false),
             Err(error) => Err(error),
         };
-        let annex = Annex { given_id: Some(original.id), ..annex };
+        let annex = RecordExtension { given_id: Some(original.id), ..annex };
         let written = match is_there().await? {
             true => None,
             false => match self.put_version(put, annex, Some(original), body).await {
@@ -109,7 +109,7 @@ impl Store {
         attributes: Bytes,
         size: u64,
     ) -> Result<Option<(Slot, Record)>> {
-        let Some(id) = Tab::of(attributes).id_to_be else { return Ok(None) };
+        let Some(id) = VersionReplication::of(attributes).id_to_be else { return Ok(None) };
         match self.version_named(set, key, read, name_of(id)?, false).await? {
             None => Ok(None),
             Some(twin) if twin.record.kind() == Kind::Data && twin.record.size() == size => {
@@ -123,12 +123,12 @@ impl Store {
         &self,
         bucket: &str,
         key: &Bytes,
-        original: Original,
+        original: ReplicaOrigin,
     ) -> Result<Deleted> {
         let (found, name) = (self.bucket(bucket).await?, name_of(original.id)?);
         let object = Key::new(Keyspace::Objects, found.incarnation, key);
         let versioning = found.versioning_of(key);
-        let mark = async |home: Home| {
+        let mark = async |home: RoutedKey| {
             let operation = OperationId(self.runtime().random_u128());
             let mut fields = blank(Kind::Marker, operation, 0).fields();
             original.stamp(&mut fields);
@@ -152,7 +152,7 @@ impl Store {
     /// Applies a replicated version deletion.
     pub async fn remove_replica(&self, bucket: &str, deletion: &Deletion) -> Result<Deleted> {
         let found = self.bucket(bucket).await?;
-        let deleted = self.delete_in(&found, deletion, Deleter::OtherStore).await?;
+        let deleted = self.delete_in(&found, deletion, DeleteOrigin::OtherStore).await?;
         self.make_latest_current(bucket, &deletion.key).await?;
         Ok(deleted)
     }
@@ -161,8 +161,8 @@ impl Store {
         &self,
         bucket: &str,
         key: &Bytes,
-        id: GivenId,
-        amendment: &Amendment,
+        id: ExternalVersionId,
+        amendment: &ReplicaUpdate,
     ) -> Result<()> {
         let name = name_of(id)?;
         let object = Key::new(Keyspace::Objects, self.bucket(bucket).await?.incarnation, key);
@@ -177,7 +177,7 @@ impl Store {
                 amendment.protection(fields.annex.protection, self.runtime().wall().0);
             Ok(())
         };
-        let amend = async |home: Home| {
+        let amend = async |home: RoutedKey| {
             home.describe_anew(&object, true, Some(name), change).await?;
             home.fence_removals(home.place.set, &object, name).await
         };
@@ -188,11 +188,12 @@ impl Store {
     /// becomes current.
     pub async fn make_latest_current(&self, bucket: &str, key: &Bytes) -> Result<()> {
         let object = Key::new(Keyspace::Objects, self.bucket(bucket).await?.incarnation, key);
-        self.at_home_to_write(bucket, key, async |home: Home| home.reorder(&object).await).await
+        self.at_home_to_write(bucket, key, async |home: RoutedKey| home.reorder(&object).await)
+            .await
     }
 }
 
-impl Home {
+impl RoutedKey {
     /// As [`Store::make_latest_current`].
     pub(crate) async fn reorder(&self, key: &Key) -> Result<()> {
         for _ in 0..RACES_MAX {
@@ -206,9 +207,14 @@ impl Home {
         Err(Error::Busy)
     }
 
-    async fn later_than_current(&self, key: &Key, read: &KeyRead) -> Result<Option<Which>> {
+    async fn later_than_current(
+        &self,
+        key: &Key,
+        read: &KeyRead,
+    ) -> Result<Option<VersionSelector>> {
         let set = self.place.set;
-        let is_replica = |version: &Version| Tab::of(version.record.metadata()).is_replica;
+        let is_replica =
+            |version: &Version| VersionReplication::of(version.record.metadata()).is_replica;
         let current = self.current_version(set, key, read, false).await?;
         let Some(current) = current.filter(|one| is_replica(one) && read.slot().sequence > 1)
         else {
@@ -218,21 +224,23 @@ impl Home {
         let (mut latest, mut latest_ms) = (None, current.record.modified_ms());
         let head = read.head().expect("a version is current");
         if let Some(cached) = self.cached_archives(set, key, head).await? {
-            let alive = async |which: Which| match removed.is_some_and(|one| one.which == which) {
+            let alive = async |which: VersionSelector| match removed
+                .is_some_and(|one| one.which == which)
+            {
                 true => Ok(None),
                 false => self.archived_version(set, key, current.generation, which, false).await,
             };
-            if let Some(null) = alive(Which::Null).await?
+            if let Some(null) = alive(VersionSelector::Null).await?
                 && null.record.modified_ms() > latest_ms
             {
-                (latest, latest_ms) = (Some(Which::Null), null.record.modified_ms());
+                (latest, latest_ms) = (Some(VersionSelector::Null), null.record.modified_ms());
             }
             let mut bound = None;
             loop {
                 bound = cached.borrow().latest_before(bound).filter(|(ms, _)| *ms > latest_ms);
                 let Some((ms, slot)) = bound else { return Ok(latest) };
-                if alive(Which::Of(slot)).await?.is_some() {
-                    return Ok(Some(Which::Of(slot)));
+                if alive(VersionSelector::Of(slot)).await?.is_some() {
+                    return Ok(Some(VersionSelector::Of(slot)));
                 }
                 cached.borrow_mut().note_removed((ms, slot));
             }
@@ -252,12 +260,12 @@ impl Home {
     }
 
     /// By a removal of nothing: of the version of its own slot. Fails as [`Error::Busy`] where another write has that.
-    async fn make_current(&self, key: &Key, read: &KeyRead, which: Which) -> Result<()> {
+    async fn make_current(&self, key: &Key, read: &KeyRead, which: VersionSelector) -> Result<()> {
         let (set, slot) = (self.place.set, read.next_slot(key));
         self.make_way(set, key, read, false).await?;
         let operation = OperationId(self.runtime().random_u128());
         let at = Certificate { slot: archive_slot(slot), operation };
-        let removal = Removal { which: Which::Of(slot), at, current: Some(which) };
+        let removal = Removal { which: VersionSelector::Of(slot), at, current: Some(which) };
         let has_given_ids = read.head().is_some_and(|(_, head)| has_given_ids(head));
         let record = blank(Kind::Removed, operation, self.runtime().wall().0)
             .with_metadata(removal.encode())

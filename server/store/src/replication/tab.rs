@@ -4,7 +4,7 @@
 //! Invariant: a record is marked as pending replication exactly while its status names a pending
 //! target.
 
-use basalt_engine::record::{Fields, GivenId, Pending};
+use basalt_engine::record::{ExternalVersionId, Fields, PendingFlags};
 use bytes::Bytes;
 
 use crate::metadata::{tab_in, with_tab};
@@ -15,7 +15,7 @@ const FAILED: &str = "FAILED";
 const RELEASED: &str = "released";
 
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(crate) struct Tab {
+pub(crate) struct VersionReplication {
     pub is_replica: bool,
     /// The last try to send it did.
     pub has_failed: bool,
@@ -25,10 +25,10 @@ pub(crate) struct Tab {
     pub owed: Targets,
     pub arrived: Targets,
     /// In an upload alone: the id of the replica that it is to become.
-    pub id_to_be: Option<GivenId>,
+    pub id_to_be: Option<ExternalVersionId>,
 }
 
-impl Tab {
+impl VersionReplication {
     pub(crate) fn replica() -> Self {
         Self { is_replica: true, ..Self::default() }
     }
@@ -42,7 +42,7 @@ impl Tab {
             is_released: words.split(' ').any(|word| word == RELEASED),
             owed: after('-').filter_map(TargetId::parse).collect(),
             arrived: after('+').filter_map(TargetId::parse).collect(),
-            id_to_be: after('=').find_map(|id| GivenId::new(id.as_bytes())),
+            id_to_be: after('=').find_map(|id| ExternalVersionId::new(id.as_bytes())),
         }
     }
 
@@ -68,8 +68,8 @@ impl Tab {
     pub(crate) fn write(&self, fields: &mut Fields) {
         fields.metadata = self.among(fields.metadata.clone());
         fields.annex.pending = match self.owed.is_empty() {
-            true => fields.annex.pending.without(Pending::REPLICATION),
-            false => fields.annex.pending.with(Pending::REPLICATION),
+            true => fields.annex.pending.without(PendingFlags::REPLICATION),
+            false => fields.annex.pending.with(PendingFlags::REPLICATION),
         };
     }
 }

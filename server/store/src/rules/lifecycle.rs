@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::{DAY_MS, Tags};
 
-pub use succession::{Due, Seen, Standing, Succession};
-pub use transition::{Leaving, NoncurrentTransition, Transition, When};
+pub use succession::{DueExpiry, ScannedVersion, VersionEvaluator, VersionPosition};
+pub use transition::{DueTransition, NoncurrentTransition, Transition, TransitionTime};
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Rules(pub Vec<Rule>);
@@ -24,7 +24,7 @@ pub struct Rule {
     pub is_enabled: bool,
     pub filter: Filter,
     pub expiration: Option<Expiration>,
-    pub noncurrent: Option<Noncurrent>,
+    pub noncurrent: Option<NoncurrentExpiry>,
     /// So long after a key got the delete marker that is current, all of its versions go.
     pub deleted_days: Option<u32>,
     /// So long after it began, an upload is aborted.
@@ -55,12 +55,12 @@ pub struct Presentation {
     /// The value of `x-amz-transition-default-minimum-object-size`.
     pub minimum_size: Option<String>,
     /// One for each rule, or none.
-    pub filters: Vec<Spelling>,
+    pub filters: Vec<FilterSyntax>,
 }
 
 /// The elements that a filter was written with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Spelling {
+pub struct FilterSyntax {
     pub has_filter: bool,
     pub has_and: bool,
     pub has_prefix: bool,
@@ -83,7 +83,7 @@ pub enum Expiration {
 /// Expires a noncurrent version when both conditions hold. At least one is above zero.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Noncurrent {
+pub struct NoncurrentExpiry {
     /// Since the next newer version was written.
     pub days: u32,
     /// So many newer ones that are not current stay.
@@ -107,7 +107,7 @@ impl Filter {
             && size.is_none_or(fits)
     }
 
-    pub fn is_of_keys_alone(&self) -> bool {
+    pub fn matches_by_key_only(&self) -> bool {
         self.tags.is_empty() && self.larger_than.is_none() && self.smaller_than.is_none()
     }
 }
@@ -157,7 +157,7 @@ impl Rules {
         rules.filter_map(|rule| Some((rule.expiry_ms(modified_ms)?, rule.id.as_str()))).min()
     }
 
-    pub fn are_about_uploads(&self) -> bool {
+    pub fn has_upload_rules(&self) -> bool {
         self.enabled().any(|rule| rule.upload_days.is_some())
     }
 

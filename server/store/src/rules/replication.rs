@@ -69,7 +69,7 @@ pub struct Rule {
 
 /// A kind of change that may need replication.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum News {
+pub enum ReplicatedChange {
     /// A new version, or other tags or protection of one.
     Version,
     Marker,
@@ -92,15 +92,15 @@ impl Rule {
         self.is_enabled && key.starts_with(self.prefix.as_bytes()) && tags.is_none_or(has_tags)
     }
 
-    fn sends(&self, news: News) -> bool {
+    fn sends(&self, news: ReplicatedChange) -> bool {
         match news {
-            News::Version => true,
-            News::Marker => self.sends_markers,
-            News::Removal => self.sends_removals,
-            News::Existing { is_marker } => {
+            ReplicatedChange::Version => true,
+            ReplicatedChange::Marker => self.sends_markers,
+            ReplicatedChange::Removal => self.sends_removals,
+            ReplicatedChange::Existing { is_marker } => {
                 self.sends_existing && (self.sends_markers || !is_marker)
             }
-            News::ChangeOfReplica => self.sends_changes_of_replicas,
+            ReplicatedChange::ChangeOfReplica => self.sends_changes_of_replicas,
         }
     }
 }
@@ -123,7 +123,7 @@ impl Rules {
         holding.max_by_key(|rule| rule.priority)
     }
 
-    pub fn owed(&self, news: News, key: &[u8], tags: Option<&Tags>) -> Targets {
+    pub fn owed(&self, news: ReplicatedChange, key: &[u8], tags: Option<&Tags>) -> Targets {
         let is_owed = |target: &TargetId| {
             self.deciding(*target, key, tags).is_some_and(|rule| rule.sends(news))
         };
@@ -181,11 +181,11 @@ mod tests {
         let owed = |news, key: &str, tags: &Tags| -> Vec<u32> {
             rules.owed(news, key.as_bytes(), Some(tags)).iter().map(|target| target.0).collect()
         };
-        assert_eq!(owed(News::Version, "kept/a", &Vec::new()), [1]);
-        assert_eq!(owed(News::Version, "kept/a", &tags), [1, 2]);
-        assert_eq!(owed(News::Marker, "kept/a", &tags), [2]);
-        assert_eq!(owed(News::Marker, "other", &Vec::new()), [1]);
-        assert!(owed(News::Removal, "other", &tags).is_empty());
+        assert_eq!(owed(ReplicatedChange::Version, "kept/a", &Vec::new()), [1]);
+        assert_eq!(owed(ReplicatedChange::Version, "kept/a", &tags), [1, 2]);
+        assert_eq!(owed(ReplicatedChange::Marker, "kept/a", &tags), [2]);
+        assert_eq!(owed(ReplicatedChange::Marker, "other", &Vec::new()), [1]);
+        assert!(owed(ReplicatedChange::Removal, "other", &tags).is_empty());
     }
 
     #[test]

@@ -1,38 +1,40 @@
 //! Reads tiered data, fetching and verifying only the encrypted chunks needed from each tier chunk.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
 use bytes::{Bytes, BytesMut};
 
-use super::Trip;
+use super::TierRequest;
 use super::stub::Stub;
 use crate::api::Span;
-use crate::encryption::packages::Unpacking;
+use crate::encryption::packages::ChunkDecryptor;
 use crate::error::{Error, Result};
 use crate::payload::admission::Permit;
 use crate::payload::manifest::{self, Manifest};
-use crate::payload::read::Turn;
+use crate::payload::read::ReadAdmission;
 use crate::store::Store;
 
 /// Reads bytes of a version's payloads, as they were stored.
-pub(crate) struct Fetching {
+pub(crate) struct TierReader {
     stub: Stub,
-    unpacking: Unpacking,
+    unpacking: ChunkDecryptor,
     /// What is still to be asked for, in bytes of all parcels.
     ahead: Span,
     /// Of what came last.
     room: Option<Permit>,
 }
 
-impl Fetching {
+impl TierReader {
     pub(crate) fn new(stub: Stub, span: Span) -> Self {
-        let mut unpacking = Unpacking::new(stub.cipher());
+        let mut unpacking = ChunkDecryptor::new(stub.cipher());
         let ahead = unpacking.expect(stub.packages(), span);
         Self { stub, unpacking, ahead, room: None }
     }
 
     /// The next bytes; `None` at the end.
-    pub(crate) async fn next(&mut self, store: &Store, turn: &Turn) -> Result<Option<Bytes>> {
+    pub(crate) async fn next(
+        &mut self,
+        store: &Store,
+        turn: &ReadAdmission,
+    ) -> Result<Option<Bytes>> {
         let (stub, parcel_bytes) = (&self.stub, self.stub.parcel_bytes());
         loop {
             if let Some(bytes) = self.unpacking.next().map_err(|_| altered(stub))? {
@@ -48,7 +50,7 @@ impl Fetching {
             self.room = turn.wait(length, store.runtime()).await?;
             let name = stub.parcel_name(store.deployment(), number);
             let span = Span { start, end: start + length };
-            let bytes = store.trip(&stub.tier, Trip::Fetch { name, span }).await?;
+            let bytes = store.trip(&stub.tier, TierRequest::Fetch { name, span }).await?;
             if bytes.len() as u64 != length {
                 return Err(altered(stub));
             }
@@ -70,8 +72,8 @@ impl Store {
             return Ok(None);
         }
         let span = Span { start: stub.payload_bytes, end: stub.packages().plain_bytes };
-        let (mut fetching, mut whole) = (Fetching::new(stub.clone(), span), BytesMut::new());
-        while let Some(bytes) = fetching.next(self, &Turn::default()).await? {
+        let (mut fetching, mut whole) = (TierReader::new(stub.clone(), span), BytesMut::new());
+        while let Some(bytes) = fetching.next(self, &ReadAdmission::default()).await? {
             whole.extend_from_slice(&bytes);
         }
         manifest::decode(&whole.freeze()).map(Some).ok_or_else(|| altered(stub))

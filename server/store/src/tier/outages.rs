@@ -4,10 +4,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
-
-use super::Trip;
+use super::TierRequest;
 use crate::error::Error;
 use crate::store::Store;
 
@@ -16,16 +13,16 @@ const FAILURES_MAX: u32 = 64;
 
 /// What one walk has seen of each tier.
 #[derive(Default)]
-pub(crate) struct Outages(RefCell<BTreeMap<String, Seen>>);
+pub(crate) struct Outages(RefCell<BTreeMap<String, TierObservations>>);
 
 #[derive(Default)]
-struct Seen {
+struct TierObservations {
     failures_in_a_row: u32,
     is_down: bool,
 }
 
 impl Outages {
-    fn with<T>(&self, tier: &str, with: impl FnOnce(&mut Seen) -> T) -> T {
+    fn with<T>(&self, tier: &str, with: impl FnOnce(&mut TierObservations) -> T) -> T {
         with(self.0.borrow_mut().entry(tier.to_owned()).or_default())
     }
 
@@ -49,6 +46,6 @@ impl Outages {
             seen.failures_in_a_row += 1;
             !seen.is_down && seen.failures_in_a_row < FAILURES_MAX
         });
-        may_work && store.trip(tier, Trip::Check).await.is_ok()
+        may_work && store.trip(tier, TierRequest::Check).await.is_ok()
     }
 }

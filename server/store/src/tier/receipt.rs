@@ -10,7 +10,7 @@ use crate::version::VersionName;
 
 pub(super) const FOLDER: &str = "tiered/";
 
-pub(super) struct Receipt {
+pub(super) struct TierReference {
     pub stub: Stub,
     pub incarnation: Incarnation,
     pub bucket: String,
@@ -26,7 +26,7 @@ pub(super) fn name_of(tier: &str, id: OperationId) -> String {
     format!("{}{:032x}", folder_of(tier), id.0)
 }
 
-impl Receipt {
+impl TierReference {
     pub(super) fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         self.stub.encode_into(&mut out);

@@ -5,11 +5,11 @@
 //! with its own key. That stream is split into tier chunks.
 
 use aws_lc_rs::aead::LessSafeKey;
-use basalt_engine::record::{Annex, Transform};
+use basalt_engine::record::{RecordExtension, Transform};
 use basalt_engine::units::{DeploymentId, OperationId};
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::encryption::packages::{PLAIN_BYTES, Packages, stored_bytes};
+use crate::encryption::packages::{EncryptedChunks, PLAIN_BYTES, stored_bytes};
 use crate::wrapping::{KEY_BYTES, cipher};
 
 /// The first byte, which that of no envelope is.
@@ -31,18 +31,22 @@ pub(crate) struct Stub {
 
 impl Stub {
     /// The stub of a version, and the wrapped key that it had before.
-    pub(crate) fn of(annex: &Annex) -> Option<(Self, Bytes)> {
+    pub(crate) fn of(annex: &RecordExtension) -> Option<(Self, Bytes)> {
         let mut rest =
             (annex.transform == Transform::Encrypted).then(|| annex.wrapped_key.clone())?;
         Some((Self::take(&mut rest)?, rest))
     }
 
     /// `annex`, of the version once it has this stub.
-    pub(super) fn in_annex(&self, annex: Annex) -> Annex {
+    pub(super) fn in_annex(&self, annex: RecordExtension) -> RecordExtension {
         let mut wrapped_key = Vec::new();
         self.encode_into(&mut wrapped_key);
         wrapped_key.put_slice(&annex.wrapped_key);
-        Annex { transform: Transform::Encrypted, wrapped_key: wrapped_key.into(), ..annex }
+        RecordExtension {
+            transform: Transform::Encrypted,
+            wrapped_key: wrapped_key.into(),
+            ..annex
+        }
     }
 
     pub(super) fn encode_into(&self, out: &mut Vec<u8>) {
@@ -76,8 +80,8 @@ impl Stub {
         cipher(&self.key)
     }
 
-    pub(super) fn packages(&self) -> Packages {
-        Packages::holding(self.payload_bytes + u64::from(self.manifest_bytes))
+    pub(super) fn packages(&self) -> EncryptedChunks {
+        EncryptedChunks::holding(self.payload_bytes + u64::from(self.manifest_bytes))
     }
 
     /// Of all but the last.
@@ -102,7 +106,7 @@ impl Stub {
 }
 
 /// The tier that a version is on.
-pub(crate) fn tier_of(annex: &Annex) -> Option<String> {
+pub(crate) fn tier_of(annex: &RecordExtension) -> Option<String> {
     Stub::of(annex).map(|(stub, _)| stub.tier)
 }
 

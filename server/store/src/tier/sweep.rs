@@ -6,21 +6,19 @@
 
 use std::collections::BTreeMap;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, Keyspace};
-use basalt_net::mailbox::Mailbox;
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 
-use super::Trip;
+use super::TierRequest;
 use super::outages::Outages;
-use super::receipt::{self, Receipt};
+use super::receipt::{self, TierReference};
 use super::stub::Stub;
 use crate::error::{Error, Result};
-use crate::home::Home;
-use crate::set_aside::SetAside;
-use crate::store::{Known, Store};
+use crate::home::RoutedKey;
+use crate::set_aside::SkippedItems;
+use crate::store::{CachedBucket, Store};
 use crate::value::Values;
 
 const JOB: &str = "tier sweep";
@@ -45,7 +43,7 @@ pub struct Sweep {
     outages: Outages,
 }
 
-enum Need {
+enum ReferenceState {
     /// Of a version of that size, which may be the head of its key.
     Held {
         bytes: u64,
@@ -66,7 +64,7 @@ impl Sweep {
 
     fn of_all(store: &Store) -> Self {
         let sweep = Self::of(store, receipt::FOLDER);
-        Self { receipts: sweep.receipts.setting_aside(&SetAside::new(JOB)), ..sweep }
+        Self { receipts: sweep.receipts.setting_aside(&SkippedItems::new(JOB)), ..sweep }
     }
 
     fn of(store: &Store, folder: &str) -> Self {
@@ -81,19 +79,19 @@ impl Sweep {
         while page.len() < PAGE
             && let Some((_, bytes)) = self.receipts.next(&self.store).await?
         {
-            page.extend(Receipt::decode(bytes));
+            page.extend(TierReference::decode(bytes));
         }
         let outcomes = join_all(page.iter().map(|receipt| self.see_to(receipt))).await;
-        for (Receipt { stub, bucket, key, .. }, outcome) in page.iter().zip(outcomes) {
+        for (TierReference { stub, bucket, key, .. }, outcome) in page.iter().zip(outcomes) {
             match outcome {
-                Ok(Need::Held { bytes, is_head }) => {
+                Ok(ReferenceState::Held { bytes, is_head }) => {
                     let usage = self.usage.entry(stub.tier.clone()).or_default();
                     usage.bytes += bytes;
                     usage.versions += 1;
                     usage.objects += u64::from(is_head);
                 }
-                Ok(Need::Open) => {}
-                Ok(Need::None) => self.outages.note_success(&stub.tier),
+                Ok(ReferenceState::Open) => {}
+                Ok(ReferenceState::None) => self.outages.note_success(&stub.tier),
                 Err(error) if self.outages.is_of_one_item(&self.store, &error).await => {
                     self.store.set_aside(JOB, (bucket, key), &error);
                 }
@@ -121,20 +119,22 @@ impl Sweep {
         Ok(true)
     }
 
-    async fn see_to(&self, receipt: &Receipt) -> Result<Need> {
+    async fn see_to(&self, receipt: &TierReference) -> Result<ReferenceState> {
         let (store, stub) = (&self.store, &receipt.stub);
         store.require_current(store.place(&receipt.bucket, &receipt.key).set).await?;
         let mut need = store.need_of(receipt).await?;
-        if matches!(need, Need::Open) && !store.is_ruled_to(&receipt.bucket, &stub.tier).await? {
+        if matches!(need, ReferenceState::Open)
+            && !store.is_ruled_to(&receipt.bucket, &stub.tier).await?
+        {
             store.end_transition(receipt).await?;
             need = store.need_of(receipt).await?;
         }
-        if matches!(need, Need::None) && !self.outages.is_down(&stub.tier) {
+        if matches!(need, ReferenceState::None) && !self.outages.is_down(&stub.tier) {
             // It stays where an attempt writes it anew from now on: that may have sent more.
             let before = store.value_to_change(&receipt::name_of(&stub.tier, stub.id)).await?;
             let names =
                 (0..stub.parcels()).map(|number| stub.parcel_name(store.deployment(), number));
-            let removals = names.map(|name| store.trip(&stub.tier, Trip::Remove { name }));
+            let removals = names.map(|name| store.trip(&stub.tier, TierRequest::Remove { name }));
             let removals = stream::iter(removals).buffer_unordered(REMOVALS_IN_FLIGHT);
             removals.try_for_each(async |_| Ok(())).await?;
             store.change_value(before, None).await?;
@@ -155,8 +155,8 @@ impl Store {
     pub async fn needs_tier(&self, tier: &str) -> Result<bool> {
         let mut sweep = Sweep::of(self, &receipt::folder_of(tier));
         while let Some((_, bytes)) = sweep.receipts.next(self).await? {
-            let Some(receipt) = Receipt::decode(bytes) else { return Ok(true) };
-            if !matches!(sweep.see_to(&receipt).await?, Need::None) {
+            let Some(receipt) = TierReference::decode(bytes) else { return Ok(true) };
+            if !matches!(sweep.see_to(&receipt).await?, ReferenceState::None) {
                 return Ok(true);
             }
         }
@@ -164,20 +164,22 @@ impl Store {
     }
 
     /// The bucket's register has no say: the key itself is read.
-    async fn need_of(&self, receipt: &Receipt) -> Result<Need> {
-        let Receipt { stub, incarnation, bucket, version, key } = receipt;
-        let known = Known { incarnation: *incarnation, keeps_versions: true, rules: None };
+    async fn need_of(&self, receipt: &TierReference) -> Result<ReferenceState> {
+        let TierReference { stub, incarnation, bucket, version, key } = receipt;
+        let known = CachedBucket { incarnation: *incarnation, keeps_versions: true, rules: None };
         let object = match self.object_in(bucket, known, key, Some(*version), false).await {
-            Err(Error::NoSuchVersion | Error::IsMarker { .. }) => return Ok(Need::None),
+            Err(Error::NoSuchVersion | Error::IsMarker { .. }) => return Ok(ReferenceState::None),
             found => found?,
         };
         Ok(match Stub::of(&object.record.annex()) {
-            Some((own, _)) if (&own.tier, own.id) == (&stub.tier, stub.id) => Need::Held {
-                bytes: object.record.size(),
-                is_head: object.key.space() == Keyspace::Objects,
-            },
-            _ if object.record.operation() == stub.id => Need::Open,
-            _ => Need::None,
+            Some((own, _)) if (&own.tier, own.id) == (&stub.tier, stub.id) => {
+                ReferenceState::Held {
+                    bytes: object.record.size(),
+                    is_head: object.key.space() == Keyspace::Objects,
+                }
+            }
+            _ if object.record.operation() == stub.id => ReferenceState::Open,
+            _ => ReferenceState::None,
         })
     }
 
@@ -189,10 +191,11 @@ impl Store {
     }
 
     /// Gives the version another record that says the same, so that no transition that is under way can end.
-    async fn end_transition(&self, receipt: &Receipt) -> Result<()> {
-        let Receipt { stub, incarnation, bucket, version, key } = receipt;
+    async fn end_transition(&self, receipt: &TierReference) -> Result<()> {
+        let TierReference { stub, incarnation, bucket, version, key } = receipt;
         let stored = Key::new(Keyspace::Objects, *incarnation, key);
-        let end = async |home: Home| home.describe_from(&stored, *version, stub.id, |_| {}).await;
+        let end =
+            async |home: RoutedKey| home.describe_from(&stored, *version, stub.id, |_| {}).await;
         match self.at_home_to_write(bucket, key, end).await {
             Err(Error::PreconditionFailed | Error::NoSuchVersion) => Ok(()),
             ended => ended,

@@ -2,14 +2,14 @@
 //! corrupts data and delays.
 
 use crate::{
-    Body, Claims, Condition, Deletion, NewUpload, ObjectInfo, PartName, Put, VersionName,
+    Body, CompletionClaims, Condition, Deletion, NewUpload, ObjectInfo, PartName, Put, VersionName,
     Versioning,
 };
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use basalt_engine::drive::KEPT_FOR;
+use basalt_engine::drive::READ_GRACE_PERIOD;
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
@@ -17,15 +17,15 @@ use futures_util::FutureExt;
 use futures_util::future::join4;
 use md5::{Digest, Md5};
 
-use super::Trip;
+use super::TierRequest;
 use super::sweep::{Sweep, TierUsage};
 use super::*;
-use crate::bucket::exempt::Exempt;
-use crate::encryption::{Asked as AskedEncryption, CustomerKey};
+use crate::bucket::exempt::VersioningExclusions;
+use crate::encryption::{CustomerKey, RequestedEncryption};
 use crate::error::{Error, Result};
 use crate::list;
-use crate::payload::stage::Whole;
-use crate::rules::lifecycle::{Leaving, Rule, Rules, Transition, When};
+use crate::payload::stage::BytesSource;
+use crate::rules::lifecycle::{DueTransition, Rule, Rules, Transition, TransitionTime};
 use crate::store::Store;
 use crate::testing::{TestStore, free_orphans, settle_all};
 
@@ -41,20 +41,20 @@ struct InMemory {
 }
 
 impl InMemory {
-    fn make(&self, trip: Trip) -> Option<Bytes> {
+    fn make(&self, trip: TierRequest) -> Option<Bytes> {
         self.trips_left.set(self.trips_left.get().checked_sub(1)?);
         let mut parcels = self.parcels.borrow_mut();
         match trip {
-            Trip::Check => {}
-            Trip::Send { name, bytes, md5 } => {
+            TierRequest::Check => {}
+            TierRequest::Send { name, bytes, md5 } => {
                 assert_eq!(md5, <[u8; 16]>::from(Md5::digest(&bytes)));
                 let former = parcels.insert(name, bytes.clone());
                 assert!(former.is_none_or(|former| former == bytes), "a parcel has changed");
             }
-            Trip::Fetch { name, span } => {
+            TierRequest::Fetch { name, span } => {
                 return Some(parcels.get(&name)?.slice(span.start as usize..span.end as usize));
             }
-            Trip::Remove { name } => drop(parcels.remove(&name)),
+            TierRequest::Remove { name } => drop(parcels.remove(&name)),
         }
         Some(Bytes::new())
     }
@@ -70,7 +70,7 @@ fn run(seed: u64, story: impl AsyncFnOnce(Tested) + 'static) {
     world.mailbox.way.set(Duration::from_millis(2));
     let tier = Rc::new(InMemory { trips_left: Cell::new(usize::MAX), ..InMemory::default() });
     let (there, runtime, store) = (Rc::clone(&tier), world.runtime.clone(), world.store.clone());
-    store.carry_with(Rc::new(move |_, trip| {
+    store.set_tier_transport(Rc::new(move |_, trip| {
         let (there, runtime) = (Rc::clone(&there), runtime.clone());
         let carry = async move {
             runtime.sleep(runtime.delay(Duration::ZERO..Duration::from_millis(5))).await;
@@ -80,7 +80,7 @@ fn run(seed: u64, story: impl AsyncFnOnce(Tested) + 'static) {
     }));
     world.simulation.block_on(&world.runtime, async move {
         store.create_bucket(BUCKET).await.unwrap();
-        let transition = Some(Transition { when: When::Days(0), tier: TIER.to_owned() });
+        let transition = Some(Transition { when: TransitionTime::Days(0), tier: TIER.to_owned() });
         let rules = Rules(vec![Rule { is_enabled: true, transition, ..Rule::default() }]);
         store.set_rules(BUCKET, Some(&rules)).await.unwrap();
         Box::pin(story(Tested { store, tier })).await;
@@ -99,13 +99,13 @@ impl Tested {
             let (bucket, key, size) = (BUCKET.to_owned(), KEY.clone(), body.len() as u64);
             let (class, metadata, tags, condition) = Default::default();
             let put = Put { bucket, key, size, class, metadata, tags, condition };
-            Box::pin(store.put(put, &mut Whole::new(body.clone()))).await.unwrap();
+            Box::pin(store.put(put, &mut BytesSource::new(body.clone()))).await.unwrap();
             return;
         }
         let id = Box::pin(store.create_upload(BUCKET, &KEY, NewUpload::default())).await.unwrap();
         let mut names = Vec::new();
         for (number, part) in (1..).zip(body.chunks(body.len().div_ceil(parts))) {
-            let (size, mut part) = (part.len() as u64, Whole::new(body.slice_ref(part)));
+            let (size, mut part) = (part.len() as u64, BytesSource::new(body.slice_ref(part)));
             let written =
                 Box::pin(store.put_part(BUCKET, &KEY, &id, number, size, &mut part)).await;
             names.push(PartName {
@@ -114,7 +114,7 @@ impl Tested {
                 checksums: Vec::new(),
             });
         }
-        let claims = Claims::default();
+        let claims = CompletionClaims::default();
         Box::pin(store.complete_upload(BUCKET, &KEY, &id, &names, Condition::None, &claims))
             .await
             .unwrap();
@@ -127,7 +127,7 @@ impl Tested {
     /// In parcels of two packages.
     async fn leave(&self, info: &ObjectInfo) -> Result<()> {
         let (name, tier) = (info.version.unwrap_or(VersionName::Null), TIER.to_owned());
-        let leaving = Leaving { key: KEY.clone(), name, operation: info.operation, tier };
+        let leaving = DueTransition { key: KEY.clone(), name, operation: info.operation, tier };
         let bucket = self.store.bucket(BUCKET).await?;
         Box::pin(self.store.transition_in(2, &bucket, &leaving, async || Ok(()))).await
     }
@@ -171,7 +171,7 @@ impl Tested {
     async fn payloads(&self) -> usize {
         let (upkeep, set) = (self.store.for_records(), SetIndex(0));
         Box::pin(upkeep.sweep_uploads(set, Duration::ZERO)).await.unwrap();
-        self.store.runtime().sleep(2 * KEPT_FOR).await;
+        self.store.runtime().sleep(2 * READ_GRACE_PERIOD).await;
         Box::pin(settle_all(&upkeep)).await;
         Box::pin(upkeep.release_relocated(set, DriveSet::all(4), None)).await.unwrap();
         Box::pin(free_orphans(&upkeep)).await;
@@ -187,7 +187,7 @@ fn a_version_of_any_form_leaves_the_drives_and_stays_what_it_is() {
         forms.into_iter().flat_map(|form| [(form, None), (form, Some([7; 32]))])
     {
         run(1, async move |tested| {
-            let store = tested.store.under(key.map(CustomerKey).map(AskedEncryption::Customer));
+            let store = tested.store.under(key.map(CustomerKey).map(RequestedEncryption::Customer));
             let (tested, keyless) = (Tested { store, tier: Rc::clone(&tested.tier) }, tested);
             let (body, of_rules) = (bytes(size), tested.payloads().await);
             tested.put(&body, parts).await;
@@ -311,7 +311,10 @@ fn whatever_races_with_a_transition_every_version_is_whole_and_no_parcel_is_left
             let (store, body) = (&tested.store, bytes(140_000));
             let keeps_versions = seed % 2 == 0;
             if keeps_versions {
-                store.set_versioning(BUCKET, Versioning::Enabled, Exempt::default()).await.unwrap();
+                store
+                    .set_versioning(BUCKET, Versioning::Enabled, VersioningExclusions::default())
+                    .await
+                    .unwrap();
             }
             tested.put(&body, 0).await;
             let info = tested.head(None).await;

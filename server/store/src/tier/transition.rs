@@ -3,26 +3,25 @@
 //! run concurrently.
 
 use basalt_engine::record::{Fields, Layout, PayloadForm};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, Keyspace};
 use basalt_net::mailbox::Mailbox;
 use bytes::{Bytes, BytesMut};
 use md5::{Digest, Md5};
 
-use super::Trip;
-use super::fetching::Fetching;
-use super::receipt::{self, Receipt};
+use super::TierRequest;
+use super::fetching::TierReader;
+use super::receipt::{self, TierReference};
 use super::stub::Stub;
 use crate::api::{Bucket, Span};
 use crate::encryption::envelope_of;
-use crate::encryption::packages::Packing;
+use crate::encryption::packages::ChunkEncryptor;
 use crate::error::{Error, Result};
-use crate::home::Home;
+use crate::home::RoutedKey;
 use crate::payload::admission::Permit;
 use crate::payload::manifest;
-use crate::payload::read::{PayloadReader, Turn};
-use crate::rules::lifecycle::Leaving;
-use crate::store::{Known, Store};
+use crate::payload::read::{PayloadReader, ReadAdmission};
+use crate::rules::lifecycle::DueTransition;
+use crate::store::{CachedBucket, Store};
 use crate::wrapping::random;
 
 /// 8 MiB: one is in memory, so that the tier can check its MD5.
@@ -36,7 +35,7 @@ impl Store {
     pub(crate) async fn transition(
         &self,
         bucket: &Bucket,
-        leaving: &Leaving,
+        leaving: &DueTransition,
         is_wanted: impl AsyncFnOnce() -> Result<()>,
     ) -> Result<()> {
         self.transition_in(PARCEL_PACKAGES, bucket, leaving, is_wanted).await
@@ -46,12 +45,13 @@ impl Store {
         &self,
         parcel_packages: u16,
         bucket: &Bucket,
-        leaving: &Leaving,
+        leaving: &DueTransition,
         is_wanted: impl AsyncFnOnce() -> Result<()>,
     ) -> Result<()> {
-        let Leaving { key, name: version, operation, tier } = leaving;
-        let object =
-            self.object_in(&bucket.name, Known::of(bucket), key, Some(*version), false).await?;
+        let DueTransition { key, name: version, operation, tier } = leaving;
+        let object = self
+            .object_in(&bucket.name, CachedBucket::of(bucket), key, Some(*version), false)
+            .await?;
         let record = &object.record;
         if record.operation() != *operation || record.form() == PayloadForm::None {
             return Err(Error::PreconditionFailed);
@@ -78,11 +78,11 @@ impl Store {
         };
         let (incarnation, name) = (bucket.incarnation, bucket.name.clone());
         let receipt =
-            Receipt { stub, incarnation, bucket: name, version: *version, key: key.clone() };
+            TierReference { stub, incarnation, bucket: name, version: *version, key: key.clone() };
         let stub = self.leave_receipt(&receipt).await?;
 
         let stored = Key::new(Keyspace::Objects, incarnation, key);
-        let leave = async |home: Home| {
+        let leave = async |home: RoutedKey| {
             home.require_upgraded(home.place.set, "a transition").await?;
             home.describe_from(&stored, *version, *operation, |fields: &mut Fields| {
                 (fields.form, fields.payloads) = (PayloadForm::None, Vec::new());
@@ -93,8 +93,8 @@ impl Store {
         let attempt = async {
             self.send(&stub, &object.key, payloads, manifest).await?;
             let end = stub.packages().plain_bytes;
-            let mut last = Fetching::new(stub.clone(), Span { start: end - 1, end });
-            last.next(self, &Turn::default()).await?;
+            let mut last = TierReader::new(stub.clone(), Span { start: end - 1, end });
+            last.next(self, &ReadAdmission::default()).await?;
             is_wanted().await?;
             self.at_home_to_write(&bucket.name, key, leave).await
         };
@@ -107,12 +107,14 @@ impl Store {
     }
 
     /// Writes the one that is there anew, or this one where there is none. Answers the stub of that.
-    async fn leave_receipt(&self, receipt: &Receipt) -> Result<Stub> {
+    async fn leave_receipt(&self, receipt: &TierReference) -> Result<Stub> {
         let name = receipt::name_of(&receipt.stub.tier, receipt.stub.id);
         for _ in 0..RACES_MAX {
             let before = self.value_to_change(&name).await?;
             let bytes = before.bytes.clone().unwrap_or_else(|| receipt.encode());
-            let Some(Receipt { stub, .. }) = Receipt::decode(bytes.clone()) else { break };
+            let Some(TierReference { stub, .. }) = TierReference::decode(bytes.clone()) else {
+                break;
+            };
             match self.change_value(before, Some(bytes)).await {
                 Err(Error::Conflict) => {}
                 written => return written.map(|()| stub),
@@ -128,12 +130,17 @@ impl Store {
         payloads: Vec<Layout>,
         manifest: Bytes,
     ) -> Result<()> {
-        let packing = Packing::repeatable(stub.packages());
-        let mut parcels = Parcels { store: self, stub, packing, number: 0, parcel: None };
+        let packing = ChunkEncryptor::repeatable(stub.packages());
+        let mut parcels = TierChunkWriter { store: self, stub, packing, number: 0, parcel: None };
         for layout in payloads {
             let span = Span { start: 0, end: layout.bytes };
-            let mut reader =
-                PayloadReader::new(self.clone(), key.clone(), layout, span, Turn::default());
+            let mut reader = PayloadReader::new(
+                self.clone(),
+                key.clone(),
+                layout,
+                span,
+                ReadAdmission::default(),
+            );
             while let Some(bytes) = reader.next().await? {
                 parcels.add(bytes).await?;
             }
@@ -145,15 +152,15 @@ impl Store {
 }
 
 /// Builds a stub's tier chunks and uploads each when it is full.
-struct Parcels<'a> {
+struct TierChunkWriter<'a> {
     store: &'a Store,
     stub: &'a Stub,
-    packing: Packing,
+    packing: ChunkEncryptor,
     number: u64,
     parcel: Option<(BytesMut, Md5, Permit)>,
 }
 
-impl Parcels<'_> {
+impl TierChunkWriter<'_> {
     async fn add(&mut self, mut bytes: Bytes) -> Result<()> {
         let (store, stub, cipher) = (self.store, self.stub, self.stub.cipher());
         while !bytes.is_empty() {
@@ -174,7 +181,8 @@ impl Parcels<'_> {
                 continue;
             }
             let name = stub.parcel_name(store.deployment(), self.number);
-            let send = Trip::Send { name, bytes: parcel.freeze(), md5: md5.finalize().into() };
+            let send =
+                TierRequest::Send { name, bytes: parcel.freeze(), md5: md5.finalize().into() };
             store.trip(&stub.tier, send).await?;
             self.number += 1;
         }

@@ -4,16 +4,15 @@
 //! that say "relocated", which release without freeing.
 
 use basalt_engine::record::{
-    Annex, Fields, Kind, Layout, PAYLOADS_INLINE_MAX, PayloadForm, Record,
+    Fields, Kind, Layout, PAYLOADS_INLINE_MAX, PayloadForm, Record, RecordExtension,
 };
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{OperationId, VersionId};
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
-use super::shown::{Part, Shown};
-use super::{Upload, UploadPlace, family};
-use crate::api::{Checksum, Claims, PartName, StorageClass};
+use super::shown::{MultipartAttributes, Part};
+use super::{Upload, UploadLocation, family};
+use crate::api::{Checksum, CompletionClaims, PartName, StorageClass};
 use crate::encryption::enveloped;
 use crate::error::{Error, Result};
 use crate::list::Range;
@@ -27,7 +26,7 @@ use crate::store::Store;
 #[derive(Clone, Copy)]
 pub(super) enum Outcome<'a> {
     /// An object in parts, if these claims hold of it.
-    InParts(&'a Claims),
+    InParts(&'a CompletionClaims),
     /// The object that a single PUT of all their bytes would have made, with checksums as its record holds them.
     Whole { md5: [u8; 16], checksums: &'a Bytes },
 }
@@ -36,7 +35,7 @@ impl Store {
     /// The records of the parts that a completion names, checked against what it says of them.
     pub(super) async fn chosen_parts(
         &self,
-        names: &UploadPlace,
+        names: &UploadLocation,
         upload: &Upload,
         parts: &[PartName],
     ) -> Result<Vec<Part>> {
@@ -87,17 +86,17 @@ impl Store {
     /// The record of the object that the parts make.
     pub(super) async fn assemble(
         &self,
-        names: &UploadPlace,
+        names: &UploadLocation,
         upload: &Upload,
         parts: &[Part],
         outcome: Outcome<'_>,
     ) -> Result<Record> {
         let operation = OperationId(self.runtime().random_u128());
         let size = parts.iter().map(|part| part.record.size()).sum();
-        let Shown { etag, checksums, table } = match outcome {
-            Outcome::InParts(claims) => Shown::in_parts(upload, parts, size, claims)?,
+        let MultipartAttributes { etag, checksums, table } = match outcome {
+            Outcome::InParts(claims) => MultipartAttributes::in_parts(upload, parts, size, claims)?,
             Outcome::Whole { md5, checksums } => {
-                Shown::whole(upload, parts, md5, checksums.clone())
+                MultipartAttributes::whole(upload, parts, md5, checksums.clone())
             }
         };
         let mut payloads = Vec::new();
@@ -120,7 +119,10 @@ impl Store {
         };
         let modified_ms = self.runtime().wall().0;
         let protection = names.lock.protection(upload.protection, modified_ms);
-        let annex = enveloped(Annex { protection, ..Annex::default() }, upload.envelope.as_ref());
+        let annex = enveloped(
+            RecordExtension { protection, ..RecordExtension::default() },
+            upload.envelope.as_ref(),
+        );
         let mut fields = Fields {
             operation,
             version: VersionId(operation.0),
@@ -154,7 +156,7 @@ impl Store {
     /// Stages a manifest under the upload's key, which keeps it until the object's record names it.
     async fn put_manifest(
         &self,
-        names: &UploadPlace,
+        names: &UploadLocation,
         operation: OperationId,
         bytes: Bytes,
     ) -> Result<Layout> {
@@ -163,7 +165,7 @@ impl Store {
         let layout = self.layout(operation, names.place, class, bytes.len() as u64, 0, &seen)?;
         let layout = family::adopt(&names.upload, layout.expect("a manifest is not empty"));
         assert!(!layout.is_co_staged(), "a manifest is long enough");
-        let mut body = stage::Whole::new(bytes);
+        let mut body = stage::BytesSource::new(bytes);
         let staged = stage::stage(self, &names.upload, operation, layout, &mut body).await?;
         Ok(staged.layout.expect("a manifest is not empty"))
     }

@@ -157,7 +157,7 @@ impl Field {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::Sums;
+    use crate::api::BodyDigests;
 
     #[test]
     fn each_algorithm_yields_its_published_check_value() {
@@ -185,7 +185,7 @@ mod tests {
             let hash = hasher.finish();
             let hex: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
             assert_eq!(hex, value, "{algorithm:?}");
-            if let Some(known) = Sums::of(b"123456789").value(algorithm) {
+            if let Some(known) = BodyDigests::of(b"123456789").value(algorithm) {
                 assert_eq!(known, hash, "{algorithm:?}");
             }
         }

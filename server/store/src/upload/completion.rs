@@ -6,14 +6,13 @@
 
 use basalt_engine::record::{Fields, Record};
 use basalt_engine::request::Certificate;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{OperationId, Slot, VersionId};
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
 use super::assembly::Outcome;
-use super::{State, Upload, UploadPlace, binding, bound_to};
-use crate::api::{Claims, Condition, PartName, Versioning, Written};
+use super::{State, Upload, UploadLocation, binding, bound_to};
+use crate::api::{CompletionClaims, Condition, PartName, Versioning, Written};
 use crate::bucket::quota::replaced_bytes;
 use crate::encryption::envelope_of;
 use crate::error::{Error, Result};
@@ -38,7 +37,7 @@ impl Store {
         id: &str,
         parts: &[PartName],
         condition: Condition,
-        claims: &Claims,
+        claims: &CompletionClaims,
     ) -> Result<Written> {
         self.end_in(bucket, key, id, parts, condition, Outcome::InParts(claims)).await
     }
@@ -70,7 +69,7 @@ impl Store {
     /// Completes an upload from the state that it is in; a conflict where somebody else changes that.
     async fn complete_as_it_is(
         &self,
-        names: &UploadPlace,
+        names: &UploadLocation,
         parts: &[PartName],
         condition: &Condition,
         outcome: Outcome<'_>,
@@ -125,7 +124,7 @@ impl Store {
     /// waits for it, and the upload ends.
     pub(crate) async fn finish_completion(
         &self,
-        names: &UploadPlace,
+        names: &UploadLocation,
         mut upload: Upload,
         mut record: Record,
         mut base: Option<Certificate>,
@@ -220,7 +219,7 @@ impl Store {
     /// after `head`.
     async fn complete_anew(
         &self,
-        names: &UploadPlace,
+        names: &UploadLocation,
         upload: Upload,
         head: &KeyRead,
         condition: &Condition,
@@ -255,7 +254,7 @@ impl Store {
 
     /// The upload ends, whatever became of the completion that `seen` tells of. One that took its place
     /// meanwhile goes on.
-    async fn give_up_completion(&self, names: &UploadPlace, seen: &Upload) -> Result<()> {
+    async fn give_up_completion(&self, names: &UploadLocation, seen: &Upload) -> Result<()> {
         let (before, present) = self.upload_value(names).await?;
         if present.state != seen.state {
             return Err(Error::Conflict);

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use basalt_engine::checksum::crc64;
 use basalt_engine::record::{Layout, PayloadForm};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Key, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -35,13 +35,13 @@ pub(super) fn adopt(upload: &Key, layout: Layout) -> Layout {
 
 /// Families whose objects may be gone.
 #[derive(Default)]
-pub(crate) struct Ending {
+pub(crate) struct FamiliesToCheck {
     /// By their first id, with the looks that are left.
     waiting: BTreeMap<(SetIndex, u128), u8>,
     is_worked_on: bool,
 }
 
-impl Ending {
+impl FamiliesToCheck {
     fn add(&mut self, family: (SetIndex, u128), looks: u8) {
         if looks > 0 && self.waiting.len() < WAITING_MAX {
             self.waiting.insert(family, looks);

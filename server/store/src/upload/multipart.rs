@@ -4,15 +4,14 @@
 
 use std::collections::BTreeSet;
 
-use basalt_engine::record::{Annex, Etag, Fields, Kind, Layout, PayloadForm, Record};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::record::{Etag, Fields, Kind, Layout, PayloadForm, Record, RecordExtension};
+use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Key, OperationId, PayloadId, VersionId};
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::future::join_all;
 
 use super::completion::RACES_MAX;
-use super::{State, Upload, UploadPlace, family, id_text, new_id};
+use super::{State, Upload, UploadLocation, family, id_text, new_id};
 use crate::api::{Algorithm, Condition, NewUpload, Source, UploadInfo, Written};
 use crate::bucket::encryption::DefaultEncryption;
 use crate::encryption::envelope::{Envelope, ObjectKey};
@@ -65,7 +64,7 @@ impl Store {
         let wanted = self.wanted(names.encryption.as_ref().map(DefaultEncryption::asked));
         let envelope = self.new_key(names.place.set, wanted).await?.map(|key| key.envelope);
         let annex = enveloped(
-            Annex { protection, given_id: new.original, ..Annex::default() },
+            RecordExtension { protection, given_id: new.original, ..RecordExtension::default() },
             envelope.as_ref(),
         );
         store.admit_annex(names.place.set, &annex, names.versioning).await?;
@@ -128,7 +127,7 @@ impl Store {
             payloads: staged.layout.into_iter().collect(),
             checksums: encode_checksums(&staged.checksums),
             metadata: Bytes::new(),
-            annex: Annex { transform: upload.transform(), ..Annex::default() },
+            annex: RecordExtension { transform: upload.transform(), ..RecordExtension::default() },
         };
         let record = Record::encode(&fields);
         let write = Write::staged(part.clone(), record, Condition::None, &before, staged.copy);
@@ -182,7 +181,7 @@ impl Store {
     }
 
     /// Ends the parts' keys: those whose payloads are in `kept` release them, the others free them.
-    pub(crate) async fn remove_parts(&self, names: &UploadPlace, kept: &[Layout]) -> Result<()> {
+    pub(crate) async fn remove_parts(&self, names: &UploadLocation, kept: &[Layout]) -> Result<()> {
         let kept: BTreeSet<PayloadId> = kept.iter().map(|layout| layout.payload).collect();
         self.end_parts(names, |payload| kept.contains(&payload)).await
     }
@@ -190,7 +189,7 @@ impl Store {
     /// As [`Self::remove_parts`], with those kept that `is_kept` says.
     pub(crate) async fn end_parts(
         &self,
-        names: &UploadPlace,
+        names: &UploadLocation,
         is_kept: impl Fn(PayloadId) -> bool,
     ) -> Result<()> {
         let mut parts = Vec::new();
@@ -207,7 +206,7 @@ impl Store {
         Ok(())
     }
 
-    async fn remove_part(&self, names: &UploadPlace, part: &Key, kind: Kind) -> Result<()> {
+    async fn remove_part(&self, names: &UploadLocation, part: &Key, kind: Kind) -> Result<()> {
         let before = self.read_key(names.place.set, part).await?;
         if before.live().is_none() {
             return Ok(());

@@ -10,18 +10,17 @@
 //! to the end, so a started body never waits for more of it. A body may wait for write admission
 //! while it holds this reservation, but never the reverse.
 
-use basalt_engine::record::{Annex, Protection};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_engine::unfinished::Unfinished;
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::abort_guard::AbortGuard;
+use basalt_engine::record::{ObjectLockState, RecordExtension};
+use basalt_engine::seam::Spawn;
 use bytes::{Bytes, BytesMut};
 use futures_util::future::join;
 
 use super::assembly::Outcome;
-use crate::api::{Checksum, NewUpload, PartName, Put, Source, Sums, Written};
+use crate::api::{BodyDigests, Checksum, NewUpload, PartName, Put, Source, Written};
 use crate::error::{Result, SourceError};
 use crate::metadata::stored_checksums;
-use crate::payload::stage::Whole;
+use crate::payload::stage::BytesSource;
 use crate::store::Store;
 
 /// What a body of unknown length holds in memory.
@@ -32,7 +31,7 @@ impl Store {
     pub async fn put_in_pieces(
         &self,
         put: Put,
-        protection: Protection,
+        protection: ObjectLockState,
         body: &mut impl Source,
     ) -> Result<Written> {
         self.put_in_pieces_of(PIECE_BYTES, put, protection, body).await
@@ -43,7 +42,7 @@ impl Store {
     pub async fn put_in_reserved_pieces(
         &self,
         put: Put,
-        protection: Protection,
+        protection: ObjectLockState,
         body: &mut impl Source,
     ) -> Result<Written> {
         self.write_pieces(Pieces::of(PIECE_BYTES, put.size, body), put, protection).await
@@ -53,7 +52,7 @@ impl Store {
         &self,
         piece_bytes: usize,
         put: Put,
-        protection: Protection,
+        protection: ObjectLockState,
         body: &mut impl Source,
     ) -> Result<Written> {
         let mut pieces = Pieces::of(piece_bytes, put.size, body);
@@ -66,17 +65,17 @@ impl Store {
         &self,
         mut pieces: Pieces<'_, impl Source>,
         put: Put,
-        protection: Protection,
+        protection: ObjectLockState,
     ) -> Result<Written> {
         let mut piece = pieces.next().await?;
         if pieces.has_ended {
             let put = Put { size: pieces.taken, ..put };
-            let annex = Annex { protection, ..Annex::default() };
+            let annex = RecordExtension { protection, ..RecordExtension::default() };
             return self
-                .put_annexed(
+                .put_extended(
                     put,
                     annex,
-                    &mut Gathered { bytes: Whole::new(piece), body: pieces.body },
+                    &mut BufferedSource { bytes: BytesSource::new(piece), body: pieces.body },
                 )
                 .await;
         }
@@ -84,13 +83,13 @@ impl Store {
         let Put { bucket, key, class, metadata, tags, condition, .. } = put;
         let new = NewUpload { class, metadata, tags, checksum: None, protection, original: None };
         let (id, envelope) = self.begin_upload(&bucket, &key, new).await?;
-        let unfinished = Unfinished::new(|| self.abort_in_background(&bucket, &key, &id));
+        let unfinished = AbortGuard::new(|| self.abort_in_background(&bucket, &key, &id));
         let mut hash = self.hashing().begin();
         let mut parts = Vec::new();
         loop {
             hash.push(piece.clone());
             let (number, size) = (parts.len() as u32 + 1, piece.len() as u64);
-            let mut bytes = Whole::new(piece);
+            let mut bytes = BytesSource::new(piece);
             let putting = self.put_part(&bucket, &key, &id, number, size, &mut bytes);
             // Both hashes go along with each other.
             let (part, ()) = join(putting, hash.reach(pieces.taken)).await;
@@ -171,17 +170,17 @@ impl<'a, S: Source> Pieces<'a, S> {
 }
 
 /// A buffered body that is not verified yet.
-struct Gathered<'a, S: Source> {
-    bytes: Whole,
+struct BufferedSource<'a, S: Source> {
+    bytes: BytesSource,
     body: &'a mut S,
 }
 
-impl<S: Source> Source for Gathered<'_, S> {
+impl<S: Source> Source for BufferedSource<'_, S> {
     async fn next(&mut self) -> std::result::Result<Option<Bytes>, SourceError> {
         self.bytes.next().await
     }
 
-    fn finish(&mut self, sums: &Sums) -> std::result::Result<Vec<Checksum>, SourceError> {
+    fn finish(&mut self, sums: &BodyDigests) -> std::result::Result<Vec<Checksum>, SourceError> {
         self.body.finish(sums)
     }
 }
@@ -190,7 +189,7 @@ impl<S: Source> Source for Gathered<'_, S> {
 mod tests {
     use std::time::Duration;
 
-    use basalt_engine::drive::KEPT_FOR;
+    use basalt_engine::drive::READ_GRACE_PERIOD;
     use basalt_engine::seam::Clock;
     use basalt_engine::subset::DriveSet;
     use basalt_engine::units::SetIndex;
@@ -239,12 +238,12 @@ mod tests {
             let data = bytes(length);
             world.simulation.block_on(&world.runtime, async move {
                 store.create_bucket("bucket").await.expect("all is well");
-                let mut body = Whole::new(data.clone());
+                let mut body = BytesSource::new(data.clone());
                 let written = store
-                    .put_in_pieces_of(PIECE, put(length), Protection::default(), &mut body)
+                    .put_in_pieces_of(PIECE, put(length), ObjectLockState::default(), &mut body)
                     .await;
                 let written = written.expect("all is well");
-                assert_eq!((written.etag.md5, written.etag.parts), (Sums::of(&data).md5, 0));
+                assert_eq!((written.etag.md5, written.etag.parts), (BodyDigests::of(&data).md5, 0));
                 assert_eq!(written.size, length as u64);
                 assert!(read(&store).await == data, "{length}");
                 let tags = vec![("a".to_owned(), "b".to_owned())];
@@ -255,7 +254,7 @@ mod tests {
                 assert!(read(&store).await == data, "{length}, described anew");
 
                 store.delete("bucket", &Deletion::of(key)).await.expect("all is well");
-                store.runtime().sleep(2 * KEPT_FOR).await;
+                store.runtime().sleep(2 * READ_GRACE_PERIOD).await;
                 settle_all(&upkeep).await;
                 let all = DriveSet::all(drives.len());
                 upkeep.release_relocated(SetIndex(0), all, None).await.expect("all answer");
@@ -273,9 +272,9 @@ mod tests {
         world.simulation.block_on(&world.runtime, async move {
             store.create_bucket("bucket").await.expect("all is well");
             for (length, bytes_max) in [(PIECE, PIECE - 1), (3 * PIECE, 3 * PIECE - 1)] {
-                let mut body = Whole::new(bytes(length));
+                let mut body = BytesSource::new(bytes(length));
                 let refused = store
-                    .put_in_pieces_of(PIECE, put(bytes_max), Protection::default(), &mut body)
+                    .put_in_pieces_of(PIECE, put(bytes_max), ObjectLockState::default(), &mut body)
                     .await;
                 let bytes_max = bytes_max as u64;
                 assert_eq!(refused, Err(SourceError::TooLarge { bytes_max }.into()));

@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use basalt_engine::record::{Kind, Record};
 use basalt_engine::request::{Orphan, Reply, Request};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -103,7 +102,7 @@ impl Store {
             }
             Ok(None) => (0, true),
             Err(error) => {
-                self.set_key_aside("release of parts", &object, &error).await;
+                self.report_skipped_key("release of parts", &object, &error).await;
                 (0, false)
             }
         }

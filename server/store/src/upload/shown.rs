@@ -7,7 +7,7 @@ use md5::{Digest, Md5};
 
 use super::parts::{self, PartEntry};
 use super::{Upload, checksums};
-use crate::api::{Algorithm, Checksum, Claims, UploadChecksum};
+use crate::api::{Algorithm, Checksum, CompletionClaims, UploadChecksum};
 use crate::error::{Error, Result, SourceError};
 use crate::metadata::{decode_checksums, encode_checksums};
 
@@ -24,7 +24,7 @@ impl Part {
 }
 
 /// The attributes of a completed object, apart from its payloads.
-pub(super) struct Shown {
+pub(super) struct MultipartAttributes {
     pub(super) etag: Etag,
     /// As the record holds them.
     pub(super) checksums: Bytes,
@@ -32,12 +32,12 @@ pub(super) struct Shown {
     pub(super) table: Option<Bytes>,
 }
 
-impl Shown {
+impl MultipartAttributes {
     pub(super) fn in_parts(
         upload: &Upload,
         parts: &[Part],
         size: u64,
-        claims: &Claims,
+        claims: &CompletionClaims,
     ) -> Result<Self> {
         let count = u32::try_from(parts.len()).expect("at most ten thousand");
         let kept: Vec<(u64, Vec<Checksum>)> =
@@ -84,7 +84,7 @@ fn table_of(parts: &[Part], algorithm: Algorithm) -> Vec<PartEntry> {
 
 /// `of_parts` makes checksums of the whole from those of the parts, where all of them have one.
 fn check_claims(
-    claims: &Claims,
+    claims: &CompletionClaims,
     upload: &Upload,
     size: u64,
     of_parts: impl Fn(UploadChecksum) -> Option<Checksum>,

@@ -6,19 +6,19 @@
 
 use basalt_engine::record::Record;
 use basalt_engine::request::ListAfter;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
-use super::{Upload, UploadPlace, begun_ms, id_text, is_of_store, names_in, parse_id, uploads_of};
+use super::{
+    Upload, UploadLocation, begun_ms, id_text, is_of_store, names_in, parse_id, uploads_of,
+};
 use crate::api::{
     ListUploads, ListedPart, ListedUpload, OpenUpload, PartListing, UploadListing, UploadsFrom,
 };
 use crate::error::Result;
 use crate::list::Range;
 use crate::metadata::decode_checksums;
-use crate::set_aside::SetAside;
+use crate::set_aside::SkippedItems;
 use crate::store::Store;
 
 impl Store {
@@ -31,7 +31,7 @@ impl Store {
     pub(crate) async fn list_uploads_for(
         &self,
         list: ListUploads,
-        aside: Option<&SetAside>,
+        aside: Option<&SkippedItems>,
     ) -> Result<UploadListing> {
         let bucket = self.bucket(&list.bucket).await?;
         let after = list.after.as_ref().map(|from| position(bucket.incarnation, from));
@@ -89,7 +89,7 @@ impl Store {
     }
 }
 
-fn listed_part(names: &UploadPlace, key: &Key, record: &Record) -> ListedPart {
+fn listed_part(names: &UploadLocation, key: &Key, record: &Record) -> ListedPart {
     ListedPart {
         number: names.part_number(key),
         size: record.size(),
@@ -111,7 +111,7 @@ impl Uploads {
         incarnation: Incarnation,
         prefix: &[u8],
         after: Option<ListAfter>,
-        aside: Option<&SetAside>,
+        aside: Option<&SkippedItems>,
     ) -> Self {
         let prefix = Key::new(Keyspace::Uploads, incarnation, prefix);
         Self { range: Range::from(set, prefix, after).setting_aside(aside), next: None }

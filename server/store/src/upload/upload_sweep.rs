@@ -10,20 +10,19 @@ use std::time::Duration;
 
 use basalt_engine::record::Record;
 use basalt_engine::request::ListAfter;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, SpawnBlocking};
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, SetIndex, Slot};
-use basalt_net::mailbox::Mailbox;
 
-use super::{State, UploadPlace, is_of_store, names_in};
+use super::{State, UploadLocation, is_of_store, names_in};
 use crate::error::{Error, Result};
 use crate::key::head::KeyRead;
 use crate::list::Range;
-use crate::set_aside::SetAside;
-use crate::store::{Place, Store};
+use crate::set_aside::SkippedItems;
+use crate::store::{KeyLocation, Store};
 
 /// What one sweep of a set did, in uploads.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Swept {
+pub struct UploadSweepCounts {
     pub aborted: u64,
     pub completed: u64,
     pub forgotten: u64,
@@ -31,7 +30,7 @@ pub struct Swept {
     pub orphaned: u64,
 }
 
-impl Swept {
+impl UploadSweepCounts {
     pub fn is_nothing(self) -> bool {
         self == Self::default()
     }
@@ -39,7 +38,7 @@ impl Swept {
 
 impl Store {
     /// Sweeps the uploads of one set that have been idle for longer than `age`.
-    pub async fn sweep_uploads(&self, set: SetIndex, age: Duration) -> Result<Swept> {
+    pub async fn sweep_uploads(&self, set: SetIndex, age: Duration) -> Result<UploadSweepCounts> {
         self.assignment().await?;
         // In this order: an upload begins after its bucket.
         let found = self.incarnations(set, &[Keyspace::Uploads, Keyspace::Parts]).await?;
@@ -49,7 +48,7 @@ impl Store {
             .into_iter()
             .map(|bucket| (bucket.incarnation, bucket.name))
             .collect();
-        let (mut swept, aside) = (Swept::default(), &SetAside::new("upload sweep"));
+        let (mut swept, aside) = (UploadSweepCounts::default(), &SkippedItems::new("upload sweep"));
         for incarnation in found {
             let bucket = buckets.get(&incarnation).map(String::as_str);
             // Of a bucket that is gone nothing has to rest.
@@ -69,11 +68,11 @@ struct Sweep<'a> {
     bucket: Option<&'a str>,
     incarnation: Incarnation,
     age: Duration,
-    aside: &'a SetAside,
+    aside: &'a SkippedItems,
 }
 
 impl Sweep<'_> {
-    async fn registers(&self, swept: &mut Swept) -> Result<()> {
+    async fn registers(&self, swept: &mut UploadSweepCounts) -> Result<()> {
         let prefix = Key::new(Keyspace::Uploads, self.incarnation, b"");
         let mut range = Range::all(self.set, prefix).setting_aside(Some(self.aside));
         while let Some((key, record)) = range.next(self.store).await? {
@@ -98,7 +97,7 @@ impl Sweep<'_> {
     }
 
     /// Whether parts have come of late: an upload may take for days, unless its bucket is gone.
-    async fn has_young_parts(&self, names: &UploadPlace) -> Result<bool> {
+    async fn has_young_parts(&self, names: &UploadLocation) -> Result<bool> {
         if self.bucket.is_none() {
             return Ok(false);
         }
@@ -118,18 +117,18 @@ impl Sweep<'_> {
     }
 
     /// The names of the upload that `key`, its own or a part's, belongs to.
-    fn place_of(&self, key: &Key) -> Option<UploadPlace> {
+    fn place_of(&self, key: &Key) -> Option<UploadLocation> {
         let (name, id) = names_in(key.name())?;
         // Nothing is placed for a bucket that is gone; its keys only end.
         let place = match self.bucket {
             Some(bucket) => self.store.place(bucket, name),
-            None => Place { set: self.set, first_drive: DriveIndex(0) },
+            None => KeyLocation { set: self.set, first_drive: DriveIndex(0) },
         };
-        let names = UploadPlace::new(place, self.incarnation, name, id);
+        let names = UploadLocation::new(place, self.incarnation, name, id);
         (names.place.set == self.set).then_some(names)
     }
 
-    async fn end(&self, names: &UploadPlace) -> Result<Ended> {
+    async fn end(&self, names: &UploadLocation) -> Result<UploadSweepAction> {
         let (before, upload) = self.store.upload_value(names).await?;
         match upload.state.clone() {
             State::Open => self.abort(names, &before).await,
@@ -138,29 +137,29 @@ impl Sweep<'_> {
                 let bucket = self.bucket.expect("of one that is gone it was aborted");
                 let versioning =
                     self.store.bucket(bucket).await?.versioning_of(names.object.name());
-                let names = &UploadPlace { versioning, ..names.clone() };
+                let names = &UploadLocation { versioning, ..names.clone() };
                 // Where another write has come between, nobody waits for this one any more.
                 self.store.finish_completion(names, upload, record, base, None).await?;
-                Ok(Ended::Completed)
+                Ok(UploadSweepAction::Completed)
             }
             State::Completed(record, slot) => {
                 self.forget(names, &before, &record, slot).await?;
-                Ok(Ended::Forgotten)
+                Ok(UploadSweepAction::Forgotten)
             }
         }
     }
 
-    async fn abort(&self, names: &UploadPlace, before: &KeyRead) -> Result<Ended> {
+    async fn abort(&self, names: &UploadLocation, before: &KeyRead) -> Result<UploadSweepAction> {
         self.store.end_upload(names, before).await?;
         self.store.remove_parts(names, &[]).await?;
-        Ok(Ended::Aborted)
+        Ok(UploadSweepAction::Aborted)
     }
 
     /// The parts go first, where a completion did not come to that: without its register nobody
     /// would know which of them belong to the object.
     async fn forget(
         &self,
-        names: &UploadPlace,
+        names: &UploadLocation,
         before: &KeyRead,
         record: &Record,
         slot: Slot,
@@ -176,7 +175,7 @@ impl Sweep<'_> {
 
     /// Parts whose upload is gone: they arrived late, and whoever brought them did not live to
     /// remove them, or an abort did not come to its end.
-    async fn parts_without_register(&self, swept: &mut Swept) -> Result<()> {
+    async fn parts_without_register(&self, swept: &mut UploadSweepCounts) -> Result<()> {
         let prefix = Key::new(Keyspace::Parts, self.incarnation, b"");
         let mut after = None;
         loop {
@@ -202,14 +201,14 @@ impl Sweep<'_> {
     }
 }
 
-enum Ended {
+enum UploadSweepAction {
     Aborted,
     Completed,
     Forgotten,
 }
 
-impl Ended {
-    fn count(&self, swept: &mut Swept) {
+impl UploadSweepAction {
+    fn count(&self, swept: &mut UploadSweepCounts) {
         match self {
             Self::Aborted => swept.aborted += 1,
             Self::Completed => swept.completed += 1,

@@ -5,7 +5,7 @@
 
 use basalt_engine::record::{Fields, Kind, Layout, Record};
 use basalt_engine::request::SmallShard;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Random};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Key, OperationId};
 use basalt_net::mailbox::Mailbox;
@@ -14,7 +14,7 @@ use bytes::Bytes;
 use super::VersionName;
 use crate::api::StorageClass;
 use crate::error::{Error, Result};
-use crate::home::Home;
+use crate::home::RoutedKey;
 use crate::key::asking::STEP_DEADLINE;
 use crate::key::register::Write;
 use crate::payload::layout;
@@ -22,7 +22,7 @@ use crate::payload::layout;
 /// Times that a change begins anew because another write came in between.
 pub(super) const ATTEMPTS: u32 = 64;
 
-impl Home {
+impl RoutedKey {
     /// Changes what is said of the key's object, or of that version of it, whose name it answers where versions
     /// are kept.
     pub(crate) async fn describe_anew(

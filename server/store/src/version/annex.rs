@@ -5,12 +5,11 @@
 //! lock. A version whose protection was acknowledged is neither removed nor replaced while that lasts.
 
 use basalt_engine::record::{
-    Annex, Fields, GivenId, Kind, Lineage, Pending, Protection, Record, RetentionMode,
-    WRAPPED_KEY_BYTES_MAX,
+    ExternalVersionId, Fields, Kind, Lineage, ObjectLockState, PendingFlags, Record,
+    RecordExtension, RetentionMode, WRAPPED_KEY_BYTES_MAX,
 };
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex};
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
 use super::anew::ATTEMPTS;
@@ -18,12 +17,12 @@ use super::archive::Version;
 use super::{VersionName, is_null};
 use crate::api::Versioning;
 use crate::error::{Error, Result};
-use crate::home::Home;
+use crate::home::RoutedKey;
 use crate::key::head::KeyRead;
 use crate::key::register::Write;
 use crate::metadata::with_hold;
 use crate::replication::owe_change;
-use crate::replication::tab::Tab;
+use crate::replication::tab::VersionReplication;
 use crate::store::Store;
 
 const NEEDS_AN_ID: Error = Error::InvalidAnnex(
@@ -33,34 +32,45 @@ const RETAINED: Error = Error::Protected { by: "an unexpired retention period" }
 const HELD: Error = Error::Protected { by: "a legal hold" };
 
 /// Fails unless a version that is written under that versioning may have the annex.
-pub(crate) fn check_annex(annex: &Annex, versioning: Versioning) -> Result<()> {
+pub(crate) fn check_annex(annex: &RecordExtension, versioning: Versioning) -> Result<()> {
     if annex.wrapped_key.len() > WRAPPED_KEY_BYTES_MAX {
         return Err(Error::InvalidAnnex("the wrapped key is too long"));
     }
     let name = annex.given_id.map(name_of).transpose()?;
-    let needs_an_id = name.is_some() || annex.protection != Protection::default();
+    let needs_an_id = name.is_some() || annex.protection != ObjectLockState::default();
     if needs_an_id && versioning != Versioning::Enabled { Err(NEEDS_AN_ID) } else { Ok(()) }
 }
 
-pub(crate) fn name_of(id: GivenId) -> Result<VersionName> {
+pub(crate) fn name_of(id: ExternalVersionId) -> Result<VersionName> {
     let name = VersionName::parse(id.as_str()).filter(|name| *name != VersionName::Null);
     name.ok_or(Error::InvalidAnnex("the version id is not a UUID, a ULID or an S3 version id"))
 }
 
 /// Fails while the version is protected. A retention in governance mode is nothing to who `may_govern`.
-pub(crate) fn check_removal(protection: Protection, may_govern: bool, now_ms: u64) -> Result<()> {
+pub(crate) fn check_removal(
+    protection: ObjectLockState,
+    may_bypass_governance: bool,
+    now_ms: u64,
+) -> Result<()> {
     match protection.is_held {
         true => Err(HELD),
-        false => check_change(protection, Protection::default(), may_govern, now_ms),
+        false => {
+            check_change(protection, ObjectLockState::default(), may_bypass_governance, now_ms)
+        }
     }
 }
 
 /// Fails where a retention that binds would become shorter, or of another mode.
-fn check_change(from: Protection, to: Protection, may_govern: bool, now_ms: u64) -> Result<()> {
+fn check_change(
+    from: ObjectLockState,
+    to: ObjectLockState,
+    may_bypass_governance: bool,
+    now_ms: u64,
+) -> Result<()> {
     let Some(from) = from.retention.filter(|from| now_ms < from.until_ms) else { return Ok(()) };
     let is_kept =
         to.retention.is_some_and(|to| to.until_ms >= from.until_ms && to.mode == from.mode);
-    if is_kept || (may_govern && from.mode == RetentionMode::Governance) {
+    if is_kept || (may_bypass_governance && from.mode == RetentionMode::Governance) {
         Ok(())
     } else {
         Err(RETAINED)
@@ -72,7 +82,7 @@ impl Store {
     pub(crate) async fn admit_annex(
         &self,
         set: SetIndex,
-        annex: &Annex,
+        annex: &RecordExtension,
         versioning: Versioning,
     ) -> Result<()> {
         if !annex.is_empty() {
@@ -87,7 +97,7 @@ impl Store {
         bucket: &str,
         key: &Bytes,
         name: Option<VersionName>,
-    ) -> Result<Annex> {
+    ) -> Result<RecordExtension> {
         Ok(self.object(bucket, key, name, false).await?.record.annex())
     }
 
@@ -98,10 +108,10 @@ impl Store {
         bucket: &str,
         key: &Bytes,
         name: VersionName,
-        may_govern: bool,
-        change: impl Fn(Protection) -> Protection,
+        may_bypass_governance: bool,
+        change: impl Fn(ObjectLockState) -> ObjectLockState,
     ) -> Result<()> {
-        self.change_protection(bucket, key, name, may_govern, |fields| {
+        self.change_protection(bucket, key, name, may_bypass_governance, |fields| {
             fields.annex.protection = change(fields.annex.protection);
         })
         .await
@@ -127,7 +137,7 @@ impl Store {
         bucket: &str,
         key: &Bytes,
         name: VersionName,
-        may_govern: bool,
+        may_bypass_governance: bool,
         change: impl Fn(&mut Fields),
     ) -> Result<()> {
         let found = self.bucket(bucket).await?;
@@ -136,7 +146,7 @@ impl Store {
         }
         let object = Key::new(Keyspace::Objects, found.incarnation, key);
         let rules = self.replication_of(&found, key).await?;
-        let protect = async |home: Home| {
+        let protect = async |home: RoutedKey| {
             home.require_upgraded(home.place.set, "retention or legal hold").await?;
             if name == VersionName::Null {
                 Box::pin(home.fence_null_writers(&object)).await?;
@@ -146,10 +156,15 @@ impl Store {
                 change(fields);
                 // A writer that still takes the bucket for unversioned notices a lineage.
                 fields.lineage.get_or_insert(Lineage { is_null: true, ..Lineage::default() });
-                let mut tab = Tab::of(fields.metadata.clone());
+                let mut tab = VersionReplication::of(fields.metadata.clone());
                 tab.is_released |= from.is_held && !fields.annex.protection.is_held;
                 owe_change(fields, tab, rules.as_deref(), key);
-                check_change(from, fields.annex.protection, may_govern, self.runtime().wall().0)
+                check_change(
+                    from,
+                    fields.annex.protection,
+                    may_bypass_governance,
+                    self.runtime().wall().0,
+                )
             };
             home.describe_anew(&object, true, Some(name), change).await?;
             home.fence_removals(home.place.set, &object, name).await
@@ -163,14 +178,15 @@ impl Store {
         bucket: &str,
         key: &Bytes,
         name: VersionName,
-        done: Pending,
+        done: PendingFlags,
     ) -> Result<()> {
         let object = Key::new(Keyspace::Objects, self.bucket(bucket).await?.incarnation, key);
         let change = |fields: &mut Fields| {
             fields.annex.pending = fields.annex.pending.without(done);
             Ok(())
         };
-        let end = async |home: Home| home.describe_anew(&object, true, Some(name), change).await;
+        let end =
+            async |home: RoutedKey| home.describe_anew(&object, true, Some(name), change).await;
         self.at_home_to_write(bucket, key, end).await.map(drop)
     }
 
@@ -180,7 +196,7 @@ impl Store {
         set: SetIndex,
         key: &Key,
         read: &KeyRead,
-        id: GivenId,
+        id: ExternalVersionId,
     ) -> Result<()> {
         match self.version_named(set, key, read, name_of(id)?, false).await? {
             Some(_) => Err(Error::PreconditionFailed),
@@ -227,7 +243,7 @@ impl Store {
         let may_replace_protected = |head: &Record| match head.kind() {
             Kind::Removed => true,
             kind if !kind.is_version() => false,
-            _ => !is_null(head) || head.annex().protection != Protection::default(),
+            _ => !is_null(head) || head.annex().protection != ObjectLockState::default(),
         };
         let is_locked = versioning != Versioning::Enabled
             && read.head().is_some_and(|(_, head)| may_replace_protected(head))
@@ -236,7 +252,7 @@ impl Store {
     }
 }
 
-impl Home {
+impl RoutedKey {
     /// Decides a slot of a key in a locked bucket. Every writer that read the bucket before it was locked then loses its
     /// slot, and learns of the lock by [`Store::versioning_after`]. If the null version is the head, protecting it takes that slot.
     async fn fence_null_writers(&self, key: &Key) -> Result<()> {

@@ -12,15 +12,15 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 
 use basalt_engine::record::{Kind, Lineage, PayloadForm, Record};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Random;
 use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
 use basalt_net::reader::Head;
-use basalt_net::update::Wish;
+use basalt_net::update::WriteIntent;
 use bytes::Bytes;
 
 use super::{
-    Removal, VersionName, Which, archive_slot, archived_in, archives_of, generation_of,
+    Removal, VersionName, VersionSelector, archive_slot, archived_in, archives_of, generation_of,
     has_given_ids, is_null, must_be_kept,
 };
 use crate::api::{Condition, Versioning};
@@ -34,7 +34,7 @@ use crate::tier::stub::tier_of;
 /// A version of a key as it was read.
 #[derive(Clone, Debug)]
 pub(crate) struct Version {
-    pub which: Which,
+    pub which: VersionSelector,
     /// Of its slot in the object's key.
     pub generation: u32,
     pub record: Record,
@@ -49,7 +49,7 @@ impl Version {
     pub(crate) fn of_head(read: &KeyRead) -> Option<Self> {
         let (slot, record) = read.head()?;
         record.kind().is_version().then(|| Self {
-            which: Which::of(*slot, record),
+            which: VersionSelector::of(*slot, record),
             generation: slot.generation,
             record: record.clone(),
             archived: None,
@@ -120,7 +120,7 @@ impl Store {
         set: SetIndex,
         key: &Key,
         generation: u32,
-        which: Which,
+        which: VersionSelector,
         copy: bool,
     ) -> Result<Option<Version>> {
         let archive = which.archive(key, generation);
@@ -157,18 +157,20 @@ impl Store {
             return Ok(None);
         }
         let which = match name {
-            VersionName::Null => Some(Which::Null),
+            VersionName::Null => Some(VersionSelector::Null),
             _ if has_given_ids(head) => {
                 Box::pin(self.archive_named(set, key, &(*slot, head.clone()), name)).await?
             }
-            VersionName::Id { slot: of, .. } => Some(Which::Of(of)),
+            VersionName::Id { slot: of, .. } => Some(VersionSelector::Of(of)),
             VersionName::Foreign(_) => None,
         };
         // What came after the head that was read is not there yet.
-        let is_older = |which: &Which| !matches!(which, Which::Of(of) if of >= slot);
+        let is_older =
+            |which: &VersionSelector| !matches!(which, VersionSelector::Of(of) if of >= slot);
         let Some(which) = which.filter(is_older) else { return Ok(None) };
         let is_removed = Removal::of(head).is_some_and(|removal| removal.which == which);
-        let is_replaced = which == Which::Null && head.kind().is_version() && is_null(head);
+        let is_replaced =
+            which == VersionSelector::Null && head.kind().is_version() && is_null(head);
         if is_removed || is_replaced {
             return Ok(None);
         }
@@ -190,17 +192,18 @@ impl Store {
         key: &Key,
         head: &Head,
         name: VersionName,
-    ) -> Result<Option<Which>> {
+    ) -> Result<Option<VersionSelector>> {
         if let VersionName::Id { slot, version } = name
-            && let Some(there) =
-                self.archived_version(set, key, slot.generation, Which::Of(slot), false).await?
+            && let Some(there) = self
+                .archived_version(set, key, slot.generation, VersionSelector::Of(slot), false)
+                .await?
             && there.record.version() == version
         {
             return Ok(Some(there.which));
         }
         if let Some(cached) = self.cached_archives(set, key, head).await? {
             let slots = cached.borrow().named(name);
-            for which in slots.into_iter().map(Which::Of) {
+            for which in slots.into_iter().map(VersionSelector::Of) {
                 let there =
                     self.archived_version(set, key, head.0.generation, which, false).await?;
                 if there.is_some_and(|there| there.name() == name) {
@@ -259,8 +262,8 @@ impl Store {
         set: SetIndex,
         key: &Key,
         generation: u32,
-        except: Which,
-    ) -> Result<Option<Which>> {
+        except: VersionSelector,
+    ) -> Result<Option<VersionSelector>> {
         self.take_over_all(set, &archives_of(key)).await?;
         let archives = Range::all(set, archives_of(key)).with_markers().with_seals();
         let mut archives = archives.in_pages_of(4);
@@ -269,15 +272,19 @@ impl Store {
         while let Some((archive, slot, _)) = Box::pin(archives.next_slot(self)).await? {
             match archived_in(&archive) {
                 Some((_, which)) if which == except || generation_of(&archive) != generation => {}
-                Some((_, Which::Null)) => null = Some(slot),
-                Some((_, Which::Of(of))) => {
+                Some((_, VersionSelector::Null)) => null = Some(slot),
+                Some((_, VersionSelector::Of(of))) => {
                     let null_is_newer = null.is_some_and(|null| null > archive_slot(of));
-                    return Ok(Some(if null_is_newer { Which::Null } else { Which::Of(of) }));
+                    return Ok(Some(if null_is_newer {
+                        VersionSelector::Null
+                    } else {
+                        VersionSelector::Of(of)
+                    }));
                 }
                 None => {}
             }
         }
-        Ok(null.map(|_| Which::Null))
+        Ok(null.map(|_| VersionSelector::Null))
     }
 
     /// The `wanted` payloads that the archives of `key` list, and whether that is all: one that is lost may have
@@ -348,7 +355,7 @@ impl Store {
         if read.live().is_some_and(is_it) {
             return Ok(true);
         }
-        let name = Which::of(slot, record).name(record);
+        let name = VersionSelector::of(slot, record).name(record);
         let named = self.version_named(set, key, &read, name, false).await?;
         Ok(named.is_some_and(|named| is_it(&named.record)))
     }
@@ -397,7 +404,7 @@ impl Store {
         let is_one = record.kind().is_version() || record.kind() == Kind::Tombstone;
         assert!(is_one, "{:?} in {slot:?} of {key:?} is no version to be archived", record.kind());
         // Shards and copies are where the head's record put them, and stay there.
-        let archive = Which::of(slot, record).archive(key, slot.generation);
+        let archive = VersionSelector::of(slot, record).archive(key, slot.generation);
         let head = (archive_slot(slot), record.clone());
         self.hand_on(set, archive, &head, seen, "store the noncurrent version").await
     }
@@ -449,8 +456,8 @@ impl Store {
         let wish = move |head: Option<&Head>| match head
             .is_some_and(|head| is_it(head) && may_end(&head.1))
         {
-            true => Wish::Write,
-            false => Wish::Nothing,
+            true => WriteIntent::Write,
+            false => WriteIntent::Nothing,
         };
         self.note_ending(read.head());
         self.write_after(set, archive, self.tombstone(), read.found().clone(), wish).await
@@ -463,7 +470,7 @@ impl Store {
         key: &Key,
         slot: Slot,
     ) -> Result<()> {
-        let archive = Which::Null.archive(key, slot.generation);
+        let archive = VersionSelector::Null.archive(key, slot.generation);
         let read = self.read_key(set, &archive).await?;
         let older = |(at, record): &&Head| *at < archive_slot(slot) && record.kind().is_version();
         if read.head().filter(older).is_none() {
@@ -471,9 +478,9 @@ impl Store {
         }
         let wish = move |head: Option<&Head>| match head {
             Some((at, record)) if *at < archive_slot(slot) && record.kind().is_version() => {
-                Wish::Write
+                WriteIntent::Write
             }
-            _ => Wish::Nothing,
+            _ => WriteIntent::Nothing,
         };
         self.note_ending(read.head());
         self.write_after(set, &archive, self.tombstone(), read.found().clone(), wish).await
@@ -540,12 +547,12 @@ impl Store {
             let read = self.read_key(set, archive).await?;
             return self.end(set, archive, &read, archive_slot(slot)).await;
         }
-        if !record.kind().is_version() || Which::of(slot, &record) != which {
+        if !record.kind().is_version() || VersionSelector::of(slot, &record) != which {
             return Ok(());
         }
         match which {
-            Which::Null => self.end_replaced_null(set, &key, slot).await,
-            Which::Of(_) => self.archive(set, &key, slot, &record, seen).await,
+            VersionSelector::Null => self.end_replaced_null(set, &key, slot).await,
+            VersionSelector::Of(_) => self.archive(set, &key, slot, &record, seen).await,
         }
     }
 }

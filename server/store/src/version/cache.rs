@@ -12,12 +12,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::checksum::crc64;
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{Key, PayloadId, SetIndex, Slot};
-use basalt_net::mailbox::Mailbox;
 use basalt_net::reader::Head;
 
-use super::{VersionName, Which, archived_in, archives_of, generation_of};
+use super::{VersionName, VersionSelector, archived_in, archives_of, generation_of};
 use crate::error::Result;
 use crate::list::Range;
 use crate::store::Store;
@@ -127,8 +126,8 @@ impl Store {
             return Ok(None);
         }
         // The version at the head may not be archived yet, however early its first slot is.
-        let below = match Which::of(*slot, record) {
-            Which::Of(origin) if record.kind().is_version() => origin,
+        let below = match VersionSelector::of(*slot, record) {
+            VersionSelector::Of(origin) if record.kind().is_version() => origin,
             _ => *slot,
         };
         let cached = self.version_cache().of_key(key, slot.generation, self.runtime().now());
@@ -143,7 +142,9 @@ impl Store {
         let archives = Range::all(set, archives_of(key)).with_markers().with_seals();
         let mut archives = archives.in_pages_of(below.sequence - known_below.sequence + 3);
         while let Some((archive, _, record)) = archives.next_slot(self).await? {
-            let Some((_, which @ Which::Of(of))) = archived_in(&archive) else { continue };
+            let Some((_, which @ VersionSelector::Of(of))) = archived_in(&archive) else {
+                continue;
+            };
             if of < known_below {
                 break;
             }

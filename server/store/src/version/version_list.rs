@@ -12,22 +12,21 @@ use std::collections::VecDeque;
 
 use basalt_engine::record::{Kind, Record};
 use basalt_engine::request::ListAfter;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::SpawnBlocking;
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex, Slot};
-use basalt_net::mailbox::Mailbox;
 use basalt_net::reader::Head;
 use bytes::Bytes;
 
 use super::archive::Version;
 use super::{
-    Removal, VersionName, Which, archive_slot, archived_in, archives_of, generation_of,
+    Removal, VersionName, VersionSelector, archive_slot, archived_in, archives_of, generation_of,
     has_given_ids, is_null,
 };
 use crate::api::{ListVersions, ListedVersion, VersionListing, VersionsFrom};
 use crate::error::Result;
 use crate::key::head::KeyRead;
-use crate::list::{Found, Range, listed_object};
-use crate::set_aside::{SetAside, or_aside};
+use crate::list::{ConfirmedEntry, Range, listed_object};
+use crate::set_aside::{SkippedItems, or_aside};
 use crate::store::Store;
 
 impl Store {
@@ -39,7 +38,7 @@ impl Store {
     pub(crate) async fn list_versions_for(
         &self,
         list: ListVersions,
-        aside: Option<&SetAside>,
+        aside: Option<&SkippedItems>,
     ) -> Result<VersionListing> {
         let incarnation = self.bucket(&list.bucket).await?.incarnation;
         let store = &self.for_records();
@@ -114,7 +113,7 @@ impl Store {
 enum Entry {
     Version {
         key: Key,
-        which: Which,
+        which: VersionSelector,
         position: Slot,
         record: Record,
         is_latest: bool,
@@ -175,29 +174,29 @@ struct Walk {
     delimiter: Option<Bytes>,
     heads: Range,
     /// Heads of which the versions are still to come.
-    batch: VecDeque<Found>,
+    batch: VecDeque<ConfirmedEntry>,
     /// The archives of the keys in the batch.
     archives: Option<Archives>,
     /// Behind which the archives of the next batch begin.
     passed: Option<ListAfter>,
     open: Option<OpenKey>,
     ready: VecDeque<Entry>,
-    aside: Option<SetAside>,
+    aside: Option<SkippedItems>,
 }
 
 /// A peekable iterator over archive keys.
 struct Archives {
     range: Range,
     /// Its object and its generation, too.
-    next: Option<(Key, u32, Which, Slot, Record)>,
+    next: Option<(Key, u32, VersionSelector, Slot, Record)>,
 }
 
 /// The key whose versions are being listed.
 struct OpenKey {
     key: Key,
     /// The version that is at the head, or removed: its archive says nothing.
-    passed_over: Which,
-    latest: Option<Which>,
+    passed_over: VersionSelector,
+    latest: Option<VersionSelector>,
     /// Only what is older is told: than the head as it was listed, or than where the page begins.
     below: Slot,
     /// The null version, until its place is reached.
@@ -230,7 +229,7 @@ impl Walk {
         set: SetIndex,
         incarnation: Incarnation,
         list: &ListVersions,
-        aside: Option<&SetAside>,
+        aside: Option<&SkippedItems>,
     ) -> Result<Self> {
         let key = |name: &[u8]| Key::new(Keyspace::Objects, incarnation, name);
         let after = list.after.as_ref().map(|from| match from {
@@ -259,7 +258,7 @@ impl Walk {
         set: SetIndex,
         key: Key,
         page_keys: u32,
-        aside: Option<&SetAside>,
+        aside: Option<&SkippedItems>,
     ) -> Result<Self> {
         let (home, read) = store.read_on(set, &key).await?;
         let mut walk = Self::over(home, key.clone(), None, page_keys);
@@ -285,7 +284,13 @@ impl Walk {
         let null = match head.1.lineage() {
             Some(_) => {
                 store
-                    .archived_version(self.set, &key, head.0.generation, Which::Null, false)
+                    .archived_version(
+                        self.set,
+                        &key,
+                        head.0.generation,
+                        VersionSelector::Null,
+                        false,
+                    )
                     .await?
             }
             None => None,
@@ -299,7 +304,7 @@ impl Walk {
             None => None,
         };
         let below = match version {
-            _ if let Some(Which::Of(slot)) = named => Some(slot),
+            _ if let Some(VersionSelector::Of(slot)) = named => Some(slot),
             VersionName::Id { slot, .. } => Some(slot),
             VersionName::Foreign(_) => (!has_given_ids(&head.1)).then(Slot::default),
             VersionName::Null if head.1.kind().is_version() && is_null(&head.1) => Some(head.0),
@@ -322,8 +327,9 @@ impl Walk {
             None => {}
         }
         store.take_over_all(self.set, &archives_of(&key)).await?;
-        let after =
-            below.map(|below| ListAfter::Key(Which::Of(below).archive(&key, below.generation)));
+        let after = below.map(|below| {
+            ListAfter::Key(VersionSelector::Of(below).archive(&key, below.generation))
+        });
         let range = Range::from(self.set, archives_of(&key), after).with_markers().with_seals();
         let range = range.in_pages_of(self.page_keys + 2).setting_aside(self.aside.as_ref());
         self.archives = Some(Archives { range, next: None });
@@ -338,9 +344,9 @@ impl Walk {
                 continue;
             }
             match self.batch.pop_front() {
-                Some(Found::Group(prefix)) => self.ready.push_back(Entry::Group(prefix)),
-                Some(Found::Sealed(key)) => self.ready.push_back(Entry::Sealed(key)),
-                Some(Found::Live(key, slot, record)) => {
+                Some(ConfirmedEntry::Group(prefix)) => self.ready.push_back(Entry::Group(prefix)),
+                Some(ConfirmedEntry::Sealed(key)) => self.ready.push_back(Entry::Sealed(key)),
+                Some(ConfirmedEntry::Live(key, slot, record)) => {
                     let head = (slot, record);
                     let opened = self.open_key(store, key.clone(), &head, None).await;
                     let opened = or_aside((store, self.aside.as_ref()), &key, opened).await?;
@@ -360,13 +366,13 @@ impl Walk {
         self.batch = self.heads.next_page(store).await?;
         let Some(last) = self.batch.back() else { return Ok(false) };
         let passed = match last {
-            Found::Live(key, ..) | Found::Sealed(key) => archives_of(key),
-            Found::Group(prefix) => in_archives(prefix),
+            ConfirmedEntry::Live(key, ..) | ConfirmedEntry::Sealed(key) => archives_of(key),
+            ConfirmedEntry::Group(prefix) => in_archives(prefix),
         };
         let after = self.passed.replace(ListAfter::Prefix(passed));
-        let has_archives = |found: &Found| match found {
-            Found::Live(_, _, record) => record.lineage().is_some(),
-            Found::Sealed(_) | Found::Group(_) => false,
+        let has_archives = |found: &ConfirmedEntry| match found {
+            ConfirmedEntry::Live(_, _, record) => record.lineage().is_some(),
+            ConfirmedEntry::Sealed(_) | ConfirmedEntry::Group(_) => false,
         };
         for found in self.batch.iter().filter(|found| has_archives(found)) {
             let taken = store.take_over_all(self.set, &archives_of(found.key())).await;
@@ -394,8 +400,8 @@ impl Walk {
         let (slot, record) = head;
         let mut open = OpenKey {
             key,
-            passed_over: Which::of(*slot, record),
-            latest: Some(Which::of(*slot, record)),
+            passed_over: VersionSelector::of(*slot, record),
+            latest: Some(VersionSelector::of(*slot, record)),
             below: below.map_or(slot.next(), |below| below.min(slot.next())),
             null: None,
         };
@@ -410,10 +416,10 @@ impl Walk {
     }
 
     fn tell_head(&mut self, key: &Key, (slot, record): &Head) {
-        let which = Which::of(*slot, record);
+        let which = VersionSelector::of(*slot, record);
         let position = match which {
-            Which::Of(slot) => slot,
-            Which::Null => *slot,
+            VersionSelector::Of(slot) => slot,
+            VersionSelector::Null => *slot,
         };
         let (key, record) = (key.clone(), record.clone());
         self.ready.push_back(Entry::Version { key, which, position, record, is_latest: true });
@@ -428,13 +434,13 @@ impl Walk {
         };
         match next {
             Some((which, ..)) if open.passed_over == which => {}
-            Some((Which::Null, slot, record)) => open.expect_null(slot, record),
-            Some((Which::Of(of), _, record)) => {
+            Some((VersionSelector::Null, slot, record)) => open.expect_null(slot, record),
+            Some((VersionSelector::Of(of), _, record)) => {
                 if open.null.as_ref().is_some_and(|(slot, _)| *slot > archive_slot(of)) {
                     self.ready.extend(open.tell_null());
                 }
                 if of < open.below {
-                    self.ready.push_back(open.archived(Which::Of(of), of, record));
+                    self.ready.push_back(open.archived(VersionSelector::Of(of), of, record));
                 }
             }
             None => {
@@ -447,14 +453,14 @@ impl Walk {
 }
 
 impl OpenKey {
-    fn archived(&self, which: Which, position: Slot, record: Record) -> Entry {
+    fn archived(&self, which: VersionSelector, position: Slot, record: Record) -> Entry {
         let (key, is_latest) = (self.key.clone(), self.latest == Some(which));
         Entry::Version { key, which, position, record, is_latest }
     }
 
     /// Tells the archived null version when its turn comes.
     fn expect_null(&mut self, slot: Slot, record: Record) {
-        if self.passed_over != Which::Null && slot < archive_slot(self.below) {
+        if self.passed_over != VersionSelector::Null && slot < archive_slot(self.below) {
             self.null = Some((slot, record));
         }
     }
@@ -463,7 +469,7 @@ impl OpenKey {
         let (slot, record) = self.null.take()?;
         // The archive's slots begin with the slot of the object's key.
         let position = Slot { generation: self.below.generation, sequence: slot.generation };
-        Some(self.archived(Which::Null, position, record))
+        Some(self.archived(VersionSelector::Null, position, record))
     }
 }
 
@@ -474,7 +480,7 @@ impl Archives {
         store: &Store,
         object: &Key,
         generation: u32,
-    ) -> Result<Option<(Which, Slot, Record)>> {
+    ) -> Result<Option<(VersionSelector, Slot, Record)>> {
         loop {
             if self.next.is_none() {
                 let Some((key, slot, record)) = self.range.next_slot(store).await? else {

@@ -11,19 +11,22 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, SubjectPublic
 use rustls::sign::{CertifiedKey, SigningKey};
 use webpki::EndEntityCert;
 
-use super::{CERTIFICATE, KEY, Unusable, read_pem};
+use super::{CERTIFICATE, CertificateLoadError, KEY, read_pem};
 
 #[derive(Debug)]
 pub(super) struct Pair(pub(super) Arc<CertifiedKey>);
 
 impl Pair {
-    pub(super) fn load(directory: &Path, provider: &CryptoProvider) -> Result<Self, Unusable> {
+    pub(super) fn load(
+        directory: &Path,
+        provider: &CryptoProvider,
+    ) -> Result<Self, CertificateLoadError> {
         let (certificate, key) = (directory.join(CERTIFICATE), directory.join(KEY));
         let chain = read_chain(&certificate)?;
         let key = read_key(&key, provider)?;
         let chain = match key.public_key() {
             Some(public) => in_order(chain, &public).map_err(|(cause, remedy)| {
-                Unusable::new(&certificate, cause).with_remedy(remedy)
+                CertificateLoadError::new(&certificate, cause).with_remedy(remedy)
             })?,
             None => chain,
         };
@@ -37,8 +40,8 @@ impl Pair {
     }
 }
 
-fn read_chain(file: &Path) -> Result<Vec<CertificateDer<'static>>, Unusable> {
-    let unusable = |cause: &dyn fmt::Display| Unusable::new(file, cause);
+fn read_chain(file: &Path) -> Result<Vec<CertificateDer<'static>>, CertificateLoadError> {
+    let unusable = |cause: &dyn fmt::Display| CertificateLoadError::new(file, cause);
     let bytes = read_pem(file)?;
     let chain: Vec<CertificateDer> = CertificateDer::pem_slice_iter(&bytes)
         .collect::<Result<_, _>>()
@@ -49,8 +52,11 @@ fn read_chain(file: &Path) -> Result<Vec<CertificateDer<'static>>, Unusable> {
     }
 }
 
-fn read_key(file: &Path, provider: &CryptoProvider) -> Result<Arc<dyn SigningKey>, Unusable> {
-    let unusable = |cause: &dyn fmt::Display| Unusable::new(file, cause);
+fn read_key(
+    file: &Path,
+    provider: &CryptoProvider,
+) -> Result<Arc<dyn SigningKey>, CertificateLoadError> {
+    let unusable = |cause: &dyn fmt::Display| CertificateLoadError::new(file, cause);
     let bytes = read_pem(file)?;
     let encrypted: [&[u8]; 2] = [b"-----BEGIN ENCRYPTED", b"Proc-Type: 4,ENCRYPTED"];
     if bytes

@@ -16,7 +16,9 @@ use http_body::{Body, Frame, SizeHint};
 use hyper::client::conn::http1;
 use hyper::rt::{Read, Write};
 
-use crate::outbound::{Cause, Errand, Fault, Flow, Proxy, Response, Scope, host_and_port};
+use crate::outbound::{
+    Cause, Fault, OutboundRequest, Proxy, Response, Scope, StreamingBody, host_and_port,
+};
 
 /// Bounds the head of a response, and the memory that an idle connection keeps.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
@@ -60,7 +62,7 @@ impl Connection {
         self.has_responded
     }
 
-    pub(super) async fn exchange(&mut self, request: &Errand) -> Result<Response, Fault> {
+    pub(super) async fn exchange(&mut self, request: &OutboundRequest) -> Result<Response, Fault> {
         let message = self.message(request).map_err(|error| Fault::new(Cause::Final, error))?;
         let Self { sender, driver, has_responded, .. } = self;
         *has_responded = false;
@@ -86,7 +88,10 @@ impl Connection {
         })
     }
 
-    fn message(&self, request: &Errand) -> Result<http::Request<RequestBody>, http::Error> {
+    fn message(
+        &self,
+        request: &OutboundRequest,
+    ) -> Result<http::Request<RequestBody>, http::Error> {
         let whole = || RequestBody::Whole(Some(request.body.clone()));
         let mut message =
             http::Request::new(request.flow.clone().map_or_else(whole, RequestBody::Streamed));
@@ -108,7 +113,7 @@ impl Connection {
 
 enum RequestBody {
     Whole(Option<Bytes>),
-    Streamed(Flow),
+    Streamed(StreamingBody),
 }
 
 impl RequestBody {

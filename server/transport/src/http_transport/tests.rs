@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::Method;
 
 use super::*;
-use crate::outbound::Flow;
+use crate::outbound::StreamingBody;
 use crate::outbound::testing::request;
 use crate::testing::Stranger;
 
@@ -19,7 +19,7 @@ const POOLED: Route = Route { scope: Scope::Any, is_idempotent: true };
 
 /// Runs `test` with a transport on a core of its own.
 fn run<T: Send + 'static>(
-    authorities: Authorities,
+    authorities: TrustRoots,
     proxies: Proxies,
     test: impl AsyncFn(Connections) -> T + Clone + Send + 'static,
 ) -> T {
@@ -34,7 +34,7 @@ fn run<T: Send + 'static>(
 }
 
 fn directly<T: Send + 'static>(test: impl AsyncFn(Connections) -> T + Clone + Send + 'static) -> T {
-    run(Authorities::default(), Proxies::default(), test)
+    run(TrustRoots::default(), Proxies::default(), test)
 }
 
 fn server<T: Send + 'static>(
@@ -69,24 +69,24 @@ fn await_close(mut stream: std::net::TcpStream) {
     assert_eq!(stream.read(&mut [0]).unwrap_or(0), 0, "the connection is not used again");
 }
 
-fn post(address: SocketAddr) -> Errand {
+fn post(address: SocketAddr) -> OutboundRequest {
     request(Method::POST, &format!("http://{address}/hook?a=b"))
 }
 
-fn streamed(address: SocketAddr) -> Errand {
+fn streamed(address: SocketAddr) -> OutboundRequest {
     let pieces = futures_util::stream::iter(["bo", "dy"].map(|piece| Ok(Bytes::from(piece))));
-    Errand { flow: Some(Flow::new(4, pieces)), ..post(address) }
+    OutboundRequest { flow: Some(StreamingBody::new(4, pieces)), ..post(address) }
 }
 
-async fn body(transport: &Connections, request: Errand) -> Bytes {
+async fn body(transport: &Connections, request: OutboundRequest) -> Bytes {
     transport.send(request, POOLED).await.expect("a response").body
 }
 
-fn trusting(stranger: &Stranger) -> (tempfile::TempDir, Authorities) {
+fn trusting(stranger: &Stranger) -> (tempfile::TempDir, TrustRoots) {
     let place = tempfile::tempdir().expect("a directory");
     std::fs::create_dir(place.path().join("CAs")).expect("made");
     std::fs::write(place.path().join("CAs/hook.crt"), &stranger.certificate).expect("written");
-    let authorities = Authorities::of(place.path());
+    let authorities = TrustRoots::of(place.path());
     (place, authorities)
 }
 
@@ -164,7 +164,7 @@ fn a_connection_is_closed_after_a_long_response_a_time_out_or_connection_close()
     let outcome = directly(async move |transport| {
         assert_eq!(body(&transport, post(address)).await.len(), 101);
         assert_eq!(body(&transport, post(address)).await, "well");
-        let impatient = Errand { patience: Duration::from_millis(200), ..post(address) };
+        let impatient = OutboundRequest { patience: Duration::from_millis(200), ..post(address) };
         transport.send(impatient, POOLED).await
     });
     assert_eq!(outcome.expect_err("no response"), Fault::new(Cause::Final, "no answer in time"));
@@ -210,7 +210,7 @@ fn only_a_trusted_server_gets_requests() {
 #[test]
 fn plain_http_is_forwarded_by_the_proxy() {
     let (address, proxy) = server(|listener| serve(&mut accept(&listener), OK));
-    run(Authorities::default(), proxy_at(address), async |transport| {
+    run(TrustRoots::default(), proxy_at(address), async |transport| {
         body(&transport, request(Method::POST, "http://hook.test:81?a=b")).await
     });
     let seen = proxy.join().expect("served");
@@ -252,7 +252,7 @@ fn a_probe_goes_through_the_proxy_and_reports_its_refusal() {
             serve(&mut accept(&listener), &response);
         }
     });
-    let outcomes = run(Authorities::default(), proxy_at(address), async |transport| {
+    let outcomes = run(TrustRoots::default(), proxy_at(address), async |transport| {
         let url = "https://hook.test/".parse().expect("a URL");
         [transport.probe(&url).await, transport.probe(&url).await, transport.probe(&url).await]
     });

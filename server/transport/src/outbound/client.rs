@@ -4,13 +4,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use futures_util::FutureExt;
 use http::header::AUTHORIZATION;
 
 use super::redirect::{self, REDIRECTS_MAX, Scope};
 use super::retry::{Retries, is_transient};
-use super::{Cause, Errand, Fault, Response, Route, Runner, Transport, Unanswered, url};
+use super::{
+    Cause, Fault, OutboundClient, OutboundError, OutboundRequest, Response, Route, Transport, url,
+};
 
 /// Attempts of a GET to an identity provider. A person is waiting, so the pauses are short.
 const PROVIDER_RETRIES: Retries = Retries::new(3, Duration::from_secs(5));
@@ -26,7 +28,11 @@ pub enum Service {
 }
 
 /// A runner that sends through `transport` by the rules for `service`.
-pub fn client(runtime: &RuntimeHandle, transport: &Rc<dyn Transport>, service: Service) -> Runner {
+pub fn client(
+    runtime: &RuntimeHandle,
+    transport: &Rc<dyn Transport>,
+    service: Service,
+) -> OutboundClient {
     let (runtime, transport) = (runtime.clone(), Rc::clone(transport));
     let client = Rc::new(Client { runtime, transport, service });
     Rc::new(move |request| {
@@ -34,7 +40,7 @@ pub fn client(runtime: &RuntimeHandle, transport: &Rc<dyn Transport>, service: S
         async move {
             let outcome = client.send(&request).await;
             let to = || url::redacted(&request.to);
-            outcome.map_err(|fault| Unanswered { to: to(), reason: fault.reason })
+            outcome.map_err(|fault| OutboundError { to: to(), reason: fault.reason })
         }
         .boxed_local()
     })
@@ -56,7 +62,7 @@ struct Client {
 }
 
 impl Client {
-    async fn send(&self, request: &Errand) -> Result<Response, Fault> {
+    async fn send(&self, request: &OutboundRequest) -> Result<Response, Fault> {
         let mut request = request.clone();
         if let Some(credentials) = url::basic_credentials(&request.to) {
             request.headers.entry(AUTHORIZATION).or_insert(credentials);
@@ -79,7 +85,11 @@ impl Client {
         }
     }
 
-    async fn retry(&self, request: &Errand, mut retries: Retries) -> Result<Response, Fault> {
+    async fn retry(
+        &self,
+        request: &OutboundRequest,
+        mut retries: Retries,
+    ) -> Result<Response, Fault> {
         loop {
             let outcome = self.follow_redirects(request.clone()).await;
             let response = outcome.as_ref().ok();
@@ -90,7 +100,7 @@ impl Client {
     }
 
     /// The time-out of the request covers all of its redirects.
-    async fn follow_redirects(&self, mut request: Errand) -> Result<Response, Fault> {
+    async fn follow_redirects(&self, mut request: OutboundRequest) -> Result<Response, Fault> {
         let deadline = self.runtime.now().plus(request.patience);
         let mut scope = Scope::Any;
         for _ in 0..=REDIRECTS_MAX {
@@ -122,7 +132,7 @@ mod tests {
         service: Service,
         (method, url): (Method, &str),
         responses: Vec<Option<Response>>,
-    ) -> (Result<Response, Unanswered>, Vec<String>) {
+    ) -> (Result<Response, OutboundError>, Vec<String>) {
         let sent = Rc::new(RefCell::new(Vec::new()));
         let log = Rc::clone(&sent);
         let transport = Mock::transport(move |request| {

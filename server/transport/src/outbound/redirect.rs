@@ -10,7 +10,7 @@ use http::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, LOCATION
 use http::{Method, StatusCode};
 
 use super::url::{self, Origin};
-use super::{Errand, Response};
+use super::{OutboundRequest, Response};
 
 /// Redirects that one request follows.
 pub(super) const REDIRECTS_MAX: usize = 10;
@@ -53,10 +53,10 @@ pub(super) fn is_redirect(response: &Response) -> bool {
 
 /// The request that follows a redirect, or why none does. `request` was sent within `scope`.
 pub(super) fn follow(
-    mut request: Errand,
+    mut request: OutboundRequest,
     scope: Scope,
     response: &Response,
-) -> Result<(Errand, Scope), String> {
+) -> Result<(OutboundRequest, Scope), String> {
     let invalid = || "it redirects to a location that is not a valid HTTP URL".to_owned();
     let location = response.headers.get(LOCATION).and_then(|value| value.to_str().ok());
     let next = location.and_then(|text| url::resolve(&request.to, text)).ok_or_else(invalid)?;
@@ -88,7 +88,7 @@ pub(super) fn follow(
     if request.flow.is_some() {
         return Err("it redirects a request whose body cannot be sent again".to_owned());
     }
-    Ok((Errand { to: next, ..request }, scope))
+    Ok((OutboundRequest { to: next, ..request }, scope))
 }
 
 #[cfg(test)]
@@ -97,7 +97,7 @@ mod tests {
     use crate::outbound::testing::{request, response};
 
     /// Only decides: nothing is connected to.
-    fn redirect(from: &str, status: u16, to: &str) -> Result<(Errand, Scope), String> {
+    fn redirect(from: &str, status: u16, to: &str) -> Result<(OutboundRequest, Scope), String> {
         let mut request = request(Method::POST, from);
         request.headers.insert(AUTHORIZATION, "Bearer secret".parse().unwrap());
         follow(request, Scope::Any, &response(status, &[("location", to)], ""))

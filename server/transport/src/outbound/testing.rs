@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use http::{HeaderMap, HeaderName, Method, Uri};
 
-use super::{Cause, Errand, Fault, Response, Route, Transport};
+use super::{Cause, Fault, OutboundRequest, Response, Route, Transport};
 
 /// The only host that [`Transport::probe`] reaches.
 const LISTENING: &str = "hook.example";
@@ -18,7 +18,7 @@ pub struct Mock<F>(F);
 
 impl<F, Answer> Mock<F>
 where
-    F: Fn(&Errand) -> Answer + 'static,
+    F: Fn(&OutboundRequest) -> Answer + 'static,
     Answer: Future<Output = Option<Response>> + 'static,
 {
     /// `servers` gets each request with its whole body. `None` is a connection that ends without a response.
@@ -29,10 +29,14 @@ where
 
 impl<F, Answer> Transport for Mock<F>
 where
-    F: Fn(&Errand) -> Answer,
+    F: Fn(&OutboundRequest) -> Answer,
     Answer: Future<Output = Option<Response>> + 'static,
 {
-    fn send(&self, mut request: Errand, _: Route) -> LocalBoxFuture<'_, Result<Response, Fault>> {
+    fn send(
+        &self,
+        mut request: OutboundRequest,
+        _: Route,
+    ) -> LocalBoxFuture<'_, Result<Response, Fault>> {
         async move {
             if let Some(flow) = request.flow.take() {
                 let mut body = Vec::new();
@@ -54,8 +58,8 @@ where
 }
 
 /// With the body `body`, for a response of up to 100 bytes.
-pub(crate) fn request(method: Method, url: &str) -> Errand {
-    Errand {
+pub fn request(method: Method, url: &str) -> OutboundRequest {
+    OutboundRequest {
         method,
         to: url.parse().expect("a URL"),
         headers: HeaderMap::new(),

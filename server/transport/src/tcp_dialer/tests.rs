@@ -18,7 +18,7 @@ fn say(to: SocketAddr, is_secure: bool, trusts_anybody: bool) -> io::Result<Vec<
     let to = Destination { host: to.ip().to_string(), port: to.port(), is_secure, trusts_anybody };
     let running = start(&Options::new(1, 1 << 20), move |_| {
         let (to, sender) = (to.clone(), sender.clone());
-        let dial = dialer(Authorities::default());
+        let dial = dialer(TrustRoots::default());
         async move {
             let talk = async {
                 let mut line = dial(to).await?;

@@ -2,7 +2,7 @@
 
 /// The format of a request or response body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Form {
+pub enum BodyFormat {
     Nothing,
     /// JSON.
     Plain,

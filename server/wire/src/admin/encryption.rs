@@ -44,10 +44,10 @@ enum Suite {
     "the request body is not encrypted with the secret key that signed the request, or was \
      modified in transit"
 )]
-pub struct Unreadable;
+pub struct DecryptBodyError;
 
 /// Encrypts with the suite that all clients support.
-pub fn seal(secret: &str, plain: &[u8]) -> Vec<u8> {
+pub fn encrypt_admin_body(secret: &str, plain: &[u8]) -> Vec<u8> {
     let (mut salt, mut nonce) = ([0; SALT_BYTES], [0; NONCE_BYTES]);
     rand::fill(&mut salt)
         .and_then(|()| rand::fill(&mut nonce))
@@ -55,9 +55,9 @@ pub fn seal(secret: &str, plain: &[u8]) -> Vec<u8> {
     seal_as(Suite::Argon2Aes, secret, (salt, nonce), plain)
 }
 
-/// As [`seal`], with the fastest suite. Salt and nonce are fixed, so the result must never leave
+/// As [`encrypt_admin_body`], with the fastest suite. Salt and nonce are fixed, so the result must never leave
 /// this process.
-pub fn seal_fast(secret: &str, plain: &[u8]) -> Vec<u8> {
+pub fn encrypt_admin_body_fast(secret: &str, plain: &[u8]) -> Vec<u8> {
     seal_as(Suite::Pbkdf2Aes, secret, ([7; SALT_BYTES], [7; NONCE_BYTES]), plain)
 }
 
@@ -86,14 +86,14 @@ fn seal_as(
 }
 
 /// Decrypts a body in place. Only key derivation needs additional memory.
-pub fn unseal(secret: &str, mut body: Vec<u8>) -> Result<Vec<u8>, Unreadable> {
-    let (head, _) = body.split_first_chunk::<HEAD_BYTES>().ok_or(Unreadable)?;
+pub fn decrypt_admin_body(secret: &str, mut body: Vec<u8>) -> Result<Vec<u8>, DecryptBodyError> {
+    let (head, _) = body.split_first_chunk::<HEAD_BYTES>().ok_or(DecryptBodyError)?;
     let (salt, rest) = head.split_first_chunk::<SALT_BYTES>().expect("it is longer");
     let (suite, nonce) = rest.split_first().expect("it is longer");
-    let suite = Suite::of(*suite).ok_or(Unreadable)?;
+    let suite = Suite::of(*suite).ok_or(DecryptBodyError)?;
     let nonce = nonce.try_into().expect("the rest of the head");
     if body.len() < HEAD_BYTES + TAG_BYTES {
-        return Err(Unreadable);
+        return Err(DecryptBodyError);
     }
     let cipher = Cipher::new(suite, secret, salt, nonce);
     let (mut read, mut written) = (HEAD_BYTES, 0);
@@ -102,7 +102,7 @@ pub fn unseal(secret: &str, mut body: Vec<u8>) -> Result<Vec<u8>, Unreadable> {
         let is_last = end == body.len();
         let (nonce, bound) = (cipher.nonce(place), cipher.bound(is_last));
         let opened = cipher.key.open_in_place(nonce, bound, &mut body[read..end]);
-        let length = opened.map_err(|_| Unreadable)?.len();
+        let length = opened.map_err(|_| DecryptBodyError)?.len();
         body.copy_within(read..read + length, written);
         written += length;
         read = end;
@@ -226,24 +226,25 @@ mod tests {
             let body = sealed(suite, length);
             let hash: String = Sha256::digest(&body).iter().map(|b| format!("{b:02x}")).collect();
             assert_eq!(hash, expected, "{suite:?} {length}");
-            assert_eq!(unseal(SECRET, body), Ok(plain(length)), "{suite:?} {length}");
+            assert_eq!(decrypt_admin_body(SECRET, body), Ok(plain(length)), "{suite:?} {length}");
         }
     }
 
     #[test]
     fn no_two_bodies_are_sealed_alike() {
-        let (one, other) = (seal(SECRET, b"hello"), seal(SECRET, b"hello"));
+        let (one, other) =
+            (encrypt_admin_body(SECRET, b"hello"), encrypt_admin_body(SECRET, b"hello"));
         assert_ne!(one[..SALT_BYTES], other[..SALT_BYTES]);
-        assert_eq!(unseal(SECRET, one).as_deref(), Ok(&b"hello"[..]));
-        assert_eq!(unseal("another-secret", other), Err(Unreadable));
+        assert_eq!(decrypt_admin_body(SECRET, one).as_deref(), Ok(&b"hello"[..]));
+        assert_eq!(decrypt_admin_body("another-secret", other), Err(DecryptBodyError));
     }
 
     #[test]
     fn what_was_touched_cut_or_reordered_is_refused() {
         let whole = sealed(Suite::Pbkdf2Aes, 40_000);
-        assert!(unseal(SECRET, whole.clone()).is_ok());
+        assert!(decrypt_admin_body(SECRET, whole.clone()).is_ok());
         let refused = |body: Vec<u8>, what: &str| {
-            assert_eq!(unseal(SECRET, body), Err(Unreadable), "{what}");
+            assert_eq!(decrypt_admin_body(SECRET, body), Err(DecryptBodyError), "{what}");
         };
         let piece = FRAGMENT_BYTES + TAG_BYTES;
         // Salt, suite, nonce, each fragment, the last tag.

@@ -88,19 +88,19 @@ reasons! {
 /// An admin API error: its code and message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub struct Refusal {
+pub struct AdminError {
     pub reason: Reason,
     pub message: Cow<'static, str>,
 }
 
-impl Refusal {
+impl AdminError {
     /// Appends a detail to the code's standard text.
     pub fn because(reason: Reason, what: impl std::fmt::Display) -> Self {
         Self { reason, message: format!("{} ({what})", reason.text()).into() }
     }
 }
 
-impl From<Reason> for Refusal {
+impl From<Reason> for AdminError {
     fn from(reason: Reason) -> Self {
         Self { reason, message: reason.text().into() }
     }

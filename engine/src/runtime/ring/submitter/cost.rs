@@ -52,7 +52,7 @@ impl Way for Here {
 /// The drive's own.
 struct There {
     submitter: Submitter,
-    sleepers: Sleepers,
+    sleepers: PendingWakeups,
     home: Arc<Signal>,
 }
 
@@ -67,7 +67,11 @@ impl There {
             desk.serve(file);
         };
         thread::Builder::new().name("drive".to_owned()).spawn(serve).expect("a thread");
-        Self { submitter: receiver.recv().expect("it began"), sleepers: Sleepers::default(), home }
+        Self {
+            submitter: receiver.recv().expect("it began"),
+            sleepers: PendingWakeups::default(),
+            home,
+        }
     }
 }
 

@@ -10,7 +10,7 @@ pub(crate) mod import;
 use std::collections::BTreeMap;
 
 use basalt_iam::policy::Json;
-use basalt_wire::admin::error::Refusal;
+use basalt_wire::admin::error::AdminError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -96,7 +96,7 @@ impl Mapping {
 }
 
 impl Documents {
-    fn read(archive: &[u8]) -> Result<Self, Refusal> {
+    fn read(archive: &[u8]) -> Result<Self, AdminError> {
         let is_ours = |path: &str| path.starts_with(FOLDER);
         let documents = archive::read(archive, is_ours, archive::BYTES_MAX)?;
         let documents: BTreeMap<String, Vec<u8>> = documents.into_iter().collect();
@@ -132,7 +132,7 @@ impl Documents {
 fn document<T: DeserializeOwned>(
     documents: &BTreeMap<String, Vec<u8>>,
     name: &str,
-) -> Result<BTreeMap<String, T>, Refusal> {
+) -> Result<BTreeMap<String, T>, AdminError> {
     let Some(text) = documents.get(&path(name)) else { return Ok(BTreeMap::new()) };
     let map: Option<_> = serde_json::from_slice(text)
         .map_err(|error| unreadable(&format!("{name}.json "), &error))?;

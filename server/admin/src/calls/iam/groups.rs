@@ -1,10 +1,8 @@
 //! Admin calls for groups. Membership is stored in the user records.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_iam::identity::{Group, User};
 use basalt_iam::policy::Action;
-use basalt_net::mailbox::Mailbox;
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::date::iso;
 use serde::Deserialize;
 use serde_json::json;
@@ -13,7 +11,7 @@ use super::users::{self, no_such_user};
 use super::{Context, Result, check_name, parse, status, status_text};
 
 #[derive(Deserialize)]
-struct Wanted {
+struct UpdateMembersRequest {
     #[serde(default)]
     group: String,
     /// `null` too.
@@ -24,7 +22,7 @@ struct Wanted {
 
 /// Adds or removes members. A removal without members deletes the group, which must be empty.
 pub(super) async fn update_members(context: &Context<'_>, body: &[u8]) -> Result<()> {
-    let Wanted { group, members, removes } = parse(body)?;
+    let UpdateMembersRequest { group, members, removes } = parse(body)?;
     let members = members.unwrap_or_default();
     // MinIO has both rights in one; whoever has only that to remove does only that here.
     let needed = match removes {
@@ -95,7 +93,7 @@ async fn remove(context: &Context<'_>, group: &str) -> Result<()> {
     find(context, group).await?;
     if !members_of(context, group).await?.is_empty() {
         let what = "Specified group is not empty - cannot remove it";
-        return Err(Refusal::because(Reason::GroupNotEmpty, what).into());
+        return Err(AdminError::because(Reason::GroupNotEmpty, what).into());
     }
     context.change::<Group>(group, |_| Ok(None)).await?;
     // Whoever joined meanwhile would be in the next group of that name.
@@ -145,6 +143,6 @@ async fn members_of(context: &Context<'_>, group: &str) -> Result<Vec<String>> {
     Ok(users.into_iter().filter(|(_, user)| is_in(user)).map(|(name, _)| name).collect())
 }
 
-pub(super) fn no_such_group() -> Refusal {
-    Refusal::because(Reason::NoSuchGroup, "Specified group does not exist")
+pub(super) fn no_such_group() -> AdminError {
+    AdminError::because(Reason::NoSuchGroup, "Specified group does not exist")
 }

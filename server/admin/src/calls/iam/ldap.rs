@@ -1,12 +1,10 @@
 //! Policy attachments of LDAP users and groups (`mc idp ldap policy`). They are stored by
 //! distinguished name, spelled as the directory spells it.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_iam::identity::{DirectoryEntry, Group, User};
 use basalt_iam::providers::ldap::{Dn, Entry};
-use basalt_net::mailbox::Mailbox;
 use basalt_wire::admin::call::Parameters;
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::error::{AdminError, Reason};
 
 use super::groups::no_such_group;
 use super::policies::entities::tell_of;
@@ -47,11 +45,11 @@ async fn find(context: &Context<'_>, holder: &Holder) -> Result<Option<Holder>> 
     let (name, is_group) = named(holder);
     let entry = if is_group { Entry::Group } else { Entry::User };
     let found = context.directories.find(directory, entry, name).await;
-    let unanswered = |error| Refusal::because(Reason::DirectoryUnanswered, error);
+    let unanswered = |error| AdminError::because(Reason::DirectoryUnanswered, error);
     match found.map_err(unanswered)? {
         Some(dn) if dn.len() > DN_BYTES_MAX => {
             let what = format!("a distinguished name must have at most {DN_BYTES_MAX} bytes");
-            Err(Refusal::because(Reason::InvalidArgument, what).into())
+            Err(AdminError::because(Reason::InvalidArgument, what).into())
         }
         found => Ok(found.map(|dn| Holder::Entry { dn, is_group })),
     }
@@ -65,12 +63,12 @@ fn named(holder: &Holder) -> (&str, bool) {
     }
 }
 
-fn missing(holder: &Holder) -> Refusal {
+fn missing(holder: &Holder) -> AdminError {
     if named(holder).1 { no_such_group() } else { no_such_user() }
 }
 
 /// Lists policy attachments. Names match as given or as the directory would spell them.
-pub(super) async fn tell(context: &Context<'_>) -> Result<String> {
+pub(super) async fn list_entities(context: &Context<'_>) -> Result<String> {
     let (mut users, mut groups) = (Vec::new(), Vec::new());
     for (dn, entry) in context.identities.list::<DirectoryEntry>().await? {
         let DirectoryEntry { is_group, policies, updated_ms } = entry;

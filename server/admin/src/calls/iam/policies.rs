@@ -6,30 +6,30 @@ pub(crate) mod mapping;
 
 use std::collections::BTreeMap;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_iam::identity::NamedPolicy;
-use basalt_iam::policy::written;
-use basalt_iam::policy::{BUILTIN, DENIAL, Home, Json, POLICY_BYTES_MAX, Policy, check_cost};
-use basalt_net::mailbox::Mailbox;
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_iam::policy::normalize_policy;
+use basalt_iam::policy::{
+    BUILTIN, DENIAL, Json, POLICY_BYTES_MAX, Policy, PolicyOwner, check_cost,
+};
+use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::date::iso;
 use serde::Serialize;
 
 use super::{Context, Result, check_name};
 
 /// Validates an identity policy and returns it in the form that is stored and reported.
-pub(super) fn understood(document: Json) -> Result<Json, Refusal> {
-    let invalid = |reason: String| Refusal {
+pub(super) fn validate_identity_policy(document: Json) -> Result<Json, AdminError> {
+    let invalid = |reason: String| AdminError {
         reason: Reason::PolicyMalformed,
         message: format!("The policy is not valid: {reason}.").into(),
     };
     // The length comes first: it bounds the work of the other checks.
-    let stored = written(document.clone());
+    let stored = normalize_policy(document.clone());
     let length = stored.to_string().len();
     if length > POLICY_BYTES_MAX {
         return Err(invalid(format!("it has {length} bytes; {POLICY_BYTES_MAX} are allowed")));
     }
-    Policy::of_json(&document, Home::User).map_err(|flaw| invalid(flaw.reason))?;
+    Policy::of_json(&document, PolicyOwner::User).map_err(|flaw| invalid(flaw.reason))?;
     check_cost(&document).map_err(invalid)?;
     Ok(stored)
 }
@@ -39,7 +39,7 @@ pub(super) async fn add(context: &Context<'_>, body: &[u8]) -> Result<()> {
     if name.contains(',') {
         return Err(Reason::PolicyNameInvalid.into());
     }
-    let invalid = |reason| Refusal { reason: Reason::PolicyMalformed, message: reason };
+    let invalid = |reason| AdminError { reason: Reason::PolicyMalformed, message: reason };
     let document = Json::parse_saved(body).map_err(|reason| invalid(reason.into()))?;
     let has_version = |(name, value): &(String, Json)| {
         name == "Version" && !matches!(value, Json::Text(version) if version.is_empty())
@@ -47,7 +47,7 @@ pub(super) async fn add(context: &Context<'_>, body: &[u8]) -> Result<()> {
     if !matches!(&document, Json::Object(members) if members.iter().any(has_version)) {
         return Err(invalid("The policy must contain a valid version string".into()).into());
     }
-    if let Err(flaw) = Policy::of_json(&document, Home::User) {
+    if let Err(flaw) = Policy::of_json(&document, PolicyOwner::User) {
         let reason = flaw.with_line(&document, body).reason;
         return Err(invalid(format!("The policy is not valid: {reason}.").into()).into());
     }
@@ -59,8 +59,8 @@ pub(super) async fn add(context: &Context<'_>, body: &[u8]) -> Result<()> {
 /// built-in.
 pub(super) async fn put(context: &Context<'_>, name: &str, document: Json) -> Result<()> {
     check_name(name)?;
-    let document = understood(document)?.to_string();
-    let parse = |text: &str| Policy::parse(text.as_bytes(), Home::User);
+    let document = validate_identity_policy(document)?.to_string();
+    let parse = |text: &str| Policy::parse(text.as_bytes(), PolicyOwner::User);
     if BUILTIN.iter().any(|(there, text)| *there == name && parse(text) == parse(&document)) {
         return context.change::<NamedPolicy>(name, |_| Ok(None)).await;
     }
@@ -74,7 +74,11 @@ pub(super) async fn put(context: &Context<'_>, name: &str, document: Json) -> Re
 
 /// Stores a placeholder for a policy that cannot be imported, unless a real policy has that name.
 /// The placeholder allows nothing, and denies everything if the original `may_deny` something.
-pub(super) async fn keep_place(context: &Context<'_>, name: &str, may_deny: bool) -> Result<()> {
+pub(super) async fn put_placeholder(
+    context: &Context<'_>,
+    name: &str,
+    may_deny: bool,
+) -> Result<()> {
     const NOTHING: &str = r#"{"Version":"2012-10-17","Statement":[]}"#;
     let document = if may_deny { DENIAL } else { NOTHING }.to_owned();
     let kept = NamedPolicy { document, created_ms: context.now_ms, updated_ms: context.now_ms };
@@ -125,7 +129,7 @@ pub(super) async fn info(context: &Context<'_>) -> Result<String> {
         "" => indented(&policy),
         "2" => indented(&Told { policy_name: name, policy, create_date, update_date }),
         _ => {
-            return Err(Refusal::because(
+            return Err(AdminError::because(
                 Reason::InvalidArgument,
                 "the parameter v must be 2 or absent",
             )
@@ -135,11 +139,11 @@ pub(super) async fn info(context: &Context<'_>) -> Result<String> {
 }
 
 pub(super) async fn list(context: &Context<'_>) -> Result<String> {
-    Ok(serde_json::to_string(&every(context).await?).expect("names are texts"))
+    Ok(serde_json::to_string(&all_policy_documents(context).await?).expect("names are texts"))
 }
 
 /// All policy documents, by name.
-pub(super) async fn every(context: &Context<'_>) -> Result<BTreeMap<String, Json>> {
+pub(super) async fn all_policy_documents(context: &Context<'_>) -> Result<BTreeMap<String, Json>> {
     let builtin = BUILTIN.iter().map(|(name, document)| ((*name).to_owned(), read(document)));
     let mut all: BTreeMap<String, Json> = builtin.collect();
     for (name, kept) in context.identities.list::<NamedPolicy>().await? {
@@ -161,8 +165,8 @@ pub(super) async fn find(context: &Context<'_>, name: &str) -> Result<Option<Nam
     Ok(kept.or_else(builtin))
 }
 
-pub(super) fn no_such_policy() -> Refusal {
-    Refusal::because(Reason::NoSuchPolicy, "Specified canned policy does not exist")
+pub(super) fn no_such_policy() -> AdminError {
+    AdminError::because(Reason::NoSuchPolicy, "Specified canned policy does not exist")
 }
 
 /// Parses a stored document, which was validated when it was written.

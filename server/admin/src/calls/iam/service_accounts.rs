@@ -11,13 +11,11 @@ pub(super) mod list;
 pub(super) mod openid;
 pub(crate) mod temporary;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_iam::admin_caller::{About, Asking};
+use basalt_iam::admin_caller::{ActionDetails, AdminCaller};
 use basalt_iam::identity::{AccessKey, User};
 use basalt_iam::policy::{Action, Json};
-use basalt_iam::providers::Guest;
-use basalt_net::mailbox::Mailbox;
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_iam::providers::FederatedUser;
+use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::date::iso;
 use basalt_wire::secret::{ACCESS_KEY_CHARACTERS, SECRET_CHARACTERS, Secret, random_text};
 use serde::Deserialize;
@@ -25,7 +23,7 @@ use serde_json::json;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::policies::understood;
+use super::policies::validate_identity_policy;
 use super::users::{check_access_key, check_secret};
 use super::{Context, Result, parse, status};
 
@@ -37,7 +35,7 @@ const LIFE_MS_MIN: u64 = 15 * MINUTE_MS;
 const LIFE_MS_MAX: u64 = 365 * 24 * 60 * MINUTE_MS;
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "camelCase", default)]
-struct Wanted {
+struct AddServiceAccountRequest {
     target_user: String,
     access_key: String,
     secret_key: String,
@@ -51,7 +49,7 @@ struct Wanted {
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "camelCase", default)]
-struct Changes {
+struct UpdateServiceAccountRequest {
     #[serde(deserialize_with = "given")]
     new_policy: Option<Json>,
     new_secret_key: String,
@@ -67,7 +65,7 @@ fn given<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Jso
 }
 
 /// A service account's policy in stored form. An empty policy, which consoles send, means none.
-pub(super) fn policy(document: Json) -> Result<Option<String>, Refusal> {
+pub(super) fn policy(document: Json) -> Result<Option<String>, AdminError> {
     let is_empty = |value: &Json| match value {
         Json::Null => true,
         Json::Text(text) => text.is_empty(),
@@ -77,57 +75,57 @@ pub(super) fn policy(document: Json) -> Result<Option<String>, Refusal> {
     match &document {
         Json::Null => Ok(None),
         Json::Object(members) if members.iter().all(|(_, value)| is_empty(value)) => Ok(None),
-        _ => understood(document).map(|document| Some(document.to_string())),
+        _ => validate_identity_policy(document).map(|document| Some(document.to_string())),
     }
 }
 
 /// Parses an expiration time. The Unix epoch and Go's zero time both mean never.
-pub(super) fn moment(text: Option<&str>) -> Result<Option<u64>, Refusal> {
+pub(super) fn parse_key_expiration(text: Option<&str>) -> Result<Option<u64>, AdminError> {
     let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(None) };
     let moment = OffsetDateTime::parse(text, &Rfc3339).map_err(|_| {
-        Refusal::because(Reason::InvalidArgument, "the expiration is not an RFC 3339 timestamp")
+        AdminError::because(Reason::InvalidArgument, "the expiration is not an RFC 3339 timestamp")
     })?;
     let seconds = u64::try_from(moment.unix_timestamp()).unwrap_or(0);
     Ok((seconds > 0).then_some(seconds * 1000))
 }
 
-/// As [`moment`], of a key that is made or changed now.
-fn expires(text: Option<&str>, now_ms: u64) -> Result<Option<u64>, Refusal> {
-    let expires_ms = moment(text)?;
+/// As [`parse_key_expiration`], of a key that is made or changed now.
+fn expires(text: Option<&str>, now_ms: u64) -> Result<Option<u64>, AdminError> {
+    let expires_ms = parse_key_expiration(text)?;
     // Clients count from their own clock and in whole seconds.
     let lives = now_ms + LIFE_MS_MIN - MINUTE_MS..=now_ms + LIFE_MS_MAX + MINUTE_MS;
     match expires_ms.is_none_or(|ms| lives.contains(&ms)) {
         true => Ok(expires_ms),
         false => {
             let what = "invalid service account expiration: must be 15 minutes to 365 days ahead";
-            Err(Refusal::because(Reason::InvalidArgument, what))
+            Err(AdminError::because(Reason::InvalidArgument, what))
         }
     }
 }
 
 /// As policies are told it: a key without an end lasts longer than any limit.
-fn lasting(expires_ms: Option<u64>, now_ms: u64) -> About {
-    About::Lasting(
+fn lasting(expires_ms: Option<u64>, now_ms: u64) -> ActionDetails {
+    ActionDetails::Lasting(
         expires_ms.map_or(i64::MAX, |ms| ms.saturating_sub(now_ms).div_ceil(1000) as i64),
     )
 }
 
-fn check_texts(name: &str, description: &str) -> Result<(), Refusal> {
+fn check_texts(name: &str, description: &str) -> Result<(), AdminError> {
     let is_named = name.is_empty() || name.starts_with(|first: char| first.is_ascii_alphabetic());
     if !is_named || name.chars().count() > NAME_CHARACTERS_MAX {
         let what = "the name must begin with a letter and have at most 32 characters";
-        return Err(Refusal::because(Reason::InvalidArgument, what));
+        return Err(AdminError::because(Reason::InvalidArgument, what));
     }
     if description.len() > DESCRIPTION_BYTES_MAX {
         let what = "the description must have at most 256 bytes";
-        return Err(Refusal::because(Reason::InvalidArgument, what));
+        return Err(AdminError::because(Reason::InvalidArgument, what));
     }
     Ok(())
 }
 
-impl Wanted {
+impl AddServiceAccountRequest {
     /// Whose the key is to be.
-    fn user<'a>(&'a self, asking: &'a Asking<'_>) -> &'a str {
+    fn user<'a>(&'a self, asking: &'a AdminCaller<'_>) -> &'a str {
         match self.target_user.as_str() {
             "" => asking.user,
             itself if itself == asking.access_key => asking.user,
@@ -136,7 +134,7 @@ impl Wanted {
     }
 
     /// The key's name and secret: made where neither is given.
-    fn credentials(&self) -> Result<(String, String), Refusal> {
+    fn credentials(&self) -> Result<(String, String), AdminError> {
         match (self.access_key.as_str(), self.secret_key.as_str()) {
             ("", "") => Ok((random_text(ACCESS_KEY_CHARACTERS), random_text(SECRET_CHARACTERS))),
             ("", _) => Err(Reason::AccessKeyMissing.into()),
@@ -151,33 +149,37 @@ impl Wanted {
 }
 
 /// Fails if managing a key of `parent` would let the caller escalate its privileges.
-pub(super) fn check_reach(asking: &Asking<'_>, parent: &str, is_root: bool) -> Result<(), Refusal> {
+pub(super) fn check_no_escalation(
+    asking: &AdminCaller<'_>,
+    parent: &str,
+    is_root: bool,
+) -> Result<(), AdminError> {
     if is_root && !asking.is_root {
         let what = "only root can manage root's access keys";
-        return Err(Refusal::because(Reason::AccessDenied, what));
+        return Err(AdminError::because(Reason::AccessDenied, what));
     }
     if asking.is_bound && parent == asking.user {
         let what = "an access key that is restricted by a policy cannot loosen or issue other keys of \
              its user";
-        return Err(Refusal::because(Reason::AccessDenied, what));
+        return Err(AdminError::because(Reason::AccessDenied, what));
     }
     Ok(())
 }
 
 pub(super) async fn add(context: &Context<'_>, body: &[u8]) -> Result<String> {
-    let wanted: Wanted = parse(body)?;
+    let wanted: AddServiceAccountRequest = parse(body)?;
     let parent = wanted.user(context.asking);
     // A guest has keys of its own too. Of others nothing is known here.
     let guest = context.asking.guest.filter(|guest| guest.name == parent);
-    make(context, &wanted, parent, ldap::as_now(context, guest).await?.as_ref()).await
+    make(context, &wanted, parent, ldap::refresh_ldap_user(context, guest).await?.as_ref()).await
 }
 
 /// Makes a key of a user's, or of a guest's.
 async fn make(
     context: &Context<'_>,
-    wanted: &Wanted,
+    wanted: &AddServiceAccountRequest,
     parent: &str,
-    guest: Option<&Guest>,
+    guest: Option<&FederatedUser>,
 ) -> Result<String> {
     let (asking, identities) = (context.asking, context.identities);
     let own = identities.read::<AccessKey>(asking.access_key).await?;
@@ -195,7 +197,7 @@ async fn make(
         Some(bounds) if policy.is_none() && asking.is_bound && parent == asking.user => {
             policy = Some(bounds);
         }
-        _ => check_reach(asking, parent, is_roots)?,
+        _ => check_no_escalation(asking, parent, is_roots)?,
     }
     let is_user = !is_roots && guest.is_none();
     if is_user && identities.read::<User>(parent).await?.is_none() {
@@ -242,15 +244,15 @@ async fn make(
     Ok(json!({ "credentials": credentials }).to_string())
 }
 
-pub(super) fn no_such_parent(name: &str) -> Refusal {
-    Refusal {
+pub(super) fn no_such_parent(name: &str) -> AdminError {
+    AdminError {
         reason: Reason::NoSuchUser,
         message: format!("Specified target user {name} does not exist").into(),
     }
 }
 
 pub(super) async fn update(context: &Context<'_>, body: &[u8]) -> Result<()> {
-    let changes: Changes = parse(body)?;
+    let changes: UpdateServiceAccountRequest = parse(body)?;
     check_texts(&changes.new_name, &changes.new_description)?;
     let expires_ms = match &changes.new_expiration {
         None => None,
@@ -268,14 +270,14 @@ pub(super) async fn update(context: &Context<'_>, body: &[u8]) -> Result<()> {
         text => Some(status(text)?),
     };
     if enabled == Some(true) {
-        ldap::as_now(context, context.asking.guest).await?;
+        ldap::refresh_ldap_user(context, context.asking.guest).await?;
     }
     let own = context.identities.read::<AccessKey>(context.asking.access_key).await?;
     let own_end = own.and_then(|key| key.expires_ms);
     let gives_time = expires_ms.is_some() || !changes.new_secret_key.is_empty();
     let put = |before: Option<AccessKey>| {
         let mut key = before.ok_or_else(no_such_key)?;
-        check_reach(context.asking, &key.parent, context.identities.is_root(&key.parent))?;
+        check_no_escalation(context.asking, &key.parent, context.identities.is_root(&key.parent))?;
         if let Some(expires_ms) = expires_ms {
             let lasting = lasting(expires_ms, context.now_ms);
             context.asking.check_for(&key.parent, Action::UpdateServiceAccount, lasting)?;
@@ -296,7 +298,7 @@ pub(super) async fn update(context: &Context<'_>, body: &[u8]) -> Result<()> {
         if gives_time && outlasts && key.parent == context.asking.user {
             let what = "an expiring access key cannot extend or take over a key that expires later; use the \
              parent user's credentials";
-            return Err(Refusal::because(Reason::AccessDenied, what));
+            return Err(AdminError::because(Reason::AccessDenied, what));
         }
         // What is not spoken of stays: a new name loosens nothing.
         if let Some(policy) = &new_policy {
@@ -311,7 +313,7 @@ pub(super) async fn update(context: &Context<'_>, body: &[u8]) -> Result<()> {
 /// Removes a service account. Another user's key is reported as missing if the caller may not
 /// remove it.
 pub(super) async fn remove(context: &Context<'_>) -> Result<()> {
-    let missing = || Refusal::from(Reason::NoSuchServiceAccount);
+    let missing = || AdminError::from(Reason::NoSuchServiceAccount);
     let remove = |before: Option<AccessKey>| {
         let key = before.ok_or_else(missing)?;
         let allowed = context.asking.check_about(&key.parent, Action::RemoveServiceAccount);
@@ -322,8 +324,8 @@ pub(super) async fn remove(context: &Context<'_>) -> Result<()> {
     context.publish().await
 }
 
-fn no_such_key() -> Refusal {
-    Refusal::because(Reason::NoSuchServiceAccount, "Specified service account does not exist")
+fn no_such_key() -> AdminError {
+    AdminError::because(Reason::NoSuchServiceAccount, "Specified service account does not exist")
 }
 
 #[cfg(test)]

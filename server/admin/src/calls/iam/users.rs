@@ -1,10 +1,8 @@
 //! Admin calls for local users, each of whom has an access key, a secret key, policies and groups.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_iam::identity::{AccessKey, Sessions, User};
 use basalt_iam::policy::{USER_NAMES, is_user_name};
-use basalt_net::mailbox::Mailbox;
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::date::iso;
 use basalt_wire::secret::Secret;
 use serde::Deserialize;
@@ -17,33 +15,33 @@ const SECRET_CHARACTERS_MIN: usize = 8;
 /// The body of an add-user request. A policy in it is ignored: otherwise users who may change their
 /// own secret could grant themselves one.
 #[derive(Deserialize)]
-struct Wanted {
+struct AddUserRequest {
     #[serde(default, rename = "secretKey")]
     secret: String,
     #[serde(default)]
     status: String,
 }
 
-pub(super) fn check_secret(secret: &str) -> Result<(), Refusal> {
+pub(super) fn check_secret(secret: &str) -> Result<(), AdminError> {
     match secret.chars().count() >= SECRET_CHARACTERS_MIN {
         true => Ok(()),
         false => {
             let what = "secret key length should be between 8 and 40";
-            Err(Refusal::because(Reason::SecretInvalid, what))
+            Err(AdminError::because(Reason::SecretInvalid, what))
         }
     }
 }
 
-pub(super) fn check_access_key(name: &str) -> Result<(), Refusal> {
+pub(super) fn check_access_key(name: &str) -> Result<(), AdminError> {
     if name.len() < 3 {
         let what = "access key length should be between 3 and 20";
-        return Err(Refusal::because(Reason::AccessKeyInvalid, what));
+        return Err(AdminError::because(Reason::AccessKeyInvalid, what));
     }
     match is_user_name(name) {
         true => Ok(()),
         false => {
             let what = format!("it must have {USER_NAMES}");
-            Err(Refusal::because(Reason::AccessKeyInvalid, what))
+            Err(AdminError::because(Reason::AccessKeyInvalid, what))
         }
     }
 }
@@ -54,7 +52,7 @@ pub(super) fn put(
     secret: &str,
     state: &str,
     now_ms: u64,
-) -> Result<User, Refusal> {
+) -> Result<User, AdminError> {
     check_secret(secret)?;
     let enabled = !state.is_empty() && status(state)?;
     // Temporary keys of whoever had the name before are not good for this one.
@@ -72,13 +70,13 @@ pub(super) async fn check_no_access_key(context: &Context<'_>, name: &str) -> Re
          rm), or choose another name.",
         key.parent
     );
-    Err(basalt_wire::admin::error::Refusal { reason: Reason::Reserved, message: message.into() }
+    Err(basalt_wire::admin::error::AdminError { reason: Reason::Reserved, message: message.into() }
         .into())
 }
 
 pub(super) async fn add(context: &Context<'_>, body: &[u8]) -> Result<()> {
     let (name, asking) = (context.parameters.one("accessKey"), context.asking);
-    let wanted: Wanted = parse(body)?;
+    let wanted: AddUserRequest = parse(body)?;
     check_access_key(name)?;
     // A further key of a user does not change the user's own secret.
     let is_of_own_user = asking.user == name && asking.access_key != name;
@@ -125,7 +123,7 @@ pub(super) async fn set_status(context: &Context<'_>) -> Result<()> {
     let name = context.parameters.one("accessKey");
     if name == context.asking.user {
         let what = "users cannot enable or disable themselves";
-        return Err(Refusal::because(Reason::InvalidArgument, what).into());
+        return Err(AdminError::because(Reason::InvalidArgument, what).into());
     }
     let enabled = status(context.parameters.one("status"))?;
     let set = |before: Option<User>| {
@@ -158,8 +156,8 @@ pub(super) async fn find(context: &Context<'_>, name: &str) -> Result<User> {
     }
 }
 
-pub(super) fn no_such_user() -> Refusal {
-    Refusal::because(Reason::NoSuchUser, "Specified user does not exist")
+pub(super) fn no_such_user() -> AdminError {
+    AdminError::because(Reason::NoSuchUser, "Specified user does not exist")
 }
 
 fn told(user: &User) -> Value {
@@ -206,7 +204,7 @@ mod tests {
     #[test]
     fn a_policy_in_the_body_counts_for_nothing() {
         let body = br#"{"secretKey": "longenough", "status": "enabled", "policy": "consoleAdmin"}"#;
-        let Wanted { secret, status } = parse(body).expect("read");
+        let AddUserRequest { secret, status } = parse(body).expect("read");
         assert!(put(None, &secret, &status, 1).expect("a user").policies.is_empty());
     }
 

@@ -11,7 +11,7 @@ use super::*;
 const DISABLE: (&str, &str) = ("PUT", "set-user-status?accessKey=ann&status=disabled");
 
 fn begin(world: &World, signer: Signer, call: (&'static str, &str), body: &Value) -> (Pipe, u8) {
-    let body = encryption::seal_fast(signer.1, body.to_string().as_bytes());
+    let body = encryption::encrypt_admin_body_fast(signer.1, body.to_string().as_bytes());
     hold(world, request(signer, call, &body).wire(&body))
 }
 
@@ -60,7 +60,10 @@ fn nobody_comes_back_by_changing_its_own_secret() {
     for (call, body) in [
         (DISABLE, Vec::new()),
         (("DELETE", "remove-user?accessKey=ann"), Vec::new()),
-        (("PUT", "add-user?accessKey=ann"), encryption::seal_fast(SECRET, reset.as_bytes())),
+        (
+            ("PUT", "add-user?accessKey=ann"),
+            encryption::encrypt_admin_body_fast(SECRET, reset.as_bytes()),
+        ),
     ] {
         // The other core is that of a second server over the same drives.
         let world = filled();

@@ -21,29 +21,31 @@ fn drive(set: u16, position: u8, (founded, formed): Known) -> Identity {
     }
 }
 
-fn formed(set: u16, known: Known) -> Vec<Found> {
-    (0..4).map(|position| Found::Ours(drive(set, position, known))).collect()
+fn formed(set: u16, known: Known) -> Vec<LocationContents> {
+    (0..4).map(|position| LocationContents::Ours(drive(set, position, known))).collect()
 }
 
-fn forming(set: u16, known: Known) -> Vec<Found> {
+fn forming(set: u16, known: Known) -> Vec<LocationContents> {
     (0..4)
-        .map(|position| Found::Ours(Identity { forming: true, ..drive(set, position, known) }))
+        .map(|position| {
+            LocationContents::Ours(Identity { forming: true, ..drive(set, position, known) })
+        })
         .collect()
 }
 
-fn blank() -> Vec<Found> {
-    vec![Found::Blank; 4]
+fn blank() -> Vec<LocationContents> {
+    vec![LocationContents::Blank; 4]
 }
 
-fn gone() -> Vec<Found> {
-    vec![Found::Unusable("not there".to_owned()); 4]
+fn gone() -> Vec<LocationContents> {
+    vec![LocationContents::Unusable("not there".to_owned()); 4]
 }
 
-fn planned(found: &[Vec<Found>]) -> Plan {
+fn planned(found: &[Vec<LocationContents>]) -> Plan {
     plan(found, counter()).expect("no reason to refuse")
 }
 
-fn refused(found: &[Vec<Found>]) -> Refusal {
+fn refused(found: &[Vec<LocationContents>]) -> LayoutMismatch {
     plan(found, counter()).expect_err("it has to be refused")
 }
 
@@ -71,14 +73,14 @@ fn blank_drives_behind_the_formed_sets_are_new() {
 #[test]
 fn a_pool_that_was_half_formed_is_formed_anew_or_finished() {
     let mut leftovers = forming(1, (1, 3));
-    leftovers[2] = Found::Blank;
+    leftovers[2] = LocationContents::Blank;
     let anew = planned(&[formed(0, (1, 1)), leftovers, blank()]);
     assert_eq!(anew.forms, Some(SetIndex(1)));
     assert!(anew.steps[1].iter().all(|step| matches!(step, Step::Found(_))));
 
     // One drive that is marked proves that all were formatted, of both sets.
     let mut marked = forming(1, (1, 3));
-    marked[2] = Found::Ours(drive(1, 2, (1, 3)));
+    marked[2] = LocationContents::Ours(drive(1, 2, (1, 3)));
     let finished = planned(&[formed(0, (1, 1)), marked, forming(2, (1, 3))]);
     assert_eq!((finished.forms, finished.founded_sets), (None, 1));
     assert!(finished.steps.iter().flatten().all(|step| matches!(step, Step::Open(_))));
@@ -93,8 +95,8 @@ fn a_set_that_any_drive_knows_of_is_never_formed_again() {
 
     // One drive of those that are there was opened after a pool was added.
     let mut one_knows = formed(0, (1, 1));
-    one_knows[0] = Found::Unusable("not there".to_owned());
-    one_knows[3] = Found::Ours(drive(0, 3, (1, 2)));
+    one_knows[0] = LocationContents::Unusable("not there".to_owned());
+    one_knows[3] = LocationContents::Ours(drive(0, 3, (1, 2)));
     let added = planned(&[one_knows, blank()]);
     assert_eq!((added.forms, added.founded_sets), (None, 1));
     assert!(are_refused(&added.steps[1]));
@@ -104,7 +106,7 @@ fn a_set_that_any_drive_knows_of_is_never_formed_again() {
     let mut candidate = Identity { forming: true, ..drive(1, 1, (1, 2)) };
     candidate.drive = DriveId(99);
     let mut replaced = blank();
-    replaced[1] = Found::Ours(candidate);
+    replaced[1] = LocationContents::Ours(candidate);
     assert_eq!(planned(&[formed(0, (1, 1)), replaced]).forms, None);
 }
 
@@ -118,27 +120,30 @@ fn a_set_whose_drives_are_missing_is_no_new_one() {
 #[test]
 fn a_new_pool_needs_each_of_its_drives_and_enough_of_the_others() {
     let mut foreign = blank();
-    foreign[1] = Found::Unusable("foreign".to_owned());
+    foreign[1] = LocationContents::Unusable("foreign".to_owned());
     let refusal = refused(&[formed(0, (1, 1)), foreign]);
-    let (occasion, set, position) = (Occasion::NewPool, SetIndex(1), DriveIndex(1));
+    let (occasion, set, position) = (FormatReason::NewPool, SetIndex(1), DriveIndex(1));
     let reason = "foreign".to_owned();
-    assert_eq!(refusal, Refusal::NotAllBlank { occasion, set, position, reason });
+    assert_eq!(refusal, LayoutMismatch::NotAllBlank { occasion, set, position, reason });
 
     let mut others = blank();
-    others[1] = Found::Ours(Identity { deployment: DeploymentId(8), ..drive(0, 1, (1, 1)) });
+    others[1] =
+        LocationContents::Ours(Identity { deployment: DeploymentId(8), ..drive(0, 1, (1, 1)) });
     let refusal = refused(&[formed(0, (1, 1)), others]).to_string();
     assert!(refusal.contains(&format!("deployment {}", DeploymentId(8))), "{refusal}");
 
     let mut one = gone();
-    one[0] = Found::Ours(drive(0, 0, (1, 1)));
+    one[0] = LocationContents::Ours(drive(0, 0, (1, 1)));
     let refusal = refused(&[one, blank()]);
-    assert_eq!(refusal, Refusal::TooFewToAdd { set: SetIndex(0), shown: 1, needed: 2 });
+    assert_eq!(refusal, LayoutMismatch::TooFewToAdd { set: SetIndex(0), shown: 1, needed: 2 });
 }
 
 #[test]
 fn half_formed_drives_of_another_attempt_are_no_second_deployment() {
     let other = |found| match found {
-        Found::Ours(of) => Found::Ours(Identity { deployment: DeploymentId(8), ..of }),
+        LocationContents::Ours(of) => {
+            LocationContents::Ours(Identity { deployment: DeploymentId(8), ..of })
+        }
         other => other,
     };
     let leftovers = forming(0, (1, 1)).into_iter().map(other).collect();
@@ -148,34 +153,34 @@ fn half_formed_drives_of_another_attempt_are_no_second_deployment() {
 
 #[test]
 fn a_command_line_that_lacks_a_pool_is_refused() {
-    let missing = Refusal::FewerSets { formed: 2, given: 1 };
+    let missing = LayoutMismatch::FewerSets { formed: 2, given: 1 };
     assert_eq!(refused(&[formed(0, (1, 2))]), missing);
     assert_eq!(refused(&[formed(0, (2, 2))]), missing);
     assert_eq!(refused(&[formed(1, (1, 2))]), missing);
     let taken_out = refused(&[formed(0, (1, 3)), formed(2, (1, 3))]);
-    assert_eq!(taken_out, Refusal::FewerSets { formed: 3, given: 2 });
+    assert_eq!(taken_out, LayoutMismatch::FewerSets { formed: 3, given: 2 });
 }
 
 #[test]
 fn pools_in_another_order_are_refused() {
     let (set, found) = (SetIndex(0), SetIndex(1));
     let exchanged = [formed(1, (1, 2)), formed(0, (1, 2))];
-    assert_eq!(refused(&exchanged), Refusal::OtherOrder { set, found });
+    assert_eq!(refused(&exchanged), LayoutMismatch::OtherOrder { set, found });
     // A new pool that is named before the others.
     let (set, found) = (SetIndex(1), SetIndex(0));
-    assert_eq!(refused(&[blank(), formed(0, (1, 1))]), Refusal::OtherOrder { set, found });
+    assert_eq!(refused(&[blank(), formed(0, (1, 1))]), LayoutMismatch::OtherOrder { set, found });
 }
 
 /// As when more nodes are named in an argument that was there, in place of one more argument.
 #[test]
 fn sets_are_not_added_by_drives_that_get_other_seats() {
     let mut spread = formed(0, (1, 1));
-    let moved = std::mem::replace(&mut spread[2], Found::Blank);
+    let moved = std::mem::replace(&mut spread[2], LocationContents::Blank);
     let found = (SetIndex(0), DriveIndex(2));
     for seat in [(SetIndex(0), DriveIndex(3)), (SetIndex(1), DriveIndex(0))] {
         let mut all = [spread.clone(), blank()];
         all[usize::from(seat.0.0)][usize::from(seat.1.0)] = moved.clone();
-        assert_eq!(refused(&all), Refusal::OtherSeat { seat, found });
+        assert_eq!(refused(&all), LayoutMismatch::OtherSeat { seat, found });
     }
 }
 
@@ -184,17 +189,17 @@ fn sets_are_not_added_by_drives_that_get_other_seats() {
 fn nothing_is_added_to_drives_that_do_not_know_how_many_sets_there_are() {
     let plan = planned(&[formed(0, (0, 0)), formed(1, (0, 0))]);
     assert_eq!((plan.forms, plan.set_count()), (None, SetCount { founded: 2, formed: 2 }));
-    let uncounted = Refusal::Uncounted { set: SetIndex(1) };
+    let uncounted = LayoutMismatch::Uncounted { set: SetIndex(1) };
     assert_eq!(refused(&[formed(0, (0, 0)), blank()]), uncounted);
     assert_eq!(refused(&[formed(0, (0, 0)), gone()]), uncounted);
     // One that was opened since tells.
     let mut opened = formed(0, (0, 0));
-    opened[2] = Found::Ours(drive(0, 2, (1, 1)));
+    opened[2] = LocationContents::Ours(drive(0, 2, (1, 1)));
     assert_eq!(planned(&[opened, blank()]).forms, Some(SetIndex(1)));
 }
 
 /// Set 0 on the nodes 0 to 3, set 1 on the nodes 4 to 7.
-fn decided(found: [Vec<Found>; 2], here: u16) -> Decision {
+fn decided(found: [Vec<LocationContents>; 2], here: u16) -> Decision {
     let nodes = [0, 4].map(|first| (first..first + 4).map(NodeIndex).collect());
     decide(&found, &nodes, NodeIndex(here), counter()).expect("no reason to refuse")
 }
@@ -204,17 +209,17 @@ fn the_first_node_forms_a_pool_once_its_nodes_have_answered() {
     // One of the others may be away.
     let there = || {
         let mut there = formed(0, (1, 1));
-        there[3] = Found::Unreached;
+        there[3] = LocationContents::Unreached;
         there
     };
-    let occasion = Occasion::NewPool;
+    let occasion = FormatReason::NewPool;
     let mut silent = blank();
-    silent[2] = Found::Unreached;
+    silent[2] = LocationContents::Unreached;
     for here in [0, 5] {
-        let waiting = Waiting::Nodes { occasion, nodes: vec![NodeIndex(6)] };
+        let waiting = BootstrapWait::Nodes { occasion, nodes: vec![NodeIndex(6)] };
         assert_eq!(decided([there(), silent.clone()], here), Decision::Wait(waiting));
     }
-    let waiting = Decision::Wait(Waiting::Founder(occasion));
+    let waiting = Decision::Wait(BootstrapWait::Founder(occasion));
     assert_eq!(decided([there(), blank()], 5), waiting);
     let Decision::Form(plan) = decided([there(), blank()], 0) else { panic!("it does not form") };
     assert_eq!(plan.forms, Some(SetIndex(1)));
@@ -223,9 +228,9 @@ fn the_first_node_forms_a_pool_once_its_nodes_have_answered() {
 
 #[test]
 fn nothing_is_taken_for_new_before_enough_others_have_shown_themselves() {
-    let mut one = vec![Found::Unreached; 4];
-    one[1] = Found::Ours(drive(0, 1, (1, 1)));
-    let waiting = Waiting::Identities {
+    let mut one = vec![LocationContents::Unreached; 4];
+    one[1] = LocationContents::Ours(drive(0, 1, (1, 1)));
+    let waiting = BootstrapWait::Identities {
         set: SetIndex(0),
         shown: 1,
         needed: 2,
@@ -236,9 +241,9 @@ fn nothing_is_taken_for_new_before_enough_others_have_shown_themselves() {
     let mut newer = drive(0, 1, (1, 1));
     newer.map.epoch = Epoch(2);
     newer.map.drives[0].drive = DriveId(50);
-    let mut replaced = vec![Found::Unreached; 4];
-    replaced[0] = Found::Ours(drive(0, 0, (1, 1)));
-    replaced[1] = Found::Ours(newer);
+    let mut replaced = vec![LocationContents::Unreached; 4];
+    replaced[0] = LocationContents::Ours(drive(0, 0, (1, 1)));
+    replaced[1] = LocationContents::Ours(newer);
     let decision = decided([replaced, blank()], 0);
-    assert!(matches!(decision, Decision::Wait(Waiting::Identities { shown: 1, .. })));
+    assert!(matches!(decision, Decision::Wait(BootstrapWait::Identities { shown: 1, .. })));
 }

@@ -8,13 +8,13 @@ use basalt_engine::units::{
 use basalt_net::node::NodeIndex;
 use basalt_net::wire::frame::{HEADER_BYTES, Header, Kind};
 use basalt_net::wire::handshake::{
-    Accepting, Connecting, HELLO_BYTES, Identity, Lane, Secret, Versions,
+    Accepting, ChannelKind, Connecting, HELLO_BYTES, Identity, Secret, Versions,
 };
 use basalt_net::wire::message::{
-    ArrivedAnswers, ArrivedAsk, Body, Call, CallAnswer, SeatFound, Standing, VERSION, open_call,
-    open_call_answer, pack_answers, pack_ask, pack_call, pack_call_answer,
+    Body, Call, CallAnswer, PositionReport, PositionState, ReceivedReplies, ReceivedRequests,
+    VERSION, open_call, open_call_answer, pack_answers, pack_call, pack_call_answer, pack_requests,
 };
-use basalt_wire::fuzz::{Chance, run};
+use basalt_wire::fuzz::{FuzzRng, run};
 use bytes::Bytes;
 
 fn bodies() -> Vec<Vec<u8>> {
@@ -39,11 +39,11 @@ fn bodies() -> Vec<Vec<u8>> {
         (2, DriveIndex(1), Reply::Small(shard)),
         (3, DriveIndex(2), Reply::Holds(vec![true, false])),
     ];
-    let seat = |standing| SeatFound { set: SetIndex(0), position: DriveIndex(0), standing };
-    let seats = vec![seat(Standing::Blank), seat(Standing::Unusable("no".to_owned()))];
+    let seat = |standing| PositionReport { set: SetIndex(0), position: DriveIndex(0), standing };
+    let seats = vec![seat(PositionState::Blank), seat(PositionState::Unusable("no".to_owned()))];
     let mark = Call::Mark { ticket: 3, deployment: DeploymentId(4), first: SetIndex(0) };
     let packed = [
-        pack_ask(VERSION, 7, SetIndex(0), requests),
+        pack_requests(VERSION, 7, SetIndex(0), requests),
         pack_answers(answers),
         pack_call(1, &mark),
         pack_call_answer(1, &CallAnswer::Seats(seats)),
@@ -65,18 +65,18 @@ fn buffers(segments: &[BlockCount]) -> Vec<Buffer> {
 fn frames() {
     let bodies = bodies();
     let seeds: Vec<&[u8]> = bodies.iter().map(Vec::as_slice).collect();
-    run("frames", |chance: &mut Chance| {
+    run("frames", |chance: &mut FuzzRng| {
         let bytes = chance.spoiled(&seeds, &["\0\0\0\0", "\u{1}", "\u{7f}"]);
         let payload_bytes = [0, 4096, 8192][chance.below(3)];
-        if let Ok(arrived) = ArrivedAsk::check(aligned(&bytes), payload_bytes) {
+        if let Ok(arrived) = ReceivedRequests::check(aligned(&bytes), payload_bytes) {
             let total: u64 = arrived.segments().iter().map(|length| length.bytes()).sum();
             assert_eq!(total, payload_bytes as u64);
             if let Ok(asked) = arrived.open(buffers(arrived.segments())) {
                 // What was understood can be said again.
-                pack_ask(VERSION, asked.ticket, asked.set, asked.requests);
+                pack_requests(VERSION, asked.ticket, asked.set, asked.requests);
             }
         }
-        if let Ok(arrived) = ArrivedAnswers::check(aligned(&bytes), payload_bytes)
+        if let Ok(arrived) = ReceivedReplies::check(aligned(&bytes), payload_bytes)
             && let Ok(answers) = arrived.open(buffers(arrived.segments()))
         {
             pack_answers(answers);
@@ -96,9 +96,9 @@ fn frame_headers_and_hellos() {
         deployment: None,
         secret: Secret::new([2; 32]),
     };
-    let hello = || Connecting::new(identity(0), NodeIndex(1), Lane::Steps, 1_000, [3; 32]);
+    let hello = || Connecting::new(identity(0), NodeIndex(1), ChannelKind::Steps, 1_000, [3; 32]);
     let good = *hello().hello();
-    run("frame_headers_and_hellos", |chance: &mut Chance| {
+    run("frame_headers_and_hellos", |chance: &mut FuzzRng| {
         let mut bytes = chance.spoiled(&[&header, &good], &["\0", "\u{1}"]);
         bytes.resize(HELLO_BYTES.max(bytes.len()), 0);
         let head: [u8; HEADER_BYTES] = bytes[..HEADER_BYTES].try_into().expect("as long");

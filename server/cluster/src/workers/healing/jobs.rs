@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Spawn;
 use basalt_engine::units::{Key, SetIndex};
 use basalt_net::mailbox::Mailbox;
-use basalt_store::repair::settle::{LARGE_IN_FLIGHT_MAX, Settled};
+use basalt_store::repair::settle::{LARGE_IN_FLIGHT_MAX, SettleOutcome};
 use basalt_store::{Error, Result, Store};
 use futures_channel::oneshot;
 use futures_util::FutureExt;
@@ -16,7 +16,7 @@ use super::scan::Candidate;
 
 pub(super) struct Finished {
     pub candidate: Candidate,
-    pub result: Result<Settled>,
+    pub result: Result<SettleOutcome>,
 }
 
 pub(super) struct Jobs {

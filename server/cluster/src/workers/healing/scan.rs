@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use basalt_engine::record::{PayloadForm, Record};
 use basalt_engine::request::{Reply, Request, ScanEntry};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
@@ -13,7 +12,7 @@ use basalt_store::repair::settle::LARGE_BYTES;
 use basalt_store::{StorageClass, Store};
 use futures_util::stream::{self, StreamExt};
 
-use crate::workers::maintenance::Seats;
+use crate::workers::maintenance::SetPositions;
 
 /// Keys that one page asks of a drive.
 const PAGE_KEYS: u32 = 2_000;
@@ -83,13 +82,13 @@ pub(super) struct Candidate {
 pub(super) struct Scanner {
     store: Store,
     set: SetIndex,
-    seats: Seats,
+    seats: SetPositions,
     /// The drives of other nodes that answered when they were last asked.
     remote_online: DriveSet,
 }
 
 impl Scanner {
-    pub(super) fn new(store: Store, set: SetIndex, seats: Seats) -> Self {
+    pub(super) fn new(store: Store, set: SetIndex, seats: SetPositions) -> Self {
         Self { store, set, seats, remote_online: DriveSet::EMPTY }
     }
 

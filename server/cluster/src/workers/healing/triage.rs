@@ -15,7 +15,7 @@ use basalt_engine::units::{Key, Slot};
 use basalt_store::Error;
 
 use super::scan::{Candidate, Drives, Entry};
-use crate::workers::maintenance::Seats;
+use crate::workers::maintenance::SetPositions;
 
 /// How long a key has to be listed at one slot: on the responsible node, and on the others.
 const WRITER_GRACE: Duration = Duration::from_secs(1);
@@ -50,7 +50,7 @@ struct Retry {
 }
 
 pub(super) struct Triage {
-    seats: Seats,
+    seats: SetPositions,
     drives: Drives,
     /// The drives have changed since this cycle began.
     is_outdated: bool,
@@ -63,7 +63,7 @@ pub(super) struct Triage {
 }
 
 impl Triage {
-    pub(super) fn new(seats: Seats, now: Moment) -> Self {
+    pub(super) fn new(seats: SetPositions, now: Moment) -> Self {
         Self {
             seats,
             drives: Drives::default(),
@@ -201,7 +201,7 @@ mod tests {
     }
 
     /// After its first, full cycle.
-    fn triage(seats: Seats, online: usize) -> Triage {
+    fn triage(seats: SetPositions, online: usize) -> Triage {
         let mut triage = Triage::new(seats, at(0));
         triage.begin_cycle(at(0));
         triage.note_drives(
@@ -231,20 +231,20 @@ mod tests {
 
     #[test]
     fn a_key_that_keeps_failing_is_retried_at_growing_intervals() {
-        let mut triage = triage(Seats::all_here(4), 4);
+        let mut triage = triage(SetPositions::all_here(4), 4);
         assert_eq!(due_at(&mut triage, 100, |_| entry(1)), [2, 3, 5, 9, 17, 33, 65, 97]);
     }
 
     #[test]
     fn a_key_that_is_rewritten_all_the_time_is_healed() {
-        let mut triage = triage(Seats::all_here(4), 4);
+        let mut triage = triage(SetPositions::all_here(4), 4);
         assert_eq!(due_at(&mut triage, 25, |second| entry(second as u32)), [11, 22]);
     }
 
     #[test]
     fn one_node_begins_and_the_others_take_over() {
         let first_due = |here| {
-            let seats = Seats::new([0, 1, 2, 3].map(NodeIndex).to_vec(), NodeIndex(here));
+            let seats = SetPositions::new([0, 1, 2, 3].map(NodeIndex).to_vec(), NodeIndex(here));
             due_at(&mut triage(seats, 4), 10, |_| entry(1))[0]
         };
         let mut firsts = [0, 1, 2].map(first_due);
@@ -255,7 +255,7 @@ mod tests {
     #[test]
     fn no_key_is_taken_over_in_the_middle_of_a_backlog() {
         let is_due_late_in_the_cycle = |here: &u16| {
-            let seats = Seats::new([0, 1, 2, 3].map(NodeIndex).to_vec(), NodeIndex(*here));
+            let seats = SetPositions::new([0, 1, 2, 3].map(NodeIndex).to_vec(), NodeIndex(*here));
             let mut triage = triage(seats, 4);
             triage.begin_cycle(at(1));
             triage.is_due(&key("a"), &entry(1), at(2));
@@ -266,7 +266,7 @@ mod tests {
 
     #[test]
     fn a_key_that_only_an_offline_drive_lacks_waits_for_it() {
-        let mut triage = triage(Seats::all_here(4), 3);
+        let mut triage = triage(SetPositions::all_here(4), 3);
         assert_eq!(due_at(&mut triage, 70, |_| entry(1)), [60], "only the full cycle has it");
         triage.begin_cycle(at(71));
         triage.note_drives(Drives { online: DriveSet::all(4), occupied: DriveSet::all(4) }, true);

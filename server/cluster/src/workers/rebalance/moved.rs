@@ -2,15 +2,14 @@
 //! stored, so every node can report them, even after a restart. Rebalancing does not depend on
 //! them.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
-use basalt_net::mailbox::Mailbox;
 use basalt_store::{Result, Store};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Moved {
+pub struct RebalanceTotals {
     /// Of the deployment. With more of them, counting begins anew.
     pub sets: usize,
     pub began_ms: u64,
@@ -27,7 +26,7 @@ pub struct Moved {
     pub ended_ms: u64,
 }
 
-impl Moved {
+impl RebalanceTotals {
     pub async fn read(store: &Store, set: SetIndex) -> Result<Self> {
         let (sets, began_ms) = (store.sets().count(), store.runtime().wall().0);
         let kept = decode(store.value(&name(set)).await?.as_deref());
@@ -55,6 +54,6 @@ fn name(set: SetIndex) -> String {
     format!("moved/{}", set.0)
 }
 
-fn decode(value: Option<&[u8]>) -> Option<Moved> {
+fn decode(value: Option<&[u8]>) -> Option<RebalanceTotals> {
     serde_json::from_slice(value?).ok()
 }

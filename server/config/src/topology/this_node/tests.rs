@@ -11,7 +11,7 @@ fn listening(clients: &str) -> Listening {
 
 /// Hosts `a` to `z` are machines 10.0.0.97 to 10.0.0.122, `me` and `also-me` two names of this one,
 /// `lost` a name that leads nowhere. Addresses are those of themselves.
-fn seen(topology: &Topology) -> Vec<Seen> {
+fn seen(topology: &Topology) -> Vec<ResolvedHost> {
     const HERE: [&str; 3] = ["10.0.0.1", "10.0.0.2", "127.0.0.1"];
     let addresses = |host: &str| match host {
         "me" => Ok(vec!["10.0.0.1".parse().unwrap()]),
@@ -24,7 +24,7 @@ fn seen(topology: &Topology) -> Vec<Seen> {
         let addresses: Result<Vec<IpAddr>, String> = addresses(&node.host);
         let is_here =
             addresses.iter().flatten().any(|address| HERE.contains(&address.to_string().as_str()));
-        Seen { addresses, is_here }
+        ResolvedHost { addresses, is_here }
     };
     topology.nodes.iter().map(look).collect()
 }
@@ -32,15 +32,15 @@ fn seen(topology: &Topology) -> Vec<Seen> {
 fn verdict(
     arguments: &[&str],
     listening: Listening,
-    surroundings: Surroundings,
-) -> Result<Verdict, Refusal> {
+    surroundings: HostEnvironment,
+) -> Result<Verdict, CommandError> {
     let topology = topology(arguments);
     decide(&topology, &seen(&topology), listening, surroundings)
 }
 
 /// The number of this node on a machine, or the refusal as it is shown.
 fn this(arguments: &[&str], listening: Listening) -> Result<u16, String> {
-    match verdict(arguments, listening, Surroundings::Machine) {
+    match verdict(arguments, listening, HostEnvironment::Machine) {
         Ok(Verdict::This(node)) => Ok(node.0),
         Ok(Verdict::Wait(reason)) => panic!("waits on a machine: {reason}"),
         Err(refusal) => Err(refusal.to_string()),
@@ -109,7 +109,7 @@ fn one_path_of_one_machine_is_refused() {
     }
     // In containers the same path is another directory, but not in this one.
     let among_containers = |arguments: &[&str]| {
-        verdict(arguments, any, Surroundings::Containers).map_err(|refusal| refusal.to_string())
+        verdict(arguments, any, HostEnvironment::Containers).map_err(|refusal| refusal.to_string())
     };
     let others = among_containers(&["http://me/e", "http://a:9000/d", "http://a:9001/d"]);
     assert!(matches!(others, Ok(Verdict::This(NodeIndex(0)))), "{others:?}");
@@ -139,7 +139,8 @@ fn a_name_that_leads_nowhere_is_refused_on_a_machine_and_awaited_among_container
     assert!(refused.contains("`lost` cannot be resolved: no such name"), "{refused}");
     assert!(refused.contains("/etc/hosts"), "{refused}");
 
-    let among_containers = |arguments: &[&str]| verdict(arguments, any, Surroundings::Containers);
+    let among_containers =
+        |arguments: &[&str]| verdict(arguments, any, HostEnvironment::Containers);
     let known = among_containers(&["http://lost/d", "http://me/d"]);
     assert!(matches!(known, Ok(Verdict::This(NodeIndex(1)))), "another's name may come later");
     let Ok(Verdict::Wait(reason)) = among_containers(&["http://a/d", "http://lost/d"]) else {

@@ -1,8 +1,8 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use basalt_s3::limits::timeouts::Patience;
-use basalt_s3::protocol::response::AnswerBody;
+use basalt_s3::limits::timeouts::ConnectionTimeouts;
+use basalt_s3::protocol::response::S3ResponseBody;
 use basalt_s3::testing::{Pipe, TestRuntime, settle};
 use bytes::Bytes;
 
@@ -19,7 +19,7 @@ impl basalt_store::Body for NoBody {
     }
 }
 
-type TestBody = AnswerBody<NoBody>;
+type TestBody = S3ResponseBody<NoBody>;
 
 /// Answers each request with its path; `/wait` waits for `gate`, `/body` for the request's body.
 async fn connection(
@@ -29,7 +29,7 @@ async fn connection(
     lacks_room: Rc<Cell<bool>>,
     stop: impl Future<Output = ()>,
 ) {
-    let watch = Rc::new(Watch::new(runtime.handle(), Patience::default()));
+    let watch = Rc::new(ConnectionWatchdog::new(runtime.handle(), ConnectionTimeouts::default()));
     let service = service_fn(|request: http::Request<Incoming>| {
         let (watch, gate) = (Rc::clone(&watch), Rc::clone(&gate));
         watch.request_begins();
@@ -57,7 +57,7 @@ async fn connection(
             Ok::<_, Infallible>(http::Response::new(body))
         }
     });
-    let seen = Seen {
+    let seen = StreamObservers {
         watch: Rc::clone(&watch),
         tally: Rc::default(),
         lacks_room: Box::new(move || lacks_room.get()),
@@ -124,7 +124,7 @@ fn pipelined_requests_are_answered_in_their_order() {
 #[test]
 fn a_body_that_only_drips_is_answered_and_then_closed() {
     let runtime = TestRuntime::default();
-    let watch = Watch::new(runtime.handle(), Patience::default());
+    let watch = ConnectionWatchdog::new(runtime.handle(), ConnectionTimeouts::default());
     watch.request_begins();
     let task = &mut Context::from_waker(std::task::Waker::noop());
     let mut seconds = 0;
@@ -132,22 +132,22 @@ fn a_body_that_only_drips_is_answered_and_then_closed() {
     while watch.poll_body(task, |_| Poll::<()>::Pending).is_pending() {
         runtime.pass(10 * SECOND);
         seconds += 10;
-        if watch.verdict() == Verdict::BodyTimedOut {
+        if watch.verdict() == TimeoutAction::BodyTimedOut {
             break;
         }
         assert!(watch.poll_body(task, |_| Poll::Ready(())).is_ready());
         watch.body_progress(1);
         assert!(seconds < 120, "still waiting");
     }
-    assert!(seconds >= Patience::default().body.as_secs());
+    assert!(seconds >= ConnectionTimeouts::default().body.as_secs());
     // At the least rate it may take for ever.
     let runtime = TestRuntime::default();
-    let watch = Watch::new(runtime.handle(), Patience::default());
+    let watch = ConnectionWatchdog::new(runtime.handle(), ConnectionTimeouts::default());
     watch.request_begins();
     for _ in 0..1000 {
         assert!(watch.poll_body(task, |_| Poll::<()>::Pending).is_pending());
         runtime.pass(10 * SECOND);
-        assert_eq!(watch.verdict(), Verdict::Wait);
+        assert_eq!(watch.verdict(), TimeoutAction::Wait);
         assert!(watch.poll_body(task, |_| Poll::Ready(())).is_ready());
         watch.body_progress(10 * 1024);
     }
@@ -156,28 +156,28 @@ fn a_body_that_only_drips_is_answered_and_then_closed() {
 #[test]
 fn an_answer_that_is_taken_in_drips_is_cut_off() {
     let runtime = TestRuntime::default();
-    let watch = Watch::new(runtime.handle(), Patience::default());
+    let watch = ConnectionWatchdog::new(runtime.handle(), ConnectionTimeouts::default());
     watch.request_begins();
     let mut seconds = 0;
     // A byte every ten seconds, well within the patience for each.
-    while watch.verdict() == Verdict::Wait {
+    while watch.verdict() == TimeoutAction::Wait {
         assert!(seconds < 120, "still waiting");
         watch.write_waits();
         runtime.pass(10 * SECOND);
         seconds += 10;
-        if watch.verdict() == Verdict::Wait {
+        if watch.verdict() == TimeoutAction::Wait {
             watch.write_progress(1);
         }
     }
-    assert!(seconds >= Patience::default().write.as_secs());
+    assert!(seconds >= ConnectionTimeouts::default().write.as_secs());
     // At the least rate it may take for ever.
     let runtime = TestRuntime::default();
-    let watch = Watch::new(runtime.handle(), Patience::default());
+    let watch = ConnectionWatchdog::new(runtime.handle(), ConnectionTimeouts::default());
     watch.request_begins();
     for _ in 0..1000 {
         watch.write_waits();
         runtime.pass(10 * SECOND);
-        assert_eq!(watch.verdict(), Verdict::Wait);
+        assert_eq!(watch.verdict(), TimeoutAction::Wait);
         watch.write_progress(10 * 1024);
     }
 }
@@ -185,7 +185,7 @@ fn an_answer_that_is_taken_in_drips_is_cut_off() {
 #[test]
 fn an_idle_connection_is_closed() {
     let setting = Setting::new();
-    let patience = Patience::default();
+    let patience = ConnectionTimeouts::default();
     let mut connection = setting.connection();
     setting.pipe.send(b"GET /a HTTP/1.1\r\nhost: h\r\n\r\n");
     assert!(settle(connection.as_mut()).is_pending());
@@ -209,9 +209,9 @@ fn a_head_that_comes_in_drips_is_cut_off() {
         setting.runtime.pass(SECOND);
         setting.pipe.send(b"a: b\r\n");
         seconds += 1;
-        assert!(seconds <= Patience::default().head.as_secs() + 1, "still open");
+        assert!(seconds <= ConnectionTimeouts::default().head.as_secs() + 1, "still open");
     }
-    assert!(seconds >= Patience::default().head.as_secs());
+    assert!(seconds >= ConnectionTimeouts::default().head.as_secs());
 }
 
 #[test]
@@ -236,7 +236,7 @@ fn a_stalled_body_is_answered_and_then_closed() {
     assert!(settle(connection.as_mut()).is_pending());
     assert_eq!(setting.pipe.receive(), "");
     // The one timer may look late by the shortest of the waits.
-    setting.runtime.pass(Patience::default().body + Patience::default().head);
+    setting.runtime.pass(ConnectionTimeouts::default().body + ConnectionTimeouts::default().head);
     let outcome = settle(connection.as_mut());
     let answer = setting.pipe.receive();
     assert!(answer.ends_with("/body"), "{answer}");
@@ -245,7 +245,7 @@ fn a_stalled_body_is_answered_and_then_closed() {
 
 #[test]
 fn a_peer_that_takes_nothing_stays_until_others_need_the_room() {
-    let patience = Patience::default();
+    let patience = ConnectionTimeouts::default();
     for (lacks_room, pause) in [(true, patience.write), (false, patience.pause)] {
         let setting = Setting::new();
         let mut connection = setting.connection();
@@ -288,9 +288,9 @@ fn who_goes_on_sending_for_long_is_cut_off() {
         setting.pipe.send(b"more");
         setting.runtime.pass(SECOND);
         seconds += 1;
-        assert!(seconds <= 2 * Patience::default().linger.as_secs(), "still open");
+        assert!(seconds <= 2 * ConnectionTimeouts::default().linger.as_secs(), "still open");
     }
-    assert!(seconds >= Patience::default().linger.as_secs());
+    assert!(seconds >= ConnectionTimeouts::default().linger.as_secs());
 }
 
 #[test]

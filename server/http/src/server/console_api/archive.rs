@@ -11,9 +11,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
-use basalt_s3::error::Failure;
+use basalt_engine::seam::Clock;
+use basalt_s3::error::S3Error;
 use basalt_s3::protocol::response::set;
 use basalt_wire::date;
 use basalt_wire::percent::{decode, encoded};
@@ -30,8 +29,8 @@ use zip::{CompressionMethod, DateTime, ZipWriter};
 
 use super::relay::whole_body;
 use super::reply::{self, Content, Reply};
-use super::signing::Visitor;
-use super::{Visit, text, unclear};
+use super::signing::ConsoleUser;
+use super::{ConsoleRequest, text, unclear};
 
 const FORM_BYTES_MAX: usize = 8 << 20;
 const KEYS_MAX: usize = 50_000;
@@ -40,7 +39,7 @@ const ATTEMPTS: u32 = 600;
 const PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Deserialize)]
-struct Wanted {
+struct ZipSelection {
     bucket: String,
     prefix: String,
     /// What follows the prefix in each key.
@@ -48,23 +47,23 @@ struct Wanted {
 }
 
 struct Archive {
-    visit: Visit,
-    visitor: Visitor,
+    visit: ConsoleRequest,
+    visitor: ConsoleUser,
     /// The path of the prefix.
     folder: String,
     names: std::vec::IntoIter<String>,
     object: Option<Content>,
     /// `None` once it is finished.
-    zip: Option<ZipWriter<StreamWriter<Unsent>>>,
-    unsent: Unsent,
+    zip: Option<ZipWriter<StreamWriter<ZipBuffer>>>,
+    unsent: ZipBuffer,
     _permit: Arc<()>,
 }
 
 /// What was written of the archive and is still to be sent.
 #[derive(Clone, Default)]
-struct Unsent(Rc<RefCell<Vec<u8>>>);
+struct ZipBuffer(Rc<RefCell<Vec<u8>>>);
 
-impl Write for Unsent {
+impl Write for ZipBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.borrow_mut().write(bytes)
     }
@@ -74,18 +73,18 @@ impl Write for Unsent {
     }
 }
 
-impl Visit {
+impl ConsoleRequest {
     pub(super) async fn archive(
         self,
-        visitor: Visitor,
+        visitor: ConsoleUser,
         body: &mut Incoming,
-    ) -> Result<Reply, Failure> {
+    ) -> Result<Reply, S3Error> {
         let permit = self.console.archives.take()?;
         let form = self.read(body, FORM_BYTES_MAX).await?;
-        let wanted =
-            Wanted::of(&form).ok_or_else(|| unclear(&format!("list of up to {KEYS_MAX} keys")))?;
+        let wanted = ZipSelection::of(&form)
+            .ok_or_else(|| unclear(&format!("list of up to {KEYS_MAX} keys")))?;
         let name = self.query.filled("name").unwrap_or("objects.zip").to_owned();
-        let unsent = Unsent::default();
+        let unsent = ZipBuffer::default();
         let archive = Archive {
             visit: self,
             visitor,
@@ -106,7 +105,7 @@ impl Visit {
     }
 }
 
-impl Wanted {
+impl ZipSelection {
     fn of(form: &[u8]) -> Option<Self> {
         let field = std::str::from_utf8(form).ok()?.strip_prefix("wanted=")?;
         let wanted: Self = serde_json::from_str(&decode(field, true)?).ok()?;
@@ -180,7 +179,7 @@ mod tests {
     fn up_to_50000_keys_are_archived() {
         let wanted = |count| {
             let list = serde_json::json!({"bucket": "b", "prefix": "", "names": vec!["a"; count]});
-            Wanted::of(format!("wanted={list}").as_bytes())
+            ZipSelection::of(format!("wanted={list}").as_bytes())
         };
         assert!(wanted(50_000).is_some() && wanted(50_001).is_none());
     }

@@ -6,13 +6,12 @@
 //! resolve in a path. Only listed headers pass in either direction. An object's stored content type
 //! never reaches the browser as Content-Type.
 
-use basalt_admin::route::Asked;
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
-use basalt_s3::error::{Code, Failure};
+use basalt_admin::route::AdminRoute;
+use basalt_engine::seam::SpawnBlocking;
+use basalt_s3::error::{Code, S3Error};
 use basalt_s3::protocol::incoming::RawBody;
 use basalt_s3::protocol::response::set;
-use basalt_wire::admin::call::Form;
+use basalt_wire::admin::call::BodyFormat;
 use basalt_wire::admin::{encryption, paths};
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, USER_AGENT};
@@ -22,8 +21,8 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 
 use super::reply::{self, Content, Reply};
-use super::signing::Visitor;
-use super::{DOCUMENT_BYTES_MAX, Visit, unclear};
+use super::signing::ConsoleUser;
+use super::{ConsoleRequest, DOCUMENT_BYTES_MAX, unclear};
 
 /// Headers that pass beside S3's own `x-amz-*`.
 const ASKED: [&str; 7] = [
@@ -49,12 +48,12 @@ const STORED: [&str; 6] = [
 ];
 const STORED_PREFIX: &str = "x-stored-";
 
-impl Visit {
+impl ConsoleRequest {
     pub(super) async fn relay(
         &self,
-        visitor: &Visitor,
+        visitor: &ConsoleUser,
         body: &mut Incoming,
-    ) -> Result<Reply, Failure> {
+    ) -> Result<Reply, S3Error> {
         let (method, uri) = (self.head.method.clone(), self.relayed_uri()?);
         let (carries, answers) = forms(&method, &uri);
         let mut headers =
@@ -64,14 +63,14 @@ impl Visit {
                     (ASKED.contains(&name) || name.starts_with("x-amz-")).then(|| name.to_owned())
                 }
             });
-        let mut reply = if matches!(carries, Form::Sealed) {
+        let mut reply = if matches!(carries, BodyFormat::Sealed) {
             let body = self.seal(visitor, self.read(body, DOCUMENT_BYTES_MAX).await?).await?;
             headers.insert(CONTENT_LENGTH, body.len().into());
             self.ask(visitor, (method, uri, headers), &mut whole_body(body)).await?
         } else {
             self.ask(visitor, (method, uri, headers), body).await?
         };
-        if matches!(answers, Form::Sealed) && reply.status().is_success() {
+        if matches!(answers, BodyFormat::Sealed) && reply.status().is_success() {
             *reply.body_mut() = Content::whole(self.unseal(visitor, reply.body_mut()).await?);
             reply.headers_mut().remove(CONTENT_LENGTH);
         }
@@ -91,7 +90,7 @@ impl Visit {
         Ok(reply)
     }
 
-    pub(super) fn relayed_uri(&self) -> Result<Uri, Failure> {
+    pub(super) fn relayed_uri(&self) -> Result<Uri, S3Error> {
         let to = self.query.get("to").filter(|to| to.starts_with('/'));
         to.and_then(|to| to.parse().ok()).ok_or_else(|| unclear("target"))
     }
@@ -99,10 +98,10 @@ impl Visit {
     /// Signs and serves a request. This is the console's only path to the store.
     pub(super) async fn ask(
         &self,
-        visitor: &Visitor,
+        visitor: &ConsoleUser,
         head: (Method, Uri, HeaderMap),
         body: RawBody<'_>,
-    ) -> Result<Reply, Failure> {
+    ) -> Result<Reply, S3Error> {
         let mut request = Request::new(body);
         (*request.method_mut(), *request.uri_mut(), *request.headers_mut()) = head;
         if let Some(agent) = self.head.headers.get(USER_AGENT) {
@@ -117,32 +116,36 @@ impl Visit {
         Ok(answer.map(Content::of))
     }
 
-    async fn seal(&self, visitor: &Visitor, plain: Bytes) -> Result<Vec<u8>, Failure> {
+    async fn seal(&self, visitor: &ConsoleUser, plain: Bytes) -> Result<Vec<u8>, S3Error> {
         let secret = visitor.secret.clone();
         let permit = self.console.sealings.take()?;
         let work = move || {
             let _held = permit;
-            encryption::seal_fast(secret.reveal(), &plain)
+            encryption::encrypt_admin_body_fast(secret.reveal(), &plain)
         };
         self.server.inner.runtime.aside(work).await.map_err(fault)
     }
 
-    async fn unseal(&self, visitor: &Visitor, content: &mut Content) -> Result<Vec<u8>, Failure> {
+    async fn unseal(
+        &self,
+        visitor: &ConsoleUser,
+        content: &mut Content,
+    ) -> Result<Vec<u8>, S3Error> {
         let (secret, mut body) = (visitor.secret.clone(), Vec::new());
         while let Some(bytes) = content.next().await.map_err(fault)? {
             body.extend_from_slice(&bytes);
         }
-        let work = move || encryption::unseal(secret.reveal(), body);
+        let work = move || encryption::decrypt_admin_body(secret.reveal(), body);
         self.server.inner.runtime.aside(work).await.map_err(fault)?.map_err(fault)
     }
 }
 
 /// What comes with a call, and what is answered. Pages have no secret to seal or open anything with.
-fn forms(method: &Method, uri: &Uri) -> (Form, Form) {
-    match paths::operation(uri.path()).map(|_| Asked::of(method.as_str(), uri.path())) {
-        Some(Asked::OfIdentities(call)) => (call.carries(), call.answers()),
-        Some(Asked::OfSettings(call)) => (call.carries(), call.answers()),
-        _ => (Form::Plain, Form::Plain),
+fn forms(method: &Method, uri: &Uri) -> (BodyFormat, BodyFormat) {
+    match paths::operation(uri.path()).map(|_| AdminRoute::of(method.as_str(), uri.path())) {
+        Some(AdminRoute::OfIdentities(call)) => (call.carries(), call.answers()),
+        Some(AdminRoute::OfSettings(call)) => (call.carries(), call.answers()),
+        _ => (BodyFormat::Plain, BodyFormat::Plain),
     }
 }
 
@@ -154,8 +157,8 @@ fn passed(headers: &HeaderMap, called: impl Fn(&str) -> Option<String>) -> Heade
     passed.collect()
 }
 
-fn fault(error: impl std::fmt::Display) -> Failure {
-    Failure::new(
+fn fault(error: impl std::fmt::Display) -> S3Error {
+    S3Error::new(
         Code::InternalError,
         format!("An admin API body could not be encrypted or decrypted: {error}."),
     )

@@ -6,10 +6,9 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_s3::error::Failure;
-use basalt_s3::limits::timeouts::Watch;
-use basalt_s3::protocol::response::{Broken, set};
+use basalt_s3::error::S3Error;
+use basalt_s3::limits::timeouts::ConnectionWatchdog;
+use basalt_s3::protocol::response::{ResponseBodyError, set};
 use basalt_wire::percent::encoded;
 use bytes::Bytes;
 use futures_util::stream::{self, LocalBoxStream};
@@ -66,7 +65,7 @@ impl Content {
     }
 
     /// Wraps the body of an S3 response.
-    pub(super) fn of(body: impl Body<Data = Bytes, Error = Broken> + 'static) -> Self {
+    pub(super) fn of(body: impl Body<Data = Bytes, Error = ResponseBodyError> + 'static) -> Self {
         let (left, mut body) = (body.size_hint().exact(), Box::pin(body));
         let frames = stream::poll_fn(move |task| body.as_mut().poll_frame(task));
         let pieces = frames.map_ok(|frame| frame.into_data().unwrap_or_default());
@@ -110,7 +109,7 @@ impl Drop for Content {
 }
 
 /// The request ends, for `watch`, when the body is dropped.
-pub(super) fn finish(mut reply: Reply, watch: Rc<Watch>) -> Reply {
+pub(super) fn finish(mut reply: Reply, watch: Rc<ConnectionWatchdog>) -> Reply {
     for (name, value) in USUAL {
         reply.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
     }
@@ -153,13 +152,13 @@ pub(super) fn redirect(to: &str) -> Reply {
     reply
 }
 
-pub(super) fn refusal(failure: &Failure) -> Reply {
+pub(super) fn refusal(failure: &S3Error) -> Reply {
     let document = json!({ "Code": failure.code.name(), "Message": failure.message });
     whole(failure.code.status(), "application/json", document.to_string())
 }
 
 /// For a client of S3 that was given the wrong port.
-pub(super) fn refusal_of_s3(failure: &Failure, path: &str) -> Reply {
+pub(super) fn refusal_of_s3(failure: &S3Error, path: &str) -> Reply {
     whole(failure.code.status(), "application/xml", failure.document(path, "", ""))
 }
 

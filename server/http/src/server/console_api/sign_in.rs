@@ -4,13 +4,13 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_iam::identity::{Temporary, User};
+use basalt_engine::seam::{Clock, Random, Spawn};
+use basalt_iam::identity::{TemporaryCredentials, User};
 use basalt_iam::policy::{Action, Scope};
 use basalt_net::mailbox::Mailbox;
 use basalt_notify::trace::Signer;
-use basalt_s3::auth::Head;
-use basalt_s3::error::{Code, Failure};
+use basalt_s3::auth::AuthHead;
+use basalt_s3::error::{Code, S3Error};
 use basalt_s3::protocol::target::Target;
 use basalt_wire::secret::Secret;
 use futures_util::future::{Either, select};
@@ -21,10 +21,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::reply::{self, Reply};
-use super::signing::Visitor;
-use super::{Visit, unclear};
-use crate::console::session::{Claimed, LASTS_SECONDS, PageToken, Session};
-use crate::sts::browser::RETURN;
+use super::signing::ConsoleUser;
+use super::{ConsoleRequest, unclear};
+use crate::console::session::{PageToken, SESSION_LIFETIME_SECONDS, Session, UnverifiedSession};
+use crate::sts::browser::CALLBACK_PATH;
 use crate::sts::pages::name_of;
 
 const SHOWN_BYTES_MAX: usize = 16 << 10;
@@ -36,7 +36,7 @@ const PROVIDERS_PATIENCE: Duration = Duration::from_secs(2);
 /// The credentials presented at sign-in.
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Shown {
+enum SignInCredentials {
     /// An access key, or a name that the directory knows.
     Secret { name: String, secret: String },
     /// The sealed attempt, and the query that the provider has sent the browser back with.
@@ -45,16 +45,16 @@ enum Shown {
 
 /// The user's admin API identity and permissions. Pages use them to hide actions that would be
 /// denied.
-pub(super) struct Standing {
+pub(super) struct AdminPermissions {
     name: String,
     /// It is a user that the store keeps, and has signed in with that one's own secret.
     owns_secret: bool,
     pub(super) actions: Vec<Action>,
 }
 
-impl Visit {
+impl ConsoleRequest {
     /// `None`: there is no session, or it has ended.
-    pub(super) async fn visitor(&self, page: &PageToken) -> Result<Option<Visitor>, Failure> {
+    pub(super) async fn visitor(&self, page: &PageToken) -> Result<Option<ConsoleUser>, S3Error> {
         let Some((visitor, user)) = self.verified(page).await? else { return Ok(None) };
         let has_ended = self.is_revoked(&visitor.session).await?
             || self.server.is_signed_out(&user, page, &visitor.session).await?;
@@ -66,7 +66,7 @@ impl Visit {
     }
 
     /// Ends the session on the server and in the browser.
-    pub(super) async fn sign_out(&self, page: &PageToken) -> Result<Reply, Failure> {
+    pub(super) async fn sign_out(&self, page: &PageToken) -> Result<Reply, S3Error> {
         if let Some((visitor, user)) = self.verified(page).await? {
             self.server.sign_out(&user, page, &visitor.session).await;
         }
@@ -74,39 +74,41 @@ impl Visit {
     }
 
     /// The visitor whose cookie is signed and has not expired, and the user whose key has signed it.
-    async fn verified(&self, page: &PageToken) -> Result<Option<(Visitor, String)>, Failure> {
+    async fn verified(&self, page: &PageToken) -> Result<Option<(ConsoleUser, String)>, S3Error> {
         let lines = self.head.headers.get_all(COOKIE).iter();
         let cookies: Vec<_> = lines.map(|line| String::from_utf8_lossy(line.as_bytes())).collect();
-        let Some(claimed) = Claimed::among(&cookies.join(";"), page) else { return Ok(None) };
+        let Some(claimed) = UnverifiedSession::among(&cookies.join(";"), page) else {
+            return Ok(None);
+        };
         let found = self.server.inner.auth.secret_of(claimed.names()).await?;
         Ok(found.and_then(|found| {
             let session = claimed.verify(page, &found.secret, self.arrival.now_ms)?;
             Some((
-                Visitor { session, secret: found.secret, expires_ms: found.expires_ms },
+                ConsoleUser { session, secret: found.secret, expires_ms: found.expires_ms },
                 found.user,
             ))
         }))
     }
 
     /// Whether the tokens of its user were revoked since it began, or the user was made anew.
-    async fn is_revoked(&self, session: &Session) -> Result<bool, Failure> {
+    async fn is_revoked(&self, session: &Session) -> Result<bool, S3Error> {
         let inner = &self.server.inner;
         if session.session_token.is_some() || inner.auth.gate.is_reserved(&session.access_key) {
             return Ok(false);
         }
-        let began_ms = session.ends_ms.saturating_sub(LASTS_SECONDS * 1000);
+        let began_ms = session.ends_ms.saturating_sub(SESSION_LIFETIME_SECONDS * 1000);
         let user = inner.identities.read::<User>(&session.access_key).await?;
         Ok(user.is_some_and(|user| began_ms <= user.revoked_ms))
     }
 
     /// Returns the signed-in user, or else the available sign-in methods.
-    pub(super) async fn tell_session(&self, page: &PageToken) -> Result<Reply, Failure> {
+    pub(super) async fn session_info(&self, page: &PageToken) -> Result<Reply, S3Error> {
         // Where it cannot be looked up, root at least can sign in.
         let Ok(Some(visitor)) = self.visitor(page).await else {
             let (providers, url) = (self.providers().await, self.console.site.public_url());
             return Ok(reply::json(&json!({ "providers": providers, "url": url })));
         };
-        let Standing { name, owns_secret, actions } = self.standing(&visitor).await?;
+        let AdminPermissions { name, owns_secret, actions } = self.standing(&visitor).await?;
         let session = json!({
             "name": name,
             "readToken": page.hash(),
@@ -129,11 +131,15 @@ impl Visit {
         offered.map(|one| json!({ "name": one.name, "title": one.client.title })).collect()
     }
 
-    pub(super) async fn standing(&self, visitor: &Visitor) -> Result<Standing, Failure> {
+    pub(super) async fn standing(
+        &self,
+        visitor: &ConsoleUser,
+    ) -> Result<AdminPermissions, S3Error> {
         let mut request = Request::new(());
         visitor.sign(&mut request, &self.server)?;
         let (target, headers) = (&Target::parse("/", None)?, request.headers());
-        let mut head = Head { method: "GET", target, headers, body_sha256: None, claimant: None };
+        let mut head =
+            AuthHead { method: "GET", target, headers, body_sha256: None, claimant: None };
         let claimant = self.server.inner.auth.claimant(&head).await?;
         head.claimant = claimant.as_ref();
         let administrator =
@@ -141,7 +147,7 @@ impl Visit {
         let verdict = |action, about| administrator.verdict(action, &about);
         let asking = administrator.asking_by(&verdict);
         let may = |action: &Action| action.scope() == Scope::Administration && asking.may(*action);
-        Ok(Standing {
+        Ok(AdminPermissions {
             name: asking.guest.map_or(asking.user, name_of).to_owned(),
             owns_secret: claimant.is_some() && asking.user == asking.access_key,
             actions: Action::ALL.iter().copied().filter(may).collect(),
@@ -152,20 +158,22 @@ impl Visit {
         self,
         page: &PageToken,
         body: &mut Incoming,
-    ) -> Result<Reply, Failure> {
+    ) -> Result<Reply, S3Error> {
         let shown = self.read(body, SHOWN_BYTES_MAX).await?;
         let shown = serde_json::from_slice(&shown).map_err(|_| unclear("body"))?;
         let (runtime, page) = (self.server.inner.runtime.clone(), page.clone());
         let (telling, told) = futures_channel::oneshot::channel();
         // Who hangs up is accounted for all the same, and shortens no wait that follows a wrong password.
         runtime.spawn(async move { drop(telling.send(self.judge(&page, shown).await)) });
-        told.await.map_err(|_| Failure::new(Code::InternalError, "The sign-in was interrupted."))?
+        told.await.map_err(|_| S3Error::new(Code::InternalError, "The sign-in was interrupted."))?
     }
 
-    async fn judge(&self, page: &PageToken, shown: Shown) -> Result<Reply, Failure> {
+    async fn judge(&self, page: &PageToken, shown: SignInCredentials) -> Result<Reply, S3Error> {
         let outcome = match shown {
-            Shown::Secret { name, secret } => self.by_secret(&name, Secret::new(secret)).await,
-            Shown::Code { attempt, query } => {
+            SignInCredentials::Secret { name, secret } => {
+                self.by_secret(&name, Secret::new(secret)).await
+            }
+            SignInCredentials::Code { attempt, query } => {
                 let (sealed, query) =
                     ((&*page.purpose(), &*attempt), Target::parse("/", Some(&query))?.query);
                 let made =
@@ -177,40 +185,47 @@ impl Visit {
         if outcome.is_err() {
             self.server.inner.runtime.sleep(REFUSAL_TAKES).await;
         }
-        let Visitor { session, secret, .. } = outcome?;
+        let ConsoleUser { session, secret, .. } = outcome?;
         Ok(self.keep(page, &session.signed(page, &secret)))
     }
 
     /// The directory is never shown what was meant as a user's secret. A further access key does not hide a person of the
     /// directory with the same name, because any user can choose the name of such a key.
-    async fn by_secret(&self, name: &str, shown: Secret) -> Result<Visitor, Failure> {
-        let wrong = || Failure::new(Code::AccessDenied, "The name or the secret is wrong.");
+    async fn by_secret(&self, name: &str, shown: Secret) -> Result<ConsoleUser, S3Error> {
+        let wrong = || S3Error::new(Code::AccessDenied, "The name or the secret is wrong.");
         match self.server.inner.auth.secret_of((name, None)).await? {
             Some(found) if found.secret == shown => {
                 let session = self.begin(name.to_owned(), None);
-                Ok(Visitor { session, secret: found.secret, expires_ms: found.expires_ms })
+                Ok(ConsoleUser { session, secret: found.secret, expires_ms: found.expires_ms })
             }
             Some(found) if found.user == name => Err(wrong()),
             Some(_) | None => {
                 let shown = (name, shown.reveal());
-                let made =
-                    self.server.inner.tokens.let_in_to_console(shown, LASTS_SECONDS, self.arrival);
+                let made = self.server.inner.tokens.ldap_console_sign_in(
+                    shown,
+                    SESSION_LIFETIME_SECONDS,
+                    self.arrival,
+                );
                 made.await?.map(|made| self.guest(made)).ok_or_else(wrong)
             }
         }
     }
 
-    fn guest(&self, made: Temporary) -> Visitor {
+    fn guest(&self, made: TemporaryCredentials) -> ConsoleUser {
         let session = self.begin(made.access_key, Some(made.token));
-        Visitor { session, secret: made.secret, expires_ms: Some(made.expires_ms) }
+        ConsoleUser { session, secret: made.secret, expires_ms: Some(made.expires_ms) }
     }
 
     fn begin(&self, access_key: String, session_token: Option<String>) -> Session {
-        Session { access_key, session_token, ends_ms: self.arrival.now_ms + LASTS_SECONDS * 1000 }
+        Session {
+            access_key,
+            session_token,
+            ends_ms: self.arrival.now_ms + SESSION_LIFETIME_SECONDS * 1000,
+        }
     }
 
     /// Traces and audits tell of a sign-in as of a call of the token service.
-    async fn account_for(&self, outcome: &Result<Visitor, Failure>) {
+    async fn account_for(&self, outcome: &Result<ConsoleUser, S3Error>) {
         let mut head = self.head.clone();
         head.uri = Uri::from_static("/?Action=ConsoleSignIn");
         let id = format!("{:016X}", self.server.inner.runtime.random_u64());
@@ -234,7 +249,7 @@ impl Visit {
 
     /// Redirects to an identity provider. Without a configured console URL, providers know only the
     /// S3 address, which forwards returning browsers.
-    pub(super) async fn send_to_provider(&self, page: &PageToken) -> Result<Reply, Failure> {
+    pub(super) async fn send_to_provider(&self, page: &PageToken) -> Result<Reply, S3Error> {
         let site = &self.console.site;
         let base = match (site.public_url(), site.named) {
             (Some(url), _) => url.to_owned(),
@@ -246,7 +261,7 @@ impl Visit {
             .server
             .inner
             .tokens
-            .begin_for_console(name, base + RETURN, &page.purpose())
+            .begin_for_console(name, base + CALLBACK_PATH, &page.purpose())
             .await?;
         Ok(reply::json(&json!({ "url": url, "attempt": attempt })))
     }

@@ -9,17 +9,16 @@ use std::convert::Infallible;
 use std::pin::pin;
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
-use basalt_iam::identity::Kept;
-use basalt_net::mailbox::Mailbox;
-use basalt_s3::error::Failure;
+use basalt_engine::seam::{Clock, Moment, Spawn};
+use basalt_iam::identity::IamRecord;
+use basalt_s3::error::S3Error;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use futures_util::future::{Either, select};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::console::session::{LASTS_SECONDS, PageToken, Session};
+use crate::console::session::{PageToken, SESSION_LIFETIME_SECONDS, Session};
 use crate::server::Server;
 
 /// Sessions in one record. One more ends all sessions that began no later than the oldest of these.
@@ -37,7 +36,7 @@ struct SignedOut {
     all_until_ms: u64,
 }
 
-impl Kept for SignedOut {
+impl IamRecord for SignedOut {
     const FOLDER: &'static str = "signed-out/";
 }
 
@@ -61,7 +60,8 @@ impl SignedOut {
         let surplus = self.sessions.len().saturating_sub(SESSIONS_MAX);
         if let Some((ends_ms, _)) = self.sessions.drain(..surplus).next_back() {
             // Any key of the user can sign a cookie with any expiry. That must not end the user's future sessions.
-            self.all_until_ms = self.all_until_ms.max(ends_ms.min(now_ms + LASTS_SECONDS * 1000));
+            self.all_until_ms =
+                self.all_until_ms.max(ends_ms.min(now_ms + SESSION_LIFETIME_SECONDS * 1000));
         }
     }
 }
@@ -86,7 +86,7 @@ impl Server {
         user: &str,
         page: &PageToken,
         session: &Session,
-    ) -> Result<bool, Failure> {
+    ) -> Result<bool, S3Error> {
         let (name, inner) = (record_name(user), &self.inner);
         let contains = |record: &SignedOut| record.contains(page, session);
         if inner.sign_outs.unstored.borrow().get(&name).is_some_and(contains) {

@@ -1,11 +1,10 @@
 //! Signs requests and presigns URLs for a console user with signature version 4.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
-use basalt_s3::error::Failure;
+use basalt_engine::seam::Clock;
+use basalt_s3::error::S3Error;
 use basalt_s3::protocol::target::Target;
 use basalt_s3::signature::sigv4::{
-    ALGORITHM, Scope, Signed, SigningKey, UNSIGNED_PAYLOAD, hex_into,
+    ALGORITHM, Scope, SignedPartsV4, SigningKey, UNSIGNED_PAYLOAD, hex_into,
 };
 use basalt_wire::date;
 use basalt_wire::percent::encoded;
@@ -23,16 +22,16 @@ const OWN_HOST: &str = "console";
 const LINK_SECONDS_MAX: u64 = 7 * 24 * 3600;
 
 /// A user with a verified console session.
-pub(super) struct Visitor {
+pub(super) struct ConsoleUser {
     pub(super) session: Session,
     pub(super) secret: Secret,
     /// When its credentials end, if they do.
     pub(super) expires_ms: Option<u64>,
 }
 
-impl Visitor {
+impl ConsoleUser {
     /// Signs all headers that the request has.
-    pub(super) fn sign<B>(&self, request: &mut Request<B>, server: &Server) -> Result<(), Failure> {
+    pub(super) fn sign<B>(&self, request: &mut Request<B>, server: &Server) -> Result<(), S3Error> {
         let (scope, headers) = (scope(server), request.headers_mut());
         headers.insert(HOST, value(OWN_HOST)?);
         headers.insert("x-amz-date", value(&scope.timestamp)?);
@@ -60,7 +59,7 @@ impl Visitor {
         uri: &Uri,
         seconds: u64,
         server: &Server,
-    ) -> Result<(String, u64), Failure> {
+    ) -> Result<(String, u64), S3Error> {
         let (scope, seconds) = (scope(server), seconds.clamp(1, LINK_SECONDS_MAX));
         let mut query = format!(
             "X-Amz-Algorithm={ALGORITHM}&X-Amz-Credential={}&X-Amz-Date={}&X-Amz-Expires={seconds}\
@@ -94,7 +93,7 @@ impl Visitor {
         headers: &HeaderMap,
         scope: &Scope,
     ) -> String {
-        let signed = Signed {
+        let signed = SignedPartsV4 {
             method: method.as_str(),
             raw_path: &target.raw_path,
             query: &target.query,
@@ -122,6 +121,6 @@ fn names(headers: &HeaderMap) -> Vec<&str> {
     names
 }
 
-fn value(text: &str) -> Result<HeaderValue, Failure> {
+fn value(text: &str) -> Result<HeaderValue, S3Error> {
     HeaderValue::from_bytes(text.as_bytes()).map_err(|_| unclear("session"))
 }

@@ -109,7 +109,7 @@ fn a_token_may_name_1000_groups() {
     assert_eq!(world.ask_as(key, "GET", "/bucket/key", &[], b"").status, 200);
     put_text(&world, ("POST", DEX.1), "enable=off").is_done();
     assert!(all.is_over(&world));
-    world.runtime.spawn(world.server().token_service().follow_directory_forever(async || true));
+    world.runtime.spawn(world.server().token_service().sync_ldap_forever(async || true));
     world.simulation.run_for(Duration::from_secs(23 * 3600));
     assert_eq!(visitors(&world), 2);
     world.simulation.run_for(Duration::from_secs(8 * 3600));

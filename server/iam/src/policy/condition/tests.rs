@@ -5,20 +5,21 @@ fn condition(operator: &str, key: &str, values: &str) -> Result<Condition, Strin
     Condition::parse(operator, key, &values, true).map_err(|flaw| flaw.reason)
 }
 
-fn facts() -> Facts {
-    let mut facts = Facts::default();
+fn facts() -> ConditionValues {
+    let mut facts = ConditionValues::default();
     facts.set_text(Name::UserName, "alice");
     facts.set_text(Name::Prefix, "home/alice/");
     facts.set_text(Name::Referer, "*");
     facts.set_text(Name::PrincipalArn, "arn:aws:iam:::user/alice");
-    facts.set(Key::Named(Name::MaxKeys), Fact::Number(10));
-    facts.set(Key::Named(Name::CurrentTime), Fact::Moment(1_369_353_600));
-    facts.set(Key::Named(Name::EpochTime), Fact::Moment(1_369_353_600));
-    facts.set(Key::Named(Name::SecureTransport), Fact::Flag(false));
-    facts.set(Key::Named(Name::SourceIp), Fact::Address("10.1.2.3".parse().expect("one")));
+    facts.set(Key::Named(Name::MaxKeys), ConditionValue::Number(10));
+    facts.set(Key::Named(Name::CurrentTime), ConditionValue::Moment(1_369_353_600));
+    facts.set(Key::Named(Name::EpochTime), ConditionValue::Moment(1_369_353_600));
+    facts.set(Key::Named(Name::SecureTransport), ConditionValue::Flag(false));
+    facts
+        .set(Key::Named(Name::SourceIp), ConditionValue::Address("10.1.2.3".parse().expect("one")));
     let tags = vec!["team".to_owned(), "cost".to_owned()];
-    facts.set(Key::Named(Name::RequestObjectTagKeys), Fact::Texts(tags));
-    facts.set(Key::ExistingObjectTag("Team".into()), Fact::Text("blue".into()));
+    facts.set(Key::Named(Name::RequestObjectTagKeys), ConditionValue::Texts(tags));
+    facts.set(Key::ExistingObjectTag("Team".into()), ConditionValue::Text("blue".into()));
     facts
 }
 
@@ -136,9 +137,9 @@ fn several_values_count_as_the_operator_says() {
 /// A known class: an address of IPv4 on a socket of IPv6 was let past a network that denies it.
 #[test]
 fn an_address_is_the_same_however_it_is_written() {
-    let mut facts = Facts::default();
+    let mut facts = ConditionValues::default();
     let address = "::ffff:10.1.2.3".parse().expect("an address");
-    facts.set(Key::Named(Name::SourceIp), Fact::Address(address));
+    facts.set(Key::Named(Name::SourceIp), ConditionValue::Address(address));
     for (network, expected) in [
         ("10.0.0.0/8", true),
         ("::ffff:10.1.2.3", true),
@@ -151,7 +152,7 @@ fn an_address_is_the_same_however_it_is_written() {
         assert_eq!(condition.holds(&facts), expected, "{network}");
     }
     let six = "2001:db8::1".parse().expect("an address");
-    facts.set(Key::Named(Name::SourceIp), Fact::Address(six));
+    facts.set(Key::Named(Name::SourceIp), ConditionValue::Address(six));
     let holds = |network: &str| {
         condition("IpAddress", "aws:SourceIp", network).expect(network).holds(&facts)
     };

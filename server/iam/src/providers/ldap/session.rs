@@ -2,7 +2,7 @@
 
 use std::io;
 
-use basalt_transport::outbound::Line;
+use basalt_transport::outbound::RawConnection;
 use bytes::{Buf, BytesMut};
 use rasn::types::OctetString;
 use rasn_ldap::{
@@ -54,20 +54,20 @@ pub(super) enum Scope {
     Subtree,
 }
 
-pub(super) struct Conversation {
-    line: Box<dyn Line>,
+pub(super) struct LdapSession {
+    line: Box<dyn RawConnection>,
     received: BytesMut,
     last: u32,
 }
 
 /// An entry that a search has found.
-pub(super) struct Found {
+pub(super) struct SearchEntry {
     pub(super) dn: String,
     /// The values of each attribute that was asked for, and that the directory shows.
     pub(super) values: Vec<Vec<String>>,
 }
 
-impl From<SearchResultEntry> for Found {
+impl From<SearchResultEntry> for SearchEntry {
     fn from(entry: SearchResultEntry) -> Self {
         let text = |value: &OctetString| String::from_utf8_lossy(value).into_owned();
         let values = entry.attributes.iter().map(|one| one.vals.iter().map(text).collect());
@@ -82,8 +82,8 @@ impl Outcome {
     }
 }
 
-impl Conversation {
-    pub(super) fn new(line: Box<dyn Line>) -> Self {
+impl LdapSession {
+    pub(super) fn new(line: Box<dyn RawConnection>) -> Self {
         Self { line, received: BytesMut::new(), last: 0 }
     }
 
@@ -138,7 +138,7 @@ impl Conversation {
         scope: Scope,
         filter: Filter,
         attributes: &[&str],
-    ) -> Result<Option<Vec<Found>>, Error> {
+    ) -> Result<Option<Vec<SearchEntry>>, Error> {
         let request = search_request(base, scope, filter, attributes);
         let page = |cookie| message::page_control(PAGE_ENTRIES, cookie);
         let mut control = (scope == Scope::Subtree).then(|| page(OctetString::default()));
@@ -222,7 +222,7 @@ impl Conversation {
 /// What a search has returned so far.
 #[derive(Default)]
 struct Results {
-    entries: Vec<Found>,
+    entries: Vec<SearchEntry>,
     bytes: usize,
 }
 

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::rc::Rc;
 
-use basalt_transport::outbound::{Destination, Line};
+use basalt_transport::outbound::{Destination, RawConnection};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
@@ -52,7 +52,7 @@ impl TestDirectory {
         self.0.refuses_paging.set(true);
     }
 
-    pub fn connect(&self, to: &Destination) -> io::Result<Box<dyn Line>> {
+    pub fn connect(&self, to: &Destination) -> io::Result<Box<dyn RawConnection>> {
         let (directory, is_secure) = (self.clone(), to.is_secure);
         let line = TestLine { directory, is_secure, user: String::new(), answers: VecDeque::new() };
         match to.host.ends_with("directory.test") {
@@ -77,7 +77,7 @@ struct TestLine {
     answers: VecDeque<Bytes>,
 }
 
-impl Line for TestLine {
+impl RawConnection for TestLine {
     fn send<'a>(&'a mut self, bytes: &'a [u8]) -> LocalBoxFuture<'a, io::Result<()>> {
         let request: LdapMessage = ber::decode(bytes).expect("a request");
         let mut controls = request.controls.into_iter().flatten();
@@ -110,9 +110,9 @@ impl Line for TestLine {
         async { Ok(next) }.boxed_local()
     }
 
-    fn secure(mut self: Box<Self>) -> LocalBoxFuture<'static, io::Result<Box<dyn Line>>> {
+    fn secure(mut self: Box<Self>) -> LocalBoxFuture<'static, io::Result<Box<dyn RawConnection>>> {
         self.is_secure = true;
-        async { Ok(self as Box<dyn Line>) }.boxed_local()
+        async { Ok(self as Box<dyn RawConnection>) }.boxed_local()
     }
 }
 

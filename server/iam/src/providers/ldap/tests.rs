@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::Simulation;
-use basalt_transport::outbound::Line;
+use basalt_transport::outbound::RawConnection;
 use basalt_wire::fuzz::run;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -18,9 +18,9 @@ const ENUMERATED: u8 = 0x0a;
 const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// Says these bytes, and then nothing more.
-struct Speaks(Option<Vec<u8>>);
+struct ScriptedConnection(Option<Vec<u8>>);
 
-impl Line for Speaks {
+impl RawConnection for ScriptedConnection {
     fn send<'a>(&'a mut self, _: &'a [u8]) -> LocalBoxFuture<'a, io::Result<()>> {
         async { Ok(()) }.boxed_local()
     }
@@ -28,8 +28,8 @@ impl Line for Speaks {
         let next = Bytes::from(self.0.take().unwrap_or_default());
         async { Ok(next) }.boxed_local()
     }
-    fn secure(self: Box<Self>) -> LocalBoxFuture<'static, io::Result<Box<dyn Line>>> {
-        async { Ok(self as Box<dyn Line>) }.boxed_local()
+    fn secure(self: Box<Self>) -> LocalBoxFuture<'static, io::Result<Box<dyn RawConnection>>> {
+        async { Ok(self as Box<dyn RawConnection>) }.boxed_local()
     }
 }
 
@@ -76,8 +76,8 @@ fn found(responses: &[Vec<u8>]) -> Result<Option<usize>, String> {
     found.map(|found| found.map(|all| all.len())).map_err(|error| error.to_string())
 }
 
-fn speaking(bytes: Vec<u8>) -> Conversation {
-    Conversation::new(Box::new(Speaks(Some(bytes))))
+fn speaking(bytes: Vec<u8>) -> LdapSession {
+    LdapSession::new(Box::new(ScriptedConnection(Some(bytes))))
 }
 
 /// Whether somebody with this password is let in.

@@ -6,7 +6,6 @@
 
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_wire::percent::encoded;
 use basalt_wire::secret::{Secret, random_text};
 use base64::Engine;
@@ -16,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::issuer::Issuer;
-use super::{Provider, Shown, Verifier, tenant};
-use crate::providers::{Error, Guest};
+use super::{PresentedToken, Provider, Verifier, tenant};
+use crate::providers::{Error, FederatedUser};
 
 /// Of five bits each.
 const RANDOM_CHARACTERS: usize = 52;
@@ -52,7 +51,7 @@ pub struct Attempt {
 
 /// The parameters of the provider's callback.
 #[derive(Clone, Copy)]
-pub struct Brought<'a> {
+pub struct CallbackParameters<'a> {
     pub code: &'a str,
     /// Which provider that was (RFC 9207).
     pub issuer: Option<&'a str>,
@@ -83,7 +82,11 @@ impl Attempt {
 
 impl Verifier {
     /// The address at the provider that a browser is sent to.
-    pub async fn way_there(&self, provider: &Provider, attempt: &Attempt) -> Result<String, Error> {
+    pub async fn authorization_url(
+        &self,
+        provider: &Provider,
+        attempt: &Attempt,
+    ) -> Result<String, Error> {
         let issuer = self.issuers.get(&provider.config_url).await.map_err(Error::Unanswered)?;
         let at = issuer.authorization.clone().map_err(Error::Unanswered)?;
         let query = form(&[
@@ -100,13 +103,13 @@ impl Verifier {
     }
 
     /// As [`Self::guest`], for a browser that has come back.
-    pub async fn guest_by_code(
+    pub async fn sign_in_by_code(
         &self,
         provider: &Provider,
         attempt: &Attempt,
-        brought: Brought<'_>,
+        brought: CallbackParameters<'_>,
         now_ms: u64,
-    ) -> Result<(Guest, u64), Error> {
+    ) -> Result<(FederatedUser, u64), Error> {
         let issuer = self.issuers.get(&provider.config_url).await.map_err(Error::Unanswered)?;
         // One provider is not shown the code of another.
         if brought.issuer.map_or(issuer.names_itself, |name| !tenant::covers(&issuer.name, name)) {
@@ -125,7 +128,7 @@ impl Verifier {
                 issuer.name
             ))
         };
-        let shown = Shown {
+        let shown = PresentedToken {
             token: tokens["id_token"].as_str().ok_or_else(missing)?,
             access_token: tokens["access_token"].as_str(),
             nonce: Some(&attempt.nonce),

@@ -10,8 +10,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
-use basalt_transport::outbound::{Errand, Runner, redacted};
+use basalt_engine::seam::{Clock, Moment, Spawn};
+use basalt_transport::outbound::{OutboundClient, OutboundRequest, redacted};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, Shared};
@@ -81,13 +81,13 @@ impl Cache {
 
 pub(super) struct Issuers {
     runtime: RuntimeHandle,
-    runner: Runner,
+    runner: OutboundClient,
     /// By the address of the discovery document.
     caches: RefCell<BTreeMap<String, Rc<RefCell<Cache>>>>,
 }
 
 impl Issuers {
-    pub(super) fn new(runtime: RuntimeHandle, runner: Runner) -> Self {
+    pub(super) fn new(runtime: RuntimeHandle, runner: OutboundClient) -> Self {
         Self { runtime, runner, caches: RefCell::default() }
     }
 
@@ -146,8 +146,11 @@ impl Issuers {
         authorization: Option<HeaderValue>,
     ) -> Result<Option<Value>, String> {
         let at = issuer.tokens.clone()?;
-        let mut errand =
-            Errand { method: Method::POST, body: form.into(), ..errand(&at, authorization) };
+        let mut errand = OutboundRequest {
+            method: Method::POST,
+            body: form.into(),
+            ..errand(&at, authorization)
+        };
         errand
             .headers
             .insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
@@ -179,7 +182,7 @@ impl Issuers {
 
 async fn refresh(
     runtime: RuntimeHandle,
-    runner: Runner,
+    runner: OutboundClient,
     at: Uri,
     cache: Rc<RefCell<Cache>>,
 ) -> Answer {
@@ -202,7 +205,7 @@ async fn refresh(
     answer
 }
 
-async fn fetch(runner: Runner, at: Uri) -> Answer {
+async fn fetch(runner: OutboundClient, at: Uri) -> Answer {
     let described = document(&runner, at.clone(), None).await?;
     let shown = redacted(&at);
     let text = |name: &str| described.get(name).and_then(Value::as_str);
@@ -245,11 +248,11 @@ fn address(name: &str, text: &str, by: &Uri) -> Result<Uri, String> {
     parsed.filter(is_good).ok_or_else(wrong)
 }
 
-fn errand(at: &Uri, authorization: Option<HeaderValue>) -> Errand {
+fn errand(at: &Uri, authorization: Option<HeaderValue>) -> OutboundRequest {
     let mut headers = HeaderMap::new();
     headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
     headers.extend(authorization.map(|value| (AUTHORIZATION, value)));
-    Errand {
+    OutboundRequest {
         method: Method::GET,
         to: at.clone(),
         headers,
@@ -260,7 +263,11 @@ fn errand(at: &Uri, authorization: Option<HeaderValue>) -> Errand {
     }
 }
 
-async fn document(runner: &Runner, at: Uri, bearer: Option<HeaderValue>) -> Result<Value, String> {
+async fn document(
+    runner: &OutboundClient,
+    at: Uri,
+    bearer: Option<HeaderValue>,
+) -> Result<Value, String> {
     let answer = runner(errand(&at, bearer)).await.map_err(|error| error.to_string())?;
     let at = redacted(&at);
     if answer.status != StatusCode::OK {
@@ -285,7 +292,7 @@ mod tests {
             (200, r#"{"issuer": "a"}"#),
             (200, r#"{"issuer": "a", "jwks_uri": "http://idp.test/keys"}"#),
         ] {
-            let runner: Runner =
+            let runner: OutboundClient =
                 Rc::new(move |_| async move { Ok(response(status, &[], body)) }.boxed_local());
             let at = Uri::from_static("https://user:secret@idp.test/a");
             let error = fetch(runner, at).now_or_never().expect("ready").expect_err("no keys");

@@ -75,7 +75,7 @@ fn every_algorithm_verifies_what_its_keys_sign() {
     assert!(verified(&tokens[5].0, &keys(&padded)).is_ok());
     assert_eq!(
         verified(&signed("RS384", by_rsa(&RSA_PKCS1_SHA256)), &keys(&rsa_key)),
-        Err(Doubt::Signature)
+        Err(TokenError::Signature)
     );
 }
 

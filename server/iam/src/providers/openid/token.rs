@@ -16,7 +16,7 @@ pub(super) type Claims = Map<String, Value>;
 
 /// Why a token is rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub(super) enum Doubt {
+pub(super) enum TokenError {
     #[error("it is not a valid JSON web token")]
     Malformed,
     #[error("it has more than {TOKEN_BYTES_MAX} bytes; have the provider put fewer claims into it")]
@@ -47,14 +47,14 @@ pub(super) enum Doubt {
 }
 
 /// The claims of a token that one of `keys` has signed. They are still to be checked.
-pub(super) fn verified(token: &str, keys: &[Key]) -> Result<Claims, Doubt> {
+pub(super) fn verified(token: &str, keys: &[Key]) -> Result<Claims, TokenError> {
     if token.len() > TOKEN_BYTES_MAX {
-        return Err(Doubt::TooLong);
+        return Err(TokenError::TooLong);
     }
-    let header = jsonwebtoken::decode_header(token).map_err(|_| Doubt::Header)?;
+    let header = jsonwebtoken::decode_header(token).map_err(|_| TokenError::Header)?;
     // No critical extension is supported. With HMAC, anyone who can verify a token could also sign one.
     if header.crit.is_some() || AlgorithmFamily::Hmac.algorithms().contains(&header.alg) {
-        return Err(Doubt::Header);
+        return Err(TokenError::Header);
     }
     // The library would read the system clock, and does not know `azp` and templates: `check` validates the claims.
     let mut signature_only = Validation::new(header.alg);
@@ -67,16 +67,18 @@ pub(super) fn verified(token: &str, keys: &[Key]) -> Result<Claims, Doubt> {
                 return Ok(token.claims);
             }
             Err(error) if matches!(error.kind(), ErrorKind::InvalidSignature) => {}
-            Err(_) => return Err(Doubt::Malformed),
+            Err(_) => return Err(TokenError::Malformed),
         }
     }
-    Err(Doubt::Signature)
+    Err(TokenError::Signature)
 }
 
 /// The claim `iss`, if it belongs to the `published` issuer.
-fn issuer_of<'a>(claims: &'a Claims, published: &str) -> Result<&'a str, Doubt> {
+fn issuer_of<'a>(claims: &'a Claims, published: &str) -> Result<&'a str, TokenError> {
     let text = |name: &str| claims.get(name).and_then(Value::as_str);
-    text("iss").filter(|iss| tenant::has_issued(published, iss, text("tid"))).ok_or(Doubt::Issuer)
+    text("iss")
+        .filter(|iss| tenant::has_issued(published, iss, text("tid")))
+        .ok_or(TokenError::Issuer)
 }
 
 /// The values and the time that a token's claims are checked against.
@@ -94,7 +96,10 @@ pub(super) struct Checked<'a> {
     pub(super) ends: u64,
 }
 
-pub(super) fn check<'a>(claims: &'a Claims, expected: &Expected<'_>) -> Result<Checked<'a>, Doubt> {
+pub(super) fn check<'a>(
+    claims: &'a Claims,
+    expected: &Expected<'_>,
+) -> Result<Checked<'a>, TokenError> {
     let text = |name: &str| claims.get(name).and_then(Value::as_str);
     let iss = issuer_of(claims, expected.issuer)?;
     let is_audience = match claims.get("aud") {
@@ -103,24 +108,24 @@ pub(super) fn check<'a>(claims: &'a Claims, expected: &Expected<'_>) -> Result<C
         _ => false,
     };
     if !is_audience && text("azp") != Some(expected.client_id) {
-        return Err(Doubt::Audience);
+        return Err(TokenError::Audience);
     }
     // A provider tells its clients of a sign-out by a token that looks like those of a sign-in.
     if claims.contains_key("events") {
-        return Err(Doubt::Purpose);
+        return Err(TokenError::Purpose);
     }
     let now = expected.now_ms as f64 / 1000.0;
     let seconds = |name: &str| match claims.get(name) {
         None => Ok(None),
-        Some(value) => value.as_f64().map(Some).ok_or(Doubt::Malformed),
+        Some(value) => value.as_f64().map(Some).ok_or(TokenError::Malformed),
     };
-    let ends = seconds("exp")?.filter(|ends| *ends > now).ok_or(Doubt::Expired)?;
+    let ends = seconds("exp")?.filter(|ends| *ends > now).ok_or(TokenError::Expired)?;
     for name in ["nbf", "iat"] {
         if seconds(name)?.is_some_and(|begins| begins > now + SKEW_SECONDS) {
-            return Err(Doubt::Early);
+            return Err(TokenError::Early);
         }
     }
-    let subject = text("sub").filter(|subject| !subject.is_empty()).ok_or(Doubt::Subject)?;
+    let subject = text("sub").filter(|subject| !subject.is_empty()).ok_or(TokenError::Subject)?;
     // Beyond what a whole number holds it is cut to the largest.
     Ok(Checked { iss, subject, ends: ends as u64 })
 }

@@ -8,11 +8,12 @@ use std::str::FromStr;
 
 use basalt_store::DAY_MS;
 use basalt_store::rules::lifecycle::{
-    Expiration, Filter, Noncurrent, NoncurrentTransition, Rule, Rules, Spelling, Transition, When,
+    Expiration, Filter, FilterSyntax, NoncurrentExpiry, NoncurrentTransition, Rule, Rules,
+    Transition, TransitionTime,
 };
 use basalt_wire::date;
 
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 use crate::protocol::request::check_key;
 use crate::xml::{self, Element, Writer, malformed};
 
@@ -32,11 +33,11 @@ const NONCURRENT_TRANSITION: &str = "NoncurrentVersionTransition";
 const ACTIONS: [&str; 6] =
     ["Expiration", NONCURRENT, DELETED, UPLOADS, "Transition", NONCURRENT_TRANSITION];
 
-fn invalid<T>(text: impl Into<String>) -> Result<T, Failure> {
-    Err(Failure::new(Code::InvalidArgument, text.into()))
+fn invalid<T>(text: impl Into<String>) -> Result<T, S3Error> {
+    Err(S3Error::new(Code::InvalidArgument, text.into()))
 }
 
-pub fn parse(document: &[u8]) -> Result<(Rules, Vec<Spelling>), Failure> {
+pub fn parse(document: &[u8]) -> Result<(Rules, Vec<FilterSyntax>), S3Error> {
     // Some SDKs call it by the name of its type.
     let root = xml::parse_as(document, &[ROOT, "BucketLifecycleConfiguration"])?;
     // MinIO exports when its rules were changed.
@@ -52,14 +53,14 @@ pub fn parse(document: &[u8]) -> Result<(Rules, Vec<Spelling>), Failure> {
     Ok((Rules(rules), root.all("Rule").map(spelling).collect()))
 }
 
-fn spelling(rule: &Element) -> Spelling {
+fn spelling(rule: &Element) -> FilterSyntax {
     let filter = rule.child("Filter");
     let and = filter.and_then(|filter| filter.child("And"));
     let has_prefix = and.or(filter).is_some_and(|inner| inner.child("Prefix").is_some());
-    Spelling { has_filter: filter.is_some(), has_and: and.is_some(), has_prefix }
+    FilterSyntax { has_filter: filter.is_some(), has_and: and.is_some(), has_prefix }
 }
 
-fn rule(element: &Element) -> Result<Rule, Failure> {
+fn rule(element: &Element) -> Result<Rule, S3Error> {
     element.allow_only(&[&["ID", "Status", "Prefix", "Filter"][..], &ACTIONS].concat(), &[])?;
     let days_in = |action, name| element.child(action).map(|one| days(one, name)).transpose();
     let rule = Rule {
@@ -86,13 +87,13 @@ fn rule(element: &Element) -> Result<Rule, Failure> {
     if ACTIONS.iter().all(|name| element.child(name).is_none()) {
         return invalid("At least one action needs to be specified in a rule");
     }
-    if rule.deleted_days.or(rule.upload_days).is_some() && !rule.filter.is_of_keys_alone() {
+    if rule.deleted_days.or(rule.upload_days).is_some() && !rule.filter.matches_by_key_only() {
         return invalid(format!("{DELETED} and {UPLOADS} cannot be filtered by tags or sizes."));
     }
     Ok(rule)
 }
 
-fn filter(rule: &Element) -> Result<Filter, Failure> {
+fn filter(rule: &Element) -> Result<Filter, S3Error> {
     let bare = rule.leaf("Prefix")?;
     let mut filter = match rule.child("Filter") {
         None => Filter { is_bare: bare.is_some(), ..Filter::default() },
@@ -103,7 +104,7 @@ fn filter(rule: &Element) -> Result<Filter, Failure> {
     };
     // minio-go writes an empty filter beside the prefix of a rule.
     if let Some(prefix) = bare.filter(|prefix| !prefix.is_empty()) {
-        if !filter.prefix.is_empty() || !filter.is_of_keys_alone() {
+        if !filter.prefix.is_empty() || !filter.matches_by_key_only() {
             return Err(malformed("a Rule must have either a Prefix or a Filter"));
         }
         filter = Filter { prefix: prefix.to_owned(), is_bare: true, ..filter };
@@ -113,7 +114,7 @@ fn filter(rule: &Element) -> Result<Filter, Failure> {
 }
 
 /// Several all have to hold even without an `And`, as MinIO writes a size beside a prefix.
-fn conditions(element: &Element) -> Result<Filter, Failure> {
+fn conditions(element: &Element) -> Result<Filter, S3Error> {
     element.allow_only(&["Prefix", LARGER, SMALLER], &["Tag"])?;
     let filter = Filter {
         prefix: element.leaf("Prefix")?.unwrap_or_default().to_owned(),
@@ -132,14 +133,14 @@ fn conditions(element: &Element) -> Result<Filter, Failure> {
     Ok(filter)
 }
 
-fn tag(element: &Element) -> Result<(String, String), Failure> {
+fn tag(element: &Element) -> Result<(String, String), S3Error> {
     element.allow_only(&["Key", "Value"], &[])?;
     let key = element.leaf("Key")?.filter(|key| !key.is_empty());
     let key = key.ok_or_else(|| malformed("a Tag without a Key"))?;
     Ok((key.to_owned(), element.leaf("Value")?.unwrap_or_default().to_owned()))
 }
 
-fn expiration(element: &Element) -> Result<Expiration, Failure> {
+fn expiration(element: &Element) -> Result<Expiration, S3Error> {
     element.allow_only(&["Days", "Date", LONE_MARKER, ALL_VERSIONS], &[])?;
     let takes_all = element.flag(ALL_VERSIONS)?.unwrap_or(false);
     match (value(element, "Days")?, element.word("Date")?, element.flag(LONE_MARKER)?, takes_all) {
@@ -156,25 +157,25 @@ fn expiration(element: &Element) -> Result<Expiration, Failure> {
 }
 
 /// Not the first of 1970, which is what programs write for a date that was never set.
-fn midnight(text: &str) -> Result<u64, Failure> {
+fn midnight(text: &str) -> Result<u64, S3Error> {
     match date::parse_iso(text) {
         Some(ms) if ms > 0 && ms % DAY_MS == 0 => Ok(ms),
         _ => invalid("'Date' must be at midnight GMT, in ISO 8601 format, and after 1970-01-01."),
     }
 }
 
-fn transition(element: &Element) -> Result<Transition, Failure> {
+fn transition(element: &Element) -> Result<Transition, S3Error> {
     element.allow_only(&["Days", "Date", "StorageClass"], &[])?;
     let when = match (value(element, "Days")?, element.word("Date")?) {
         // minio-go leaves out days that are zero.
-        (days, None) => When::Days(days.unwrap_or(0)),
-        (None | Some(0), Some(text)) => When::DateMs(midnight(text)?),
+        (days, None) => TransitionTime::Days(days.unwrap_or(0)),
+        (None | Some(0), Some(text)) => TransitionTime::DateMs(midnight(text)?),
         _ => return invalid("Transition must have either Days or a Date."),
     };
     Ok(Transition { when, tier: tier(element)? })
 }
 
-fn noncurrent_transition(element: &Element) -> Result<NoncurrentTransition, Failure> {
+fn noncurrent_transition(element: &Element) -> Result<NoncurrentTransition, S3Error> {
     element.allow_only(&["NoncurrentDays", NEWER, "StorageClass"], &[])?;
     let (days, newer) = (value(element, "NoncurrentDays")?, value(element, NEWER)?);
     Ok(NoncurrentTransition {
@@ -184,21 +185,21 @@ fn noncurrent_transition(element: &Element) -> Result<NoncurrentTransition, Fail
     })
 }
 
-fn tier(transition: &Element) -> Result<String, Failure> {
+fn tier(transition: &Element) -> Result<String, S3Error> {
     let named = transition.leaf("StorageClass")?.map(|name| name.trim().to_owned());
     named.ok_or_else(|| malformed("a transition without a StorageClass"))
 }
 
-fn noncurrent(element: &Element) -> Result<Noncurrent, Failure> {
+fn noncurrent(element: &Element) -> Result<NoncurrentExpiry, S3Error> {
     element.allow_only(&["NoncurrentDays", NEWER], &[])?;
     match (value(element, "NoncurrentDays")?.unwrap_or(0), value(element, NEWER)?.unwrap_or(0)) {
         (0, 0) => invalid(format!("NoncurrentDays or {NEWER} must be a positive integer.")),
-        (days, newer) => Ok(Noncurrent { days, newer }),
+        (days, newer) => Ok(NoncurrentExpiry { days, newer }),
     }
 }
 
 /// Of an action that says nothing else.
-fn days(action: &Element, name: &str) -> Result<u32, Failure> {
+fn days(action: &Element, name: &str) -> Result<u32, S3Error> {
     action.allow_only(&[name], &[])?;
     match value(action, name)? {
         None | Some(0) => invalid(format!("{name} of {} must be a positive integer.", action.name)),
@@ -206,24 +207,24 @@ fn days(action: &Element, name: &str) -> Result<u32, Failure> {
     }
 }
 
-fn value<T: FromStr>(element: &Element, name: &str) -> Result<Option<T>, Failure> {
+fn value<T: FromStr>(element: &Element, name: &str) -> Result<Option<T>, S3Error> {
     let value = element.leaf(name)?.map(|text| text.trim().parse()).transpose();
     value.or_else(|_| invalid(format!("{name} of {} has no valid value.", element.name)))
 }
 
 /// A rule without a spelling is written in the shortest form that has a `Filter`.
-pub fn write(rules: &Rules, spellings: &[Spelling]) -> String {
+pub fn write(rules: &Rules, spellings: &[FilterSyntax]) -> String {
     let mut xml = Writer::s3(ROOT);
     for (index, rule) in rules.0.iter().enumerate() {
-        let has_prefix = rule.filter.is_of_keys_alone();
-        let usual = Spelling { has_filter: true, has_and: false, has_prefix };
+        let has_prefix = rule.filter.matches_by_key_only();
+        let usual = FilterSyntax { has_filter: true, has_and: false, has_prefix };
         let spelling = spellings.get(index).copied().unwrap_or(usual);
         xml.element("Rule", |xml| write_rule(xml, rule, spelling));
     }
     xml.finish()
 }
 
-fn write_rule(xml: &mut Writer, rule: &Rule, spelling: Spelling) {
+fn write_rule(xml: &mut Writer, rule: &Rule, spelling: FilterSyntax) {
     xml.text("ID", &rule.id);
     xml.text("Status", if rule.is_enabled { "Enabled" } else { "Disabled" });
     write_filter(xml, &rule.filter, spelling);
@@ -238,7 +239,7 @@ fn write_rule(xml: &mut Writer, rule: &Rule, spelling: Spelling) {
             Expiration::LoneMarker(goes) => xml.flag(LONE_MARKER, goes),
         });
     }
-    if let Some(Noncurrent { days, newer }) = rule.noncurrent {
+    if let Some(NoncurrentExpiry { days, newer }) = rule.noncurrent {
         xml.element(NONCURRENT, |xml| {
             for (name, count) in [("NoncurrentDays", days), (NEWER, newer)] {
                 if count > 0 {
@@ -250,8 +251,8 @@ fn write_rule(xml: &mut Writer, rule: &Rule, spelling: Spelling) {
     if let Some(Transition { when, tier }) = &rule.transition {
         xml.element("Transition", |xml| {
             match *when {
-                When::Days(days) => xml.number("Days", days.into()),
-                When::DateMs(ms) => xml.text("Date", &date::iso(ms)),
+                TransitionTime::Days(days) => xml.number("Days", days.into()),
+                TransitionTime::DateMs(ms) => xml.text("Date", &date::iso(ms)),
             }
             xml.text("StorageClass", tier);
         });
@@ -274,7 +275,7 @@ fn write_rule(xml: &mut Writer, rule: &Rule, spelling: Spelling) {
 }
 
 /// Several conditions always stand in an `And`: else clients that edit rules would send back only one of them.
-fn write_filter(xml: &mut Writer, filter: &Filter, spelling: Spelling) {
+fn write_filter(xml: &mut Writer, filter: &Filter, spelling: FilterSyntax) {
     let sizes = [(LARGER, filter.larger_than), (SMALLER, filter.smaller_than)];
     let sizes = sizes.into_iter().filter_map(|(name, bound)| Some((name, bound?)));
     let count = usize::from(!filter.prefix.is_empty()) + filter.tags.len() + sizes.clone().count();

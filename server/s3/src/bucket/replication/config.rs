@@ -2,16 +2,14 @@
 
 use std::time::Duration;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_iam::identity::{Identities, Membership, RemoteTarget, Unchanged};
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::seam::Clock;
+use basalt_iam::identity::{Identities, IdentityUpdateError, Membership, RemoteTarget};
 use basalt_store::rules::replication::TargetId;
 use basalt_store::{Bucket, Store};
-use basalt_wire::admin::error::{Reason, Refusal};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
-use serde_json::{Value, json};
+use basalt_wire::admin::error::{AdminError, Reason};
+use http::{HeaderMap, HeaderName};
 
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 
 /// With it a target is asked whether it keeps versions: the incarnation of the bucket that is to be replicated.
 pub const SOURCE: HeaderName = HeaderName::from_static("x-basalt-replication-source");
@@ -29,9 +27,9 @@ const LOOKS: u32 = 50;
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Fails if a bucket is probed as its own target, where it would appear to hold every replica.
-pub(crate) fn refuse_own_source(headers: &HeaderMap, bucket: &Bucket) -> Result<(), Failure> {
+pub(crate) fn refuse_own_source(headers: &HeaderMap, bucket: &Bucket) -> Result<(), S3Error> {
     match headers.get(SOURCE).is_some_and(|source| *source == bucket.incarnation.0.to_string()) {
-        true => Err(Failure::new(Code::InvalidRequest, "A bucket cannot be its own target.")),
+        true => Err(S3Error::new(Code::InvalidRequest, "A bucket cannot be its own target.")),
         false => Ok(()),
     }
 }
@@ -43,27 +41,27 @@ pub struct ReplicationConfig {
 
 impl ReplicationConfig {
     /// Lists a bucket's targets without their secrets.
-    pub async fn targets_of(&self, bucket: &Bucket) -> Result<Vec<RemoteTarget>, Failure> {
+    pub async fn targets_of(&self, bucket: &Bucket) -> Result<Vec<RemoteTarget>, S3Error> {
         let all = self.identities.list::<RemoteTarget>().await?.into_iter().map(|(_, one)| one);
         Ok(all.filter(|target| target.source == bucket.incarnation.0).collect())
     }
 
     /// Returns a target with its secret.
-    pub async fn target(&self, bucket: &Bucket, id: TargetId) -> Result<RemoteTarget, Failure> {
+    pub async fn target(&self, bucket: &Bucket, id: TargetId) -> Result<RemoteTarget, S3Error> {
         let target = self.identities.read::<RemoteTarget>(&name_of(&bucket.name, id)).await?;
         let target = target.filter(|target| target.source == bucket.incarnation.0);
-        Ok(target.ok_or(Refusal::from(Reason::RemoteTargetMissing))?)
+        Ok(target.ok_or(AdminError::from(Reason::RemoteTargetMissing))?)
     }
 
     pub async fn keep_target(
         &self,
         name: &str,
         target: Option<&RemoteTarget>,
-    ) -> Result<(), Failure> {
-        match self.identities.change(name, |_| Ok::<_, Failure>(target.cloned())).await {
+    ) -> Result<(), S3Error> {
+        match self.identities.change(name, |_| Ok::<_, S3Error>(target.cloned())).await {
             Ok(()) => Ok(()),
-            Err(Unchanged::Failed(error)) => Err(error.into()),
-            Err(Unchanged::Refused(failure)) => Err(failure),
+            Err(IdentityUpdateError::Failed(error)) => Err(error.into()),
+            Err(IdentityUpdateError::Refused(failure)) => Err(failure),
         }
     }
 
@@ -76,7 +74,7 @@ impl ReplicationConfig {
                     self.keep_target(&name, None).await?;
                 }
             }
-            Ok::<(), Failure>(())
+            Ok::<(), S3Error>(())
         };
         if let Err(failure) = Box::pin(forget).await {
             tracing::warn!(
@@ -88,45 +86,45 @@ impl ReplicationConfig {
     }
 
     /// Also one that has ended.
-    pub async fn membership(&self) -> Result<Option<Membership>, Failure> {
+    pub async fn membership(&self) -> Result<Option<Membership>, S3Error> {
         Ok(self.identities.read(Membership::OWN).await?)
     }
 
-    pub(crate) async fn is_site(&self) -> Result<bool, Failure> {
+    pub(crate) async fn is_site(&self) -> Result<bool, S3Error> {
         Ok(self.membership().await?.is_some_and(|own| !own.has_left))
     }
 
-    pub async fn refuse_rules_at_site(&self) -> Result<(), Failure> {
+    pub async fn refuse_rules_at_site(&self) -> Result<(), S3Error> {
         let text = "Site replication manages the replication rules and targets of this \
             deployment's buckets.";
-        if self.is_site().await? { Err(Failure::new(Code::InvalidRequest, text)) } else { Ok(()) }
+        if self.is_site().await? { Err(S3Error::new(Code::InvalidRequest, text)) } else { Ok(()) }
     }
 
     /// Fails unless the bucket has its site replication rules. Called before a site may write to
     /// it.
-    pub(crate) async fn require_rules_for_sites(&self, name: &str) -> Result<(), Failure> {
+    pub(crate) async fn require_rules_for_sites(&self, name: &str) -> Result<(), S3Error> {
         let rules = self.store.replication(&self.store.bucket(name).await?).await?;
         let text =
             "The bucket is new on this site and is not set up for site replication yet; try again.";
         match rules.is_some_and(|rules| !rules.sites().is_empty()) {
             true => Ok(()),
-            false => Err(Failure::new(Code::ServiceUnavailable, text)),
+            false => Err(S3Error::new(Code::ServiceUnavailable, text)),
         }
     }
 
     /// Waits for a bucket's pending deletes. Deleting the bucket would drop them, and the other
     /// sites would keep the versions and therefore the bucket.
-    pub(crate) async fn await_removals_at_sites(&self, name: &str) -> Result<(), Failure> {
+    pub(crate) async fn await_removals_at_sites(&self, name: &str) -> Result<(), S3Error> {
         if !self.is_site().await? {
             return Ok(());
         }
         let bucket = self.store.bucket(name).await?;
         for _ in 0..LOOKS {
-            if !self.store.owes_removals(&bucket).await? {
+            if !self.store.has_pending_removals(&bucket).await? {
                 return Ok(());
             }
             self.store.runtime().sleep(LOOK_INTERVAL).await;
         }
-        Err(Failure::new(Code::BucketNotEmpty, REMOVALS_OWED))
+        Err(S3Error::new(Code::BucketNotEmpty, REMOVALS_OWED))
     }
 }

@@ -4,7 +4,7 @@
 use basalt_store::Tags;
 use basalt_store::rules::replication::{Rule, Rules, SITE_RULE_PREFIX, TargetId};
 
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 use crate::protocol::request::check_key;
 use crate::xml::{self, Element, Writer, malformed};
 
@@ -20,16 +20,16 @@ const NOT_DONE: [&str; 6] = [
     "SseKmsEncryptedObjects",
 ];
 
-fn invalid(text: String) -> Failure {
-    Failure::new(Code::InvalidRequest, text)
+fn invalid(text: String) -> S3Error {
+    S3Error::new(Code::InvalidRequest, text)
 }
 
-pub(super) fn parse(document: &[u8]) -> Result<Rules, Failure> {
+pub(super) fn parse(document: &[u8]) -> Result<Rules, S3Error> {
     let root = xml::parse(document, "ReplicationConfiguration")?;
     root.allow_only(&["Role"], &["Rule"])?;
     if root.word("Role")?.is_some() {
         let text = "Role is not implemented; leave it empty, and name the ARN of a target in each Destination.";
-        return Err(Failure::new(Code::NotImplemented, text));
+        return Err(S3Error::new(Code::NotImplemented, text));
     }
     let rules = root.all("Rule").map(rule).collect::<Result<Vec<_>, _>>()?;
     if rules.is_empty() || rules.len() > RULES_MAX {
@@ -49,7 +49,7 @@ pub(super) fn parse(document: &[u8]) -> Result<Rules, Failure> {
     Ok(Rules(rules))
 }
 
-fn rule(rule: &Element) -> Result<Rule, Failure> {
+fn rule(rule: &Element) -> Result<Rule, S3Error> {
     let known = [
         "ID",
         "Status",
@@ -84,7 +84,7 @@ fn rule(rule: &Element) -> Result<Rule, Failure> {
     let class = destination.word("StorageClass")?;
     if class.is_some_and(|class| !["STANDARD", "REDUCED_REDUNDANCY"].contains(&class)) {
         let text = "The StorageClass of a destination must be STANDARD or REDUCED_REDUNDANCY.";
-        return Err(Failure::new(Code::InvalidStorageClass, text));
+        return Err(S3Error::new(Code::InvalidStorageClass, text));
     }
     let criteria = rule.child("SourceSelectionCriteria");
     criteria.map_or(Ok(()), |criteria| allow_done(criteria, &["ReplicaModifications"]))?;
@@ -109,15 +109,15 @@ fn rule(rule: &Element) -> Result<Rule, Failure> {
 }
 
 /// A feature that is not implemented is accepted if its Status is Disabled.
-fn allow_done(element: &Element, done: &[&str]) -> Result<(), Failure> {
+fn allow_done(element: &Element, done: &[&str]) -> Result<(), S3Error> {
     let is_asked = |name: &&&str| element.all(name).any(|one| status(one) != Ok(Some(false)));
     match NOT_DONE.iter().find(is_asked) {
-        Some(name) => Err(Failure::not_implemented(&format!("{name} in a replication rule"))),
+        Some(name) => Err(S3Error::not_implemented(&format!("{name} in a replication rule"))),
         None => element.allow_only(done, &NOT_DONE),
     }
 }
 
-fn status(element: &Element) -> Result<Option<bool>, Failure> {
+fn status(element: &Element) -> Result<Option<bool>, S3Error> {
     match element.word("Status")? {
         None => Ok(None),
         Some("Enabled") => Ok(Some(true)),
@@ -128,14 +128,14 @@ fn status(element: &Element) -> Result<Option<bool>, Failure> {
     }
 }
 
-fn is_on(switch: Option<&Element>) -> Result<bool, Failure> {
+fn is_on(switch: Option<&Element>) -> Result<bool, S3Error> {
     let Some(switch) = switch else { return Ok(false) };
     switch.allow_only(&["Status"], &[])?;
     Ok(status(switch)? == Some(true))
 }
 
 /// MinIO's clients write every form of a filter, all but one of them empty.
-fn filter(rule: &Element) -> Result<(String, Tags), Failure> {
+fn filter(rule: &Element) -> Result<(String, Tags), S3Error> {
     let filter = rule.child("Filter");
     let and = filter.and_then(|filter| filter.child("And"));
     filter.map_or(Ok(()), |filter| filter.allow_only(&["Prefix", "Tag", "And"], &[]))?;

@@ -4,15 +4,14 @@
 
 use std::collections::BTreeMap;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::seam::Clock;
 use basalt_store::Bucket;
 use basalt_store::rules::replication::{Rules, TargetId};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::config::ReplicationConfig;
-use crate::stats::{Amount, Replicated};
+use crate::stats::{Amount, ReplicationCounts};
 
 const SETTING: &str = "replication-figures";
 /// A longer queue is told as about so long.
@@ -22,12 +21,12 @@ const HOUR_MS: u64 = 60 * MINUTE_MS;
 
 /// An amount accumulated within a bounded time window.
 #[derive(Clone, Copy, Default, Debug, Serialize, Deserialize)]
-struct Recent {
+struct RecentAmount {
     since_ms: u64,
     amount: Amount,
 }
 
-impl Recent {
+impl RecentAmount {
     fn within(self, span_ms: u64, now_ms: u64) -> Self {
         let fresh = Self { since_ms: now_ms, amount: Amount::default() };
         if self.amount.count > 0 && now_ms < self.since_ms + span_ms { self } else { fresh }
@@ -36,29 +35,29 @@ impl Recent {
 
 #[derive(Clone, Copy, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Figures {
+pub struct TargetStatistics {
     sent: Amount,
     failed: Amount,
-    failed_in_minute: Recent,
-    failed_in_hour: Recent,
+    failed_in_minute: RecentAmount,
+    failed_in_hour: RecentAmount,
     pub down_since_ms: Option<u64>,
     down_before_ms: u64,
 }
 
 /// Statistics that the sender has not stored yet.
 #[derive(Clone, Copy, Default, Debug)]
-pub struct Unwritten {
-    pub replicated: Replicated,
+pub struct UnsavedStatistics {
+    pub replicated: ReplicationCounts,
     pub is_down: bool,
 }
 
-impl Figures {
+impl TargetStatistics {
     pub fn down_ms(&self, now_ms: u64) -> u64 {
         self.down_before_ms + self.down_since_ms.map_or(0, |since| now_ms.saturating_sub(since))
     }
 
-    fn add(&mut self, Unwritten { replicated, is_down }: Unwritten, now_ms: u64) {
-        let Replicated { sent, failed } = replicated;
+    fn add(&mut self, UnsavedStatistics { replicated, is_down }: UnsavedStatistics, now_ms: u64) {
+        let ReplicationCounts { sent, failed } = replicated;
         self.sent.add(sent.count, sent.bytes);
         self.failed_in_minute = self.failed_in_minute.within(MINUTE_MS, now_ms);
         self.failed_in_hour = self.failed_in_hour.within(HOUR_MS, now_ms);
@@ -75,7 +74,7 @@ impl Figures {
 }
 
 /// Of these targets together.
-fn told<'a>(all: impl IntoIterator<Item = &'a Figures>, now_ms: u64) -> Value {
+fn told<'a>(all: impl IntoIterator<Item = &'a TargetStatistics>, now_ms: u64) -> Value {
     let mut sums = [Amount::default(); 4];
     for one in all {
         let minute = one.failed_in_minute.within(MINUTE_MS, now_ms).amount;
@@ -96,15 +95,15 @@ impl ReplicationConfig {
     pub async fn figures_of(
         &self,
         bucket: &str,
-    ) -> basalt_store::Result<BTreeMap<TargetId, Figures>> {
+    ) -> basalt_store::Result<BTreeMap<TargetId, TargetStatistics>> {
         let stored = self.store.bucket_setting(bucket, SETTING).await?;
         Ok(stored.and_then(|stored| serde_json::from_slice(&stored).ok()).unwrap_or_default())
     }
 
-    pub async fn write_figures(
+    pub async fn save_statistics(
         &self,
         bucket: &str,
-        unwritten: BTreeMap<TargetId, Unwritten>,
+        unwritten: BTreeMap<TargetId, UnsavedStatistics>,
     ) -> basalt_store::Result<()> {
         let rules = self.store.replication(&self.store.bucket(bucket).await?).await?;
         let targets = rules.map(|rules| rules.targets()).unwrap_or_default();

@@ -1,20 +1,19 @@
 //! The two documents of Veeam's Smart Object Storage API, from which Veeam learns the capacity of a bucket. They are
 //! generated for a GET or HEAD that finds no stored object under their keys, and appear in no listing.
 
-use basalt_engine::record::{Etag, Protection};
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::record::{Etag, ObjectLockState};
+use basalt_engine::seam::Clock;
 use basalt_engine::units::OperationId;
-use basalt_net::mailbox::Mailbox;
 use basalt_store::{ObjectInfo, StorageClass};
 use bytes::Bytes;
 use md5::{Digest, Md5};
 use serde_json::Value;
 
-use super::Asked;
+use super::ReadParameters;
 use crate::auth::Authorized;
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 use crate::object::ObjectApi;
-use crate::protocol::response::{Answer, AnswerBody};
+use crate::protocol::response::{S3Response, S3ResponseBody};
 use crate::xml::Writer;
 
 pub const FOLDER: &[u8] = b".system-d26a9498-cb7c-4a87-a44a-8ae204f5ba6c/";
@@ -31,10 +30,10 @@ impl ObjectApi {
     /// The answer to a read that ended in `failure`. Anonymous readers do not learn the capacity.
     pub(super) async fn generate_or_fail(
         &self,
-        asked: &Asked<'_>,
+        asked: &ReadParameters<'_>,
         authorized: &Authorized,
-        failure: Failure,
-    ) -> Result<Answer, Failure> {
+        failure: S3Error,
+    ) -> Result<S3Response, S3Error> {
         let is_wanted = failure.code == Code::NoSuchKey && !authorized.asker().is_anonymous();
         let document = match asked.request.key().strip_prefix(FOLDER).filter(|_| is_wanted) {
             Some(b"system.xml") => system(),
@@ -46,12 +45,12 @@ impl ObjectApi {
         let mut answer = asked.head_of_answer(&info, &[], sent)?;
         if let Some(span) = sent.span(&info) {
             let bytes = Bytes::from(document).slice(span.start as usize..span.end as usize);
-            *answer.body_mut() = AnswerBody::whole(bytes);
+            *answer.body_mut() = S3ResponseBody::whole(bytes);
         }
         Ok(answer)
     }
 
-    async fn space(&self, bucket: &str) -> Result<Space, Failure> {
+    async fn space(&self, bucket: &str) -> Result<Space, S3Error> {
         let bucket = self.store.bucket(bucket).await?;
         if let Some(capacity) = bucket.quota_bytes {
             let used = self.store.bucket_usage(bucket.incarnation).await?.bytes;
@@ -112,7 +111,7 @@ fn describe(document: &str, modified_ms: u64) -> ObjectInfo {
         metadata: vec![("content-type".to_owned(), "application/xml".to_owned())],
         tags: Vec::new(),
         checksums: Vec::new(),
-        protection: Protection::default(),
+        protection: ObjectLockState::default(),
         legal_hold: None,
         envelope: None,
         tier: None,

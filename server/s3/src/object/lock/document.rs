@@ -6,7 +6,7 @@ use basalt_store::{Lock, Period};
 use basalt_wire::date;
 use http::{HeaderMap, HeaderName};
 
-use crate::error::{Code, Failure};
+use crate::error::{Code, S3Error};
 use crate::xml::{self, Writer, malformed};
 
 pub const MODE: HeaderName = HeaderName::from_static("x-amz-object-lock-mode");
@@ -18,18 +18,18 @@ const YEARS_MAX: u16 = 100;
 
 /// The retention and legal hold that a request specifies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Asked {
+pub(crate) struct RequestedLock {
     pub(crate) retention: Option<Retention>,
     pub(crate) is_held: Option<bool>,
 }
 
-impl Asked {
-    pub(crate) fn of(headers: &HeaderMap) -> Result<Self, Failure> {
+impl RequestedLock {
+    pub(crate) fn of(headers: &HeaderMap) -> Result<Self, S3Error> {
         let (mut mode, mut until_ms, mut is_held) = (None, None, None);
         for (name, value) in headers {
             let Some(word) = name.as_str().strip_prefix("x-amz-object-lock-") else { continue };
             let text = String::from_utf8_lossy(value.as_bytes());
-            let invalid = |why: &'static str| Failure::argument(name.as_str(), &*text, why);
+            let invalid = |why: &'static str| S3Error::argument(name.as_str(), &*text, why);
             let is_repeated = match word {
                 "mode" => {
                     let why = "The mode must be GOVERNANCE or COMPLIANCE.";
@@ -45,7 +45,7 @@ impl Asked {
                     let said = hold_of(&text.to_ascii_uppercase()).ok_or_else(|| invalid(why))?;
                     is_held.replace(said).is_some()
                 }
-                _ => return Err(Failure::not_implemented(&format!("The header {name}"))),
+                _ => return Err(S3Error::not_implemented(&format!("The header {name}"))),
             };
             if is_repeated {
                 return Err(invalid("The header occurs more than once."));
@@ -53,29 +53,29 @@ impl Asked {
         }
         if mode.is_some() != until_ms.is_some() {
             let text = format!("{UNTIL} and {MODE} must both be supplied");
-            return Err(Failure::new(Code::InvalidRequest, text));
+            return Err(S3Error::new(Code::InvalidRequest, text));
         }
         let retention = mode.zip(until_ms).map(|(mode, until_ms)| Retention { mode, until_ms });
         Ok(Self { retention, is_held })
     }
 
-    pub(super) fn check_future(self, now_ms: u64) -> Result<(), Failure> {
+    pub(super) fn check_future(self, now_ms: u64) -> Result<(), S3Error> {
         if self.retention.is_some_and(|retention| retention.until_ms <= now_ms) {
             let text = "The retain until date must be in the future.";
-            return Err(Failure::new(Code::InvalidRequest, text));
+            return Err(S3Error::new(Code::InvalidRequest, text));
         }
         Ok(())
     }
 }
 
 /// The lock that the headers of CreateBucket ask for.
-pub(crate) fn of_new_bucket(headers: &HeaderMap) -> Result<Option<Lock>, Failure> {
+pub(crate) fn of_new_bucket(headers: &HeaderMap) -> Result<Option<Lock>, S3Error> {
     let name = "x-amz-bucket-object-lock-enabled";
     match headers.get(name).map(|value| value.as_bytes().to_ascii_lowercase()).as_deref() {
         None | Some(b"" | b"false") => Ok(None),
         Some(b"true") => Ok(Some(Lock::default())),
         Some(_) => {
-            Err(Failure::new(Code::InvalidRequest, format!("{name} must be true or false.")))
+            Err(S3Error::new(Code::InvalidRequest, format!("{name} must be true or false.")))
         }
     }
 }
@@ -92,7 +92,7 @@ fn mode_of(name: &str) -> Option<RetentionMode> {
     modes.into_iter().find(|mode| mode_name(*mode) == name)
 }
 
-fn parse_mode(name: Option<&str>) -> Result<RetentionMode, Failure> {
+fn parse_mode(name: Option<&str>) -> Result<RetentionMode, S3Error> {
     name.and_then(mode_of).ok_or_else(|| malformed("Mode must be GOVERNANCE or COMPLIANCE"))
 }
 
@@ -104,7 +104,7 @@ fn hold_of(name: &str) -> Option<bool> {
     [true, false].into_iter().find(|is_held| hold_name(*is_held) == name)
 }
 
-pub(super) fn parse_lock(document: &[u8]) -> Result<Lock, Failure> {
+pub(super) fn parse_lock(document: &[u8]) -> Result<Lock, S3Error> {
     let root = xml::parse(document, "ObjectLockConfiguration")?;
     root.allow_only(&["ObjectLockEnabled", "Rule"], &[])?;
     if root.word("ObjectLockEnabled")? != Some("Enabled") {
@@ -118,7 +118,7 @@ pub(super) fn parse_lock(document: &[u8]) -> Result<Lock, Failure> {
     let count = |text: &str, max: u16| {
         text.parse().ok().filter(|count| (1..=max).contains(count)).ok_or_else(|| {
             let text = format!("Default retention period must be an integer from 1 to {max}.");
-            Failure::new(Code::InvalidRetentionPeriod, text)
+            S3Error::new(Code::InvalidRetentionPeriod, text)
         })
     };
     let period = match (default.word("Days")?, default.word("Years")?) {
@@ -147,17 +147,20 @@ pub fn lock_document(lock: Lock) -> String {
 }
 
 /// An empty document asks for no retention.
-pub(super) fn parse_retention(document: &[u8]) -> Result<Asked, Failure> {
+pub(super) fn parse_retention(document: &[u8]) -> Result<RequestedLock, S3Error> {
     // Some SDKs call it by the name of its type.
     let root = xml::parse_as(document, &["Retention", "ObjectLockRetention"])?;
     root.allow_only(&["Mode", "RetainUntilDate"], &[])?;
     let (mode, until) = (root.word("Mode")?, root.word("RetainUntilDate")?);
     if mode.is_none() && until.is_none() {
-        return Ok(Asked::default());
+        return Ok(RequestedLock::default());
     }
     let until_ms = until.and_then(date::parse_iso);
     let until_ms = until_ms.ok_or_else(|| malformed("RetainUntilDate must be an ISO 8601 date"))?;
-    Ok(Asked { retention: Some(Retention { mode: parse_mode(mode)?, until_ms }), is_held: None })
+    Ok(RequestedLock {
+        retention: Some(Retention { mode: parse_mode(mode)?, until_ms }),
+        is_held: None,
+    })
 }
 
 pub fn retention_document(retention: Retention) -> String {
@@ -167,13 +170,13 @@ pub fn retention_document(retention: Retention) -> String {
     xml.finish()
 }
 
-pub(super) fn parse_hold(document: &[u8]) -> Result<Asked, Failure> {
+pub(super) fn parse_hold(document: &[u8]) -> Result<RequestedLock, S3Error> {
     // Some SDKs call it by the name of its type.
     let root = xml::parse_as(document, &["LegalHold", "ObjectLockLegalHold"])?;
     root.allow_only(&["Status"], &[])?;
     let is_held = root.word("Status")?.and_then(hold_of);
     let is_held = is_held.ok_or_else(|| malformed("Status must be ON or OFF"))?;
-    Ok(Asked { retention: None, is_held: Some(is_held) })
+    Ok(RequestedLock { retention: None, is_held: Some(is_held) })
 }
 
 pub fn hold_document(is_held: bool) -> String {

@@ -1,13 +1,12 @@
 //! Reads a tarball's entries and their content in sequence. Extension headers, such as long names,
 //! are merged into the entry that follows them.
 
-use basalt_engine::seam::Clock;
 use basalt_store::error::SourceError;
-use basalt_store::{Algorithm, Checksum, Source, Sums};
+use basalt_store::{Algorithm, BodyDigests, Checksum, Source};
 use bytes::{Bytes, BytesMut};
 
-use super::header::{BLOCK_BYTES, Header, Kind, Records};
-use super::unpacked::Unpacked;
+use super::header::{BLOCK_BYTES, ExtendedHeader, Header, Kind};
+use super::unpacked::TarStream;
 
 /// Of all long names and pax records of one entry together.
 const RECORDS_BYTES_MAX: u64 = 64 << 10;
@@ -19,11 +18,11 @@ pub(super) struct Entry {
     pub(super) is_folder: bool,
     pub(super) size: u64,
     /// What is said of it beside.
-    pub(super) records: Records,
+    pub(super) records: ExtendedHeader,
 }
 
 pub(super) struct Entries<S> {
-    tarball: Unpacked<S>,
+    tarball: TarStream<S>,
     /// Unpacked, and not given out yet.
     at_hand: Bytes,
     /// Of the entry's content, in bytes, what was not given out yet.
@@ -33,14 +32,14 @@ pub(super) struct Entries<S> {
 }
 
 impl<S: Source> Entries<S> {
-    pub(super) fn new(tarball: Unpacked<S>) -> Self {
+    pub(super) fn new(tarball: TarStream<S>) -> Self {
         Self { tarball, at_hand: Bytes::new(), content: 0, padding: 0 }
     }
 
     /// Returns the next file or folder, or `None` once the whole tarball has arrived. Skips links
     /// and devices.
     pub(super) async fn next(&mut self) -> Result<Option<Entry>, SourceError> {
-        let (mut records, mut records_bytes) = (Records::default(), 0u64);
+        let (mut records, mut records_bytes) = (ExtendedHeader::default(), 0u64);
         loop {
             self.pass_over().await?;
             // Some programs write no blocks of zeros behind the last entry.
@@ -72,7 +71,7 @@ impl<S: Source> Entries<S> {
                 }
                 Kind::Nothing => {
                     self.begin(0);
-                    (records, records_bytes) = (Records::default(), 0);
+                    (records, records_bytes) = (ExtendedHeader::default(), 0);
                 }
             }
         }
@@ -150,34 +149,34 @@ fn cut_off() -> SourceError {
 }
 
 /// The content of an entry that is written as it arrives.
-pub(super) struct Arriving<'a, S>(pub(super) &'a mut Entries<S>);
+pub(super) struct StreamedEntry<'a, S>(pub(super) &'a mut Entries<S>);
 
-impl<S: Source> Source for Arriving<'_, S> {
+impl<S: Source> Source for StreamedEntry<'_, S> {
     async fn next(&mut self) -> Result<Option<Bytes>, SourceError> {
         self.0.content().await
     }
 
-    fn finish(&mut self, sums: &Sums) -> Result<Vec<Checksum>, SourceError> {
+    fn finish(&mut self, sums: &BodyDigests) -> Result<Vec<Checksum>, SourceError> {
         Ok(kept(sums))
     }
 }
 
 /// The content of an entry that has arrived.
-pub(super) struct Arrived(pub(super) Bytes);
+pub(super) struct BufferedEntry(pub(super) Bytes);
 
-impl Source for Arrived {
+impl Source for BufferedEntry {
     async fn next(&mut self) -> Result<Option<Bytes>, SourceError> {
         let content = std::mem::take(&mut self.0);
         Ok((!content.is_empty()).then_some(content))
     }
 
-    fn finish(&mut self, sums: &Sums) -> Result<Vec<Checksum>, SourceError> {
+    fn finish(&mut self, sums: &BodyDigests) -> Result<Vec<Checksum>, SourceError> {
         Ok(kept(sums))
     }
 }
 
 /// The checksum of an object whose writer states none.
-fn kept(sums: &Sums) -> Vec<Checksum> {
+fn kept(sums: &BodyDigests) -> Vec<Checksum> {
     let value = sums.value(Algorithm::DEFAULT).expect("it is computed of every body");
     vec![Checksum { algorithm: Algorithm::DEFAULT, value, composite: false }]
 }

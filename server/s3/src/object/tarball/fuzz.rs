@@ -3,12 +3,12 @@
 use std::collections::VecDeque;
 
 use basalt_store::error::SourceError;
-use basalt_store::{Checksum, Source, Sums};
+use basalt_store::{BodyDigests, Checksum, Source};
 use basalt_wire::fuzz::run as run_target;
 use bytes::Bytes;
 
 use super::entries::Entries;
-use super::unpacked::Unpacked;
+use super::unpacked::TarStream;
 use crate::testing::tarballs::{by_go, gzip, tar};
 use crate::testing::{TestRuntime, run};
 
@@ -19,7 +19,7 @@ impl Source for Pieces {
         Ok(self.0.pop_front())
     }
 
-    fn finish(&mut self, _sums: &Sums) -> Result<Vec<Checksum>, SourceError> {
+    fn finish(&mut self, _sums: &BodyDigests) -> Result<Vec<Checksum>, SourceError> {
         Ok(Vec::new())
     }
 }
@@ -28,7 +28,7 @@ impl Source for Pieces {
 fn entries(pieces: &[&[u8]]) -> Option<Vec<(Vec<u8>, Bytes)>> {
     let pieces = pieces.iter().filter(|piece| !piece.is_empty());
     let pieces = Pieces(pieces.map(|piece| Bytes::copy_from_slice(piece)).collect());
-    let mut entries = Entries::new(Unpacked::new(pieces, TestRuntime::default().handle()));
+    let mut entries = Entries::new(TarStream::new(pieces, TestRuntime::default().handle()));
     run(async {
         let mut all = Vec::new();
         while let Some(entry) = entries.next().await.ok()? {

@@ -71,7 +71,7 @@ impl Header {
 
 /// The attributes from the extension headers that precede an entry.
 #[derive(Debug, Default)]
-pub(super) struct Records {
+pub(super) struct ExtendedHeader {
     pub(super) name: Option<Vec<u8>>,
     pub(super) size: Option<u64>,
     /// Those that a PUT of the object alone would have.
@@ -80,7 +80,7 @@ pub(super) struct Records {
     pub(super) names_version: bool,
 }
 
-impl Records {
+impl ExtendedHeader {
     pub(super) fn read(&mut self, kind: Kind, content: &[u8]) -> Result<(), SourceError> {
         if kind == Kind::LongName {
             self.name = content.split(|&byte| byte == 0).next().map(<[u8]>::to_vec);
@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn records_tell_what_does_not_fit() {
-        let mut records = Records::default();
+        let mut records = ExtendedHeader::default();
         let content = b"12 path=a\nb\n11 size=77\n13 mtime=1.5\n30 minio.metadata.X-Amz-Meta-A=";
         assert!(records.read(Kind::Records, content).is_err(), "the last one is cut off");
         assert_eq!((records.name, records.size), (Some(b"a\nb".to_vec()), Some(77)));
@@ -163,9 +163,9 @@ mod tests {
             b"6 a=b\nx",
             b"6 a=b\nx path=c\n",
         ] {
-            assert!(Records::default().read(Kind::Records, wrong).is_err(), "{wrong:?}");
+            assert!(ExtendedHeader::default().read(Kind::Records, wrong).is_err(), "{wrong:?}");
         }
-        let mut records = Records::default();
+        let mut records = ExtendedHeader::default();
         records.read(Kind::Records, b"33 minio.metadata.X-Amz-Meta-A=b\n").expect("reads");
         assert_eq!(records.headers["x-amz-meta-a"], "b");
     }

@@ -19,14 +19,14 @@ const IDENTIFIER: u8 = 0xff;
 
 /// An incremental stream decoder.
 #[derive(Default)]
-pub(super) struct Chunks {
+pub(super) struct S2Decoder {
     /// What is there of the chunk that comes.
     chunk: BytesMut,
     /// What is still to come of one that is passed over.
     passed_over: usize,
 }
 
-impl Chunks {
+impl S2Decoder {
     /// Takes some of `packed`, at least a byte, and gives out the block that it completes.
     pub(super) fn unpack(&mut self, packed: &mut Bytes) -> Result<Bytes, SourceError> {
         let over = self.passed_over.min(packed.len());

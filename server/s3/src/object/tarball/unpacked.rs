@@ -7,7 +7,7 @@ use std::time::Duration;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::Clock;
 use basalt_store::error::SourceError;
-use basalt_store::{Algorithm, Checksum, Hasher, Source, Sums};
+use basalt_store::{Algorithm, BodyDigests, Checksum, Hasher, Source};
 use bytes::{Buf, Bytes, BytesMut};
 use flate2::write::MultiGzDecoder;
 use zstd::stream::{raw, zio};
@@ -27,7 +27,7 @@ const ZSTD_WINDOW_LOG_MAX: u32 = 23;
 const TURN_BYTES: usize = 1 << 20;
 
 /// A tarball's decompressed byte stream.
-pub(super) struct Unpacked<S> {
+pub(super) struct TarStream<S> {
     body: S,
     clock: RuntimeHandle,
     /// Over the body as it came.
@@ -44,10 +44,10 @@ enum Format {
     Plain,
     Gzip(Box<MultiGzDecoder<Vec<u8>>>),
     Zstd(Box<zio::Writer<Vec<u8>, raw::Decoder<'static>>>),
-    S2(s2::Chunks),
+    S2(s2::S2Decoder),
 }
 
-impl<S: Source> Unpacked<S> {
+impl<S: Source> TarStream<S> {
     pub(super) fn new(body: S, clock: RuntimeHandle) -> Self {
         Self {
             body,
@@ -95,7 +95,7 @@ impl<S: Source> Unpacked<S> {
     pub(super) fn finish(mut self) -> Result<([u8; 16], Vec<Checksum>), SourceError> {
         let md5 = self.md5.finish().try_into().expect("an MD5");
         let crc64 = u64::from_be_bytes(self.crc64.finish().try_into().expect("a CRC64"));
-        Ok((md5, self.body.finish(&Sums { md5, crc64, sha256: None })?))
+        Ok((md5, self.body.finish(&BodyDigests { md5, crc64, sha256: None })?))
     }
 
     async fn begin(&mut self) -> Result<Format, SourceError> {
@@ -142,7 +142,7 @@ impl Format {
             return Ok(Self::Gzip(Box::new(MultiGzDecoder::new(Vec::new()))));
         }
         if is(s2::MAGIC) {
-            return Ok(Self::S2(s2::Chunks::default()));
+            return Ok(Self::S2(s2::S2Decoder::default()));
         }
         if !is(ZSTD) {
             return Ok(Self::Plain);

@@ -9,17 +9,17 @@ use futures_util::StreamExt;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 
-use crate::error::Failure;
+use crate::error::S3Error;
 
 pub(super) const AT_ONCE_MAX: usize = 16;
 
 pub(super) struct Writers<'a> {
-    writing: FuturesUnordered<LocalBoxFuture<'a, (Bytes, Result<(), Failure>)>>,
+    writing: FuturesUnordered<LocalBoxFuture<'a, (Bytes, Result<(), S3Error>)>>,
     keys: Vec<Bytes>,
     /// Objects that cannot be written are left out.
     goes_on: bool,
     /// The first, where they are not.
-    failure: Option<Failure>,
+    failure: Option<S3Error>,
 }
 
 impl<'a> Writers<'a> {
@@ -28,7 +28,7 @@ impl<'a> Writers<'a> {
     }
 
     /// Fails where an object could not be written.
-    pub(super) fn check(&mut self) -> Result<(), Failure> {
+    pub(super) fn check(&mut self) -> Result<(), S3Error> {
         self.failure.take().map_or(Ok(()), Err)
     }
 
@@ -36,7 +36,7 @@ impl<'a> Writers<'a> {
     pub(super) fn begin(
         &mut self,
         key: Bytes,
-        write: impl Future<Output = Result<(), Failure>> + 'a,
+        write: impl Future<Output = Result<(), S3Error>> + 'a,
     ) {
         self.keys.push(key.clone());
         self.writing.push(Box::pin(async move { (key, write.await) }));
@@ -74,13 +74,13 @@ impl<'a> Writers<'a> {
         }
     }
 
-    fn ends(&mut self, key: &Bytes, outcome: Result<(), Failure>) {
+    fn ends(&mut self, key: &Bytes, outcome: Result<(), S3Error>) {
         self.keys.retain(|one| one != key);
         self.ended(key, outcome);
     }
 
     /// Takes note of what became of an entry.
-    pub(super) fn ended(&mut self, name: &[u8], outcome: Result<(), Failure>) {
+    pub(super) fn ended(&mut self, name: &[u8], outcome: Result<(), S3Error>) {
         let Err(failure) = outcome else { return };
         let name = String::from_utf8_lossy(name);
         if self.goes_on {

@@ -6,7 +6,7 @@ use md5::{Digest, Md5};
 use sha2::Sha256;
 
 use super::*;
-use crate::limits::timeouts::{Patience, Verdict};
+use crate::limits::timeouts::{ConnectionTimeouts, TimeoutAction};
 use crate::testing::{Frames, TestRequest, TestRuntime, run, sha256_hex};
 
 const CRC32: &str = "DUoRhQ==";
@@ -27,16 +27,19 @@ fn chunked() -> TestRequest {
         .with("x-amz-trailer", "x-amz-checksum-crc32")
 }
 
-fn expected(request: TestRequest, checksums: Checksums) -> Result<Expected, Failure> {
+fn expected(request: TestRequest, checksums: ChecksumScope) -> Result<BodyExpectations, S3Error> {
     let request = request.sign();
     let authenticated = request.passes();
-    Expected::new(authenticated.into_payload(), &request.header_map(), checksums)
+    BodyExpectations::new(authenticated.into_payload(), &request.header_map(), checksums)
 }
 
 /// Takes the whole body as the object layer does.
-fn take(expected: Expected, frames: &mut Frames) -> Result<(Vec<u8>, Vec<Checksum>), SourceError> {
+fn take(
+    expected: BodyExpectations,
+    frames: &mut Frames,
+) -> Result<(Vec<u8>, Vec<Checksum>), SourceError> {
     let runtime = TestRuntime::default();
-    let watch = Watch::new(runtime.handle(), Patience::default());
+    let watch = ConnectionWatchdog::new(runtime.handle(), ConnectionTimeouts::default());
     let mut body = RequestBody::new(frames, &watch, expected);
     run(async {
         let mut taken = Vec::new();
@@ -44,14 +47,14 @@ fn take(expected: Expected, frames: &mut Frames) -> Result<(Vec<u8>, Vec<Checksu
             assert!(!bytes.is_empty());
             taken.extend_from_slice(&bytes);
         }
-        let checksums = body.finish(&Sums::of(&taken))?;
-        assert!(body.finish(&Sums::of(&taken)).is_err(), "a second time");
+        let checksums = body.finish(&BodyDigests::of(&taken))?;
+        assert!(body.finish(&BodyDigests::of(&taken)).is_err(), "a second time");
         Ok((taken, checksums))
     })
 }
 
 fn outcome(request: TestRequest, body: &[u8]) -> Result<Vec<Checksum>, SourceError> {
-    let expected = |request| expected(request, Checksums::BODY).expect("valid");
+    let expected = |request| expected(request, ChecksumScope::BODY).expect("valid");
     let whole = take(expected(request.clone()), &mut Frames::of([body]));
     let bytewise = take(expected(request), &mut Frames::of(body.chunks(1)));
     assert_eq!(whole, bytewise);
@@ -59,7 +62,7 @@ fn outcome(request: TestRequest, body: &[u8]) -> Result<Vec<Checksum>, SourceErr
 }
 
 fn refused(request: TestRequest) -> Code {
-    expected(request, Checksums::BODY).err().expect("refused").code
+    expected(request, ChecksumScope::BODY).err().expect("refused").code
 }
 
 fn crc32() -> Checksum {
@@ -69,7 +72,7 @@ fn crc32() -> Checksum {
 
 /// What is kept where the client states nothing.
 fn crc64() -> Checksum {
-    let value = Sums::of(BODY).crc64.to_be_bytes().to_vec();
+    let value = BodyDigests::of(BODY).crc64.to_be_bytes().to_vec();
     Checksum { algorithm: Algorithm::Crc64Nvme, value, composite: false }
 }
 
@@ -83,7 +86,7 @@ fn a_plain_body_has_its_length() {
     assert_eq!(outcome(plain(), b"hello worl"), Err(SourceError::Incomplete));
     assert_eq!(outcome(plain(), b"hello worlds"), Err(SourceError::TooLong));
     assert_eq!(refused(plain().with("content-length", "+11")), Code::InvalidArgument);
-    let none = expected(plain().without("content-length"), Checksums::BODY).expect("valid");
+    let none = expected(plain().without("content-length"), ChecksumScope::BODY).expect("valid");
     assert_eq!(none.length().expect_err("unknown").code, Code::MissingContentLength);
 }
 
@@ -106,14 +109,17 @@ fn a_delegated_hash_is_checked_in_place_of_an_own() {
     let mismatch = SourceError::PayloadHashMismatch { signed, found };
     for (brought, outcome) in [(signed, Ok(vec![crc64()])), (found, Err(mismatch))] {
         let request = request(&sha256_hex(BODY)).with("content-length", "11");
-        let expected = expected(request, Checksums::BODY).expect("valid");
+        let expected = expected(request, ChecksumScope::BODY).expect("valid");
         let runtime = TestRuntime::default();
-        let watch = Watch::new(runtime.handle(), Patience::default());
+        let watch = ConnectionWatchdog::new(runtime.handle(), ConnectionTimeouts::default());
         let mut frames = Frames::of([BODY]);
         let mut body = RequestBody::new(&mut frames, &watch, expected);
         assert!(body.delegate_sha256());
         run(async { while body.next().await.expect("well-formed").is_some() {} });
-        assert_eq!(body.finish(&Sums { sha256: Some(brought), ..Sums::of(BODY) }), outcome);
+        assert_eq!(
+            body.finish(&BodyDigests { sha256: Some(brought), ..BodyDigests::of(BODY) }),
+            outcome
+        );
     }
 }
 
@@ -123,7 +129,7 @@ fn one_hash_serves_signature_and_checksum() {
     let good = request(&sha256_hex(BODY))
         .with("content-length", "11")
         .with("x-amz-checksum-sha256", &base64);
-    let hashes = expected(good.clone(), Checksums::BODY).expect("valid").checks.len();
+    let hashes = expected(good.clone(), ChecksumScope::BODY).expect("valid").checks.len();
     assert_eq!(hashes, 1);
     assert_eq!(outcome(good.clone(), BODY).expect("valid")[0].algorithm, Algorithm::Sha256);
     let other = BASE64.encode(Sha256::digest(b"other"));
@@ -167,17 +173,17 @@ fn content_md5_is_checked() {
 #[test]
 fn a_checksum_is_computed_where_the_upload_wants_one() {
     let kept = |request| {
-        let expected = expected(request, Checksums::BodyOr(Algorithm::Crc32)).expect("valid");
+        let expected = expected(request, ChecksumScope::BodyOr(Algorithm::Crc32)).expect("valid");
         take(expected, &mut Frames::of([BODY])).expect("valid").1
     };
     assert_eq!(kept(plain()), [crc32()]);
     assert_eq!(kept(plain().with("x-amz-checksum-crc32", CRC32)), [crc32()]);
     let both = plain().with("x-amz-checksum-crc32", CRC32);
-    let both = expected(both, Checksums::BodyAnd(Algorithm::Crc64Nvme)).expect("valid");
+    let both = expected(both, ChecksumScope::BodyAnd(Algorithm::Crc64Nvme)).expect("valid");
     assert_eq!(take(both, &mut Frames::of([BODY])).expect("valid").1, [crc32(), crc64()]);
     // The checksum of a completion is not that of its document.
     let whole = plain().with("x-amz-checksum-crc32", "AAAAAA==");
-    let expected = expected(whole, Checksums::Object).expect("valid");
+    let expected = expected(whole, ChecksumScope::Object).expect("valid");
     assert_eq!(take(expected, &mut Frames::of([BODY])).expect("valid").1, []);
 }
 
@@ -230,26 +236,30 @@ fn the_decoded_length_holds() {
 #[test]
 fn nothing_passes_without_its_end() {
     for length in 0..CHUNKED.len() {
-        let expected = expected(chunked(), Checksums::BODY).expect("valid");
+        let expected = expected(chunked(), ChecksumScope::BODY).expect("valid");
         let taken = take(expected, &mut Frames::of([&CHUNKED[..length]]));
         assert_eq!(taken, Err(SourceError::Incomplete), "{length} bytes");
     }
     let mut lost = Frames::of([&BODY[..5]]);
     lost.frames.push_back(Err(()));
-    let expected = expected(plain(), Checksums::BODY).expect("valid");
+    let expected = expected(plain(), ChecksumScope::BODY).expect("valid");
     assert_eq!(take(expected, &mut lost), Err(SourceError::Incomplete));
 }
 
 #[test]
 fn finishing_before_the_end_fails() {
     let runtime = TestRuntime::default();
-    let watch = Watch::new(runtime.handle(), Patience::default());
+    let watch = ConnectionWatchdog::new(runtime.handle(), ConnectionTimeouts::default());
     let mut frames = Frames::of([BODY]);
-    let expected = expected(plain(), Checksums::BODY).expect("valid");
+    let expected = expected(plain(), ChecksumScope::BODY).expect("valid");
     let mut body = RequestBody::new(&mut frames, &watch, expected);
-    assert_eq!(body.finish(&Sums::of(b"")), Err(SourceError::Incomplete));
+    assert_eq!(body.finish(&BodyDigests::of(b"")), Err(SourceError::Incomplete));
     assert!(run(body.next()).expect("arrives").is_some());
-    assert_eq!(body.finish(&Sums::of(b"")), Err(SourceError::Incomplete), "the end was not seen");
+    assert_eq!(
+        body.finish(&BodyDigests::of(b"")),
+        Err(SourceError::Incomplete),
+        "the end was not seen"
+    );
 }
 
 #[test]
@@ -257,12 +267,12 @@ fn documents_are_limited() {
     let length = DOCUMENT_BYTES_MAX + 1;
     let announced = plain().with("content-length", &length.to_string());
     let runtime = TestRuntime::default();
-    let watch = Watch::new(runtime.handle(), Patience::default());
+    let watch = ConnectionWatchdog::new(runtime.handle(), ConnectionTimeouts::default());
     let long = vec![b' '; length];
     for (request, is_read) in [(announced, false), (plain().without("content-length"), true)] {
         let mut frames = Frames::of(long.chunks(100_000));
         let all = frames.frames.len();
-        let expected = expected(request, Checksums::BODY).expect("valid");
+        let expected = expected(request, ChecksumScope::BODY).expect("valid");
         let document = RequestBody::new(&mut frames, &watch, expected).document();
         assert_eq!(run(document).expect_err("too long").code, Code::MaxMessageLengthExceeded);
         assert_eq!(frames.frames.len() < all, is_read, "what says that it is too long is not read");
@@ -272,21 +282,21 @@ fn documents_are_limited() {
 #[test]
 fn a_body_that_stalls_times_out() {
     let runtime = TestRuntime::default();
-    let patience = Patience::default();
-    let watch = Watch::new(runtime.handle(), patience);
+    let patience = ConnectionTimeouts::default();
+    let watch = ConnectionWatchdog::new(runtime.handle(), patience);
     watch.request_begins();
     let mut frames = Frames::of([&BODY[..5]]);
     frames.stalled = true;
-    let expected = expected(plain(), Checksums::BODY).expect("valid");
+    let expected = expected(plain(), ChecksumScope::BODY).expect("valid");
     let mut body = RequestBody::new(&mut frames, &watch, expected);
     assert!(run(body.next()).expect("arrives").is_some());
     let mut next = std::pin::pin!(body.next());
     let mut task = std::task::Context::from_waker(std::task::Waker::noop());
     assert!(next.as_mut().poll(&mut task).is_pending());
-    assert_eq!(watch.verdict(), Verdict::Wait);
+    assert_eq!(watch.verdict(), TimeoutAction::Wait);
     runtime.pass(patience.body - Duration::from_nanos(1));
-    assert_eq!(watch.verdict(), Verdict::Wait);
+    assert_eq!(watch.verdict(), TimeoutAction::Wait);
     runtime.pass(Duration::from_nanos(1));
-    assert_eq!(watch.verdict(), Verdict::BodyTimedOut);
+    assert_eq!(watch.verdict(), TimeoutAction::BodyTimedOut);
     assert_eq!(run(next), Err(SourceError::TimedOut));
 }

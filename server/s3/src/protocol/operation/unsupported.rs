@@ -5,7 +5,7 @@ use http::{HeaderMap, Method};
 
 use super::{Operation, SUBRESOURCES};
 use crate::bucket::versioning::parse_name;
-use crate::error::Failure;
+use crate::error::S3Error;
 use crate::object::encryption;
 use crate::protocol::target::{Parameter, Query, Target};
 
@@ -62,7 +62,7 @@ pub(super) fn refuse_unknown_subresource(
     method: &Method,
     is_object: bool,
     query: &Query,
-) -> Result<(), Failure> {
+) -> Result<(), S3Error> {
     let may_mean_nothing = is_object && matches!(*method, Method::GET | Method::HEAD);
     let is_unknown = |one: &&Parameter| {
         let name = one.name.as_str();
@@ -77,12 +77,12 @@ pub(super) fn refuse_unknown_subresource(
         one.value.is_empty() && !may_mean_nothing && !is_signature && !is_known
     };
     match query.iter().find(is_unknown) {
-        Some(one) => Err(Failure::not_implemented(&format!("The subresource '{}'", one.name))),
+        Some(one) => Err(S3Error::not_implemented(&format!("The subresource '{}'", one.name))),
         None => Ok(()),
     }
 }
 
-pub(crate) fn refuse_headers(headers: &HeaderMap) -> Result<(), Failure> {
+pub(crate) fn refuse_headers(headers: &HeaderMap) -> Result<(), S3Error> {
     let is_refused = |name: &&str| {
         HEADERS_NOT_IMPLEMENTED.iter().any(|pattern| match pattern.strip_suffix('*') {
             Some(beginning) => name.starts_with(beginning),
@@ -90,30 +90,30 @@ pub(crate) fn refuse_headers(headers: &HeaderMap) -> Result<(), Failure> {
         }) && !encryption::is_known(name)
     };
     match headers.keys().map(http::HeaderName::as_str).find(is_refused) {
-        Some(name) => Err(Failure::not_implemented(&format!("The header {name}"))),
+        Some(name) => Err(S3Error::not_implemented(&format!("The header {name}"))),
         None => Ok(()),
     }
 }
 
 /// Rejects MinIO's header for reading inside a zip. Ignoring it would make the zip appear empty.
-pub(super) fn refuse_look_into_zip(
+pub(super) fn refuse_zip_extract(
     method: &Method,
     target: &Target,
     headers: &HeaderMap,
-) -> Result<(), Failure> {
+) -> Result<(), S3Error> {
     let is_inside = || {
         let name = target.key.as_deref().or(target.query.get("prefix").map(str::as_bytes));
         name.is_some_and(|name| name.windows(5).any(|five| five == b".zip/"))
     };
     let is_asked = headers.get("x-minio-extract").is_some_and(|value| value == "true");
     match is_asked && matches!(*method, Method::GET | Method::HEAD) && is_inside() {
-        true => Err(Failure::not_implemented("Reading inside a zip by x-minio-extract")),
+        true => Err(S3Error::not_implemented("Reading inside a zip by x-minio-extract")),
         false => Ok(()),
     }
 }
 
 /// Checks that a version ID is well formed and that the operation accepts one.
-pub(super) fn check_version(operation: Operation, query: &Query) -> Result<(), Failure> {
+pub(super) fn check_version(operation: Operation, query: &Query) -> Result<(), S3Error> {
     let Some(name) = query.get("versionId") else { return Ok(()) };
     parse_name(name)?;
     match operation {
@@ -128,7 +128,7 @@ pub(super) fn check_version(operation: Operation, query: &Query) -> Result<(), F
         | Operation::AbortUpload
         | Operation::ListParts => {
             let text = "This operation does not accept a version-id.";
-            Err(Failure::argument("versionId", name, text))
+            Err(S3Error::argument("versionId", name, text))
         }
         _ => Ok(()),
     }
@@ -136,11 +136,11 @@ pub(super) fn check_version(operation: Operation, query: &Query) -> Result<(), F
 
 /// Rejects a part number without an upload ID, which would otherwise write or delete the object
 /// itself.
-pub(super) fn check_part(operation: Operation, query: &Query) -> Result<(), Failure> {
+pub(super) fn check_part(operation: Operation, query: &Query) -> Result<(), S3Error> {
     match (operation, query.get("partNumber")) {
         (Operation::PutObject | Operation::CopyObject | Operation::DeleteObject, Some(number)) => {
             let text = "This operation does not accept partNumber without uploadId";
-            Err(Failure::argument("partNumber", number, text))
+            Err(S3Error::argument("partNumber", number, text))
         }
         _ => Ok(()),
     }

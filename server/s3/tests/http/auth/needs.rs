@@ -1,6 +1,6 @@
 //! Tests the permissions that each operation requires.
 
-use basalt_fixture::world::{Asked, Response, World, crc32, refused, world};
+use basalt_fixture::world::{RequestSpec, Response, World, crc32, refused, world};
 use basalt_s3::testing::tarballs::tar;
 use basalt_s3::testing::{ALICE, CAROL};
 
@@ -187,7 +187,7 @@ fn whoever_has_no_rights_gets_the_same_answer_for_a_bucket_that_does_not_exist()
     let unpack = ("x-amz-meta-snowball-auto-extract", "true");
     let (held, checksum) =
         (("x-amz-object-lock-legal-hold", "ON"), ("x-amz-checksum-crc32", &*checksum));
-    let more: [Asked<'_>; 7] = [
+    let more: [RequestSpec<'_>; 7] = [
         ("POST", "/bucket?delete", &[checksum], DELETION),
         ("PUT", "/bucket/some.tar", &[unpack], &tarball),
         ("PUT", "/bucket/some.tar", &[unpack, held], &tarball),
@@ -202,7 +202,7 @@ fn whoever_has_no_rights_gets_the_same_answer_for_a_bucket_that_does_not_exist()
         ),
     ];
     let requests = CASES.iter().map(|case| (case.method, case.target, case.headers, case.body));
-    let requests: Vec<Asked<'_>> = requests.chain(more).collect();
+    let requests: Vec<RequestSpec<'_>> = requests.chain(more).collect();
     let of_another =
         allow("s3:*").replace(r#""Principal": "*""#, r#""Principal": {"AWS": "dave"}"#);
     for has_policy in [false, true] {

@@ -1,11 +1,11 @@
 //! Tests the additional fields of error documents, which programs rely on.
 
 use basalt_fixture::requests::{begin, complete, content_md5, put_part};
-use basalt_fixture::world::{Asked, Response, etag, refused, world};
+use basalt_fixture::world::{RequestSpec, Response, etag, refused, world};
 use basalt_s3::testing::{ACCESS, SECRET, TIMESTAMP, TestRequest, sha256_hex};
 
 /// A request, the code that it earns, and fields of the document.
-type Case<'a> = (Asked<'a>, &'a str, &'a [(&'a str, &'a str)]);
+type Case<'a> = (RequestSpec<'a>, &'a str, &'a [(&'a str, &'a str)]);
 
 #[test]
 fn error_documents_hold_the_fields_that_s3_documents() {

@@ -1,7 +1,7 @@
 //! Tests that errors use S3's exact messages, which clients display and programs compare.
 
 use basalt_fixture::requests::{begin, complete, put_part};
-use basalt_fixture::world::{Asked, Response, World, crc32, etag, refused, world};
+use basalt_fixture::world::{RequestSpec, Response, World, crc32, etag, refused, world};
 use basalt_s3::testing::{TestRequest, sha256_hex};
 
 fn says(answer: &Response, status: u16, code: &str, message: &str) {
@@ -30,7 +30,7 @@ fn a_request_that_is_wrong_is_told_so_in_s3s_words() {
     let other = [("x-amz-expected-bucket-owner", "other")];
     let sdk = [("x-amz-checksum-crc32", &*crc), ("x-amz-sdk-checksum-algorithm", "SHA1")];
     let kind = [("x-amz-checksum-type", "HALF")];
-    let cases: [(Asked, u16, &str, &str); 12] = [
+    let cases: [(RequestSpec, u16, &str, &str); 12] = [
         (("GET", "/bucket/key", &other, b""), 403, "AccessDenied", "Access Denied."),
         (
             ("PUT", "/bucket/new", &sdk, b"data"),

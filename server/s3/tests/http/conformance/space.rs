@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use basalt_cluster::workers::maintenance::Seats;
+use basalt_cluster::workers::maintenance::SetPositions;
 use basalt_cluster::workers::orphans;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Spawn;
@@ -27,9 +27,13 @@ fn world(mib: u64) -> World {
     world.runtime.spawn(basalt_cluster::workers::healing::heal_forever(
         world.store.clone(),
         SET,
-        Seats::all_here(4),
+        SetPositions::all_here(4),
     ));
-    world.runtime.spawn(orphans::sweep_forever(world.store.clone(), SET, Seats::all_here(4)));
+    world.runtime.spawn(orphans::sweep_forever(
+        world.store.clone(),
+        SET,
+        SetPositions::all_here(4),
+    ));
     put(&world, "/bucket", b"");
     world
 }
@@ -153,7 +157,7 @@ fn is_repaired_on_full_drives(write: impl FnOnce(&World)) {
     world.runtime.spawn(basalt_cluster::workers::healing::heal_forever(
         world.store.clone(),
         SET,
-        Seats::all_here(4),
+        SetPositions::all_here(4),
     ));
     world.simulation.run_for(MINUTES);
     assert!(!unsettled());

@@ -1,6 +1,6 @@
 //! Tests uploads of unknown length, such as those from a pipe.
 
-use basalt_engine::drive::KEPT_FOR;
+use basalt_engine::drive::READ_GRACE_PERIOD;
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
@@ -97,7 +97,7 @@ fn nothing_becomes_visible_before_all_of_it_is_verified() {
     refused(&put(&world, request().with("if-none-match", "*"), &data), 412, "PreconditionFailed");
     let broken_off = stream(&world, request(), &data);
     broken_off.close();
-    world.simulation.run_for(KEPT_FOR);
+    world.simulation.run_for(READ_GRACE_PERIOD);
     assert_eq!(uploads(&world), 0, "what was written of them has gone");
     assert_eq!(world.ask("GET", "/bucket/key", &[], b"").text(), "before");
     assert_eq!(left(&world), before, "they leave nothing");

@@ -6,7 +6,7 @@ use basalt_fixture::world::etag;
 use basalt_s3::protocol::virtual_hosts::Domains;
 use basalt_s3::testing::bytes;
 use basalt_store::testing::WALL_START_MS;
-use basalt_store::{AskedEncryption, CustomerKey, DAY_MS, Pass, Put, Whole};
+use basalt_store::{BytesSource, CustomerKey, DAY_MS, LifecyclePass, Put, RequestedEncryption};
 use basalt_transport::outbound::testing::response;
 
 use super::*;
@@ -237,7 +237,9 @@ fn a_change_that_comes_while_a_version_is_sent_is_still_owed() {
         let (bucket, key) = (store.bucket("bucket").await?, "key".into());
         let debt = store.debts(&bucket, &key).await?.remove(0);
         store.set_tags("bucket", &key, None, &vec![("a".to_owned(), "b".to_owned())]).await?;
-        store.note_debt((&bucket, &key), &debt, (&debt.owed, &Default::default()), false).await?;
+        store
+            .record_replication((&bucket, &key), &debt, (&debt.owed, &Default::default()), false)
+            .await?;
         store.debts(&bucket, &key).await
     });
     assert_eq!(left.map(|debts| debts.len()), Ok(1));
@@ -254,8 +256,10 @@ fn lifecycle_rules_leave_what_is_owed() {
         let store = here.store.clone();
         set_clock(here, 3 * DAY_MS as i64);
         here.simulation.block_on(&here.runtime, async move {
-            let mut pass =
-                Pass::begin(&store, "bucket").await.expect("all is well").expect("it has rules");
+            let mut pass = LifecyclePass::begin(&store, "bucket")
+                .await
+                .expect("all is well")
+                .expect("it has rules");
             while !pass.step(&async |_, _| {}).await.expect("all is well").is_last {}
         });
         set_clock(here, 0);
@@ -349,12 +353,13 @@ fn what_is_encrypted_arrives_so_or_not_at_all() {
     let id = begin(here, "parts", &[asked]);
     put_part(here, "parts", &id, 1, &body);
     assert_eq!(complete(here, "parts", &id, &[(1, &etag(&body))]).status, 200);
-    let store = here.server().store().under(Some(AskedEncryption::Customer(CustomerKey([3; 32]))));
+    let store =
+        here.server().store().under(Some(RequestedEncryption::Customer(CustomerKey([3; 32]))));
     here.simulation.block_on(&here.runtime, async move {
         let (class, metadata, tags, condition) = Default::default();
         let (bucket, key) = ("bucket".to_owned(), "of a customer".into());
         let put = Put { bucket, key, size: 4, class, metadata, tags, condition };
-        store.put(put, &mut Whole::new("data".into())).await.expect("all is well");
+        store.put(put, &mut BytesSource::new("data".into())).await.expect("all is well");
     });
     start_sender(here);
     sites.pass(10);

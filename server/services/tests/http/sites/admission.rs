@@ -15,7 +15,7 @@ fn credentials(sites: &Sites, of: usize, at: usize) -> Signer {
     let (own, others) = world.simulation.block_on(&world.runtime, async move {
         (
             identities.read::<Membership>(Membership::OWN).await,
-            identities.list_opened::<Site>().await,
+            identities.list_decrypted::<Site>().await,
         )
     });
     let mut others = others.expect("all is well").into_iter();
@@ -98,7 +98,7 @@ fn only_a_site_speaks_as_one_and_it_administers_nothing() {
         sites.call_as(1, who, EXCHANGE, &question).is(403, "AccessDenied");
     }
     sites.call_as(1, site, EXCHANGE, br#"{"removed": [], "page": 0}"#).is(403, "AccessDenied");
-    let key = basalt_wire::admin::encryption::seal_fast(site.1, b"{}");
+    let key = basalt_wire::admin::encryption::encrypt_admin_body_fast(site.1, b"{}");
     sites.call_as(1, site, ("PUT", "add-service-account"), &key).is(403, "AccessDenied");
     sites.call_as(1, site, ("GET", "list-users"), b"").is(403, "AccessDenied");
     assert_eq!(sites.worlds[1].ask_as(site, "PUT", "/bucket", &[], b"").status, 403);

@@ -7,14 +7,14 @@
 use basalt_engine::units::OperationId;
 use bytes::Bytes;
 
-use super::transition::{Leaving, When};
+use super::transition::{DueTransition, TransitionTime};
 use super::{Expiration, Rule, Rules, after_days};
 use crate::api::Tags;
 use crate::version::VersionName;
 
 /// A version as it was listed.
 #[derive(Clone, Debug)]
-pub struct Seen {
+pub struct ScannedVersion {
     pub key: Bytes,
     pub name: VersionName,
     /// Of its record; a change of tags or protection makes another.
@@ -32,16 +32,16 @@ pub struct Seen {
 
 /// A version to expire, provided that its record and position have not changed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Due {
+pub struct DueExpiry {
     pub key: Bytes,
     pub name: VersionName,
     pub operation: OperationId,
-    pub standing: Standing,
+    pub standing: VersionPosition,
 }
 
 /// A version's position among the versions of its key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Standing {
+pub enum VersionPosition {
     /// It is deleted as by a request that names no version. In every other standing it is removed for good.
     Current,
     /// It is the only one.
@@ -54,48 +54,51 @@ pub enum Standing {
 
 /// The versions of one key that were seen so far.
 #[derive(Default)]
-pub struct Succession {
+pub struct VersionEvaluator {
     open: Option<OpenKey>,
     /// Those that stay, and are to go to a tier.
-    leaving: Vec<Leaving>,
+    leaving: Vec<DueTransition>,
 }
 
 struct OpenKey {
-    current: Seen,
-    fate: Fate,
+    current: ScannedVersion,
+    fate: CurrentVersionAction,
     /// The time of the version that was seen last.
     successor_ms: u64,
     /// How many stay beside the current one.
     kept: u32,
     /// Of the next one.
-    behind: Standing,
+    behind: VersionPosition,
 }
 
 /// The action on a current version. If rules conflict, the later variant wins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Fate {
+enum CurrentVersionAction {
     Stays,
     IsDeleted,
-    GoesIfAlone,
-    TakesAll,
+    RemoveIfOnlyVersion,
+    RemoveAllVersions,
 }
 
-impl Succession {
+impl VersionEvaluator {
     /// Evaluates the next version. Returns a version now known to be due: this one, or the previous
     /// key's current version.
-    pub fn see(&mut self, rules: &Rules, seen: Seen, now_ms: u64) -> Option<Due> {
+    pub fn see(&mut self, rules: &Rules, seen: ScannedVersion, now_ms: u64) -> Option<DueExpiry> {
         let rules =
             || rules.enabled().filter(|rule| rule.filter.holds(&seen.key, seen.size, &seen.tags));
         if seen.is_current {
             let ended = self.end().filter(|due| due.key != seen.key);
-            let fate = rules().map(|rule| fate(rule, &seen, now_ms)).max().unwrap_or(Fate::Stays);
-            if fate == Fate::Stays {
+            let fate = rules()
+                .map(|rule| fate(rule, &seen, now_ms))
+                .max()
+                .unwrap_or(CurrentVersionAction::Stays);
+            if fate == CurrentVersionAction::Stays {
                 let transitions = rules().filter_map(|rule| rule.transition.as_ref());
                 let times = transitions.map(|one| (one.when.due_ms(seen.modified_ms), &one.tier));
                 self.leaving.extend(seen.leaving(times, now_ms));
             }
             let (successor_ms, behind) =
-                (seen.modified_ms, Standing::Behind(seen.name, seen.operation));
+                (seen.modified_ms, VersionPosition::Behind(seen.name, seen.operation));
             self.open = (!seen.is_lost).then_some(OpenKey {
                 successor_ms,
                 behind,
@@ -119,67 +122,76 @@ impl Succession {
         });
         let standing = match open.fate {
             _ if seen.is_protected => None,
-            Fate::TakesAll => Some(Standing::Under(open.current.operation)),
+            CurrentVersionAction::RemoveAllVersions => {
+                Some(VersionPosition::Under(open.current.operation))
+            }
             _ => is_due.then_some(open.behind),
         };
         if standing.is_none() && !seen.is_lost {
             let transitions = rules().filter_map(|rule| rule.noncurrent_transition.as_ref());
             let transitions = transitions.filter(|one| open.kept >= one.newer);
-            let times = transitions.map(|one| (When::Days(one.days).due_ms(since_ms), &one.tier));
+            let times =
+                transitions.map(|one| (TransitionTime::Days(one.days).due_ms(since_ms), &one.tier));
             self.leaving.extend(seen.leaving(times, now_ms));
             open.kept = open.kept.saturating_add(1);
-            open.behind = Standing::Behind(seen.name, seen.operation);
+            open.behind = VersionPosition::Behind(seen.name, seen.operation);
         }
         standing.map(|standing| seen.due(standing))
     }
 
     /// Returns the transitions found since the last call.
-    pub fn take_leaving(&mut self) -> Vec<Leaving> {
+    pub fn take_due_transitions(&mut self) -> Vec<DueTransition> {
         std::mem::take(&mut self.leaving)
     }
 
     /// The key has no more versions.
-    pub fn end(&mut self) -> Option<Due> {
+    pub fn end(&mut self) -> Option<DueExpiry> {
         let OpenKey { current, fate, kept, .. } = self.open.take()?;
         match fate {
-            Fate::Stays => None,
-            Fate::IsDeleted => Some(current.due(Standing::Current)),
-            Fate::GoesIfAlone | Fate::TakesAll => {
-                (kept == 0 && !current.is_protected).then(|| current.due(Standing::Alone))
+            CurrentVersionAction::Stays => None,
+            CurrentVersionAction::IsDeleted => Some(current.due(VersionPosition::Current)),
+            CurrentVersionAction::RemoveIfOnlyVersion | CurrentVersionAction::RemoveAllVersions => {
+                (kept == 0 && !current.is_protected).then(|| current.due(VersionPosition::Alone))
             }
         }
     }
 }
 
-impl Seen {
+impl ScannedVersion {
     /// For the tier that it was due for first. What has no bytes on the drives stays.
     fn leaving<'a>(
         &self,
         times: impl Iterator<Item = (u64, &'a String)>,
         now_ms: u64,
-    ) -> Option<Leaving> {
+    ) -> Option<DueTransition> {
         let (_, tier) = times.min().filter(|(due_ms, _)| *due_ms <= now_ms)?;
         let (key, name, operation) = (self.key.clone(), self.name, self.operation);
         let has_bytes = self.size > Some(0) && !self.is_lost && !self.is_on_tier;
-        has_bytes.then(|| Leaving { key, name, operation, tier: tier.clone() })
+        has_bytes.then(|| DueTransition { key, name, operation, tier: tier.clone() })
     }
 
-    fn due(self, standing: Standing) -> Due {
-        Due { key: self.key, name: self.name, operation: self.operation, standing }
+    fn due(self, standing: VersionPosition) -> DueExpiry {
+        DueExpiry { key: self.key, name: self.name, operation: self.operation, standing }
     }
 }
 
 /// By one rule whose filter holds.
-fn fate(rule: &Rule, current: &Seen, now_ms: u64) -> Fate {
+fn fate(rule: &Rule, current: &ScannedVersion, now_ms: u64) -> CurrentVersionAction {
     use Expiration::{AllVersionsDays, DateMs, Days, LoneMarker};
     let have_passed = |days| after_days(current.modified_ms, days) <= now_ms;
     match (current.size, rule.expiration) {
-        (None, _) if rule.deleted_days.is_some_and(have_passed) => Fate::TakesAll,
-        (None, Some(LoneMarker(true))) => Fate::GoesIfAlone,
-        (None, Some(Days(days) | AllVersionsDays(days))) if have_passed(days) => Fate::GoesIfAlone,
-        (Some(_), Some(AllVersionsDays(days))) if have_passed(days) => Fate::TakesAll,
-        (Some(_), Some(Days(days))) if have_passed(days) => Fate::IsDeleted,
-        (Some(_), Some(DateMs(date_ms))) if date_ms <= now_ms => Fate::IsDeleted,
-        _ => Fate::Stays,
+        (None, _) if rule.deleted_days.is_some_and(have_passed) => {
+            CurrentVersionAction::RemoveAllVersions
+        }
+        (None, Some(LoneMarker(true))) => CurrentVersionAction::RemoveIfOnlyVersion,
+        (None, Some(Days(days) | AllVersionsDays(days))) if have_passed(days) => {
+            CurrentVersionAction::RemoveIfOnlyVersion
+        }
+        (Some(_), Some(AllVersionsDays(days))) if have_passed(days) => {
+            CurrentVersionAction::RemoveAllVersions
+        }
+        (Some(_), Some(Days(days))) if have_passed(days) => CurrentVersionAction::IsDeleted,
+        (Some(_), Some(DateMs(date_ms))) if date_ms <= now_ms => CurrentVersionAction::IsDeleted,
+        _ => CurrentVersionAction::Stays,
     }
 }

@@ -15,15 +15,16 @@ fn expiring(expiration: Expiration) -> Rule {
 }
 
 fn noncurrent(days: u32, newer: u32) -> Rule {
-    Rule { noncurrent: Some(Noncurrent { days, newer }), ..enabled() }
+    Rule { noncurrent: Some(NoncurrentExpiry { days, newer }), ..enabled() }
 }
 
 /// Versions of one key, each an object, a marker, protected, lost or on a tier, in capitals if current, with its age in days.
 /// Answers the first letter of the standing in which each is due, or L where it is leaving.
 fn judged(rule: Rule, versions: &str) -> String {
-    let (rules, mut succession, mut dues) = (Rules(vec![rule]), Succession::default(), Vec::new());
+    let (rules, mut succession, mut dues) =
+        (Rules(vec![rule]), VersionEvaluator::default(), Vec::new());
     for (place, word) in (0..).zip(versions.split(' ')) {
-        let seen = Seen {
+        let seen = ScannedVersion {
             key: "key".into(),
             name: VersionName::Null,
             operation: OperationId(place),
@@ -41,7 +42,7 @@ fn judged(rule: Rule, versions: &str) -> String {
     for due in dues.into_iter().chain(succession.end()) {
         letters[due.operation.0 as usize] = format!("{:?}", due.standing).remove(0);
     }
-    for leaving in succession.take_leaving() {
+    for leaving in succession.take_due_transitions() {
         letters[leaving.operation.0 as usize] = 'L';
     }
     letters.into_iter().collect()
@@ -137,20 +138,20 @@ fn what_is_to_go_to_a_tier() {
         Rule { noncurrent_transition: Some(transition), ..enabled() }
     };
     for (rule, versions, expected) in [
-        (at(When::Days(0)), "O0 o9", "L-"),
-        (at(When::Days(3)), "O3", "-"),
-        (at(When::Days(3)), "P4", "L"),
-        (at(When::Days(0)), "T4", "-"),
-        (at(When::Days(0)), "M4 o9", "--"),
-        (at(When::Days(0)), "L4", "-"),
-        (at(When::DateMs(NOW_MS)), "O0", "L"),
-        (at(When::DateMs(NOW_MS + DAY_MS)), "O9", "-"),
-        (Rule { expiration: Some(Days(3)), ..at(When::Days(1)) }, "O4", "C"),
+        (at(TransitionTime::Days(0)), "O0 o9", "L-"),
+        (at(TransitionTime::Days(3)), "O3", "-"),
+        (at(TransitionTime::Days(3)), "P4", "L"),
+        (at(TransitionTime::Days(0)), "T4", "-"),
+        (at(TransitionTime::Days(0)), "M4 o9", "--"),
+        (at(TransitionTime::Days(0)), "L4", "-"),
+        (at(TransitionTime::DateMs(NOW_MS)), "O0", "L"),
+        (at(TransitionTime::DateMs(NOW_MS + DAY_MS)), "O9", "-"),
+        (Rule { expiration: Some(Days(3)), ..at(TransitionTime::Days(1)) }, "O4", "C"),
         (behind(0, 0), "O0 o1 m2 t3 o4", "-L--L"),
         (behind(3, 0), "O3 o4 o9", "--L"),
         (behind(0, 1), "O0 o1 o2", "--L"),
         (
-            Rule { noncurrent: Some(Noncurrent { days: 3, newer: 0 }), ..behind(0, 0) },
+            Rule { noncurrent: Some(NoncurrentExpiry { days: 3, newer: 0 }), ..behind(0, 0) },
             "O0 o4 o9",
             "-LB",
         ),

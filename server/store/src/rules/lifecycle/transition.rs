@@ -11,13 +11,13 @@ use crate::version::VersionName;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Transition {
-    pub when: When,
+    pub when: TransitionTime,
     pub tier: String,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum When {
+pub enum TransitionTime {
     /// At this age; 0 is at once.
     Days(u32),
     DateMs(u64),
@@ -36,14 +36,14 @@ pub struct NoncurrentTransition {
 
 /// A version to transition, provided that its record has not changed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Leaving {
+pub struct DueTransition {
     pub key: Bytes,
     pub name: VersionName,
     pub operation: OperationId,
     pub tier: String,
 }
 
-impl When {
+impl TransitionTime {
     /// For a version whose age counts from `since_ms`.
     pub(super) fn due_ms(self, since_ms: u64) -> u64 {
         match self {

@@ -6,10 +6,12 @@ use basalt_engine::seam::Clock;
 use futures_util::future::join;
 
 use super::*;
-use crate::api::{Body, Claims, Condition, Deletion, NewUpload, PartName, Put, Span, StorageClass};
-use crate::bucket::exempt::Exempt;
+use crate::api::{
+    Body, CompletionClaims, Condition, Deletion, NewUpload, PartName, Put, Span, StorageClass,
+};
+use crate::bucket::exempt::VersioningExclusions;
 use crate::bucket::lock::Lock;
-use crate::payload::stage::Whole;
+use crate::payload::stage::BytesSource;
 use crate::testing::{TestStore, WALL_START_MS, free_orphans, settle_all};
 
 type Tested = Store;
@@ -48,7 +50,7 @@ async fn put(store: &Tested, body: &'static str) -> Result<Option<VersionName>> 
         tags: Vec::new(),
         condition: Condition::None,
     };
-    Box::pin(store.put(put, &mut Whole::new(body.into()))).await.map(|written| written.name)
+    Box::pin(store.put(put, &mut BytesSource::new(body.into()))).await.map(|written| written.name)
 }
 
 async fn delete(store: &Tested, version: Option<VersionName>) -> Result<()> {
@@ -57,7 +59,7 @@ async fn delete(store: &Tested, version: Option<VersionName>) -> Result<()> {
 }
 
 async fn set_versioning(store: &Tested, versioning: Versioning) {
-    store.set_versioning(BUCKET, versioning, Exempt::default()).await.unwrap();
+    store.set_versioning(BUCKET, versioning, VersioningExclusions::default()).await.unwrap();
 }
 
 async fn prepare(store: &Tested, place: Place) {
@@ -78,14 +80,14 @@ async fn prepare(store: &Tested, place: Place) {
 /// Whether the hold was acknowledged before the write ended, and the version that it protects is the old one.
 async fn race(store: &Tested, slow: &Tested, writer: Writer, after: Duration) -> bool {
     let id = store.create_upload(BUCKET, &KEY, NewUpload::default()).await.unwrap();
-    let part = store.put_part(BUCKET, &KEY, &id, 1, 3, &mut Whole::new("new".into())).await;
+    let part = store.put_part(BUCKET, &KEY, &id, 1, 3, &mut BytesSource::new("new".into())).await;
     let parts =
         [PartName { number: 1, etag: part.unwrap().etag.to_string(), checksums: Vec::new() }];
     let write = async {
         let outcome = match writer {
             Writer::Put => put(slow, "new").await.map(drop),
             Writer::Completion => {
-                let claims = Claims::default();
+                let claims = CompletionClaims::default();
                 let complete =
                     slow.complete_upload(BUCKET, &KEY, &id, &parts, Condition::None, &claims);
                 Box::pin(complete).await.map(drop)

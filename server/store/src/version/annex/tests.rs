@@ -11,8 +11,8 @@ use crate::api::{
     Algorithm, Body, Condition, Deletion, ListVersions, ListedVersion, NewUpload, Put, Span,
     StorageClass, UploadChecksum, VersionsFrom,
 };
-use crate::bucket::exempt::Exempt;
-use crate::payload::stage::Whole;
+use crate::bucket::exempt::VersioningExclusions;
+use crate::payload::stage::BytesSource;
 use crate::pools::seal::{seal, sealed};
 use crate::testing::{TestStore, free_orphans, settle_all};
 
@@ -21,7 +21,7 @@ type Tested = Store;
 const NOW_MS: u64 = 1_700_000_000_000;
 const BUCKET: &str = "bucket";
 static KEY: Bytes = Bytes::from_static(b"key");
-const HOLD: Protection = Protection { retention: None, is_held: true };
+const HOLD: ObjectLockState = ObjectLockState { retention: None, is_held: true };
 /// A UUID, a ULID, one of S3, and those of another deployment: of a slot that is used here too, and of a later one.
 const IDS: [&str; 5] = [
     "0b8e95ba-3f5c-4ee0-8c3a-ffb1f2a4a1f0",
@@ -39,12 +39,15 @@ fn run_in<T: 'static>(world: TestStore, story: impl AsyncFnOnce(&Tested) -> T + 
     let store = world.store.clone();
     world.simulation.block_on(&world.runtime, async move {
         store.create_bucket(BUCKET).await.unwrap();
-        store.set_versioning(BUCKET, Versioning::Enabled, Exempt::default()).await.unwrap();
+        store
+            .set_versioning(BUCKET, Versioning::Enabled, VersioningExclusions::default())
+            .await
+            .unwrap();
         Box::pin(story(&store)).await
     })
 }
 
-async fn put(store: &Tested, body: &[u8], annex: Annex) -> Result<VersionName> {
+async fn put(store: &Tested, body: &[u8], annex: RecordExtension) -> Result<VersionName> {
     let put = Put {
         bucket: BUCKET.into(),
         key: KEY.clone(),
@@ -54,12 +57,12 @@ async fn put(store: &Tested, body: &[u8], annex: Annex) -> Result<VersionName> {
         tags: Vec::new(),
         condition: Condition::None,
     };
-    let mut body = Whole::new(Bytes::copy_from_slice(body));
-    Ok(Box::pin(store.put_annexed(put, annex, &mut body)).await?.name.unwrap())
+    let mut body = BytesSource::new(Bytes::copy_from_slice(body));
+    Ok(Box::pin(store.put_extended(put, annex, &mut body)).await?.name.unwrap())
 }
 
 async fn plain(store: &Tested) -> VersionName {
-    put(store, b"plain", Annex::default()).await.unwrap()
+    put(store, b"plain", RecordExtension::default()).await.unwrap()
 }
 
 async fn get(store: &Tested, name: VersionName) -> Result<Bytes> {
@@ -104,12 +107,15 @@ async fn listed(store: &Tested, after: Option<VersionName>) -> Vec<VersionName> 
     }
 }
 
-fn given(id: &str) -> Annex {
-    Annex { given_id: GivenId::new(id.as_bytes()), ..Annex::default() }
+fn given(id: &str) -> RecordExtension {
+    RecordExtension {
+        given_id: ExternalVersionId::new(id.as_bytes()),
+        ..RecordExtension::default()
+    }
 }
 
-fn retained(mode: RetentionMode, seconds: u64) -> Protection {
-    Protection {
+fn retained(mode: RetentionMode, seconds: u64) -> ObjectLockState {
+    ObjectLockState {
         retention: Some(Retention { mode, until_ms: NOW_MS + 1000 * seconds }),
         is_held: false,
     }
@@ -178,8 +184,13 @@ fn what_is_protected_outlasts_every_removal() {
     for place in 0..3 {
         for (protection, refusal) in protections.clone() {
             run(place, async move |store| {
-                let name =
-                    put(store, b"kept", Annex { protection, ..Annex::default() }).await.unwrap();
+                let name = put(
+                    store,
+                    b"kept",
+                    RecordExtension { protection, ..RecordExtension::default() },
+                )
+                .await
+                .unwrap();
                 displace(store, place).await;
                 tag(store, name).await;
                 assert_eq!(remove(store, name).await, Err(refusal.clone()));
@@ -188,13 +199,13 @@ fn what_is_protected_outlasts_every_removal() {
                     Err(refusal.clone())
                 );
                 store
-                    .set_versioning(BUCKET, Versioning::Suspended, Exempt::default())
+                    .set_versioning(BUCKET, Versioning::Suspended, VersioningExclusions::default())
                     .await
                     .unwrap();
                 plain(store).await;
                 store.delete(BUCKET, &Deletion::of(KEY.clone())).await.unwrap();
                 assert_eq!(
-                    store.delete_bucket_whole(BUCKET, &async |_| true, &|_, _| ()).await,
+                    store.force_delete_bucket(BUCKET, &async |_| true, &|_, _| ()).await,
                     Err(refusal)
                 );
                 settle_all(store).await;
@@ -202,12 +213,12 @@ fn what_is_protected_outlasts_every_removal() {
                 assert_eq!(get(store, name).await.unwrap(), "kept");
                 match protection.is_held {
                     true => store
-                        .protect(BUCKET, &KEY, name, false, |_| Protection::default())
+                        .protect(BUCKET, &KEY, name, false, |_| ObjectLockState::default())
                         .await
                         .unwrap(),
                     false => store.runtime().sleep(Duration::from_secs(60)).await,
                 }
-                store.delete_bucket_whole(BUCKET, &async |_| true, &|_, _| ()).await.unwrap();
+                store.force_delete_bucket(BUCKET, &async |_| true, &|_, _| ()).await.unwrap();
             });
         }
     }
@@ -218,7 +229,7 @@ fn a_retention_is_shortened_only_in_governance_mode_and_by_who_may() {
     use RetentionMode::{Compliance, Governance};
     run(1, async |store| {
         let name = plain(store).await;
-        for (to, may_govern, expected) in [
+        for (to, may_bypass_governance, expected) in [
             (retained(Governance, 60), false, Ok(())),
             (retained(Governance, 59), false, Err(RETAINED)),
             (retained(Governance, 59), true, Ok(())),
@@ -230,7 +241,7 @@ fn a_retention_is_shortened_only_in_governance_mode_and_by_who_may() {
             (retained(Compliance, 99), false, Ok(())),
         ] {
             assert_eq!(
-                store.protect(BUCKET, &KEY, name, may_govern, |_| to).await,
+                store.protect(BUCKET, &KEY, name, may_bypass_governance, |_| to).await,
                 expected,
                 "{to:?}"
             );
@@ -275,19 +286,19 @@ fn what_is_transformed_is_not_served_and_keeps_its_annex() {
     for size in [5, 100_000] {
         run(1, async move |store| {
             let (transform, wrapped_key) = (Transform::Encrypted, Bytes::from_static(b"wrapped"));
-            let mut annex = Annex {
+            let mut annex = RecordExtension {
                 transform,
                 wrapped_key,
                 protection: HOLD,
-                pending: Pending::ALL,
+                pending: PendingFlags::ALL,
                 ..given(IDS[0])
             };
             let name = put(store, &vec![7; size], annex.clone()).await.unwrap();
             tag(store, name).await;
             assert_eq!(get(store, name).await, Err(Error::Transformed { transform }));
             plain(store).await;
-            store.mark_done(BUCKET, &KEY, name, Pending::EVENT).await.unwrap();
-            annex.pending = Pending::REPLICATION.with(Pending::EXPIRY);
+            store.mark_done(BUCKET, &KEY, name, PendingFlags::EVENT).await.unwrap();
+            annex.pending = PendingFlags::REPLICATION.with(PendingFlags::EXPIRY);
             assert_eq!(store.annex(BUCKET, &KEY, Some(name)).await.unwrap(), annex);
             assert_eq!(get(store, name).await, Err(Error::Transformed { transform }));
 
@@ -307,13 +318,20 @@ fn what_is_transformed_is_not_served_and_keeps_its_annex() {
 #[test]
 fn what_a_version_cannot_be_given_is_refused() {
     run(1, async |store| {
-        let long =
-            Annex { wrapped_key: vec![0; WRAPPED_KEY_BYTES_MAX + 1].into(), ..Annex::default() };
+        let long = RecordExtension {
+            wrapped_key: vec![0; WRAPPED_KEY_BYTES_MAX + 1].into(),
+            ..RecordExtension::default()
+        };
         for annex in [given("null"), given("no-id"), long] {
             assert!(matches!(put(store, b"x", annex).await, Err(Error::InvalidAnnex(_))));
         }
-        store.set_versioning(BUCKET, Versioning::Suspended, Exempt::default()).await.unwrap();
-        for annex in [given(IDS[0]), Annex { protection: HOLD, ..Annex::default() }] {
+        store
+            .set_versioning(BUCKET, Versioning::Suspended, VersioningExclusions::default())
+            .await
+            .unwrap();
+        for annex in
+            [given(IDS[0]), RecordExtension { protection: HOLD, ..RecordExtension::default() }]
+        {
             assert_eq!(put(store, b"x", annex).await, Err(NEEDS_AN_ID));
         }
         let null = plain(store).await;
@@ -329,7 +347,7 @@ fn nothing_is_stored_in_generation_zero_that_the_first_release_cannot_read() {
         let record = store.object(BUCKET, &KEY, None, false).await.unwrap().record;
         assert_eq!(record.format(), 1);
         let checksum = Some(UploadChecksum { algorithm: Algorithm::Sha512, composite: true });
-        let exempt = Exempt { folders: true, ..Exempt::default() };
+        let exempt = VersioningExclusions { folders: true, ..VersioningExclusions::default() };
         for outcome in [
             put(store, b"x", given(IDS[0])).await.map(drop),
             store.protect(BUCKET, &KEY, name, false, |_| HOLD).await,

@@ -1,19 +1,19 @@
 //! Exports all identities in the format that MinIO imports.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::SpawnBlocking;
 use basalt_iam::identity::{AccessKey, DirectoryEntry, Group, User};
-use basalt_iam::providers::{Guest, Source};
-use basalt_net::mailbox::Mailbox;
+use basalt_iam::providers::{FederatedUser, Source};
 use basalt_wire::date::iso;
 
 use super::{Claims, Documents, GroupEntry, KeyEntry, Mapping, UserEntry};
-use crate::calls::iam::policies::{every, read};
+use crate::calls::iam::policies::{all_policy_documents, read};
 use crate::calls::iam::{Context, Result, status_text};
 
 /// The zip. Access keys of root are in it only for root: whoever reads their secrets is root.
 pub(crate) async fn write(context: &Context<'_>) -> Result<Vec<u8>> {
     let (identities, asking) = (context.identities, context.asking);
-    let mut documents = Documents { policies: every(context).await?, ..Documents::default() };
+    let mut documents =
+        Documents { policies: all_policy_documents(context).await?, ..Documents::default() };
     let mapping = |policies: &[String], updated_ms| {
         let (policy, updated_at) = (policies.join(","), iso(updated_ms));
         (!policies.is_empty()).then_some(Mapping { version: 1, policy, updated_at })
@@ -25,7 +25,7 @@ pub(crate) async fn write(context: &Context<'_>) -> Result<Vec<u8>> {
         documents.of_groups.extend(its.map(|mapping| (name.clone(), mapping)));
         documents.groups.insert(name, entry);
     }
-    for (name, user) in identities.list_opened::<User>().await? {
+    for (name, user) in identities.list_decrypted::<User>().await? {
         for group in &user.groups {
             let members = documents.groups.get_mut(group).and_then(|group| group.members.as_mut());
             members.into_iter().for_each(|members| members.push(name.clone()));
@@ -42,7 +42,7 @@ pub(crate) async fn write(context: &Context<'_>) -> Result<Vec<u8>> {
         of_its_kind.extend(its.map(|mapping| (dn, mapping)));
     }
     let (providers, mut without_directory) = (identities.providers().await?, 0);
-    for (access_key, key) in identities.list_opened::<AccessKey>().await? {
+    for (access_key, key) in identities.list_decrypted::<AccessKey>().await? {
         let is_roots = identities.is_root(&key.parent);
         if is_roots && (!asking.is_root || asking.is_bound) {
             continue;
@@ -50,12 +50,12 @@ pub(crate) async fn write(context: &Context<'_>) -> Result<Vec<u8>> {
         let (groups, claims) = match key.guest {
             None => (None, None),
             // The archive has no place for the provider, with which such a key ends.
-            Some(Guest { source: Source::OpenId { .. }, .. }) => continue,
+            Some(FederatedUser { source: Source::OpenId { .. }, .. }) => continue,
             Some(guest) if providers.standing(&guest).is_none() => {
                 without_directory += 1;
                 continue;
             }
-            Some(Guest { name, source: Source::Ldap { user, groups, .. }, .. }) => {
+            Some(FederatedUser { name, source: Source::Ldap { user, groups, .. }, .. }) => {
                 let (ldap_user, ldap_actual_user) = (name.clone(), name);
                 (Some(groups), Some(Claims { ldap_user, ldap_actual_user, ldap_username: user }))
             }

@@ -6,13 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::seam::SpawnBlocking;
 use basalt_iam::identity::{AccessKey, DirectoryEntry, Group, User};
 use basalt_iam::policy::Json;
-use basalt_iam::providers::Guest;
+use basalt_iam::providers::FederatedUser;
 use basalt_iam::providers::ldap::Dn;
-use basalt_net::mailbox::Mailbox;
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::secret::Secret;
 use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
@@ -20,7 +19,9 @@ use serde_json::{Value, json};
 use super::{Documents, GroupEntry, KeyEntry, Mapping, UserEntry};
 use crate::calls::iam::policies::{self, mapping, no_such_policy};
 use crate::calls::iam::service_accounts::ldap::still_known;
-use crate::calls::iam::service_accounts::{check_reach, moment, no_such_parent, policy};
+use crate::calls::iam::service_accounts::{
+    check_no_escalation, no_such_parent, parse_key_expiration, policy,
+};
 use crate::calls::iam::users::{self, check_access_key, check_secret, no_such_user};
 use crate::calls::iam::{Context, Error, Result, check_name, groups, status};
 
@@ -32,13 +33,13 @@ const NOT_IMPORTED: &str = "not-imported";
 
 /// The outcome of each item, grouped by madmin's names for the item kinds.
 #[derive(Debug, Default)]
-struct Told {
+struct IamImportReport {
     added: BTreeMap<&'static str, Vec<Value>>,
     skipped: BTreeMap<&'static str, Vec<Value>>,
     failed: BTreeMap<&'static str, Vec<Value>>,
 }
 
-impl Told {
+impl IamImportReport {
     /// Where the store fails, the import ends: whoever sent it can send it again.
     fn note(
         &mut self,
@@ -62,7 +63,7 @@ impl Told {
 
 /// Everything that the archive contains about one user.
 #[derive(Default)]
-struct Person<'a> {
+struct ImportedUser<'a> {
     entry: Option<&'a UserEntry>,
     groups: Vec<&'a str>,
     policies: Option<Vec<String>>,
@@ -72,12 +73,13 @@ struct Person<'a> {
 /// Answers what was done.
 pub(crate) async fn read(context: &Context<'_>, archive: Vec<u8>) -> Result<String> {
     let documents = context.aside(move || Documents::read(&archive)).await??;
-    let mut told = Told::default();
+    let mut told = IamImportReport::default();
     for (name, document) in &documents.policies {
         let put = put_policy(context, name, document).await;
         told.note("policies", name, name.as_str().into(), put)?;
     }
-    let known: BTreeSet<String> = policies::every(context).await?.into_keys().collect();
+    let known: BTreeSet<String> =
+        policies::all_policy_documents(context).await?.into_keys().collect();
     let mut held = |kind, name: &str, mapping: &Mapping| {
         let (mut names, unknown): (Vec<String>, Vec<String>) =
             mapping.names().map(str::to_owned).partition(|name| known.contains(name));
@@ -90,14 +92,14 @@ pub(crate) async fn read(context: &Context<'_>, archive: Vec<u8>) -> Result<Stri
         }
         let message =
             format!("The policies {unknown:?} do not exist; attaching only {names:?}.").into();
-        told.note(kind, name, Value::Null, Err(Refusal { message, ..no_such_policy() }.into()))?;
+        told.note(kind, name, Value::Null, Err(AdminError { message, ..no_such_policy() }.into()))?;
         Ok(Some(names).filter(|names| !names.is_empty()))
     };
     let mut of_groups = BTreeMap::new();
     for (name, mapping) in &documents.of_groups {
         of_groups.insert(name.as_str(), held("groupPolicies", name, mapping)?);
     }
-    let mut people: BTreeMap<&str, Person<'_>> = BTreeMap::new();
+    let mut people: BTreeMap<&str, ImportedUser<'_>> = BTreeMap::new();
     for (name, mapping) in &documents.of_users {
         people.entry(name).or_default().policies = held("userPolicies", name, mapping)?;
     }
@@ -113,7 +115,7 @@ pub(crate) async fn read(context: &Context<'_>, archive: Vec<u8>) -> Result<Stri
     for (name, group) in &documents.groups {
         let put = put_group(context, name, group, of_groups.remove(name.as_str()).flatten()).await;
         if put.is_err() {
-            policies::keep_place(context, NOT_IMPORTED, true).await?;
+            policies::put_placeholder(context, NOT_IMPORTED, true).await?;
         }
         for member in group.members.iter().flatten() {
             let person = people.entry(member).or_default();
@@ -136,7 +138,7 @@ pub(crate) async fn read(context: &Context<'_>, archive: Vec<u8>) -> Result<Stri
     }
     let mut good = Vec::with_capacity(documents.keys.len());
     for (name, entry) in &documents.keys {
-        match moment(entry.expiration.as_deref()) {
+        match parse_key_expiration(entry.expiration.as_deref()) {
             Ok(Some(expires_ms)) if expires_ms <= context.now_ms => {
                 told.skipped.entry("serviceAccounts").or_default().push(name.as_str().into());
             }
@@ -169,7 +171,7 @@ pub(crate) async fn read(context: &Context<'_>, archive: Vec<u8>) -> Result<Stri
     }
     forget_vanished(context, &documents, &known).await?;
     context.publish().await?;
-    let Told { added, skipped, failed } = told;
+    let IamImportReport { added, skipped, failed } = told;
     Ok(json!({"skipped": skipped, "removed": {}, "added": added, "failed": failed}).to_string())
 }
 
@@ -180,7 +182,7 @@ async fn put_policy(context: &Context<'_>, name: &str, document: &Json) -> Resul
     };
     let may_deny = document.to_string().to_ascii_lowercase().contains("deny");
     let (place, may_deny) = check_name(name).map_or((NOT_IMPORTED, true), |()| (name, may_deny));
-    policies::keep_place(context, place, may_deny).await?;
+    policies::put_placeholder(context, place, may_deny).await?;
     let does = if may_deny { "denies everything" } else { "allows nothing" };
     refusal.message = format!(
         "{} Its users and groups get a placeholder policy {place} that {does}, unless a policy of \
@@ -219,7 +221,7 @@ async fn put_group(
     context.change(name, put).await
 }
 
-async fn put_person(context: &Context<'_>, name: &str, person: &Person<'_>) -> Result<()> {
+async fn put_person(context: &Context<'_>, name: &str, person: &ImportedUser<'_>) -> Result<()> {
     if (context.is_reserved)(name) {
         return Err(Reason::Reserved.into());
     }
@@ -251,19 +253,19 @@ async fn put_person(context: &Context<'_>, name: &str, person: &Person<'_>) -> R
          the policy {NOT_IMPORTED}."
     );
     match person.lacks_group {
-        true => Err(Refusal { reason: Reason::NameInvalid, message: message.into() }.into()),
+        true => Err(AdminError { reason: Reason::NameInvalid, message: message.into() }.into()),
         false => Ok(()),
     }
 }
 
 /// Whose the key is, where a directory knows that one.
-async fn guest_of(context: &Context<'_>, entry: &KeyEntry) -> Result<Option<Guest>> {
+async fn guest_of(context: &Context<'_>, entry: &KeyEntry) -> Result<Option<FederatedUser>> {
     let Some(claims) = entry.claims.as_ref().filter(|claims| !claims.ldap_user.is_empty()) else {
         return Ok(None);
     };
     if context.identities.providers().await?.ldap.is_none() {
         let remedy = "configure the parent user's LDAP directory, then import again";
-        return Err(Refusal::because(Reason::DirectoryMissing, remedy).into());
+        return Err(AdminError::because(Reason::DirectoryMissing, remedy).into());
     }
     still_known(context, &entry.parent, &claims.ldap_username).await.map(Some)
 }
@@ -272,13 +274,13 @@ async fn put_key(
     context: &Context<'_>,
     name: &str,
     entry: &KeyEntry,
-    expires_ms: Result<Option<u64>, Refusal>,
+    expires_ms: Result<Option<u64>, AdminError>,
 ) -> Result<()> {
     let identities = context.identities;
     let guest = guest_of(context, entry).await?;
     let parent = guest.as_ref().map_or(&entry.parent, |guest| &guest.name).clone();
     let is_roots = guest.is_none() && identities.is_root(&parent);
-    check_reach(context.asking, &parent, is_roots)?;
+    check_no_escalation(context.asking, &parent, is_roots)?;
     check_access_key(name)?;
     check_secret(&entry.secret_key)?;
     if (context.is_reserved)(name) || identities.read::<User>(name).await?.is_some() {
@@ -323,7 +325,7 @@ async fn forget_vanished(
     documents: &Documents,
     known: &BTreeSet<String>,
 ) -> Result<()> {
-    let there = policies::every(context).await?;
+    let there = policies::all_policy_documents(context).await?;
     for policy in known.iter().filter(|name| !there.contains_key(*name)) {
         mapping::forget(context, policy).await?;
     }

@@ -2,9 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_iam::identity::{Group, User};
-use basalt_net::mailbox::Mailbox;
 use basalt_wire::admin::call::Parameters;
 use basalt_wire::date::iso;
 use serde::Serialize;
@@ -13,33 +11,33 @@ use crate::calls::iam::{Context, Result};
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Told {
+struct EntitiesResponse {
     timestamp: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    user_mappings: Vec<OfUser>,
+    user_mappings: Vec<UserMapping>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    group_mappings: Vec<OfGroup>,
+    group_mappings: Vec<GroupMapping>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    policy_mappings: Vec<OfPolicy>,
+    policy_mappings: Vec<PolicyMapping>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct OfUser {
+struct UserMapping {
     user: String,
     policies: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    member_of_mappings: Vec<OfGroup>,
+    member_of_mappings: Vec<GroupMapping>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
-struct OfGroup {
+struct GroupMapping {
     group: String,
     policies: Vec<String>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
-struct OfPolicy {
+struct PolicyMapping {
     policy: String,
     users: Vec<String>,
     groups: Vec<String>,
@@ -69,27 +67,31 @@ pub(crate) fn tell_of(
     users: &[(String, User)],
     groups: &[(String, Group)],
 ) -> String {
-    let told = Told { timestamp: iso(context.now_ms), ..of(asked, users, groups) };
+    let told = EntitiesResponse { timestamp: iso(context.now_ms), ..of(asked, users, groups) };
     serde_json::to_string(&told).expect("texts")
 }
 
 /// Without any name, all policies are told about.
-fn of(asked: &Parameters, users: &[(String, User)], groups: &[(String, Group)]) -> Told {
+fn of(
+    asked: &Parameters,
+    users: &[(String, User)],
+    groups: &[(String, Group)],
+) -> EntitiesResponse {
     let [of_users, of_groups, of_policies] =
         ["user", "group", "policy"].map(|name| asked.all(name).collect::<BTreeSet<&str>>());
     let asks_all = of_users.is_empty() && of_groups.is_empty() && of_policies.is_empty();
     let group = |(name, group): &(String, Group)| {
         let policies = sorted(&group.policies);
-        (!policies.is_empty()).then(|| OfGroup { group: name.clone(), policies })
+        (!policies.is_empty()).then(|| GroupMapping { group: name.clone(), policies })
     };
     let user = |(name, user): &(String, User)| {
         let its_groups = groups.iter().filter(|(group, _)| user.groups.contains(group));
-        let member_of_mappings: Vec<OfGroup> = its_groups.filter_map(group).collect();
+        let member_of_mappings: Vec<GroupMapping> = its_groups.filter_map(group).collect();
         let policies = sorted(&user.policies);
         let has_any = !policies.is_empty() || !member_of_mappings.is_empty();
-        has_any.then(|| OfUser { user: name.clone(), policies, member_of_mappings })
+        has_any.then(|| UserMapping { user: name.clone(), policies, member_of_mappings })
     };
-    let mut policies: BTreeMap<&str, OfPolicy> = BTreeMap::new();
+    let mut policies: BTreeMap<&str, PolicyMapping> = BTreeMap::new();
     let is_told = |policy: &&String| asks_all || of_policies.contains(policy.as_str());
     for (name, user) in users {
         for policy in user.policies.iter().filter(is_told) {
@@ -101,8 +103,9 @@ fn of(asked: &Parameters, users: &[(String, User)], groups: &[(String, Group)]) 
             policies.entry(policy).or_default().groups.push(name.clone());
         }
     }
-    let named = |(policy, of): (&str, OfPolicy)| OfPolicy { policy: policy.to_owned(), ..of };
-    Told {
+    let named =
+        |(policy, of): (&str, PolicyMapping)| PolicyMapping { policy: policy.to_owned(), ..of };
+    EntitiesResponse {
         timestamp: String::new(),
         user_mappings: users
             .iter()

@@ -1,9 +1,7 @@
 //! Attaches and detaches the policies of local and LDAP users and groups.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_iam::identity::{DirectoryEntry, Group, User};
-use basalt_net::mailbox::Mailbox;
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::date::iso;
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +33,7 @@ pub(crate) struct Wanted {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Told {
+struct AttachmentResponse {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     policies_attached: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -44,24 +42,24 @@ struct Told {
 }
 
 impl Wanted {
-    pub(crate) fn read(self) -> Result<(Holder, Vec<String>), Refusal> {
+    pub(crate) fn read(self) -> Result<(Holder, Vec<String>), AdminError> {
         let holder = match (self.user, self.group) {
             (user, group) if group.is_empty() && !user.is_empty() => Holder::User(user),
             (user, group) if user.is_empty() && !group.is_empty() => Holder::Group(group),
             _ => {
                 let what = "specify exactly one of user and group";
-                return Err(Refusal::because(Reason::InvalidArgument, what));
+                return Err(AdminError::because(Reason::InvalidArgument, what));
             }
         };
         match self.policies.filter(|policies| !policies.is_empty()) {
             Some(policies) => Ok((holder, policies)),
-            None => Err(Refusal::because(Reason::InvalidArgument, "no policies were specified")),
+            None => Err(AdminError::because(Reason::InvalidArgument, "no policies were specified")),
         }
     }
 }
 
 /// Adds to `held` what it lacks; gives out what that is.
-fn attached(held: &mut Vec<String>, wanted: &[String]) -> Result<Vec<String>, Refusal> {
+fn attached(held: &mut Vec<String>, wanted: &[String]) -> Result<Vec<String>, AdminError> {
     let mut new = Vec::new();
     for name in wanted {
         if !held.contains(name) {
@@ -73,18 +71,18 @@ fn attached(held: &mut Vec<String>, wanted: &[String]) -> Result<Vec<String>, Re
 }
 
 /// Takes from `held` what is there of it; gives out what that is.
-fn detached(held: &mut Vec<String>, wanted: &[String]) -> Result<Vec<String>, Refusal> {
+fn detached(held: &mut Vec<String>, wanted: &[String]) -> Result<Vec<String>, AdminError> {
     let gone = held.iter().filter(|name| wanted.contains(name)).cloned().collect();
     held.retain(|name| !wanted.contains(name));
     changed(gone)
 }
 
-fn changed(names: Vec<String>) -> Result<Vec<String>, Refusal> {
+fn changed(names: Vec<String>) -> Result<Vec<String>, AdminError> {
     match names.is_empty() {
         false => Ok(names),
         true => {
             let what = "Specified policy update has no net effect";
-            Err(Refusal::because(Reason::PolicyUnchanged, what))
+            Err(AdminError::because(Reason::PolicyUnchanged, what))
         }
     }
 }
@@ -189,7 +187,7 @@ async fn check(context: &Context<'_>, holder: &Holder) -> Result<()> {
         Holder::User(name) => users::find(context, name).await.map(drop),
         Holder::Group(name) => match groups::find(context, name).await?.enabled {
             true => Ok(()),
-            false => Err(Refusal::because(Reason::GroupDisabled, "enable it first").into()),
+            false => Err(AdminError::because(Reason::GroupDisabled, "enable it first").into()),
         },
         // The directory was asked.
         Holder::Entry { .. } => Ok(()),
@@ -225,7 +223,7 @@ async fn take(context: &Context<'_>, holder: &Holder, policies: &[String]) -> Re
 async fn change(
     context: &Context<'_>,
     holder: &Holder,
-    mut change: impl FnMut(&mut Vec<String>) -> Result<(), Refusal>,
+    mut change: impl FnMut(&mut Vec<String>) -> Result<(), AdminError>,
 ) -> Result<()> {
     let updated_ms = context.now_ms;
     match holder {
@@ -258,7 +256,7 @@ async fn change(
 }
 
 fn told(policies_attached: Vec<String>, policies_detached: Vec<String>, now_ms: u64) -> String {
-    let told = Told { policies_attached, policies_detached, updated_at: iso(now_ms) };
+    let told = AttachmentResponse { policies_attached, policies_detached, updated_at: iso(now_ms) };
     serde_json::to_string(&told).expect("texts")
 }
 

@@ -5,43 +5,45 @@
 
 use std::collections::BTreeSet;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_iam::admin_caller::Asking;
+use basalt_iam::admin_caller::AdminCaller;
 use basalt_iam::identity::{AccessKey, DirectoryEntry};
 use basalt_iam::policy::Action;
 use basalt_iam::providers::ldap::{Directory, Dn, Entry};
-use basalt_iam::providers::{Guest, Providers, Source};
-use basalt_net::mailbox::Mailbox;
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_iam::providers::{FederatedUser, Providers, Source};
+use basalt_wire::admin::error::{AdminError, Reason};
 use serde_json::{Value, json};
 
-use super::list::{all_and_some, keys_of, short};
-use super::{Wanted, make};
+use super::list::{conflicting_user_filters, keys_of, short};
+use super::{AddServiceAccountRequest, make};
 use crate::calls::iam::{Context, Result, parse};
 
 /// Whoever asks, where the directory knows it and `name` means it: empty, its access key, its distinguished name, or the
 /// one that it has signed in by. A user of the store that has the same name is somebody else.
-fn itself<'a>(asking: &'a Asking<'_>, name: &str) -> Option<&'a Guest> {
+fn itself<'a>(asking: &'a AdminCaller<'_>, name: &str) -> Option<&'a FederatedUser> {
     let guest = asking.guest?;
     let Source::Ldap { user, .. } = &guest.source else { return None };
     let names = ["", asking.access_key, &guest.name, user];
     names.contains(&name).then_some(guest)
 }
 
-fn directory(providers: &Providers) -> Result<&Directory, Refusal> {
+fn directory(providers: &Providers) -> Result<&Directory, AdminError> {
     providers.ldap.as_ref().ok_or(Reason::DirectoryMissing.into())
 }
 
-fn unanswered(error: basalt_iam::providers::Error) -> Refusal {
-    Refusal::because(Reason::DirectoryUnanswered, error)
+fn unanswered(error: basalt_iam::providers::Error) -> AdminError {
+    AdminError::because(Reason::DirectoryUnanswered, error)
 }
 
-fn unknown() -> Refusal {
-    Refusal::because(Reason::NoSuchUser, "Specified user does not exist on LDAP server")
+fn unknown() -> AdminError {
+    AdminError::because(Reason::NoSuchUser, "Specified user does not exist on LDAP server")
 }
 
 /// Who has that distinguished name and signs in as `user`, as the directory tells of it now.
-pub(crate) async fn still_known(context: &Context<'_>, dn: &str, user: &str) -> Result<Guest> {
+pub(crate) async fn still_known(
+    context: &Context<'_>,
+    dn: &str,
+    user: &str,
+) -> Result<FederatedUser> {
     let providers = context.identities.providers().await?;
     let found =
         context.directories.known(directory(&providers)?, user).await.map_err(unanswered)?;
@@ -51,9 +53,12 @@ pub(crate) async fn still_known(context: &Context<'_>, dn: &str, user: &str) -> 
 
 /// Looks the user up again, so that stale credentials cannot create a lasting key for a user who
 /// has left the directory or a group.
-pub(super) async fn as_now(context: &Context<'_>, guest: Option<&Guest>) -> Result<Option<Guest>> {
+pub(super) async fn refresh_ldap_user(
+    context: &Context<'_>,
+    guest: Option<&FederatedUser>,
+) -> Result<Option<FederatedUser>> {
     match guest {
-        Some(Guest { name, source: Source::Ldap { user, .. }, .. }) => {
+        Some(FederatedUser { name, source: Source::Ldap { user, .. }, .. }) => {
             still_known(context, name, user).await.map(Some)
         }
         other => Ok(other.cloned()),
@@ -61,12 +66,12 @@ pub(super) async fn as_now(context: &Context<'_>, guest: Option<&Guest>) -> Resu
 }
 
 pub(crate) async fn add(context: &Context<'_>, body: &[u8]) -> Result<String> {
-    let wanted: Wanted = parse(body)?;
+    let wanted: AddServiceAccountRequest = parse(body)?;
     let (asking, name) = (context.asking, wanted.target_user.as_str());
     let providers = context.identities.providers().await?;
     let directory = directory(&providers)?;
     if let Some(guest) = itself(asking, name) {
-        let now = as_now(context, Some(guest)).await?;
+        let now = refresh_ldap_user(context, Some(guest)).await?;
         return make(context, &wanted, &guest.name, now.as_ref()).await;
     }
     asking.check(&[Action::CreateServiceAccount])?;
@@ -79,10 +84,10 @@ pub(crate) async fn add(context: &Context<'_>, body: &[u8]) -> Result<String> {
     }
     let found = context.directories.known(directory, name).await.map_err(unanswered)?;
     let guest = found.ok_or_else(unknown)?;
-    if context.identities.rights_of_guest(&guest).await?.is_empty() {
+    if context.identities.federated_policies(&guest).await?.is_empty() {
         let (who, groups) = (&guest.name, guest.groups().join("`,`"));
         let what = format!("No policy set for user `{who}` or any of their groups: `{groups}`");
-        return Err(Refusal::because(Reason::NoSuchUser, what).into());
+        return Err(AdminError::because(Reason::NoSuchUser, what).into());
     }
     make(context, &wanted, &guest.name, Some(&guest)).await
 }
@@ -122,7 +127,7 @@ pub(crate) async fn list(context: &Context<'_>) -> Result<String> {
             let keys = identities.list::<AccessKey>().await?.into_iter().map(|(_, key)| key);
             people.extend(keys.filter(is_of_directory).map(|key| key.parent));
         }
-        (true, _) => return Err(all_and_some().into()),
+        (true, _) => return Err(conflicting_user_filters().into()),
         (false, []) => people.extend(named(context, directory, "").await?),
         (false, names) => {
             for name in names {

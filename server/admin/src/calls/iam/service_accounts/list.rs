@@ -2,12 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_iam::identity::{AccessKey, User};
 use basalt_iam::policy::{Action, DENIAL, Json, combined};
-use basalt_iam::providers::Guest;
-use basalt_net::mailbox::Mailbox;
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_iam::providers::FederatedUser;
+use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::date::iso;
 use serde_json::{Value, json};
 
@@ -39,7 +37,7 @@ pub(crate) async fn access_key(context: &Context<'_>) -> Result<String> {
         // Whoever may not see keys learns of none.
         asking.check(&[Action::ListServiceAccounts])?;
         let what = "Specified access key does not exist";
-        return Err(Refusal::because(Reason::NoSuchAccessKey, what).into());
+        return Err(AdminError::because(Reason::NoSuchAccessKey, what).into());
     };
     asking.check_about(&key.parent, Action::ListServiceAccounts)?;
     let mut told = whole(context, &key).await?;
@@ -84,7 +82,7 @@ pub(crate) async fn of_users(context: &Context<'_>) -> Result<String> {
             told.insert(identities.root().to_owned());
         }
         (true, _) => {
-            return Err(all_and_some().into());
+            return Err(conflicting_user_filters().into());
         }
         (false, []) => {
             asking.check_about(asking.user, Action::ListServiceAccounts)?;
@@ -107,8 +105,8 @@ pub(crate) async fn of_users(context: &Context<'_>) -> Result<String> {
     keys_of(context, told).await
 }
 
-pub(super) fn all_and_some() -> Refusal {
-    Refusal::because(Reason::InvalidRequest, "specify either all users or named users, not both")
+pub(super) fn conflicting_user_filters() -> AdminError {
+    AdminError::because(Reason::InvalidRequest, "specify either all users or named users, not both")
 }
 
 /// The access keys of these users, filtered by the requested list type.
@@ -118,7 +116,7 @@ pub(super) async fn keys_of(context: &Context<'_>, users: BTreeSet<String>) -> R
         "all" => (true, true, true),
         "svcacc-only" => (true, false, false),
         "sts-only" => (false, true, false),
-        _ => return Err(Refusal::because(Reason::InvalidRequest, "invalid list type").into()),
+        _ => return Err(AdminError::because(Reason::InvalidRequest, "invalid list type").into()),
     };
     let identities = context.identities;
     let mut told: BTreeMap<String, [Vec<Value>; 2]> =
@@ -209,8 +207,8 @@ pub(crate) async fn of_parent(context: &Context<'_>, parent: &str) -> Result<Jso
 }
 
 /// As [`of_parent`]; of a provider that is gone, nothing.
-pub(crate) async fn of_guest(context: &Context<'_>, guest: &Guest) -> Result<Json> {
-    let names = context.identities.policies_of_guest(guest).await?;
+pub(crate) async fn of_guest(context: &Context<'_>, guest: &FederatedUser) -> Result<Json> {
+    let names = context.identities.federated_policy_names(guest).await?;
     together(context, names.unwrap_or_default()).await
 }
 

@@ -3,15 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_iam::identity::AccessKey;
 use basalt_iam::policy::Action;
 use basalt_iam::providers::Source;
-use basalt_net::mailbox::Mailbox;
 use basalt_wire::admin::error::Reason;
 use serde_json::{Value, json};
 
-use super::list::{all_and_some, short};
+use super::list::{conflicting_user_filters, short};
 use crate::calls::iam::{Context, Result};
 
 /// Of some, of all, or of whoever asks; by provider.
@@ -21,7 +19,7 @@ pub(crate) async fn list(context: &Context<'_>) -> Result<String> {
     let asks_all = parameters.one("all") == "true";
     let asks_own = !asks_all && named.iter().all(|name| *name == asking.user);
     if asks_all && !named.is_empty() {
-        return Err(all_and_some().into());
+        return Err(conflicting_user_filters().into());
     }
     if asks_all {
         asking.check_for_all(&[Action::ListUsers])?;

@@ -1,10 +1,8 @@
 //! Admin calls that list and revoke temporary credentials.
 
-use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
-use basalt_iam::identity::{AccessKey, Session, Unchanged};
+use basalt_iam::identity::{AccessKey, IdentityUpdateError, Session};
 use basalt_iam::policy::Action;
-use basalt_net::mailbox::Mailbox;
-use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::error::{AdminError, Reason};
 
 use crate::calls::iam::users::no_such_user;
 use crate::calls::iam::{Context, Error, Result};
@@ -38,11 +36,11 @@ pub(crate) async fn revoke(context: &Context<'_>) -> Result<()> {
     let is_whole = context.parameters.one("fullRevoke") == "true";
     if !is_whole || !context.parameters.one("tokenRevokeType").is_empty() {
         let what = "token types are not supported; revoke all temporary credentials of the user";
-        return Err(Refusal::because(Reason::InvalidArgument, what).into());
+        return Err(AdminError::because(Reason::InvalidArgument, what).into());
     }
     match context.identities.revoke_temporary(user).await {
         Ok(()) => context.publish().await,
-        Err(Unchanged::Refused(())) => Err(no_such_user().into()),
-        Err(Unchanged::Failed(error)) => Err(Error::Failed(error)),
+        Err(IdentityUpdateError::Refused(())) => Err(no_such_user().into()),
+        Err(IdentityUpdateError::Failed(error)) => Err(Error::Failed(error)),
     }
 }

@@ -45,7 +45,9 @@ fn an_empty_policy_is_none_and_a_strange_one_refused() {
 
 #[test]
 fn what_is_not_spoken_of_is_told_from_what_is_taken_away() {
-    let read = |body: &str| parse::<Changes>(body.as_bytes()).expect("JSON").new_policy;
+    let read = |body: &str| {
+        parse::<UpdateServiceAccountRequest>(body.as_bytes()).expect("JSON").new_policy
+    };
     assert_eq!(read(r#"{"newName": "x"}"#), None);
     assert_eq!(read(r#"{"newPolicy": null}"#), Some(Json::Null));
 }
@@ -55,8 +57,9 @@ fn what_is_not_spoken_of_is_told_from_what_is_taken_away() {
 fn nobody_gets_more_by_a_key_than_it_has() {
     let verdict = &|_, _| Verdict::Allowed;
     let reach = |user: &str, is_root, is_bound, parent: &str| {
-        let asking = Asking { access_key: "key", user, guest: None, is_root, is_bound, verdict };
-        check_reach(&asking, parent, parent == "root").is_ok()
+        let asking =
+            AdminCaller { access_key: "key", user, guest: None, is_root, is_bound, verdict };
+        check_no_escalation(&asking, parent, parent == "root").is_ok()
     };
     assert!(reach("root", true, false, "root"));
     assert!(reach("root", true, false, "alice"));
@@ -71,7 +74,8 @@ fn nobody_gets_more_by_a_key_than_it_has() {
 fn keys_are_made_where_none_are_given() {
     let wanted = |access_key: &str, secret_key: &str| {
         let (access_key, secret_key) = (access_key.to_owned(), secret_key.to_owned());
-        Wanted { access_key, secret_key, ..Wanted::default() }.credentials()
+        AddServiceAccountRequest { access_key, secret_key, ..AddServiceAccountRequest::default() }
+            .credentials()
     };
     let (one, other) = (wanted("", "").expect("made"), wanted("", "").expect("made"));
     assert_eq!((one.0.len(), one.1.len()), (20, 40));

@@ -8,10 +8,10 @@
 
 use std::ops::Range;
 
-use super::cache::Lent;
+use super::cache::PinnedPages;
 use super::run::Run;
-use super::scan::behind;
-use super::{Lack, Subject, Table, Tree};
+use super::scan::successor_name;
+use super::{Subject, Table, Tree, TreeLookupError};
 
 /// The next leap is so many times longer after one that held, and so many times shorter after one that did not.
 const LONGER: usize = 4;
@@ -23,7 +23,7 @@ const ROWS_OF_LEAF: usize = 128;
 
 /// A scan's skip heuristics. They may be stale when the scan resumes.
 #[derive(Default)]
-pub(super) struct Leaps {
+pub(super) struct SkipState {
     /// Rows that it has passed since the last with a value, or since its last leap.
     pub(super) gone: usize,
     /// Of any one layer, that the next leap may pass; 0: it goes row by row.
@@ -32,7 +32,7 @@ pub(super) struct Leaps {
     until: Option<Subject>,
 }
 
-impl Leaps {
+impl SkipState {
     /// Whether one is worth a try, for a scan whose go has so many rows.
     pub(super) fn is_due(&mut self, at_once: usize) -> bool {
         if self.gone >= 2 * at_once {
@@ -48,9 +48,9 @@ impl Tree {
         &self,
         tables: &[Table],
         from: &[u8],
-        leaps: &mut Leaps,
-        lent: &Lent,
-    ) -> Result<Option<(Subject, usize)>, Lack> {
+        leaps: &mut SkipState,
+        lent: &PinnedPages,
+    ) -> Result<Option<(Subject, usize)>, TreeLookupError> {
         let leaves = leaps.leaves;
         if leaps.until.as_deref() <= Some(from) {
             leaps.until = self.name_ahead(tables, from, leaves, lent)?;
@@ -69,16 +69,16 @@ impl Tree {
         tables: &[Table],
         from: &[u8],
         leaves: usize,
-        lent: &Lent,
-    ) -> Result<Option<Subject>, Lack> {
+        lent: &PinnedPages,
+    ) -> Result<Option<Subject>, TreeLookupError> {
         let (rows, mut names) = (LOOSE_ROWS_MAX.min(leaves * ROWS_OF_LEAF), Vec::new());
         for from in tables.iter().map(|table| table.subject(from)) {
             for run in self.runs.iter() {
                 let ahead = run.subject_ahead(&from, leaves, lent)?;
-                names.extend(ahead.and_then(|it| it.strip_prefix(&from[..1]).map(behind)));
+                names.extend(ahead.and_then(|it| it.strip_prefix(&from[..1]).map(successor_name)));
             }
             let ahead = self.memtables().filter_map(|memtable| memtable.from(&from).nth(rows));
-            names.extend(ahead.map(|row| behind(row.name())));
+            names.extend(ahead.map(|row| successor_name(row.name())));
         }
         Ok(names.into_iter().min())
     }
@@ -87,8 +87,8 @@ impl Tree {
         &self,
         tables: &[Table],
         names: Range<&[u8]>,
-        lent: &Lent,
-    ) -> Result<bool, Lack> {
+        lent: &PinnedPages,
+    ) -> Result<bool, TreeLookupError> {
         for table in tables {
             let (from, until, mut sum) = (table.subject(names.start), table.subject(names.end), 0);
             for run in self.runs.iter() {
@@ -113,8 +113,8 @@ impl Run {
         &self,
         from: &[u8],
         mut leaves: usize,
-        lent: &Lent,
-    ) -> Result<Option<Subject>, Lack> {
+        lent: &PinnedPages,
+    ) -> Result<Option<Subject>, TreeLookupError> {
         let (table, mut from) = (1 << from[0], from.max(&self.from));
         for piece in self.pieces.range(self.reaching(from)..) {
             if piece.tables & table == 0 {
@@ -128,7 +128,12 @@ impl Run {
     }
 
     /// Of its rows that count, between two subjects of one table.
-    fn balance(&self, from: &[u8], until: &[u8], lent: &Lent) -> Result<Option<i64>, Lack> {
+    fn balance(
+        &self,
+        from: &[u8],
+        until: &[u8],
+        lent: &PinnedPages,
+    ) -> Result<Option<i64>, TreeLookupError> {
         let (table, mut from, mut sum) = (1 << from[0], from.max(&self.from), 0);
         let mut goes_on = from < until;
         for piece in self.pieces.range(self.reaching(from)..) {

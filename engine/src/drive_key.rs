@@ -28,7 +28,7 @@ pub const KEYS_OF_SECRETS: &str = "identity/keys";
 pub const KEY_OF_OBJECTS: &str = "encryption/key";
 const NAMES: [&str; 2] = [KEYS_OF_SECRETS, KEY_OF_OBJECTS];
 
-pub const VEIL_BYTES: usize = 32;
+pub const DRIVE_KEY_BYTES: usize = 32;
 
 pub fn veiled_keys() -> [Key; 2] {
     NAMES.map(|name| Key::new(Keyspace::System, Incarnation::default(), name.as_bytes()))
@@ -42,9 +42,9 @@ pub fn is_veiled(key: &Key) -> bool {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Veil(pub [u8; VEIL_BYTES]);
+pub struct DriveKey(pub [u8; DRIVE_KEY_BYTES]);
 
-impl Veil {
+impl DriveKey {
     /// Appends `plain`, encrypted and bound to `key`.
     pub fn cover(&self, key: &Key, plain: &[u8], out: &mut Vec<u8>) {
         let mut covered = plain.to_vec();
@@ -68,7 +68,7 @@ fn nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; NONCE_LEN])
 }
 
-impl fmt::Debug for Veil {
+impl fmt::Debug for DriveKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Veil")
     }
@@ -76,21 +76,21 @@ impl fmt::Debug for Veil {
 
 /// The current and previous drive keys, as stored in the superblock. Formats before 3 have none.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Veils {
-    pub present: Option<Veil>,
+pub struct DriveKeys {
+    pub present: Option<DriveKey>,
     /// In the middle of an exchange.
-    pub former: Option<Veil>,
+    pub former: Option<DriveKey>,
 }
 
-impl Veils {
+impl DriveKeys {
     /// The drive keys after a rotation to `new`.
-    pub fn exchanged(self, new: [u8; VEIL_BYTES]) -> Self {
-        Self { present: Some(Veil(new)), former: self.present }
+    pub fn exchanged(self, new: [u8; DRIVE_KEY_BYTES]) -> Self {
+        Self { present: Some(DriveKey(new)), former: self.present }
     }
 
     /// The drive key that encrypts the state of `key`, if any.
     #[inline]
-    pub fn of(&self, key: &Key) -> Option<&Veil> {
+    pub fn of(&self, key: &Key) -> Option<&DriveKey> {
         self.present.as_ref().filter(|_| is_veiled(key))
     }
 

@@ -11,24 +11,24 @@ use std::rc::Rc;
 use bytes::BytesMut;
 
 use super::{Drive, State};
-use crate::checkpoint::former::{Manifest, Run};
+use crate::checkpoint::format1::{Manifest, Run};
 use crate::error::Result;
 use crate::format::{Entry, Extent, FrameKind, MalformedEntry};
-use crate::index::counts::Counted;
+use crate::index::counts::CounterKey;
 use crate::index::rows::payload_of;
-use crate::index::{Index, Place};
+use crate::index::{Index, PayloadLocation};
 use crate::seam::{Runtime, Storage};
-use crate::superblock::ManifestPlace;
+use crate::superblock::ManifestLocation;
 use crate::tree::memtable::Memtable;
 use crate::tree::{Row, Subject, Table};
-use crate::turns;
+use crate::yielding;
 
 const PAGE_BYTES: u64 = 256 << 10;
 /// These runs are not merged. So many pages are half of what a manifest holds, and up to 32 GiB.
 const PAGES_MAX: usize = 1 << 17;
 
 #[derive(Default)]
-pub(super) struct Former {
+pub(super) struct Format1State {
     pub(super) manifest: Manifest,
     /// What was frozen, and stands in none of its runs: buckets, keys and payloads, in this order.
     unwritten: BTreeMap<(u8, Subject), Entry>,
@@ -38,7 +38,7 @@ pub(super) struct Former {
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Upgrades the drive to the current format, irreversibly.
-    pub async fn leave_former_format(self: &Rc<Self>) -> Result<()> {
+    pub async fn upgrade_legacy_format(self: &Rc<Self>) -> Result<()> {
         match &mut self.state.borrow_mut().former {
             Some(former) => former.is_left = true,
             None => return Ok(()),
@@ -59,7 +59,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Notes what a run of format 1 has to say of the rows that were frozen.
     pub(super) async fn note_for_former(&self, frozen: &Memtable) {
-        let mut turns = turns::on(&self.runtime);
+        let mut turns = yielding::on(&self.runtime);
         for row in frozen.rows() {
             {
                 let State { former: Some(former), index, .. } = &mut *self.state.borrow_mut()
@@ -80,7 +80,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self: &Rc<Self>,
         checkpoint: u64,
         frames: &mut Vec<Extent>,
-    ) -> Result<ManifestPlace> {
+    ) -> Result<ManifestLocation> {
         let bodies = self.state.borrow_mut().former_pages();
         for (body, page) in bodies.iter().zip(0..) {
             frames.push(self.write_body(FrameKind::RunPage, checkpoint, page, body).await?.extent);
@@ -119,11 +119,11 @@ fn entry_of(
     row: Row<'_>,
 ) -> std::result::Result<Option<(u8, Entry)>, MalformedEntry> {
     Ok(match Table::ALL[usize::from(row.subject[0])] {
-        Table::Counts => match (Counted::of(row)?, row.value) {
-            (Counted::Closed(incarnation), Some(_)) => {
+        Table::Counts => match (CounterKey::of(row)?, row.value) {
+            (CounterKey::Closed(incarnation), Some(_)) => {
                 Some((0, Entry::BucketClosed { incarnation }))
             }
-            (Counted::Closed(incarnation), None) => {
+            (CounterKey::Closed(incarnation), None) => {
                 Some((0, Entry::BucketReopened { incarnation }))
             }
             _ => None,
@@ -138,7 +138,7 @@ fn entry_of(
             let payload = payload_of(row)?;
             let held = index.payload_in(row)?.and_then(|(_, entry)| entry.held);
             // What stands in the journal came behind the boundary, and is left to that.
-            let held = held.filter(|held| matches!(held.place, Place::Stored(_)));
+            let held = held.filter(|held| matches!(held.place, PayloadLocation::Stored(_)));
             let placed = held.map(|held| held.place.entry(payload, held.origin));
             Some((2, placed.unwrap_or(Entry::Freed { payload })))
         }

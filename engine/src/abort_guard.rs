@@ -1,9 +1,9 @@
 //! A drop guard that notifies waiters when their work ends prematurely in a panic.
 
 /// Does `otherwise` when it is dropped before the work is done.
-pub struct Unfinished<F: FnOnce()>(Option<F>);
+pub struct AbortGuard<F: FnOnce()>(Option<F>);
 
-impl<F: FnOnce()> Unfinished<F> {
+impl<F: FnOnce()> AbortGuard<F> {
     pub fn new(otherwise: F) -> Self {
         Self(Some(otherwise))
     }
@@ -13,7 +13,7 @@ impl<F: FnOnce()> Unfinished<F> {
     }
 }
 
-impl<F: FnOnce()> Drop for Unfinished<F> {
+impl<F: FnOnce()> Drop for AbortGuard<F> {
     fn drop(&mut self) {
         if let Some(otherwise) = self.0.take() {
             otherwise();
@@ -32,10 +32,10 @@ mod tests {
     fn others_are_told_of_a_panic_and_of_nothing_else() {
         let told = Cell::new(0);
         let tell = || told.set(told.get() + 1);
-        Unfinished::new(tell).done();
+        AbortGuard::new(tell).done();
         assert_eq!(told.get(), 0);
         let work = AssertUnwindSafe(|| {
-            let _unfinished = Unfinished::new(tell);
+            let _unfinished = AbortGuard::new(tell);
             std::panic::resume_unwind(Box::new("in the middle"));
         });
         assert!(catch_unwind(work).is_err());

@@ -15,23 +15,23 @@ use hashbrown::HashTable;
 /// Things in one allocation.
 const TOGETHER: usize = 32;
 
-pub(super) struct Recent<K, V> {
+pub(super) struct RowCache<K, V> {
     hasher: RandomState,
-    table: HashTable<Ticket>,
+    table: HashTable<RowHandle>,
     /// In this order they are looked at, whether they may go.
-    queue: Queue<Kept<K, V>>,
+    queue: Queue<CachedRow<K, V>>,
     /// The number of what was found or kept last.
     last: Cell<u32>,
     bytes: u64,
 }
 
 /// An entry's number and hash, so that the table can grow without reading entries.
-struct Ticket {
+struct RowHandle {
     hash: u32,
     number: u32,
 }
 
-struct Kept<K, V> {
+struct CachedRow<K, V> {
     key: K,
     value: V,
     hash: u32,
@@ -45,9 +45,9 @@ fn widened(hash: u32) -> u64 {
     u64::from(hash) << 32 | u64::from(hash)
 }
 
-impl<K: Hash + Eq + Clone + Debug, V> Recent<K, V> {
+impl<K: Hash + Eq + Clone + Debug, V> RowCache<K, V> {
     /// A table in which things come and go is filled to a quarter at least.
-    const PLACE_BYTES: usize = size_of::<Kept<K, V>>() + 4 * (size_of::<Ticket>() + 1);
+    const PLACE_BYTES: usize = size_of::<CachedRow<K, V>>() + 4 * (size_of::<RowHandle>() + 1);
 
     pub(super) fn new(salt: u64) -> Self {
         let hasher = RandomState::with_seeds(salt, 1, !salt, !1);
@@ -64,7 +64,7 @@ impl<K: Hash + Eq + Clone + Debug, V> Recent<K, V> {
 
     fn seek(&self, key: &K) -> Option<u32> {
         let hash = self.hash(key);
-        let is_it = |ticket: &Ticket| ticket.hash == hash && self.is_at(key, ticket.number);
+        let is_it = |ticket: &RowHandle| ticket.hash == hash && self.is_at(key, ticket.number);
         self.last.set(self.table.find(widened(hash), is_it)?.number);
         Some(self.last.get())
     }
@@ -102,8 +102,8 @@ impl<K: Hash + Eq + Clone + Debug, V> Recent<K, V> {
             return;
         }
         let (hash, used) = (self.hash(key), Cell::new(false));
-        let number = self.queue.push(Kept { key: key.clone(), value, hash, bytes, used });
-        self.table.insert_unique(widened(hash), Ticket { hash, number }, |it| widened(it.hash));
+        let number = self.queue.push(CachedRow { key: key.clone(), value, hash, bytes, used });
+        self.table.insert_unique(widened(hash), RowHandle { hash, number }, |it| widened(it.hash));
         self.last.set(number);
     }
 

@@ -15,9 +15,9 @@ use super::runs::RUNS;
 use super::{Drive, RETRY, State};
 use crate::error::{Error, Result};
 use crate::format::Extent;
-use crate::index::memory::Needs;
+use crate::index::memory::RequiredRows;
 use crate::seam::{Runtime, Storage};
-use crate::segment::{Room, Stream};
+use crate::segment::{AllocationResult, Stream};
 use crate::tree::run::GROWTH;
 use crate::units::{BlockCount, Keyspace};
 
@@ -35,26 +35,26 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Asks `allocate` for room until there is some, growing the storage where that helps.
     pub(crate) async fn room<T>(
         self: &Rc<Self>,
-        mut allocate: impl FnMut(&mut State, u64) -> Result<Room<T>>,
+        mut allocate: impl FnMut(&mut State, u64) -> Result<AllocationResult<T>>,
     ) -> Result<T> {
         loop {
             let durable = self.journal.durable_reached();
             let room = allocate(&mut self.state.borrow_mut(), durable)?;
             let finished = self.growth.finished.reached();
             match room {
-                Room::Here(here) => {
+                AllocationResult::Here(here) => {
                     if self.state.borrow().lacks_room_here() {
                         self.start_growth();
                     }
                     self.compact_if_short();
                     return Ok(here);
                 }
-                Room::Full if self.may_measure_again() => self.measure_capacity().await,
-                Room::Full => {
+                AllocationResult::Full if self.may_measure_again() => self.measure_capacity().await,
+                AllocationResult::Full => {
                     self.compact_if_short();
                     return Err(self.full());
                 }
-                Room::Grow => {
+                AllocationResult::Grow => {
                     self.start_growth();
                     self.growth.finished.wait(finished + 1).await?;
                 }
@@ -142,7 +142,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Whether a change has to wait for the next step of a merge.
-    pub(super) fn holds_back(&self, change: &Needs<'_>) -> bool {
+    pub(super) fn holds_back(&self, change: &RequiredRows<'_>) -> bool {
         let steps = match change.keys {
             // A map, or the closing of a bucket.
             [] if change.payloads.is_empty() => return false,
@@ -165,7 +165,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 .update(|ahead| ahead.saturating_sub(self.state.borrow().bytes_of_step()));
         }
         self.merge_steps.advance(self.merge_steps.reached() + 1);
-        self.journal.announce_room();
+        self.journal.notify_space_freed();
     }
 
     pub(super) fn full(&self) -> Error {

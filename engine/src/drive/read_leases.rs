@@ -11,7 +11,7 @@ use crate::seam::Moment;
 use crate::units::PayloadId;
 
 /// The minimum time a payload is kept after a read. The maximum is twice as long.
-pub const KEPT_FOR: Duration = Duration::from_secs(30);
+pub const READ_GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 #[derive(Default, Debug)]
 pub(super) struct Readers {
@@ -37,10 +37,10 @@ impl Readers {
 
     fn turn(&mut self, now: Moment) {
         let passed = now.since(self.turned);
-        if passed >= KEPT_FOR {
+        if passed >= READ_GRACE_PERIOD {
             let recent = std::mem::take(&mut self.recent);
-            (self.before, self.turned) = match passed < 2 * KEPT_FOR {
-                true => (recent, self.turned.plus(KEPT_FOR)),
+            (self.before, self.turned) = match passed < 2 * READ_GRACE_PERIOD {
+                true => (recent, self.turned.plus(READ_GRACE_PERIOD)),
                 false => (BTreeSet::default(), now),
             };
         }

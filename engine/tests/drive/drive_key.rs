@@ -7,7 +7,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::drive::Drive;
-use basalt_engine::format::{FORMAT, UNVEILED_FORMAT};
+use basalt_engine::drive_key::{DriveKey, veiled_keys};
+use basalt_engine::format::{FORMAT, FORMAT_WITHOUT_DRIVE_KEY};
 use basalt_engine::record::Kind;
 use basalt_engine::request::{Certificate, ListRequest, Reply, Request};
 use basalt_engine::seam::Clock;
@@ -16,7 +17,6 @@ use basalt_engine::superblock::COPIES;
 use basalt_engine::units::{
     Ballot, DriveId, Incarnation, KEY_PREFIX_BYTES, Key, Keyspace, OperationId, Slot,
 };
-use basalt_engine::veil::{Veil, veiled_keys};
 
 use crate::support::{
     EPOCH, SEGMENT_BLOCKS, SEGMENTS, SEGMENTS_START, SimDrive, audit, digest, formatted_disk, idle,
@@ -79,8 +79,9 @@ fn secrets_in(bytes: &[u8]) -> Vec<u8> {
 fn readable(disk: &SimDisk) -> BTreeSet<u8> {
     let (key, mut veils) = (veiled(), Vec::new());
     for block in COPIES.map(|at| disk.peek(at.0)) {
-        veils
-            .extend([464, 496].map(|at| Veil(*block[at..].first_chunk().expect("within a block"))));
+        veils.extend(
+            [464, 496].map(|at| DriveKey(*block[at..].first_chunk().expect("within a block"))),
+        );
     }
     veils.dedup();
     let mut bytes = Vec::new();
@@ -281,12 +282,12 @@ fn a_salvage_keeps_what_is_veiled_and_ends_an_exchange() {
 fn drives_of_earlier_formats_get_a_veil() {
     let (first, second) = (formatted_disk(7), formatted_disk(8));
     make_former(&first);
-    make_earlier(&second, UNVEILED_FORMAT);
+    make_earlier(&second, FORMAT_WITHOUT_DRIVE_KEY);
     with_drive(&first, 7, |drive, runtime| async move {
         // The first release has to be able to read this one.
         store(&drive, &veiled(), 1).await;
         idle(&runtime).await;
-        drive.leave_former_format().await.expect("the disk is well");
+        drive.upgrade_legacy_format().await.expect("the disk is well");
     });
     with_drive(&second, 8, |drive, _| async move { store(&drive, &veiled(), 1).await });
     for (disk, left) in [(first, vec![1, 3]), (second, vec![3])] {

@@ -8,7 +8,7 @@ use crate::record::{Kind, PayloadForm, Record};
 use crate::units::{Key, Keyspace, OperationId, PayloadId, SetIndex, Slot};
 
 /// The payload references of one record.
-pub(super) struct Named {
+pub(super) struct RecordReferences {
     pub(super) slot: Slot,
     pub(super) certified: bool,
     /// Of a record with a lineage: whether it keeps its predecessor.
@@ -18,7 +18,7 @@ pub(super) struct Named {
 
 /// Whether a record says that what `operation` staged belongs to another key, or may be listed by its manifest:
 /// then repair rebuilt it from that, or it was written again for a key that has moved.
-pub fn tells_of(state: &KeyState, operation: OperationId) -> bool {
+pub fn marks_relocated(state: &KeyState, operation: OperationId) -> bool {
     state.records().any(|record| {
         record.kind() == Kind::Relocated
             || (record.form() == PayloadForm::Manifest && record.operation() == operation)
@@ -38,10 +38,14 @@ pub fn payloads_here(record: &Record, set: SetIndex, position: u8) -> SmallVec<[
     here
 }
 
-pub(super) fn names(state: &KeyState, set: SetIndex, position: u8) -> SmallVec<[Named; 2]> {
+pub(super) fn names(
+    state: &KeyState,
+    set: SetIndex,
+    position: u8,
+) -> SmallVec<[RecordReferences; 2]> {
     state
         .held()
-        .map(|(slot, certified, record)| Named {
+        .map(|(slot, certified, record)| RecordReferences {
             slot,
             certified,
             keeps: record.lineage().map(|lineage| lineage.keeps_predecessor),
@@ -52,7 +56,12 @@ pub(super) fn names(state: &KeyState, set: SetIndex, position: u8) -> SmallVec<[
 
 /// Whether a superseded record of `key` may have become a key of its own: the record of the very next
 /// slot says so, or that is not known here and what follows has a lineage.
-pub(super) fn may_be_kept(key: &Key, named: &Named, before: &[Named], after: &[Named]) -> bool {
+pub(super) fn may_be_kept(
+    key: &Key,
+    named: &RecordReferences,
+    before: &[RecordReferences],
+    after: &[RecordReferences],
+) -> bool {
     if key.space() != Keyspace::Objects {
         return false;
     }

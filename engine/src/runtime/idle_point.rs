@@ -19,7 +19,7 @@ use crate::progress::Progress;
 const WAIT_MAX: Duration = Duration::from_micros(500);
 
 #[derive(Default)]
-pub(super) struct Lulls {
+pub(super) struct IdlePoints {
     passed: Progress,
     is_awaited: Cell<bool>,
     watching: AtomicWaker,
@@ -27,7 +27,7 @@ pub(super) struct Lulls {
     answers: Cell<u64>,
 }
 
-impl Lulls {
+impl IdlePoints {
     pub(super) async fn next(&self) {
         self.is_awaited.set(true);
         self.watching.wake();
@@ -65,8 +65,8 @@ impl Lulls {
 mod tests {
     use std::rc::Rc;
 
-    use super::super::tests::on_one_core;
     use super::*;
+    use crate::runtime::tests::on_one_core;
     use crate::seam::{Clock, Spawn};
 
     #[test]
@@ -80,7 +80,7 @@ mod tests {
                     clock.sleep(Duration::ZERO).await;
                 }
             });
-            runtime.lull().await;
+            runtime.idle_point().await;
             assert!(steps.get() > 0, "nothing was waited for");
         });
     }

@@ -7,7 +7,7 @@ use basalt_engine::Error;
 use basalt_engine::buffer::Buffer;
 use basalt_engine::checksum::{RUN_BLOCKS, seal_run, verify_blocks};
 use basalt_engine::drive::inspect::Inspection;
-use basalt_engine::drive::{Begun, Drive, Format};
+use basalt_engine::drive::{Drive, FastPathResult, FormatOptions};
 use basalt_engine::record::Kind;
 use basalt_engine::request::{
     Certificate, ListAfter, ListRequest, Orphan, Refusal, Reply, Request, SetMap,
@@ -51,12 +51,16 @@ fn a_copy_in_memory_is_told_within_the_call_once_it_is_durable() {
             other => panic!("{other:?}"),
         };
         drive.begin(request(&key("k"), Slot::first(0), None, Kind::Data, 1));
-        let Begun::Until(pending) = drive.begin(ask()) else { panic!("it is not durable") };
+        let FastPathResult::Until(pending) = drive.begin(ask()) else {
+            panic!("it is not durable")
+        };
         let first = copy(drive.finish(pending).await);
-        let Begun::Answered(reply) = drive.begin(ask()) else { panic!("nothing is to wait for") };
+        let FastPathResult::Answered(reply) = drive.begin(ask()) else {
+            panic!("nothing is to wait for")
+        };
         assert_eq!(copy(reply), first);
         drive.checkpoint().await.expect("there is room");
-        assert!(matches!(drive.begin(ask()), Begun::Later(_)));
+        assert!(matches!(drive.begin(ask()), FastPathResult::Later(_)));
         assert_eq!(copy(drive.handle(ask()).await), first);
     });
 }
@@ -283,7 +287,7 @@ async fn list(drive: &Rc<SimDrive>, mut request: ListRequest) -> Vec<String> {
 
 /// A drive with segments that hold whole runs.
 async fn open_large(storage: SimStorage, runtime: SimRuntime) -> Rc<SimDrive> {
-    let large = Format {
+    let large = FormatOptions {
         segment_blocks: Some(BlockCount(600)),
         journal_blocks: Some(BlockCount(256)),
         ..format()
@@ -468,7 +472,9 @@ fn what_a_small_request_waits_in_is_short() {
     with_drive(&formatted_disk(1), 2, |drive, _| async move {
         let read = drive.handle_later(Request::Digest { key: key("a"), payload: true });
         let accept = request(&key("a"), Slot::first(0), None, Kind::Data, 1);
-        let Begun::Until(pending) = drive.begin(accept) else { panic!("it has to be durable") };
+        let FastPathResult::Until(pending) = drive.begin(accept) else {
+            panic!("it has to be durable")
+        };
         let bytes = [size_of_val(&read), size_of_val(&drive.finish(pending))];
         assert!(bytes[0] <= 1400 && bytes[1] <= 800, "{bytes:?} bytes");
     });

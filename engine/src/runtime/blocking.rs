@@ -2,19 +2,18 @@
 //! hung file system then blocks that thread and not a core.
 
 use std::future::poll_fn;
-use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, TryRecvError, sync_channel};
 use std::task::Poll;
-use std::thread;
+use std::{io, thread};
 
 use super::GlommioRuntime;
 use super::cores::keep_off;
 use super::doorbell::{Core, Signal};
-use crate::seam::Aside;
+use crate::seam::SpawnBlocking;
 
 /// Each time on a thread of its own, which is begun and ended for it.
-impl Aside for GlommioRuntime {
+impl SpawnBlocking for GlommioRuntime {
     async fn aside<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -42,13 +41,13 @@ impl Aside for GlommioRuntime {
 }
 
 /// The channel that returns a thread's result to the waiting core.
-pub(super) struct Report<T> {
+pub(super) struct ResultSender<T> {
     /// `None` once it was used.
     sender: Option<SyncSender<T>>,
     home: Arc<Signal>,
 }
 
-impl<T> Report<T> {
+impl<T> ResultSender<T> {
     /// Gives the answer back if nobody waits for it.
     pub(super) fn send(mut self, answer: T) -> Result<(), T> {
         let sender = self.sender.take().expect("used once");
@@ -58,7 +57,7 @@ impl<T> Report<T> {
     }
 }
 
-impl<T> Drop for Report<T> {
+impl<T> Drop for ResultSender<T> {
     fn drop(&mut self) {
         if self.sender.take().is_some() {
             self.home.ring(); // There will be no answer, which has to be noticed as well.
@@ -70,7 +69,7 @@ impl<T> Drop for Report<T> {
 pub(super) async fn on_thread<T: Send + 'static>(
     core: &Core,
     name: String,
-    body: impl FnOnce(Report<T>) + Send + 'static,
+    body: impl FnOnce(ResultSender<T>) + Send + 'static,
 ) -> io::Result<T> {
     // It stays on the processor of its core: to wake it costs least there.
     let (_, answer) = begin(core, name, body)?;
@@ -80,10 +79,10 @@ pub(super) async fn on_thread<T: Send + 'static>(
 fn begin<T: Send + 'static>(
     core: &Core,
     name: String,
-    body: impl FnOnce(Report<T>) + Send + 'static,
+    body: impl FnOnce(ResultSender<T>) + Send + 'static,
 ) -> io::Result<(thread::JoinHandle<()>, impl Future<Output = io::Result<T>>)> {
     let (sender, receiver) = sync_channel(1);
-    let report = Report { sender: Some(sender), home: Arc::clone(&core.signal) };
+    let report = ResultSender { sender: Some(sender), home: Arc::clone(&core.signal) };
     let thread = thread::Builder::new().name(name).spawn(move || body(report))?;
     let answer = poll_fn(move |context| {
         // First say that we wait, then look: an answer that comes in between is not missed.
@@ -105,8 +104,8 @@ mod tests {
 
     use futures_util::FutureExt;
 
-    use super::super::tests::on_one_core;
-    use crate::seam::{Aside, Clock};
+    use crate::runtime::tests::on_one_core;
+    use crate::seam::{Clock, SpawnBlocking};
 
     /// Were it made on the core, this test would not end.
     #[test]

@@ -1,4 +1,4 @@
-//! Cooperative yielding for long loops over keys or payloads. A loop yields after every [`AT_ONCE`]
+//! Cooperative yielding for long loops over keys or payloads. A loop yields after every [`ITEMS_PER_YIELD`]
 //! items, which take a few hundred microseconds.
 
 use std::time::Duration;
@@ -6,15 +6,15 @@ use std::time::Duration;
 use crate::seam::Clock;
 
 /// Keys or payloads processed between yields.
-pub const AT_ONCE: usize = 128;
+pub const ITEMS_PER_YIELD: usize = 128;
 
 /// Counts the items processed since the last yield.
-pub struct Turns<T> {
+pub struct Yielder<T> {
     leave: T,
     done: usize,
 }
 
-impl<T: AsyncFn()> Turns<T> {
+impl<T: AsyncFn()> Yielder<T> {
     /// `leave` yields to other tasks.
     pub fn new(leave: T) -> Self {
         Self { leave, done: 0 }
@@ -28,7 +28,7 @@ impl<T: AsyncFn()> Turns<T> {
     /// Counts several items and yields if due.
     pub async fn more(&mut self, count: usize) {
         self.done += count;
-        if self.done >= AT_ONCE {
+        if self.done >= ITEMS_PER_YIELD {
             self.done = 0;
             (self.leave)().await;
         }
@@ -36,8 +36,8 @@ impl<T: AsyncFn()> Turns<T> {
 }
 
 /// A counter that yields to the other tasks of a core.
-pub fn on<C: Clock>(clock: &C) -> Turns<impl AsyncFn()> {
-    Turns::new(async || clock.sleep(Duration::ZERO).await)
+pub fn on<C: Clock>(clock: &C) -> Yielder<impl AsyncFn()> {
+    Yielder::new(async || clock.sleep(Duration::ZERO).await)
 }
 
 #[cfg(test)]
@@ -51,12 +51,12 @@ mod tests {
     #[test]
     fn others_have_their_turn_after_so_many() {
         let left = Cell::new(0);
-        let mut turns = Turns::new(async || left.set(left.get() + 1));
-        for _ in 0..10 * AT_ONCE {
+        let mut turns = Yielder::new(async || left.set(left.get() + 1));
+        for _ in 0..10 * ITEMS_PER_YIELD {
             turns.one_more().now_or_never().expect("nobody takes the turn");
         }
         assert_eq!(left.get(), 10);
-        turns.more(5 * AT_ONCE).now_or_never().expect("nobody takes the turn");
+        turns.more(5 * ITEMS_PER_YIELD).now_or_never().expect("nobody takes the turn");
         assert_eq!(left.get(), 11, "what is done is done");
     }
 }

@@ -19,12 +19,12 @@ use crate::checkpoint::TRIES;
 use crate::error::{Class, Error, Result};
 use crate::format::{Entry, MalformedEntry};
 use crate::index::Index;
-use crate::index::memory::Needs;
+use crate::index::memory::RequiredRows;
 use crate::seam::Storage;
-use crate::tree::cache::Lent;
-use crate::tree::piece::{Missing, Pages};
+use crate::tree::cache::PinnedPages;
+use crate::tree::piece::{MissingPage, Pages};
 use crate::tree::scan::{Scan, Step};
-use crate::tree::{Lack, Row};
+use crate::tree::{Row, TreeLookupError};
 use crate::units::{BlockCount, BlockIndex};
 
 /// Pages that are read side by side for one question.
@@ -46,9 +46,9 @@ pub(super) struct Reader<'a, S, T> {
 
 impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
     /// Sees to it that everything is at hand that `needs` names.
-    pub(super) async fn recall(&self, needs: &Needs<'_>) -> Result<()> {
+    pub(super) async fn recall(&self, needs: &RequiredRows<'_>) -> Result<()> {
         self.state.borrow_mut().index.make_room(self.durable);
-        let mut lent = Lent::default();
+        let mut lent = PinnedPages::default();
         loop {
             let lacks = self.state.borrow_mut().index.recall(needs, &lent);
             if lacks.is_empty() {
@@ -82,7 +82,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         }
     }
 
-    async fn fetch_for(&self, scan: &mut Scan, lack: Lack) -> Result<()> {
+    async fn fetch_for(&self, scan: &mut Scan, lack: TreeLookupError) -> Result<()> {
         let (page, shared) = (lack.page().cloned(), scan.shares_pages());
         let fetched = self.fetch(vec![lack], &mut scan.lent, shared).await;
         match page.filter(|page| fetched.is_err() && self.is_lost(page)) {
@@ -91,13 +91,13 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         }
     }
 
-    fn is_lost(&self, page: &Missing) -> bool {
+    fn is_lost(&self, page: &MissingPage) -> bool {
         self.state.borrow().index.tree.losses.has(page)
     }
 
     /// Whether the newest row of `subject` is known. It is not where a lost page may have one.
     pub(super) async fn knows(&self, subject: &[u8]) -> Result<bool> {
-        let mut lent = Lent::default();
+        let mut lent = PinnedPages::default();
         loop {
             let found = self.state.borrow().index.tree.get(subject, &lent, |_| Ok(()));
             let Err(lack) = found else { return Ok(true) };
@@ -109,7 +109,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
     }
 
     /// As [`Self::recall`]. Returns `false` where a page cannot be read.
-    pub(super) async fn try_recall(&self, needs: &Needs<'_>) -> Result<bool> {
+    pub(super) async fn try_recall(&self, needs: &RequiredRows<'_>) -> Result<bool> {
         match self.recall(needs).await {
             Ok(()) => Ok(true),
             Err(error) if error.class() == Class::Drive => Ok(false),
@@ -150,7 +150,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
     /// Applies entries that were read back from `at`, up to the first that makes no sense.
     pub(super) async fn replay(&self, entries: Vec<Entry>, at: BlockIndex) -> Result<()> {
         let (keys, payloads) = self.state.borrow().index.needed_by(&entries);
-        self.recall(&Needs { keys: &keys, ..Needs::payloads(&payloads) }).await?;
+        self.recall(&RequiredRows { keys: &keys, ..RequiredRows::payloads(&payloads) }).await?;
         let mut state = self.state.borrow_mut();
         let is_sound = entries.into_iter().all(|entry| state.replay(entry));
         is_sound.then_some(()).ok_or(Error::Corrupt { what: "entry", at })
@@ -159,13 +159,13 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
     /// Reads what is lacking into `lent`, and into the cache if it is `shared`.
     pub(super) async fn fetch(
         &self,
-        lacks: Vec<Lack>,
-        lent: &mut Lent,
+        lacks: Vec<TreeLookupError>,
+        lent: &mut PinnedPages,
         shared: bool,
     ) -> Result<()> {
         let mut wanted = Vec::with_capacity(lacks.len());
         for lack in lacks {
-            let Lack::Page(mut missing) = lack else {
+            let TreeLookupError::Page(mut missing) = lack else {
                 let error = Error::Corrupt { what: "row of the index", at: BlockIndex(0) };
                 return Err(self.state.borrow_mut().note_damage(error, None));
             };
@@ -193,7 +193,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         Ok(())
     }
 
-    async fn read_or_derive(&self, missing: &Missing) -> Result<Pages> {
+    async fn read_or_derive(&self, missing: &MissingPage) -> Result<Pages> {
         if let Some(error) = self.state.borrow().index.tree.losses.final_error(missing) {
             return Err(error);
         }
@@ -208,7 +208,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
     }
 
     /// A correct substitute for a page of a filter, or for a guide whose leaves can all be read.
-    pub(super) async fn derive(&self, missing: &Missing) -> Result<Option<Pages>> {
+    pub(super) async fn derive(&self, missing: &MissingPage) -> Result<Option<Pages>> {
         if let Some(filter) = missing.open_filter() {
             return Ok(Some(filter));
         }
@@ -216,14 +216,14 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         match self.read(&leaves).await {
             // The piece went away.
             Ok(leaves) if leaves.is_empty() => Ok(Some(leaves)),
-            Ok(leaves) => Ok(missing.piece.guide_to(&leaves)),
+            Ok(leaves) => Ok(missing.piece.derive_index_block(&leaves)),
             Err(error) if error.class() == Class::Drive => Ok(None),
             Err(error) => Err(error),
         }
     }
 
     /// The page as it stands on the drive, and those behind it if they are wanted; nothing where its piece went away.
-    pub(super) async fn read(&self, missing: &Missing) -> Result<Pages> {
+    pub(super) async fn read(&self, missing: &MissingPage) -> Result<Pages> {
         let (piece, salt) = (&missing.piece, self.state.borrow().index.tree.salt());
         let (extent, mut blocks) = (piece.extent(), reach(missing));
         let at = place(missing, &blocks);
@@ -247,17 +247,22 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
 }
 
 /// The blocks that are read for a page.
-fn reach(missing: &Missing) -> Range<u32> {
+fn reach(missing: &MissingPage) -> Range<u32> {
     if missing.goes_on { missing.with_following() } else { missing.blocks.clone() }
 }
 
-fn place(missing: &Missing, blocks: &Range<u32>) -> BlockIndex {
+fn place(missing: &MissingPage, blocks: &Range<u32>) -> BlockIndex {
     missing.piece.extent().start.plus(BlockCount(blocks.start.into()))
 }
 
 impl State {
     /// A page of the index could not be read. A drive of format 1 rebuilds its tree when it is opened again.
-    pub(super) fn note_unreadable(&mut self, error: Error, page: &Missing, lent: &Lent) -> Error {
+    pub(super) fn note_unreadable(
+        &mut self,
+        error: Error,
+        page: &MissingPage,
+        lent: &PinnedPages,
+    ) -> Error {
         if error.class() != Class::Drive {
             return error;
         }
@@ -277,7 +282,7 @@ impl State {
 
     /// Something that the drive once held could not be read. The first damage stays; a drive that is out of reach has
     /// none by that.
-    pub(super) fn note_damage(&mut self, error: Error, page: Option<&Missing>) -> Error {
+    pub(super) fn note_damage(&mut self, error: Error, page: Option<&MissingPage>) -> Error {
         if error.class() == Class::Drive && self.damage.is_none() {
             (self.damage, self.lost_page) = (Some(error.clone()), page.cloned());
         }

@@ -12,29 +12,29 @@ use crate::wire::handshake::Identity;
 
 /// Peer reachability, shared by the cores of one node through clones.
 #[derive(Clone)]
-pub struct Reach {
-    nodes: Arc<[Reached]>,
+pub struct Reachability {
+    nodes: Arc<[NodeReachability]>,
     /// No connection is made in an earlier version of the messages.
     version_oldest: Arc<AtomicU8>,
 }
 
 #[derive(Default)]
-struct Reached {
+struct NodeReachability {
     lanes: AtomicU32,
     returns: AtomicU32,
 }
 
 /// Counts a channel as connected until dropped.
-pub struct Connected {
-    reach: Reach,
+pub struct ChannelGuard {
+    reach: Reachability,
     node: NodeIndex,
 }
 
-impl Reach {
+impl Reachability {
     /// For a deployment of `nodes` nodes, none of which is reached yet.
     pub fn new(nodes: usize) -> Self {
         Self {
-            nodes: (0..nodes).map(|_| Reached::default()).collect(),
+            nodes: (0..nodes).map(|_| NodeReachability::default()).collect(),
             version_oldest: Arc::default(),
         }
     }
@@ -63,20 +63,20 @@ impl Reach {
     }
 
     /// Counts a channel to the node as connected until the result is dropped.
-    pub fn connected(&self, node: NodeIndex) -> Connected {
+    pub fn connected(&self, node: NodeIndex) -> ChannelGuard {
         let reached = self.of(node);
         if reached.lanes.fetch_add(1, Ordering::AcqRel) == 0 {
             reached.returns.fetch_add(1, Ordering::AcqRel);
         }
-        Connected { reach: self.clone(), node }
+        ChannelGuard { reach: self.clone(), node }
     }
 
-    fn of(&self, node: NodeIndex) -> &Reached {
+    fn of(&self, node: NodeIndex) -> &NodeReachability {
         &self.nodes[usize::from(node.0)]
     }
 }
 
-impl Drop for Connected {
+impl Drop for ChannelGuard {
     fn drop(&mut self) {
         self.reach.of(self.node).lanes.fetch_sub(1, Ordering::AcqRel);
     }

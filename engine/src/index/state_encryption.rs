@@ -6,23 +6,23 @@ use bytes::BytesMut;
 use super::Index;
 use super::rows::{key_of, table_of};
 use crate::acceptor::KeyState;
+use crate::drive_key::{DriveKeys, veiled_keys};
 use crate::format::{Entry, MalformedEntry};
 use crate::tree::Row;
 use crate::units::Key;
-use crate::veil::{Veils, veiled_keys};
 
 /// What the value of a row begins with that is veiled. No flags of a slot are that.
 const VEILED: u8 = 0x80;
 
 #[derive(Default)]
-pub struct Veiling {
+pub struct StateEncryption {
     /// Those that are durable.
-    veils: Veils,
+    veils: DriveKeys,
     /// Records have come or gone under the present one.
     is_worn: bool,
 }
 
-impl Veiling {
+impl StateEncryption {
     pub fn is_worn(&self) -> bool {
         self.is_worn
     }
@@ -33,7 +33,7 @@ impl Veiling {
     }
 
     /// The superblock has `veils` now.
-    pub fn switch_to(&mut self, veils: Veils) {
+    pub fn switch_to(&mut self, veils: DriveKeys) {
         self.is_worn &= veils.present == self.veils.present;
         self.veils = veils;
     }
@@ -89,7 +89,7 @@ impl Index {
     }
 
     /// Rewrites all encrypted keys, which must be cached, under the current drive key.
-    pub fn veil_anew(&mut self) {
+    pub fn reencrypt_states(&mut self) {
         for key in veiled_keys() {
             let state = &self.keys.recalled(&key).state;
             let Some(table) = table_of(state) else { continue };

@@ -37,7 +37,7 @@ const SMALL_BYTES: u64 = 64 << 10;
 
 /// A class of requests with similar latency, measured together.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Work {
+pub enum LatencyClass {
     /// To say what it knows: nothing has to be read or written for it.
     Look,
     /// To make a step of the protocol durable.
@@ -48,7 +48,7 @@ pub enum Work {
     WriteLarge,
 }
 
-impl Work {
+impl LatencyClass {
     const COUNT: usize = Self::WriteLarge as usize + 1;
 
     /// Whether this is a read. Slow reads are handled by [`crate::lag`] and cause no back-off.
@@ -77,43 +77,43 @@ impl Work {
 
 /// The latency and back-off state of the drives of one erasure set.
 #[derive(Clone, Debug)]
-pub struct Pace {
-    drives: Vec<DrivePace>,
+pub struct SetLatency {
+    drives: Vec<DriveLatency>,
     /// Drives that make a majority.
     majority: usize,
-    usual: [P95; Work::COUNT],
-    /// Nothing is expected in less ([`crate::holdup`]).
-    holdup: Duration,
+    usual: [P95; LatencyClass::COUNT],
+    /// Nothing is expected in less ([`crate::queueing_delay`]).
+    queueing_delay: Duration,
     /// Answers since it was looked at what is usual.
     answers: u32,
 }
 
 #[derive(Clone, Copy, Default, Debug)]
-struct DrivePace {
-    takes: [P95; Work::COUNT],
-    rests_until: Moment,
+struct DriveLatency {
+    takes: [P95; LatencyClass::COUNT],
+    backoff_until: Moment,
     /// How long it rested last.
     rest: Duration,
 }
 
-impl Pace {
+impl SetLatency {
     pub fn new(quorums: Quorums) -> Self {
-        let drives = vec![DrivePace::default(); quorums.drives];
+        let drives = vec![DriveLatency::default(); quorums.drives];
         Self {
             drives,
             majority: quorums.drives / 2 + 1,
             usual: Default::default(),
-            holdup: Duration::ZERO,
+            queueing_delay: Duration::ZERO,
             answers: 0,
         }
     }
 
-    pub fn allow_for(&mut self, holdup: Duration) {
-        self.holdup = holdup;
+    pub fn allow_for(&mut self, queueing_delay: Duration) {
+        self.queueing_delay = queueing_delay;
     }
 
     /// The drive has answered.
-    pub fn answered(&mut self, drive: DriveIndex, work: Work, took: Duration, now: Moment) {
+    pub fn answered(&mut self, drive: DriveIndex, work: LatencyClass, took: Duration, now: Moment) {
         self.drives[usize::from(drive.0)].takes[work as usize].add(took);
         self.answers += 1;
         if self.answers >= LOOK_AFTER {
@@ -127,7 +127,7 @@ impl Pace {
 
     /// Records that these drives did not reply in the time waited. Backed-off drives were not
     /// waited for.
-    pub fn late(&mut self, drives: DriveSet, work: Work, waited: Duration, now: Moment) {
+    pub fn late(&mut self, drives: DriveSet, work: LatencyClass, waited: Duration, now: Moment) {
         // A set may be so busy that nobody waits for as long as is usual.
         if self.usual(work).is_some_and(|usual| waited < usual) {
             return;
@@ -145,25 +145,25 @@ impl Pace {
 
     /// The drives that are backed off.
     pub fn resting(&self, now: Moment) -> DriveSet {
-        let rests = |(_, pace): &(DriveIndex, &DrivePace)| now < pace.rests_until;
+        let rests = |(_, pace): &(DriveIndex, &DriveLatency)| now < pace.backoff_until;
         let paces = (0..).map(DriveIndex).zip(&self.drives);
         paces.filter(rests).map(|(drive, _)| drive).collect()
     }
 
     /// The 95th percentile latency that a majority of the drives meets, once known.
-    pub fn usual(&self, work: Work) -> Option<Duration> {
+    pub fn usual(&self, work: LatencyClass) -> Option<Duration> {
         let usual = self.usual[work as usize];
-        usual.is_known().then(|| usual.duration().max(self.holdup))
+        usual.is_known().then(|| usual.duration().max(self.queueing_delay))
     }
 
     /// The same figure for the slowest drive.
-    pub fn slowest(&self, work: Work) -> Option<Duration> {
+    pub fn slowest(&self, work: LatencyClass) -> Option<Duration> {
         let known = self.drives.iter().map(|drive| drive.takes[work as usize]);
         known.filter(|takes| takes.is_known()).map(|takes| takes.duration()).max()
     }
 
     /// Lets the drive rest if it is slow, by all that is known of it.
-    fn judge(&mut self, drive: DriveIndex, work: Work, now: Moment) {
+    fn judge(&mut self, drive: DriveIndex, work: LatencyClass, now: Moment) {
         // All of them may have become slow at once.
         self.look();
         let Some(usual) = self.usual(work) else { return };
@@ -192,15 +192,15 @@ impl Pace {
     }
 }
 
-impl DrivePace {
+impl DriveLatency {
     /// Answers whether it begins to rest now. What was asked before tells nothing new of one that rests.
     fn rest_from(&mut self, now: Moment) -> bool {
-        if now < self.rests_until {
+        if now < self.backoff_until {
             return false;
         }
-        let is_on_trial = self.rest > Duration::ZERO && now < self.rests_until.plus(self.rest);
+        let is_on_trial = self.rest > Duration::ZERO && now < self.backoff_until.plus(self.rest);
         self.rest = if is_on_trial { (self.rest * 2).min(REST_MAX) } else { REST };
-        self.rests_until = now.plus(self.rest);
+        self.backoff_until = now.plus(self.rest);
         true
     }
 }
@@ -212,17 +212,17 @@ mod tests {
     const MILLI: Duration = Duration::from_millis(1);
 
     /// A set of so many drives that has answered for a while, each time in a millisecond.
-    fn pace(drives: usize) -> Pace {
-        let mut pace = Pace::new(Quorums::of(drives));
+    fn pace(drives: usize) -> SetLatency {
+        let mut pace = SetLatency::new(Quorums::of(drives));
         for _ in 0..100 {
             all(&mut pace, MILLI, Moment(0));
         }
         pace
     }
 
-    fn all(pace: &mut Pace, took: Duration, now: Moment) {
+    fn all(pace: &mut SetLatency, took: Duration, now: Moment) {
         for drive in 0..pace.drives.len() as u8 {
-            pace.answered(DriveIndex(drive), Work::Step, took, now);
+            pace.answered(DriveIndex(drive), LatencyClass::Step, took, now);
         }
     }
 
@@ -237,12 +237,12 @@ mod tests {
     #[test]
     fn a_drive_does_not_rest_for_what_a_busy_core_adds() {
         let ms = Duration::from_millis;
-        for (holdup, takes, rests) in [(0, 5, true), (3, 5, false), (3, 40, true)] {
-            let (mut pace, now) = (Pace::new(Quorums::of(4)), Moment::default());
-            pace.allow_for(ms(holdup));
+        for (queueing_delay, takes, rests) in [(0, 5, true), (3, 5, false), (3, 40, true)] {
+            let (mut pace, now) = (SetLatency::new(Quorums::of(4)), Moment::default());
+            pace.allow_for(ms(queueing_delay));
             for drive in (0..4).cycle().take(400) {
                 let took = if drive == 2 { ms(takes) } else { ms(1) / 10 };
-                pace.answered(DriveIndex(drive), Work::Step, took, now);
+                pace.answered(DriveIndex(drive), LatencyClass::Step, took, now);
             }
             assert_eq!(pace.resting(now).contains(DriveIndex(2)), rests, "{takes} ms");
         }
@@ -251,26 +251,26 @@ mod tests {
     #[test]
     fn a_drive_that_is_slower_than_the_others_rests_after_a_few_answers() {
         let mut pace = pace(4);
-        assert_eq!(pace.usual(Work::Step).map(|usual| usual.as_millis()), Some(1));
-        assert_eq!(pace.usual(Work::Look), None);
+        assert_eq!(pace.usual(LatencyClass::Step).map(|usual| usual.as_millis()), Some(1));
+        assert_eq!(pace.usual(LatencyClass::Look), None);
         for answer in 0.. {
-            pace.answered(DriveIndex(2), Work::Step, 10 * MILLI, at(1));
+            pace.answered(DriveIndex(2), LatencyClass::Step, 10 * MILLI, at(1));
             if !pace.resting(at(1)).is_empty() {
                 assert!((2..8).contains(&answer), "after {answer} answers");
                 break;
             }
         }
         assert_eq!(pace.resting(at(1)), only(2));
-        assert_eq!(pace.usual(Work::Step).map(|usual| usual.as_millis()), Some(1));
+        assert_eq!(pace.usual(LatencyClass::Step).map(|usual| usual.as_millis()), Some(1));
     }
 
     #[test]
     fn one_long_answer_is_nothing_and_no_answers_are_soon_too_many() {
         let mut pace = pace(4);
-        pace.answered(DriveIndex(2), Work::Step, 100 * MILLI, at(1));
-        pace.late(only(0), Work::Step, 5 * MILLI, at(1));
+        pace.answered(DriveIndex(2), LatencyClass::Step, 100 * MILLI, at(1));
+        pace.late(only(0), LatencyClass::Step, 5 * MILLI, at(1));
         assert_eq!(pace.resting(at(1)), DriveSet::EMPTY);
-        (0..3).for_each(|_| pace.late(only(0), Work::Step, 5 * MILLI, at(1)));
+        (0..3).for_each(|_| pace.late(only(0), LatencyClass::Step, 5 * MILLI, at(1)));
         assert_eq!(pace.resting(at(1)), only(0));
     }
 
@@ -279,10 +279,10 @@ mod tests {
         let mut pace = pace(4);
         for _ in 0..100 {
             all(&mut pace, 50 * MILLI, at(1));
-            pace.late(DriveSet::all(4), Work::Step, 50 * MILLI, at(1));
+            pace.late(DriveSet::all(4), LatencyClass::Step, 50 * MILLI, at(1));
         }
         assert_eq!(pace.resting(at(1)), DriveSet::EMPTY);
-        assert!(pace.usual(Work::Step) > Some(40 * MILLI));
+        assert!(pace.usual(LatencyClass::Step) > Some(40 * MILLI));
     }
 
     #[test]
@@ -304,11 +304,11 @@ mod tests {
     fn a_slow_drive_is_known_again_by_its_first_answers_after_its_rest() {
         let mut pace = pace(4);
         while pace.resting(at(1)).is_empty() {
-            pace.answered(DriveIndex(1), Work::Step, 90 * MILLI, at(1));
+            pace.answered(DriveIndex(1), LatencyClass::Step, 90 * MILLI, at(1));
         }
-        pace.answered(DriveIndex(1), Work::Step, MILLI, at(2));
+        pace.answered(DriveIndex(1), LatencyClass::Step, MILLI, at(2));
         assert_eq!(pace.resting(at(2)), DriveSet::EMPTY);
-        pace.answered(DriveIndex(1), Work::Step, 90 * MILLI, at(2));
+        pace.answered(DriveIndex(1), LatencyClass::Step, 90 * MILLI, at(2));
         assert_eq!(pace.resting(at(2)), only(1));
     }
 }

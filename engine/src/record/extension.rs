@@ -21,13 +21,13 @@ const WRAPPED_KEY: u8 = 16;
 
 /// The record extension: fields that version 1 cannot represent.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Annex {
+pub struct RecordExtension {
     pub transform: Transform,
     /// Opaque here; empty: there is none.
     pub wrapped_key: Bytes,
-    pub given_id: Option<GivenId>,
-    pub protection: Protection,
-    pub pending: Pending,
+    pub given_id: Option<ExternalVersionId>,
+    pub protection: ObjectLockState,
+    pub pending: PendingFlags,
 }
 
 /// What was done to the bytes of an object before they were coded. The numbers are stored.
@@ -64,12 +64,12 @@ impl std::fmt::Display for Transform {
 
 /// A version id assigned by the source store, in the form clients use.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct GivenId {
+pub struct ExternalVersionId {
     length: u8,
     text: [u8; GIVEN_ID_BYTES_MAX],
 }
 
-impl GivenId {
+impl ExternalVersionId {
     /// `None` unless it is 1 to 36 visible characters of ASCII.
     pub fn new(given: &[u8]) -> Option<Self> {
         let mut text = [0; GIVEN_ID_BYTES_MAX];
@@ -83,7 +83,7 @@ impl GivenId {
     }
 }
 
-impl std::fmt::Debug for GivenId {
+impl std::fmt::Debug for ExternalVersionId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(self.as_str())
     }
@@ -91,7 +91,7 @@ impl std::fmt::Debug for GivenId {
 
 /// A version's retention and legal hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Protection {
+pub struct ObjectLockState {
     pub retention: Option<Retention>,
     /// It is under a legal hold, which has no end but that it is lifted.
     pub is_held: bool,
@@ -115,9 +115,9 @@ pub enum RetentionMode {
 
 /// Flags for a version's pending work. The bits are stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Pending(u8);
+pub struct PendingFlags(u8);
 
-impl Pending {
+impl PendingFlags {
     pub const NOTHING: Self = Self(0);
     pub const REPLICATION: Self = Self(1);
     pub const EXPIRY: Self = Self(2);
@@ -134,7 +134,7 @@ impl Pending {
     }
 }
 
-impl Annex {
+impl RecordExtension {
     pub fn is_empty(&self) -> bool {
         self.header() == [0; 3]
     }
@@ -177,8 +177,8 @@ impl Annex {
         };
         let mut annex = Self {
             transform: Transform::from_stored(transform).ok_or(Malformed("transform"))?,
-            pending: Pending(pending & Pending::ALL.0),
-            protection: Protection { retention: None, is_held: flags & HELD != 0 },
+            pending: PendingFlags(pending & PendingFlags::ALL.0),
+            protection: ObjectLockState { retention: None, is_held: flags & HELD != 0 },
             ..Self::default()
         };
         if flags & (GOVERNANCE | COMPLIANCE) != 0 {
@@ -190,7 +190,8 @@ impl Annex {
         }
         if flags & GIVEN_ID != 0 {
             let length = usize::from(take(1)?.get_u8());
-            annex.given_id = Some(GivenId::new(&take(length)?).ok_or(Malformed("given id"))?);
+            annex.given_id =
+                Some(ExternalVersionId::new(&take(length)?).ok_or(Malformed("given id"))?);
         }
         if flags & WRAPPED_KEY != 0 {
             let length = usize::from(take(2)?.get_u16_le());

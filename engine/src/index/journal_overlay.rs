@@ -13,7 +13,7 @@ use crate::tree::Table;
 use crate::units::{Key, PayloadId};
 
 #[derive(Default)]
-pub struct Journaled {
+pub struct JournalOverlay {
     /// The keys whose whole state is in the journal. An empty state is a key that was purged.
     pub keys: BTreeMap<Key, KeyState>,
     /// Of other keys.
@@ -24,7 +24,7 @@ pub struct Journaled {
     pub others: Vec<Entry>,
 }
 
-impl Journaled {
+impl JournalOverlay {
     /// `None` where an entry makes no sense. `index` supplies the drive keys.
     pub fn of(index: &Index, entries: Vec<Entry>) -> Option<Self> {
         let mut all = Self::default();

@@ -6,7 +6,8 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::DriveIndex;
 
 use super::{
-    Answer, Ended, Phase, Proposal, Refused, Step, Value, accepted, promised, refused_for_ballot,
+    Answer, Phase, Proposal, ProposalError, Refused, Step, Value, accepted, promised,
+    refused_for_ballot,
 };
 use crate::exchange::Exchange;
 use crate::quorum::{self, Candidate, Holders};
@@ -31,7 +32,7 @@ impl Proposal {
         if self.decided {
             return match self.payload_rule(last) || !self.proposes_own() {
                 true => Step::Done(Ok(())),
-                false if last => Step::Done(Err(Ended::Unknown)),
+                false if last => Step::Done(Err(ProposalError::Unknown)),
                 false => Step::Wait,
             };
         }
@@ -75,7 +76,7 @@ impl Proposal {
         }
         if chosen.is_none() && self.own.is_none() {
             // Nothing was chosen. With the promises of all it can be abandoned.
-            return if last { Step::Done(Err(Ended::Nothing)) } else { Step::Linger };
+            return if last { Step::Done(Err(ProposalError::Nothing)) } else { Step::Linger };
         }
         let needed = self.ground.quorums.accept;
         let promises = self.count(promised);
@@ -108,7 +109,7 @@ impl Proposal {
     pub(super) fn judge_passed(&mut self, last: bool) -> Step {
         let (slot, record) = self.passed.clone().expect("checked by the caller");
         if slot == self.slot || last || !self.may_be_accepted() {
-            Step::Done(Err(Ended::Passed(slot, record)))
+            Step::Done(Err(ProposalError::Passed(slot, record)))
         } else {
             Step::Linger
         }
@@ -150,7 +151,7 @@ impl Proposal {
         {
             if own.record != value.record {
                 // A value is proposed again byte for byte. This drive has other bytes under its name.
-                return Step::Done(Err(Ended::Unknown));
+                return Step::Done(Err(ProposalError::Unknown));
             }
             return self.propose_own(self.promised_or_open(), last);
         }
@@ -167,7 +168,11 @@ impl Proposal {
     }
 
     pub(super) fn payload_out_of_reach(&self) -> Step {
-        Step::Done(Err(if self.accepted_once { Ended::Unknown } else { Ended::PayloadOutOfReach }))
+        Step::Done(Err(if self.accepted_once {
+            ProposalError::Unknown
+        } else {
+            ProposalError::PayloadOutOfReach
+        }))
     }
 
     /// Ends for want of drives, and says what that leaves open.
@@ -177,10 +182,10 @@ impl Proposal {
         };
         let working = self.count(|answer| *answer != Answer::Failed);
         Step::Done(Err(match () {
-            () if self.may_be_accepted() => Ended::Unknown,
-            () if any(Refused::Closing) => Ended::BucketClosing,
-            () if any(Refused::Full) => Ended::Full,
-            () => Ended::Short(needed.saturating_sub(working).max(1)),
+            () if self.may_be_accepted() => ProposalError::Unknown,
+            () if any(Refused::Closing) => ProposalError::BucketClosing,
+            () if any(Refused::Full) => ProposalError::Full,
+            () => ProposalError::Short(needed.saturating_sub(working).max(1)),
         }))
     }
 

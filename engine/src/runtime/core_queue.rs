@@ -1,6 +1,6 @@
 //! Lock-free messaging between cores: one bounded queue per receiving core, plus its doorbell.
 //!
-//! [`outbox`] creates the sender and one [`Inlet`] per core. Each core attaches a handler to its
+//! [`outbox`] creates the sender and one [`CoreReceiver`] per core. Each core attaches a handler to its
 //! receiver, and earlier messages wait in the queue. A full queue returns the message to the
 //! sender; none is dropped silently. Messages from one sender to one core are handled in order.
 
@@ -33,7 +33,7 @@ impl<T> Clone for Outbox<T> {
 }
 
 /// The receiving end of one core, to be attached on that core.
-pub struct Inlet<T> {
+pub struct CoreReceiver<T> {
     queues: Arc<[Queue<T>]>,
     core: CoreId,
 }
@@ -47,7 +47,7 @@ struct Queue<T> {
 }
 
 /// Queues for `cores` cores that hold `capacity` messages each.
-pub fn outbox<T: Send + 'static>(cores: u16, capacity: usize) -> (Outbox<T>, Vec<Inlet<T>>) {
+pub fn outbox<T: Send + 'static>(cores: u16, capacity: usize) -> (Outbox<T>, Vec<CoreReceiver<T>>) {
     let queues: Arc<[Queue<T>]> = (0..cores)
         .map(|_| Queue {
             messages: ArrayQueue::new(capacity),
@@ -55,7 +55,8 @@ pub fn outbox<T: Send + 'static>(cores: u16, capacity: usize) -> (Outbox<T>, Vec
             starved: ArrayQueue::new(STARVED_MAX),
         })
         .collect();
-    let inlets = (0..cores).map(|core| Inlet { queues: Arc::clone(&queues), core: CoreId(core) });
+    let inlets =
+        (0..cores).map(|core| CoreReceiver { queues: Arc::clone(&queues), core: CoreId(core) });
     (Outbox { queues: Arc::clone(&queues) }, inlets.collect())
 }
 
@@ -94,7 +95,7 @@ impl<T: Send + 'static> Outbox<T> {
     }
 }
 
-impl<T: Send + 'static> Inlet<T> {
+impl<T: Send + 'static> CoreReceiver<T> {
     pub fn core(&self) -> CoreId {
         self.core
     }
@@ -106,16 +107,18 @@ impl<T: Send + 'static> Inlet<T> {
         let queue = &self.queues[usize::from(self.core.0)];
         let first = queue.receiver.set(Arc::clone(&runtime.core.signal)).is_ok();
         assert!(first, "an inlet is attached once");
-        runtime.core.add_inbox(Rc::new(Attached { inlet: self, consume: RefCell::new(consume) }));
+        runtime
+            .core
+            .add_inbox(Rc::new(AttachedReceiver { inlet: self, consume: RefCell::new(consume) }));
     }
 }
 
-struct Attached<T, F> {
-    inlet: Inlet<T>,
+struct AttachedReceiver<T, F> {
+    inlet: CoreReceiver<T>,
     consume: RefCell<F>,
 }
 
-impl<T: Send, F: FnMut(T)> Inbox for Attached<T, F> {
+impl<T: Send, F: FnMut(T)> Inbox for AttachedReceiver<T, F> {
     fn drain(&self) -> bool {
         let queue = &self.inlet.queues[usize::from(self.inlet.core.0)];
         let mut consume = self.consume.borrow_mut();
@@ -136,12 +139,12 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
     use std::time::Duration;
 
-    use super::super::{Options, start};
     use super::*;
+    use crate::runtime::{Options, start};
     use crate::seam::{Clock, Spawn};
 
     /// The main future of a core can take its inlet out of here.
-    fn one_for_each_core<T>(inlets: Vec<Inlet<T>>) -> Arc<[ArrayQueue<Inlet<T>>]> {
+    fn one_for_each_core<T>(inlets: Vec<CoreReceiver<T>>) -> Arc<[ArrayQueue<CoreReceiver<T>>]> {
         let place = |inlet| {
             let queue = ArrayQueue::new(1);
             assert!(queue.push(inlet).is_ok());

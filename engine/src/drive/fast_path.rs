@@ -9,35 +9,35 @@ use std::rc::Rc;
 use super::protocol::{co_staged, newest};
 use super::{Drive, State};
 use crate::error::Result;
-use crate::index::Place;
-use crate::index::memory::Needs;
+use crate::index::PayloadLocation;
+use crate::index::memory::RequiredRows;
 use crate::journal::Reservation;
 use crate::record::Record;
 use crate::request::{Reply, Request, SmallShard};
 use crate::seam::{Runtime, Storage};
-use crate::turns::AT_ONCE;
 use crate::units::Key;
+use crate::yielding::ITEMS_PER_YIELD;
 
 /// The result of the fast path for a request.
 #[derive(Debug)]
-pub enum Begun {
+pub enum FastPathResult {
     Answered(Reply),
     /// Done, but nothing may be said before it is durable: [`Drive::finish`].
-    Until(Pending),
+    Until(PendingReply),
     /// Nothing was done.
     Later(Request),
 }
 
 /// A reply that waits for a mutation to be durable.
 #[derive(Debug)]
-pub struct Pending {
+pub struct PendingReply {
     pub(super) wait_for: u64,
     pub(super) reply: Reply,
     /// A record that was accepted before its shards were here: they may come while the reply waits.
     pub(super) lacking: Option<Record>,
 }
 
-impl Pending {
+impl PendingReply {
     fn new(reply: Reply, wait_for: u64) -> Self {
         Self { wait_for, reply, lacking: None }
     }
@@ -45,46 +45,46 @@ impl Pending {
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Does as much of a request as needs no waiting.
-    pub(super) fn begin_uncontained(self: &Rc<Self>, request: Request) -> Begun {
+    pub(super) fn begin_uncontained(self: &Rc<Self>, request: Request) -> FastPathResult {
         if self.check_sound().is_err() {
-            return Begun::Later(request);
+            return FastPathResult::Later(request);
         }
         let pending = match request {
             Request::Digest { ref key, payload } => match self.digest_at_once(key, payload) {
                 Some(pending) => pending,
-                None => return Begun::Later(request),
+                None => return FastPathResult::Later(request),
             },
             Request::Accept { .. } | Request::StageSmall { .. } | Request::Certify { .. } => {
                 match self.reserve_at_once(&request) {
                     Some(room) => self.do_in(room, request),
-                    None => return Begun::Later(request),
+                    None => return FastPathResult::Later(request),
                 }
             }
-            request => return Begun::Later(request),
+            request => return FastPathResult::Later(request),
         };
         match pending.wait_for <= self.journal.durable_reached() {
-            true => Begun::Answered(pending.reply),
-            false => Begun::Until(pending),
+            true => FastPathResult::Answered(pending.reply),
+            false => FastPathResult::Until(pending),
         }
     }
 
     /// Unless something has to be read for it.
-    fn digest_at_once(&self, key: &Key, with_copy: bool) -> Option<Pending> {
-        self.recall_at_once(&Needs::digest(key)).then_some(())?;
+    fn digest_at_once(&self, key: &Key, with_copy: bool) -> Option<PendingReply> {
+        self.recall_cached(&RequiredRows::digest(key)).then_some(())?;
         let (mut digest, mut wait_for) = self.state.borrow().digest(key);
         if with_copy && let Some(payload) = newest(&digest).and_then(co_staged) {
-            self.recall_at_once(&Needs::payload(&payload)).then_some(())?;
+            self.recall_cached(&RequiredRows::payload(&payload)).then_some(())?;
             if let Some(held) = self.state.borrow().index.held(payload) {
-                let Place::Journal { checksum, bytes } = &held.place else { return None };
+                let PayloadLocation::Journal { checksum, bytes } = &held.place else { return None };
                 digest.copy = Some(SmallShard { checksum: *checksum, bytes: bytes.clone() });
                 wait_for = wait_for.max(held.mutation);
             }
         }
-        Some(Pending::new(Reply::Digest(digest), wait_for))
+        Some(PendingReply::new(Reply::Digest(digest), wait_for))
     }
 
     /// Waits until what was done is durable, and answers.
-    pub(super) async fn finish_uncontained(self: &Rc<Self>, pending: Pending) -> Reply {
+    pub(super) async fn finish_uncontained(self: &Rc<Self>, pending: PendingReply) -> Reply {
         if let Err(error) = self.durable(pending.wait_for).await {
             return Reply::Failed(error);
         }
@@ -93,21 +93,21 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Does what `request` asks, in memory and at once. There is `room` for what it appends.
-    fn do_in(self: &Rc<Self>, room: Reservation<R, S>, request: Request) -> Pending {
+    fn do_in(self: &Rc<Self>, room: Reservation<R, S>, request: Request) -> PendingReply {
         match request {
             Request::Accept { epoch, key, slot, ballot, base, record, copy, fresh } => {
                 self.accept(room, epoch, key, slot, ballot, base, record, copy, fresh)
             }
             Request::StageSmall { payload, key, operation, shard } => {
                 match self.stage_small(room, payload, key, operation, shard) {
-                    Ok(wait_for) => Pending::new(Reply::Done, wait_for),
-                    Err(error) => Pending::new(Reply::Failed(error), 0),
+                    Ok(wait_for) => PendingReply::new(Reply::Done, wait_for),
+                    Err(error) => PendingReply::new(Reply::Failed(error), 0),
                 }
             }
             Request::Certify { key, certificate, settled, listed } => {
                 self.certify(room, key, certificate, settled, &listed);
                 // True whether or not this drive remembers it.
-                Pending::new(Reply::Done, 0)
+                PendingReply::new(Reply::Done, 0)
             }
             other => unreachable!("{other:?} takes no room"),
         }
@@ -135,27 +135,31 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// request is within its limits.
     fn reserve_at_once(self: &Rc<Self>, request: &Request) -> Option<Reservation<R, S>> {
         let needs = needs_of(request);
-        if needs.payloads.len() > AT_ONCE || !self.recall_at_once(&needs) {
+        if needs.payloads.len() > ITEMS_PER_YIELD || !self.recall_cached(&needs) {
             return None;
         }
         let (entries, bytes) = self.state.borrow().bound_of(request);
         self.try_reserve(&needs, entries, bytes).ok().flatten()
     }
 
-    fn recall_at_once(&self, needs: &Needs<'_>) -> bool {
+    fn recall_cached(&self, needs: &RequiredRows<'_>) -> bool {
         let index = &mut self.state.borrow_mut().index;
         index.make_room(self.journal.durable_reached());
-        index.recall_at_once(needs)
+        index.recall_cached(needs)
     }
 }
 
 /// What has to be in memory before `request` is done.
-fn needs_of(request: &Request) -> Needs<'_> {
+fn needs_of(request: &Request) -> RequiredRows<'_> {
     match request {
-        Request::Accept { key, record, .. } => Needs { record: Some(record), ..Needs::key(key) },
-        Request::Certify { key, listed, .. } => Needs { payloads: listed, ..Needs::key(key) },
+        Request::Accept { key, record, .. } => {
+            RequiredRows { record: Some(record), ..RequiredRows::key(key) }
+        }
+        Request::Certify { key, listed, .. } => {
+            RequiredRows { payloads: listed, ..RequiredRows::key(key) }
+        }
         Request::StageSmall { payload, key, .. } => {
-            Needs { payloads: std::slice::from_ref(payload), ..Needs::key(key) }
+            RequiredRows { payloads: std::slice::from_ref(payload), ..RequiredRows::key(key) }
         }
         other => unreachable!("{other:?} takes no room"),
     }

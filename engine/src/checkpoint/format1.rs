@@ -12,7 +12,7 @@ use crate::format::{
     frame_blocks,
 };
 use crate::seam::Storage;
-use crate::superblock::ManifestPlace;
+use crate::superblock::ManifestLocation;
 
 /// One run: its pages, in order.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -96,7 +96,7 @@ impl Manifest {
     pub async fn read<S: Storage>(
         storage: &S,
         owner: FrameOwner,
-        place: ManifestPlace,
+        place: ManifestLocation,
     ) -> Result<Self> {
         let corrupt = Error::Corrupt { what: "manifest", at: place.extent.start };
         let is_meant = |header: &FrameHeader| header.body_crc == place.body_crc;

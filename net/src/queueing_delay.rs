@@ -15,11 +15,11 @@ const HALF_LIFE: Duration = Duration::from_secs(2);
 const WAIT_MAX: Duration = Duration::from_millis(50);
 
 #[derive(Default, Debug)]
-pub struct Holdup {
+pub struct QueueingDelay {
     longest: Cell<(Duration, Moment)>,
 }
 
-impl Holdup {
+impl QueueingDelay {
     /// Records the queueing delay of one request and its reply.
     pub fn note(&self, waited: Duration, now: Moment) {
         if waited >= self.at(now) {
@@ -40,11 +40,12 @@ mod tests {
 
     #[test]
     fn the_longest_wait_counts_within_a_bound_and_fades() {
-        let (holdup, now, ms) = (Holdup::default(), Moment::default(), Duration::from_millis);
-        [ms(1), ms(8), ms(2)].into_iter().for_each(|waited| holdup.note(waited, now));
-        let after = |lives: u32| holdup.at(now.plus(lives * HALF_LIFE));
+        let (queueing_delay, now, ms) =
+            (QueueingDelay::default(), Moment::default(), Duration::from_millis);
+        [ms(1), ms(8), ms(2)].into_iter().for_each(|waited| queueing_delay.note(waited, now));
+        let after = |lives: u32| queueing_delay.at(now.plus(lives * HALF_LIFE));
         assert_eq!([0, 1, 3, 1000].map(after), [8, 4, 1, 0].map(ms));
-        holdup.note(ms(9000), now);
+        queueing_delay.note(ms(9000), now);
         assert_eq!(after(0), WAIT_MAX);
     }
 }

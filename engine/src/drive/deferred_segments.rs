@@ -13,7 +13,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(60);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 
 #[derive(Default)]
-pub(super) struct SetAside(BTreeMap<BlockIndex, Failure>);
+pub(super) struct DeferredSegments(BTreeMap<BlockIndex, Failure>);
 
 struct Failure {
     segment: Extent,
@@ -21,7 +21,7 @@ struct Failure {
     delay: Duration,
 }
 
-impl SetAside {
+impl DeferredSegments {
     /// Records that `segment` could not be emptied. Returns how long it is skipped.
     pub(super) fn add(&mut self, segment: Extent, now: Moment) -> Duration {
         let before = self.0.get(&segment.start).map(|failure| failure.delay);

@@ -17,9 +17,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::GlommioRuntime;
+use super::core_queue::{CoreReceiver, Outbox, outbox};
 use super::cores::CoreId;
-use super::net::{Listener, Listening, TcpStream};
-use super::post::{Inlet, Outbox, outbox};
+use super::net::{Listener, ListenerHandle, TcpStream};
 
 /// A core keeps what it accepts while it has at most one in this many more than the core with the fewest.
 const SLACK: u32 = 8;
@@ -30,40 +30,40 @@ const ABSENT: u32 = u32::MAX;
 
 /// The connections to one address, by core. All cores have a clone.
 #[derive(Clone)]
-pub struct Spread {
+pub struct ConnectionBalancer {
     open: Arc<[AtomicU32]>,
     is_spared: Arc<[bool]>,
-    ways: Outbox<Guest>,
+    ways: Outbox<ConnectionHandoff>,
 }
 
 /// A connection on its way to another core.
-pub struct Guest {
+pub struct ConnectionHandoff {
     socket: OwnedFd,
-    place: Place,
+    place: ConnectionCountGuard,
 }
 
 /// Counts a connection for its core, for as long as it is held.
-pub(super) struct Place {
+pub(super) struct ConnectionCountGuard {
     open: Arc<[AtomicU32]>,
     core: usize,
 }
 
-impl Place {
+impl ConnectionCountGuard {
     fn take(open: &Arc<[AtomicU32]>, core: usize) -> Self {
         open[core].fetch_add(1, Ordering::Relaxed);
         Self { open: Arc::clone(open), core }
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionCountGuard {
     fn drop(&mut self) {
         self.open[self.core].fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl Spread {
+impl ConnectionBalancer {
     /// Creates the balancer and each core's receiver.
-    pub fn new(cores: u16, spared: &[CoreId]) -> (Self, Vec<Inlet<Guest>>) {
+    pub fn new(cores: u16, spared: &[CoreId]) -> (Self, Vec<CoreReceiver<ConnectionHandoff>>) {
         let (ways, inlets) = outbox(cores, QUEUE);
         let open = (0..cores).map(|_| AtomicU32::new(ABSENT)).collect();
         let is_spared = (0..cores).map(|core| spared.contains(&CoreId(core))).collect();
@@ -83,13 +83,13 @@ impl Spread {
         &self,
         runtime: &GlommioRuntime,
         address: SocketAddr,
-        inlet: Inlet<Guest>,
+        inlet: CoreReceiver<ConnectionHandoff>,
         serve: impl Fn(TcpStream) + 'static,
-    ) -> io::Result<Listening> {
+    ) -> io::Result<ListenerHandle> {
         let listener = Listener::bind(runtime, address)?;
         let serve = Rc::new(serve);
         let serve_guest = Rc::clone(&serve);
-        inlet.attach(runtime, move |guest: Guest| {
+        inlet.attach(runtime, move |guest: ConnectionHandoff| {
             match TcpStream::arrive(guest.socket, guest.place) {
                 Ok(stream) => serve_guest(stream),
                 Err(error) => {
@@ -117,13 +117,14 @@ impl Spread {
         if core != own
             && let Ok(socket) = stream.socket()
         {
-            let guest = Guest { socket, place: Place::take(&self.open, core) };
+            let guest =
+                ConnectionHandoff { socket, place: ConnectionCountGuard::take(&self.open, core) };
             let core = CoreId(u16::try_from(core).expect("the number of a core"));
             if self.ways.post(core, guest).is_ok() {
                 return None;
             }
         }
-        stream.count(Place::take(&self.open, own));
+        stream.count(ConnectionCountGuard::take(&self.open, own));
         Some(stream)
     }
 }
@@ -141,8 +142,8 @@ mod tests {
     use std::sync::Mutex;
     use std::time::Duration;
 
-    use super::super::{Options, start};
     use super::*;
+    use crate::runtime::{Options, start};
     use crate::seam::Clock;
 
     #[test]
@@ -176,7 +177,7 @@ mod tests {
 
     #[test]
     fn a_spared_core_serves_only_while_no_other_does() {
-        let (spread, _) = Spread::new(3, &[CoreId(0)]);
+        let (spread, _) = ConnectionBalancer::new(3, &[CoreId(0)]);
         let chosen = |own| choose(own, |core| spread.load(core), 3);
         spread.open[0].store(0, Ordering::Relaxed);
         assert_eq!(chosen(0), 0);
@@ -189,7 +190,7 @@ mod tests {
     fn connections_whose_packets_one_processor_handles_are_spread() {
         const CORES: u16 = 4;
         const CONNECTIONS: usize = 32;
-        let (spread, inlets) = Spread::new(CORES, &[]);
+        let (spread, inlets) = ConnectionBalancer::new(CORES, &[]);
         let inlets: Vec<_> = inlets.into_iter().map(Some).collect();
         let inlets = Arc::new(Mutex::new(inlets));
         // Every core binds the same port, so it has to be known before.
