@@ -34,6 +34,7 @@ use basalt_cluster::format::{self, Plan};
 use basalt_cluster::health::{self, Overview, SetsSnapshot};
 use basalt_cluster::peers::config::Cluster;
 use basalt_cluster::peers::nodes::Nodes;
+use basalt_cluster::runner::Runner;
 use basalt_cluster::shutdown::{ExitAction, ShutdownHandle};
 use basalt_cluster::supervisor::liveness::StallDetector;
 use basalt_cluster::workers::upgrade;
@@ -314,7 +315,8 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let store = Store::new(mailbox.clone(), runtime.clone(), deployment);
     let adjusted = Rc::new(RefCell::new(shared.config.adjustable.clone()));
     upgrade::refuse_earlier_releases(&store, &shared.reach);
-    start_drive_workers(&runtime, &hosts, &store.for_records(), &shared, peers.as_ref(), &adjusted);
+    let runner = Runner::new(runtime.clone());
+    start_drive_workers(&runner, &hosts, &store.for_records(), &shared, peers.as_ref(), &adjusted);
     if let Some(peers) = &peers {
         peers.connect_all(&[ChannelKind::Steps, ChannelKind::Payload]);
     }
@@ -338,7 +340,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     }
     let seen = (overview.clone(), witness, freeze);
     let server = serve_s3(&runtime, &shared, store.clone(), seen, pages);
-    drives::start_bucket_workers(server.clone(), &store, &shared, &adjusted);
+    drives::start_bucket_workers(&runner, &server, &store, &shared, &adjusted);
     let telling = systemd::notify_forever(gathering.clone(), overview.clone());
     let sampled = (gathering.clone(), overview.clone());
     runtime.spawn(settings::follow(store, overview, server.clone(), adjusted));
@@ -361,6 +363,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
             CoreQuery::Events { awaited, after, until } => {
                 CoreReport::Lines(server.listeners().tell(awaited, after, until))
             }
+            CoreQuery::Workers => CoreReport::Workers(runner.statuses()),
             CoreQuery::Pulse => CoreReport::Done,
             CoreQuery::Background { wants_survey } => {
                 CoreReport::Background(Box::new(gauges.read(wants_survey)))

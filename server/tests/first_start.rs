@@ -9,6 +9,9 @@ mod process;
 use std::fs::{self, File};
 use std::path::Path;
 use std::thread;
+use std::time::Duration;
+
+use serde_json::Value;
 
 use client::{Client, SECRET, USER};
 use process::{Running, free_ports};
@@ -79,4 +82,54 @@ fn a_new_cluster_can_do_everything_at_once() {
     let drives: Vec<String> = (0..8).map(|number| url(number % 2, number / 2)).collect();
     let drives: Vec<&str> = drives.iter().map(String::as_str).collect();
     start_and_set_up(place.path(), &addresses, &drives);
+}
+
+#[test]
+fn a_new_node_reports_the_workers_of_all_its_cores() {
+    let place = tempfile::tempdir().unwrap();
+    let [address] = free_ports().map(|port| format!("127.0.0.1:{port}"));
+    let variables = [&VARIABLES[..], &[("MINIO_PROMETHEUS_AUTH_TYPE", "public")]].concat();
+    let log = File::create(place.path().join("log")).unwrap();
+    let mut node =
+        Running::begin(place.path(), &["--address", &address, "d{1...8}"], &variables, log);
+    node.await_serving();
+    let client = Client { address };
+    let get = |path: &str| {
+        let response = client.exchange("GET", path, &[], &[]);
+        let body = String::from_utf8(response.body).unwrap();
+        assert_eq!(response.status, 200, "{path}: {body}");
+        body
+    };
+    let named = |name: &str| -> Vec<Value> {
+        let report: Value = serde_json::from_str(&get("/minio/admin/v3/workers")).unwrap();
+        let workers = report["workers"].as_array().unwrap().iter();
+        workers.filter(|worker| worker["name"] == name).cloned().collect()
+    };
+    for name in
+        ["comparison", "healing", "orphan-sweep", "purge", "relocation-sweep", "upload-sweep"]
+    {
+        let sets: Vec<Value> = named(name).iter().map(|worker| worker["set"].clone()).collect();
+        assert_eq!(sets, [0, 1], "{name}");
+    }
+    for (name, count) in [("scrub", 8), ("lifecycle", 1), ("replication", 1), ("site-sync", 1)] {
+        assert_eq!(named(name).len(), count, "{name}");
+    }
+
+    // Healing measures its backlog in its first step, a second after the start.
+    let metrics = (0..600).find_map(|_| {
+        thread::sleep(Duration::from_millis(100));
+        let page = get("/minio/v2/metrics/node");
+        (page.matches("basalt_worker_backlog{").count() == 2).then_some(page)
+    });
+    let metrics = metrics.expect("both sets run healing within a minute");
+    assert!(metrics.contains(r#"worker="comparison",set="1",state="sleeping"} 1"#), "{metrics}");
+    assert!(!metrics.contains(r#"state="stopped"} 1"#), "{metrics}");
+    for worker in named("healing") {
+        assert!(worker["steps"].as_u64() > Some(0), "{worker}");
+    }
+    for worker in named("scrub") {
+        assert!(worker["drive"].is_string() && worker["schedule"]["durable"] == true, "{worker}");
+        assert_eq!(worker["budget"]["bytesPerSecond"], 16 << 20);
+    }
+    node.stop();
 }

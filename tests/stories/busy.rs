@@ -5,8 +5,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_cluster::positions::SetPositions;
+use basalt_cluster::runner::{Runner, Scope};
 use basalt_cluster::workers::healing::Healer;
-use basalt_cluster::workers::maintenance::SetPositions;
 use basalt_engine::drive::Drive;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::sim::{Latency, SimDisk, SimRuntime, SimStorage};
@@ -152,10 +153,12 @@ fn full_drives_come_to_rest_and_are_made_whole_when_there_is_room() {
         node.pass(60 * SECOND).await;
         let mut healer =
             Healer::new(node.store().for_records(), SetIndex(0), SetPositions::all_here(DRIVES));
+        let runner = Runner::new(node.store().runtime().clone());
+        let context = runner.context_for(Scope::Set(SetIndex(0)), &healer);
         let mut looks = Vec::new();
         for _ in 0..10 {
             node.pass(5 * SECOND).await;
-            looks.push(healer.cycle().await);
+            looks.push(healer.cycle(&context).await);
         }
         assert!(looks.iter().all(|look| look.settled == 0), "it goes round in circles: {looks:?}");
         assert!(looks.iter().any(|look| look.full > 0), "nothing is told of it: {looks:?}");
@@ -165,6 +168,6 @@ fn full_drives_come_to_rest_and_are_made_whole_when_there_is_room() {
             deleted.expect("a full drive takes deletions");
         }
         node.pass(120 * SECOND).await;
-        assert_eq!(healer.cycle().await.unsettled, 0);
+        assert_eq!(healer.cycle(&context).await.unsettled, 0);
     });
 }

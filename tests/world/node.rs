@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use basalt_cluster::core_assignment;
 use basalt_cluster::format::{LayoutMismatch, Plan, Step};
+use basalt_cluster::positions::SetPositions;
+use basalt_cluster::runner::{Runner, Setting};
 use basalt_cluster::supervisor::liveness::StallDetector;
 use basalt_cluster::supervisor::{DriveSupervisor, Sizes};
-use basalt_cluster::workers::maintenance::{self, SetPositions};
-use basalt_cluster::workers::{comparison, eviction, healing, orphans, purge, rebalance, upgrade};
+use basalt_cluster::workers::{SetWorkers, eviction, map_refresh};
 use basalt_config::pacing::UploadExpiry;
 use basalt_engine::drive::ScrubRate;
 use basalt_engine::request::SetMap;
@@ -195,44 +196,36 @@ impl Node {
             let cores = cores_among(&owners[usize::from(set.0)]);
             if cores.len() > 1 {
                 for store in cores.iter().map(|core| &self.stores[usize::from(core.0)]) {
-                    store
-                        .runtime()
-                        .spawn(maintenance::follow_map_forever(store.for_records(), set));
+                    map_refresh::start(&store.for_records(), set);
                 }
             }
             let core = usize::from(cores[0].0);
             let nodes = machine.wires.fleet.seats.of_set(set);
             let seats = SetPositions::new(nodes, NodeIndex(self.number as u16));
             let (core, store) = (&self.cores[core], self.stores[core].for_records());
-            core.spawn(healing::heal_forever(store.clone(), set, seats.clone()));
-            core.spawn(orphans::sweep_forever(store.clone(), set, seats.clone()));
-            core.spawn(maintenance::release_relocated_forever(store.clone(), set, seats.clone()));
+            let workers = SetWorkers::new(&Runner::new(core.clone()), &store, set, seats);
+            core.spawn(workers.healing());
+            core.spawn(workers.orphan_sweep());
+            core.spawn(workers.relocation_sweep());
             if machine.mends {
-                let (store, seats) = (store.clone(), seats.clone());
-                core.spawn(comparison::compare_forever(
-                    store,
-                    set,
-                    seats,
-                    machine.compare_interval,
-                ));
+                core.spawn(workers.comparison(machine.compare_interval));
             }
             if let Some(pause) = machine.purge_pause {
-                let (store, seats, reach) =
-                    (store.clone(), seats.clone(), Reachability::new(machine.nodes()));
-                let limits = machine.eviction;
+                let upgrade =
+                    workers.finish_upgrade(Reachability::new(machine.nodes()), Box::new(|_| true));
+                let purge = workers.purge(pause, machine.eviction);
                 core.spawn(async move {
-                    upgrade::finish(store.clone(), set, seats.clone(), reach, |_| true).await;
-                    purge::purge_forever(store, set, seats, pause, limits).await;
+                    upgrade.await;
+                    purge.await;
                 });
             }
-            if let Some(rest) = machine.upload_expiry {
-                let (store, seats) = (store.clone(), seats.clone());
-                core.spawn(maintenance::sweep_uploads_forever(store, set, seats, move || rest));
+            if let Some(expiry) = machine.upload_expiry {
+                core.spawn(workers.upload_sweep(Setting::fixed(expiry)));
             }
             let (clock, after) = (core.clone(), machine.growth.after);
             core.spawn(async move {
                 clock.sleep(after).await;
-                rebalance::rebalance_forever(store, set, seats).await;
+                workers.rebalance().await;
             });
         }
         let silences = StallDetector::default();
@@ -240,7 +233,8 @@ impl Node {
             let store = self.stores[core_of(owners, *set, *position)].for_records();
             owner.spawn(host.clone().watch(store.clone(), MOUNTS_COME_LATE, silences.clone()));
             if machine.mends {
-                owner.spawn(host.clone().scrub_forever(store, || Some(PACE)));
+                let runner = Runner::new(owner.clone());
+                owner.spawn(host.clone().scrub(&runner, store, Setting::fixed(Some(PACE))));
             }
         }
     }

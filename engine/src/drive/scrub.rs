@@ -158,6 +158,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(ScrubOutcome { rest, unsound, is_end: false })
     }
 
+    /// The shard bytes that the current pass has verified (an estimate), and all shard bytes.
+    pub fn scrub_position(&self) -> (u64, u64) {
+        let state = self.state.borrow();
+        (state.scrubbed_bytes(), state.index.payload_bytes())
+    }
+
     /// Takes the corrupt shards that compaction found or that were deferred. The caller hands them to healing.
     pub fn take_corrupt_shards(&self) -> Vec<CorruptShard> {
         std::mem::take(&mut self.state.borrow_mut().scrub.unreported).into_values().collect()

@@ -8,6 +8,7 @@ mod replication;
 mod usage;
 pub(crate) mod usage_scanner;
 mod webhooks;
+mod workers;
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
@@ -16,6 +17,7 @@ use std::rc::Rc;
 use basalt_cluster::health::progress::DriveProgress;
 use basalt_cluster::health::{Overview, SetState, State};
 use basalt_cluster::layout::DeploymentInventory;
+use basalt_cluster::runner::WorkerStatus;
 use basalt_engine::request::DriveStatus;
 use basalt_engine::runtime::balancer::ConnectionBalancer;
 use basalt_engine::seam::{Clock, Moment};
@@ -114,6 +116,11 @@ impl MetricPages {
         surveyed.unwrap_or_default().cycles
     }
 
+    /// The workers of this node; `None` if a core does not answer.
+    pub(crate) async fn workers(&self) -> Option<Vec<WorkerStatus>> {
+        self.gathering.workers().await
+    }
+
     /// What only this node knows.
     async fn node(&self, teller: &NodeMetricsWriter<'_>, wants_survey: bool, text: &mut Text) {
         teller.requests(self.gathering.sum().await.as_ref(), text);
@@ -122,6 +129,9 @@ impl MetricPages {
         replication::replication_of_node(teller.server, text);
         let Some(background) = self.gathering.background(wants_survey).await else { return };
         teller.background(&background, self.now(), text);
+        if let Some(all) = self.workers().await {
+            workers::write_metrics(&self.places, &all, text);
+        }
         if let Some(surveyed) = &background.surveyed {
             surveyed.cluster(teller.server, self.now(), text);
         }

@@ -71,6 +71,7 @@ impl<'a> AdminRoute<'a> {
             ("POST", "background-heal/status") => Self::Known(StatusQuery::Healing),
             ("POST", operation) if operation.starts_with("heal/") => Self::OfWalk,
             ("GET", "degraded-objects") => Self::OfDegraded,
+            ("GET", "workers") => Self::Known(StatusQuery::Workers),
             ("GET", "pools/list") => Self::Known(StatusQuery::Pools),
             ("GET", "pools/status") => Self::OfPool,
             ("GET", "rebalance/status") => Self::OfRebalance { starts: false },

@@ -13,6 +13,7 @@ pub(crate) mod storage;
 mod tests;
 mod usage;
 pub mod usage_cache;
+mod workers;
 
 use std::rc::Rc;
 
@@ -26,7 +27,7 @@ use futures_util::future::{LocalBoxFuture, join};
 use serde_json::json;
 
 use crate::freeze::FreezeControl;
-use crate::metrics::usage_scanner::Cycles;
+use crate::metrics::MetricPages;
 use usage_cache::UsageCache;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -42,6 +43,8 @@ pub enum StatusQuery {
     /// A page of the versions that have less than full redundancy.
     Degraded(degraded::Query),
     Pools,
+    /// The background workers of this node.
+    Workers,
     /// How far keys have moved to pools that were added.
     Rebalance,
     /// What drives have of the versions in a bucket.
@@ -69,7 +72,7 @@ impl StatusQuery {
     /// The caller needs permission for one of these actions.
     pub fn actions(&self) -> &'static [Action] {
         match self {
-            Self::Info => &[Action::ServerInfo],
+            Self::Info | Self::Workers => &[Action::ServerInfo],
             Self::StorageInfo => &[Action::StorageInfo],
             Self::DataUsageInfo => &[Action::DataUsageInfo],
             Self::Healing | Self::Degraded(_) | Self::Walk(_) => &[Action::Heal],
@@ -86,9 +89,6 @@ impl StatusQuery {
 /// JSON.
 pub type ReportFuture = LocalBoxFuture<'static, basalt_store::Result<String>>;
 
-/// Fetches the cycle statistics of this node's usage scanner.
-type FetchScanCycles = Rc<dyn Fn() -> LocalBoxFuture<'static, Cycles>>;
-
 /// Builds status reports on one core.
 #[derive(Clone)]
 pub struct ClusterStatus {
@@ -98,7 +98,7 @@ pub struct ClusterStatus {
     region: Option<String>,
     ending: ShutdownHandle,
     freeze: FreezeControl,
-    cycles: FetchScanCycles,
+    metrics: MetricPages,
     census: UsageCache,
 }
 
@@ -110,7 +110,7 @@ impl ClusterStatus {
         region: Option<String>,
         ending: ShutdownHandle,
         freeze: FreezeControl,
-        cycles: FetchScanCycles,
+        metrics: MetricPages,
     ) -> Self {
         Self {
             store,
@@ -119,7 +119,7 @@ impl ClusterStatus {
             region,
             ending,
             freeze,
-            cycles,
+            metrics,
             census: UsageCache::default(),
         }
     }
@@ -157,6 +157,10 @@ impl ClusterStatus {
                 let now = self.store.runtime().wall();
                 Ok(self.overview.look(|sets| pools::message(places, sets, now)).to_string())
             }
+            StatusQuery::Workers => {
+                let all = self.metrics.workers().await.ok_or(basalt_store::Error::Busy)?;
+                Ok(workers::message(places, &all).to_string())
+            }
             StatusQuery::Rebalance => {
                 let about = rebalance::RebalanceInputs::read(&self.store).await?;
                 Ok(self.overview.look(|sets| about.message(places, sets)).to_string())
@@ -166,7 +170,7 @@ impl ClusterStatus {
                 Ok(walks.answer(asked).await?.to_string())
             }
             StatusQuery::Scanning { hosts, is_last } => {
-                let cycles = (self.cycles)().await;
+                let cycles = self.metrics.clone().cycles().await;
                 let now = self.store.runtime().wall();
                 let message =
                     |sets: &_| scanner::message(places, (sets, &cycles), &hosts, now, is_last);

@@ -7,6 +7,8 @@ pub mod health;
 pub mod layout;
 pub mod local_drives;
 pub mod peers;
+pub mod positions;
+pub mod runner;
 pub mod shutdown;
 pub mod supervisor;
 pub mod workers;

@@ -1,10 +1,120 @@
-//! The background work of an erasure set.
+//! The background work of an erasure set. Each worker is a [`crate::runner::Worker`], and
+//! [`SetWorkers`] creates their tasks for the server and for the simulation.
 
 pub mod comparison;
 pub mod eviction;
 pub mod healing;
-pub mod maintenance;
-pub mod orphans;
+pub mod map_refresh;
+mod orphans;
 pub mod purge;
 pub mod rebalance;
+mod relocation;
 pub mod upgrade;
+mod uploads;
+
+use std::time::Duration;
+
+use basalt_config::pacing::UploadExpiry;
+use basalt_engine::seam::Spawn;
+use basalt_engine::units::SetIndex;
+use basalt_net::reachability::Reachability;
+use basalt_store::Store;
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
+
+use crate::positions::SetPositions;
+use crate::runner::{Ownership, Runner, Scope, Setting, Worker, WorkerTask};
+use comparison::Comparison;
+use eviction::Limits;
+use healing::Healer;
+use orphans::OrphanSweep;
+use purge::Purger;
+use relocation::RelocationSweep;
+use uploads::UploadSweep;
+
+/// The workers of one erasure set on this node.
+#[derive(Clone)]
+pub struct SetWorkers {
+    runner: Runner,
+    store: Store,
+    set: SetIndex,
+    positions: SetPositions,
+}
+
+impl SetWorkers {
+    pub fn new(runner: &Runner, store: &Store, set: SetIndex, positions: SetPositions) -> Self {
+        Self { runner: runner.clone(), store: store.clone(), set, positions }
+    }
+
+    /// Starts all workers with their production schedules.
+    pub fn start(&self, upload_expiry: Setting<UploadExpiry>) {
+        for task in [
+            self.healing(),
+            self.purge(purge::PAUSE, Limits::default()),
+            self.orphan_sweep(),
+            self.relocation_sweep(),
+            self.comparison(comparison::INTERVAL),
+            self.rebalance(),
+            self.upload_sweep(upload_expiry),
+        ] {
+            self.store.runtime().spawn(task);
+        }
+    }
+
+    pub fn healing(&self) -> WorkerTask {
+        self.task(Ownership::Local, Healer::new)
+    }
+
+    pub fn orphan_sweep(&self) -> WorkerTask {
+        self.task(Ownership::Local, OrphanSweep::new)
+    }
+
+    pub fn relocation_sweep(&self) -> WorkerTask {
+        self.task(Ownership::Local, |store, set, positions| {
+            RelocationSweep::new(store, set, positions.drives())
+        })
+    }
+
+    pub fn upload_sweep(&self, expiry: Setting<UploadExpiry>) -> WorkerTask {
+        self.task(self.one_node(), |store, set, _| UploadSweep { store, set, expiry })
+    }
+
+    pub fn purge(&self, pause: Duration, limits: Limits) -> WorkerTask {
+        self.task(self.one_node(), move |store, set, positions| {
+            Purger::new(store, set, positions.count(), pause, limits)
+        })
+    }
+
+    pub fn comparison(&self, period: Duration) -> WorkerTask {
+        self.task(self.one_node(), move |store, set, _| Comparison::new(store, set, period))
+    }
+
+    pub fn rebalance(&self) -> WorkerTask {
+        rebalance::run(self.runner.clone(), self.store.clone(), self.set, self.one_node())
+            .boxed_local()
+    }
+
+    /// Runs until the set has a generation, and returns whether it lacked one. `all_support_version`
+    /// says whether every node currently supports a protocol version.
+    pub fn finish_upgrade(
+        &self,
+        reach: Reachability,
+        all_support_version: Box<dyn Fn(u8) -> bool>,
+    ) -> LocalBoxFuture<'static, bool> {
+        upgrade::finish(self.store.clone(), self.set, self.one_node(), reach, all_support_version)
+            .boxed_local()
+    }
+
+    fn one_node(&self) -> Ownership {
+        self.positions.ownership(&self.store, self.set)
+    }
+
+    fn task<W: Worker>(
+        &self,
+        ownership: Ownership,
+        create: impl FnOnce(Store, SetIndex, SetPositions) -> W + 'static,
+    ) -> WorkerTask {
+        let Self { runner, store, set, positions } = self.clone();
+        runner.task(Scope::Set(set), ownership, move |_| create(store, set, positions))
+    }
+}

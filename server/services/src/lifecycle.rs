@@ -5,77 +5,140 @@
 //! Safety depends neither on the pauses nor on only one node running the passes.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
 
-use basalt_cluster::workers::maintenance::{SetPositions, owns_first_online_drive};
-use basalt_config::pacing::{ExpiryPace, sleep_unless_changed};
-use basalt_engine::seam::Clock;
-use basalt_store::bucket::SYSTEM_SET;
+use basalt_cluster::runner::{
+    Budget, Context, Next, Ownership, Runner, Schedule, Scope, Setting, SettingWatch, StepResult,
+    Worker,
+};
+use basalt_config::pacing::ExpiryPace;
+use basalt_engine::seam::{Clock, Moment, Spawn};
+use basalt_s3::events::Notifier;
 use basalt_store::{
-    Deleted, Deletion, Error, LifecyclePass, LifecycleStep, Result, RulesRevision, Store, TierSweep,
+    Deleted, Deletion, Error, LifecyclePass, Result, RulesRevision, Store, TierSweep,
 };
 
 /// The passes that are under way, by bucket and rules.
 type Passes = BTreeMap<(String, RulesRevision), LifecyclePass>;
 
-/// Runs for as long as the core does. `seats` are those of the first set.
-pub async fn expire_forever(
-    store: Store,
-    seats: SetPositions,
-    setting: impl Fn() -> ExpiryPace,
-    announce: impl AsyncFn(&str, &Deletion, Deleted),
+/// Starts the lifecycle worker, which reports its deletions to `notifier`.
+pub fn start(
+    runner: &Runner,
+    ownership: Ownership,
+    store: &Store,
+    notifier: Rc<Notifier>,
+    pace: Setting<ExpiryPace>,
 ) {
-    let (runtime, mut passes) = (store.runtime(), Passes::new());
-    let (mut looked, mut sweep) = (runtime.now(), None);
-    loop {
-        let pace = setting();
-        let left = pace.interval.saturating_sub(runtime.now().since(looked));
-        if left.is_zero() {
-            passes = renewed(&store, &seats, passes).await;
-            sweep = renewed_sweep(&store, &seats, sweep).await;
-            looked = runtime.now();
-        } else if passes.is_empty() && sweep.is_none() {
-            sleep_unless_changed(runtime, left, || setting() != pace).await;
+    let worker = Lifecycle {
+        store: store.clone(),
+        notifier,
+        pace,
+        passes: Passes::new(),
+        sweep: None,
+        refreshed: store.runtime().now(),
+    };
+    store.runtime().spawn(runner.task(Scope::Deployment, ownership, |_| worker));
+}
+
+/// Each step processes one page of the tier sweep and one of every bucket's pass.
+struct Lifecycle {
+    store: Store,
+    notifier: Rc<Notifier>,
+    pace: Setting<ExpiryPace>,
+    passes: Passes,
+    sweep: Option<TierSweep>,
+    /// When the worker last checked ownership and started new passes.
+    refreshed: Moment,
+}
+
+impl Worker for Lifecycle {
+    const NAME: &'static str = "lifecycle";
+    const UNIT: &'static str = "versions";
+
+    fn schedule(&self) -> Schedule {
+        Schedule { is_durable: true, ..Schedule::every(self.pace.get().interval) }
+    }
+
+    fn budget(&self) -> Budget {
+        Budget { rest_factor: Some(self.pace.get().rest_factor), ..Budget::default() }
+    }
+
+    fn watch(&self) -> Option<SettingWatch> {
+        Some(self.pace.watch())
+    }
+
+    async fn should_run(&mut self, context: &Context) -> bool {
+        if self.until_refresh().is_zero() {
+            self.passes =
+                refresh_passes(&self.store, context, std::mem::take(&mut self.passes)).await;
+            self.sweep = refresh_sweep(&self.store, context, self.sweep.take()).await;
+            self.refreshed = self.store.runtime().now();
         }
-        if let Some(under_way) = &mut sweep {
-            let began = runtime.now();
-            let step = under_way.step().await;
-            if step.inspect_err(|error| tracing::debug!(%error, "tier sweep postponed"))
-                != Ok(false)
-            {
-                sweep = None;
+        !self.passes.is_empty() || self.sweep.is_some()
+    }
+
+    async fn step(&mut self, context: &Context) -> StepResult {
+        self.sweep_tiers(context).await;
+        self.apply_rules(context).await;
+        Ok(Next::Now)
+    }
+
+    async fn skip(&mut self) -> Next {
+        Next::After(self.until_refresh())
+    }
+}
+
+impl Lifecycle {
+    fn until_refresh(&self) -> Duration {
+        self.pace.get().interval.saturating_sub(self.store.runtime().now().since(self.refreshed))
+    }
+
+    async fn sweep_tiers(&mut self, context: &Context) {
+        let Some(mut sweep) = self.sweep.take() else { return };
+        let began = self.store.runtime().now();
+        match sweep.step().await {
+            Ok(is_last) => self.sweep = (!is_last).then_some(sweep),
+            Err(error) => {
+                tracing::debug!(%error, "tier sweep postponed");
+                context.reporter().error(&format_args!("tier sweep: {error}"));
             }
-            let rest = (runtime.now().since(began) * pace.rest_factor).min(pace.interval);
-            sleep_unless_changed(runtime, rest, || setting() != pace).await;
         }
-        for (name, mut pass) in std::mem::take(&mut passes) {
-            let of_bucket =
-                async |deletion: &_, deleted| announce(&name.0, deletion, deleted).await;
-            let step = pass.step(&of_bucket).await;
-            let Some(LifecycleStep { looked, is_last }) = noted(&store, &name.0, step) else {
-                continue;
+        context.throttle(self.store.runtime().now().since(began)).await;
+    }
+
+    async fn apply_rules(&mut self, context: &Context) {
+        for (name, mut pass) in std::mem::take(&mut self.passes) {
+            let announce = async |deletion: &Deletion, deleted: Deleted| {
+                context.reporter().add_processed(1);
+                self.notifier.announce_expiry(&name.0, deletion, deleted).await;
             };
-            if !is_last {
-                passes.insert(name, pass);
+            let step = pass.step(&announce).await;
+            let Some(step) = ok_or_report(&self.store, context, &name.0, step) else { continue };
+            if !step.is_last {
+                self.passes.insert(name, pass);
             }
-            let rest = (looked * pace.rest_factor).min(pace.interval);
-            sleep_unless_changed(runtime, rest, || setting() != pace).await;
+            context.throttle(step.looked).await;
         }
     }
 }
 
-/// One for each bucket that has rules, if this node is to go through them.
-async fn renewed(store: &Store, seats: &SetPositions, mut under_way: Passes) -> Passes {
+/// Returns a pass for each bucket that has rules, if this node owns the work.
+async fn refresh_passes(store: &Store, context: &Context, mut under_way: Passes) -> Passes {
     // That the first set cannot be read is logged by who watches its drives.
     let buckets = store.buckets().await.unwrap_or_default();
     let ruled: Vec<_> =
         buckets.into_iter().filter_map(|bucket| Some((bucket.name, bucket.rules?))).collect();
     let mut passes = Passes::new();
-    if ruled.is_empty() || !owns_first_online_drive(store, SYSTEM_SET, seats).await {
+    if ruled.is_empty() || !context.is_owner().await {
         return passes;
     }
     for name in ruled {
         let pass = match under_way.remove(&name) {
-            None => noted(store, &name.0, LifecyclePass::begin(store, &name.0).await).flatten(),
+            None => {
+                ok_or_report(store, context, &name.0, LifecyclePass::begin(store, &name.0).await)
+                    .flatten()
+            }
             pass => pass,
         };
         passes.extend(pass.map(|pass| (name, pass)));
@@ -83,22 +146,28 @@ async fn renewed(store: &Store, seats: &SetPositions, mut under_way: Passes) -> 
     passes
 }
 
-async fn renewed_sweep(
+async fn refresh_sweep(
     store: &Store,
-    seats: &SetPositions,
+    context: &Context,
     under_way: Option<TierSweep>,
 ) -> Option<TierSweep> {
     let sweep = match under_way {
         None => TierSweep::begin(store).await.ok()??,
         Some(sweep) => sweep,
     };
-    owns_first_online_drive(store, SYSTEM_SET, seats).await.then_some(sweep)
+    context.is_owner().await.then_some(sweep)
 }
 
-fn noted<T>(store: &Store, bucket: &str, outcome: Result<T>) -> Option<T> {
+fn ok_or_report<T>(
+    store: &Store,
+    context: &Context,
+    bucket: &str,
+    outcome: Result<T>,
+) -> Option<T> {
     if let Some(error) = outcome.as_ref().err().filter(|error| **error != Error::NoSuchBucket) {
         tracing::warn!(bucket, %error, "lifecycle rules were not applied; will retry");
         store.count_expiry(|counts| counts.failures += 1);
+        context.reporter().error(error);
     }
     outcome.ok()
 }

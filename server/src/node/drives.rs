@@ -8,12 +8,12 @@ use std::rc::Rc;
 
 use basalt_cluster::drives::location::LocalDriveLocation;
 use basalt_cluster::format::{Plan, Step};
-use basalt_cluster::local_drives::{CoreSupervisors, LocalSupervisor};
+use basalt_cluster::local_drives::{self, CoreSupervisors, LocalSupervisor};
 use basalt_cluster::peers::connection::NodePeers;
-use basalt_cluster::supervisor::{DriveSupervisor, Sizes, replacement};
-use basalt_cluster::workers::{
-    comparison, eviction, healing, maintenance, orphans, purge, rebalance, upgrade,
-};
+use basalt_cluster::positions::SetPositions;
+use basalt_cluster::runner::{Runner, Setting};
+use basalt_cluster::supervisor::{DriveSupervisor, Sizes};
+use basalt_cluster::workers::{SetWorkers, map_refresh};
 use basalt_engine::Error;
 use basalt_engine::request::Reply;
 use basalt_engine::runtime::GlommioRuntime;
@@ -23,8 +23,8 @@ use basalt_http::server::Server;
 use basalt_net::cores::{DriveResponse, Owner, Serve, cores_among};
 use basalt_services::lifecycle;
 use basalt_settings::dynamic::LiveSettings;
+use basalt_store::Store;
 use basalt_store::bucket::SYSTEM_SET;
-use basalt_store::{Deletion, Store};
 use futures_util::future::join_all;
 
 use super::bootstrap::distributed;
@@ -90,14 +90,14 @@ pub(super) async fn open_supervised_drives(hosts: &CoreSupervisors, plan: &Plan)
 
 /// Starts the background tasks for this core's drives.
 pub(super) fn start_drive_workers(
-    runtime: &GlommioRuntime,
+    runner: &Runner,
     hosts: &CoreSupervisors,
     store: &Store,
     shared: &Shared,
     peers: Option<&NodePeers>,
     adjusted: &LiveSettings,
 ) {
-    let config = &shared.config;
+    let (runtime, config) = (store.runtime(), &shared.config);
     let here = config.this();
     let nodes = distributed::nodes(config, here);
     let mut sets: Vec<SetIndex> = hosts.keys().map(|(set, _)| *set).collect();
@@ -105,16 +105,17 @@ pub(super) fn start_drive_workers(
     for set in sets {
         let owners = cores_among(&shared.owners[usize::from(set.0)]);
         if owners.len() > 1 {
-            runtime.spawn(maintenance::follow_map_forever(store.clone(), set));
+            map_refresh::start(store, set);
         }
         if owners[0] != runtime.core() {
             continue;
         }
-        let seats = maintenance::SetPositions::new(nodes[usize::from(set.0)].clone(), here);
+        let seats = SetPositions::new(nodes[usize::from(set.0)].clone(), here);
         let (peers, reach) = (peers.cloned(), shared.reach.clone());
         let all_support_version =
             move |version| peers.as_ref().is_none_or(|peers| peers.all_support_version(version));
-        let finish = upgrade::finish(store.clone(), set, seats.clone(), reach, all_support_version);
+        let workers = SetWorkers::new(runner, store, set, seats);
+        let finish = workers.finish_upgrade(reach, Box::new(all_support_version));
         // A set that this start formatted also gets its first generation, but that is no upgrade.
         let was_formatted = config.sets[usize::from(set.0)]
             .iter()
@@ -127,37 +128,19 @@ pub(super) fn start_drive_workers(
                 );
             }
         });
-        runtime.spawn(healing::heal_forever(store.clone(), set, seats.clone()));
-        let limits = eviction::Limits::default();
-        runtime.spawn(purge::purge_forever(
-            store.clone(),
-            set,
-            seats.clone(),
-            purge::PAUSE,
-            limits,
-        ));
-        runtime.spawn(orphans::sweep_forever(store.clone(), set, seats.clone()));
-        runtime.spawn(maintenance::release_relocated_forever(store.clone(), set, seats.clone()));
-        let interval = comparison::INTERVAL;
-        runtime.spawn(comparison::compare_forever(store.clone(), set, seats.clone(), interval));
-        runtime.spawn(rebalance::rebalance_forever(store.clone(), set, seats.clone()));
         let adjusted = Rc::clone(adjusted);
-        let rest = move || adjusted.borrow().upload_expiry;
-        runtime.spawn(maintenance::sweep_uploads_forever(store.clone(), set, seats, rest));
+        workers.start(Setting::new(move || adjusted.borrow().upload_expiry));
     }
-    for host in hosts.values() {
-        let silences = shared.silences.clone();
-        runtime.spawn(host.clone().watch(store.clone(), replacement::MOUNT_GRACE_PERIOD, silences));
-        let adjusted = Rc::clone(adjusted);
-        let pace = move || adjusted.borrow().scrub;
-        runtime.spawn(host.clone().scrub_forever(store.clone(), pace));
-    }
+    let adjusted = Rc::clone(adjusted);
+    let scrub_rate = Setting::new(move || adjusted.borrow().scrub);
+    local_drives::start(hosts, runner, store, &shared.silences, &scrub_rate);
 }
 
 /// Starts lifecycle, replication, site sync and LDAP sync, if this core is responsible for the
 /// first erasure set.
 pub(super) fn start_bucket_workers(
-    server: Server,
+    runner: &Runner,
+    server: &Server,
     store: &Store,
     shared: &Shared,
     adjusted: &LiveSettings,
@@ -166,20 +149,15 @@ pub(super) fn start_bucket_workers(
     if cores_among(&shared.owners[set]).first() != Some(&store.runtime().core()) {
         return;
     }
-    let seats = maintenance::SetPositions::new(
-        distributed::nodes(&shared.config, here).swap_remove(set),
-        here,
-    );
-    let (asking, own) = (store.clone(), seats.clone());
-    let is_in_charge =
-        async move || maintenance::owns_first_online_drive(&asking, SYSTEM_SET, &own).await;
-    store.runtime().spawn(server.token_service().sync_ldap_forever(is_in_charge.clone()));
-    store.runtime().spawn(server.site_replicator().sync_sites_forever(is_in_charge.clone()));
-    store.runtime().spawn(server.replicator().replicate_forever(is_in_charge));
+    let seats = SetPositions::new(distributed::nodes(&shared.config, here).swap_remove(set), here);
+    let ownership = seats.ownership(store, SYSTEM_SET);
+    let ldap = ownership.clone();
+    store
+        .runtime()
+        .spawn(server.token_service().sync_ldap_forever(async move || ldap.is_owner().await));
+    server.site_replicator().start(runner, ownership.clone());
+    server.replicator().start(runner, ownership.clone());
     let adjusted = Rc::clone(adjusted);
-    let pace = move || adjusted.borrow().expiry;
-    let announce = async move |bucket: &str, deletion: &Deletion, deleted| {
-        server.notifier().announce_expiry(bucket, deletion, deleted).await;
-    };
-    store.runtime().spawn(lifecycle::expire_forever(store.clone(), seats, pace, announce));
+    let pace = Setting::new(move || adjusted.borrow().expiry);
+    lifecycle::start(runner, ownership, store, server.notifier(), pace);
 }

@@ -80,7 +80,6 @@ pub(super) fn serve_s3(
     pages: MetricPages,
 ) -> Server {
     let config = &shared.config;
-    let surveying = pages.clone();
     let admin = ClusterStatus::new(
         store.clone(),
         overview.clone(),
@@ -88,7 +87,7 @@ pub(super) fn serve_s3(
         config.settings.region.clone(),
         shared.ending.clone(),
         freeze,
-        Rc::new(move || surveying.clone().cycles().boxed_local()),
+        pages.clone(),
     );
     let admin = move |question| admin.clone().answer(question).boxed_local();
     let (are_public, seen, counting) = (config.public_metrics, overview.clone(), store.clone());

@@ -7,6 +7,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_cluster::runner::WorkerStatus;
 use basalt_engine::runtime::core_queue::{CoreReceiver, Outbox, outbox};
 use basalt_engine::runtime::{CoreId, GlommioRuntime};
 use basalt_engine::seam::{Clock, Moment, Spawn};
@@ -32,6 +33,7 @@ pub enum CollectorMessage {
 #[derive(Clone, Copy)]
 pub enum CoreQuery {
     Counts,
+    Workers,
     Background {
         wants_survey: bool,
     },
@@ -58,6 +60,7 @@ pub enum CoreReport {
     Counts(Box<Counts>),
     Background(Box<Background>),
     Lines(Vec<(Moment, String)>),
+    Workers(Vec<WorkerStatus>),
     Done,
 }
 
@@ -134,6 +137,18 @@ impl CoreCollector {
                 all.add(*of_core);
             }
         }
+        Some(all)
+    }
+
+    /// The workers of all cores, by name and scope; `None` if a core does not answer.
+    pub(crate) async fn workers(&self) -> Option<Vec<WorkerStatus>> {
+        let mut all = Vec::new();
+        for report in self.ask_all(CoreQuery::Workers).await? {
+            if let CoreReport::Workers(workers) = report {
+                all.extend(workers);
+            }
+        }
+        all.sort_by_key(|worker| (worker.name, worker.scope));
         Some(all)
     }
 
@@ -217,9 +232,10 @@ mod tests {
                         let ended = Moment(until.0 - u64::from(core.0));
                         CoreReport::Lines(vec![(ended, core.0.to_string())])
                     }
-                    CoreQuery::Background { .. } | CoreQuery::Freeze(_) | CoreQuery::Pulse => {
-                        CoreReport::Done
-                    }
+                    CoreQuery::Background { .. }
+                    | CoreQuery::Freeze(_)
+                    | CoreQuery::Workers
+                    | CoreQuery::Pulse => CoreReport::Done,
                 });
                 let wanted = TraceStreamFilter {
                     s3: true,

@@ -136,6 +136,26 @@ fn with_master_key() -> World {
     world
 }
 
+#[test]
+fn listing_workers_needs_the_server_info_permission() {
+    let world = with_master_key();
+    assert_eq!(ask(&world, ROOT, "GET", "workers").document, json!({"of": "Workers"}));
+    assert_eq!(world.ask_unsigned("GET", "/minio/admin/v3/workers", &[], b"").status, 403);
+    ask(&world, ANN, "GET", "workers").is(403, "AccessDenied");
+    for (name, action, status) in
+        [("healer", "admin:Heal", 403), ("viewer", "admin:ServerInfo", 200)]
+    {
+        let statement = json!({"Effect": "Allow", "Action": [action]});
+        let policy = json!({"Version": "2012-10-17", "Statement": [statement]}).to_string();
+        let add = format!("add-canned-policy?name={name}");
+        send(&world, ROOT, ("PUT", &add), policy.as_bytes()).is_done();
+        let attach =
+            format!("set-user-or-group-policy?userOrGroup=ann&isGroup=false&policyName={name}");
+        ask(&world, ROOT, "PUT", &attach).is_done();
+        assert_eq!(ask(&world, ANN, "GET", "workers").status, status, "{action}");
+    }
+}
+
 /// Answers and texts as MinIO gives them, which `mc` prints.
 #[test]
 fn a_master_key_is_told_of_and_no_other_is_made() {

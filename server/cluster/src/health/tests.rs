@@ -12,8 +12,9 @@ use super::testing::{self, damage_shard, drawn, put, put_sized};
 use super::*;
 use super::{maintenance, probe};
 use crate::layout::testing::places;
-use crate::workers::healing::heal_forever;
-use crate::workers::maintenance::SetPositions;
+use crate::positions::SetPositions;
+use crate::runner::Runner;
+use crate::workers::SetWorkers;
 
 const SET: SetIndex = SetIndex(0);
 
@@ -114,7 +115,10 @@ fn a_healthy_set_stays_healthy_under_load_and_any_node_may_stop() {
     simulate(async |store| {
         let mut backlog = Backlog::new();
         assert_eq!(states(&store, &mut backlog, 1).await, [State::Healthy]);
-        store.runtime().spawn(heal_forever(store.for_records(), SET, SetPositions::all_here(4)));
+        let runner = Runner::new(store.runtime().clone());
+        let workers =
+            SetWorkers::new(&runner, &store.for_records(), SET, SetPositions::all_here(4));
+        store.runtime().spawn(workers.healing());
         let written = start_writers(&store);
         assert_eq!(states(&store, &mut backlog, 20).await, [State::Healthy; 20]);
         for node in (0..4).cycle().take(12) {

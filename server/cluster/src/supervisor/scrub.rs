@@ -4,31 +4,83 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_config::pacing::sleep_unless_changed;
 use basalt_engine::drive::{CorruptShard, Drive, ScrubRate};
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Runtime;
 use basalt_store::Store;
 
 use super::{DriveLocation, DriveSupervisor};
+use crate::runner::{
+    Budget, Context, Next, Ownership, Runner, Schedule, Scope, Setting, SettingWatch, StepResult,
+    Worker, WorkerTask,
+};
 
 /// Between two looks whether there is a drive to scrub, and between two attempts to hand a shard to healing.
 const WAIT: Duration = Duration::from_secs(10);
 /// So many wrong shards are no accidents: the drive is going.
 const MASSES: u64 = 100;
 
-impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
-    /// Scrubs the drive repeatedly at the rate that `pace` returns; `None` disables scrubbing.
-    pub async fn scrub_forever(self: Rc<Self>, store: Store, pace: impl Fn() -> Option<ScrubRate>) {
-        loop {
-            let drive = self.drive().filter(|drive| self.is_to_be_scrubbed(drive));
-            let present = pace();
-            let rest = match drive.zip(present) {
-                Some((drive, pace)) => self.scrub_step(&drive, &store, pace).await,
-                None => WAIT,
-            };
-            sleep_unless_changed(&self.runtime, rest, || pace() != present).await;
+/// Verifies one run or small shard per step. The drive stores the position and computes the rest.
+struct Scrubber<B: DriveLocation, R: Runtime> {
+    supervisor: Rc<DriveSupervisor<B, R>>,
+    store: Store,
+    rate: Setting<Option<ScrubRate>>,
+}
+
+impl<B: DriveLocation, R: Runtime> Worker for Scrubber<B, R> {
+    const NAME: &'static str = "scrub";
+    const UNIT: &'static str = "corrupt shards";
+
+    fn schedule(&self) -> Schedule {
+        let pass_period = self.rate.get().map(|rate| rate.pass);
+        Schedule { pass_period, is_durable: true, ..Schedule::now_and_every(WAIT) }
+    }
+
+    fn budget(&self) -> Budget {
+        Budget {
+            bytes_per_second: self.rate.get().map(|rate| rate.bytes_per_second),
+            ..Budget::default()
         }
+    }
+
+    fn watch(&self) -> Option<SettingWatch> {
+        Some(self.rate.watch())
+    }
+
+    async fn step(&mut self, context: &Context) -> StepResult {
+        let (supervisor, reporter) = (&self.supervisor, context.reporter());
+        let drive = supervisor.drive().filter(|drive| supervisor.is_to_be_scrubbed(drive));
+        let Some((drive, rate)) = drive.zip(self.rate.get()) else { return Ok(Next::Interval) };
+        let name = || supervisor.bay.name();
+        let scrubbed = drive.scrub(rate).await.inspect_err(|error| {
+            tracing::debug!(drive = name(), %error, "scrub of the drive postponed");
+        })?;
+        let (verified, total) = drive.scrub_position();
+        reporter.set_pass_position(verified, total);
+        if scrubbed.is_end {
+            tracing::info!(drive = name(), "every shard of the drive was verified");
+            reporter.finish_pass();
+        }
+        if let Some(unsound) = scrubbed.unsound {
+            let CorruptShard { payload, key, error, .. } = &unsound;
+            tracing::warn!(drive = name(), ?key, %payload, %error, "scrub found a corrupt shard");
+            reporter.add_processed(1);
+            supervisor.hand_to_healing(&drive, &self.store, unsound).await;
+        }
+        Ok(Next::After(scrubbed.rest))
+    }
+}
+
+impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
+    /// Returns the task that scrubs the drive repeatedly. A `rate` of `None` disables scrubbing.
+    pub fn scrub(
+        self: Rc<Self>,
+        runner: &Runner,
+        store: Store,
+        rate: Setting<Option<ScrubRate>>,
+    ) -> WorkerTask {
+        let scope = Scope::Drive(self.set, self.position);
+        runner.task(scope, Ownership::Local, |_| Scrubber { supervisor: self, store, rate })
     }
 
     /// Hands corrupt shards to healing that compaction has found, or for which an earlier attempt has failed.
@@ -56,31 +108,6 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     /// A damaged drive changes nothing, and is salvaged in the end; a candidate holds nothing.
     fn is_to_be_scrubbed(&self, drive: &Drive<R, B::Storage>) -> bool {
         drive.damaged().is_none() && !self.is_candidate(drive)
-    }
-
-    async fn scrub_step(
-        &self,
-        drive: &Rc<Drive<R, B::Storage>>,
-        store: &Store,
-        pace: ScrubRate,
-    ) -> Duration {
-        let scrubbed = match drive.scrub(pace).await {
-            Ok(scrubbed) => scrubbed,
-            Err(error) => {
-                tracing::debug!(drive = self.bay.name(), %error, "scrub of the drive postponed");
-                return WAIT;
-            }
-        };
-        if scrubbed.is_end {
-            tracing::info!(drive = self.bay.name(), "every shard of the drive was verified");
-        }
-        if let Some(unsound) = scrubbed.unsound {
-            let CorruptShard { payload, key, error, .. } = &unsound;
-            let name = self.bay.name();
-            tracing::warn!(drive = name, ?key, %payload, %error, "scrub found a corrupt shard");
-            self.hand_to_healing(drive, store, unsound).await;
-        }
-        scrubbed.rest
     }
 
     /// Marks the shard as missing, so that healing rebuilds it. Where the drive or the set cannot do that now, the shard

@@ -6,35 +6,63 @@
 
 use std::time::Duration;
 
-use basalt_engine::seam::Clock;
+use basalt_engine::seam::{Clock, WallMs};
 use basalt_engine::units::SetIndex;
+use basalt_store::repair::schedule::Schedule as StoredSchedule;
 use basalt_store::{Result, Store};
 
-use super::maintenance::{SetPositions, owns_first_online_drive};
+use crate::runner::{Context, Next, Reporter, Schedule, StepResult, Worker};
 
 pub const INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// Between two checks whether a comparison is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(300);
 
-/// Runs for as long as the core does.
-pub async fn compare_forever(store: Store, set: SetIndex, seats: SetPositions, interval: Duration) {
-    loop {
-        store.runtime().sleep(CHECK_INTERVAL.min(interval)).await;
-        if owns_first_online_drive(&store, set, &seats).await
-            && let Err(error) = compare_if_due(&store, set, interval).await
-        {
-            tracing::info!(set = set.0, %error, "comparison of drives interrupted; it resumes later");
+pub(super) struct Comparison {
+    store: Store,
+    set: SetIndex,
+    period: Duration,
+    /// The schedule as the previous step stored it, while a pass continues.
+    in_progress: Option<StoredSchedule>,
+}
+
+impl Worker for Comparison {
+    const NAME: &'static str = "comparison";
+    const UNIT: &'static str = "keys";
+
+    fn schedule(&self) -> Schedule {
+        Schedule {
+            pass_period: Some(self.period),
+            is_durable: true,
+            ..Schedule::every(CHECK_INTERVAL.min(self.period))
         }
+    }
+
+    async fn step(&mut self, context: &Context) -> StepResult {
+        let next = self.compare_if_due(context.reporter()).await;
+        Ok(next.inspect_err(|error| {
+            tracing::info!(set = self.set.0, %error, "comparison of drives interrupted; it resumes later");
+        })?)
     }
 }
 
-async fn compare_if_due(store: &Store, set: SetIndex, interval: Duration) -> Result<()> {
-    let mut schedule = store.comparison_schedule(set).await?;
-    if !schedule.is_due(store.runtime().wall().0, interval) {
-        return Ok(());
+impl Comparison {
+    pub(super) fn new(store: Store, set: SetIndex, period: Duration) -> Self {
+        Self { store, set, period, in_progress: None }
     }
-    loop {
-        let (keys, next) = store.compare_for_a_while(set, schedule.resume_after.take()).await?;
+
+    /// Compares the next range of keys and stores the position.
+    async fn compare_if_due(&mut self, reporter: &Reporter) -> Result<Next> {
+        let (store, set) = (&self.store, self.set);
+        let mut stored = match self.in_progress.take() {
+            Some(stored) => stored,
+            None => store.comparison_schedule(set).await?,
+        };
+        reporter.restore_last_pass(stored.finished_ms.map(WallMs));
+        if !stored.is_due(store.runtime().wall().0, self.period) {
+            return Ok(Next::Interval);
+        }
+        let (keys, next) = store.compare_for_a_while(set, stored.resume_after.take()).await?;
+        reporter.add_processed(keys as u64);
         if keys > 0 {
             tracing::warn!(
                 set = set.0,
@@ -43,13 +71,16 @@ async fn compare_if_due(store: &Store, set: SetIndex, interval: Duration) -> Res
             );
         }
         if next.is_none() {
-            schedule.finished_ms = Some(store.runtime().wall().0);
+            stored.finished_ms = Some(store.runtime().wall().0);
         }
-        schedule.resume_after = next;
-        store.save_comparison_schedule(set, &schedule).await?;
-        if schedule.resume_after.is_none() {
-            tracing::debug!(set = set.0, "comparison of drives finished");
-            return Ok(());
+        stored.resume_after = next;
+        store.save_comparison_schedule(set, &stored).await?;
+        if stored.resume_after.is_some() {
+            self.in_progress = Some(stored);
+            return Ok(Next::Continue);
         }
+        tracing::debug!(set = set.0, "comparison of drives finished");
+        reporter.finish_pass();
+        Ok(Next::Interval)
     }
 }

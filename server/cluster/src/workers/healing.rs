@@ -16,7 +16,8 @@ use basalt_engine::units::{Key, SetIndex};
 use basalt_store::Store;
 use basalt_store::repair::settle::SettleOutcome;
 
-use super::maintenance::SetPositions;
+use crate::positions::SetPositions;
+use crate::runner::{Budget, Context, Next, Reporter, Schedule, StepResult, Worker};
 use jobs::{Finished, Jobs};
 use report::Report;
 use scan::{Candidate, Scanner};
@@ -28,17 +29,6 @@ const CYCLE_PAUSE: Duration = Duration::from_secs(1);
 const IDLE_FACTOR: u32 = 10;
 /// A cycle that has run for this long restarts when a drive goes offline or returns.
 const RESTART_AFTER: Duration = Duration::from_secs(5);
-
-/// Runs for as long as the core does.
-pub async fn heal_forever(store: Store, set: SetIndex, seats: SetPositions) {
-    let mut healer = Healer::new(store.clone(), set, seats);
-    loop {
-        if !healer.triage.is_outdated() {
-            store.runtime().sleep(CYCLE_PAUSE).await;
-        }
-        healer.cycle().await;
-    }
-}
 
 /// The result of a cycle.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -73,6 +63,29 @@ pub struct Healer {
     cycle: Cycle,
 }
 
+impl Worker for Healer {
+    const NAME: &'static str = "healing";
+    const UNIT: &'static str = "keys";
+
+    fn schedule(&self) -> Schedule {
+        Schedule::every(CYCLE_PAUSE)
+    }
+
+    fn budget(&self) -> Budget {
+        Budget {
+            concurrency: Some(self.store.healing_concurrency(self.set)),
+            rest_factor: Some(IDLE_FACTOR),
+            ..Budget::default()
+        }
+    }
+
+    async fn step(&mut self, context: &Context) -> StepResult {
+        let cycle = self.cycle(context).await;
+        context.reporter().set_backlog(cycle.unsettled as u64);
+        Ok(if self.triage.is_outdated() { Next::Now } else { Next::Interval })
+    }
+}
+
 impl Healer {
     pub fn new(store: Store, set: SetIndex, seats: SetPositions) -> Self {
         let now = store.runtime().now();
@@ -88,11 +101,11 @@ impl Healer {
     }
 
     /// Starts healing every key that is due. The last ones may still be running when it returns.
-    pub async fn cycle(&mut self) -> Cycle {
+    pub async fn cycle(&mut self, context: &Context) -> Cycle {
         self.triage.begin_cycle(self.store.runtime().now());
         let mut next = Some(Band::FIRST);
         while let Some(band) = next {
-            next = self.pass(band).await;
+            next = self.pass(band, context).await;
         }
         let now = self.store.runtime().now();
         self.triage.end_cycle(now);
@@ -102,11 +115,11 @@ impl Healer {
     }
 
     /// Heals the keys of `band`. Returns the next band that has keys.
-    async fn pass(&mut self, band: Band) -> Option<Band> {
+    async fn pass(&mut self, band: Band, context: &Context) -> Option<Band> {
         let is_first = band.lowest == Band::FIRST.lowest;
         let (mut after, mut next_level, mut due_so_far) = (None::<Key>, None::<i32>, 0);
         loop {
-            self.collect_finished();
+            self.collect_finished(context.reporter());
             let began = self.store.runtime().now();
             let page = self.scanner.page(after.as_ref()).await;
             let now = self.store.runtime().now();
@@ -128,7 +141,7 @@ impl Healer {
                 candidates.retain(|one| one.margin <= band.highest);
             }
             candidates.retain(|one| one.margin >= band.lowest);
-            self.heal(candidates).await;
+            self.heal(candidates, context.reporter()).await;
             if let Err(error) = self.store.fence_lost_writers(self.set).await {
                 tracing::debug!(set = self.set.0, %error, "erasure set map not refreshed yet");
             }
@@ -138,39 +151,40 @@ impl Healer {
             }
             // After a drive has returned, its backlog is due in the next cycle, so this one hurries to its end.
             if !has_work && !self.triage.is_outdated() {
-                self.store.runtime().sleep((now.since(began) * IDLE_FACTOR).min(CYCLE_PAUSE)).await;
+                context.throttle(now.since(began)).await;
             }
             after = Some(next);
         }
         next_level.map(|highest| Band { lowest: band.highest + 1, highest })
     }
 
-    async fn heal(&mut self, mut candidates: Vec<Candidate>) {
+    async fn heal(&mut self, mut candidates: Vec<Candidate>, reporter: &Reporter) {
         candidates.sort_by_key(|candidate| candidate.margin);
         for candidate in candidates {
             while !self.jobs.has_capacity_for(&candidate) {
                 let finished = self.jobs.next_finished().await;
-                self.note(finished);
+                self.note(finished, reporter);
             }
             self.jobs.start(candidate);
         }
     }
 
-    fn collect_finished(&mut self) {
+    fn collect_finished(&mut self, reporter: &Reporter) {
         while let Some(finished) = self.jobs.try_next_finished() {
-            self.note(finished);
+            self.note(finished, reporter);
         }
     }
 
-    fn note(&mut self, Finished { candidate, result }: Finished) {
+    fn note(&mut self, Finished { candidate, result }: Finished, reporter: &Reporter) {
         let now = self.store.runtime().now();
         let is_settled = matches!(result, Ok(SettleOutcome::Fully | SettleOutcome::Absent));
         self.cycle.settled += usize::from(is_settled);
         self.report.note_finished(is_settled, now);
         if is_settled {
+            reporter.add_processed(1);
             return self.triage.forget(&candidate.key);
         }
-        let error = result.err();
+        let error = result.inspect_err(|error| reporter.error(error)).err();
         if self.triage.retry_later(&candidate, error.as_ref(), now) {
             self.report.warn_of_failure(&candidate.key, error.as_ref(), now);
         }

@@ -14,7 +14,8 @@ use basalt_engine::units::{DriveIndex, PayloadId, SetIndex};
 use basalt_store::{Error, MapRenewal, Store};
 use futures_util::future::join_all;
 
-use super::maintenance::SetPositions;
+use crate::positions::SetPositions;
+use crate::runner::{Budget, Context, Next, Schedule, StepResult, Worker};
 
 /// Between two looks, and how long an orphan of this life has to be there to count as one.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(20);
@@ -47,13 +48,83 @@ impl Window {
     }
 }
 
-/// Runs while the core does. Orphans from before a drive was opened are freed at once only if all
-/// drives are local: a writer on another node may still be running.
-pub async fn sweep_forever(store: Store, set: SetIndex, seats: SetPositions) {
-    let mut window = Window::default();
-    loop {
-        sweep(&store, set, &seats, &mut window).await;
-        store.runtime().clone().sleep(SWEEP_INTERVAL).await;
+/// Orphans from before a drive was opened are freed at once only if all drives are local: a writer
+/// on another node may still be running.
+pub(super) struct OrphanSweep {
+    store: Store,
+    set: SetIndex,
+    seats: SetPositions,
+    window: Window,
+}
+
+impl OrphanSweep {
+    pub(super) fn new(store: Store, set: SetIndex, seats: SetPositions) -> Self {
+        Self { store, set, seats, window: Window::default() }
+    }
+}
+
+impl Worker for OrphanSweep {
+    const NAME: &'static str = "orphan-sweep";
+    const UNIT: &'static str = "shards";
+
+    fn schedule(&self) -> Schedule {
+        Schedule::now_and_every(SWEEP_INTERVAL)
+    }
+
+    fn budget(&self) -> Budget {
+        Budget { concurrency: Some(IN_FLIGHT), ..Budget::default() }
+    }
+
+    async fn step(&mut self, context: &Context) -> StepResult {
+        let (store, set, reporter) = (&self.store, self.set, context.reporter());
+        let ripe = look(store, set, &self.seats, &mut self.window).await;
+        if !ripe.is_empty()
+            && let Err(error) = store.require_current(set).await
+        {
+            tracing::debug!(set = set.0, %error, "orphaned shard cleanup postponed");
+            return Err(error.into());
+        }
+        let (mut freed, mut renewal) = (0, MapRenewal::default());
+        for ripe in ripe.chunks(IN_FLIGHT) {
+            // Some stay for long: an upload may have chosen a part that was overwritten since. The map is not renewed
+            // for those, look after look.
+            let needed = join_all(ripe.iter().map(|ripe| stays(store, set, ripe))).await;
+            let mut unneeded = Vec::new();
+            for (ripe, needed) in ripe.iter().zip(needed) {
+                match needed {
+                    Ok(true) => {}
+                    Ok(false) => unneeded.push(ripe),
+                    Err(error) => {
+                        tracing::debug!(set = set.0, %error, "orphaned shard not checked yet");
+                        reporter.error(&error);
+                    }
+                }
+            }
+            if unneeded.is_empty() {
+                continue;
+            }
+            if let Err(error) = store.fence_writers(set, &mut renewal).await {
+                tracing::debug!(set = set.0, %error, "orphaned shard cleanup postponed");
+                reporter.error(&error);
+                break;
+            }
+            let frees =
+                unneeded.iter().map(|(orphan, drives)| store.free_orphan(set, drives, orphan));
+            for result in join_all(frees).await {
+                match result {
+                    Ok(count) => freed += count,
+                    Err(error) => {
+                        tracing::debug!(set = set.0, %error, "orphaned shard not freed yet");
+                        reporter.error(&error);
+                    }
+                }
+            }
+        }
+        if freed > 0 {
+            tracing::info!(set = set.0, freed, "freed orphaned shards");
+        }
+        reporter.add_processed(freed as u64);
+        Ok(Next::Interval)
     }
 }
 
@@ -114,48 +185,6 @@ async fn stays(
     Ok(!all_vote && store.may_belong_to_lost(set, orphan).await?)
 }
 
-async fn sweep(store: &Store, set: SetIndex, seats: &SetPositions, window: &mut Window) {
-    let ripe = look(store, set, seats, window).await;
-    if !ripe.is_empty()
-        && let Err(error) = store.require_current(set).await
-    {
-        return tracing::debug!(set = set.0, %error, "orphaned shard cleanup postponed");
-    }
-    let (mut freed, mut renewal) = (0, MapRenewal::default());
-    for ripe in ripe.chunks(IN_FLIGHT) {
-        // Some stay for long: an upload may have chosen a part that was overwritten since. The map is not renewed
-        // for those, look after look.
-        let needed = join_all(ripe.iter().map(|ripe| stays(store, set, ripe))).await;
-        let mut unneeded = Vec::new();
-        for (ripe, needed) in ripe.iter().zip(needed) {
-            match needed {
-                Ok(true) => {}
-                Ok(false) => unneeded.push(ripe),
-                Err(error) => {
-                    tracing::debug!(set = set.0, %error, "orphaned shard not checked yet")
-                }
-            }
-        }
-        if unneeded.is_empty() {
-            continue;
-        }
-        if let Err(error) = store.fence_writers(set, &mut renewal).await {
-            tracing::debug!(set = set.0, %error, "orphaned shard cleanup postponed");
-            break;
-        }
-        let frees = unneeded.iter().map(|(orphan, drives)| store.free_orphan(set, drives, orphan));
-        for result in join_all(frees).await {
-            match result {
-                Ok(count) => freed += count,
-                Err(error) => tracing::debug!(set = set.0, %error, "orphaned shard not freed yet"),
-            }
-        }
-    }
-    if freed > 0 {
-        tracing::info!(set = set.0, freed, "freed orphaned shards");
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -167,6 +196,16 @@ mod tests {
     use basalt_store::testing::{TestStore, bare_record};
 
     use super::*;
+    use crate::runner::{Runner, Scope};
+
+    async fn sweep_repeatedly(mut sweep: OrphanSweep) {
+        let runtime = sweep.store.runtime().clone();
+        let context = Runner::new(runtime.clone()).context_for(Scope::Set(sweep.set), &sweep);
+        for _ in 0..8 {
+            sweep.step(&context).await.unwrap();
+            runtime.sleep(SWEEP_INTERVAL).await;
+        }
+    }
 
     #[test]
     fn a_drive_that_is_being_filled_keeps_orphans_of_an_object_that_is_lost() {
@@ -196,11 +235,7 @@ mod tests {
                 let map = store.join(set, DriveIndex(0), drives[0].id()).await.unwrap();
                 store.install(set, &map).await.unwrap();
                 assert!(!map.drives[0].voting);
-                let mut window = Window::default();
-                for _ in 0..8 {
-                    sweep(&store, set, &SetPositions::all_here(4), &mut window).await;
-                    store.runtime().sleep(SWEEP_INTERVAL).await;
-                }
+                sweep_repeatedly(OrphanSweep::new(store, set, SetPositions::all_here(4))).await;
                 assert_eq!(drives[0].payload_count(), left, "beside {kind:?}");
             });
         }
@@ -230,10 +265,7 @@ mod tests {
                 store.runtime().sleep(SWEEP_INTERVAL).await;
             }
             assert_eq!(ripe.len(), ORPHANS);
-            for _ in 0..8 {
-                sweep(&store, set, &seats, &mut window).await;
-                store.runtime().sleep(SWEEP_INTERVAL).await;
-            }
+            sweep_repeatedly(OrphanSweep { store, set, seats, window }).await;
             assert_eq!(drive.payload_count(), 0);
         });
     }

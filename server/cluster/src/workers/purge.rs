@@ -7,57 +7,92 @@
 use std::time::Duration;
 
 use basalt_engine::generation::is_turning;
-use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
 use basalt_store::{Purge, Store};
 
 use super::eviction::{Eviction, Limits};
-use super::maintenance::{SetPositions, owns_first_online_drive};
+use crate::runner::{Context, Next, Schedule, StepResult, Worker};
 
 /// Between two rounds. A key is gone in the second round after its deletion.
 pub const PAUSE: Duration = Duration::from_secs(120);
-/// Looks in one pause. After each a round comes early if the last one has left work, or a turn is not finished.
-const LOOKS: u32 = 8;
+/// Checks per pause. A check starts a round early if work is left or a generation change is unfinished.
+const CHECKS: u32 = 8;
 
-/// Runs for as long as the core does.
-pub async fn purge_forever(
+pub(super) struct Purger {
     store: Store,
     set: SetIndex,
-    seats: SetPositions,
+    drives: usize,
     pause: Duration,
-    limits: Limits,
-) {
-    let mut eviction = Eviction::new(set, limits);
-    let mut purge = Purge::new(&store, set);
-    let mut looks_left = LOOKS;
-    loop {
-        store.runtime().clone().sleep(pause / LOOKS).await;
-        looks_left -= 1;
-        if looks_left > 0 && !is_turning(store.generation(set)) {
-            continue;
+    purge: Purge,
+    eviction: Eviction,
+    checks_left: u32,
+    /// A drive in the map did not respond to the last check. A round needs all of them.
+    has_offline_drive: bool,
+}
+
+impl Purger {
+    pub(super) fn new(
+        store: Store,
+        set: SetIndex,
+        drives: usize,
+        pause: Duration,
+        limits: Limits,
+    ) -> Self {
+        let (eviction, purge) = (Eviction::new(set, limits), Purge::new(&store, set));
+        Self {
+            store,
+            set,
+            drives,
+            pause,
+            purge,
+            eviction,
+            checks_left: CHECKS,
+            has_offline_drive: false,
         }
-        looks_left = LOOKS;
+    }
+}
+
+impl Worker for Purger {
+    const NAME: &'static str = "purge";
+    const UNIT: &'static str = "keys";
+
+    fn schedule(&self) -> Schedule {
+        Schedule { pass_period: Some(self.pause), ..Schedule::every(self.pause / CHECKS) }
+    }
+
+    async fn should_run(&mut self, context: &Context) -> bool {
+        let (store, set) = (&self.store, self.set);
+        self.checks_left -= 1;
+        if self.checks_left > 0 && !is_turning(store.generation(set)) {
+            return false;
+        }
+        self.checks_left = CHECKS;
         let missing = store.muster(set).await.missing;
-        let vacant = seats.count() - store.occupied(set).len();
-        let is_in_charge = owns_first_online_drive(&store, set, &seats).await;
-        if missing > vacant && is_in_charge {
-            eviction.check(&store).await;
-            continue;
+        let vacant = self.drives - store.occupied(set).len();
+        self.has_offline_drive = missing > vacant;
+        let is_owner = context.is_owner().await;
+        if !is_owner || !self.has_offline_drive {
+            self.eviction.reset();
         }
-        eviction.reset();
-        if !is_in_charge {
-            continue;
+        is_owner
+    }
+
+    async fn step(&mut self, context: &Context) -> StepResult {
+        if self.has_offline_drive {
+            self.eviction.check(&self.store).await;
+            return Err("the purge is waiting for an offline drive".into());
         }
-        match purge.round().await {
-            Ok(purged) => {
-                if purged.keys > 0 {
-                    tracing::info!(set = set.0, keys = purged.keys, "purged deleted keys");
-                }
-                if purged.has_more {
-                    looks_left = 1;
-                }
-            }
-            Err(error) => tracing::info!(set = set.0, %error, "purge of deleted keys postponed"),
+        let set = self.set.0;
+        let purged = self.purge.round().await;
+        let purged = purged
+            .inspect_err(|error| tracing::info!(set, %error, "purge of deleted keys postponed"))?;
+        context.reporter().add_processed(purged.keys as u64);
+        if purged.keys > 0 {
+            tracing::info!(set, keys = purged.keys, "purged deleted keys");
         }
+        if purged.has_more {
+            self.checks_left = 1;
+        }
+        Ok(Next::Interval)
     }
 }

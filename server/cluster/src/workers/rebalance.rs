@@ -5,6 +5,7 @@
 pub mod moved;
 
 use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment, Runtime};
@@ -13,31 +14,35 @@ use basalt_store::placement::assignment::Move;
 use basalt_store::{LogMoveProgress, PayloadMoveProgress, Result, Store};
 use futures_util::future::join;
 
-use super::maintenance::{SetPositions, owns_first_online_drive};
+use crate::runner::{
+    Context, Next, Ownership, Reporter, Runner, Schedule, Scope, StepResult, Worker,
+};
 use moved::RebalanceTotals;
 
 /// Between two looks at what is next, while something moves and otherwise.
-const LOOK_SOON: Duration = Duration::from_secs(1);
-const LOOK_LATER: Duration = Duration::from_secs(30);
+const BUSY_INTERVAL: Duration = Duration::from_secs(1);
+const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 /// Between two lines about progress.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-const KEEP_INTERVAL: Duration = Duration::from_secs(2);
+const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Runs for as long as the core does, if there is anything to do for it.
-pub async fn rebalance_forever(store: Store, set: SetIndex, seats: SetPositions) {
+/// Returns at once if no pool was ever added.
+pub(super) async fn run(runner: Runner, store: Store, set: SetIndex, ownership: Ownership) {
     if !store.has_grown() {
         return;
     }
-    let moved = &Cell::new(None);
-    let growth = SetRebalancer { store: store.clone(), set, at_rest: None, moved };
-    join(growth.work_forever(seats), keep_forever(&store, set, moved)).await;
+    let moved = Rc::new(Cell::new(None));
+    let worker =
+        SetRebalancer { store: store.clone(), set, at_rest: None, moved: Rc::clone(&moved) };
+    let task = runner.task(Scope::Set(set), ownership, |_| worker);
+    join(task, save_totals_forever(&store, set, &moved)).await;
 }
 
 /// Writes what has moved whenever that has changed. It goes on beside the work, whose walks may take days.
-async fn keep_forever(store: &Store, set: SetIndex, moved: &Cell<Option<RebalanceTotals>>) {
+async fn save_totals_forever(store: &Store, set: SetIndex, moved: &Cell<Option<RebalanceTotals>>) {
     let mut written = None;
     loop {
-        store.runtime().sleep(KEEP_INTERVAL).await;
+        store.runtime().sleep(SAVE_INTERVAL).await;
         let Some(moved) = moved.get().filter(|moved| Some(*moved) != written) else { continue };
         match moved.write(store, set).await {
             Ok(()) => written = Some(moved),
@@ -48,38 +53,37 @@ async fn keep_forever(store: &Store, set: SetIndex, moved: &Cell<Option<Rebalanc
     }
 }
 
-struct SetRebalancer<'a> {
+struct SetRebalancer {
     store: Store,
     set: SetIndex,
     /// The number of the assignment under which nothing was left to do for the set.
     at_rest: Option<u32>,
     /// `None` while another node works.
-    moved: &'a Cell<Option<RebalanceTotals>>,
+    moved: Rc<Cell<Option<RebalanceTotals>>>,
 }
 
-impl SetRebalancer<'_> {
-    async fn work_forever(mut self, seats: SetPositions) {
-        let set = self.set;
-        loop {
-            let has_more = match owns_first_online_drive(&self.store, set, &seats).await {
-                true => self.step().await,
-                false => {
-                    self.moved.set(None);
-                    Ok(false)
-                }
-            };
-            let pause = match has_more {
-                Ok(true) => LOOK_SOON,
-                Ok(false) => LOOK_LATER,
-                Err(error) => {
-                    tracing::info!(set = set.0, %error, "rebalancing interrupted; will retry");
-                    LOOK_SOON
-                }
-            };
-            self.store.runtime().sleep(pause).await;
-        }
+impl Worker for SetRebalancer {
+    const NAME: &'static str = "rebalance";
+    const UNIT: &'static str = "bytes";
+
+    fn schedule(&self) -> Schedule {
+        Schedule { retry: BUSY_INTERVAL, ..Schedule::now_and_every(IDLE_INTERVAL) }
     }
 
+    async fn step(&mut self, context: &Context) -> StepResult {
+        let has_more = self.advance(context.reporter()).await.inspect_err(|error| {
+            tracing::info!(set = self.set.0, %error, "rebalancing interrupted; will retry");
+        })?;
+        Ok(if has_more { Next::After(BUSY_INTERVAL) } else { Next::Interval })
+    }
+
+    async fn skip(&mut self) -> Next {
+        self.moved.set(None);
+        Next::Interval
+    }
+}
+
+impl SetRebalancer {
     fn note(&self, change: impl FnOnce(RebalanceTotals) -> RebalanceTotals) {
         self.moved.set(self.moved.get().map(change));
     }
@@ -94,7 +98,7 @@ impl SetRebalancer<'_> {
     }
 
     /// Does what is next for the set. Answers whether there may be more soon.
-    async fn step(&mut self) -> Result<bool> {
+    async fn advance(&mut self, reporter: &Reporter) -> Result<bool> {
         let set = self.set;
         // Moves begin where the assignment is.
         if set == SetIndex(0) {
@@ -111,9 +115,9 @@ impl SetRebalancer<'_> {
         }
         if let Some(one) = assignment.moves().iter().find(|one| one.from == set) {
             // Where a drive has to come back first, nothing is gained by haste.
-            return Ok(!one.is_open || self.move_logs(one).await?.unheard.is_empty());
+            return Ok(!one.is_open || self.move_logs(one, reporter).await?.unheard.is_empty());
         }
-        let followed = self.rebalance_payloads().await?;
+        let followed = self.rebalance_payloads(reporter).await?;
         if followed.ended == followed.seals && assignment.moves().is_empty() {
             self.rest(assignment.number);
         }
@@ -137,10 +141,11 @@ impl SetRebalancer<'_> {
         }
     }
 
-    async fn move_logs(&self, one: &Move) -> Result<LogMoveProgress> {
+    async fn move_logs(&self, one: &Move, reporter: &Reporter) -> Result<LogMoveProgress> {
         let mut report = Report::begin(self.store.runtime(), self.store.keys_on(one.from).await);
         let now = || self.store.runtime().now();
         let walked = self.store.move_logs(one, |walked| {
+            reporter.set_pass_position(walked.keys, report.all);
             let left_ms = report.left_ms(now(), walked.keys);
             self.note(|moved| RebalanceTotals {
                 keys_of_open_move: walked.moving - walked.failed,
@@ -161,6 +166,7 @@ impl SetRebalancer<'_> {
             }
         });
         let walked = walked.await?;
+        reporter.finish_pass();
         let (from, to, keys, failed) = (one.from.0, one.to.0, walked.moving, walked.failed);
         if failed > 0 {
             tracing::info!(
@@ -189,12 +195,15 @@ impl SetRebalancer<'_> {
         Ok(walked)
     }
 
-    async fn rebalance_payloads(&self) -> Result<PayloadMoveProgress> {
+    async fn rebalance_payloads(&self, reporter: &Reporter) -> Result<PayloadMoveProgress> {
         let set = self.set;
-        let before = self.moved.get().unwrap_or_default();
+        let (before, mut counted) = (self.moved.get().unwrap_or_default(), 0);
         let mut report = Report::begin(self.store.runtime(), before.keys);
         let now = || self.store.runtime().now();
         let followed = self.store.rebalance_payloads(set, |followed| {
+            reporter.set_pass_position(followed.seals, report.all);
+            reporter
+                .add_processed(followed.bytes - std::mem::replace(&mut counted, followed.bytes));
             let left_ms = report.left_ms(now(), followed.seals);
             self.note(|moved| RebalanceTotals {
                 bytes: before.bytes + followed.bytes,
@@ -212,6 +221,7 @@ impl SetRebalancer<'_> {
             }
         });
         let followed = followed.await?;
+        reporter.finish_pass();
         if followed.ended > 0 {
             let (objects, bytes) = (followed.ended, followed.bytes);
             tracing::info!(set = set.0, objects, bytes, "rebalancing: object data has moved");

@@ -13,17 +13,15 @@ use basalt_net::reachability::Reachability;
 use basalt_net::wire::message::VERSION_OF_GENERATIONS;
 use basalt_store::Store;
 
-use super::maintenance::{SetPositions, owns_first_online_drive};
+use crate::runner::Ownership;
 
 /// Between two looks at what the other nodes speak.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs until the set has a generation, and returns whether it lacked one at the call. `all_speak`
-/// says whether every node currently supports a protocol version.
-pub async fn finish(
+pub(super) async fn finish(
     store: Store,
     set: SetIndex,
-    seats: SetPositions,
+    ownership: Ownership,
     reach: Reachability,
     all_support_version: impl Fn(u8) -> bool,
 ) -> bool {
@@ -33,7 +31,7 @@ pub async fn finish(
     }
     while store.generation(set) == 0 {
         let is_due = is_upgraded(&store) || all_support_version(VERSION_OF_GENERATIONS);
-        if is_due && owns_first_online_drive(&store, set, &seats).await {
+        if is_due && ownership.is_owner().await {
             match store.begin_generations(set).await {
                 Ok(()) => break,
                 Err(error) => tracing::debug!(set = set.0, %error, "no generation yet"),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use basalt_cluster::workers::maintenance::SetPositions;
+use basalt_cluster::positions::SetPositions;
 use basalt_engine::drive::READ_GRACE_PERIOD;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};

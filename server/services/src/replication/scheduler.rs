@@ -10,6 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_cluster::runner::{
+    Budget, Context, Next, Ownership, Reporter, Runner, Schedule, Scope, StepResult, Worker,
+};
 use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::units::Incarnation;
@@ -71,6 +74,7 @@ struct TargetState {
 
 struct Sender {
     server: Rc<Replicator>,
+    reporter: Reporter,
     /// The keys that are worked on; the empty one stands for the catching up.
     busy: RefCell<BTreeSet<(Incarnation, Bytes)>>,
     pauses: RefCell<BTreeMap<PendingItem, RetryBackoff>>,
@@ -104,53 +108,102 @@ pub struct Replicator {
 }
 
 impl Replicator {
-    /// Runs for as long as the core does, and sends while it `is_in_charge`.
-    pub async fn replicate_forever(self: Rc<Self>, is_in_charge: impl AsyncFn() -> bool) {
+    /// Starts the worker that sends pending replication.
+    pub fn start(self: Rc<Self>, runner: &Runner, ownership: Ownership) {
         let runtime = self.store.runtime().clone();
+        runtime.spawn(
+            runner.task(Scope::Deployment, ownership, |reporter| {
+                Scheduler::new(self, reporter.clone())
+            }),
+        );
+    }
+}
+
+/// Each step reads one page of the backlog and starts a task for every item that is due.
+struct Scheduler {
+    sender: Rc<Sender>,
+    scan: BacklogScan,
+    bucket_names: BTreeMap<Incarnation, String>,
+    /// Holds one message for each task that may still start.
+    permits: mpsc::UnboundedReceiver<()>,
+    release: mpsc::UnboundedSender<()>,
+    statistics_saved: Moment,
+}
+
+impl Worker for Scheduler {
+    const NAME: &'static str = "replication";
+    const UNIT: &'static str = "transfers";
+
+    fn schedule(&self) -> Schedule {
+        Schedule::now_and_every(INTERVAL)
+    }
+
+    fn budget(&self) -> Budget {
+        Budget { concurrency: Some(KEYS_IN_FLIGHT), ..Budget::default() }
+    }
+
+    async fn step(&mut self, _: &Context) -> StepResult {
+        let mut found = self.scan.turn(&self.sender.server.store).await;
+        let has_more = self.scan.is_under_way() && !found.is_empty();
+        found.retain(|item| self.sender.is_due(item));
+        for items in found.chunk_by(|one, next| one.bucket == next.bucket) {
+            if let Some(source) = self.sender.source(items[0].bucket, &mut self.bucket_names).await
+            {
+                for item in items {
+                    self.dispatch(Rc::clone(&source), item.clone()).await;
+                }
+            }
+        }
+        Ok(self.finish_step(has_more).await)
+    }
+
+    /// Tasks may still be running after ownership has moved.
+    async fn skip(&mut self) -> Next {
+        self.finish_step(false).await
+    }
+}
+
+impl Scheduler {
+    fn new(server: Rc<Replicator>, reporter: Reporter) -> Self {
         let sender = Rc::new(Sender {
-            server: self,
+            server,
+            reporter,
             busy: RefCell::default(),
             pauses: RefCell::default(),
             links: RefCell::default(),
             unwritten: RefCell::default(),
             has_got_on: Cell::new(false),
         });
-        let (room, mut rooms) = mpsc::unbounded();
-        let give_back = move || room.unbounded_send(()).unwrap_or_default();
-        (0..KEYS_IN_FLIGHT).for_each(|_| give_back());
-        let (mut sweep, mut names) = (BacklogScan::default(), BTreeMap::new());
-        let mut written = runtime.now();
-        loop {
-            let found = match is_in_charge().await {
-                true => sweep.turn(&sender.server.store).await,
-                false => Vec::new(),
-            };
-            let is_under_way = sweep.is_under_way() && !found.is_empty();
-            let found: Vec<PendingItem> =
-                found.into_iter().filter(|owing| sender.is_due(owing)).collect();
-            for owings in found.chunk_by(|one, next| one.bucket == next.bucket) {
-                let Some(source) = sender.source(owings[0].bucket, &mut names).await else {
-                    continue;
-                };
-                for owing in owings {
-                    rooms.next().await;
-                    let (sender, source) = (Rc::clone(&sender), Rc::clone(&source));
-                    let (owing, give_back) = (owing.clone(), give_back.clone());
-                    runtime.spawn(async move {
-                        let _room = AbortGuard::new(give_back);
-                        Box::pin(sender.work(&source, owing)).await;
-                    });
-                }
-            }
-            if runtime.now().since(written) >= INTERVAL {
-                sender.save_statistics().await;
-                written = runtime.now();
-            }
-            match (is_under_way, sender.has_got_on.take()) {
-                (true, true) => {}
-                (false, false) => runtime.sleep(INTERVAL).await,
-                _ => runtime.sleep(REST).await,
-            }
+        let (release, permits) = mpsc::unbounded();
+        (0..KEYS_IN_FLIGHT).for_each(|_| release.unbounded_send(()).unwrap_or_default());
+        Self {
+            statistics_saved: sender.now(),
+            sender,
+            scan: BacklogScan::default(),
+            bucket_names: BTreeMap::new(),
+            permits,
+            release,
+        }
+    }
+
+    async fn dispatch(&mut self, source: Rc<SourceBucket>, item: PendingItem) {
+        self.permits.next().await;
+        let (sender, release) = (Rc::clone(&self.sender), self.release.clone());
+        self.sender.server.store.runtime().spawn(async move {
+            let _permit = AbortGuard::new(move || release.unbounded_send(()).unwrap_or_default());
+            Box::pin(sender.work(&source, item)).await;
+        });
+    }
+
+    async fn finish_step(&mut self, has_more: bool) -> Next {
+        if self.sender.now().since(self.statistics_saved) >= INTERVAL {
+            self.sender.save_statistics().await;
+            self.statistics_saved = self.sender.now();
+        }
+        match (has_more, self.sender.has_got_on.take()) {
+            (true, true) => Next::Now,
+            (false, false) => Next::Interval,
+            _ => Next::After(REST),
         }
     }
 }
@@ -211,7 +264,7 @@ impl Sender {
             }
             Ok(_) => {}
         }
-        match outcome {
+        match outcome.inspect_err(|error| self.reporter.error(error)) {
             Ok(None) => {}
             Ok(Some(true)) => {
                 self.has_got_on.set(true);
@@ -441,6 +494,11 @@ impl Sender {
         task: Task<'_>,
         sent: &std::result::Result<ReplicationOutcome, RemoteError>,
     ) {
+        match sent {
+            Ok(ReplicationOutcome::Arrived(_)) => self.reporter.add_processed(1),
+            Ok(ReplicationOutcome::Void) => {}
+            Err(error) => self.reporter.error(error),
+        }
         let mut more = ReplicationCounts::default();
         match (sent, task) {
             (Ok(ReplicationOutcome::Arrived(bytes)), Task::Version(debt)) if !debt.is_marker => {

@@ -8,7 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Clock, Moment};
+use basalt_cluster::runner::{
+    Budget, Context, Next, Ownership, Reporter, Runner, Schedule, Scope, StepResult, Worker,
+};
+use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_iam::identity::{EncryptedSiteEntry, Membership, Site};
 use basalt_s3::error::S3Error;
 use basalt_store::Bucket;
@@ -61,20 +64,55 @@ struct PeerSiteState {
 }
 
 impl SiteReplicator {
-    /// Runs for as long as the core does, and works while it `is_in_charge`.
-    pub async fn sync_sites_forever(self: Rc<Self>, is_in_charge: impl AsyncFn() -> bool) {
-        let mut keeper = SiteSync::default();
-        loop {
-            self.store.runtime().sleep(INTERVAL).await;
-            // That the first set cannot be read is logged by who watches its drives.
-            let Ok(Some(own)) = self.replication.membership().await else { continue };
-            if !is_in_charge().await {
-                keeper = SiteSync::default();
-            } else if let Err(failure) = Box::pin(keeper.round(&self, own)).await {
-                let text = format!("site replication is delayed: {}", failure.message);
-                keeper.tell(self.store.runtime().now(), text);
-            }
+    /// Starts the site sync worker.
+    pub fn start(self: Rc<Self>, runner: &Runner, ownership: Ownership) {
+        let runtime = self.store.runtime().clone();
+        let worker = SiteSyncWorker { sites: self, membership: None, sync: SiteSync::default() };
+        runtime.spawn(runner.task(Scope::Deployment, ownership, |_| worker));
+    }
+}
+
+/// Runs one round per step while this site is in a site group.
+struct SiteSyncWorker {
+    sites: Rc<SiteReplicator>,
+    /// As read for the next step.
+    membership: Option<Membership>,
+    sync: SiteSync,
+}
+
+impl Worker for SiteSyncWorker {
+    const NAME: &'static str = "site-sync";
+    const UNIT: &'static str = "exchanges";
+
+    fn schedule(&self) -> Schedule {
+        Schedule::every(INTERVAL)
+    }
+
+    fn budget(&self) -> Budget {
+        Budget { concurrency: Some(ITEMS_IN_FLIGHT), ..Budget::default() }
+    }
+
+    async fn should_run(&mut self, context: &Context) -> bool {
+        // That the first set cannot be read is logged by who watches its drives.
+        let Ok(Some(own)) = self.sites.replication.membership().await else { return false };
+        if !context.is_owner().await {
+            self.sync = SiteSync::default();
+            return false;
         }
+        self.membership = Some(own);
+        true
+    }
+
+    async fn step(&mut self, context: &Context) -> StepResult {
+        if let Some(own) = self.membership.take()
+            && let Err(failure) =
+                Box::pin(self.sync.round(&self.sites, own, context.reporter())).await
+        {
+            let text = format!("site replication is delayed: {}", failure.message);
+            self.sync.tell(self.sites.store.runtime().now(), text.clone());
+            return Err(text.into());
+        }
+        Ok(Next::Interval)
     }
 }
 
@@ -87,7 +125,12 @@ impl SiteSync {
         }
     }
 
-    async fn round(&mut self, server: &SiteReplicator, own: Membership) -> Result<(), S3Error> {
+    async fn round(
+        &mut self,
+        server: &SiteReplicator,
+        own: Membership,
+        reporter: &Reporter,
+    ) -> Result<(), S3Error> {
         let mut league = server.league_of(own).await?;
         let sites = (league.own.ticket.clone(), league.others.clone());
         if sites != self.sites || league.own.has_left {
@@ -112,6 +155,10 @@ impl SiteSync {
                     }
                     (Ok(()), Some(_)) => tracing::info!(site, "peer site is back online"),
                     _ => {}
+                }
+                match &heard {
+                    Ok(()) => reporter.add_processed(1),
+                    Err(error) => reporter.error(&format_args!("site {site}: {error}")),
                 }
                 link.silent_since = heard.is_err().then(|| server.store.runtime().now());
             }

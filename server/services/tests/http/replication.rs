@@ -7,7 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::Spawn;
+use basalt_cluster::runner::{Ownership, Runner};
 use basalt_fixture::admin::{ROOT, TestAdminResponse, ask, put_sealed};
 use basalt_fixture::world::{Response, World, refused};
 use basalt_s3::testing::{ACCESS, CAROL, NOW_MS, SECRET, TestRequest};
@@ -104,7 +104,8 @@ fn tidy(world: &World) {
 }
 
 fn start_sender(world: &World) {
-    world.runtime.spawn(world.server().replicator().replicate_forever(async || true));
+    let runner = Runner::new(world.runtime.clone());
+    world.server().replicator().start(&runner, Ownership::Local);
 }
 
 fn set_target(world: &World, site: usize, more: &Value) -> TestAdminResponse {

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::Spawn;
+use basalt_cluster::runner::{Ownership, Runner};
 use basalt_fixture::admin::{self, Signer, TestAdminResponse};
 use basalt_fixture::world::{Response, World};
 use basalt_s3::auth::users::Credentials;
@@ -95,10 +95,11 @@ impl Sites {
             sent.borrow_mut().push(Sent { from, host, request, body, answer });
             answered.map(Result::ok).boxed_local()
         });
-        world.runtime.spawn(world.server().replicator().replicate_forever(async || true));
+        let runner = Runner::new(world.runtime.clone());
+        world.server().replicator().start(&runner, Ownership::Local);
         let is_stopped = Rc::clone(&self.is_stopped);
         let is_in_charge = async move || !is_stopped[from].get();
-        world.runtime.spawn(world.server().site_replicator().sync_sites_forever(is_in_charge));
+        world.server().site_replicator().start(&runner, Ownership::when(is_in_charge));
         world
     }
 

@@ -12,7 +12,7 @@ use basalt_store::repair::settle::LARGE_BYTES;
 use basalt_store::{StorageClass, Store};
 use futures_util::stream::{self, StreamExt};
 
-use crate::workers::maintenance::SetPositions;
+use crate::positions::SetPositions;
 
 /// Keys that one page asks of a drive.
 const PAGE_KEYS: u32 = 2_000;

@@ -15,7 +15,7 @@ use basalt_engine::units::{Key, Slot};
 use basalt_store::Error;
 
 use super::scan::{Candidate, Drives, Entry};
-use crate::workers::maintenance::SetPositions;
+use crate::positions::SetPositions;
 
 /// How long a key has to be listed at one slot: on the responsible node, and on the others.
 const WRITER_GRACE: Duration = Duration::from_secs(1);

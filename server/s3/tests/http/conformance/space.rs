@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use basalt_cluster::workers::maintenance::SetPositions;
-use basalt_cluster::workers::orphans;
+use basalt_cluster::positions::SetPositions;
+use basalt_cluster::runner::Runner;
+use basalt_cluster::workers::SetWorkers;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Spawn;
 use basalt_engine::units::{BlockCount, DriveIndex, SetIndex};
@@ -20,20 +21,17 @@ const MINUTES: Duration = Duration::from_secs(180);
 const VERSIONS: &[u8] =
     b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
 
+fn workers(world: &World) -> SetWorkers {
+    let runner = Runner::new(world.runtime.clone());
+    SetWorkers::new(&runner, &world.store, SET, SetPositions::all_here(4))
+}
+
 /// Drives of that size, which are settled and swept of orphans. Nobody walks through all parts.
 fn world(mib: u64) -> World {
     let store = TestStore::with_drives(1, NOW_MS.cast_signed(), 1, BlockCount(mib << 8));
     let world = World::over(store, false, |_| {});
-    world.runtime.spawn(basalt_cluster::workers::healing::heal_forever(
-        world.store.clone(),
-        SET,
-        SetPositions::all_here(4),
-    ));
-    world.runtime.spawn(orphans::sweep_forever(
-        world.store.clone(),
-        SET,
-        SetPositions::all_here(4),
-    ));
+    world.runtime.spawn(workers(&world).healing());
+    world.runtime.spawn(workers(&world).orphan_sweep());
     put(&world, "/bucket", b"");
     world
 }
@@ -154,11 +152,7 @@ fn is_repaired_on_full_drives(write: impl FnOnce(&World)) {
         other => panic!("{other:?}"),
     };
     assert!(unsettled());
-    world.runtime.spawn(basalt_cluster::workers::healing::heal_forever(
-        world.store.clone(),
-        SET,
-        SetPositions::all_here(4),
-    ));
+    world.runtime.spawn(workers(&world).healing());
     world.simulation.run_for(MINUTES);
     assert!(!unsettled());
 }

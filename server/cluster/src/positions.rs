@@ -1,0 +1,127 @@
+//! Which drives of an erasure set are on this node, and which node owns the set's background work.
+
+use basalt_engine::checksum::crc64;
+use basalt_engine::request::{Reply, Request};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, Key, SET_DRIVES_MAX, SetIndex};
+use basalt_net::mailbox::Mailbox;
+use basalt_net::node::NodeIndex;
+use basalt_store::Store;
+
+use crate::runner::Ownership;
+
+/// An odd multiplier that spreads the bits of a hash: 2^64 divided by the golden ratio.
+const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
+
+/// The node of each drive position of one erasure set, and which positions are local.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SetPositions {
+    nodes: Vec<NodeIndex>,
+    here: NodeIndex,
+}
+
+impl SetPositions {
+    /// `nodes` by position; this one is `here`.
+    pub fn new(nodes: Vec<NodeIndex>, here: NodeIndex) -> Self {
+        assert!((1..=SET_DRIVES_MAX).contains(&nodes.len()));
+        assert!(nodes.contains(&here), "this node has a drive in the set");
+        Self { nodes, here }
+    }
+
+    /// A set whose drives are all on this node.
+    pub fn all_here(drives: usize) -> Self {
+        Self::new(vec![NodeIndex(0); drives], NodeIndex(0))
+    }
+
+    /// How many drives the set has.
+    pub fn count(&self) -> usize {
+        self.nodes.len()
+    }
+
+    /// The drives of this node.
+    pub fn drives(&self) -> DriveSet {
+        let drives = (0..).map(DriveIndex).zip(&self.nodes);
+        drives.filter(|(_, node)| **node == self.here).map(|(drive, _)| drive).collect()
+    }
+
+    /// Gives work to the node that has the first online drive of `set`.
+    pub fn ownership(&self, store: &Store, set: SetIndex) -> Ownership {
+        let (store, positions) = (store.clone(), self.clone());
+        Ownership::when(async move || owns_first_online_drive(&store, set, &positions).await)
+    }
+
+    pub(crate) fn are_all_here(&self) -> bool {
+        self.nodes.iter().all(|node| *node == self.here)
+    }
+
+    /// Whether the first of `drives`, in the key's own order, is on this node. By rendezvous hashing, the keys of a
+    /// missing drive are spread over all others.
+    pub(crate) fn has_first(&self, key: &Key, drives: DriveSet) -> bool {
+        let hash = crc64(key.as_bytes());
+        let weight =
+            |drive: &DriveIndex| hash.rotate_left(4 * u32::from(drive.0)).wrapping_mul(MIX);
+        let first = drives.iter().min_by_key(weight);
+        first.is_some_and(|drive| self.nodes[usize::from(drive.0)] == self.here)
+    }
+}
+
+/// Whether the first drive of the set that answers is on this node.
+async fn owns_first_online_drive(store: &Store, set: SetIndex, seats: &SetPositions) -> bool {
+    if seats.are_all_here() {
+        return true;
+    }
+    let drives = DriveSet::all(store.mailbox().drive_count(set));
+    let requests = drives.iter().map(|drive| (drive, Request::Status)).collect();
+    let mut replies = store.mailbox().send(set, requests);
+    let mut answering = DriveSet::EMPTY;
+    while let Some((drive, reply)) = replies.next().await {
+        if !matches!(reply, Reply::Failed(_)) {
+            answering.insert(drive);
+        }
+    }
+    answering.iter().next().is_some_and(|first| seats.drives().contains(first))
+}
+
+#[cfg(test)]
+mod tests {
+    use basalt_engine::units::{Incarnation, Keyspace};
+
+    use super::*;
+
+    fn seats(here: u16) -> SetPositions {
+        SetPositions::new([0, 1, 2, 0, 1, 2].map(NodeIndex).to_vec(), NodeIndex(here))
+    }
+
+    #[test]
+    fn one_node_begins_with_a_key_whichever_drives_call_it_unsettled() {
+        for number in 0..100u64 {
+            let key = Key::new(Keyspace::Objects, Incarnation(1), &number.to_le_bytes());
+            for some in 1..1 << 6 {
+                let drives =
+                    (0..6).filter(|drive| some >> drive & 1 == 1).map(DriveIndex).collect();
+                let first = (0..3).filter(|here| seats(*here).has_first(&key, drives));
+                assert_eq!(first.count(), 1, "{key:?} of {drives:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn keys_are_spread_evenly_over_the_nodes_that_list_them() {
+        let without_the_last_node = [0, 1, 3, 4].map(DriveIndex).into_iter().collect();
+        for (drives, share) in [(DriveSet::all(6), 1000), (without_the_last_node, 1500)] {
+            let keys = (0..3000).map(|number| format!("object {number}"));
+            let keys =
+                keys.map(|name| Key::new(Keyspace::Objects, Incarnation(1), name.as_bytes()));
+            let own = keys.filter(|key| seats(0).has_first(key, drives)).count();
+            assert!(own.abs_diff(share) < 150, "{own} keys of {drives:?}");
+        }
+    }
+
+    #[test]
+    fn the_seats_of_a_node_are_its_own() {
+        assert_eq!(seats(1).drives(), [1, 4].map(DriveIndex).into_iter().collect());
+        assert!(!seats(1).are_all_here());
+        assert!(SetPositions::all_here(4).are_all_here());
+        assert_eq!(SetPositions::all_here(4).drives(), DriveSet::all(4));
+    }
+}
