@@ -60,7 +60,7 @@ fn value(operation: u128) -> Value {
         payloads: vec![layout],
         checksums: Bytes::new(),
         metadata: Bytes::new(),
-        annex: Default::default(),
+        extension: Default::default(),
     });
     Value {
         record,

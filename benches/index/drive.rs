@@ -195,7 +195,7 @@ pub(crate) fn first_page() -> ListRequest {
         after: None,
         delimiter: None,
         markers: false,
-        seals: false,
+        forwarded: false,
         limit: 1000,
     }
 }

@@ -41,7 +41,7 @@ pub(crate) fn tombstone(number: u64) -> Record {
         payloads: Vec::new(),
         checksums: Bytes::new(),
         metadata: Bytes::new(),
-        annex: RecordExtension::default(),
+        extension: RecordExtension::default(),
     })
 }
 
@@ -71,6 +71,6 @@ pub(crate) fn record(number: u64) -> Record {
         payloads: vec![layout],
         checksums: [&[3, 0][..], &mixed(number << 20).to_le_bytes()].concat().into(),
         metadata: Bytes::from_static(b"content-type: application/octet-stream"),
-        annex: RecordExtension::default(),
+        extension: RecordExtension::default(),
     })
 }

@@ -170,7 +170,7 @@ impl KeyState {
     /// Whether a caller that saw the key purgeable on all drives, with no slot above `newest`, may
     /// purge it here.
     pub fn may_be_purged(&self, newest: Slot) -> bool {
-        self.is_spent() && self.slots.last().is_some_and(|last| last.slot <= newest)
+        self.is_purgeable() && self.slots.last().is_some_and(|last| last.slot <= newest)
     }
 
     /// A shard of the head's payload was lost here: it is no longer settled.
@@ -227,7 +227,7 @@ impl KeyState {
 
     /// Whether a listing must look at the key: anything but a certified tombstone with no record
     /// above. Delete markers count where `markers` says so, forwarding records where `seals` does.
-    pub fn may_be_live(&self, markers: bool, seals: bool) -> bool {
+    pub fn may_be_live(&self, markers: bool, forwarded: bool) -> bool {
         let last = self.slots.iter().rev().find_map(|state| {
             state.accepted.as_ref().map(|(_, record)| (state.certified, record.kind()))
         });
@@ -236,7 +236,7 @@ impl KeyState {
                 || kind.is_live()
                 || kind == Kind::Removed
                 || (markers && kind == Kind::Marker)
-                || (seals && kind == Kind::Moved)
+                || (forwarded && kind == Kind::Moved)
         })
     }
 
@@ -291,7 +291,7 @@ impl KeyState {
     }
 
     /// Whether nothing is left to do for this key, and no listing shows it.
-    pub fn is_spent(&self) -> bool {
+    pub fn is_purgeable(&self) -> bool {
         let is_pending = self.records().any(Record::is_pending);
         self.is_settled() && !self.may_be_live(true, true) && !is_pending
     }

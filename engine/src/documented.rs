@@ -12,7 +12,7 @@ use crate::acceptor::KeyState;
 use crate::buffer::Buffer;
 use crate::checkpoint::format1::{Manifest, Run};
 use crate::checksum::{RunChecksums, seal_run, small_shard};
-use crate::drive_key::{DriveKey, DriveKeys, veiled_keys};
+use crate::drive_key::{DriveKey, DriveKeys, encrypted_keys};
 use crate::format::{
     Entry, Extent, FrameKind, FrameOwner, Origin, StoredLocation, decode_frame_header,
     encode_frame, frame_body,
@@ -103,7 +103,7 @@ fn record() -> Record {
         lineage: Some(Lineage {
             is_null: false,
             keeps_predecessor: true,
-            has_given_ids: false,
+            has_external_ids: false,
             origin: Some(Slot { generation: 1, sequence: 2 }),
         }),
         modified_ms: 1_800_000_000_000,
@@ -123,12 +123,12 @@ fn record() -> Record {
         }],
         checksums: Bytes::from_static(b"checksums"),
         metadata: Bytes::from_static(b"metadata"),
-        annex: Default::default(),
+        extension: Default::default(),
     })
 }
 
 fn veiled_entry() -> Entry {
-    let ([key, _], mut covered) = (veiled_keys(), Vec::new());
+    let ([key, _], mut covered) = (encrypted_keys(), Vec::new());
     DriveKey([0x7e; 32]).cover(&key, b"state", &mut covered);
     Entry::KeyVeiled { key, covered: covered.into() }
 }
@@ -145,7 +145,7 @@ fn the_superblock() {
         sets: SetCount { founded: 1, formed: 2 },
         forming: true,
         salt: OWNER.salt,
-        veils: DriveKeys::default(),
+        drive_keys: DriveKeys::default(),
         regions: Regions {
             journal: extent(256, 8192),
             segments_start: BlockIndex(8448),
@@ -168,8 +168,9 @@ fn the_superblock() {
     };
     let shown = check("superblock", &superblock.encode(1));
     assert_eq!(Superblock::decode(&shown, 1), Some(superblock.clone()));
-    let veils = DriveKeys { present: Some(DriveKey([1; 32])), former: Some(DriveKey([2; 32])) };
-    let veiled = Superblock { format: 3, veils, ..superblock }.encode(1);
+    let drive_keys =
+        DriveKeys { present: Some(DriveKey([1; 32])), former: Some(DriveKey([2; 32])) };
+    let veiled = Superblock { format: 3, drive_keys, ..superblock }.encode(1);
     assert_eq!((&veiled[464..496], &veiled[496..528]), (&[1; 32][..], &[2; 32][..]));
     assert!(page().contains("| 464..496, 496..528 |"));
 }
@@ -329,15 +330,15 @@ fn a_record_with_an_annex() {
         RetentionMode, Transform,
     };
     let retention = Retention { mode: RetentionMode::Compliance, until_ms: 1_900_000_000_000 };
-    let annex = RecordExtension {
+    let extension = RecordExtension {
         transform: Transform::Encrypted,
         wrapped_key: Bytes::from_static(b"wrapped"),
-        given_id: ExternalVersionId::new(b"01G65Z755AFWAKHE12NY0CQ9FH"),
+        external_id: ExternalVersionId::new(b"01G65Z755AFWAKHE12NY0CQ9FH"),
         protection: ObjectLockState { retention: Some(retention), is_held: true },
         pending: PendingFlags::REPLICATION.with(PendingFlags::EVENT),
     };
-    let lineage = record().lineage().map(|lineage| Lineage { has_given_ids: true, ..lineage });
-    let record = Record::encode(&Fields { annex, lineage, ..record().fields() });
+    let lineage = record().lineage().map(|lineage| Lineage { has_external_ids: true, ..lineage });
+    let record = Record::encode(&Fields { extension, lineage, ..record().fields() });
     assert_eq!(Record::decode(check("record-2", record.bytes())), Ok(record));
     check_numbers("transform of the payloads", 3, Transform::from_stored);
 }

@@ -300,7 +300,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Whether this drive's shard of the payload was found corrupt.
-    pub fn doubts(&self, payload: PayloadId) -> bool {
+    pub fn is_marked_corrupt(&self, payload: PayloadId) -> bool {
         self.state.borrow().index.is_doubted(payload)
     }
 

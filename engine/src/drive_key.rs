@@ -30,12 +30,12 @@ const NAMES: [&str; 2] = [KEYS_OF_SECRETS, KEY_OF_OBJECTS];
 
 pub const DRIVE_KEY_BYTES: usize = 32;
 
-pub fn veiled_keys() -> [Key; 2] {
+pub fn encrypted_keys() -> [Key; 2] {
     NAMES.map(|name| Key::new(Keyspace::System, Incarnation::default(), name.as_bytes()))
 }
 
 #[inline]
-pub fn is_veiled(key: &Key) -> bool {
+pub fn is_encrypted(key: &Key) -> bool {
     key.space() == Keyspace::System
         && key.bucket() == Incarnation::default()
         && NAMES.iter().any(|name| name.as_bytes() == key.name())
@@ -91,11 +91,11 @@ impl DriveKeys {
     /// The drive key that encrypts the state of `key`, if any.
     #[inline]
     pub fn of(&self, key: &Key) -> Option<&DriveKey> {
-        self.present.as_ref().filter(|_| is_veiled(key))
+        self.present.as_ref().filter(|_| is_encrypted(key))
     }
 
     pub fn lift(&self, key: &Key, covered: &[u8]) -> Result<Vec<u8>, MalformedEntry> {
-        let mut veils = self.present.iter().chain(&self.former);
-        veils.find_map(|veil| veil.lift(key, covered)).ok_or(MalformedEntry("veil"))
+        let mut drive_keys = self.present.iter().chain(&self.former);
+        drive_keys.find_map(|veil| veil.lift(key, covered)).ok_or(MalformedEntry("veil"))
     }
 }

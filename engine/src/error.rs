@@ -13,7 +13,7 @@ pub enum Class {
     /// The request cannot be served as asked, here or elsewhere.
     Caller,
     /// This drive cannot serve it now; another may, or this one later.
-    Elsewhere,
+    Retryable,
     /// The drive failed or holds wrong bytes: fence or repair it.
     Drive,
 }
@@ -53,7 +53,7 @@ impl Error {
             Self::Unavailable { .. }
             | Self::Full { .. }
             | Self::PayloadMissing { .. }
-            | Self::Limit { .. } => Class::Elsewhere,
+            | Self::Limit { .. } => Class::Retryable,
             Self::Io { .. } | Self::FlushFailed { .. } | Self::Corrupt { .. } => Class::Drive,
         }
     }

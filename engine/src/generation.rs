@@ -62,7 +62,7 @@ pub fn bridge(operation: OperationId, slot: Slot, head: Option<&(Slot, Record)>)
         class: 0,
         incarnation: Incarnation::default(),
         lineage: None,
-        annex: RecordExtension::default(),
+        extension: RecordExtension::default(),
         modified_ms: 0,
         size: 0,
         etag: Etag::default(),

@@ -91,16 +91,16 @@ impl Spawn for RuntimeHandle {
 }
 
 impl SpawnBlocking for RuntimeHandle {
-    fn aside<T: Send + 'static>(
+    fn spawn_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = io::Result<T>> {
-        forward!(async self.aside(work))
+        forward!(async self.spawn_blocking(work))
     }
-    fn elsewhere<T: Send + 'static>(
+    fn spawn_compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = io::Result<T>> {
-        forward!(async self.elsewhere(work))
+        forward!(async self.spawn_compute(work))
     }
 }

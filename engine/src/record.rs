@@ -91,14 +91,14 @@ pub struct Lineage {
     /// The slot in which the version was first decided, where the record describes it anew.
     pub origin: Option<Slot>,
     /// This version or one before it has a [`ExternalVersionId`], which does not tell its slot.
-    pub has_given_ids: bool,
+    pub has_external_ids: bool,
 }
 
 const LINEAGE: u8 = 1;
 const LINEAGE_NULL: u8 = 2;
 const LINEAGE_KEEPS: u8 = 4;
 const LINEAGE_ORIGIN: u8 = 8;
-const LINEAGE_GIVEN_IDS: u8 = 16;
+const LINEAGE_EXTERNAL_IDS: u8 = 16;
 const ORIGIN_BYTES: usize = 8;
 
 /// What a record's payload section holds. The numbers are stored.
@@ -155,7 +155,7 @@ pub struct Fields {
     pub checksums: Bytes,
     /// User metadata and content headers, or a system value; opaque here.
     pub metadata: Bytes,
-    pub annex: RecordExtension,
+    pub extension: RecordExtension,
 }
 
 /// An encoded record.
@@ -170,10 +170,10 @@ pub struct Malformed(pub &'static str);
 impl Fields {
     /// Whether the fields fit in a record.
     pub fn fit(&self) -> bool {
-        self.bytes_before_annex() <= bytes_max(self.kind as u8)
+        self.bytes_before_extension() <= bytes_max(self.kind as u8)
     }
 
-    fn bytes_before_annex(&self) -> usize {
+    fn bytes_before_extension(&self) -> usize {
         HEADER_BYTES
             + self.lineage.and_then(|lineage| lineage.origin).map_or(0, |_| ORIGIN_BYTES)
             + self.payloads.len() * PAYLOAD_BYTES
@@ -187,11 +187,11 @@ impl Record {
         assert!(fields.payloads.len() <= PAYLOADS_INLINE_MAX);
         let origin = fields.lineage.and_then(|lineage| lineage.origin);
         let lineage = fields.lineage.map_or(0, Lineage::flags);
-        let (annex, tail) = (fields.annex.header(), fields.annex.tail());
-        let total = fields.bytes_before_annex() + tail.len();
+        let (extension, tail) = (fields.extension.header(), fields.extension.tail());
+        let total = fields.bytes_before_extension() + tail.len();
         assert!(fields.fit(), "a record of {total} bytes");
         let mut out = BytesMut::with_capacity(total);
-        out.put_u8(format_of(lineage, annex));
+        out.put_u8(format_of(lineage, extension));
         out.put_u8(fields.kind as u8);
         out.put_u8(fields.class);
         out.put_u8(fields.form as u8);
@@ -207,7 +207,7 @@ impl Record {
         out.put_u64_le(fields.incarnation.0);
         out.put_u32_le(u32::try_from(fields.metadata.len()).expect("below the limit"));
         out.put_u8(lineage);
-        out.put_slice(&annex);
+        out.put_slice(&extension);
         assert_eq!(out.len(), HEADER_BYTES);
         if let Some(origin) = origin {
             out.put_u32_le(origin.generation);
@@ -228,8 +228,8 @@ impl Record {
         if bytes.len() < HEADER_BYTES {
             return Err(Malformed("length"));
         }
-        let annex = [bytes[93], bytes[94], bytes[95]];
-        if bytes[0] != format_of(bytes[92], annex) {
+        let extension = [bytes[93], bytes[94], bytes[95]];
+        if bytes[0] != format_of(bytes[92], extension) {
             return Err(Malformed("format version"));
         }
         if Kind::from_stored(bytes[1]).is_none() {
@@ -248,8 +248,8 @@ impl Record {
         {
             return Err(Malformed("length"));
         }
-        if annex != [0; 3] || end < bytes.len() {
-            RecordExtension::decode(annex, bytes.slice(end..))?;
+        if extension != [0; 3] || end < bytes.len() {
+            RecordExtension::decode(extension, bytes.slice(end..))?;
         }
         let form_fits = match bytes[3] {
             0 => payloads == 0,
@@ -284,7 +284,7 @@ impl Record {
         has(LINEAGE).then(|| Lineage {
             is_null: has(LINEAGE_NULL),
             keeps_predecessor: has(LINEAGE_KEEPS),
-            has_given_ids: has(LINEAGE_GIVEN_IDS),
+            has_external_ids: has(LINEAGE_EXTERNAL_IDS),
             origin: has(LINEAGE_ORIGIN).then(|| Slot {
                 generation: read_u32(&self.0, HEADER_BYTES),
                 sequence: read_u32(&self.0, HEADER_BYTES + 4),
@@ -355,7 +355,7 @@ impl Record {
     pub fn format(&self) -> u8 {
         self.0[0]
     }
-    pub fn annex(&self) -> RecordExtension {
+    pub fn extension(&self) -> RecordExtension {
         if self.format() == 1 {
             return RecordExtension::default();
         }
@@ -384,7 +384,7 @@ impl Record {
             payloads: self.payloads().collect(),
             checksums: self.checksums(),
             metadata: self.metadata(),
-            annex: self.annex(),
+            extension: self.extension(),
         }
     }
 
@@ -401,7 +401,7 @@ impl Lineage {
             | flag(self.is_null, LINEAGE_NULL)
             | flag(self.keeps_predecessor, LINEAGE_KEEPS)
             | flag(self.origin.is_some(), LINEAGE_ORIGIN)
-            | flag(self.has_given_ids, LINEAGE_GIVEN_IDS)
+            | flag(self.has_external_ids, LINEAGE_EXTERNAL_IDS)
     }
 }
 
@@ -414,8 +414,8 @@ fn bytes_max(kind: u8) -> usize {
 }
 
 /// The lowest version of the encoding that has these bytes of the header.
-fn format_of(lineage: u8, annex: [u8; 3]) -> u8 {
-    if lineage & LINEAGE_GIVEN_IDS == 0 && annex == [0; 3] { 1 } else { 2 }
+fn format_of(lineage: u8, extension: [u8; 3]) -> u8 {
+    if lineage & LINEAGE_EXTERNAL_IDS == 0 && extension == [0; 3] { 1 } else { 2 }
 }
 
 /// Where the metadata stands in an encoded record, as its header says.

@@ -268,7 +268,7 @@ pub struct ListRequest {
     /// Whether keys are listed whose head is a delete marker.
     pub markers: bool,
     /// Whether keys are listed whose log is sealed, because it goes on in another set.
-    pub seals: bool,
+    pub forwarded: bool,
     pub limit: u32,
 }
 
@@ -460,7 +460,7 @@ pub struct Orphan {
     pub key: Key,
     pub operation: OperationId,
     /// Whether it was staged before this start of the process.
-    pub former_life: bool,
+    pub predates_restart: bool,
     /// Whether it is whole and durable; otherwise it is still being written.
     pub sealed: bool,
     /// While it is being written: for how long nothing came.
@@ -525,7 +525,7 @@ pub struct DriveStatus {
     /// Of these, what the present pass of the scrub has read.
     pub scrubbed_bytes: u64,
     /// Shards that the scrub found to be wrong since the drive was opened.
-    pub unsound: u64,
+    pub corrupt: u64,
     /// Pages of the index that cannot be read. The drive fails the requests that need one, and serves all others.
     pub unreadable_pages: u64,
 }

@@ -66,18 +66,18 @@ pub trait Spawn {
 
 pub trait SpawnBlocking {
     /// Runs what would hold up a core, by waiting or by computing, where it does not. For what is seldom.
-    fn aside<T: Send + 'static>(
+    fn spawn_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = io::Result<T>>;
 
-    /// As [`Self::aside`], on another processor where there is one: for milliseconds of computing beside which this
+    /// As [`Self::spawn_blocking`], on another processor where there is one: for milliseconds of computing beside which this
     /// core has work of its own.
-    fn elsewhere<T: Send + 'static>(
+    fn spawn_compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = io::Result<T>> {
-        self.aside(work)
+        self.spawn_blocking(work)
     }
 }
 

@@ -143,7 +143,7 @@ pub struct Superblock {
     pub forming: bool,
     /// Mixed into the checksums of frames; see `format`.
     pub salt: u64,
-    pub veils: DriveKeys,
+    pub drive_keys: DriveKeys,
     pub regions: Regions,
     /// Starts of the process that the root covers.
     pub life: u64,
@@ -211,7 +211,9 @@ impl Superblock {
         put_map(&mut map, &self.map);
         put(MAP_AT, &map);
         put(GENERATION_AT, &self.map.generation.to_le_bytes());
-        for (at, veil) in VEILS_AT.into_iter().zip([self.veils.present, self.veils.former]) {
+        for (at, veil) in
+            VEILS_AT.into_iter().zip([self.drive_keys.present, self.drive_keys.former])
+        {
             put(at, &veil.map_or([0; DRIVE_KEY_BYTES], |veil| veil.0));
         }
         put(LENGTH_AT, &self.files.length.0.to_le_bytes());
@@ -267,7 +269,7 @@ impl Superblock {
             sets: SetCount { founded: read_u16(block, 68), formed: read_u16(block, 70) },
             forming: block[11] & FORMING != 0,
             salt: read_u64(block, 72),
-            veils: DriveKeys { present, former },
+            drive_keys: DriveKeys { present, former },
             regions: Regions {
                 journal,
                 segments_start: BlockIndex(read_u64(block, 96)),
@@ -438,7 +440,7 @@ mod tests {
             sets: SetCount { founded: 2, formed: 11 },
             forming: true,
             salt: 5,
-            veils: DriveKeys::default()
+            drive_keys: DriveKeys::default()
                 .exchanged([1; DRIVE_KEY_BYTES])
                 .exchanged([2; DRIVE_KEY_BYTES]),
             regions: Regions {

@@ -88,7 +88,7 @@ mod tests {
             payloads: Vec::new(),
             checksums: Bytes::new(),
             metadata: Bytes::new(),
-            annex: Default::default(),
+            extension: Default::default(),
         })
     }
 

@@ -21,7 +21,7 @@ impl<T: AsyncFn()> Yielder<T> {
     }
 
     /// Counts one item and yields if due.
-    pub async fn one_more(&mut self) {
+    pub async fn tick(&mut self) {
         self.more(1).await;
     }
 
@@ -53,7 +53,7 @@ mod tests {
         let left = Cell::new(0);
         let mut turns = Yielder::new(async || left.set(left.get() + 1));
         for _ in 0..10 * ITEMS_PER_YIELD {
-            turns.one_more().now_or_never().expect("nobody takes the turn");
+            turns.tick().now_or_never().expect("nobody takes the turn");
         }
         assert_eq!(left.get(), 10);
         turns.more(5 * ITEMS_PER_YIELD).now_or_never().expect("nobody takes the turn");

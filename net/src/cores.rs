@@ -302,7 +302,7 @@ impl Mailbox for CoreMailbox {
         self.shared.owners[usize::from(set.0)].len()
     }
 
-    fn away(&self, set: SetIndex, drive: DriveIndex) -> Option<NodeIndex> {
+    fn remote_node(&self, set: SetIndex, drive: DriveIndex) -> Option<NodeIndex> {
         match self.shared.owners[usize::from(set.0)][usize::from(drive.0)] {
             Owner::Core(_) => None,
             Owner::Node(node) => Some(node),
@@ -316,7 +316,7 @@ impl Mailbox for CoreMailbox {
         replies
     }
 
-    fn insist(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies {
+    fn send_required(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies {
         self.count(&requests);
         let (answers, replies) = Replies::need(requests.len());
         self.hand_out(set, requests, &answers);

@@ -37,7 +37,7 @@ pub struct LatencyBaseline {
     /// What such a read takes.
     pub usual: Duration,
     /// For these, one strike is enough.
-    pub resting: DriveSet,
+    pub backed_off: DriveSet,
 }
 
 /// The read lag of the drives of one erasure set.
@@ -120,7 +120,7 @@ impl Lag {
         for drive in drives.iter() {
             let reads = self.of(drive);
             if since >= reads.struck {
-                let strikes = if repute.resting.contains(drive) { STRIKES } else { 1 };
+                let strikes = if repute.backed_off.contains(drive) { STRIKES } else { 1 };
                 (reads.strikes, reads.struck) = (reads.strikes.saturating_add(strikes), now);
             }
         }
@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     const REPUTE: LatencyBaseline =
-        LatencyBaseline { usual: Duration::from_millis(1), resting: DriveSet::EMPTY };
+        LatencyBaseline { usual: Duration::from_millis(1), backed_off: DriveSet::EMPTY };
     const LAST: DriveIndex = DriveIndex(3);
 
     fn at(millis: u64) -> Moment {

@@ -132,7 +132,7 @@ impl SetLatency {
         if self.usual(work).is_some_and(|usual| waited < usual) {
             return;
         }
-        for drive in (drives - self.resting(now)).iter() {
+        for drive in (drives - self.backed_off(now)).iter() {
             self.drives[usize::from(drive.0)].takes[work as usize].add_late(waited);
             self.judge(drive, work, now);
         }
@@ -144,7 +144,7 @@ impl SetLatency {
     }
 
     /// The drives that are backed off.
-    pub fn resting(&self, now: Moment) -> DriveSet {
+    pub fn backed_off(&self, now: Moment) -> DriveSet {
         let rests = |(_, pace): &(DriveIndex, &DriveLatency)| now < pace.backoff_until;
         let paces = (0..).map(DriveIndex).zip(&self.drives);
         paces.filter(rests).map(|(drive, _)| drive).collect()
@@ -244,7 +244,7 @@ mod tests {
                 let took = if drive == 2 { ms(takes) } else { ms(1) / 10 };
                 pace.answered(DriveIndex(drive), LatencyClass::Step, took, now);
             }
-            assert_eq!(pace.resting(now).contains(DriveIndex(2)), rests, "{takes} ms");
+            assert_eq!(pace.backed_off(now).contains(DriveIndex(2)), rests, "{takes} ms");
         }
     }
 
@@ -255,12 +255,12 @@ mod tests {
         assert_eq!(pace.usual(LatencyClass::Look), None);
         for answer in 0.. {
             pace.answered(DriveIndex(2), LatencyClass::Step, 10 * MILLI, at(1));
-            if !pace.resting(at(1)).is_empty() {
+            if !pace.backed_off(at(1)).is_empty() {
                 assert!((2..8).contains(&answer), "after {answer} answers");
                 break;
             }
         }
-        assert_eq!(pace.resting(at(1)), only(2));
+        assert_eq!(pace.backed_off(at(1)), only(2));
         assert_eq!(pace.usual(LatencyClass::Step).map(|usual| usual.as_millis()), Some(1));
     }
 
@@ -269,9 +269,9 @@ mod tests {
         let mut pace = pace(4);
         pace.answered(DriveIndex(2), LatencyClass::Step, 100 * MILLI, at(1));
         pace.late(only(0), LatencyClass::Step, 5 * MILLI, at(1));
-        assert_eq!(pace.resting(at(1)), DriveSet::EMPTY);
+        assert_eq!(pace.backed_off(at(1)), DriveSet::EMPTY);
         (0..3).for_each(|_| pace.late(only(0), LatencyClass::Step, 5 * MILLI, at(1)));
-        assert_eq!(pace.resting(at(1)), only(0));
+        assert_eq!(pace.backed_off(at(1)), only(0));
     }
 
     #[test]
@@ -281,7 +281,7 @@ mod tests {
             all(&mut pace, 50 * MILLI, at(1));
             pace.late(DriveSet::all(4), LatencyClass::Step, 50 * MILLI, at(1));
         }
-        assert_eq!(pace.resting(at(1)), DriveSet::EMPTY);
+        assert_eq!(pace.backed_off(at(1)), DriveSet::EMPTY);
         assert!(pace.usual(LatencyClass::Step) > Some(40 * MILLI));
     }
 
@@ -293,22 +293,25 @@ mod tests {
             pace.failed(drive, at(from));
             // What is told of it while it rests was asked before.
             pace.failed(drive, at(until - 1));
-            assert_eq!(pace.resting(at(until - 1)), only(3), "from {from} s on");
-            assert_eq!(pace.resting(at(until)), DriveSet::EMPTY, "{until} s");
+            assert_eq!(pace.backed_off(at(until - 1)), only(3), "from {from} s on");
+            assert_eq!(pace.backed_off(at(until)), DriveSet::EMPTY, "{until} s");
         }
         pace.failed(drive, at(57 + 16));
-        assert!(pace.resting(at(57 + 17)).is_empty(), "it was well for as long as it had rested");
+        assert!(
+            pace.backed_off(at(57 + 17)).is_empty(),
+            "it was well for as long as it had rested"
+        );
     }
 
     #[test]
     fn a_slow_drive_is_known_again_by_its_first_answers_after_its_rest() {
         let mut pace = pace(4);
-        while pace.resting(at(1)).is_empty() {
+        while pace.backed_off(at(1)).is_empty() {
             pace.answered(DriveIndex(1), LatencyClass::Step, 90 * MILLI, at(1));
         }
         pace.answered(DriveIndex(1), LatencyClass::Step, MILLI, at(2));
-        assert_eq!(pace.resting(at(2)), DriveSet::EMPTY);
+        assert_eq!(pace.backed_off(at(2)), DriveSet::EMPTY);
         pace.answered(DriveIndex(1), LatencyClass::Step, 90 * MILLI, at(2));
-        assert_eq!(pace.resting(at(2)), only(1));
+        assert_eq!(pace.backed_off(at(2)), only(1));
     }
 }

@@ -181,7 +181,7 @@ impl Lookup {
     }
 
     /// Whether fewer drives replied than the caller needs, even if they determine the head.
-    pub fn falls_short(&self) -> bool {
+    pub fn has_too_few_replies(&self) -> bool {
         self.first.is_none() && !self.can_write()
     }
 

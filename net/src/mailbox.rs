@@ -24,7 +24,7 @@ pub trait Mailbox: Any {
     fn drive_count(&self, set: SetIndex) -> usize;
 
     /// The other node that has the drive; `None` where it is this one.
-    fn away(&self, set: SetIndex, drive: DriveIndex) -> Option<NodeIndex>;
+    fn remote_node(&self, set: SetIndex, drive: DriveIndex) -> Option<NodeIndex>;
 
     /// Sends each request to its drive. A drive that cannot answer answers
     /// [`Reply::Failed`]. Dropping the replies abandons them; the requests still run.
@@ -32,7 +32,7 @@ pub trait Mailbox: Any {
 
     /// As [`Self::send`], for who fails without the replies. A drive whose node is silent or not
     /// connected, but was there a moment ago, is waited for some seconds instead of being given up.
-    fn insist(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies;
+    fn send_required(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies;
 
     /// What cores add to the time of some drives of a set, and not of others.
     fn queueing_delay(&self) -> Rc<QueueingDelay> {
@@ -113,8 +113,8 @@ impl ReplySender {
         waiting.into_iter().for_each(Waker::wake);
     }
 
-    /// Whether a waiting caller requires these replies; see [`Mailbox::insist`].
-    pub fn are_needed(&self) -> bool {
+    /// Whether a waiting caller requires these replies; see [`Mailbox::send_required`].
+    pub fn are_required(&self) -> bool {
         let arrived = self.0.0.borrow();
         arrived.needed && !arrived.abandoned
     }
@@ -173,7 +173,7 @@ impl Replies {
 
     /// Reports this batch's replies to `watch`, including those already received.
     #[must_use]
-    pub fn watched(self, watch: Rc<dyn ReplyObserver>, question: BatchInfo) -> Self {
+    pub fn observed_by(self, watch: Rc<dyn ReplyObserver>, question: BatchInfo) -> Self {
         assert_eq!(self.arrivals.len(), 1, "it is one question");
         let mut arrived = self.arrivals[0].0.borrow_mut();
         arrived.watched = Some((watch, question));
@@ -195,7 +195,7 @@ impl Replies {
     }
 
     /// A reply that has come already.
-    pub fn at_hand(&mut self) -> Option<(DriveIndex, Reply)> {
+    pub fn try_next(&mut self) -> Option<(DriveIndex, Reply)> {
         self.arrivals.iter().find_map(|arrivals| arrivals.0.borrow_mut().replies.pop_front())
     }
 
@@ -325,7 +325,7 @@ mod tests {
             let heard = Rc::new(Heard::default());
             let (answers, replies) = Replies::expect(3);
             answers.send(DriveIndex(1), Reply::Done);
-            let replies = replies.watched(heard.clone(), question);
+            let replies = replies.observed_by(heard.clone(), question);
             let replies = stays.then_some(replies);
             answers.send(DriveIndex(2), Reply::Done);
             assert_eq!(*heard.0.borrow(), (vec![1, 2], vec![]));

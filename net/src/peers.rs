@@ -6,7 +6,7 @@
 //! sends no heartbeat for [`SUSPECT_AFTER`] is treated as disconnected until it sends again, which
 //! bounds the wait for a hung node.
 //!
-//! A caller that requires a node uses [`Mailbox::insist`](crate::mailbox::Mailbox::insist). Its
+//! A caller that requires a node uses [`Mailbox::send_required`](crate::mailbox::Mailbox::send_required). Its
 //! request is held until the node is reachable or has been offline for [`RECONNECT_WAIT_MAX`]. When any
 //! local channel reconnects to the node, all others retry immediately and hold requests again
 //! ([`Reachability`]).
@@ -90,7 +90,7 @@ struct PeerChannels<R: Runtime> {
     steps: PeerChannel<R>,
     payload: PeerChannel<R>,
     /// Why there is no connection, as it was found out last.
-    trouble: RefCell<Option<String>>,
+    connect_error: RefCell<Option<String>>,
     /// When the lane of steps was lost, or first looked for.
     lost: Cell<Moment>,
     /// Whether the operator was told of it.
@@ -152,7 +152,7 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         let way = |node| PeerChannels {
             steps: PeerChannel::new(&reach, node),
             payload: PeerChannel::new(&reach, node),
-            trouble: RefCell::new(None),
+            connect_error: RefCell::new(None),
             lost: Cell::new(runtime.now()),
             told: Cell::new(false),
         };
@@ -195,8 +195,8 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
     }
 
     /// Why the node is not connected, as far as it is known.
-    pub fn trouble(&self, node: NodeIndex) -> Option<String> {
-        self.shared.ways[usize::from(node.0)].trouble.borrow().clone()
+    pub fn connect_error(&self, node: NodeIndex) -> Option<String> {
+        self.shared.ways[usize::from(node.0)].connect_error.borrow().clone()
     }
 
     /// Sends requests to the drives that a node has of a set. Each is answered at most once. While the node
@@ -254,8 +254,8 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
     ) -> Option<(D::Stream, Negotiated)> {
         match self.connect(node, lane).await {
             Ok(connected) => Some(connected),
-            Err(trouble) => {
-                self.tell_trouble(node, lane, trouble);
+            Err(connect_error) => {
+                self.tell_trouble(node, lane, connect_error);
                 self.shared.runtime.sleep(pause).await;
                 None
             }
@@ -348,28 +348,32 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         if lane != ChannelKind::Steps {
             return;
         }
-        *way.trouble.borrow_mut() = None;
+        *way.connect_error.borrow_mut() = None;
         if way.told.replace(false) {
             tracing::info!(node = self.name(node), "node is connected again");
         }
     }
 
     /// Takes note why a node is not connected, and says it once when it has been so for a while.
-    fn tell_trouble(&self, node: NodeIndex, lane: ChannelKind, trouble: String) {
+    fn tell_trouble(&self, node: NodeIndex, lane: ChannelKind, connect_error: String) {
         if lane != ChannelKind::Steps {
             return;
         }
         let way = &self.shared.ways[usize::from(node.0)];
         let now = self.shared.runtime.now();
-        let known = way.trouble.replace(Some(trouble.clone()));
+        let known = way.connect_error.replace(Some(connect_error.clone()));
         if known.is_none() {
             way.lost.set(now);
         }
-        let is_news = !way.told.get() || known.as_ref() != Some(&trouble);
+        let is_news = !way.told.get() || known.as_ref() != Some(&connect_error);
         if self.shared.tells && is_news && now.since(way.lost.get()) >= TELL_AFTER {
             way.told.set(true);
             let name = self.name(node);
-            tracing::warn!(node = name, trouble, "node is not connected; its drives are offline");
+            tracing::warn!(
+                node = name,
+                trouble = connect_error,
+                "node is not connected; its drives are offline"
+            );
         }
     }
 }
@@ -399,7 +403,7 @@ impl<R: Runtime> PeerChannel<R> {
     /// What cannot be sent now is held for who needs it, while the node may be back in a moment.
     fn put_off(&self, ask: QueuedBatch, reason: &'static str) {
         let mut held = self.held.borrow_mut();
-        match ask.answers.are_needed() && !self.is_given_up() && held.len() < WAITING_MAX {
+        match ask.answers.are_required() && !self.is_given_up() && held.len() < WAITING_MAX {
             true => held.push_back(ask),
             false => ask.refuse(reason),
         }

@@ -30,12 +30,12 @@ impl Quorums {
         assert!((1..=SET_DRIVES_MAX).contains(&drives));
         let read = drives.div_ceil(2);
         let accept = drives - read + 1;
-        Self::with_telling(drives, accept.min(read.max(drives.saturating_sub(LOSSES))))
+        Self::with_recovery_quorum(drives, accept.min(read.max(drives.saturating_sub(LOSSES))))
     }
 
     /// Where `telling` voting drives, no fewer than R, are enough to tell which of two records was chosen at
     /// ballot 0.
-    pub fn with_telling(drives: usize, telling: usize) -> Self {
+    pub fn with_recovery_quorum(drives: usize, telling: usize) -> Self {
         let read = drives.div_ceil(2);
         let accept = drives - read + 1;
         let fast = accept.max((2 * drives - telling) / 2 + 1);
@@ -236,7 +236,7 @@ mod tests {
                 payloads: Vec::new(),
                 checksums: Bytes::new(),
                 metadata: Bytes::new(),
-                annex: Default::default(),
+                extension: Default::default(),
             })
         };
         let records: Vec<Record> = held.iter().copied().map(record).collect();

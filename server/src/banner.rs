@@ -240,7 +240,7 @@ mod tests {
         let cluster = (topology.nodes.len() > 1).then(|| Cluster {
             nodes: topology.nodes.clone(),
             this,
-            versions: Versions::SPOKEN,
+            versions: Versions::SUPPORTED,
             topology_hash: [0; 32],
             peer_key: [0; 32],
             peer_address: None,

@@ -57,7 +57,7 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, CommandError> {
     let cluster = (settings.topology.nodes.len() > 1).then(|| Cluster {
         nodes: settings.topology.nodes.clone(),
         this,
-        versions: Versions::SPOKEN,
+        versions: Versions::SUPPORTED,
         topology_hash: topology_hash(&settings.topology, &settings.adjustable.parity),
         peer_key: peer_key(&credentials.user, &credentials.secret),
         peer_address: settings.peer_address,

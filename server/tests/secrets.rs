@@ -16,7 +16,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
-use basalt_engine::drive_key::{DriveKey, veiled_keys};
+use basalt_engine::drive_key::{DriveKey, encrypted_keys};
 use basalt_engine::superblock::MAGIC;
 use basalt_engine::units::{BLOCK_BYTES, Key};
 use basalt_store::wrapping::WrappingKeys;
@@ -73,9 +73,9 @@ fn bytes_of(drive: &Path) -> Vec<u8> {
 /// The states of `key` that the veils of the drive's superblocks lift, from entries and rows.
 fn lifted(bytes: &[u8], key: &Key) -> Vec<Vec<u8>> {
     let superblocks = bytes.chunks(BLOCK_BYTES).filter(|block| block.starts_with(MAGIC));
-    let veils =
+    let drive_keys =
         superblocks.flat_map(|block| [464, 496].map(|at| block[at..].first_chunk().copied()));
-    let veils: BTreeSet<[u8; 32]> = veils.flatten().collect();
+    let drive_keys: BTreeSet<[u8; 32]> = drive_keys.flatten().collect();
     let name = key.name();
     let names = bytes.windows(name.len()).enumerate().filter(|(_, some)| *some == name);
     let places = names.map(|(at, _)| at + name.len()).flat_map(|at| {
@@ -88,7 +88,7 @@ fn lifted(bytes: &[u8], key: &Key) -> Vec<Vec<u8>> {
     });
     let covered = places.filter_map(|place| bytes.get(place));
     covered
-        .flat_map(|covered| veils.iter().filter_map(|veil| DriveKey(*veil).lift(key, covered)))
+        .flat_map(|covered| drive_keys.iter().filter_map(|veil| DriveKey(*veil).lift(key, covered)))
         .collect()
 }
 
@@ -96,7 +96,7 @@ fn lifted(bytes: &[u8], key: &Key) -> Vec<Vec<u8>> {
 fn opened_by(wrapping: &[u8; 32], drive: &Path) -> BTreeSet<&'static str> {
     let cipher = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, wrapping).expect("a key"));
     let mut texts = vec![bytes_of(drive)];
-    for key in veiled_keys() {
+    for key in encrypted_keys() {
         texts.extend(lifted(&texts[0], &key));
     }
     let is_other = |byte: &u8| !byte.is_ascii_alphanumeric() && !b"+/".contains(byte);

@@ -380,7 +380,7 @@ impl World {
                 drive.durable = drive.state.clone();
             }
             let newest = drive.state.listed().last().map(|(slot, certified, _)| (slot, certified));
-            (drive.state.is_empty() || drive.state.is_spent()).then_some(newest)
+            (drive.state.is_empty() || drive.state.is_purgeable()).then_some(newest)
         };
         let told =
             self.each(tell).await.into_iter().skip(self.makes(Mistake::OneDriveNotAsked).into());

@@ -146,7 +146,7 @@ fn fields(operation: u8, kind: Kind) -> Fields {
         payloads: Vec::new(),
         checksums: Bytes::new(),
         metadata: Bytes::new(),
-        annex: Default::default(),
+        extension: Default::default(),
     }
 }
 

@@ -182,7 +182,7 @@ fn setup(name: &str, drives: usize, ballots: u8, clients: Vec<Plan>) -> Rules {
 /// and so three quarters decide there.
 fn by_three_quarters(rules: Rules) -> Rules {
     let usual = Quorums::of(rules.drives);
-    let quorums = Quorums::with_telling(rules.drives, usual.accept);
+    let quorums = Quorums::with_recovery_quorum(rules.drives, usual.accept);
     assert!(quorums.fast < usual.fast, "it is another configuration");
     let name = format!("{}, F = {}", rules.name, quorums.fast);
     Rules { name, quorums, deciding: quorums, ..rules }

@@ -131,7 +131,7 @@ impl Mailbox for SimMailbox {
         self.wires.drives[usize::from(set.0)]
     }
 
-    fn away(&self, set: SetIndex, drive: DriveIndex) -> Option<NodeIndex> {
+    fn remote_node(&self, set: SetIndex, drive: DriveIndex) -> Option<NodeIndex> {
         let node = self.wires.fleet.seats.node(set, drive);
         (node != self.here).then_some(NodeIndex(node as u16))
     }
@@ -142,7 +142,7 @@ impl Mailbox for SimMailbox {
         replies
     }
 
-    fn insist(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies {
+    fn send_required(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies {
         let (answers, replies) = Replies::need(requests.len());
         self.hand_out(set, requests, &answers);
         replies
@@ -169,7 +169,7 @@ impl SimMailbox {
         let fleet = &self.wires.fleet;
         let node = fleet.seats.node(set, drive);
         let is_held = node != self.here && fleet.network.may_return((self.here, node));
-        if !is_held || !answers.are_needed() {
+        if !is_held || !answers.are_required() {
             return self.send_one(set, drive, request, move |reply| answers.send(drive, reply));
         }
         let core = self.core.clone();
@@ -271,7 +271,7 @@ impl SimMailbox {
             (*drive, wires.witness.asks(set, *drive, request))
         };
         let mut open: BTreeMap<_, _> = requests.iter().map(asks).collect();
-        let (sender, mut replies) = match answers.are_needed() {
+        let (sender, mut replies) = match answers.are_required() {
             true => Replies::need(requests.len()),
             false => Replies::expect(requests.len()),
         };

@@ -48,7 +48,7 @@ pub fn peers(
 
 fn identity(node: usize, deployment: Option<DeploymentId>) -> Identity {
     let (this, secret) = (NodeIndex(node as u16), Secret::new([2; 32]));
-    Identity { this, versions: Versions::SPOKEN, topology: [1; 32], deployment, secret }
+    Identity { this, versions: Versions::SUPPORTED, topology: [1; 32], deployment, secret }
 }
 
 impl Dial for SimDial {

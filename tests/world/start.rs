@@ -94,10 +94,10 @@ impl Starting {
         let mut found: Vec<Vec<LocationContents>> = machine.places.iter().map(unreached).collect();
         for answer in told {
             let Some(CallAnswer::Seats(told)) = answer else { continue };
-            for PositionReport { set, position, standing } in told {
+            for PositionReport { set, position, state } in told {
                 let seen = match &machine.wires.tamper {
-                    Some(tamper) => tamper.found(standing.into()),
-                    None => standing.into(),
+                    Some(tamper) => tamper.found(state.into()),
+                    None => state.into(),
                 };
                 found[usize::from(set.0)][usize::from(position.0)] = seen;
             }
@@ -214,8 +214,8 @@ async fn tell(
     process.ground.borrow_mut().question(asker, ticket)?;
     let seats = machine.seats_of(node).zip(look(machine, node, process).await);
     let told = seats.map(|((set, position), found)| {
-        let standing = found.into();
-        PositionReport { set, position, standing }
+        let state = found.into();
+        PositionReport { set, position, state }
     });
     Ok(CallAnswer::Seats(told.collect()))
 }

@@ -73,7 +73,9 @@ impl Witness {
         let speaker = Speaker::of(host, set, position);
         let asked = speaker.and_then(|speaker| self.judge.borrow_mut().asks(speaker, &request));
         let holds = Asked::of(set, position, &request);
-        let doubts = |payload: &PayloadId| host.drive().is_some_and(|drive| drive.doubts(*payload));
+        let doubts = |payload: &PayloadId| {
+            host.drive().is_some_and(|drive| drive.is_marked_corrupt(*payload))
+        };
         let doubted = holds.iter().flat_map(|asked| &asked.1).copied().filter(doubts).collect();
         let reply = host.clone().handle(request).await;
         if let Some(asked) = holds {
@@ -131,7 +133,8 @@ impl Witness {
         for payload in asked.said(reply) {
             // Fenced since: what it said can not be looked at any more.
             let is_true = open.as_ref().is_none_or(|open| {
-                !open.lacks(payload) || (open.doubts(payload) && !doubted.contains(&payload))
+                !open.lacks(payload)
+                    || (open.is_marked_corrupt(payload) && !doubted.contains(&payload))
             });
             assert!(is_true, "I7: {drive:?} says that it has {payload}");
             self.holders.borrow_mut().entry(payload).or_default().true_of.insert(drive);

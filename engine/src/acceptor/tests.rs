@@ -26,7 +26,7 @@ fn record(operation: u128, kind: Kind) -> Record {
         payloads: Vec::new(),
         checksums: Bytes::new(),
         metadata: Bytes::new(),
-        annex: Default::default(),
+        extension: Default::default(),
     })
 }
 

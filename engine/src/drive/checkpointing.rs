@@ -20,7 +20,7 @@ use std::time::Duration;
 use super::{Drive, State};
 use crate::buffer::Buffer;
 use crate::checkpoint::encode_manifest_link;
-use crate::drive_key::{DriveKeys, veiled_keys};
+use crate::drive_key::{DriveKeys, encrypted_keys};
 use crate::error::Result;
 use crate::format::{Extent, FORMAT, FrameKind, body_crc, encode_frame, frame_blocks};
 use crate::index::memory::RequiredRows;
@@ -146,7 +146,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         // Growth may have written a superblock since this one was copied.
         superblock.sequence = self.state.borrow().superblock.sequence + 1;
         superblock.files = self.state.borrow().superblock.files;
-        superblock.veils = self.next_veils(superblock.format);
+        superblock.drive_keys = self.next_veils(superblock.format);
         superblock.files.length = self.storage.geometry().length;
         superblock.files.truncated_at = self.state.borrow_mut().truncated_at();
         superblock.root = Root {
@@ -170,11 +170,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Sees to it that a checkpoint which begins now does without the former veil.
     async fn leave_former_veil(&self) -> Result<()> {
-        if self.state.borrow().superblock.veils.former.is_some() {
+        if self.state.borrow().superblock.drive_keys.former.is_some() {
             // Entries that wait for their batch would stand behind the boundary.
             self.journal.durable(self.journal.last()).await?;
             let read = self
-                .recall(&RequiredRows { digests: &veiled_keys(), ..RequiredRows::default() })
+                .recall(&RequiredRows { digests: &encrypted_keys(), ..RequiredRows::default() })
                 .await;
             read.map_err(|error| self.state.borrow_mut().note_checkpoint_blocked(error))?;
             self.state.borrow_mut().index.reencrypt_states();
@@ -185,11 +185,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Of a checkpoint in `format` whose rows are written.
     fn next_veils(&self, format: u16) -> DriveKeys {
         let state = self.state.borrow();
-        let veils = DriveKeys { former: None, ..state.superblock.veils };
-        let lacks_one = format == FORMAT && veils.present.is_none();
+        let drive_keys = DriveKeys { former: None, ..state.superblock.drive_keys };
+        let lacks_one = format == FORMAT && drive_keys.present.is_none();
         match lacks_one || state.index.veiling.is_worn() {
-            true => veils.exchanged(self.runtime.random_secret()),
-            false => veils,
+            true => drive_keys.exchanged(self.runtime.random_secret()),
+            false => drive_keys,
         }
     }
 
@@ -322,9 +322,9 @@ impl State {
         self.superblock.format = written.format;
         self.superblock.sequence = written.sequence;
         self.superblock.root = written.root;
-        self.superblock.veils = written.veils;
+        self.superblock.drive_keys = written.drive_keys;
         self.superblock.files = written.files;
-        self.index.veiling.switch_to(written.veils);
+        self.index.veiling.switch_to(written.drive_keys);
     }
 
     pub(super) fn release_retired(&mut self, count: usize) {

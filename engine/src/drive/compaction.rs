@@ -231,7 +231,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         })?;
         let (mut copies, mut turns) = (copied.into_iter(), yielding::on(&self.runtime));
         while let Some(copy) = copies.next() {
-            turns.one_more().await;
+            turns.tick().await;
             if let Err(error) = self.switch_place(copy).await {
                 let mut state = self.state.borrow_mut();
                 copies.for_each(|copy| state.release_beyond(&copy.to, &copy.from, 0));

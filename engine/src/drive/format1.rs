@@ -71,7 +71,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                     .unwritten
                     .extend(said.map(|(rank, entry)| ((rank, row.name().into()), entry)));
             }
-            turns.one_more().await;
+            turns.tick().await;
         }
     }
 

@@ -86,7 +86,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             sets: format.sets,
             forming: true,
             salt: runtime.random_u64(),
-            veils: DriveKeys::default().exchanged(runtime.random_secret()),
+            drive_keys: DriveKeys::default().exchanged(runtime.random_secret()),
             regions,
             life: 0,
             root: Root {
@@ -137,7 +137,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
         if found.format == FORMAT_WITHOUT_DRIVE_KEY {
             superblock.format = FORMAT;
-            superblock.veils = found.veils.exchanged(runtime.random_secret());
+            superblock.drive_keys = found.drive_keys.exchanged(runtime.random_secret());
         }
         superblock.files.are_several |= storage.geometry().length > storage.first_file_max();
         if superblock != found {
@@ -374,7 +374,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
 pub(super) fn index_of(superblock: &Superblock, runs: Runs, memory_bytes: u64) -> Index {
     let Superblock { set, position, regions, salt, .. } = *superblock;
     let mut index = Index::new(set, position, regions, Tree::new(salt, runs), memory_bytes);
-    index.veiling.switch_to(superblock.veils);
+    index.veiling.switch_to(superblock.drive_keys);
     index.make_room(0);
     index
 }

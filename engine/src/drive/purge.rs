@@ -52,7 +52,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             self.recall(&RequiredRows { keys: &keys, ..RequiredRows::default() }).await?;
             entries.extend(keys.into_iter().filter_map(|key| {
                 let state = self.state.borrow();
-                state.index.key(&key).filter(|known| known.is_spent())?;
+                state.index.key(&key).filter(|known| known.is_purgeable())?;
                 let newest = state.digest(&key).0.slots.pop()?;
                 Some(ScanEntry {
                     key,

@@ -309,7 +309,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             journal_used_bytes: self.journal.used().bytes(),
             payload_bytes: state.index.payload_bytes(),
             scrubbed_bytes: state.scrubbed_bytes(),
-            unsound: state.scrub.unsound(),
+            corrupt: state.scrub.corrupt(),
             unreadable_pages: state.index.tree.losses.count() as u64,
         }
     }
@@ -336,7 +336,7 @@ impl State {
             payload,
             key: origin.key.clone(),
             operation: origin.operation,
-            former_life: origin.life < self.superblock.life,
+            predates_restart: origin.life < self.superblock.life,
             sealed: held.is_some(),
             idle,
         };

@@ -57,7 +57,7 @@ pub struct ScrubRate {
 pub struct ScrubOutcome {
     /// How long to wait before the next step.
     pub rest: Duration,
-    pub unsound: Option<CorruptShard>,
+    pub corrupt: Option<CorruptShard>,
     /// Everything that stands here was looked at.
     pub is_end: bool,
 }
@@ -84,7 +84,7 @@ pub(super) struct Scrub {
     suspect: Option<(PayloadId, u64)>,
     pass: Pass,
     /// Shards that were found to be wrong since the drive was opened.
-    unsound: u64,
+    corrupt: u64,
     /// Payloads that come next, as far as that was looked up.
     ahead: VecDeque<PayloadId>,
     /// The pieces of the index that this pass has not read, once all payloads are behind it.
@@ -153,9 +153,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let took = self.runtime.now().since(now);
         let rest = self.state.borrow().rest(look.next.bytes, took, pace);
         self.recall_payload(look.next.payload).await?;
-        let unsound = self.state.borrow_mut().note_verified(&look.next, read)?;
+        let corrupt = self.state.borrow_mut().note_verified(&look.next, read)?;
         self.keep_place();
-        Ok(ScrubOutcome { rest, unsound, is_end: false })
+        Ok(ScrubOutcome { rest, corrupt, is_end: false })
     }
 
     /// The shard bytes that the current pass has verified (an estimate), and all shard bytes.
@@ -170,10 +170,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Keeps a corrupt shard that cannot be handed to healing yet for the next [`Self::take_corrupt_shards`].
-    pub fn defer_corrupt_shard(&self, unsound: CorruptShard) {
+    pub fn defer_corrupt_shard(&self, corrupt: CorruptShard) {
         let queue = &mut self.state.borrow_mut().scrub.unreported;
         if queue.len() < UNREPORTED_MAX {
-            queue.insert(unsound.payload, unsound);
+            queue.insert(corrupt.payload, corrupt);
         }
     }
 
@@ -190,7 +190,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     async fn next_look(self: &Rc<Self>) -> Result<Option<ScrubRead<R, S>>> {
         let mut turns = crate::yielding::on(&self.runtime);
         loop {
-            turns.one_more().await;
+            turns.tick().await;
             let Some(payload) = self.next_payload().await? else { return Ok(None) };
             let is_known = self.reader().try_recall(&RequiredRows::payload(&payload)).await?;
             let mut state = self.state.borrow_mut();
@@ -249,7 +249,7 @@ fn behind(payload: PayloadId) -> PayloadId {
 
 impl ScrubOutcome {
     fn nothing(rest: Duration) -> Self {
-        Self { rest, unsound: None, is_end: false }
+        Self { rest, corrupt: None, is_end: false }
     }
 }
 
@@ -262,7 +262,7 @@ impl Scrub {
             run: 0,
             suspect: None,
             pass: Pass::Due,
-            unsound: 0,
+            corrupt: 0,
             ahead: VecDeque::new(),
             pieces: None,
             unreported: BTreeMap::new(),
@@ -270,8 +270,8 @@ impl Scrub {
         }
     }
 
-    pub(super) fn unsound(&self) -> u64 {
-        self.unsound
+    pub(super) fn corrupt(&self) -> u64 {
+        self.corrupt
     }
 }
 
@@ -348,8 +348,8 @@ impl State {
     fn count_unsound(&mut self, payload: PayloadId, error: Error) -> Option<CorruptShard> {
         let key = self.index.sound(payload)?.origin.key.clone();
         let is_named = self.index.is_named(payload);
-        self.scrub.unsound += 1;
-        Some(CorruptShard { payload, key, is_named, error, count: self.scrub.unsound })
+        self.scrub.corrupt += 1;
+        Some(CorruptShard { payload, key, is_named, error, count: self.scrub.corrupt })
     }
 
     /// Queues a recalled payload that failed verification for [`Drive::take_corrupt_shards`].
@@ -357,12 +357,12 @@ impl State {
         let queue = &self.scrub.unreported;
         if queue.len() < UNREPORTED_MAX
             && !queue.contains_key(&payload)
-            && let Some(unsound) = self.count_unsound(payload, error)
+            && let Some(corrupt) = self.count_unsound(payload, error)
         {
-            let CorruptShard { key, error, .. } = &unsound;
+            let CorruptShard { key, error, .. } = &corrupt;
             let (set, position) = (self.superblock.set.0, self.superblock.position);
             tracing::warn!(set, position, ?key, %payload, %error, "compaction found a corrupt shard; it is handed to healing");
-            self.scrub.unreported.insert(payload, unsound);
+            self.scrub.unreported.insert(payload, corrupt);
         }
     }
 

@@ -170,8 +170,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// The next lost shard that no record names, as a finding of the scrub.
     pub(super) fn next_truncated_part(&self) -> Option<ScrubOutcome> {
-        let unsound = self.state.borrow_mut().truncation.parts.pop_front()?;
-        Some(ScrubOutcome { rest: Duration::ZERO, unsound: Some(unsound), is_end: false })
+        let corrupt = self.state.borrow_mut().truncation.parts.pop_front()?;
+        Some(ScrubOutcome { rest: Duration::ZERO, corrupt: Some(corrupt), is_end: false })
     }
 }
 

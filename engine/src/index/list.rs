@@ -102,7 +102,7 @@ impl<'a> ListPageBuilder<'a> {
             if !state.is_settled() {
                 self.wait_for = self.wait_for.max(index.mutation_of(&key));
             }
-            match state.may_be_live(request.markers, request.seals) {
+            match state.may_be_live(request.markers, request.forwarded) {
                 true => self.show(key, group, &state),
                 false => group = None,
             }

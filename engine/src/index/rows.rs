@@ -79,7 +79,7 @@ pub(super) type SecondaryRows = SmallVec<[Subject; 2]>;
 
 /// The table that holds such a state.
 pub(super) fn table_of(state: &KeyState) -> Option<Table> {
-    (!state.is_empty()).then(|| if state.is_spent() { Table::Spent } else { Table::Keys })
+    (!state.is_empty()).then(|| if state.is_purgeable() { Table::Spent } else { Table::Keys })
 }
 
 /// The tables by which keys are found, and whether one with such a state stands in them.

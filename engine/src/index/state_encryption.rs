@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use super::Index;
 use super::rows::{key_of, table_of};
 use crate::acceptor::KeyState;
-use crate::drive_key::{DriveKeys, veiled_keys};
+use crate::drive_key::{DriveKeys, encrypted_keys};
 use crate::format::{Entry, MalformedEntry};
 use crate::tree::Row;
 use crate::units::Key;
@@ -17,7 +17,7 @@ const VEILED: u8 = 0x80;
 #[derive(Default)]
 pub struct StateEncryption {
     /// Those that are durable.
-    veils: DriveKeys,
+    drive_keys: DriveKeys,
     /// Records have come or gone under the present one.
     is_worn: bool,
 }
@@ -29,23 +29,25 @@ impl StateEncryption {
 
     /// Whether a drive key rotation needs to start or finish.
     pub fn wants_checkpoint(&self) -> bool {
-        self.is_worn || self.veils.former.is_some()
+        self.is_worn || self.drive_keys.former.is_some()
     }
 
     /// The superblock has `veils` now.
-    pub fn switch_to(&mut self, veils: DriveKeys) {
-        self.is_worn &= veils.present == self.veils.present;
-        self.veils = veils;
+    pub fn switch_to(&mut self, drive_keys: DriveKeys) {
+        self.is_worn &= drive_keys.present == self.drive_keys.present;
+        self.drive_keys = drive_keys;
     }
 
     /// A record that comes counts as well: one before it may have been written, and lost with a cut.
     pub(super) fn note_other_records(&mut self, key: &Key) {
-        self.is_worn |= self.veils.of(key).is_some();
+        self.is_worn |= self.drive_keys.of(key).is_some();
     }
 
     /// Appends the value of the row of `key`.
     pub(super) fn encode(&self, key: &Key, state: &KeyState, out: &mut Vec<u8>) {
-        let Some(veil) = self.veils.of(key) else { return state.encode_compact(key.bucket(), out) };
+        let Some(veil) = self.drive_keys.of(key) else {
+            return state.encode_compact(key.bucket(), out);
+        };
         let mut plain = Vec::new();
         state.encode_compact(key.bucket(), &mut plain);
         out.push(VEILED);
@@ -55,7 +57,7 @@ impl StateEncryption {
     pub(super) fn decode(&self, key: &Key, value: &[u8]) -> Result<KeyState, MalformedEntry> {
         match value {
             [VEILED, covered @ ..] => {
-                KeyState::decode_compact(key.bucket(), &self.veils.lift(key, covered)?)
+                KeyState::decode_compact(key.bucket(), &self.drive_keys.lift(key, covered)?)
             }
             plain => KeyState::decode_compact(key.bucket(), plain),
         }
@@ -63,7 +65,7 @@ impl StateEncryption {
 
     /// The state that an [`Entry::KeyVeiled`] has.
     pub(super) fn lift(&self, key: &Key, covered: &[u8]) -> Option<KeyState> {
-        KeyState::decode(&self.veils.lift(key, covered).ok()?).ok()
+        KeyState::decode(&self.drive_keys.lift(key, covered).ok()?).ok()
     }
 }
 
@@ -80,7 +82,7 @@ impl Index {
         let state = self.key(key).expect("the key is in the index");
         let mut encoded = BytesMut::with_capacity(state.encoded_bytes());
         state.encode(&mut encoded);
-        let Some(veil) = self.veiling.veils.of(key) else {
+        let Some(veil) = self.veiling.drive_keys.of(key) else {
             return Entry::KeySet { key: key.clone(), state: encoded.freeze() };
         };
         let mut covered = Vec::new();
@@ -90,7 +92,7 @@ impl Index {
 
     /// Rewrites all encrypted keys, which must be cached, under the current drive key.
     pub fn reencrypt_states(&mut self) {
-        for key in veiled_keys() {
+        for key in encrypted_keys() {
             let state = &self.keys.recalled(&key).state;
             let Some(table) = table_of(state) else { continue };
             self.value.clear();

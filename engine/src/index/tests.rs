@@ -68,7 +68,7 @@ fn fields(kind: Kind, operation: u128) -> Fields {
         payloads: Vec::new(),
         checksums: Bytes::new(),
         metadata: Bytes::new(),
-        annex: Default::default(),
+        extension: Default::default(),
     }
 }
 
@@ -302,7 +302,7 @@ fn tables(index: &Index) -> Vec<Table> {
 fn a_key_is_found_by_what_is_left_to_do_and_leaves_nothing_behind() {
     let (mut index, key) = (index(), key("k"));
     let mut pending = fields(Kind::Data, 1);
-    pending.annex.pending = crate::record::PendingFlags::EXPIRY;
+    pending.extension.pending = crate::record::PendingFlags::EXPIRY;
     learn(&mut index, &key, ONE, &Record::encode(&pending));
     assert_eq!(tables(&index), [Table::Keys, Table::Unsettled, Table::Pending]);
     settle(&mut index, &key, ONE, 1);

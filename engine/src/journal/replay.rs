@@ -55,7 +55,7 @@ pub async fn replay<S: Storage>(
                 found.gone = window.gone;
                 return found;
             }
-            turns.one_more().await;
+            turns.tick().await;
         }
         found.batches += 1;
         found.head =
@@ -191,7 +191,7 @@ impl<'a, S: Storage> Window<'a, S> {
                 Ok(()) => block.copy_from_slice(&buffer),
                 Err(error) => {
                     self.unreadable.push(at);
-                    if error.class() == Class::Elsewhere {
+                    if error.class() == Class::Retryable {
                         self.gone.get_or_insert(error);
                     }
                 }

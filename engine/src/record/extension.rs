@@ -11,12 +11,12 @@ use super::Malformed;
 
 /// Longest wrapped key, with all that says how it is wrapped.
 pub const WRAPPED_KEY_BYTES_MAX: usize = 1024;
-const GIVEN_ID_BYTES_MAX: usize = 36;
+const EXTERNAL_ID_BYTES_MAX: usize = 36;
 
 const GOVERNANCE: u8 = 1;
 const COMPLIANCE: u8 = 2;
 const HELD: u8 = 4;
-const GIVEN_ID: u8 = 8;
+const EXTERNAL_ID: u8 = 8;
 const WRAPPED_KEY: u8 = 16;
 
 /// The record extension: fields that version 1 cannot represent.
@@ -25,7 +25,7 @@ pub struct RecordExtension {
     pub transform: Transform,
     /// Opaque here; empty: there is none.
     pub wrapped_key: Bytes,
-    pub given_id: Option<ExternalVersionId>,
+    pub external_id: Option<ExternalVersionId>,
     pub protection: ObjectLockState,
     pub pending: PendingFlags,
 }
@@ -66,13 +66,13 @@ impl std::fmt::Display for Transform {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct ExternalVersionId {
     length: u8,
-    text: [u8; GIVEN_ID_BYTES_MAX],
+    text: [u8; EXTERNAL_ID_BYTES_MAX],
 }
 
 impl ExternalVersionId {
     /// `None` unless it is 1 to 36 visible characters of ASCII.
     pub fn new(given: &[u8]) -> Option<Self> {
-        let mut text = [0; GIVEN_ID_BYTES_MAX];
+        let mut text = [0; EXTERNAL_ID_BYTES_MAX];
         text.get_mut(..given.len())?.copy_from_slice(given);
         let is_text = !given.is_empty() && given.iter().all(u8::is_ascii_graphic);
         is_text.then_some(Self { length: given.len() as u8, text })
@@ -146,7 +146,7 @@ impl RecordExtension {
         let flags = flag(mode == Some(RetentionMode::Governance), GOVERNANCE)
             | flag(mode == Some(RetentionMode::Compliance), COMPLIANCE)
             | flag(self.protection.is_held, HELD)
-            | flag(self.given_id.is_some(), GIVEN_ID)
+            | flag(self.external_id.is_some(), EXTERNAL_ID)
             | flag(!self.wrapped_key.is_empty(), WRAPPED_KEY);
         [self.transform as u8, self.pending.0, flags]
     }
@@ -158,7 +158,7 @@ impl RecordExtension {
         if let Some(retention) = self.protection.retention {
             out.put_u64_le(retention.until_ms);
         }
-        if let Some(id) = &self.given_id {
+        if let Some(id) = &self.external_id {
             out.put_u8(id.length);
             out.put_slice(id.as_str().as_bytes());
         }
@@ -175,7 +175,7 @@ impl RecordExtension {
             true => Ok(tail.split_to(bytes)),
             false => Err(Malformed("length")),
         };
-        let mut annex = Self {
+        let mut extension = Self {
             transform: Transform::from_stored(transform).ok_or(Malformed("transform"))?,
             pending: PendingFlags(pending & PendingFlags::ALL.0),
             protection: ObjectLockState { retention: None, is_held: flags & HELD != 0 },
@@ -186,24 +186,25 @@ impl RecordExtension {
                 0 => RetentionMode::Governance,
                 _ => RetentionMode::Compliance,
             };
-            annex.protection.retention = Some(Retention { mode, until_ms: take(8)?.get_u64_le() });
+            extension.protection.retention =
+                Some(Retention { mode, until_ms: take(8)?.get_u64_le() });
         }
-        if flags & GIVEN_ID != 0 {
+        if flags & EXTERNAL_ID != 0 {
             let length = usize::from(take(1)?.get_u8());
-            annex.given_id =
+            extension.external_id =
                 Some(ExternalVersionId::new(&take(length)?).ok_or(Malformed("given id"))?);
         }
         if flags & WRAPPED_KEY != 0 {
             let length = usize::from(take(2)?.get_u16_le());
-            annex.wrapped_key = take(length)?;
+            extension.wrapped_key = take(length)?;
         }
-        if !tail.is_empty() || annex.wrapped_key.len() > WRAPPED_KEY_BYTES_MAX {
+        if !tail.is_empty() || extension.wrapped_key.len() > WRAPPED_KEY_BYTES_MAX {
             return Err(Malformed("length"));
         }
         // What was not understood would not be written again.
-        if annex.header() != header {
+        if extension.header() != header {
             return Err(Malformed("reserved bits"));
         }
-        Ok(annex)
+        Ok(extension)
     }
 }

@@ -28,7 +28,7 @@ fn sample() -> Fields {
         }],
         checksums: Bytes::from_static(b"crc"),
         metadata: Bytes::from_static(b"content-type"),
-        annex: Default::default(),
+        extension: Default::default(),
     }
 }
 
@@ -48,7 +48,7 @@ fn a_lineage_comes_back_and_moves_nothing() {
             is_null: has(1),
             keeps_predecessor: has(2),
             origin: origin.filter(|_| has(4)),
-            has_given_ids: has(8),
+            has_external_ids: has(8),
         };
         let plain = Record::encode(&sample());
         let record = plain.with_lineage(Some(lineage));
@@ -103,7 +103,7 @@ fn shards_hold_their_share_of_the_payload() {
 }
 
 /// Every combination of what an annex may have, the empty one first.
-fn annexes() -> impl Iterator<Item = RecordExtension> {
+fn extensions() -> impl Iterator<Item = RecordExtension> {
     (0..=u8::MAX).map(|bits| {
         let has = |bit: u8| bits & bit != 0;
         let mode = if has(4) { RetentionMode::Compliance } else { RetentionMode::Governance };
@@ -111,7 +111,7 @@ fn annexes() -> impl Iterator<Item = RecordExtension> {
         RecordExtension {
             transform: Transform::from_stored(bits & 3).expect("one of four"),
             protection: ObjectLockState { retention, is_held: has(16) },
-            given_id: ExternalVersionId::new(b"an-id").filter(|_| has(32)),
+            external_id: ExternalVersionId::new(b"an-id").filter(|_| has(32)),
             wrapped_key: Bytes::from_static(if has(64) { b"key" } else { b"" }),
             pending: if has(128) { PendingFlags::EXPIRY } else { PendingFlags::NOTHING },
         }
@@ -121,22 +121,22 @@ fn annexes() -> impl Iterator<Item = RecordExtension> {
 #[test]
 fn an_annex_comes_back_and_moves_nothing() {
     let plain = Record::encode(&sample());
-    for (number, annex) in annexes().enumerate() {
-        let fields = Fields { annex, ..sample() };
+    for (number, extension) in extensions().enumerate() {
+        let fields = Fields { extension, ..sample() };
         let record = Record::decode(Record::encode(&fields).bytes().clone()).expect("decodes");
         assert_eq!(record.fields(), fields);
         assert_eq!(record.format(), if number == 0 { 1 } else { 2 });
         assert_eq!(record.is_pending(), number >= 128);
         assert!(record.bytes()[HEADER_BYTES..].starts_with(&plain.bytes()[HEADER_BYTES..]));
-        assert_eq!(record.with_metadata(Bytes::new()).annex(), fields.annex);
+        assert_eq!(record.with_metadata(Bytes::new()).extension(), fields.extension);
         assert!(!Record::encode(&Fields { kind: Kind::Moved, ..fields }).is_pending());
     }
 }
 
 #[test]
 fn no_bit_of_a_record_is_passed_over() {
-    for annex in annexes() {
-        let record = Record::encode(&Fields { annex, ..sample() });
+    for extension in extensions() {
+        let record = Record::encode(&Fields { extension, ..sample() });
         for bit in 0..record.bytes().len() * 8 {
             let mut bytes = record.bytes().to_vec();
             bytes[bit / 8] ^= 1 << (bit % 8);
@@ -149,8 +149,8 @@ fn no_bit_of_a_record_is_passed_over() {
 
 #[test]
 fn what_a_later_release_may_say_is_refused() {
-    let annex = RecordExtension { pending: PendingFlags::EVENT, ..RecordExtension::default() };
-    let record = Record::encode(&Fields { annex, ..sample() });
+    let extension = RecordExtension { pending: PendingFlags::EVENT, ..RecordExtension::default() };
+    let record = Record::encode(&Fields { extension, ..sample() });
     for (at, later, what) in [
         (0, 3, "format version"),
         (92, 33, "lineage"),

@@ -14,7 +14,7 @@ use crate::seam::SpawnBlocking;
 
 /// Each time on a thread of its own, which is begun and ended for it.
 impl SpawnBlocking for GlommioRuntime {
-    async fn aside<T: Send + 'static>(
+    async fn spawn_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
@@ -25,7 +25,7 @@ impl SpawnBlocking for GlommioRuntime {
         .await
     }
 
-    async fn elsewhere<T: Send + 'static>(
+    async fn spawn_compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
@@ -112,9 +112,9 @@ mod tests {
     fn a_call_that_hangs_holds_up_no_core() {
         on_one_core(|runtime| async move {
             let (release, released) = channel();
-            let mut hanging = Box::pin(runtime.aside(move || released.recv()));
+            let mut hanging = Box::pin(runtime.spawn_blocking(move || released.recv()));
             assert!((&mut hanging).now_or_never().is_none());
-            assert_eq!(runtime.aside(|| 7).await.expect("a thread"), 7);
+            assert_eq!(runtime.spawn_blocking(|| 7).await.expect("a thread"), 7);
             runtime.sleep(std::time::Duration::from_millis(1)).await;
             release.send("thawed").expect("it still waits");
             assert_eq!(hanging.await.expect("a thread"), Ok("thawed"));
@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn a_call_that_panics_is_an_error() {
         let ended = on_one_core(|runtime| async move {
-            runtime.aside(|| panic!("on purpose")).await.map_err(|error| error.to_string())
+            runtime.spawn_blocking(|| panic!("on purpose")).await.map_err(|error| error.to_string())
         });
         assert_eq!(ended, Err::<(), _>("its thread panicked".to_owned()));
     }

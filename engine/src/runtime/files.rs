@@ -168,7 +168,7 @@ impl DriveStorage {
 
     async fn open_further(&self) -> Result<()> {
         let first = self.path.clone();
-        let listed = self.runtime.aside(move || further_files(&first)).await.flatten();
+        let listed = self.runtime.spawn_blocking(move || further_files(&first)).await.flatten();
         let listed = listed.map_err(|error| Error::Refused {
             path: self.path.clone(),
             reason: format!("its directory cannot be listed: {error}"),

@@ -152,18 +152,18 @@ impl DirectStorage {
 
     /// Bytes free and in all of the file system.
     async fn space(&self) -> io::Result<(u64, u64)> {
-        self.aside(space_of).await
+        self.spawn_blocking(space_of).await
     }
 
     /// Makes a call that the ring has no operation for, on a thread of its own.
-    async fn aside<T: Send + 'static>(
+    async fn spawn_blocking<T: Send + 'static>(
         &self,
         call: impl FnOnce(&OwnedFd) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         // SAFETY: the descriptor is open for as long as the ring is held.
         let file = unsafe { BorrowedFd::borrow_raw(self.inner.ring.file()) };
         let file = file.try_clone_to_owned()?;
-        self.inner.runtime.aside(move || call(&file)).await?
+        self.inner.runtime.spawn_blocking(move || call(&file)).await?
     }
 }
 
@@ -250,7 +250,7 @@ impl Storage for DirectStorage {
         if !self.inner.discards.get() || length.0 == 0 {
             return Ok(());
         }
-        let discarded = self.aside(move |file| device::discard(file, at, length)).await;
+        let discarded = self.spawn_blocking(move |file| device::discard(file, at, length)).await;
         match discarded.map_err(|error| error.raw_os_error().unwrap_or(libc::EIO)) {
             Ok(()) => Ok(()),
             Err(libc::EOPNOTSUPP) => {

@@ -131,7 +131,7 @@ impl Spawn for SimRuntime {
 
 impl SpawnBlocking for SimRuntime {
     /// At once: no virtual time passes while something computes.
-    async fn aside<T: Send + 'static>(
+    async fn spawn_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {

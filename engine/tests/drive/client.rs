@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use basalt_engine::drive_key::veiled_keys;
+use basalt_engine::drive_key::encrypted_keys;
 use basalt_engine::record::{Kind, Record};
 use basalt_engine::request::{Certificate, Refusal, Reply, Request};
 use basalt_engine::sim::Prng;
@@ -56,7 +56,7 @@ impl Client {
         let mut keys: Vec<Key> = (0..5).map(|at| key(&format!("{number}/{at}/name"))).collect();
         // In some runs the veil is exchanged all the time.
         if number == 0 && seed % 3 == 1 {
-            [keys[4], _] = veiled_keys();
+            [keys[4], _] = encrypted_keys();
         }
         let prng = Prng::new(seed << 8 | number);
         let start = Step { asked: 0, durable: Some(0), after: Model::default() };

@@ -71,7 +71,7 @@ fn corrupt_shards_are_reported_and_the_other_segments_are_compacted() {
         assert!(free_bytes(&drive).await > before, "no space came back");
         let reported = drive.take_corrupt_shards();
         assert!(reported.iter().map(|it| it.payload.0).eq(corrupt), "{reported:?}");
-        assert!(reported.iter().all(|unsound| unsound.key == key("k")));
+        assert!(reported.iter().all(|corrupt| corrupt.key == key("k")));
 
         drive.compact().await.expect("the disk is well");
         assert!(drive.take_corrupt_shards().is_empty(), "the segments were not set aside");

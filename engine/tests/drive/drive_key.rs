@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::drive::Drive;
-use basalt_engine::drive_key::{DriveKey, veiled_keys};
+use basalt_engine::drive_key::{DriveKey, encrypted_keys};
 use basalt_engine::format::{FORMAT, FORMAT_WITHOUT_DRIVE_KEY};
 use basalt_engine::record::Kind;
 use basalt_engine::request::{Certificate, ListRequest, Reply, Request};
@@ -27,7 +27,7 @@ const ALL_SEGMENTS: Range<u64> = SEGMENTS_START..SEGMENTS_START + SEGMENTS * SEG
 const MARK: &[u8] = b"secret number ";
 
 fn veiled() -> Key {
-    let [key, _] = veiled_keys();
+    let [key, _] = encrypted_keys();
     key
 }
 
@@ -77,13 +77,13 @@ fn secrets_in(bytes: &[u8]) -> Vec<u8> {
 
 /// The secrets that somebody finds who has the disk and knows the format: in the clear, or under any veil that is there.
 fn readable(disk: &SimDisk) -> BTreeSet<u8> {
-    let (key, mut veils) = (veiled(), Vec::new());
+    let (key, mut drive_keys) = (veiled(), Vec::new());
     for block in COPIES.map(|at| disk.peek(at.0)) {
-        veils.extend(
+        drive_keys.extend(
             [464, 496].map(|at| DriveKey(*block[at..].first_chunk().expect("within a block"))),
         );
     }
-    veils.dedup();
+    drive_keys.dedup();
     let mut bytes = Vec::new();
     disk.written_blocks().into_iter().for_each(|block| bytes.extend(&disk.peek(block)[..]));
     let mut found = secrets_in(&bytes);
@@ -98,7 +98,7 @@ fn readable(disk: &SimDisk) -> BTreeSet<u8> {
         };
         let places = [at..entry + entry_bytes as usize, row + 1..row + row_bytes];
         for covered in places.into_iter().filter_map(|place| bytes.get(place)) {
-            let lifted = veils.iter().filter_map(|veil| veil.lift(&key, covered));
+            let lifted = drive_keys.iter().filter_map(|veil| veil.lift(&key, covered));
             found.extend(lifted.flat_map(|plain| secrets_in(&plain)));
         }
     }
@@ -241,7 +241,8 @@ fn owing_an_exchange() -> [SimDisk; 2] {
     with_drive(&disk, 6, |_, runtime| async move { idle(&runtime).await });
     let recording = disk.take_recording();
     let mut disks = (0..recording.points()).map(|point| recording.image_at(point, 1));
-    let has_two = |disk: &SimDisk| inspect(disk, async |it| it.superblock().veils.former.is_some());
+    let has_two =
+        |disk: &SimDisk| inspect(disk, async |it| it.superblock().drive_keys.former.is_some());
     let disks = [disks.next(), disks.find(has_two)].map(|disk| disk.expect("it came to pass"));
     disks.iter().for_each(|disk| assert_eq!(readable(disk), [1, 2].into()));
     disks

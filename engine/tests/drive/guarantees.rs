@@ -75,7 +75,7 @@ fn orphans_say_whether_they_are_of_a_former_life() {
         }
     };
     let staged = |entries: Vec<Orphan>| -> Vec<(u128, bool)> {
-        entries.iter().map(|orphan| (orphan.payload.0, orphan.former_life)).collect()
+        entries.iter().map(|orphan| (orphan.payload.0, orphan.predates_restart)).collect()
     };
     for checkpointed in [false, true] {
         let disk = disk.clone();
@@ -243,7 +243,7 @@ fn a_listing_passes_over_groups_and_tombstones() {
             after: None,
             delimiter: delimiter.map(|text| Bytes::from_static(text.as_bytes())),
             markers: false,
-            seals: false,
+            forwarded: false,
             limit,
         };
         // A tombstone that is not certified may not be one: it is listed.

@@ -59,11 +59,11 @@ impl Spawn for Containing {
 }
 
 impl SpawnBlocking for Containing {
-    async fn aside<T: Send + 'static>(
+    async fn spawn_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
-        self.0.aside(work).await
+        self.0.spawn_blocking(work).await
     }
 }
 

@@ -37,13 +37,13 @@ async fn pass(drive: &Rc<SimDrive>, runtime: &SimRuntime) -> (Vec<CorruptShard>,
             return (found, steps);
         }
         steps.push(began);
-        found.extend(scrubbed.unsound);
+        found.extend(scrubbed.corrupt);
         runtime.sleep(scrubbed.rest).await;
     }
 }
 
 fn payloads(found: &[CorruptShard]) -> Vec<u128> {
-    found.iter().map(|unsound| unsound.payload.0).collect()
+    found.iter().map(|corrupt| corrupt.payload.0).collect()
 }
 
 #[test]
@@ -67,9 +67,9 @@ fn a_pass_finds_what_went_bad_unread() {
         let (found, _) = pass(&drive, &runtime).await;
         let bad = payloads(&found);
         assert_eq!(bad.len(), 2, "{found:?}");
-        assert!(found.iter().all(|unsound| !unsound.is_named && unsound.key == key("run")));
-        for unsound in found {
-            let (payload, key) = (unsound.payload, unsound.key);
+        assert!(found.iter().all(|corrupt| !corrupt.is_named && corrupt.key == key("run")));
+        for corrupt in found {
+            let (payload, key) = (corrupt.payload, corrupt.key);
             drive.handle(Request::DoubtShard { payload, key }).await;
         }
         let (again, steps) = pass(&drive, &runtime).await;

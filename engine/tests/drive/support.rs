@@ -69,7 +69,7 @@ pub(crate) fn make_former(disk: &SimDisk) {
 pub(crate) fn make_earlier(disk: &SimDisk, format: u16) {
     in_world(disk, 1, move |storage, _| async move {
         let found = superblock::open(&storage).await.expect("the disk is well").expect("a drive");
-        let former = Superblock { format, veils: DriveKeys::default(), ..found };
+        let former = Superblock { format, drive_keys: DriveKeys::default(), ..found };
         superblock::write(&storage, &former).await.expect("the disk is well");
     });
 }
@@ -186,7 +186,7 @@ pub(crate) fn record_with(
         payloads,
         checksums: Bytes::new(),
         metadata,
-        annex: Default::default(),
+        extension: Default::default(),
     })
 }
 
@@ -273,7 +273,7 @@ pub(crate) fn list_all(limit: u32) -> ListRequest {
         after: None,
         delimiter: None,
         markers: false,
-        seals: false,
+        forwarded: false,
         limit,
     }
 }

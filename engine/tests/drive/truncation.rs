@@ -80,10 +80,14 @@ fn heal(disk: &SimDisk, lost: &[u128]) {
     with_drive(disk, 2, |drive, runtime| async move {
         idle(&runtime).await;
         for id in 1..=SHARDS {
-            assert_eq!(drive.doubts(PayloadId(id)), lost.contains(&id), "shard {id} of {lost:?}");
+            assert_eq!(
+                drive.is_marked_corrupt(PayloadId(id)),
+                lost.contains(&id),
+                "shard {id} of {lost:?}"
+            );
         }
         let pace = ScrubRate { bytes_per_second: 1 << 20, pass: Duration::from_secs(1000) };
-        let found = drive.scrub(pace).await.expect("the drive works").unsound;
+        let found = drive.scrub(pace).await.expect("the drive works").corrupt;
         assert_eq!(found.map(|found| found.payload.0), lost.contains(&50).then_some(50));
         put_long(&drive, 60).await;
         for id in lost.iter().filter(|id| **id <= SHARDS) {
@@ -131,7 +135,10 @@ fn a_truncation_is_remembered_wherever_the_power_is_cut() {
         let cut = recording.image_at(point, point as u64);
         with_drive(&cut, 2, move |drive, runtime| async move {
             idle(&runtime).await;
-            assert!((1..=SHARDS).all(|id| drive.doubts(PayloadId(id))), "cut at {point}");
+            assert!(
+                (1..=SHARDS).all(|id| drive.is_marked_corrupt(PayloadId(id))),
+                "cut at {point}"
+            );
         });
     }
     heal(&disk, &lost);

@@ -212,7 +212,7 @@ fn answer(request: Request) -> Reply {
 fn identity(this: u16) -> Identity {
     Identity {
         this: NodeIndex(this),
-        versions: Versions::SPOKEN,
+        versions: Versions::SUPPORTED,
         topology: [1; 32],
         deployment: Some(DeploymentId(1)),
         secret: Secret::new([2; 32]),
@@ -275,7 +275,7 @@ impl World {
     }
 
     /// As [`Self::ask`], by somebody who cannot do without the answers.
-    async fn insist(&self, number: u8) -> usize {
+    async fn send_required(&self, number: u8) -> usize {
         self.ask_by(number, Replies::need).await
     }
 
@@ -323,20 +323,20 @@ fn every_ask_ends_and_a_sound_network_loses_nothing() {
         let world = Rc::new(world(&simulation, identity(1)));
         let client = world.client.clone();
         let (ended, asked) = (Rc::new(Cell::new(0)), 60);
-        let (network, trouble) = (world.network.clone(), seed % 4);
+        let (network, connect_error) = (world.network.clone(), seed % 4);
         simulation.block_on(&client.clone(), {
             let (world, ended) = (world.clone(), ended.clone());
             async move {
                 world.client.sleep(Duration::from_millis(200)).await;
                 assert!(world.peers.is_connected(NodeIndex(1)));
-                network.cut_ppm.set(if trouble == 1 { 10_000 } else { 0 });
-                network.flip_ppm.set(if trouble == 2 { 10_000 } else { 0 });
-                network.stall_ppm.set(if trouble == 3 { 3_000 } else { 0 });
+                network.cut_ppm.set(if connect_error == 1 { 10_000 } else { 0 });
+                network.flip_ppm.set(if connect_error == 2 { 10_000 } else { 0 });
+                network.stall_ppm.set(if connect_error == 3 { 3_000 } else { 0 });
                 for number in 0..asked {
                     let (world, ended) = (world.clone(), ended.clone());
                     client.spawn(async move {
                         let done = world.ask(number).await;
-                        assert!(trouble != 0 || done == 3, "lost in a sound network");
+                        assert!(connect_error != 0 || done == 3, "lost in a sound network");
                         ended.set(ended.get() + 1);
                     });
                     let pause = client.delay(Duration::ZERO..Duration::from_millis(60));
@@ -349,7 +349,7 @@ fn every_ask_ends_and_a_sound_network_loses_nothing() {
                 client.sleep(Duration::from_secs(10)).await;
                 assert_eq!(ended.get(), asked, "somebody waits for ever");
                 assert_eq!(world.ask(7).await, 3, "nothing is wrong any more");
-                if trouble == 0 {
+                if connect_error == 0 {
                     assert_eq!(world.network.dialed.get(), 2, "one connection for each lane");
                     assert!(world.most_bytes.get() <= u64::from(CREDIT), "beyond its credit");
                 }
@@ -367,13 +367,13 @@ fn without_a_connection_it_was_not_done() {
         world.client.sleep(Duration::from_secs(1)).await;
         assert_eq!(world.ask(1).await, 0);
         assert_eq!(world.peers.call(NodeIndex(1), &Call::Identify { ticket: 4 }).await, None);
-        assert_eq!(world.peers.trouble(NodeIndex(1)).as_deref(), Some("connection refused"));
+        assert_eq!(world.peers.connect_error(NodeIndex(1)).as_deref(), Some("connection refused"));
         world.network.refuses.set(false);
         world.client.sleep(Duration::from_secs(2)).await;
         assert_eq!(world.ask(1).await, 3);
         let answer = world.peers.call(NodeIndex(1), &Call::Identify { ticket: 4 }).await;
         assert_eq!(answer, Some(CallAnswer::Refused("Identify { ticket: 4 }".to_owned())));
-        assert_eq!(world.peers.trouble(NodeIndex(1)), None);
+        assert_eq!(world.peers.connect_error(NodeIndex(1)), None);
     });
 }
 
@@ -386,8 +386,8 @@ fn nodes_that_do_not_fit_say_so_and_never_connect() {
         let world = world(&simulation, theirs);
         simulation.block_on(&world.client.clone(), async move {
             world.client.sleep(Duration::from_secs(3)).await;
-            let trouble = world.peers.trouble(NodeIndex(1)).expect("it is told");
-            assert!(trouble.contains(expected), "{trouble}");
+            let connect_error = world.peers.connect_error(NodeIndex(1)).expect("it is told");
+            assert!(connect_error.contains(expected), "{connect_error}");
             assert_eq!(world.ask(1).await, 0);
         });
     }
@@ -454,7 +454,7 @@ fn who_needs_a_node_waits_until_it_is_back() {
             let asked = clock.now();
             assert_eq!(world.ask(1).await, 0);
             assert_eq!(clock.now(), asked, "who can do without it does not wait");
-            assert_eq!(world.insist(2).await, 3);
+            assert_eq!(world.send_required(2).await, 3);
             let waited = clock.now().since(asked);
             assert!(waited < RECONNECT_WAIT_MAX, "{waited:?}");
         });
@@ -478,7 +478,8 @@ fn a_needed_request_is_held_while_the_node_is_starting() {
             world.dial.theirs.replace(identity(1));
             world.network.cut_ppm.set(0);
         };
-        let insisting = async { (world.insist(2).await, world.dial.theirs.borrow().deployment) };
+        let insisting =
+            async { (world.send_required(2).await, world.dial.theirs.borrow().deployment) };
         let ((), answered) = futures_util::join!(starting, insisting);
         assert_eq!(answered, (3, identity(1).deployment));
     });
@@ -494,12 +495,12 @@ fn nobody_waits_for_the_dead() {
         world.network.refuses.set(true);
         world.server.stop();
         let died = clock.now();
-        assert_eq!(world.insist(1).await, 0);
+        assert_eq!(world.send_required(1).await, 0);
         let waited = clock.now().since(died);
         assert!(waited < SUSPECT_AFTER + RECONNECT_WAIT_MAX + 3 * SUSPICION_LOOK, "{waited:?}");
         clock.sleep(RECONNECT_WAIT_MAX).await;
         let asked = clock.now();
-        assert_eq!(world.insist(2).await, 0);
+        assert_eq!(world.send_required(2).await, 0);
         assert_eq!(clock.now(), asked, "it was given up");
     });
 }
@@ -517,7 +518,11 @@ fn when_one_core_finds_a_node_back_all_do() {
             one.network.is_cut.set(true);
             one.network.stall_ppm.set(1_000_000);
             clock.sleep(clock.delay(3 * RECONNECT_WAIT_MAX..4 * RECONNECT_WAIT_MAX)).await;
-            assert_eq!((one.insist(1).await, other.insist(1).await), (0, 0), "both gave it up");
+            assert_eq!(
+                (one.send_required(1).await, other.send_required(1).await),
+                (0, 0),
+                "both gave it up"
+            );
             one.network.is_cut.set(false);
             one.network.stall_ppm.set(0);
             let node = NodeIndex(1);
@@ -525,7 +530,7 @@ fn when_one_core_finds_a_node_back_all_do() {
                 clock.sleep(Duration::from_millis(1)).await;
             }
             let back = clock.now();
-            assert_eq!((one.insist(2).await, other.insist(2).await), (3, 3));
+            assert_eq!((one.send_required(2).await, other.send_required(2).await), (3, 3));
             let waited = clock.now().since(back);
             assert!(waited < 3 * SUSPICION_LOOK, "{waited:?}");
         });

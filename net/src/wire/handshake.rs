@@ -79,7 +79,7 @@ pub enum ChannelKind {
     Payload = 1,
 }
 
-/// The versions of the messages that a node understands. A release speaks [`Self::SPOKEN`]; only tests give a
+/// The versions of the messages that a node understands. A release speaks [`Self::SUPPORTED`]; only tests give a
 /// node others, to put releases next to each other that do not exist yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Versions {
@@ -88,7 +88,7 @@ pub struct Versions {
 }
 
 impl Versions {
-    pub const SPOKEN: Self = Self { oldest: VERSION_OLDEST, newest: VERSION };
+    pub const SUPPORTED: Self = Self { oldest: VERSION_OLDEST, newest: VERSION };
 
     /// The newest that is also within `oldest` to `newest`.
     fn in_common(self, oldest: u16, newest: u16) -> Option<u8> {
@@ -441,7 +441,7 @@ mod tests {
     fn identity(this: u16) -> Identity {
         Identity {
             this: NodeIndex(this),
-            versions: Versions::SPOKEN,
+            versions: Versions::SUPPORTED,
             topology: [7; 32],
             deployment: Some(DeploymentId(5)),
             secret: Secret::new([9; 32]),

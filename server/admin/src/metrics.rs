@@ -257,7 +257,7 @@ impl NodeMetricsWriter<'_> {
             (
                 "basalt_drive_wrong_shards",
                 "Corrupt shards found since the drive was opened.",
-                |one| one.unsound,
+                |one| one.corrupt,
             ),
         ];
         for (name, help, value) in figures {

@@ -72,7 +72,7 @@ impl ObjectApi {
             tags: tagging::of_headers(&request.headers)?,
             condition: attributes::write_condition(&request.headers)?,
         };
-        let annex = self.requested_extension(&put.bucket, &request.headers).await?;
+        let extension = self.requested_extension(&put.bucket, &request.headers).await?;
         let store = self.store_to_write(&request.headers)?.for_client(request.is_anonymous);
         let mut body = RequestBody::new(body, watch, expected);
         let written = match is_open {
@@ -80,13 +80,13 @@ impl ObjectApi {
             true if request.is_anonymous => {
                 self.check_prospect(&put).await?;
                 watch.reserve(PIECE_BYTES as u64).await?;
-                Box::pin(store.put_in_reserved_pieces(put, annex.protection, &mut body)).await?
+                Box::pin(store.put_in_reserved_pieces(put, extension.protection, &mut body)).await?
             }
             true => {
                 self.check_prospect(&put).await?;
-                store.put_in_pieces(put, annex.protection, &mut body).await?
+                store.put_in_pieces(put, extension.protection, &mut body).await?
             }
-            false => store.put_extended(put, annex, &mut body).await?,
+            false => store.put_extended(put, extension, &mut body).await?,
         };
         self.events.announce(request, Kind::Put, || {
             Version::written(&written, attributes::metadata(&request.headers).unwrap_or_default())

@@ -249,7 +249,7 @@ mod tests {
             }],
             checksums: Bytes::new(),
             metadata: Bytes::new(),
-            annex: Default::default(),
+            extension: Default::default(),
         })
     }
 

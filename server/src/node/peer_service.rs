@@ -86,7 +86,7 @@ impl RunningPeerService {
         let (runtime, deployment, sets) = (self.runtime.clone(), self.deployment, self.sets);
         let mut replies = self.mailbox.send_to_own(set, vec![(position, Request::Status)]);
         async move {
-            let standing = match replies.next().await {
+            let state = match replies.next().await {
                 Some((_, Reply::Status(status))) => PositionState::Drive {
                     drive: status.drive,
                     deployment,
@@ -98,7 +98,7 @@ impl RunningPeerService {
                 },
                 _ => LocalDriveLocation::new(runtime, drive).look().await.into(),
             };
-            PositionReport { set, position, standing }
+            PositionReport { set, position, state }
         }
     }
 }

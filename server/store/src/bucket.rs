@@ -444,7 +444,7 @@ impl Store {
             payloads: Vec::new(),
             checksums: Bytes::new(),
             metadata: value,
-            annex: Default::default(),
+            extension: Default::default(),
         })
     }
 }

@@ -20,7 +20,7 @@ use crate::rules::replication::Rules;
 use crate::store::Store;
 use crate::version::annex::check_removal;
 use crate::version::archive::{Version, keeps_versions};
-use crate::version::{Removal, VersionName, VersionSelector, has_given_ids};
+use crate::version::{Removal, VersionName, VersionSelector, has_external_ids};
 
 /// Keys of one DeleteObjects that are worked on at the same time.
 const DELETES_IN_FLIGHT: usize = 64;
@@ -249,7 +249,7 @@ impl RoutedKey {
             let judged = standing.map(|_| version.record.operation());
             let check = move |record: &Record| match judged {
                 Some(judged) if judged != record.operation() => Err(Error::PreconditionFailed),
-                _ => check_removal(record.annex().protection, may_bypass_governance, now_ms),
+                _ => check_removal(record.extension().protection, may_bypass_governance, now_ms),
             };
             check(&version.record)?;
             if let Some(rules) = rules.take() {
@@ -275,7 +275,7 @@ impl RoutedKey {
                 self.end_archived(self.place.set, key, &version, check).await?;
             }
             // The one that has come last may be a replica that is older than another.
-            if is_current && read.head().is_some_and(|(_, head)| has_given_ids(head)) {
+            if is_current && read.head().is_some_and(|(_, head)| has_external_ids(head)) {
                 Box::pin(self.reorder(key)).await?;
             }
             // The version is gone; what follows only spares others a look.
@@ -352,7 +352,7 @@ impl RoutedKey {
         let record = blank(Kind::Removed, operation, self.runtime().wall().0)
             .with_metadata(removal.encode())
             .with_lineage(Some(Lineage {
-                has_given_ids: has_given_ids(&head.1),
+                has_external_ids: has_external_ids(&head.1),
                 ..Lineage::default()
             }));
         self.write_key(self.place.set, Write::shared(key.clone(), record, read)).await?;
@@ -390,6 +390,6 @@ pub(crate) fn blank(kind: Kind, operation: OperationId, modified_ms: u64) -> Rec
         payloads: Vec::new(),
         checksums: Bytes::new(),
         metadata: Bytes::new(),
-        annex: Default::default(),
+        extension: Default::default(),
     })
 }

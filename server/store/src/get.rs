@@ -83,7 +83,7 @@ impl Store {
                 Some(self.whole_manifest(key, &record.payload(0)).await?.parts)
             }
             PayloadForm::None | PayloadForm::Inline => {
-                match (parts_in(record.checksums()), Stub::of(&record.annex())) {
+                match (parts_in(record.checksums()), Stub::of(&record.extension())) {
                     (None, Some((stub, _))) => {
                         Box::pin(self.manifest_on_tier(&stub)).await?.map(|manifest| manifest.parts)
                     }
@@ -168,13 +168,13 @@ impl Store {
         span: Span,
     ) -> Result<ObjectBody> {
         assert!(span.start <= span.end && span.end <= record.size());
-        let (mut body, annex) = (ObjectBody::of(self, key), record.annex());
-        match (envelope_of(&annex)?, &copy) {
+        let (mut body, extension) = (ObjectBody::of(self, key), record.extension());
+        match (envelope_of(&extension)?, &copy) {
             (Some(envelope), _) => body.decrypt_with(self.key_in(&envelope).await?),
             (None, Some(copy)) => return Ok(body.at_hand(copy, span)),
             (None, None) => {}
         }
-        match Stub::of(&annex) {
+        match Stub::of(&extension) {
             Some((stub, _)) => Box::pin(body.on_tier(stub, record.size(), span)).await,
             None => {
                 body.on_drives(self.parts_payloads(key, record).await?, copy, record.size(), span)
@@ -227,9 +227,9 @@ impl Object {
         let record = &self.record;
         assert_eq!(record.kind(), Kind::Data);
         let (metadata, tags, is_hold_off) = decode_with_hold(record.metadata()).unwrap_or_default();
-        let annex = record.annex();
+        let extension = record.extension();
         let (envelope, is_held) =
-            (envelope_of(&annex).unwrap_or_default(), annex.protection.is_held);
+            (envelope_of(&extension).unwrap_or_default(), extension.protection.is_held);
         let checksums = read_checksums(record.checksums(), || match asked? {
             RequestedEncryption::Customer(key) => envelope.as_ref()?.open(&key.0),
             RequestedEncryption::Server | RequestedEncryption::Master { .. } => None,
@@ -243,8 +243,8 @@ impl Object {
             version: self.name,
             metadata,
             tags,
-            protection: annex.protection,
-            tier: tier_of(&annex),
+            protection: extension.protection,
+            tier: tier_of(&extension),
             legal_hold: (is_held || is_hold_off).then_some(is_held),
             envelope,
             checksums: checksums.unwrap_or_default(),

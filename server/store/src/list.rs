@@ -140,10 +140,10 @@ impl ConfirmedEntry {
 }
 
 pub(crate) fn listed_object(key: Bytes, record: &Record) -> ListedObject {
-    let annex = record.annex();
+    let extension = record.extension();
     ListedObject {
         key,
-        tier: tier_of(&annex),
+        tier: tier_of(&extension),
         size: record.size(),
         etag: record.etag(),
         modified_ms: record.modified_ms(),
@@ -151,7 +151,7 @@ pub(crate) fn listed_object(key: Bytes, record: &Record) -> ListedObject {
         checksums: decode_checksums(record.checksums()).unwrap_or_default(),
         kept: record.metadata(),
         operation: record.operation(),
-        protection: annex.protection,
+        protection: extension.protection,
         is_lost: record.kind() == Kind::Lost,
         is_pending: record.is_pending(),
     }

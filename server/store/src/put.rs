@@ -33,17 +33,17 @@ impl Store {
     pub async fn put_extended(
         &self,
         put: Put,
-        annex: RecordExtension,
+        extension: RecordExtension,
         body: &mut impl Source,
     ) -> Result<Written> {
-        self.put_version(put, annex, None, body).await
+        self.put_version(put, extension, None, body).await
     }
 
     /// As [`Self::put_extended`]; a replica where it has an `original`.
     pub(crate) async fn put_version(
         &self,
         put: Put,
-        annex: RecordExtension,
+        extension: RecordExtension,
         original: Option<ReplicaOrigin>,
         body: &mut impl Source,
     ) -> Result<Written> {
@@ -62,10 +62,10 @@ impl Store {
         let wanted = self.wanted(bucket.encryption.as_ref().map(DefaultEncryption::asked));
         let object_key = self.new_key(home.place.set, wanted).await?;
         let envelope = object_key.as_ref().map(|key| key.envelope.clone());
-        let annex = enveloped(annex, envelope.as_ref());
-        if !annex.is_empty() || bucket.lock.is_some() {
+        let extension = enveloped(extension, envelope.as_ref());
+        if !extension.is_empty() || bucket.lock.is_some() {
             self.require_upgraded(home.place.set, "a version with extended metadata").await?;
-            check_annex(&annex, versioning)?;
+            check_annex(&extension, versioning)?;
         }
         let rules = self.replication_of(&bucket, &put.key).await?;
         let replaced = replaced_bytes(versioning, before.live());
@@ -77,9 +77,10 @@ impl Store {
         let staged = self.stage_body((&key, operation), layout, object_key.as_ref(), body).await?;
         let checksums = stored_checksums(&staged.checksums, object_key.as_ref());
         let mut fields =
-            Fields { annex, checksums, metadata, ..self.version_fields(&put, &staged) };
+            Fields { extension, checksums, metadata, ..self.version_fields(&put, &staged) };
         if let Some(lock) = bucket.lock {
-            fields.annex.protection = lock.protection(fields.annex.protection, fields.modified_ms);
+            fields.extension.protection =
+                lock.protection(fields.extension.protection, fields.modified_ms);
         }
         match (original, rules) {
             (Some(original), _) => original.stamp(&mut fields),
@@ -135,7 +136,7 @@ impl Store {
             payloads: staged.layout.iter().cloned().collect(),
             checksums: Default::default(),
             metadata: Default::default(),
-            annex: Default::default(),
+            extension: Default::default(),
         }
     }
 }

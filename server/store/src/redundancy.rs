@@ -101,7 +101,7 @@ impl Store {
             let page = |(drive, after)| (drive, Request::Unsettled { after, limit: PAGE_KEYS });
             let requests: Vec<_> = cursors.drain(..).map(page).collect();
             let (asked, deadline) = (requests.len(), self.runtime().now().plus(DEADLINE));
-            let mut replies = self.mailbox().insist(set, requests);
+            let mut replies = self.mailbox().send_required(set, requests);
             for _ in 0..asked {
                 let Some((drive, Reply::Scanned { entries, more })) =
                     self.next_before(&mut replies, deadline).await

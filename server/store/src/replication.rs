@@ -68,7 +68,7 @@ pub(crate) fn owe_new(fields: &mut Fields, rules: &Rules, key: &[u8], tags: &Tag
     };
     let owed = rules.owed(news, key, Some(tags));
     if !owed.is_empty() {
-        fields.annex.given_id.get_or_insert(own_id(fields.version));
+        fields.extension.external_id.get_or_insert(own_id(fields.version));
         VersionReplication { owed, ..VersionReplication::default() }.write(fields);
     }
 }
@@ -236,11 +236,11 @@ impl Store {
         record: &Record,
     ) -> Result<Fields> {
         let mut lineage = lineage_after(versioning, read.head());
-        if let (Some(id), Some(lineage)) = (record.annex().given_id, &mut lineage) {
+        if let (Some(id), Some(lineage)) = (record.extension().external_id, &mut lineage) {
             if id != own_id(record.version()) {
                 Box::pin(self.check_unused(set, key, read, id)).await?;
             }
-            lineage.has_given_ids = true;
+            lineage.has_external_ids = true;
         }
         Ok(Fields { lineage, modified_ms: time_after(record, read.head()), ..record.fields() })
     }

@@ -59,7 +59,7 @@ impl Mailbox for TestMailbox {
         DRIVES.into()
     }
 
-    fn away(&self, _set: SetIndex, _drive: DriveIndex) -> Option<NodeIndex> {
+    fn remote_node(&self, _set: SetIndex, _drive: DriveIndex) -> Option<NodeIndex> {
         None
     }
 
@@ -96,7 +96,7 @@ impl Mailbox for TestMailbox {
     }
 
     /// There is nobody to wait for: drives are switched on by the tests alone.
-    fn insist(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies {
+    fn send_required(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies {
         self.send(set, requests)
     }
 }

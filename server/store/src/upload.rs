@@ -151,7 +151,7 @@ impl Upload {
             return None;
         }
         let object = bytes.split_to(length);
-        let RecordExtension { protection, wrapped_key, .. } = record.annex();
+        let RecordExtension { protection, wrapped_key, .. } = record.extension();
         let envelope = match wrapped_key.is_empty() {
             true => None,
             false => Some(Envelope::decode(&wrapped_key)?),
@@ -175,10 +175,10 @@ impl Upload {
 }
 
 fn with_wrapped_key(record: &Record, wrapped_key: Bytes) -> Record {
-    match record.annex() {
-        annex if annex.wrapped_key == wrapped_key => record.clone(),
-        annex => Record::encode(&Fields {
-            annex: RecordExtension { wrapped_key, ..annex },
+    match record.extension() {
+        extension if extension.wrapped_key == wrapped_key => record.clone(),
+        extension => Record::encode(&Fields {
+            extension: RecordExtension { wrapped_key, ..extension },
             ..record.fields()
         }),
     }
@@ -336,12 +336,12 @@ impl Store {
     pub(crate) fn upload_record(&self, upload: &Upload) -> Record {
         let wrapped_key =
             upload.envelope.as_ref().map(Envelope::bytes).cloned().unwrap_or_default();
-        let annex = RecordExtension {
+        let extension = RecordExtension {
             protection: upload.protection,
             wrapped_key,
             ..RecordExtension::default()
         };
-        Record::encode(&Fields { annex, ..self.system_record(upload.encode()).fields() })
+        Record::encode(&Fields { extension, ..self.system_record(upload.encode()).fields() })
     }
 
     pub(crate) async fn write_upload(

@@ -3,7 +3,7 @@
 //!
 //! Short values are stored in the record, so a listing returns them. Longer values are payloads.
 
-use basalt_engine::drive_key::is_veiled;
+use basalt_engine::drive_key::is_encrypted;
 use basalt_engine::record::Record;
 use basalt_engine::seam::Random;
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace};
@@ -93,7 +93,7 @@ impl Store {
                 Write::staged(key, self.system_record(bytes), condition, &read, None)
             }
             Some(bytes) => {
-                assert!(!is_veiled(&key), "drives would keep the payload of {key:?}");
+                assert!(!is_encrypted(&key), "drives would keep the payload of {key:?}");
                 return self.write_long_value(key, bytes, condition, &read).await.map_err(conflict);
             }
         };

@@ -111,7 +111,8 @@ impl VersionSelector {
         match self {
             Self::Null => VersionName::Null,
             Self::Of(slot) => {
-                let given = record.annex().given_id.and_then(|id| VersionName::parse(id.as_str()));
+                let given =
+                    record.extension().external_id.and_then(|id| VersionName::parse(id.as_str()));
                 given.unwrap_or(VersionName::Id { slot, version: record.version() })
             }
         }
@@ -190,8 +191,8 @@ pub(crate) fn is_null(record: &Record) -> bool {
 }
 
 /// Whether the key whose head that is may have versions whose ids do not tell their slots.
-pub(crate) fn has_given_ids(head: &Record) -> bool {
-    head.lineage().is_some_and(|lineage| lineage.has_given_ids)
+pub(crate) fn has_external_ids(head: &Record) -> bool {
+    head.lineage().is_some_and(|lineage| lineage.has_external_ids)
 }
 
 /// Whether what `head` says has to be archived before a new version comes into the next slot. A

@@ -113,7 +113,7 @@ pub struct Description {
 pub struct PositionReport {
     pub set: SetIndex,
     pub position: DriveIndex,
-    pub standing: PositionState,
+    pub state: PositionState,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -173,7 +173,7 @@ struct NumberedAnswer {
 struct WireSeat {
     set: u16,
     position: u8,
-    standing: WireStanding,
+    state: WireStanding,
 }
 
 #[derive(Archive, Serialize)]
@@ -301,7 +301,7 @@ pub(super) fn open_answer(body: &Bytes) -> Result<(u32, CallAnswer), Malformed> 
 
 impl From<&PositionReport> for WireSeat {
     fn from(seat: &PositionReport) -> Self {
-        let standing = match &seat.standing {
+        let state = match &seat.state {
             PositionState::Blank => WireStanding::Blank,
             PositionState::Drive { drive, deployment, set, position, sets, forming, map } => {
                 WireStanding::Drive {
@@ -317,14 +317,14 @@ impl From<&PositionReport> for WireSeat {
             }
             PositionState::Unusable(reason) => WireStanding::Unusable(reason.clone()),
         };
-        Self { set: seat.set.0, position: seat.position.0, standing }
+        Self { set: seat.set.0, position: seat.position.0, state }
     }
 }
 
 impl Open for ArchivedWireSeat {
     type Meaning = PositionReport;
     fn open(&self, body: &Bytes) -> Result<PositionReport, Malformed> {
-        let standing = match &self.standing {
+        let state = match &self.state {
             ArchivedWireStanding::Blank => PositionState::Blank,
             ArchivedWireStanding::Drive {
                 drive,
@@ -352,6 +352,6 @@ impl Open for ArchivedWireSeat {
             }
         };
         let (set, position) = (SetIndex(self.set.to_native()), DriveIndex(self.position));
-        Ok(PositionReport { set, position, standing })
+        Ok(PositionReport { set, position, state })
     }
 }

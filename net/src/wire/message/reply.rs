@@ -117,7 +117,7 @@ pub(super) struct Orphan {
     payload: u128,
     key: Bytes,
     operation: u128,
-    former_life: bool,
+    predates_restart: bool,
     sealed: bool,
     idle_ms: u64,
 }
@@ -134,7 +134,7 @@ pub(super) struct Status {
     journal_used_bytes: u64,
     payload_bytes: u64,
     scrubbed_bytes: u64,
-    unsound: u64,
+    corrupt: u64,
 }
 
 #[derive(Archive, Serialize)]
@@ -396,7 +396,7 @@ impl From<engine::Orphan> for Orphan {
             payload: orphan.payload.0,
             key: pack_key(&orphan.key),
             operation: orphan.operation.0,
-            former_life: orphan.former_life,
+            predates_restart: orphan.predates_restart,
             sealed: orphan.sealed,
             idle_ms: u64::try_from(orphan.idle.as_millis()).unwrap_or(u64::MAX),
         }
@@ -410,7 +410,7 @@ impl Open for ArchivedOrphan {
             payload: PayloadId(self.payload.to_native()),
             key: key(&self.key)?,
             operation: OperationId(self.operation.to_native()),
-            former_life: self.former_life,
+            predates_restart: self.predates_restart,
             sealed: self.sealed,
             idle: Duration::from_millis(self.idle_ms.to_native()),
         })
@@ -431,7 +431,7 @@ impl From<engine::DriveStatus> for Status {
             journal_used_bytes: status.journal_used_bytes + status.unreadable_pages.min(BLOCK - 1),
             payload_bytes: status.payload_bytes,
             scrubbed_bytes: status.scrubbed_bytes,
-            unsound: status.unsound,
+            corrupt: status.corrupt,
         }
     }
 }
@@ -450,7 +450,7 @@ impl Open for ArchivedStatus {
             unreadable_pages: self.journal_used_bytes.to_native() % BLOCK,
             payload_bytes: self.payload_bytes.to_native(),
             scrubbed_bytes: self.scrubbed_bytes.to_native(),
-            unsound: self.unsound.to_native(),
+            corrupt: self.corrupt.to_native(),
         })
     }
 }

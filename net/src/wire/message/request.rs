@@ -176,7 +176,7 @@ pub(super) struct ListRequest {
     after: Option<ListAfter>,
     delimiter: Option<Bytes>,
     markers: bool,
-    seals: bool,
+    forwarded: bool,
     limit: u32,
 }
 
@@ -493,7 +493,7 @@ impl From<engine::ListRequest> for ListRequest {
             after: list.after.map(ListAfter::from),
             delimiter: list.delimiter,
             markers: list.markers,
-            seals: list.seals,
+            forwarded: list.forwarded,
             limit: list.limit,
         }
     }
@@ -507,7 +507,7 @@ impl Open for ArchivedListRequest {
             after: self.after.open(body)?,
             delimiter: self.delimiter.as_ref().map(|delimiter| bytes(body, delimiter)),
             markers: self.markers,
-            seals: self.seals,
+            forwarded: self.forwarded,
             limit: self.limit.to_native(),
         })
     }

@@ -37,7 +37,7 @@ fn record() -> Record {
         payloads: Vec::new(),
         checksums: Bytes::new(),
         metadata: Bytes::from_static(b"what the user said"),
-        annex: Default::default(),
+        extension: Default::default(),
     })
 }
 
@@ -70,7 +70,7 @@ pub(in crate::wire) fn requests() -> Vec<Request> {
         after,
         delimiter: Some(Bytes::from_static(b"/")),
         markers: true,
-        seals: true,
+        forwarded: true,
         limit: 1000,
     };
     let (slot, ballot, record) = (SLOT, BALLOT, record());
@@ -151,7 +151,7 @@ pub(in crate::wire) fn replies() -> Vec<Reply> {
         payload: PayloadId(5),
         key: key("a"),
         operation: OperationId(6),
-        former_life: true,
+        predates_restart: true,
         sealed: false,
         idle: Duration::from_millis(1234),
     };
@@ -166,7 +166,7 @@ pub(in crate::wire) fn replies() -> Vec<Reply> {
         unreadable_pages: 5,
         payload_bytes: 6,
         scrubbed_bytes: 7,
-        unsound: 8,
+        corrupt: 8,
     };
     let usage = Usage { objects: 1, versions: 2, markers: 3, bytes: 4 };
     vec![
@@ -337,10 +337,10 @@ pub(in crate::wire) fn call_answers() -> [CallAnswer; 5] {
             map: map(),
         },
     ];
-    let seat = |(standing, n): (PositionState, u8)| PositionReport {
+    let seat = |(state, n): (PositionState, u8)| PositionReport {
         set: SetIndex(0),
         position: DriveIndex(n),
-        standing,
+        state,
     };
     let seats = standings.into_iter().zip(0..).map(seat).collect();
     let description = CallAnswer::Description(Description {

@@ -77,7 +77,7 @@ impl AdminApi {
         let turn = Arc::clone(&self.key_derivation).lock_owned().await;
         let (runtime, (finish, finished)) = (self.store.runtime().clone(), oneshot::channel());
         self.store.runtime().spawn(async move {
-            drop(finish.send(runtime.aside(work).await));
+            drop(finish.send(runtime.spawn_blocking(work).await));
             drop(turn);
         });
         finished.await.map_err(std::io::Error::other).flatten().map_err(Error::Aside)

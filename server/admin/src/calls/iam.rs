@@ -321,11 +321,11 @@ impl Context<'_> {
     }
 
     /// Does what no core may wait for.
-    async fn aside<T: Send + 'static>(
+    async fn spawn_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T> {
-        self.runtime.aside(work).await.map_err(Error::Aside)
+        self.runtime.spawn_blocking(work).await.map_err(Error::Aside)
     }
 
     /// Returns when what was changed binds everywhere.

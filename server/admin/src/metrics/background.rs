@@ -117,7 +117,8 @@ impl Gauges {
             let directory = Path::new(&self.places.seat(seat.0, seat.1).path).join(".");
             let runtime = self.store.runtime().clone();
             self.store.runtime().spawn(async move {
-                let told = runtime.aside(move || rustix::fs::statvfs(directory).ok()).await;
+                let told =
+                    runtime.spawn_blocking(move || rustix::fs::statvfs(directory).ok()).await;
                 inodes.free.set(told.ok().flatten().map(|told| told.f_ffree));
                 runtime.sleep(INODES_KEPT).await;
                 inodes.is_asked.set(false);

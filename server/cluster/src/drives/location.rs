@@ -76,7 +76,7 @@ impl LocalDriveLocation {
         question: impl FnOnce(&Path) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let path = self.place.path.clone();
-        let answer = self.runtime.aside(move || question(&path)).await;
+        let answer = self.runtime.spawn_blocking(move || question(&path)).await;
         answer.unwrap_or_else(|error| {
             let reason = format!("cannot start a thread to examine the drive: {error}");
             Err(refused(&self.place.path, reason, "Check the limits of this process"))
@@ -88,7 +88,7 @@ impl LocalDriveLocation {
         let Some(label) = &self.place.label else { return Ok(()) };
         let find_at = async |path: &PathBuf| {
             let (label, at) = (label.clone(), path.clone());
-            let read = std::pin::pin!(self.runtime.aside(move || label.is_at(&at)));
+            let read = std::pin::pin!(self.runtime.spawn_blocking(move || label.is_at(&at)));
             let patience = std::pin::pin!(self.runtime.sleep(SEARCH_PATIENCE));
             matches!(select(read, patience).await, Either::Left((Ok(true), _)))
                 .then(|| path.clone())
@@ -125,7 +125,7 @@ impl LocalDriveLocation {
     fn note_use(&self) {
         let (runtime, path) = (self.runtime.clone(), self.place.path.clone());
         self.runtime.spawn(async move {
-            if let Err(error) = runtime.aside(move || note_use(&path)).await {
+            if let Err(error) = runtime.spawn_blocking(move || note_use(&path)).await {
                 tracing::warn!(%error, "cannot start a thread to record that a drive is in use");
             }
         });
@@ -180,7 +180,7 @@ impl DriveLocation for LocalDriveLocation {
         let (runtime, path) = (self.runtime.clone(), self.place.path.clone());
         let drive = self.name();
         self.runtime.spawn(async move {
-            if let Ok(Err(error)) = runtime.aside(move || notice::ensure_notice(&path)).await {
+            if let Ok(Err(error)) = runtime.spawn_blocking(move || notice::ensure_notice(&path)).await {
                 tracing::warn!(drive, %error, "cannot update the notice file that keeps format 1 builds off this drive; check \
                  that the directory is writable");
             }

@@ -27,7 +27,9 @@ pub(super) async fn drives(store: &Store, places: &DeploymentInventory, set: Set
     let all = DriveSet::all(store.mailbox().drive_count(set));
     // A node that is silent right now may speak, and its drives answer, before the second is over.
     let ask = |request: Request| {
-        store.mailbox().insist(set, all.iter().map(|drive| (drive, request.clone())).collect())
+        store
+            .mailbox()
+            .send_required(set, all.iter().map(|drive| (drive, request.clone())).collect())
     };
     let mut statuses = ask(Request::Status);
     // The probe reads nothing, and only a drive that serves requests answers it.

@@ -37,7 +37,7 @@ pub(super) fn answers(
             journal_used_bytes: 5,
             payload_bytes: if blank.contains(position) { 150 } else { 600 },
             scrubbed_bytes: 120,
-            unsound: 1,
+            corrupt: 1,
             unreadable_pages: 0,
         };
         (DriveIndex(*position), status)

@@ -127,7 +127,7 @@ mod tests {
         let mut cluster = Cluster {
             nodes: topology(&["http://n{1...3}/d{1...4}"], None).nodes,
             this: NodeIndex(1),
-            versions: Versions::SPOKEN,
+            versions: Versions::SUPPORTED,
             topology_hash: [0; 32],
             peer_key: [0xab; 32],
             peer_address: None,

@@ -266,7 +266,8 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             }
             // The drives of this node are open by now, or offline. Other nodes may still be connecting or starting.
             let silent = (others & store.occupied(self.set)) - check.compared.get();
-            let may_answer = silent.iter().any(|at| store.mailbox().away(self.set, at).is_some());
+            let may_answer =
+                silent.iter().any(|at| store.mailbox().remote_node(self.set, at).is_some());
             if !may_answer || time_left() <= RETRY_AT_OPENING {
                 break;
             }

@@ -61,7 +61,7 @@ impl<B: DriveLocation, R: Runtime> Worker for Scrubber<B, R> {
             tracing::info!(drive = name(), "every shard of the drive was verified");
             reporter.finish_pass();
         }
-        if let Some(unsound) = scrubbed.unsound {
+        if let Some(unsound) = scrubbed.corrupt {
             let CorruptShard { payload, key, error, .. } = &unsound;
             tracing::warn!(drive = name(), ?key, %payload, %error, "scrub found a corrupt shard");
             reporter.add_processed(1);

@@ -152,7 +152,9 @@ async fn look(
                 window.seen.insert(place, since);
             }
             let is_ripe = match orphan.sealed {
-                true => (orphan.former_life && may_go_at_once) || now.since(since) >= ORPHAN_AGE,
+                true => {
+                    (orphan.predates_restart && may_go_at_once) || now.since(since) >= ORPHAN_AGE
+                }
                 false => orphan.idle >= STAGING_IDLE_MAX,
             };
             if is_ripe {

@@ -176,7 +176,7 @@ impl DeliveryState {
         let Some(folder) = self.folder.clone() else { return 0 };
         let part = self.part.clone();
         let left = self
-            .aside(move || queue_dir::recover_queue_files(&folder, &part))
+            .spawn_blocking(move || queue_dir::recover_queue_files(&folder, &part))
             .await
             .unwrap_or_default();
         // Files that are written from now on have greater numbers than all before.
@@ -194,15 +194,16 @@ impl DeliveryState {
     async fn keep(&self, number: u64, documents: &[Bytes]) -> Option<QueueFile> {
         let (folder, core) = (self.folder.clone()?, self.part.core);
         let documents = documents.to_vec();
-        self.aside(move || queue_dir::write_queue_file(&folder, core, number, &documents)).await
+        self.spawn_blocking(move || queue_dir::write_queue_file(&folder, core, number, &documents))
+            .await
     }
 
     /// Makes a call on the directory. What fails is told, and nothing waits for it.
-    async fn aside<T: Send + 'static>(
+    async fn spawn_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> Option<T> {
-        match self.runtime.aside(work).await.and_then(|done| done) {
+        match self.runtime.spawn_blocking(work).await.and_then(|done| done) {
             Ok(done) => {
                 self.directory.ends("the directory is writable again");
                 Some(done)
@@ -239,7 +240,7 @@ impl DeliveryState {
                         // They are there for whoever looks next.
                         return;
                     }
-                    self.aside(move || kept.remove()).await;
+                    self.spawn_blocking(move || kept.remove()).await;
                 }
             }
             self.bytes.update(|all| all - bytes);
@@ -257,7 +258,7 @@ impl DeliveryState {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
                 read => read.map(Some),
             };
-            if let Some(documents) = self.aside(read).await {
+            if let Some(documents) = self.spawn_blocking(read).await {
                 return documents;
             }
         }

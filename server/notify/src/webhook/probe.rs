@@ -45,7 +45,7 @@ impl Webhooks {
             return Err(unusable("the path is not absolute"));
         }
         let folder = queue_dir::folder(directory, &self.part, name);
-        let tried = self.runtime.aside(move || queue_dir::check_queue_dir(&folder)).await;
+        let tried = self.runtime.spawn_blocking(move || queue_dir::check_queue_dir(&folder)).await;
         tried.and_then(|tried| tried).map_err(|error| unusable(&error.to_string()))
     }
 }

@@ -74,7 +74,7 @@ impl Spool {
         runtime: &RuntimeHandle,
     ) -> Result<Spooled, S3Error> {
         let room = self.room_for(client).map_err(|error| self.refusal(&error))?;
-        let made = runtime.aside(move || {
+        let made = runtime.spawn_blocking(move || {
             Ok(SpoolFile { file: tempfile::tempfile_in(&room.spool.0.directory)?, room })
         });
         let kept = made.await.flatten().map_err(|error| self.refusal(&error))?;
@@ -183,14 +183,14 @@ pub struct Spooled {
 
 impl Spooled {
     pub(crate) async fn append(&mut self, piece: Bytes) -> Result<(), S3Error> {
-        let appended = self.aside(move |kept| kept.append(&piece)).await;
+        let appended = self.spawn_blocking(move |kept| kept.append(&piece)).await;
         appended.map_err(|error| self.spool.refusal(&error))
     }
 
     /// Reads the body back. A read error ends the stream early, so the signed hash does not match.
     pub(crate) fn replay(self) -> LocalBoxStream<'static, Bytes> {
         let next = |(mut spooled, at): (Self, u64)| async move {
-            let read = spooled.aside(move |kept| kept.read(at)).await;
+            let read = spooled.spawn_blocking(move |kept| kept.read(at)).await;
             let piece = read.inspect_err(|error| spooled.spool.complain(error)).ok()?;
             let end = at + piece.len() as u64;
             (end > at).then_some((piece, (spooled, end)))
@@ -198,13 +198,13 @@ impl Spooled {
         stream::unfold((self, 0), next).boxed_local()
     }
 
-    async fn aside<T: Send + 'static>(
+    async fn spawn_blocking<T: Send + 'static>(
         &mut self,
         work: impl FnOnce(&mut SpoolFile) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let mut kept = self.kept.take().expect("nobody goes on after a failure");
         let (done, kept) =
-            self.runtime.aside(move || work(&mut kept).map(|done| (done, kept))).await??;
+            self.runtime.spawn_blocking(move || work(&mut kept).map(|done| (done, kept))).await??;
         self.kept = Some(kept);
         Ok(done)
     }
@@ -215,6 +215,6 @@ impl Drop for Spooled {
         let Some(kept) = self.kept.take() else { return };
         let runtime = self.runtime.clone();
         // Where no thread can be begun it is closed here.
-        self.runtime.spawn(async move { drop(runtime.aside(move || drop(kept)).await) });
+        self.runtime.spawn(async move { drop(runtime.spawn_blocking(move || drop(kept)).await) });
     }
 }

@@ -48,7 +48,7 @@ impl ObjectApi {
         let class = attributes::storage_class(headers)?;
         let condition = attributes::write_condition(headers)?;
         let algorithm = checksum::algorithm_of_copy(headers)?;
-        let annex = self.requested_extension(request.bucket(), headers).await?;
+        let extension = self.requested_extension(request.bucket(), headers).await?;
         let store = self.store_to_write(headers)?;
         let is_same = origin.bucket == request.bucket() && origin.key == *request.key();
         let (info, body) = self.open(&authorized, origin, headers, None).await?;
@@ -89,7 +89,7 @@ impl ObjectApi {
         };
         let kept = algorithm.or(info.checksums.first().map(|checksum| checksum.algorithm));
         let mut copied = CopyStream::new(body, kept.unwrap_or(Algorithm::DEFAULT));
-        let written = store.put_extended(put, annex, &mut copied).await;
+        let written = store.put_extended(put, extension, &mut copied).await;
         let written = written.map_err(|error| copied.cause(error))?;
         self.events.announce(request, Kind::Copy, || {
             Version::written(&written, metadata().unwrap_or_default())

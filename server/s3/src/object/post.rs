@@ -101,7 +101,7 @@ impl ObjectApi {
         self.limit.throttle(flight, is_anonymous)?;
         self.events.load_notification_rules(&mut occasion, bucket).await?;
         self.auth.check_acl(bucket, &headers).await?;
-        let annex = self.requested_extension(bucket, &headers).await?;
+        let extension = self.requested_extension(bucket, &headers).await?;
         let store = self.store_to_write(&headers)?.for_client(is_anonymous);
         // A browser may take minutes for a form that has to arrive whole, and does not retry. If memory is short, it waits in a file.
         if file
@@ -127,7 +127,7 @@ impl ObjectApi {
             condition: Condition::None,
         };
         let mut source = RequestBody::new(&mut file, watch, expected);
-        let written = store.put_extended(put, annex, &mut source).await;
+        let written = store.put_extended(put, extension, &mut source).await;
         drop(source);
         match (written, file.fault()) {
             (Ok(written), _) => {

@@ -175,10 +175,10 @@ impl ObjectApi {
             tags: tagging::of_headers(headers)?,
             condition: Condition::None,
         };
-        let annex = self.requested_extension(&put.bucket, headers).await?;
+        let extension = self.requested_extension(&put.bucket, headers).await?;
         let mut body = RequestBody::new(body, watch, expected);
         let store = self.store_to_write(headers)?;
-        if let Some(written) = store.put_replica(put, annex, original, &mut body).await? {
+        if let Some(written) = store.put_replica(put, extension, original, &mut body).await? {
             self.events.announce(request, Kind::Put, || Version::written(&written, metadata));
             let mut answer = written_answer(&written);
             super::encryption::set_encryption_headers(

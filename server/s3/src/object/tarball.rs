@@ -57,7 +57,7 @@ struct ExtractOptions<'a> {
     headers: HeaderMap,
     tags: Tags,
     /// A failure tells something about the bucket, so it is reported only to a sender who may write an entry.
-    annex: Result<RecordExtension, S3Error>,
+    extension: Result<RecordExtension, S3Error>,
 }
 
 /// Whether a PUT with these headers requests tarball extraction.
@@ -80,13 +80,13 @@ impl ObjectApi {
         let PendingAuthorization { asker, payload } = admitted;
         asker.require_any_policy()?;
         self.store_to_write(&request.headers)?;
-        let annex = async {
-            let annex = self.requested_extension(request.bucket(), &request.headers).await?;
-            self.auth.check_acl(request.bucket(), &request.headers).await.map(|()| annex)
+        let extension = async {
+            let extension = self.requested_extension(request.bucket(), &request.headers).await?;
+            self.auth.check_acl(request.bucket(), &request.headers).await.map(|()| extension)
         };
-        let plan = ExtractOptions::of(request, annex.await)?;
+        let plan = ExtractOptions::of(request, extension.await)?;
         if asker.is_root() {
-            plan.annex()?;
+            plan.extension()?;
         }
         let expected = BodyExpectations::new(payload, &request.headers, ChecksumScope::BODY)?;
         checked_size(&expected)?;
@@ -129,7 +129,7 @@ impl ObjectApi {
                     }
                 };
                 is_any_allowed = true;
-                plan.annex()?;
+                plan.extension()?;
                 let key = put.key.clone();
                 writers.make_room(&key).await;
                 if put.size <= SMALL_BYTES_MAX {
@@ -159,7 +159,7 @@ impl ObjectApi {
             None => {
                 let target = (plan.bucket, &plan.request.key()[..]);
                 self.auth.check_write(asker, target, &plan.headers, &plan.tags).await?;
-                plan.annex().map(drop)
+                plan.extension().map(drop)
             }
         }
     }
@@ -176,8 +176,8 @@ impl ObjectApi {
             if self.events.is_wanted(occasion, what) { put.metadata.clone() } else { Vec::new() };
         let store = self.store_to_write(headers).expect("that was checked at the beginning");
         let store = store.for_client(plan.request.is_anonymous);
-        let annex = plan.annex().expect("that was checked before the first entry").clone();
-        let written = store.put_extended(put, annex, content).await?;
+        let extension = plan.extension().expect("that was checked before the first entry").clone();
+        let written = store.put_extended(put, extension, content).await?;
         self.events.announce_of((occasion, headers), what, || Version::written(&written, metadata));
         Ok(())
     }
@@ -209,7 +209,10 @@ impl ObjectApi {
 }
 
 impl<'a> ExtractOptions<'a> {
-    fn of(request: &'a Request, annex: Result<RecordExtension, S3Error>) -> Result<Self, S3Error> {
+    fn of(
+        request: &'a Request,
+        extension: Result<RecordExtension, S3Error>,
+    ) -> Result<Self, S3Error> {
         let headers = &request.headers;
         if attributes::write_condition(headers)? != Condition::None {
             return Err(S3Error::not_implemented("A conditional write with tarball extraction"));
@@ -246,12 +249,12 @@ impl<'a> ExtractOptions<'a> {
             goes_on: is_set("ignore-errors"),
             headers: theirs.map(|(name, value)| (name.clone(), value.clone())).collect(),
             tags: tagging::of_headers(headers)?,
-            annex,
+            extension,
         })
     }
 
-    fn annex(&self) -> Result<&RecordExtension, S3Error> {
-        self.annex.as_ref().map_err(S3Error::clone)
+    fn extension(&self) -> Result<&RecordExtension, S3Error> {
+        self.extension.as_ref().map_err(S3Error::clone)
     }
 
     /// The key of an entry's object; `None` where it is the folder that holds all others.

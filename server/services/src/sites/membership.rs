@@ -49,7 +49,7 @@ impl SiteReplicator {
             let sealing = self
                 .store
                 .runtime()
-                .aside(move || encryption::encrypt_admin_body(key.reveal(), &text));
+                .spawn_blocking(move || encryption::encrypt_admin_body(key.reveal(), &text));
             let body = sealing.await.map_err(S3Error::no_thread)?.into();
             if let Err(trouble) =
                 self.call_site(address, (access_key, secret), Call::Invite, body).await

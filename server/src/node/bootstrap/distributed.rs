@@ -200,7 +200,7 @@ impl ClusterBootstrap {
         let mut text = waiting.to_string();
         for node in waiting.nodes() {
             let name = self.peers.name(node);
-            let trouble = self.peers.trouble(node);
+            let trouble = self.peers.connect_error(node);
             let trouble = trouble.unwrap_or_else(|| "it is examining its drives".to_owned());
             text.push_str(&format!("; {name} (node {}): {trouble}", node.0 + 1));
         }
@@ -213,12 +213,12 @@ impl ClusterBootstrap {
         let mut seen: Vec<Vec<LocationContents>> = self.nodes.iter().map(unreached).collect();
         for (node, answer) in told {
             let Some(CallAnswer::Seats(seats)) = answer else { continue };
-            for PositionReport { set, position, standing } in seats {
+            for PositionReport { set, position, state } in seats {
                 let (set, position) = (usize::from(set.0), usize::from(position.0));
                 // A node tells of its own seats only.
                 let its_own = self.nodes.get(set).and_then(|nodes| nodes.get(position));
                 if its_own == Some(&node) {
-                    seen[set][position] = standing.into();
+                    seen[set][position] = state.into();
                 }
             }
         }
@@ -366,7 +366,7 @@ impl LocalBootstrap {
         let seats = seats.map(|((set, position, _), found)| PositionReport {
             set: *set,
             position: *position,
-            standing: found.into(),
+            state: found.into(),
         });
         Ok(seats.collect())
     }

@@ -92,7 +92,7 @@ impl Store {
             payloads: staged.layout.into_iter().collect(),
             checksums: Bytes::new(),
             metadata: Bytes::new(),
-            annex: Default::default(),
+            extension: Default::default(),
         });
         let write = Write::staged(key, record, condition, before, staged.copy);
         self.write_key(place.set, write).await

@@ -99,7 +99,7 @@ impl DriveLatencies {
             (
                 LatencyBaseline {
                     usual: pace.usual(work).unwrap_or(PATIENCE_MAX),
-                    resting: pace.resting(now),
+                    backed_off: pace.backed_off(now),
                 },
                 now,
             )
@@ -146,7 +146,7 @@ impl ReplyObserver for DriveLatencies {
     }
 }
 
-/// [`Mailbox::send`] or [`Mailbox::insist`].
+/// [`Mailbox::send`] or [`Mailbox::send_required`].
 pub(crate) type SendFn = fn(&dyn Mailbox, SetIndex, Vec<(DriveIndex, Request)>) -> Replies;
 
 /// A request to several drives and the replies so far.
@@ -178,7 +178,7 @@ impl DriveQuery {
 
     /// An answer that has come already.
     pub(crate) fn at_hand(&mut self) -> Option<(DriveIndex, Reply)> {
-        self.replies.at_hand().inspect(|(drive, _)| self.open.remove(*drive))
+        self.replies.try_next().inspect(|(drive, _)| self.open.remove(*drive))
     }
 }
 
@@ -188,15 +188,15 @@ impl Store {
         self.ask_by(<dyn Mailbox>::send, set, requests)
     }
 
-    /// As [`Self::ask`], for who fails without the answers ([`Mailbox::insist`]).
+    /// As [`Self::ask`], for who fails without the answers ([`Mailbox::send_required`]).
     pub(crate) fn insist(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> DriveQuery {
-        self.ask_by(<dyn Mailbox>::insist, set, requests)
+        self.ask_by(<dyn Mailbox>::send_required, set, requests)
     }
 
     /// The tries of who fails where too few drives answer: the second insists. Drives that were waited for in vain get none.
     pub(crate) fn tries(&self) -> impl Iterator<Item = SendFn> {
         let patience = self.runtime().now().plus(STEP_DEADLINE);
-        let again = std::iter::once(<dyn Mailbox>::insist as SendFn);
+        let again = std::iter::once(<dyn Mailbox>::send_required as SendFn);
         std::iter::once(<dyn Mailbox>::send as SendFn)
             .chain(again.filter(move |_| self.runtime().now() < patience))
     }
@@ -214,7 +214,8 @@ impl Store {
         self.asking().budget.borrow_mut().earn(requests.len());
         let question = BatchInfo { set, work, sent, open };
         self.asking().begin(&question);
-        let replies = send(self.mailbox(), set, requests).watched(self.asking().clone(), question);
+        let replies =
+            send(self.mailbox(), set, requests).observed_by(self.asking().clone(), question);
         DriveQuery { replies, set, work, sent, open }
     }
 
@@ -292,7 +293,7 @@ impl Store {
 
     /// The drives that are asked last and not waited for.
     pub(crate) fn resting(&self, set: SetIndex) -> DriveSet {
-        self.asking().with(set, |pace, now| pace.resting(now))
+        self.asking().with(set, |pace, now| pace.backed_off(now))
     }
 
     /// The drives that are too slow to be given more payload.
@@ -319,7 +320,7 @@ impl Store {
         let drives = self.quorums(set).drives as u8;
         let (resting, voting) = (self.resting(set), self.voting_drives(set));
         let rests = |drive: &DriveIndex| resting.contains(*drive);
-        let away = |drive: &DriveIndex| self.mailbox().away(set, *drive);
+        let away = |drive: &DriveIndex| self.mailbox().remote_node(set, *drive);
         let around = (0..drives).map(|step| DriveIndex((start.0 + step) % drives));
         let around = around.filter(|drive| voting.contains(*drive));
         let by_rest = around.clone().filter(|drive| !rests(drive)).chain(around.filter(rests));
@@ -351,7 +352,7 @@ impl Store {
         let preference = |drive: &DriveIndex| {
             let place = (drive.0 + drives - start.0) % drives;
             let has_copy = place <= parity[0].min(parity[1]);
-            (!has_copy, has_copy && self.mailbox().away(set, *drive).is_some(), place)
+            (!has_copy, has_copy && self.mailbox().remote_node(set, *drive).is_some(), place)
         };
         asked.iter().min_by_key(preference).into_iter().collect()
     }

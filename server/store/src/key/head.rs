@@ -192,7 +192,7 @@ impl Store {
                 self.certify_in_background(set, lookup.key().clone(), certificate);
             }
             let falls_short = match &outcome {
-                Ok(_) => lookup.falls_short(),
+                Ok(_) => lookup.has_too_few_replies(),
                 Err(ended) => matches!(ended, ProposalError::Short(_)),
             };
             let untold = lookup.behind() - told;
@@ -276,7 +276,7 @@ impl Store {
 
     /// Learns the map that `drive` has installed. Should its node be away just now, that is worth a wait.
     pub async fn fetch_map(&self, set: SetIndex, drive: DriveIndex) {
-        let mut replies = self.mailbox().insist(set, vec![(drive, Request::Status)]);
+        let mut replies = self.mailbox().send_required(set, vec![(drive, Request::Status)]);
         let deadline = self.runtime().now().plus(STEP_DEADLINE);
         if let Some((_, Reply::Status(status))) = self.next_before(&mut replies, deadline).await {
             self.learn_map(set, status.map);

@@ -36,7 +36,7 @@ impl Range {
         };
         let (prefix, delimiter) = (self.prefix.clone(), self.delimiter.clone());
         let (markers, limit) = (self.markers, self.page_keys.min(self.narrowed_to));
-        Ok(ListRequest { prefix, after, delimiter, markers, seals, limit })
+        Ok(ListRequest { prefix, after, delimiter, markers, forwarded: seals, limit })
     }
 
     /// A page that R voting drives would answer alike; `None` where they do not, or not all answer.
@@ -125,7 +125,7 @@ impl Range {
             ask.iter().for_each(|drive| untried.remove(*drive));
             let requests = ask.into_iter().map(|drive| (drive, request())).collect();
             let mut replies = match insists {
-                true => store.mailbox().insist(self.set, requests),
+                true => store.mailbox().send_required(self.set, requests),
                 false => store.mailbox().send(self.set, requests),
             };
             let deadline = store.runtime().now().plus(PAGE_DEADLINE);

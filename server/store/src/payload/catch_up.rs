@@ -160,7 +160,7 @@ impl Target<'_> {
     /// Takes out the drives that have forgotten their shards. One drive of each other node is asked first.
     async fn probe(&self) {
         let alive = self.recipients.alive();
-        let node_of = |drive| Some((self.store.mailbox().away(self.set(), drive)?, drive));
+        let node_of = |drive| Some((self.store.mailbox().remote_node(self.set(), drive)?, drive));
         let of_each_node: BTreeMap<_, _> = alive.iter().filter_map(node_of).collect();
         if !self.without_shard(of_each_node.into_values().collect()).await.is_empty() {
             self.recipients.remove(self.without_shard(alive).await);

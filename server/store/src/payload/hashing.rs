@@ -105,7 +105,7 @@ impl BodyHash {
         let hashed = async move {
             // Where no thread is to be had, it comes back as it went.
             let as_it_went = lent.clone();
-            runtime.elsewhere(move || lent.hashed()).await.unwrap_or(as_it_went)
+            runtime.spawn_compute(move || lent.hashed()).await.unwrap_or(as_it_went)
         };
         let mut hashed = maybe_done(hashed.boxed_local());
         // It begins with the first look.

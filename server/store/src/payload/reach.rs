@@ -119,7 +119,7 @@ impl Store {
         let mut open: DriveSet = (0..drives).map(DriveIndex).collect();
         let mut shards = vec![0; layouts.len()];
         for send in self.tries() {
-            let send = if question.insists_at_once { <dyn Mailbox>::insist } else { send };
+            let send = if question.insists_at_once { <dyn Mailbox>::send_required } else { send };
             let requests = open.iter().map(|drive| (drive, (question.request)(payloads.clone())));
             let mut replies = send(self.mailbox(), set, requests.collect());
             let deadline = self.runtime().now().plus(DEADLINE);

@@ -222,7 +222,7 @@ impl Rebuild<'_> {
         let resting = self.store.resting(set);
         let preference = |shard: &usize| {
             let drive = self.layout.drive_of(*shard);
-            let is_away = self.store.mailbox().away(set, drive).is_some();
+            let is_away = self.store.mailbox().remote_node(set, drive).is_some();
             let is_lame = self.lame.contains(*shard) || resting.contains(drive);
             (self.is_wanted(*shard), is_lame, is_away)
         };

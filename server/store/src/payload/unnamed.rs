@@ -117,7 +117,7 @@ mod tests {
                     payload: layout.payload,
                     key: key.clone(),
                     operation: OPERATION,
-                    former_life: false,
+                    predates_restart: false,
                     idle: Duration::ZERO,
                     sealed: true,
                 };
@@ -139,7 +139,7 @@ mod tests {
                 payloads: vec![layout],
                 checksums: Bytes::new(),
                 metadata: Bytes::new(),
-                annex: Default::default(),
+                extension: Default::default(),
             });
             let write = Write::staged(key.clone(), record, Condition::None, &before, staged.copy);
             let written = store.write_key(set, write).await;

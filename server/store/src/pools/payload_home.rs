@@ -209,7 +209,7 @@ impl Store {
             return Ok(is_current || listed.payloads.contains(&payload));
         }
         let (key, idle) = (key.clone(), std::time::Duration::ZERO);
-        let orphan = Orphan { payload, key, operation, former_life: true, sealed: true, idle };
+        let orphan = Orphan { payload, key, operation, predates_restart: true, sealed: true, idle };
         self.needs_orphan(home, &orphan).await
     }
 

@@ -180,7 +180,7 @@ impl PayloadRewrite<'_> {
             payloads: vec![moved.clone()],
             checksums: Bytes::new(),
             metadata: Bytes::new(),
-            annex: Default::default(),
+            extension: Default::default(),
         });
         let write = Write::staged(key, record, Condition::None, &before, staged.copy);
         self.store.write_key(set, write).await?;

@@ -37,7 +37,7 @@ pub(crate) fn seal((slot, record): &Head, to: SetIndex, operation: OperationId) 
         | flag(lineage.is_some_and(|lineage| lineage.is_null), IS_NULL)
         | flag(lineage.is_some_and(|lineage| lineage.keeps_predecessor), KEEPS_PREDECESSOR)
         | flag(lineage.is_some_and(|lineage| lineage.origin.is_some()), HAS_ORIGIN)
-        | flag(lineage.is_some_and(|lineage| lineage.has_given_ids), HAS_GIVEN_IDS);
+        | flag(lineage.is_some_and(|lineage| lineage.has_external_ids), HAS_GIVEN_IDS);
     let origin = lineage.and_then(|lineage| lineage.origin).unwrap_or_default();
     let own = record.metadata();
     let mut metadata = BytesMut::with_capacity(PREFIX_BYTES + own.len());
@@ -81,7 +81,7 @@ pub(crate) fn sealed(record: &Record) -> Option<ForwardingRecord> {
         is_null: has(IS_NULL),
         keeps_predecessor: has(KEEPS_PREDECESSOR),
         origin: has(HAS_ORIGIN).then_some(origin),
-        has_given_ids: has(HAS_GIVEN_IDS),
+        has_external_ids: has(HAS_GIVEN_IDS),
     });
     let fields = Fields { kind, operation, lineage, metadata, ..record.fields() };
     Some(ForwardingRecord { to, head: (at, Record::encode(&fields)) })
@@ -111,7 +111,7 @@ mod tests {
             payloads: Vec::new(),
             checksums: Bytes::from_static(b"sums"),
             metadata: Bytes::from_static(metadata),
-            annex: Default::default(),
+            extension: Default::default(),
         })
     }
 
@@ -124,7 +124,7 @@ mod tests {
                 is_null: true,
                 keeps_predecessor: true,
                 origin: None,
-                has_given_ids: true,
+                has_external_ids: true,
             }),
             Some(Lineage { origin: Some(SLOT), ..Lineage::default() }),
         ];

@@ -45,7 +45,7 @@ impl Store {
     pub async fn muster(&self, set: SetIndex) -> QuorumCount {
         let drives = DriveSet::all(self.drive_count(set)).iter();
         let requests = drives.map(|drive| (drive, Request::Status)).collect();
-        let mut replies = self.mailbox().insist(set, requests);
+        let mut replies = self.mailbox().send_required(set, requests);
         let deadline = self.runtime().now().plus(STEP_DEADLINE);
         let mut answered = Vec::new();
         while let Some((position, reply)) = self.next_before(&mut replies, deadline).await {
@@ -57,7 +57,8 @@ impl Store {
         // A damaged drive tells how it is, and nothing of any key.
         let digest = || Request::Digest { key: map_key(set), payload: false };
         let requests = answered.iter().map(|(position, _)| (*position, digest())).collect();
-        let (mut replies, mut sound) = (self.mailbox().insist(set, requests), DriveSet::EMPTY);
+        let (mut replies, mut sound) =
+            (self.mailbox().send_required(set, requests), DriveSet::EMPTY);
         let deadline = self.runtime().now().plus(STEP_DEADLINE);
         while let Some((position, reply)) = self.next_before(&mut replies, deadline).await {
             if matches!(reply, Reply::Digest(_)) {
@@ -179,7 +180,7 @@ impl Store {
     pub(crate) async fn bring_map(&self, set: SetIndex, drives: DriveSet) {
         let map = self.map(set);
         let request = |drive| (drive, Request::InstallMap { map: map.clone() });
-        let mut replies = self.mailbox().insist(set, drives.iter().map(request).collect());
+        let mut replies = self.mailbox().send_required(set, drives.iter().map(request).collect());
         let deadline = self.runtime().now().plus(STEP_DEADLINE);
         while let Some((drive, reply)) = self.next_before(&mut replies, deadline).await {
             tracing::debug!(

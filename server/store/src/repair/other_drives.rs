@@ -66,7 +66,7 @@ impl OtherDrives {
             return answers;
         }
         let requests = drives.iter().map(|drive| (drive, request.clone())).collect();
-        let mut replies = self.store.mailbox().insist(self.set, requests);
+        let mut replies = self.store.mailbox().send_required(self.set, requests);
         let deadline = self.store.runtime().now().plus(STEP_DEADLINE);
         while let Some((drive, reply)) = self.store.next_before(&mut replies, deadline).await {
             answers.insert(drive, reply);

@@ -147,7 +147,7 @@ impl Store {
     ) -> Option<SettledHead> {
         let slot = rest_of(told, newcomer)?;
         let others = told.keys().copied().filter(|drive| *drive != newcomer);
-        let source = others.min_by_key(|drive| self.mailbox().away(set, *drive))?;
+        let source = others.min_by_key(|drive| self.mailbox().remote_node(set, *drive))?;
         let digest = Request::Digest { key: key.clone(), payload: false };
         let Some(Reply::Digest(digest)) = self.ask_one(set, source, digest).await else {
             return None;

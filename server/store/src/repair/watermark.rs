@@ -75,7 +75,7 @@ impl Watermark {
             payloads: Vec::new(),
             checksums: Bytes::new(),
             metadata: Bytes::new(),
-            annex: Default::default(),
+            extension: Default::default(),
         });
         Request::Learn { epoch, key: Self::key(self.position), slot, record, copy: None }
     }

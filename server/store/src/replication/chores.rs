@@ -76,9 +76,10 @@ impl Store {
             return self.write_key(SYSTEM_SET, write).await;
         };
         let value = serde_json::to_vec(chore).expect("texts and numbers");
-        let annex =
+        let extension =
             RecordExtension { pending: PendingFlags::REPLICATION, ..RecordExtension::default() };
-        let record = Record::encode(&Fields { annex, ..self.system_record(value.into()).fields() });
+        let record =
+            Record::encode(&Fields { extension, ..self.system_record(value.into()).fields() });
         self.write_key(SYSTEM_SET, Write::staged(key, record, condition, before, None)).await
     }
 

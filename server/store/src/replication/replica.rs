@@ -26,7 +26,8 @@ use crate::store::Store;
 use crate::version::annex::name_of;
 use crate::version::archive::Version;
 use crate::version::{
-    Removal, VersionSelector, archive_slot, archived_in, archives_of, generation_of, has_given_ids,
+    Removal, VersionSelector, archive_slot, archived_in, archives_of, generation_of,
+    has_external_ids,
 };
 
 /// Races against other writers of the key that are lost before it is given up for now.
@@ -43,7 +44,7 @@ pub struct ReplicaOrigin {
 impl ReplicaOrigin {
     pub(crate) fn stamp(self, fields: &mut Fields) {
         fields.modified_ms = self.modified_ms;
-        fields.annex.given_id = Some(self.id);
+        fields.extension.external_id = Some(self.id);
         VersionReplication::replica().write(fields);
     }
 }
@@ -77,7 +78,7 @@ impl Store {
     pub async fn put_replica(
         &self,
         put: Put,
-        annex: RecordExtension,
+        extension: RecordExtension,
         original: ReplicaOrigin,
         body: &mut impl Source,
     ) -> Result<Option<Written>> {
@@ -89,10 +90,10 @@ impl Store {
             Err(Error::NoSuchVersion) => Ok(false),
             Err(error) => Err(error),
         };
-        let annex = RecordExtension { given_id: Some(original.id), ..annex };
+        let extension = RecordExtension { external_id: Some(original.id), ..extension };
         let written = match is_there().await? {
             true => None,
-            false => match self.put_version(put, annex, Some(original), body).await {
+            false => match self.put_version(put, extension, Some(original), body).await {
                 Err(Error::PreconditionFailed) if is_there().await? => None,
                 written => Some(written?),
             },
@@ -132,7 +133,7 @@ impl Store {
             let operation = OperationId(self.runtime().random_u128());
             let mut fields = blank(Kind::Marker, operation, 0).fields();
             original.stamp(&mut fields);
-            home.admit_annex(home.place.set, &fields.annex, versioning).await?;
+            home.admit_annex(home.place.set, &fields.extension, versioning).await?;
             let before = home.read_key(home.place.set, &object).await?;
             let marker = Record::encode(&fields);
             let write = Write::staged(object.clone(), marker, Condition::None, &before, None);
@@ -173,8 +174,8 @@ impl Store {
             if let Some(is_held) = amendment.is_held {
                 fields.metadata = with_hold(fields.metadata.clone(), is_held);
             }
-            fields.annex.protection =
-                amendment.protection(fields.annex.protection, self.runtime().wall().0);
+            fields.extension.protection =
+                amendment.protection(fields.extension.protection, self.runtime().wall().0);
             Ok(())
         };
         let amend = async |home: RoutedKey| {
@@ -266,10 +267,10 @@ impl RoutedKey {
         let operation = OperationId(self.runtime().random_u128());
         let at = Certificate { slot: archive_slot(slot), operation };
         let removal = Removal { which: VersionSelector::Of(slot), at, current: Some(which) };
-        let has_given_ids = read.head().is_some_and(|(_, head)| has_given_ids(head));
+        let has_external_ids = read.head().is_some_and(|(_, head)| has_external_ids(head));
         let record = blank(Kind::Removed, operation, self.runtime().wall().0)
             .with_metadata(removal.encode())
-            .with_lineage(Some(Lineage { has_given_ids, ..Lineage::default() }));
+            .with_lineage(Some(Lineage { has_external_ids, ..Lineage::default() }));
         self.write_key(set, Write::shared(key.clone(), record, read)).await
     }
 }

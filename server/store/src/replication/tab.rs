@@ -67,9 +67,9 @@ impl VersionReplication {
 
     pub(crate) fn write(&self, fields: &mut Fields) {
         fields.metadata = self.among(fields.metadata.clone());
-        fields.annex.pending = match self.owed.is_empty() {
-            true => fields.annex.pending.without(PendingFlags::REPLICATION),
-            false => fields.annex.pending.with(PendingFlags::REPLICATION),
+        fields.extension.pending = match self.owed.is_empty() {
+            true => fields.extension.pending.without(PendingFlags::REPLICATION),
+            false => fields.extension.pending.with(PendingFlags::REPLICATION),
         };
     }
 }

@@ -31,21 +31,21 @@ pub(crate) struct Stub {
 
 impl Stub {
     /// The stub of a version, and the wrapped key that it had before.
-    pub(crate) fn of(annex: &RecordExtension) -> Option<(Self, Bytes)> {
+    pub(crate) fn of(extension: &RecordExtension) -> Option<(Self, Bytes)> {
         let mut rest =
-            (annex.transform == Transform::Encrypted).then(|| annex.wrapped_key.clone())?;
+            (extension.transform == Transform::Encrypted).then(|| extension.wrapped_key.clone())?;
         Some((Self::take(&mut rest)?, rest))
     }
 
     /// `annex`, of the version once it has this stub.
-    pub(super) fn in_annex(&self, annex: RecordExtension) -> RecordExtension {
+    pub(super) fn in_annex(&self, extension: RecordExtension) -> RecordExtension {
         let mut wrapped_key = Vec::new();
         self.encode_into(&mut wrapped_key);
-        wrapped_key.put_slice(&annex.wrapped_key);
+        wrapped_key.put_slice(&extension.wrapped_key);
         RecordExtension {
             transform: Transform::Encrypted,
             wrapped_key: wrapped_key.into(),
-            ..annex
+            ..extension
         }
     }
 
@@ -106,8 +106,8 @@ impl Stub {
 }
 
 /// The tier that a version is on.
-pub(crate) fn tier_of(annex: &RecordExtension) -> Option<String> {
-    Stub::of(annex).map(|(stub, _)| stub.tier)
+pub(crate) fn tier_of(extension: &RecordExtension) -> Option<String> {
+    Stub::of(extension).map(|(stub, _)| stub.tier)
 }
 
 pub(super) fn put_text(text: &str, out: &mut Vec<u8>) {

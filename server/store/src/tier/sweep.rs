@@ -171,7 +171,7 @@ impl Store {
             Err(Error::NoSuchVersion | Error::IsMarker { .. }) => return Ok(ReferenceState::None),
             found => found?,
         };
-        Ok(match Stub::of(&object.record.annex()) {
+        Ok(match Stub::of(&object.record.extension()) {
             Some((own, _)) if (&own.tier, own.id) == (&stub.tier, stub.id) => {
                 ReferenceState::Held {
                     bytes: object.record.size(),

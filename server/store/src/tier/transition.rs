@@ -57,7 +57,7 @@ impl Store {
             return Err(Error::PreconditionFailed);
         }
         // What this release cannot read it would not know how to give back.
-        envelope_of(&record.annex())?;
+        envelope_of(&record.extension())?;
         let (payloads, table) = match record.form() {
             PayloadForm::Manifest => {
                 let manifest = self.whole_manifest(&object.key, &record.payload(0)).await?;
@@ -86,7 +86,7 @@ impl Store {
             home.require_upgraded(home.place.set, "a transition").await?;
             home.describe_from(&stored, *version, *operation, |fields: &mut Fields| {
                 (fields.form, fields.payloads) = (PayloadForm::None, Vec::new());
-                fields.annex = stub.in_annex(fields.annex.clone());
+                fields.extension = stub.in_annex(fields.extension.clone());
             })
             .await
         };

@@ -54,7 +54,7 @@ impl Store {
             let record = stored.remove(&part.number).ok_or(invalid.clone())?;
             refuse_lost(names.place.set, &record)?;
             if record.etag().to_string() != part.etag
-                || record.annex().transform != upload.transform()
+                || record.extension().transform != upload.transform()
             {
                 return Err(invalid);
             }
@@ -119,7 +119,7 @@ impl Store {
         };
         let modified_ms = self.runtime().wall().0;
         let protection = names.lock.protection(upload.protection, modified_ms);
-        let annex = enveloped(
+        let extension = enveloped(
             RecordExtension { protection, ..RecordExtension::default() },
             upload.envelope.as_ref(),
         );
@@ -137,7 +137,7 @@ impl Store {
             payloads,
             checksums,
             metadata: upload.attributes.clone(),
-            annex,
+            extension,
         };
         let original_ms = match outcome {
             Outcome::InParts(claims) => claims.original_ms,
@@ -149,7 +149,7 @@ impl Store {
             names.replication.as_deref(),
             names.object.name(),
         )?;
-        self.admit_annex(names.place.set, &fields.annex, names.versioning).await?;
+        self.admit_annex(names.place.set, &fields.extension, names.versioning).await?;
         Ok(Record::encode(&fields))
     }
 

@@ -273,6 +273,6 @@ fn written(record: &Record, slot: Slot) -> Written {
         size: record.size(),
         modified_ms: record.modified_ms(),
         tags: decode_metadata(record.metadata()).unwrap_or_default().1,
-        envelope: envelope_of(&record.annex()).unwrap_or_default(),
+        envelope: envelope_of(&record.extension()).unwrap_or_default(),
     }
 }

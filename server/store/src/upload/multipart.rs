@@ -63,11 +63,11 @@ impl Store {
         self.check_not_blocked(bucket).await?;
         let wanted = self.wanted(names.encryption.as_ref().map(DefaultEncryption::asked));
         let envelope = self.new_key(names.place.set, wanted).await?.map(|key| key.envelope);
-        let annex = enveloped(
-            RecordExtension { protection, given_id: new.original, ..RecordExtension::default() },
+        let extension = enveloped(
+            RecordExtension { protection, external_id: new.original, ..RecordExtension::default() },
             envelope.as_ref(),
         );
-        store.admit_annex(names.place.set, &annex, names.versioning).await?;
+        store.admit_annex(names.place.set, &extension, names.versioning).await?;
         let upload =
             Upload { state: State::Open, class, checksum, attributes, protection, envelope };
         let record = store.upload_record(&upload);
@@ -127,7 +127,10 @@ impl Store {
             payloads: staged.layout.into_iter().collect(),
             checksums: encode_checksums(&staged.checksums),
             metadata: Bytes::new(),
-            annex: RecordExtension { transform: upload.transform(), ..RecordExtension::default() },
+            extension: RecordExtension {
+                transform: upload.transform(),
+                ..RecordExtension::default()
+            },
         };
         let record = Record::encode(&fields);
         let write = Write::staged(part.clone(), record, Condition::None, &before, staged.copy);

@@ -70,11 +70,11 @@ impl Store {
         let mut piece = pieces.next().await?;
         if pieces.has_ended {
             let put = Put { size: pieces.taken, ..put };
-            let annex = RecordExtension { protection, ..RecordExtension::default() };
+            let extension = RecordExtension { protection, ..RecordExtension::default() };
             return self
                 .put_extended(
                     put,
-                    annex,
+                    extension,
                     &mut BufferedSource { bytes: BytesSource::new(piece), body: pieces.body },
                 )
                 .await;

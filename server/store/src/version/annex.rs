@@ -32,12 +32,12 @@ const RETAINED: Error = Error::Protected { by: "an unexpired retention period" }
 const HELD: Error = Error::Protected { by: "a legal hold" };
 
 /// Fails unless a version that is written under that versioning may have the annex.
-pub(crate) fn check_annex(annex: &RecordExtension, versioning: Versioning) -> Result<()> {
-    if annex.wrapped_key.len() > WRAPPED_KEY_BYTES_MAX {
+pub(crate) fn check_annex(extension: &RecordExtension, versioning: Versioning) -> Result<()> {
+    if extension.wrapped_key.len() > WRAPPED_KEY_BYTES_MAX {
         return Err(Error::InvalidAnnex("the wrapped key is too long"));
     }
-    let name = annex.given_id.map(name_of).transpose()?;
-    let needs_an_id = name.is_some() || annex.protection != ObjectLockState::default();
+    let name = extension.external_id.map(name_of).transpose()?;
+    let needs_an_id = name.is_some() || extension.protection != ObjectLockState::default();
     if needs_an_id && versioning != Versioning::Enabled { Err(NEEDS_AN_ID) } else { Ok(()) }
 }
 
@@ -82,23 +82,23 @@ impl Store {
     pub(crate) async fn admit_annex(
         &self,
         set: SetIndex,
-        annex: &RecordExtension,
+        extension: &RecordExtension,
         versioning: Versioning,
     ) -> Result<()> {
-        if !annex.is_empty() {
+        if !extension.is_empty() {
             self.require_upgraded(set, "a version with extended metadata").await?;
         }
-        check_annex(annex, versioning)
+        check_annex(extension, versioning)
     }
 
     /// The record extension of the current object or the given version.
-    pub async fn annex(
+    pub async fn extension(
         &self,
         bucket: &str,
         key: &Bytes,
         name: Option<VersionName>,
     ) -> Result<RecordExtension> {
-        Ok(self.object(bucket, key, name, false).await?.record.annex())
+        Ok(self.object(bucket, key, name, false).await?.record.extension())
     }
 
     /// Changes a version's retention or legal hold. With `may_govern`, a governance-mode retention
@@ -112,7 +112,7 @@ impl Store {
         change: impl Fn(ObjectLockState) -> ObjectLockState,
     ) -> Result<()> {
         self.change_protection(bucket, key, name, may_bypass_governance, |fields| {
-            fields.annex.protection = change(fields.annex.protection);
+            fields.extension.protection = change(fields.extension.protection);
         })
         .await
     }
@@ -126,7 +126,7 @@ impl Store {
         is_held: bool,
     ) -> Result<()> {
         self.change_protection(bucket, key, name, false, |fields| {
-            fields.annex.protection.is_held = is_held;
+            fields.extension.protection.is_held = is_held;
             fields.metadata = with_hold(fields.metadata.clone(), is_held);
         })
         .await
@@ -152,16 +152,16 @@ impl Store {
                 Box::pin(home.fence_null_writers(&object)).await?;
             }
             let change = |fields: &mut Fields| {
-                let from = fields.annex.protection;
+                let from = fields.extension.protection;
                 change(fields);
                 // A writer that still takes the bucket for unversioned notices a lineage.
                 fields.lineage.get_or_insert(Lineage { is_null: true, ..Lineage::default() });
                 let mut tab = VersionReplication::of(fields.metadata.clone());
-                tab.is_released |= from.is_held && !fields.annex.protection.is_held;
+                tab.is_released |= from.is_held && !fields.extension.protection.is_held;
                 owe_change(fields, tab, rules.as_deref(), key);
                 check_change(
                     from,
-                    fields.annex.protection,
+                    fields.extension.protection,
                     may_bypass_governance,
                     self.runtime().wall().0,
                 )
@@ -182,7 +182,7 @@ impl Store {
     ) -> Result<()> {
         let object = Key::new(Keyspace::Objects, self.bucket(bucket).await?.incarnation, key);
         let change = |fields: &mut Fields| {
-            fields.annex.pending = fields.annex.pending.without(done);
+            fields.extension.pending = fields.extension.pending.without(done);
             Ok(())
         };
         let end =
@@ -243,7 +243,7 @@ impl Store {
         let may_replace_protected = |head: &Record| match head.kind() {
             Kind::Removed => true,
             kind if !kind.is_version() => false,
-            _ => !is_null(head) || head.annex().protection != ObjectLockState::default(),
+            _ => !is_null(head) || head.extension().protection != ObjectLockState::default(),
         };
         let is_locked = versioning != Versioning::Enabled
             && read.head().is_some_and(|(_, head)| may_replace_protected(head))

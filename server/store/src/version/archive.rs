@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 use super::{
     Removal, VersionName, VersionSelector, archive_slot, archived_in, archives_of, generation_of,
-    has_given_ids, is_null, must_be_kept,
+    has_external_ids, is_null, must_be_kept,
 };
 use crate::api::{Condition, Versioning};
 use crate::error::{Error, Result};
@@ -78,7 +78,7 @@ pub(crate) fn lineage_after(versioning: Versioning, head: Option<&Head>) -> Opti
         is_null,
         keeps_predecessor: keeps,
         origin: None,
-        has_given_ids: head.is_some_and(|(_, record)| has_given_ids(record)),
+        has_external_ids: head.is_some_and(|(_, record)| has_external_ids(record)),
     })
 }
 
@@ -158,7 +158,7 @@ impl Store {
         }
         let which = match name {
             VersionName::Null => Some(VersionSelector::Null),
-            _ if has_given_ids(head) => {
+            _ if has_external_ids(head) => {
                 Box::pin(self.archive_named(set, key, &(*slot, head.clone()), name)).await?
             }
             VersionName::Id { slot: of, .. } => Some(VersionSelector::Of(of)),
@@ -351,7 +351,7 @@ impl Store {
     ) -> Result<bool> {
         let read = self.read_key(set, key).await?;
         let is_it =
-            |now: &Record| now.version() == record.version() && tier_of(&now.annex()).is_none();
+            |now: &Record| now.version() == record.version() && tier_of(&now.extension()).is_none();
         if read.live().is_some_and(is_it) {
             return Ok(true);
         }

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use super::archive::Version;
 use super::{
     Removal, VersionName, VersionSelector, archive_slot, archived_in, archives_of, generation_of,
-    has_given_ids, is_null,
+    has_external_ids, is_null,
 };
 use crate::api::{ListVersions, ListedVersion, VersionListing, VersionsFrom};
 use crate::error::Result;
@@ -298,7 +298,7 @@ impl Walk {
         let null = null.and_then(|null| Some((null.archived?.slot(), null.record)));
         let named = match Version::of_head(&read).filter(|head| head.name() == version) {
             Some(head) => Some(head.which),
-            None if has_given_ids(&head.1) => {
+            None if has_external_ids(&head.1) => {
                 store.archive_named(self.set, &key, head, version).await?
             }
             None => None,
@@ -306,7 +306,7 @@ impl Walk {
         let below = match version {
             _ if let Some(VersionSelector::Of(slot)) = named => Some(slot),
             VersionName::Id { slot, .. } => Some(slot),
-            VersionName::Foreign(_) => (!has_given_ids(&head.1)).then(Slot::default),
+            VersionName::Foreign(_) => (!has_external_ids(&head.1)).then(Slot::default),
             VersionName::Null if head.1.kind().is_version() && is_null(&head.1) => Some(head.0),
             VersionName::Null => null
                 .as_ref()

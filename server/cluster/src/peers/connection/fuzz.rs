@@ -39,7 +39,7 @@ fn bodies() -> Vec<Vec<u8>> {
         (2, DriveIndex(1), Reply::Small(shard)),
         (3, DriveIndex(2), Reply::Holds(vec![true, false])),
     ];
-    let seat = |standing| PositionReport { set: SetIndex(0), position: DriveIndex(0), standing };
+    let seat = |state| PositionReport { set: SetIndex(0), position: DriveIndex(0), state };
     let seats = vec![seat(PositionState::Blank), seat(PositionState::Unusable("no".to_owned()))];
     let mark = Call::Mark { ticket: 3, deployment: DeploymentId(4), first: SetIndex(0) };
     let packed = [
@@ -91,7 +91,7 @@ fn frame_headers_and_hellos() {
     let header = Header::of(Kind::Ask, 1, b"body", 4096, 5).encode();
     let identity = |this| Identity {
         this: NodeIndex(this),
-        versions: Versions::SPOKEN,
+        versions: Versions::SUPPORTED,
         topology: [1; 32],
         deployment: None,
         secret: Secret::new([2; 32]),

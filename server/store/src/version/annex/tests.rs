@@ -47,7 +47,7 @@ fn run_in<T: 'static>(world: TestStore, story: impl AsyncFnOnce(&Tested) -> T + 
     })
 }
 
-async fn put(store: &Tested, body: &[u8], annex: RecordExtension) -> Result<VersionName> {
+async fn put(store: &Tested, body: &[u8], extension: RecordExtension) -> Result<VersionName> {
     let put = Put {
         bucket: BUCKET.into(),
         key: KEY.clone(),
@@ -58,7 +58,7 @@ async fn put(store: &Tested, body: &[u8], annex: RecordExtension) -> Result<Vers
         condition: Condition::None,
     };
     let mut body = BytesSource::new(Bytes::copy_from_slice(body));
-    Ok(Box::pin(store.put_extended(put, annex, &mut body)).await?.name.unwrap())
+    Ok(Box::pin(store.put_extended(put, extension, &mut body)).await?.name.unwrap())
 }
 
 async fn plain(store: &Tested) -> VersionName {
@@ -109,7 +109,7 @@ async fn listed(store: &Tested, after: Option<VersionName>) -> Vec<VersionName> 
 
 fn given(id: &str) -> RecordExtension {
     RecordExtension {
-        given_id: ExternalVersionId::new(id.as_bytes()),
+        external_id: ExternalVersionId::new(id.as_bytes()),
         ..RecordExtension::default()
     }
 }
@@ -286,20 +286,20 @@ fn what_is_transformed_is_not_served_and_keeps_its_annex() {
     for size in [5, 100_000] {
         run(1, async move |store| {
             let (transform, wrapped_key) = (Transform::Encrypted, Bytes::from_static(b"wrapped"));
-            let mut annex = RecordExtension {
+            let mut extension = RecordExtension {
                 transform,
                 wrapped_key,
                 protection: HOLD,
                 pending: PendingFlags::ALL,
                 ..given(IDS[0])
             };
-            let name = put(store, &vec![7; size], annex.clone()).await.unwrap();
+            let name = put(store, &vec![7; size], extension.clone()).await.unwrap();
             tag(store, name).await;
             assert_eq!(get(store, name).await, Err(Error::Transformed { transform }));
             plain(store).await;
             store.mark_done(BUCKET, &KEY, name, PendingFlags::EVENT).await.unwrap();
-            annex.pending = PendingFlags::REPLICATION.with(PendingFlags::EXPIRY);
-            assert_eq!(store.annex(BUCKET, &KEY, Some(name)).await.unwrap(), annex);
+            extension.pending = PendingFlags::REPLICATION.with(PendingFlags::EXPIRY);
+            assert_eq!(store.extension(BUCKET, &KEY, Some(name)).await.unwrap(), extension);
             assert_eq!(get(store, name).await, Err(Error::Transformed { transform }));
 
             let (set, operation, store) = (SetIndex(0), OperationId(1), store.for_records());
@@ -307,8 +307,14 @@ fn what_is_transformed_is_not_served_and_keeps_its_annex() {
             let (key, record) = (object.key, object.record);
             assert_eq!(store.whole_payload(&key, &record.payload(0)).await.unwrap(), vec![7; size]);
             let before = store.read_key(set, &key).await.unwrap();
-            assert_eq!(store.rewritten(set, &key, &record, &before).await.unwrap().0.annex, annex);
-            assert_eq!(found_record(&lost_record(&record, operation), operation).annex(), annex);
+            assert_eq!(
+                store.rewritten(set, &key, &record, &before).await.unwrap().0.extension,
+                extension
+            );
+            assert_eq!(
+                found_record(&lost_record(&record, operation), operation).extension(),
+                extension
+            );
             let head = (Slot::first(1), record);
             assert_eq!(sealed(&seal(&head, set, operation)).unwrap().head, head);
         });
@@ -322,17 +328,17 @@ fn what_a_version_cannot_be_given_is_refused() {
             wrapped_key: vec![0; WRAPPED_KEY_BYTES_MAX + 1].into(),
             ..RecordExtension::default()
         };
-        for annex in [given("null"), given("no-id"), long] {
-            assert!(matches!(put(store, b"x", annex).await, Err(Error::InvalidAnnex(_))));
+        for extension in [given("null"), given("no-id"), long] {
+            assert!(matches!(put(store, b"x", extension).await, Err(Error::InvalidAnnex(_))));
         }
         store
             .set_versioning(BUCKET, Versioning::Suspended, VersioningExclusions::default())
             .await
             .unwrap();
-        for annex in
+        for extension in
             [given(IDS[0]), RecordExtension { protection: HOLD, ..RecordExtension::default() }]
         {
-            assert_eq!(put(store, b"x", annex).await, Err(NEEDS_AN_ID));
+            assert_eq!(put(store, b"x", extension).await, Err(NEEDS_AN_ID));
         }
         let null = plain(store).await;
         assert_eq!(store.protect(BUCKET, &KEY, null, false, |_| HOLD).await, Err(NEEDS_AN_ID));

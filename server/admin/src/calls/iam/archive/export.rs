@@ -85,5 +85,5 @@ pub(crate) async fn write(context: &Context<'_>) -> Result<Vec<u8>> {
              address; to include them, enable LDAP with the previous server_addr and export again"
         );
     }
-    context.aside(move || documents.write()).await
+    context.spawn_blocking(move || documents.write()).await
 }

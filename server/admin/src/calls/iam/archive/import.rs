@@ -72,7 +72,7 @@ struct ImportedUser<'a> {
 
 /// Answers what was done.
 pub(crate) async fn read(context: &Context<'_>, archive: Vec<u8>) -> Result<String> {
-    let documents = context.aside(move || Documents::read(&archive)).await??;
+    let documents = context.spawn_blocking(move || Documents::read(&archive)).await??;
     let mut told = IamImportReport::default();
     for (name, document) in &documents.policies {
         let put = put_policy(context, name, document).await;
