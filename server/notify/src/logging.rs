@@ -1,6 +1,7 @@
 //! Sets up logging to standard error. [`recent`] keeps the latest lines for remote readers.
 
 mod escaping;
+mod filter;
 mod recent;
 
 use std::io::{self, IsTerminal};
@@ -15,7 +16,8 @@ pub use recent::{since, warnings_since};
 
 /// Starts logging. A filter that cannot be understood is refused, after logging has started.
 pub fn start(json: bool, filter: Option<Variable<'_>>) -> Result<(), CommandError> {
-    let parsed = filter.as_ref().map(|filter| EnvFilter::try_new(filter.value)).transpose();
+    let parsed =
+        filter.as_ref().map(|filter| EnvFilter::try_new(filter::expand(filter.value))).transpose();
     let (filter, result) = match (parsed, &filter) {
         (Ok(Some(parsed)), _) => (parsed, Ok(())),
         (Err(error), Some(filter)) => (default_filter(), Err(unclear(filter, &error.to_string()))),
