@@ -15,6 +15,7 @@ use basalt_store::Error;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use sha2::{Digest, Sha256};
 
 use super::keyring::Keys;
@@ -146,7 +147,7 @@ impl IamCache {
 impl Identities {
     /// The subject of an access key, reflecting all changes acknowledged before this call.
     pub async fn subject(&self, access_key: &str) -> Result<Option<Rc<Subject>>> {
-        self.remembered(access_key, self.look_up(access_key)).await
+        self.remembered(access_key, || self.look_up(access_key)).await
     }
 
     /// As [`Self::subject`], for an access key with a session token.
@@ -154,44 +155,46 @@ impl Identities {
         // No access key has a slash, and a digest is short whatever somebody sends.
         let digest = Sha256::digest(token.as_bytes());
         let name = format!("{access_key}/{}", BASE64.encode(digest));
-        self.remembered(&name, self.look_up_temporary(access_key, token)).await
+        self.remembered(&name, || self.look_up_temporary(access_key, token)).await
     }
 
-    async fn remembered(
+    async fn remembered<'a>(
         &self,
         name: &str,
-        look_up: impl Future<Output = Result<Option<Subject>>>,
+        look_up: impl FnOnce() -> LocalBoxFuture<'a, Result<Option<Subject>>>,
     ) -> Result<Option<Rc<Subject>>> {
         self.revalidate_cache().await?;
         if let Some(subject) = self.known.subject(name) {
             return Ok(subject);
         }
         let generation = self.known.generation();
-        let subject = look_up.await?.map(Rc::new);
+        let subject = look_up().await?.map(Rc::new);
         self.known.keep_subject(generation, name, &subject);
         Ok(subject)
     }
 
     /// Returns when all changes so far are in force on every core of every node.
-    pub async fn publish(&self) -> Result<()> {
-        let runtime = self.store.runtime();
-        let revision = Bytes::copy_from_slice(&runtime.random_u128().to_le_bytes());
-        loop {
-            let before = self.store.value_to_change(REVISION).await?;
-            match self.store.change_value(before, Some(revision.clone())).await {
-                // Whoever was faster may have written it before our change was made.
-                Err(Error::Conflict) => {}
-                outcome => break outcome?,
+    pub fn publish(&self) -> LocalBoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let runtime = self.store.runtime();
+            let revision = Bytes::copy_from_slice(&runtime.random_u128().to_le_bytes());
+            loop {
+                let before = self.store.value_to_change(REVISION).await?;
+                match self.store.change_value(before, Some(revision.clone())).await {
+                    // Whoever was faster may have written it before our change was made.
+                    Err(Error::Conflict) => {}
+                    outcome => break outcome?,
+                }
             }
-        }
-        self.known.forget();
-        runtime.sleep(PUBLISHED_AFTER).await;
-        Ok(())
+            self.known.forget();
+            runtime.sleep(PUBLISHED_AFTER).await;
+            Ok(())
+        })
     }
 
     /// The current revision, which differs after each published change.
-    pub async fn revision(&self) -> Result<Option<Bytes>> {
-        Ok(self.store.value(REVISION).await?)
+    pub fn revision(&self) -> LocalBoxFuture<'_, Result<Option<Bytes>>> {
+        Box::pin(async move { Ok(self.store.value(REVISION).await?) })
     }
 
     /// Drops cache entries that may be stale.
@@ -213,11 +216,13 @@ impl Identities {
         }
     }
 
-    async fn read_revision(&self) -> basalt_store::Result<()> {
-        let began = self.store.runtime().now();
-        let revision = self.store.value(REVISION).await?;
-        self.known.learn(revision, began);
-        Ok(())
+    fn read_revision(&self) -> LocalBoxFuture<'_, basalt_store::Result<()>> {
+        Box::pin(async move {
+            let began = self.store.runtime().now();
+            let revision = self.store.value(REVISION).await?;
+            self.known.learn(revision, began);
+            Ok(())
+        })
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::rc::Rc;
 
+use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::records::DirectoryEntry;
@@ -21,23 +22,32 @@ impl Identities {
         if let Some(providers) = self.known.providers() {
             return Ok(providers);
         }
-        let generation = self.known.generation();
-        let unclear =
-            |reason| Error::Unclear { what: "the identity provider settings".to_owned(), reason };
-        let mut stored = stored_settings::load_stored_settings(&self.store).await.map_err(
-            |error| match error {
-                stored_settings::Error::Store(error) => error.into(),
-                other => unclear(format!("{other:?}")),
-            },
-        )?;
-        if stored.has_sealed() {
-            let keys = self.keys().await?;
-            stored.open(&*keys);
-        }
-        let providers = Providers::decide(&self.environment.over(stored.as_variables()));
-        let providers = Rc::new(providers.map_err(|error| unclear(error.one_line()))?);
-        self.known.keep_providers(generation, &providers);
-        Ok(providers)
+        self.load_providers().await
+    }
+
+    fn load_providers(&self) -> LocalBoxFuture<'_, Result<Rc<Providers>>> {
+        Box::pin(async move {
+            let generation = self.known.generation();
+            let unclear = |reason| Error::Unclear {
+                what: "the identity provider settings".to_owned(),
+                reason,
+            };
+            let mut stored =
+                stored_settings::load_stored_settings(&self.store).await.map_err(|error| {
+                    match error {
+                        stored_settings::Error::Store(error) => error.into(),
+                        other => unclear(format!("{other:?}")),
+                    }
+                })?;
+            if stored.has_sealed() {
+                let keys = self.keys().await?;
+                stored.open(&*keys);
+            }
+            let providers = Providers::decide(&self.environment.over(stored.as_variables()));
+            let providers = Rc::new(providers.map_err(|error| unclear(error.one_line()))?);
+            self.known.keep_providers(generation, &providers);
+            Ok(providers)
+        })
     }
 
     /// Resolves a federated user; `None` if its provider no longer exists.

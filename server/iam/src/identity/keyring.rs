@@ -19,6 +19,7 @@ use basalt_wire::secret::Secret;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 
 use super::records::{AccessKey, IamRecord, User};
@@ -115,27 +116,33 @@ impl Identities {
         if let Some(keys) = self.known.keys() {
             return Ok(keys);
         }
-        let generation = self.known.generation();
-        let mut has_waited = false;
-        let keys = loop {
-            let before = self.store.value_to_change(KEYS).await?;
-            if let Some(bytes) = &before.bytes {
-                break self.unwrap(bytes)?.0;
-            }
-            if !self.store.uses_drive_keys() && !has_waited {
-                self.store.await_drive_keys().await;
-                has_waited = true;
-                continue;
-            }
-            let first = WrappedKeyring { keys: vec![self.make(0)] };
-            match self.store.change_value(before, Some(encode(&first))).await {
-                Ok(()) | Err(basalt_store::Error::Conflict) => {}
-                Err(error) => return Err(error.into()),
-            }
-        };
-        let keys = Rc::new(keys);
-        self.known.keep_keys(generation, &keys);
-        Ok(keys)
+        self.load_keys().await
+    }
+
+    fn load_keys(&self) -> LocalBoxFuture<'_, Result<Rc<Keys>>> {
+        Box::pin(async move {
+            let generation = self.known.generation();
+            let mut has_waited = false;
+            let keys = loop {
+                let before = self.store.value_to_change(KEYS).await?;
+                if let Some(bytes) = &before.bytes {
+                    break self.unwrap(bytes)?.0;
+                }
+                if !self.store.uses_drive_keys() && !has_waited {
+                    self.store.await_drive_keys().await;
+                    has_waited = true;
+                    continue;
+                }
+                let first = WrappedKeyring { keys: vec![self.make(0)] };
+                match self.store.change_value(before, Some(encode(&first))).await {
+                    Ok(()) | Err(basalt_store::Error::Conflict) => {}
+                    Err(error) => return Err(error.into()),
+                }
+            };
+            let keys = Rc::new(keys);
+            self.known.keep_keys(generation, &keys);
+            Ok(keys)
+        })
     }
 
     /// Rotates the keyring once the drives are online; a keyring not yet protected by drive keys is
@@ -167,47 +174,49 @@ impl Identities {
     /// Re-encrypts all secrets if the keyring is wrapped with previous credentials or was not
     /// protected by drive keys. Returns the newest key if older ones exist. Those are kept, because
     /// a slow writer may still store a secret encrypted with one.
-    pub async fn renew_keys(&self) -> Result<Option<u32>> {
-        let before = self.store.value_to_change(KEYS).await?;
-        let Some(bytes) = &before.bytes else { return Ok(None) };
-        let ((keys, is_former), kept) = (self.unwrap(bytes)?, decode(bytes)?);
-        let is_due = is_former || self.has_outlived(&kept);
-        if !is_due && keys.0.len() == 1 {
-            return Ok(None);
-        }
-        if is_due {
-            // With no room for one more they are only wrapped anew: none may go before all is sealed with the newest.
-            let has_room = kept.keys.len() < KEYS_MAX;
-            if !has_room {
-                tracing::warn!(
-                    "credentials changed {KEYS_MAX} times in quick succession, so the key for \
+    pub fn renew_keys(&self) -> LocalBoxFuture<'_, Result<Option<u32>>> {
+        Box::pin(async move {
+            let before = self.store.value_to_change(KEYS).await?;
+            let Some(bytes) = &before.bytes else { return Ok(None) };
+            let ((keys, is_former), kept) = (self.unwrap(bytes)?, decode(bytes)?);
+            let is_due = is_former || self.has_outlived(&kept);
+            if !is_due && keys.0.len() == 1 {
+                return Ok(None);
+            }
+            if is_due {
+                // With no room for one more they are only wrapped anew: none may go before all is sealed with the newest.
+                let has_room = kept.keys.len() < KEYS_MAX;
+                if !has_room {
+                    tracing::warn!(
+                        "credentials changed {KEYS_MAX} times in quick succession, so the key for \
                      secrets was not rotated; leave the nodes running for ten minutes, then \
                      change the credentials again"
+                    );
+                }
+                let new = has_room.then(|| self.make(keys.newest().wrapping_add(1)));
+                let mut renewed = Vec::from_iter(new);
+                for old in kept.keys {
+                    let (key, _) =
+                        self.unwrap_key(old.id, &old.wrapped).expect("it was unwrapped just now");
+                    renewed.push(WrappedKey { wrapped: self.wrap(old.id, &key), ..old });
+                }
+                self.store
+                    .change_value(before, Some(encode(&WrappedKeyring { keys: renewed })))
+                    .await?;
+            }
+            // Whoever seals from now on does it with the new key. Whoever wrote that may not have come to say so.
+            self.publish().await?;
+            let newest = self.keys().await?.newest();
+            let sealed = self.seal_all_anew().await?;
+            if is_due || sealed > 0 {
+                tracing::info!(
+                    sealed,
+                    "user secrets were re-encrypted with a key that only the current credentials can \
+                 unlock"
                 );
             }
-            let new = has_room.then(|| self.make(keys.newest().wrapping_add(1)));
-            let mut renewed = Vec::from_iter(new);
-            for old in kept.keys {
-                let (key, _) =
-                    self.unwrap_key(old.id, &old.wrapped).expect("it was unwrapped just now");
-                renewed.push(WrappedKey { wrapped: self.wrap(old.id, &key), ..old });
-            }
-            self.store
-                .change_value(before, Some(encode(&WrappedKeyring { keys: renewed })))
-                .await?;
-        }
-        // Whoever seals from now on does it with the new key. Whoever wrote that may not have come to say so.
-        self.publish().await?;
-        let newest = self.keys().await?.newest();
-        let sealed = self.seal_all_anew().await?;
-        if is_due || sealed > 0 {
-            tracing::info!(
-                sealed,
-                "user secrets were re-encrypted with a key that only the current credentials can \
-                 unlock"
-            );
-        }
-        Ok(Some(newest))
+            Ok(Some(newest))
+        })
     }
 
     /// Where nobody has sealed with them for long. They stay if something turns up that they have sealed.

@@ -4,6 +4,7 @@
 use basalt_config::stored::{SecretCipher, Stored};
 use basalt_store::store::Store;
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 
 use super::keyring::Keys;
@@ -56,8 +57,8 @@ impl From<identity::Error> for Error {
 pub type Result<T> = std::result::Result<T, Error>;
 
 /// Loads the stored settings without decrypting their secrets.
-pub async fn load_stored_settings(store: &Store) -> Result<Stored> {
-    decode(store.value(CURRENT).await?)
+pub fn load_stored_settings(store: &Store) -> LocalBoxFuture<'_, Result<Stored>> {
+    Box::pin(async move { decode(store.value(CURRENT).await?) })
 }
 
 /// Re-encrypts the secrets that use an older key and returns their number.

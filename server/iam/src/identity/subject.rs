@@ -7,7 +7,7 @@
 use std::rc::Rc;
 
 use basalt_wire::secret::Secret;
-use futures_util::future::try_join;
+use futures_util::future::{LocalBoxFuture, try_join};
 
 use super::records::{AccessKey, Group, NamedPolicy, User};
 use super::{Error, Identities, Result};
@@ -71,48 +71,53 @@ pub enum Rights {
 
 impl Identities {
     /// Resolves an access key; `None` if it is unknown or disabled.
-    pub async fn look_up(&self, access_key: &str) -> Result<Option<Subject>> {
-        if let Some(site) = self.look_up_site(access_key).await? {
-            return Ok(Some(site));
-        }
-        let (user, further) =
-            try_join(self.read::<User>(access_key), self.read::<AccessKey>(access_key)).await?;
-        if let Some(user) = user {
-            let rights = match user.enabled {
-                true => Rights::Of(self.policies_of(&user).await?),
-                false => return Ok(None),
-            };
-            let owner = Owner { name: access_key.to_owned(), rights, guest: None };
-            return Ok(Some(owner.by(user.secret)));
-        }
-        let Some(AccessKey {
-            parent,
-            of_root,
-            secret,
-            enabled: true,
-            policy,
-            expires_ms,
-            guest,
-            ..
-        }) = further
-        else {
-            return Ok(None);
-        };
-        let owner = match guest {
-            Some(guest) => self.guest(&guest).await?,
-            None if of_root => Some(self.root_as_owner()),
-            // Where root has taken the name of a user, that one's keys do not become root's.
-            None if self.is_root(&parent) => {
-                self.read::<User>(&parent).await?.is_none().then(|| self.root_as_owner())
+    pub fn look_up<'a>(
+        &'a self,
+        access_key: &'a str,
+    ) -> LocalBoxFuture<'a, Result<Option<Subject>>> {
+        Box::pin(async move {
+            if let Some(site) = self.look_up_site(access_key).await? {
+                return Ok(Some(site));
             }
-            None => self.parent(&parent, u64::MAX).await?,
-        };
-        let Some(owner) = owner else { return Ok(None) };
-        let bounds = match policy {
-            Some(document) => Some(Rc::new(parse(access_key, &document)?)),
-            None => None,
-        };
-        Ok(Some(owner.by_derived_key(secret, bounds, expires_ms)))
+            let (user, further) =
+                try_join(self.read::<User>(access_key), self.read::<AccessKey>(access_key)).await?;
+            if let Some(user) = user {
+                let rights = match user.enabled {
+                    true => Rights::Of(self.policies_of(&user).await?),
+                    false => return Ok(None),
+                };
+                let owner = Owner { name: access_key.to_owned(), rights, guest: None };
+                return Ok(Some(owner.by(user.secret)));
+            }
+            let Some(AccessKey {
+                parent,
+                of_root,
+                secret,
+                enabled: true,
+                policy,
+                expires_ms,
+                guest,
+                ..
+            }) = further
+            else {
+                return Ok(None);
+            };
+            let owner = match guest {
+                Some(guest) => self.guest(&guest).await?,
+                None if of_root => Some(self.root_as_owner()),
+                // Where root has taken the name of a user, that one's keys do not become root's.
+                None if self.is_root(&parent) => {
+                    self.read::<User>(&parent).await?.is_none().then(|| self.root_as_owner())
+                }
+                None => self.parent(&parent, u64::MAX).await?,
+            };
+            let Some(owner) = owner else { return Ok(None) };
+            let bounds = match policy {
+                Some(document) => Some(Rc::new(parse(access_key, &document)?)),
+                None => None,
+            };
+            Ok(Some(owner.by_derived_key(secret, bounds, expires_ms)))
+        })
     }
 
     pub(super) fn root_as_owner(&self) -> Owner {
@@ -120,20 +125,26 @@ impl Identities {
     }
 
     /// The parent user of a key created at `made_ms`. Never root.
-    pub async fn parent(&self, name: &str, made_ms: u64) -> Result<Option<Owner>> {
-        let rights = if self.is_root(name) {
-            return Ok(None);
-        } else if let Some(subject) = self.declared.get(name) {
-            subject.rights.clone()
-        } else {
-            match self.read::<User>(name).await? {
-                Some(user) if user.enabled && made_ms > user.revoked_ms => {
-                    Rights::Of(self.policies_of(&user).await?)
+    pub fn parent<'a>(
+        &'a self,
+        name: &'a str,
+        made_ms: u64,
+    ) -> LocalBoxFuture<'a, Result<Option<Owner>>> {
+        Box::pin(async move {
+            let rights = if self.is_root(name) {
+                return Ok(None);
+            } else if let Some(subject) = self.declared.get(name) {
+                subject.rights.clone()
+            } else {
+                match self.read::<User>(name).await? {
+                    Some(user) if user.enabled && made_ms > user.revoked_ms => {
+                        Rights::Of(self.policies_of(&user).await?)
+                    }
+                    _ => return Ok(None),
                 }
-                _ => return Ok(None),
-            }
-        };
-        Ok(Some(Owner { name: name.to_owned(), rights, guest: None }))
+            };
+            Ok(Some(Owner { name: name.to_owned(), rights, guest: None }))
+        })
     }
 
     async fn policies_of(&self, user: &User) -> Result<Vec<Rc<Policy>>> {

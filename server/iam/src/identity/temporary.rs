@@ -13,6 +13,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use flate2::Compression;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
+use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -80,45 +81,48 @@ impl Holder<'_> {
 
 impl Identities {
     /// Issues credentials with the holder's permissions, restricted by the session policy.
-    pub async fn make_temporary(
-        &self,
-        holder: Holder<'_>,
+    pub fn make_temporary<'a>(
+        &'a self,
+        holder: Holder<'a>,
         lasting: Duration,
-        policy: Option<&str>,
-    ) -> Result<TemporaryCredentials> {
-        let keys = self.keys().await?;
-        let now_ms = self.store.runtime().wall().0;
-        let mut claims = Claims {
-            access_key: random_text(ACCESS_KEY_CHARACTERS),
-            parent: holder.name().to_owned(),
-            exp: now_ms / 1000 + lasting.as_secs(),
-            iat_ms: now_ms,
-            policy: policy.map(|policy| BASE64.encode(policy)),
-            guest: None,
-            visit: None,
-            mark: None,
-        };
-        match holder {
-            Holder::Guest(guest) => self.name_guest(&mut claims, guest, &keys).await,
-            Holder::User(name) => {
-                claims.mark = self.mark_of(name, &keys);
-                let session = Session {
-                    access_key: claims.access_key.clone(),
-                    expires_ms: claims.exp * 1000,
-                    policy: policy.map(str::to_owned),
-                    made_ms: now_ms,
-                    key: keys.newest(),
-                    mark: claims.mark.clone(),
-                };
-                self.record_session(name, session).await;
+        policy: Option<&'a str>,
+    ) -> LocalBoxFuture<'a, Result<TemporaryCredentials>> {
+        Box::pin(async move {
+            let keys = self.keys().await?;
+            let now_ms = self.store.runtime().wall().0;
+            let mut claims = Claims {
+                access_key: random_text(ACCESS_KEY_CHARACTERS),
+                parent: holder.name().to_owned(),
+                exp: now_ms / 1000 + lasting.as_secs(),
+                iat_ms: now_ms,
+                policy: policy.map(|policy| BASE64.encode(policy)),
+                guest: None,
+                visit: None,
+                mark: None,
+            };
+            match holder {
+                Holder::Guest(guest) => self.name_guest(&mut claims, guest, &keys).await,
+                Holder::User(name) => {
+                    claims.mark = self.mark_of(name, &keys);
+                    let session = Session {
+                        access_key: claims.access_key.clone(),
+                        expires_ms: claims.exp * 1000,
+                        policy: policy.map(str::to_owned),
+                        made_ms: now_ms,
+                        key: keys.newest(),
+                        mark: claims.mark.clone(),
+                    };
+                    self.record_session(name, session).await;
+                }
             }
-        }
-        Ok(TemporaryCredentials {
-            secret: secret(&keys, keys.newest(), &claims.access_key).expect("the newest is there"),
-            token: signed(&keys, &claims),
-            expires_ms: claims.exp * 1000,
-            has_groups_in_token: claims.guest.is_some() && claims.visit.is_none(),
-            access_key: claims.access_key,
+            Ok(TemporaryCredentials {
+                secret: secret(&keys, keys.newest(), &claims.access_key)
+                    .expect("the newest is there"),
+                token: signed(&keys, &claims),
+                expires_ms: claims.exp * 1000,
+                has_groups_in_token: claims.guest.is_some() && claims.visit.is_none(),
+                access_key: claims.access_key,
+            })
         })
     }
 
@@ -138,72 +142,82 @@ impl Identities {
     }
 
     /// Resolves a session token; `None` if it is invalid, expired or revoked.
-    pub(super) async fn look_up_temporary(
-        &self,
-        access_key: &str,
-        token: &str,
-    ) -> Result<Option<Subject>> {
-        if token.len() > TOKEN_BYTES_MAX {
-            return Ok(None);
-        }
-        let keys = self.keys().await?;
-        let Some((key, claims)) = verified(&keys, token) else { return Ok(None) };
-        if claims.access_key != access_key || key != keys.newest() {
-            return Ok(None);
-        }
-        let Some(secret) = secret(&keys, key, access_key) else { return Ok(None) };
-        let owner = match (&claims.guest, &claims.visit) {
-            (Some(guest), None) => self.guest(&unpack(guest)?).await?,
-            (Some(guest), Some(visit)) => match self.visitor(&unpack(guest)?, visit).await? {
-                Some(guest) => self.guest(&guest).await?,
-                None => None,
-            },
-            (None, _) => self.holder(&claims.parent, claims.mark.as_deref(), claims.iat_ms).await?,
-        };
-        let Some(owner) = owner else { return Ok(None) };
-        let bounds = match &claims.policy {
-            None => None,
-            Some(policy) => {
-                let unclear = |reason: &str| Error::Unclear {
-                    what: "the session policy".to_owned(),
-                    reason: reason.to_owned(),
-                };
-                let text = BASE64.decode(policy).map_err(|_| unclear("it is not valid base64"))?;
-                let text = String::from_utf8(text).map_err(|_| unclear("it is not valid UTF-8"))?;
-                Some(Rc::new(parse("of a session", &text)?))
+    pub(super) fn look_up_temporary<'a>(
+        &'a self,
+        access_key: &'a str,
+        token: &'a str,
+    ) -> LocalBoxFuture<'a, Result<Option<Subject>>> {
+        Box::pin(async move {
+            if token.len() > TOKEN_BYTES_MAX {
+                return Ok(None);
             }
-        };
-        Ok(Some(owner.by_derived_key(secret, bounds, Some(claims.exp.saturating_mul(1000)))))
+            let keys = self.keys().await?;
+            let Some((key, claims)) = verified(&keys, token) else { return Ok(None) };
+            if claims.access_key != access_key || key != keys.newest() {
+                return Ok(None);
+            }
+            let Some(secret) = secret(&keys, key, access_key) else { return Ok(None) };
+            let owner = match (&claims.guest, &claims.visit) {
+                (Some(guest), None) => self.guest(&unpack(guest)?).await?,
+                (Some(guest), Some(visit)) => match self.visitor(&unpack(guest)?, visit).await? {
+                    Some(guest) => self.guest(&guest).await?,
+                    None => None,
+                },
+                (None, _) => {
+                    self.holder(&claims.parent, claims.mark.as_deref(), claims.iat_ms).await?
+                }
+            };
+            let Some(owner) = owner else { return Ok(None) };
+            let bounds = match &claims.policy {
+                None => None,
+                Some(policy) => {
+                    let unclear = |reason: &str| Error::Unclear {
+                        what: "the session policy".to_owned(),
+                        reason: reason.to_owned(),
+                    };
+                    let text =
+                        BASE64.decode(policy).map_err(|_| unclear("it is not valid base64"))?;
+                    let text =
+                        String::from_utf8(text).map_err(|_| unclear("it is not valid UTF-8"))?;
+                    Some(Rc::new(parse("of a session", &text)?))
+                }
+            };
+            Ok(Some(owner.by_derived_key(secret, bounds, Some(claims.exp.saturating_mul(1000)))))
+        })
     }
 
     /// The user or root, if credentials issued at that time and with that fingerprint are still
     /// valid.
-    pub async fn holder(
-        &self,
-        name: &str,
-        mark: Option<&str>,
+    pub fn holder<'a>(
+        &'a self,
+        name: &'a str,
+        mark: Option<&'a str>,
         made_ms: u64,
-    ) -> Result<Option<Owner>> {
-        if mark != self.mark_of(name, &*self.keys().await?).as_deref() {
-            return Ok(None);
-        }
-        match self.is_root(name) {
-            true => Ok(Some(self.root_as_owner())),
-            false => self.parent(name, made_ms).await,
-        }
+    ) -> LocalBoxFuture<'a, Result<Option<Owner>>> {
+        Box::pin(async move {
+            if mark != self.mark_of(name, &*self.keys().await?).as_deref() {
+                return Ok(None);
+            }
+            match self.is_root(name) {
+                true => Ok(Some(self.root_as_owner())),
+                false => self.parent(name, made_ms).await,
+            }
+        })
     }
 
     /// Revokes all temporary credentials issued to a user so far.
-    pub async fn revoke_temporary(
-        &self,
-        user: &str,
-    ) -> std::result::Result<(), super::IdentityUpdateError<()>> {
-        let now_ms = self.store.runtime().wall().0;
-        self.change(user, |before: Option<User>| {
-            let before = before.ok_or(())?;
-            Ok(Some(User { revoked_ms: now_ms, ..before }))
+    pub fn revoke_temporary<'a>(
+        &'a self,
+        user: &'a str,
+    ) -> LocalBoxFuture<'a, std::result::Result<(), super::IdentityUpdateError<()>>> {
+        Box::pin(async move {
+            let now_ms = self.store.runtime().wall().0;
+            self.change(user, |before: Option<User>| {
+                let before = before.ok_or(())?;
+                Ok(Some(User { revoked_ms: now_ms, ..before }))
+            })
+            .await
         })
-        .await
     }
 }
 
