@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use basalt_config::memory::Budget;
 use basalt_config::shell::quoted;
 use basalt_config::topology::capacity;
-use basalt_http::console::ConsoleEndpoint;
+use basalt_http::console_endpoint::ConsoleEndpoint;
 
 use crate::config::ServerConfig;
 use crate::credentials::{Credentials, Origin};

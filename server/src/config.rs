@@ -9,13 +9,13 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use basalt_cluster::peers::config::Cluster;
-use basalt_config::confirmation::{self, LikelyMistake, StartupCheck};
-use basalt_config::environment::Environment;
+use basalt_config::confirmation::{LikelyMistake, StartupCheck};
+use basalt_config::environment::{self, Environment};
 use basalt_config::error::CommandError;
 use basalt_config::memory;
 use basalt_config::topology::this_node::HostEnvironment;
 use basalt_config::topology::{self, DriveEndpoint, Topology, capacity};
-use basalt_http::console::ConsoleEndpoint;
+use basalt_http::console_endpoint::ConsoleEndpoint;
 use basalt_iam::users_file::{self, User};
 use basalt_s3::protocol::virtual_hosts::Domains;
 use basalt_settings::DynamicConfig;
@@ -141,7 +141,7 @@ impl Settings {
     ) -> Result<Self, CommandError> {
         let mut warnings = Vec::new();
         let arguments = arguments::decide(server, environment, working_directory, &mut warnings);
-        let confirmed = confirmation::confirmed(&server.confirm, environment)?;
+        let confirmed = environment::confirmed(&server.confirm, environment)?;
         let set_drives = topology::wanted_set_drives(environment.get("ERASURE_SET_DRIVE_COUNT"))?;
         let Addresses { listen, console, peers } = Addresses::decide(server, environment)?;
         let topology = Topology::parse(&arguments, set_drives, working_directory, listen.port())?;

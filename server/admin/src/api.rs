@@ -39,6 +39,7 @@ use basalt_transport::outbound::Transport;
 use basalt_wire::admin::call::{BodyFormat, Parameters};
 use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::admin::paths;
+use futures_util::future::LocalBoxFuture;
 use futures_util::lock::Mutex;
 use http::{HeaderMap, Method, Uri};
 
@@ -74,7 +75,20 @@ pub struct AdminApi {
 }
 
 impl AdminApi {
-    pub async fn administer(
+    /// Serves one admin request.
+    pub fn administer<'a>(
+        self: &'a Rc<Self>,
+        request_line: (&'a Method, &'a Uri),
+        head: (&'a HeaderMap, Option<&'a str>),
+        arrival: Arrival,
+        body: &'a mut Incoming<'_>,
+        watch: &'a ConnectionWatchdog,
+    ) -> LocalBoxFuture<'a, Result<S3Response, S3Error>> {
+        // Boxed, so that the handlers are compiled in this crate and not in the caller's.
+        Box::pin(self.authorize_and_perform(request_line, head, arrival, body, watch))
+    }
+
+    async fn authorize_and_perform(
         self: &Rc<Self>,
         (method, uri): (&Method, &Uri),
         (headers, body_sha256): (&HeaderMap, Option<&str>),

@@ -10,6 +10,7 @@ pub(crate) mod usage_scanner;
 mod webhooks;
 mod workers;
 
+use futures_util::future::LocalBoxFuture;
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 use std::rc::Rc;
@@ -60,54 +61,56 @@ impl MetricPages {
     }
 
     /// Renders a metrics page. `used` is the bucket usage, if known.
-    pub async fn page(
+    pub fn page(
         self,
         page: MetricsPage,
         overview: Overview,
         used: Option<&[(Bucket, Usage)]>,
-    ) -> String {
-        let teller = NodeMetricsWriter {
-            places: &self.places,
-            server: self.places.endpoint(self.places.this),
-        };
-        let mut text = Text::default();
-        match page {
-            // Before the first look at the drives all of them would seem lost.
-            _ if overview.look(<[SetState]>::is_empty) => {}
-            MetricsPage::Cluster => {
-                let nodes = self.places.all_nodes();
-                let connected = nodes.filter(|node| overview.nodes.is_connected(*node)).count();
-                overview.look(|sets| teller.cluster(sets, connected, &mut text));
-                usage::cluster(used, &mut text);
-                let nodes: Vec<NodeIndex> = self.places.all_nodes().collect();
-                overview.look(|sets| teller.drives(&nodes, sets, &mut text));
-                self.node(&teller, true, &mut text).await;
-                if let Some(counts) = self.gathering.sum().await {
-                    replication::replication_of_cluster(
-                        teller.server,
-                        counts.replicated,
-                        &mut text,
-                    );
+    ) -> LocalBoxFuture<'_, String> {
+        Box::pin(async move {
+            let teller = NodeMetricsWriter {
+                places: &self.places,
+                server: self.places.endpoint(self.places.this),
+            };
+            let mut text = Text::default();
+            match page {
+                // Before the first look at the drives all of them would seem lost.
+                _ if overview.look(<[SetState]>::is_empty) => {}
+                MetricsPage::Cluster => {
+                    let nodes = self.places.all_nodes();
+                    let connected = nodes.filter(|node| overview.nodes.is_connected(*node)).count();
+                    overview.look(|sets| teller.cluster(sets, connected, &mut text));
+                    usage::cluster(used, &mut text);
+                    let nodes: Vec<NodeIndex> = self.places.all_nodes().collect();
+                    overview.look(|sets| teller.drives(&nodes, sets, &mut text));
+                    self.node(&teller, true, &mut text).await;
+                    if let Some(counts) = self.gathering.sum().await {
+                        replication::replication_of_cluster(
+                            teller.server,
+                            counts.replicated,
+                            &mut text,
+                        );
+                    }
+                    if let Some(since) = self.master_key {
+                        replication::master_key(teller.server, self.now().since(since), &mut text);
+                    }
                 }
-                if let Some(since) = self.master_key {
-                    replication::master_key(teller.server, self.now().since(since), &mut text);
+                MetricsPage::Node => {
+                    overview.look(|sets| teller.drives(&[self.places.this], sets, &mut text));
+                    self.node(&teller, false, &mut text).await;
                 }
-            }
-            MetricsPage::Node => {
-                overview.look(|sets| teller.drives(&[self.places.this], sets, &mut text));
-                self.node(&teller, false, &mut text).await;
-            }
-            MetricsPage::Bucket => {
-                teller.buckets(self.gathering.sum().await.as_ref(), &mut text);
-                usage::buckets(used, teller.server, &mut text);
-                let background = self.gathering.background(true).await;
-                if let Some(surveyed) = background.and_then(|all| all.surveyed) {
-                    surveyed.buckets(teller.server, self.now(), &mut text);
+                MetricsPage::Bucket => {
+                    teller.buckets(self.gathering.sum().await.as_ref(), &mut text);
+                    usage::buckets(used, teller.server, &mut text);
+                    let background = self.gathering.background(true).await;
+                    if let Some(surveyed) = background.and_then(|all| all.surveyed) {
+                        surveyed.buckets(teller.server, self.now(), &mut text);
+                    }
                 }
+                MetricsPage::Resource => teller.readings(&process::machine(), &mut text),
             }
-            MetricsPage::Resource => teller.readings(&process::machine(), &mut text),
-        }
-        text.out
+            text.out
+        })
     }
 
     /// The cycles of this node's usage scanner. Starts a scan if one is due.

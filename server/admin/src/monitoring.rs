@@ -62,22 +62,24 @@ pub struct Monitoring {
 }
 
 impl Monitoring {
-    pub async fn tell(
-        &self,
-        question: MonitoringRequest<'_>,
-        headers: &HeaderMap,
+    pub fn serve<'a>(
+        &'a self,
+        question: MonitoringRequest<'a>,
+        headers: &'a HeaderMap,
         arrival: Arrival,
-    ) -> Result<S3Response, S3Error> {
-        if !matches!(question, MonitoringRequest::Health(_)) && !self.metrics.are_public {
-            self.auth.check_bearer(headers, arrival).await?;
-        }
-        let mut answer = response::text(match question {
-            MonitoringRequest::Health(health) => return Ok(self.health(health).await),
-            MonitoringRequest::Metrics(page) => (self.metrics.page)(page).await,
-            MonitoringRequest::Groups(groups) => self.metrics_of(groups).await?,
-        });
-        response::set(&mut answer, CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8");
-        Ok(answer)
+    ) -> LocalBoxFuture<'a, Result<S3Response, S3Error>> {
+        Box::pin(async move {
+            if !matches!(question, MonitoringRequest::Health(_)) && !self.metrics.are_public {
+                self.auth.check_bearer(headers, arrival).await?;
+            }
+            let mut answer = response::text(match question {
+                MonitoringRequest::Health(health) => return Ok(self.health(health).await),
+                MonitoringRequest::Metrics(page) => (self.metrics.page)(page).await,
+                MonitoringRequest::Groups(groups) => self.metrics_of(groups).await?,
+            });
+            response::set(&mut answer, CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8");
+            Ok(answer)
+        })
     }
 
     async fn health(&self, health: Health) -> S3Response {

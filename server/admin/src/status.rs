@@ -124,7 +124,12 @@ impl ClusterStatus {
         }
     }
 
-    pub async fn answer(self, question: StatusQuery) -> basalt_store::Result<String> {
+    pub fn answer(self, question: StatusQuery) -> ReportFuture {
+        // Boxed, so that the reports are compiled in this crate and not in the caller's.
+        Box::pin(self.report(question))
+    }
+
+    async fn report(self, question: StatusQuery) -> basalt_store::Result<String> {
         let places = &*self.overview.places;
         match question {
             StatusQuery::Info => {

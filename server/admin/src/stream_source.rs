@@ -8,7 +8,7 @@ use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::DeploymentId;
 use basalt_net::wire::message::{StreamBatch, Topic};
 use basalt_notify::logging;
-use futures_util::future::join_all;
+use futures_util::future::{LocalBoxFuture, join_all};
 
 use crate::metrics::gather::{CoreCollector, CoreQuery};
 
@@ -59,18 +59,25 @@ impl ActivityFeed {
 
     /// Every node's entries after its position in `seen`. A node that does not respond delivers
     /// them in the next call.
-    pub async fn ask_all(self, nodes: Nodes, topic: Topic, seen: Vec<u64>) -> Vec<StreamBatch> {
-        let asked = self.places.all_nodes().enumerate().map(|(index, node)| {
-            let (witness, nodes) = (self.clone(), nodes.clone());
-            let after = seen.get(index).copied().unwrap_or_default();
-            async move {
-                if node == witness.places.this {
-                    return witness.tell(topic, after).await;
+    pub fn ask_all(
+        self,
+        nodes: Nodes,
+        topic: Topic,
+        seen: Vec<u64>,
+    ) -> LocalBoxFuture<'static, Vec<StreamBatch>> {
+        Box::pin(async move {
+            let asked = self.places.all_nodes().enumerate().map(|(index, node)| {
+                let (witness, nodes) = (self.clone(), nodes.clone());
+                let after = seen.get(index).copied().unwrap_or_default();
+                async move {
+                    if node == witness.places.this {
+                        return witness.tell(topic, after).await;
+                    }
+                    let told = nodes.told_by(node, topic, after).await;
+                    told.unwrap_or_else(|| StreamBatch { until: after, lines: String::new() })
                 }
-                let told = nodes.told_by(node, topic, after).await;
-                told.unwrap_or_else(|| StreamBatch { until: after, lines: String::new() })
-            }
-        });
-        join_all(asked).await
+            });
+            join_all(asked).await
+        })
     }
 }

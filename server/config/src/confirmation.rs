@@ -6,7 +6,6 @@
 
 use clap::ValueEnum;
 
-use crate::environment::Environment;
 use crate::error::CommandError;
 
 /// A check that the operator can override with `--confirm`.
@@ -35,25 +34,6 @@ impl StartupCheck {
 pub struct LikelyMistake {
     pub matter: StartupCheck,
     pub question: CommandError,
-}
-
-/// The checks confirmed on the command line or in the environment.
-pub fn confirmed(
-    flags: &[StartupCheck],
-    environment: &Environment,
-) -> Result<Vec<StartupCheck>, CommandError> {
-    let mut confirmed = flags.to_vec();
-    let Some(variable) = environment.get("CONFIRM") else { return Ok(confirmed) };
-    for word in variable.value.split([',', ' ']).filter(|word| !word.is_empty()) {
-        confirmed.push(StartupCheck::from_str(word, true).map_err(|_| {
-            CommandError::usage(
-                format!("{}={} is not valid", variable.name, variable.value),
-                format!("`{word}` is not a check that can be confirmed"),
-                "use the word from the start-up error; separate several with commas",
-            )
-        })?);
-    }
-    Ok(confirmed)
 }
 
 /// Fails a first start on an unconfirmed check. On later starts, returns warnings instead.

@@ -6,6 +6,7 @@
 pub mod file;
 mod value;
 
+use clap::ValueEnum;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -273,6 +274,25 @@ impl Environment {
         let pairs = pairs.iter().map(|(name, value)| (name.into(), value.into()));
         Self::load(pairs).expect("a valid environment")
     }
+}
+
+/// The checks confirmed on the command line or in the environment.
+pub fn confirmed(
+    flags: &[StartupCheck],
+    environment: &Environment,
+) -> Result<Vec<StartupCheck>, CommandError> {
+    let mut confirmed = flags.to_vec();
+    let Some(variable) = environment.get("CONFIRM") else { return Ok(confirmed) };
+    for word in variable.value.split([',', ' ']).filter(|word| !word.is_empty()) {
+        confirmed.push(StartupCheck::from_str(word, true).map_err(|_| {
+            CommandError::usage(
+                format!("{}={} is not valid", variable.name, variable.value),
+                format!("`{word}` is not a check that can be confirmed"),
+                "use the word from the start-up error; separate several with commas",
+            )
+        })?);
+    }
+    Ok(confirmed)
 }
 
 #[cfg(test)]

@@ -10,6 +10,5 @@ pub mod parse;
 pub mod scrub;
 pub mod shell;
 pub mod stored;
-pub mod text;
 pub mod topology;
 mod value_format;

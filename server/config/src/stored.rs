@@ -1,6 +1,8 @@
 //! The stored form of the settings: a JSON document of subsystems and their targets. Secrets in it
 //! are encrypted with the same keyring as users' secrets.
 
+pub mod text;
+
 use std::collections::BTreeMap;
 use std::fmt;
 

@@ -1,157 +1,295 @@
-//! The parts of the console that are independent of requests: its address, assets, sessions and
-//! graph history.
+//! Serves the console port: public static files, and the console's API under `/api/`.
 //!
-//! The console always has its own port, and thus its own origin, because objects on the S3 port may
-//! be pages with scripts. Invalid console settings never stop a node from serving S3.
+//! The console is a client of this server that signs requests for the signed-in user ([`relay`]).
+//! It makes no authorization decisions and accesses no objects directly. Only its own files may run
+//! as scripts. Every other response is sandboxed, and none is readable from another origin.
 
-pub(crate) mod assets;
+mod archive;
+mod assets;
 pub mod history;
-pub(crate) mod session;
-#[cfg(any(test, feature = "testing"))]
-pub mod testing;
+mod relay;
+mod reply;
+mod session;
+mod sign_in;
+pub mod sign_out;
+mod signing;
 
-use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, OnceLock};
+use std::cell::RefCell;
+use std::net::IpAddr;
+use std::panic::AssertUnwindSafe;
+use std::rc::Rc;
+use std::sync::Arc;
 
-use basalt_config::environment::Environment;
-use basalt_config::parse::is_on;
-use basalt_config::topology::Topology;
-use basalt_wire::public_url::PublicUrl;
-use http::Uri;
-use http::uri::Authority;
+use basalt_admin::metrics::MetricsPage;
+use basalt_iam::policy::{Action, Policy, PolicyOwner};
+use basalt_s3::auth::Arrival;
+use basalt_s3::error::{Code, S3Error};
+use basalt_s3::limits::timeouts::ConnectionWatchdog;
+use basalt_s3::protocol::body::{BodyExpectations, ChecksumScope, RequestBody};
+use basalt_s3::protocol::payload::Payload;
+use basalt_s3::protocol::response;
+use basalt_s3::protocol::target::{Query, Target, parse_decimal};
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
+use http::Method;
+use http::header::CONNECTION;
+use http::request::Parts;
+use http_body::Body;
+use hyper::body::Incoming;
+use hyper::rt::{Read, Write};
+use hyper::service::service_fn;
+use serde_json::json;
 
-/// Ports that Linux gives to no outgoing connection: the first, and how many of them are used.
-const SPARE_PORTS: (u16, u16) = (61_000, 4_000);
+use crate::console_endpoint::ConsoleEndpoint;
+use crate::headers::{host, text};
+use crate::server::{Server, connection};
+use crate::sts::browser::{CALLBACK_PATH, is_console_callback};
+use assets::Asset;
+use history::History;
+use reply::Reply;
+use session::PageToken;
+use sign_out::SignOuts;
+use signing::ConsoleUser;
 
-/// The address of this node's console. Clones share the address that it listens on.
-#[derive(Clone, Debug)]
-pub struct ConsoleEndpoint {
-    /// What the operator has named.
-    pub named: Option<SocketAddr>,
-    /// Where S3 is served.
-    clients: SocketAddr,
-    /// Where browsers reach it through a proxy.
-    url: Option<String>,
-    /// The host name of that address, where it has a path: S3 may be served beside it.
-    pub(crate) shared_host: Option<String>,
-    /// Otherwise it is switched off here, and other nodes may serve it at that address.
-    pub is_served: bool,
-    /// Browsers that open the port of S3 are sent here.
-    pub(crate) draws_browsers: bool,
-    listening: Arc<OnceLock<SocketAddr>>,
+/// Of what pages send that is no object.
+const DOCUMENT_BYTES_MAX: usize = 256 << 10;
+
+/// The console of a node, on the one core that serves it.
+pub struct Console {
+    pub site: ConsoleEndpoint,
+    pub history: RefCell<History>,
+    server: Server,
+    sign_outs: Rc<SignOuts>,
+    sealings: Permits,
+    archives: Permits,
 }
 
-impl ConsoleEndpoint {
-    /// Reads the console's settings; `None` if the console is disabled.
-    pub fn decide(
-        (mut named, clients): (Option<SocketAddr>, SocketAddr),
-        topology: &Topology,
-        environment: &Environment,
-        warnings: &mut Vec<String>,
-    ) -> Option<Self> {
-        let is_set = |name| environment.get(name).is_none_or(|one| is_on(one.value) == Ok(true));
-        if !is_set("BROWSER") && environment.get("BROWSER_REDIRECT_URL").is_none() {
-            return None;
+impl Console {
+    pub fn new(server: Server, site: ConsoleEndpoint) -> Self {
+        let (history, sealings, archives) = Default::default();
+        let sign_outs = Rc::new(SignOuts::new(&server));
+        Self { site, history, server, sign_outs, sealings, archives }
+    }
+
+    /// As [`Server::serve_connection`], on the console port.
+    pub async fn serve_connection<S>(
+        self: &Rc<Self>,
+        stream: S,
+        peer: IpAddr,
+        buffer_bytes: usize,
+        stop: impl Future<Output = ()>,
+    ) where
+        S: Read + Write + Unpin + 'static,
+    {
+        let watch = &self.server.watch_connection(peer);
+        let service = service_fn(|request: http::Request<Incoming>| {
+            watch.request_begins();
+            async move { Ok(self.respond(request, peer, watch).await) }
+        });
+        let observers = self.server.stream_observers(watch);
+        connection::serve(stream, self.server.runtime(), observers, buffer_bytes, service, stop)
+            .await;
+    }
+
+    fn respond<'a>(
+        self: &'a Rc<Self>,
+        request: http::Request<Incoming>,
+        peer: IpAddr,
+        watch: &'a Rc<ConnectionWatchdog>,
+    ) -> LocalBoxFuture<'a, Reply> {
+        // Boxed, so that the handlers are compiled in this crate and not in the caller's.
+        Box::pin(self.handle(request, peer, watch))
+    }
+
+    async fn handle(
+        self: &Rc<Self>,
+        request: http::Request<Incoming>,
+        peer: IpAddr,
+        watch: &Rc<ConnectionWatchdog>,
+    ) -> Reply {
+        let (head, mut body) = request.into_parts();
+        let arrival = self.server.authorizer().arrival(&head, peer);
+        watch.comes_from(arrival.peer);
+        let work = async {
+            let visit = ConsoleRequest {
+                server: self.server.clone(),
+                console: Rc::clone(self),
+                query: Target::parse("/", head.uri.query())?.query,
+                arrival,
+                head,
+                watch: Rc::clone(watch),
+            };
+            visit.answer(&mut body).await
+        };
+        let outcome = AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(|_| {
+            tracing::error!("a request to the console panicked");
+            Err(S3Error::new(
+                Code::InternalError,
+                "The request failed because of an internal server error.",
+            ))
+        });
+        let mut reply = outcome.unwrap_or_else(|failure| reply::refusal(&failure));
+        if !body.is_end_stream() {
+            response::set(&mut reply, CONNECTION, "close");
+            watch.leaves_rest();
         }
-        let is_of_node = |port| topology.nodes.iter().any(|node| node.port == port);
-        if let Some(address) = named.take_if(|address| is_of_node(address.port())) {
-            warnings.push(format!(
-                "the console cannot listen on {address}: a node uses this port; choose another \
-                 with --console-address"
-            ));
+        reply::finish(reply, Rc::clone(watch))
+    }
+}
+
+/// Limits work that starts before authorization. A permit counts until it is dropped.
+#[derive(Default)]
+struct Permits(Arc<()>);
+
+impl Permits {
+    const AT_ONCE: usize = 8;
+
+    fn take(&self) -> Result<Arc<()>, S3Error> {
+        let permit = (Arc::strong_count(&self.0) <= Self::AT_ONCE).then(|| Arc::clone(&self.0));
+        permit.ok_or_else(|| S3Error::new(Code::SlowDown, "The console is busy; try again later."))
+    }
+}
+
+/// One request to the console, without its body.
+struct ConsoleRequest {
+    server: Server,
+    console: Rc<Console>,
+    head: Parts,
+    query: Query,
+    arrival: Arrival,
+    watch: Rc<ConnectionWatchdog>,
+}
+
+impl ConsoleRequest {
+    async fn answer(self, body: &mut Incoming) -> Result<Reply, S3Error> {
+        let Some(call) = self.head.uri.path().strip_prefix("/api/") else { return self.file() };
+        let asked = (self.head.method.as_str(), call);
+        let page = self.page_token(asked)?;
+        match asked {
+            ("GET", "session") => return self.session_info(&page).await,
+            ("POST", "session") => return self.sign_in(&page, body).await,
+            ("DELETE", "session") => return self.sign_out(&page).await,
+            ("POST", "provider") => return self.send_to_provider(&page).await,
+            _ => {}
         }
-        let mut url = environment.get("BROWSER_REDIRECT_URL");
-        if let Some(wrong) = url.take_if(|url| PublicUrl::parse(url.value).is_none()) {
-            warnings.push(format!(
-                "{}={} has no effect: it is not a valid URL; use the form \
-                 https://console.example.com",
-                wrong.name, wrong.value
-            ));
+        let Some(visitor) = self.visitor(&page).await? else { return Ok(reply::no_session()) };
+        match asked {
+            ("GET" | "HEAD" | "PUT" | "POST" | "DELETE", "relay") => {
+                self.relay(&visitor, body).await
+            }
+            ("POST", "archive") => self.archive(visitor, body).await,
+            ("POST", "link") => self.link(&visitor),
+            ("POST", "check") => self.check_policy(body).await,
+            ("GET", "figures") => self.figures(&visitor).await,
+            _ => Err(S3Error::not_implemented(&format!("The console API call {call:.32}"))),
         }
-        Some(Self {
-            named,
-            clients,
-            shared_host: url.as_ref().and_then(|url| {
-                let uri: Uri = url.value.trim().parse().ok()?;
-                uri.host().filter(|_| uri.path() != "/").map(str::to_owned)
-            }),
-            is_served: is_set("BROWSER"),
-            url: url.map(|url| url.value.trim().trim_end_matches('/').to_owned()),
-            draws_browsers: is_set("BROWSER_REDIRECT"),
-            listening: Arc::default(),
+    }
+
+    fn file(&self) -> Result<Reply, S3Error> {
+        let (path, query) = (self.head.uri.path(), self.head.uri.query().unwrap_or_default());
+        let reads = matches!(self.head.method, Method::GET | Method::HEAD);
+        let is_signed = self.header("authorization").is_some_and(|one| one.starts_with("AWS"));
+        if !reads || is_signed || self.query.has("X-Amz-Signature") {
+            let text = format!("This is the console; S3 is served at {}.", self.url_of_s3()?);
+            let failure = S3Error::new(Code::InvalidArgument, text);
+            return Ok(reply::refusal_of_s3(&failure, path));
+        }
+        Ok(match (Asset::at(path), path) {
+            (Some(asset), _) => reply::asset(asset, &self.head.headers),
+            (None, CALLBACK_PATH) if is_console_callback(query) => {
+                reply::redirect(&format!("./#/returned?{query}"))
+            }
+            (None, CALLBACK_PATH) => {
+                reply::redirect(&format!("{}{CALLBACK_PATH}?{query}", self.url_of_s3()?))
+            }
+            // Bookmarks of another console, as `/login`.
+            (None, _) => {
+                let depth = path.matches('/').count().saturating_sub(1);
+                reply::redirect(&format!("./{}", "../".repeat(depth)))
+            }
         })
     }
 
-    /// Candidate listen addresses, best first. The default port is the same at every start if it is
-    /// free. It is not adjacent to the S3 port, where another node on this machine may listen.
-    pub fn addresses(&self) -> Vec<SocketAddr> {
-        let usual = SPARE_PORTS.0 + self.clients.port() % SPARE_PORTS.1;
-        match self.named {
-            Some(named) => vec![named],
-            None => [usual, 0].map(|port| SocketAddr::new(self.clients.ip(), port)).to_vec(),
+    /// It stands in a header, which no other origin can have sent. Where a browser fetches by itself (images, downloads)
+    /// its hash stands in the address, and is good for reading from buckets only.
+    fn page_token(&self, asked: (&str, &str)) -> Result<PageToken, S3Error> {
+        let only_reads = match asked {
+            ("GET", "relay") => self.query.get("to").is_some_and(|to| !to.starts_with("/minio/")),
+            other => other == ("POST", "archive"),
+        };
+        let in_address =
+            self.query.get("token").filter(|_| only_reads).and_then(PageToken::of_hash);
+        let token = self.header("x-console-token").and_then(PageToken::parse).or(in_address);
+        // Browsers say so over HTTPS and on loopback.
+        let is_own = matches!(self.header("sec-fetch-site"), None | Some("same-origin" | "none"));
+        token.filter(|_| is_own).ok_or_else(|| {
+            S3Error::new(
+                Code::AccessDenied,
+                "This API accepts requests only from the console's own pages.",
+            )
+        })
+    }
+
+    fn link(&self, visitor: &ConsoleUser) -> Result<Reply, S3Error> {
+        let (uri, seconds) = (self.relayed_uri()?, self.number("seconds")?);
+        let (url, ends_ms) = visitor.link(&self.url_of_s3()?, &uri, seconds, &self.server)?;
+        Ok(reply::json(&json!({ "url": url, "endsMs": ends_ms })))
+    }
+
+    /// By the reader that will take the policy when it is saved.
+    async fn check_policy(&self, body: &mut Incoming) -> Result<Reply, S3Error> {
+        let document = self.read(body, DOCUMENT_BYTES_MAX).await?;
+        let home = self.query.filled("bucket").map_or(PolicyOwner::User, PolicyOwner::Bucket);
+        Ok(reply::json(
+            &json!({ "fault": Policy::accept(&document, home).err().map(|flaw| flaw.reason) }),
+        ))
+    }
+
+    /// Metrics and their past, for whoever may read metrics.
+    async fn figures(&self, visitor: &ConsoleUser) -> Result<Reply, S3Error> {
+        if !self.standing(visitor).await?.actions.contains(&Action::Prometheus) {
+            return Err(S3Error::new(
+                Code::AccessDenied,
+                "Viewing metrics requires the admin:Prometheus permission.",
+            ));
         }
+        let span_ms = self.number("seconds")?.saturating_mul(1000);
+        let from_ms = self.arrival.now_ms.saturating_sub(span_ms);
+        let metrics = (self.server.monitoring().metrics.page)(MetricsPage::Cluster).await;
+        let samples = self.console.history.borrow().since(from_ms);
+        Ok(reply::json(&json!({ "metrics": metrics, "samples": samples })))
     }
 
-    pub fn listens_on(&self, address: SocketAddr) {
-        self.listening.set(address).expect("one core listens, once");
-    }
-
-    pub fn listening(&self) -> Option<SocketAddr> {
-        self.listening.get().copied()
-    }
-
-    pub fn public_url(&self) -> Option<&str> {
-        self.url.as_deref()
-    }
-
-    /// The console URL for a browser that reached S3 at this host. `None` while the console is not
-    /// listening.
-    pub(crate) fn url_of_console(&self, scheme: &str, host: &Authority) -> Option<String> {
-        let beside = beside(scheme, (host, self.clients.ip()), self.listening()?);
-        Some(self.url.clone().unwrap_or(beside))
-    }
-
-    /// The S3 URL for a browser that reached the console at this host.
-    pub(crate) fn url_of_s3(&self, scheme: &str, host: &Authority) -> String {
-        beside(scheme, (host, self.named.unwrap_or(self.clients).ip()), self.clients)
-    }
-}
-
-/// The way to the `other` socket of this machine, for whoever has reached the one on `own` by the name `host`.
-fn beside(scheme: &str, (host, own): (&Authority, IpAddr), other: SocketAddr) -> String {
-    match other.ip().is_unspecified() || other.ip() == own {
-        true => format!("{scheme}://{}:{}", host.host(), other.port()),
-        false => format!("{scheme}://{other}"),
-    }
-}
-
-/// The host of a URL as browsers send it: in lower case and without the default port.
-pub(crate) fn host_as_sent(url: &str) -> Option<String> {
-    let uri: Uri = url.to_ascii_lowercase().parse().ok()?;
-    let usual = if uri.scheme_str()? == "https" { ":443" } else { ":80" };
-    let host = uri.authority()?.as_str();
-    Some(host.strip_suffix(usual).unwrap_or(host).to_owned())
-}
-
-#[cfg(test)]
-pub(crate) mod tests {
-    use super::testing::site;
-
-    #[test]
-    fn it_never_takes_the_port_of_another_node() {
-        let (site, warnings) = site(Some("0.0.0.0:9001"), &["http://a:9000/1", "http://a:9001/2"]);
-        assert_eq!((&*site.addresses()[0].to_string(), warnings.len()), ("10.0.0.1:62000", 1));
-    }
-
-    #[test]
-    fn browsers_keep_the_name_of_the_host_where_that_leads_to_the_console() {
-        for (named, url) in
-            [("[::]:9001", "http://store:9001"), ("10.9.9.9:81", "http://10.9.9.9:81")]
-        {
-            let (site, host) = (site(Some(named), &["/data"]).0, "store:9000".parse().unwrap());
-            assert_eq!(site.url_of_console("http", &host), None);
-            site.listens_on(site.addresses()[0]);
-            assert_eq!(site.url_of_console("http", &host).as_deref(), Some(url));
+    fn url_of_s3(&self) -> Result<String, S3Error> {
+        if let Some(url) = self.server.endpoint().public_url() {
+            return Ok(url.to_owned());
         }
+        let host = host(&self.head.headers).ok_or_else(|| unclear("host"))?;
+        Ok(self.console.site.url_of_s3(self.server.endpoint().scheme, &host))
     }
+
+    async fn read(&self, body: &mut Incoming, bytes_max: usize) -> Result<Bytes, S3Error> {
+        let expected =
+            BodyExpectations::new(Payload::Unsigned, &self.head.headers, ChecksumScope::BODY)?;
+        let long = || {
+            S3Error::new(
+                Code::InvalidRequest,
+                format!("The request body exceeds {bytes_max} bytes."),
+            )
+        };
+        RequestBody::new(body, &self.watch, expected).document_within(bytes_max, long).await
+    }
+
+    fn header(&self, name: &str) -> Option<&str> {
+        text(&self.head.headers, name)
+    }
+
+    fn number(&self, name: &str) -> Result<u64, S3Error> {
+        self.query.get(name).and_then(parse_decimal).ok_or_else(|| unclear(name))
+    }
+}
+
+fn unclear(what: &str) -> S3Error {
+    S3Error::new(Code::InvalidRequest, format!("The request's {what} is missing or not valid."))
 }

@@ -13,13 +13,15 @@ use crate::auth::{
 use crate::bucket::replication::config::ReplicationConfig;
 use crate::bucket::{BucketApi, list_objects};
 use crate::error::S3Error;
-use crate::events::{EventContext, Notifier, SignedListenRequest};
+use crate::events::{Notifier, SignedListenRequest};
 use crate::limits::throttle::RequestLimit;
 use crate::limits::timeouts::ConnectionWatchdog;
-use crate::object::{ObjectApi, replica};
+use crate::object::ObjectApi;
 use crate::protocol::body::document;
+use crate::protocol::context::EventContext;
 use crate::protocol::incoming::Incoming;
 use crate::protocol::operation::{FORM, Operation};
+use crate::protocol::replication;
 use crate::protocol::request::Request;
 use crate::protocol::response::{self, S3Response};
 use crate::protocol::target::Target;
@@ -81,7 +83,7 @@ impl S3Api {
         let mut request = Request::new(method, target, headers, hoisted)?;
         request.is_anonymous = is_anonymous;
         body.flight.asks(request.operation.name(), request.target.bucket.as_deref());
-        self.limit.throttle(body.flight, is_anonymous && !body.ended)?;
+        body.flight.hold_throttle_permit(self.limit.admit(is_anonymous && !body.ended)?);
         let needs = RequiredPermissions::of(&request)?;
         let mut occasion = EventContext::new(id, authenticated.identity(), arrival.peer);
         let mut admitted = self.auth.admit(authenticated, &request, arrival).await?;
@@ -156,7 +158,7 @@ impl S3Api {
         body: &mut B,
         watch: &ConnectionWatchdog,
     ) -> Result<S3Response, S3Error> {
-        let is_received = replica::is_replication(&request.headers);
+        let is_received = replication::is_replication(&request.headers);
         if is_received && authorized.asker().is_site() {
             Box::pin(self.replication.require_rules_for_sites(request.bucket())).await?;
         }

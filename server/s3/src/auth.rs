@@ -6,14 +6,14 @@
 mod administrator;
 mod authorizer;
 mod bearer;
+mod bucket_controls;
 mod conditions;
-mod decision;
+pub(crate) mod decision;
 mod effect;
 mod lookup;
 mod mismatch;
 mod missing_hash;
-mod payload;
-mod permissions;
+pub(crate) mod permissions;
 pub(crate) mod post_policy;
 mod signature_fields;
 mod token;
@@ -24,19 +24,20 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use basalt_iam::identity::{FileUsers, Subject};
+use basalt_iam::identity::FileUsers;
 use basalt_iam::users_file::User;
 use basalt_wire::date;
 use http::HeaderMap;
 
 use crate::error::{Code, S3Error};
+use crate::protocol::context::Identity;
 use crate::protocol::form::{self, Form};
+use crate::protocol::payload::{Payload, SIGNED_CHUNKS};
 use crate::protocol::request::HEALTH_BUCKET;
-use crate::protocol::target::Target;
-use crate::signature::sigv2;
-use crate::signature::sigv4::{self, SignedPartsV4, SigningKey, SigningKeys};
+use crate::protocol::signature::sigv2;
+use crate::protocol::signature::sigv4::{self, SignedPartsV4, SigningKey, SigningKeys};
+use crate::protocol::target::{Target, parse_decimal};
 use mismatch::{expired, mismatch, skewed, with_canonical_request, with_string_to_sign};
-use payload::SIGNED_CHUNKS;
 use post_policy::PostPolicy;
 use signature_fields::{
     ClaimLocation, NO_DATE, PRESIGN_PARAMETERS, SignatureClaim, check_signed_headers,
@@ -50,9 +51,8 @@ pub use conditions::Arrival;
 pub use decision::{Authorized, PendingAuthorization, PolicyCache, Requester, hide_absence};
 pub(super) use effect::DECISIONS_AT_ONCE;
 pub(super) use lookup::access_key_of_form;
-pub use payload::Payload;
 pub(super) use permissions::{
-    DELETE, GET, GET_TAGS, PUT_TAGS, RequiredPermission, RequiredPermissions, of_copied_tags,
+    DELETE, GET, GET_TAGS, RequiredPermission, RequiredPermissions, of_copied_tags,
 };
 pub use token::check_federated_user;
 pub(super) use users::ClaimedIdentity;
@@ -106,14 +106,6 @@ impl Purpose {
             Self::Tokens => "sts",
         }
     }
-}
-
-/// The caller's identity.
-#[derive(Clone)]
-pub enum Identity {
-    Root,
-    User(Rc<Subject>),
-    Anonymous,
 }
 
 /// The part of the request that carried its signature.
@@ -253,7 +245,7 @@ impl Authenticator {
             Kind::Anonymous => anonymous(head),
             Kind::HeaderV2(_) | Kind::QueryV2 if !self.takes_version_2 => Err(version_2()),
             Kind::HeaderV2(fields) => self.header_2(head, fields, now_ms),
-            Kind::QueryV2 if head.headers.contains_key(crate::object::delete::FORCE) => {
+            Kind::QueryV2 if head.headers.contains_key(crate::protocol::extensions::FORCE) => {
                 Err(denied(
                     "A presigned URL with signature version 2 cannot sign \
                     x-minio-force-delete; use version 4.",
@@ -425,7 +417,7 @@ impl Authenticator {
         let key = self
             .verify_text(&claim, secret, &signed.string_to_sign(&claim.scope))
             .map_err(|failure| with_canonical_request(failure, &signed))?;
-        let payload = Payload::new(content, key, claim)?;
+        let payload = Payload::new(content, key, claim.scope, claim.signature)?;
         Ok(Authenticated { identity, proof, payload, hoisted })
     }
 
@@ -562,12 +554,6 @@ fn version_2() -> S3Error {
          (AWS4-HMAC-SHA256). In boto3: Config(signature_version='s3v4'); in the aws CLI: aws \
          configure set default.s3.signature_version s3v4.",
     )
-}
-
-/// Digits only: no sign, no blanks.
-pub fn parse_decimal(text: &str) -> Option<u64> {
-    let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    if digits { text.parse().ok() } else { None }
 }
 
 fn denied(text: impl Into<Cow<'static, str>>) -> S3Error {

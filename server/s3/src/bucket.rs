@@ -1,15 +1,17 @@
 //! Handles requests to create, inspect, list and delete buckets.
 
-pub mod configuration;
-pub mod cors;
+mod configuration;
 mod defaults;
+mod encryption;
 pub mod lifecycle;
 mod list_metadata;
 pub(crate) mod list_objects;
 pub(crate) mod list_uploads;
 mod list_versions;
+mod lock;
 pub mod policy;
 pub mod replication;
+pub mod tagging;
 pub mod versioning;
 
 use std::rc::Rc;
@@ -18,26 +20,26 @@ use basalt_iam::policy::Action;
 use basalt_notify::events::{Kind, Version};
 use basalt_store::{Bucket, Deletion, Error, Store, Tags, Versioning, VersioningExclusions};
 use basalt_wire::date;
+use basalt_wire::xml::Writer;
 use bytes::Bytes;
 use http::StatusCode;
 use http::header::{HeaderName, LOCATION};
 use http_body::Body;
 
-use crate::auth::{
-    Authorized, Authorizer, PendingAuthorization, Requester, RequiredPermission, parse_decimal,
-};
+use crate::auth::{Authorized, Authorizer, PendingAuthorization, Requester, RequiredPermission};
 use crate::error::{Code, S3Error};
 use crate::events::Notifier;
 use crate::limits::timeouts::ConnectionWatchdog;
-use crate::object::delete::is_forced;
-use crate::object::lock::document;
-use crate::object::tagging::{self, BUCKET_TAGS, encode_bucket_tags};
+use crate::protocol;
 use crate::protocol::body::document;
+use crate::protocol::configuration::{Configuration, Ownership, grants_to_others};
+use crate::protocol::extensions::is_forced;
 use crate::protocol::request::{OWNER_ID, OWNER_NAME, Request};
 use crate::protocol::response::{self, S3Response};
-use crate::xml::{self, Writer};
-use configuration::{Configuration, Ownership, grants_to_others};
+use crate::protocol::target::parse_decimal;
+use crate::xml;
 use replication::config::ReplicationConfig;
+use tagging::{BUCKET_TAGS, encode_bucket_tags};
 
 /// ListBuckets tells at most so many at once.
 const BUCKETS_MAX: u64 = 10_000;
@@ -125,7 +127,7 @@ impl BucketApi {
     ) -> Result<S3Response, S3Error> {
         let PendingAuthorization { mut asker, payload } = admitted;
         asker.require_any_policy()?;
-        let lock = document::of_new_bucket(&request.headers)?;
+        let lock = protocol::lock::of_new_bucket(&request.headers)?;
         let ownership = request.header("x-amz-object-ownership").map(|name| {
             Ownership::of_name(name).ok_or_else(|| {
                 let text = format!("Invalid x-amz-object-ownership header: {name}");
@@ -323,7 +325,7 @@ impl CreateBucketConfiguration {
             return Err(S3Error::not_implemented(&format!("{child} in a CreateBucket request")));
         }
         let location = root.child_text("LocationConstraint").map(|text| text.trim().to_owned());
-        let tags = root.child("Tags").map(tagging::of_new_bucket).transpose()?;
+        let tags = root.child("Tags").map(protocol::tagging::of_new_bucket).transpose()?;
         Ok(Self { location, tags: tags.unwrap_or_default() })
     }
 }

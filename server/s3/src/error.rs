@@ -13,15 +13,14 @@ use basalt_store::VersionName;
 use basalt_store::error::SourceError;
 use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::date;
+use basalt_wire::hex::hex_into;
+use basalt_wire::xml::Writer;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::header::{ALLOW, LAST_MODIFIED};
 use http::{HeaderName, HeaderValue, StatusCode};
 
-use crate::bucket::versioning::{DELETE_MARKER, VERSION_ID};
-use crate::protocol::checksum::{self, CONTENT_MD5};
-use crate::signature::sigv4::hex_into;
-use crate::xml::Writer;
+use crate::names::{self, CONTENT_MD5, DELETE_MARKER, VERSION_ID};
 
 /// The S3 error for a failed request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -269,7 +268,7 @@ impl From<basalt_store::Error> for S3Error {
                 format!(
                     "The upload was created using the {} checksum mode. The complete request must use the \
                      same checksum mode.",
-                    checksum::type_name(*composite)
+                    names::checksum_type(*composite)
                 ),
             ),
             E::PartWithoutChecksum { number, name } => {

@@ -5,11 +5,9 @@
 
 mod configuration;
 pub mod listening;
-mod rules;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::rc::Rc;
 
 use basalt_engine::seam::Clock;
@@ -20,13 +18,14 @@ use basalt_settings::Settings;
 use basalt_store::{Deleted, Deletion, Store, VersionName, Written};
 use http::HeaderMap;
 
-use crate::auth::{Authorizer, Identity};
+use crate::auth::Authorizer;
 use crate::error::{Code, S3Error};
+use crate::protocol::context::{EventContext, Identity};
 use crate::protocol::endpoint::Endpoint;
+use crate::protocol::notification::Rules;
 use crate::protocol::operation::Operation;
 use crate::protocol::request::Request;
 use configuration::CachedNotificationRules;
-use rules::Rules;
 
 pub(super) use listening::SignedListenRequest;
 
@@ -73,21 +72,6 @@ impl Notifier {
             listening,
             node,
         }
-    }
-}
-
-/// The sender and rules that a request keeps for publishing its events.
-#[derive(Default)]
-pub struct EventContext {
-    /// The id of the request, who sent it, and from where.
-    sender: Option<(u64, Identity, IpAddr)>,
-    /// `None` while no target is set.
-    rules: Option<Rc<Rules>>,
-}
-
-impl EventContext {
-    pub fn new(request_id: u64, identity: Identity, peer: IpAddr) -> Self {
-        Self { sender: Some((request_id, identity, peer)), rules: None }
     }
 }
 

@@ -10,14 +10,12 @@ use http::HeaderMap;
 use crate::auth::post_policy::PostPolicy;
 use crate::auth::users::Credentials;
 use crate::auth::{AuthHead, Authenticator};
-use crate::bucket::cors;
-use crate::object::copy::CopySourceObject;
-use crate::object::tagging;
 use crate::protocol::attributes::{self, Selection};
 use crate::protocol::chunked::Decoder;
-use crate::protocol::form;
+use crate::protocol::copy_source::CopySourceObject;
 use crate::protocol::operation::Operation;
 use crate::protocol::target::Target;
+use crate::protocol::{cors, form, tagging};
 use crate::testing::{ACCESS, NOW_MS, SECRET, TestRequest, sha256_hex, users};
 use crate::xml;
 

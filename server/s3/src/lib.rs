@@ -8,9 +8,9 @@ pub mod events;
 #[cfg(test)]
 mod fuzz;
 pub mod limits;
+pub mod names;
 pub mod object;
 pub mod protocol;
-pub mod signature;
 pub mod stats;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

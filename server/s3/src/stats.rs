@@ -299,8 +299,8 @@ impl InFlightRequest {
         self.tally.apis.borrow_mut().entry(api).or_default().in_flight += 1;
     }
 
-    pub(crate) fn holds(&self, ticket: ThrottlePermit) {
-        self.ticket.set(Some(ticket));
+    pub(crate) fn hold_throttle_permit(&self, ticket: Option<ThrottlePermit>) {
+        self.ticket.set(ticket);
     }
 
     /// Releases the throttle permit. No more work is done for the request, however long the client

@@ -15,6 +15,7 @@ use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::sim::Simulation;
 use basalt_iam::policy::{Policy, PolicyOwner};
 use basalt_iam::users_file::User;
+use basalt_wire::hex::hex_into;
 use basalt_wire::percent::encode_into;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64_URL;
@@ -28,11 +29,11 @@ use sha2::{Digest, Sha256, Sha512};
 
 use crate::auth::{AuthHead, Authenticated, Authenticator, Credentials};
 use crate::error::S3Error;
-use crate::protocol::target::Target;
-use crate::signature::sigv2;
-use crate::signature::sigv4::{
-    ALGORITHM, ChunkChain, Scope, SignedPartsV4, SigningKey, hex_into, parse_sha256,
+use crate::protocol::signature::sigv2;
+use crate::protocol::signature::sigv4::{
+    ALGORITHM, ChunkChain, Scope, SignedPartsV4, SigningKey, parse_sha256,
 };
+use crate::protocol::target::Target;
 
 pub const ACCESS: &str = "AKIAIOSFODNN7EXAMPLE";
 pub const SECRET: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";

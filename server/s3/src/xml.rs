@@ -1,131 +1,16 @@
-//! Writes and parses XML. The writer escapes every value. The parser builds a small tree within
-//! limits, rejects DTDs and entities, and ignores processing instructions.
+//! Parses XML into a small tree within limits. The parser rejects DTDs and entities, and ignores
+//! processing instructions.
 
 use quick_xml::Reader;
 use quick_xml::events::Event;
 
 use crate::error::{Code, S3Error};
 
-pub(crate) const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
-
 /// Longest document that a request may carry, in bytes.
 pub(crate) const DOCUMENT_BYTES_MAX: usize = 2 << 20;
 const DEPTH_MAX: usize = 8;
 /// Ten thousand parts with a number, an ETag and a checksum each, and room.
 const ELEMENTS_MAX: usize = 64 << 10;
-
-/// Writes one document.
-pub struct Writer {
-    out: String,
-    root: &'static str,
-}
-
-impl Writer {
-    pub fn document(root: &'static str, namespace: Option<&str>) -> Self {
-        let mut out = String::with_capacity(512);
-        out.push_str("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<");
-        out.push_str(root);
-        if let Some(namespace) = namespace {
-            out.push_str(" xmlns=\"");
-            out.push_str(namespace);
-            out.push('"');
-        }
-        out.push('>');
-        Self { out, root }
-    }
-
-    /// A document of S3's own namespace.
-    pub fn s3(root: &'static str) -> Self {
-        Self::document(root, Some(NAMESPACE))
-    }
-
-    pub fn text(&mut self, name: &str, value: &str) {
-        self.open(name);
-        escape_into(value, &mut self.out);
-        self.close(name);
-    }
-
-    pub fn number(&mut self, name: &str, value: u64) {
-        self.text(name, &value.to_string());
-    }
-
-    pub(crate) fn flag(&mut self, name: &str, value: bool) {
-        self.text(name, if value { "true" } else { "false" });
-    }
-
-    pub fn element(&mut self, name: &str, content: impl FnOnce(&mut Self)) {
-        self.open(name);
-        content(self);
-        self.close(name);
-    }
-
-    /// Opens an element with attributes, which the caller knows to need no escaping.
-    pub(crate) fn element_with(
-        &mut self,
-        name: &str,
-        attributes: &'static str,
-        content: impl FnOnce(&mut Self),
-    ) {
-        self.out.push('<');
-        self.out.push_str(name);
-        self.out.push(' ');
-        self.out.push_str(attributes);
-        self.out.push('>');
-        content(self);
-        self.close(name);
-    }
-
-    /// Text of the element that is open.
-    pub(crate) fn bare(&mut self, value: &str) {
-        escape_into(value, &mut self.out);
-    }
-
-    pub fn finish(mut self) -> String {
-        self.close(self.root);
-        self.out
-    }
-
-    fn open(&mut self, name: &str) {
-        self.out.push('<');
-        self.out.push_str(name);
-        self.out.push('>');
-    }
-    fn close(&mut self, name: &str) {
-        self.out.push_str("</");
-        self.out.push_str(name);
-        self.out.push('>');
-    }
-}
-
-fn escape_into(text: &str, out: &mut String) {
-    let is_plain = |byte: u8| (b'('..=b'~').contains(&byte) & (byte != b'<') & (byte != b'>');
-    // Without a branch for each byte: almost all texts are so.
-    if text.bytes().fold(true, |all, byte| all & is_plain(byte)) {
-        return out.push_str(text);
-    }
-    let mut plain_from = 0;
-    for (at, character) in text.char_indices() {
-        let reference = match character {
-            '&' => "&amp;",
-            '<' => "&lt;",
-            '>' => "&gt;",
-            '"' => "&quot;",
-            '\'' => "&apos;",
-            // Control characters are no XML 1.0, but keys may hold them, and this is how S3 shows
-            // them; a raw line end would be normalised by the reader.
-            '\0'..='\x1f' | '\x7f'..='\u{9f}' | '\u{fffe}' | '\u{ffff}' => "",
-            _ => continue,
-        };
-        out.push_str(&text[plain_from..at]);
-        plain_from = at + character.len_utf8();
-        if reference.is_empty() {
-            out.push_str(&format!("&#x{:X};", u32::from(character)));
-        } else {
-            out.push_str(reference);
-        }
-    }
-    out.push_str(&text[plain_from..]);
-}
 
 /// A parsed element: local name, text and children. Attributes are ignored.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -321,6 +206,8 @@ fn resolve(reference: &quick_xml::events::BytesRef<'_>) -> Result<String, S3Erro
 
 #[cfg(test)]
 mod tests {
+    use basalt_wire::xml::Writer;
+
     use super::*;
 
     #[test]

@@ -14,16 +14,17 @@ use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::Clock;
 use basalt_iam::identity::RemoteTarget;
 use basalt_net::mailbox::Mailbox;
-use basalt_s3::protocol::target::Target;
-use basalt_s3::signature::sigv4::{
-    ALGORITHM, Scope, SignedPartsV4, SigningKey, UNSIGNED_PAYLOAD, hex_into,
+use basalt_s3::protocol::signature::sigv4::{
+    ALGORITHM, Scope, SignedPartsV4, SigningKey, UNSIGNED_PAYLOAD,
 };
+use basalt_s3::protocol::target::Target;
 use basalt_s3::xml;
 use basalt_transport::outbound::{
     self, Cause, Fault, OutboundRequest, Response, Retries, Route, StreamingBody, Transport,
     is_transient, within_limit,
 };
 use basalt_wire::date;
+use basalt_wire::hex::hex_into;
 use basalt_wire::percent::encode_into;
 use bytes::Bytes;
 use futures_util::future::{Either, select};

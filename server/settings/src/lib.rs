@@ -14,8 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use basalt_config::environment::Environment;
-use basalt_config::stored::{SecretCipher, Stored};
-use basalt_config::text::{self};
+use basalt_config::stored::{SecretCipher, Stored, text};
 use basalt_engine::seam::{Clock, Moment, Random};
 use basalt_iam::identity::stored_settings::{
     CURRENT, Error, HISTORY, HistoryEntry, Result, decode, load_stored_settings, name_of,
@@ -25,7 +24,7 @@ use basalt_notify::webhook::Target;
 use basalt_store::Store;
 use basalt_wire::secret::Secret;
 use bytes::Bytes;
-use futures_util::future::join;
+use futures_util::future::{LocalBoxFuture, join};
 
 pub use dynamic::{BaseConfig, DynamicConfig};
 
@@ -42,6 +41,7 @@ const APPLIED_AFTER: Duration = Duration::from_millis(750);
 const RACES_MAX: usize = 16;
 
 /// Reads and changes the stored settings.
+#[derive(Clone)]
 pub struct Settings {
     store: Store,
     /// They seal secrets, and go by what is set about providers.
@@ -49,18 +49,6 @@ pub struct Settings {
     basis: Arc<BaseConfig>,
     /// From the core's start until it goes by what is stored.
     unread_since: Rc<Cell<Option<Moment>>>,
-}
-
-impl Clone for Settings {
-    fn clone(&self) -> Self {
-        let (store, identities) = (self.store.clone(), self.identities.clone());
-        Self {
-            store,
-            identities,
-            basis: Arc::clone(&self.basis),
-            unread_since: Rc::clone(&self.unread_since),
-        }
-    }
 }
 
 impl Settings {
@@ -139,9 +127,11 @@ impl Settings {
     }
 
     /// Applies lines of the form `subsystem key=value …`.
-    pub async fn set(&self, text: &str) -> Result<()> {
-        self.change(|stored| stored.with(text)).await?;
-        self.remember(text, false).await
+    pub fn set<'a>(&'a self, text: &'a str) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            self.change(|stored| stored.with(text)).await?;
+            self.remember(text, false).await
+        })
     }
 
     /// The event targets that these lines name and would leave enabled.
@@ -153,49 +143,60 @@ impl Settings {
     }
 
     /// Replaces all stored settings with these lines.
-    pub async fn replace(&self, text: &str) -> Result<()> {
-        self.change(|_| Stored::default().with_exported(text)).await?;
-        self.remember(text, true).await
+    pub fn replace<'a>(&'a self, text: &'a str) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            self.change(|_| Stored::default().with_exported(text)).await?;
+            self.remember(text, true).await
+        })
     }
 
     /// Resets a subsystem, or some of its keys, to the defaults: `subsystem key …`.
-    pub async fn reset(&self, text: &str) -> Result<()> {
-        if let Some(name) = self.stored().await?.missing_target(text) {
-            // Whoever removed a provider before may not have come to say so.
-            self.identities.publish().await?;
-            return Err(Error::NoSuchTarget(name.to_owned()));
-        }
-        self.change(|stored| stored.without(text)).await
+    pub fn reset<'a>(&'a self, text: &'a str) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            if let Some(name) = self.stored().await?.missing_target(text) {
+                // Whoever removed a provider before may not have come to say so.
+                self.identities.publish().await?;
+                return Err(Error::NoSuchTarget(name.to_owned()));
+            }
+            self.change(|stored| stored.without(text)).await
+        })
     }
 
     /// The history entries, newest first.
-    pub async fn history(&self) -> Result<Vec<HistoryEntry>> {
-        let values = self.store.values(HISTORY).await?;
-        let past = values.iter().rev().filter_map(|(_, value)| serde_json::from_slice(value).ok());
-        Ok(past.collect())
+    pub fn history(&self) -> LocalBoxFuture<'_, Result<Vec<HistoryEntry>>> {
+        Box::pin(async move {
+            let values = self.store.values(HISTORY).await?;
+            let past =
+                values.iter().rev().filter_map(|(_, value)| serde_json::from_slice(value).ok());
+            Ok(past.collect())
+        })
     }
 
     /// Applies a history entry again.
-    pub async fn restore(&self, id: &str) -> Result<()> {
-        let past = self.past(id).await?;
-        let text = match &past.sealed {
-            None => Secret::new(past.text.as_str()),
-            Some(sealed) => {
-                let opened = self.identities.keys().await?.open(&name_of(&past), sealed);
-                let lost = "the key that encrypted the secrets of this history entry no longer exists: set \
+    pub fn restore<'a>(&'a self, id: &'a str) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let past = self.past(id).await?;
+            let text = match &past.sealed {
+                None => Secret::new(past.text.as_str()),
+                Some(sealed) => {
+                    let opened = self.identities.keys().await?.open(&name_of(&past), sealed);
+                    let lost = "the key that encrypted the secrets of this history entry no longer exists: set \
                  them again";
-                opened.ok_or_else(|| Error::Refused(lost.to_owned()))?
-            }
-        };
-        let with = if past.is_export { Stored::with_exported } else { Stored::with };
-        self.change(|stored| with(stored, text.reveal())).await?;
-        self.forget(id).await
+                    opened.ok_or_else(|| Error::Refused(lost.to_owned()))?
+                }
+            };
+            let with = if past.is_export { Stored::with_exported } else { Stored::with };
+            self.change(|stored| with(stored, text.reveal())).await?;
+            self.forget(id).await
+        })
     }
 
-    pub async fn forget(&self, id: &str) -> Result<()> {
-        let past = self.past(id).await?;
-        let before = self.store.value_to_change(&name_of(&past)).await?;
-        Ok(self.store.change_value(before, None).await?)
+    pub fn forget<'a>(&'a self, id: &'a str) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let past = self.past(id).await?;
+            let before = self.store.value_to_change(&name_of(&past)).await?;
+            Ok(self.store.change_value(before, None).await?)
+        })
     }
 
     async fn past(&self, id: &str) -> Result<HistoryEntry> {
@@ -248,36 +249,50 @@ impl Settings {
 
 /// Calls `apply` with the effective settings after each change, for the lifetime of the core.
 /// Unrecognised settings from a later release have no effect.
-pub async fn follow_forever(settings: Settings, apply: impl Fn(DynamicConfig)) {
-    let Settings { store, basis, unread_since, .. } = &settings;
-    unread_since.set(Some(store.runtime().now()));
-    let mut seen: Option<Bytes> = None;
-    loop {
-        let value = store.value(CURRENT).await;
-        if matches!(value, Ok(None)) {
-            unread_since.set(None);
-        }
-        if let Ok(value) = value
-            && value != seen
-        {
-            let opened = match decode(value.clone()) {
-                Ok(stored) => settings.open(stored).await,
-                Err(error) => Err(error),
-            };
-            // Drives that did not tell the keys are asked again.
-            if !matches!(opened, Err(Error::Store(_))) {
-                let opened = opened.map_err(|error| format!("{error:?}"));
-                match opened.and_then(|stored| basis.consider(&stored)) {
-                    Ok(adjustable) => apply(adjustable),
-                    Err(reason) => tracing::warn!("the stored settings have no effect: {reason}"),
-                }
-                seen = value;
+pub fn follow_forever<'a>(
+    settings: Settings,
+    apply: impl Fn(DynamicConfig) + 'a,
+) -> LocalBoxFuture<'a, ()> {
+    follow(settings, Box::new(apply))
+}
+
+fn follow<'a>(
+    settings: Settings,
+    apply: Box<dyn Fn(DynamicConfig) + 'a>,
+) -> LocalBoxFuture<'a, ()> {
+    Box::pin(async move {
+        let Settings { store, basis, unread_since, .. } = &settings;
+        unread_since.set(Some(store.runtime().now()));
+        let mut seen: Option<Bytes> = None;
+        loop {
+            let value = store.value(CURRENT).await;
+            if matches!(value, Ok(None)) {
                 unread_since.set(None);
             }
+            if let Ok(value) = value
+                && value != seen
+            {
+                let opened = match decode(value.clone()) {
+                    Ok(stored) => settings.open(stored).await,
+                    Err(error) => Err(error),
+                };
+                // Drives that did not tell the keys are asked again.
+                if !matches!(opened, Err(Error::Store(_))) {
+                    let opened = opened.map_err(|error| format!("{error:?}"));
+                    match opened.and_then(|stored| basis.consider(&stored)) {
+                        Ok(adjustable) => apply(adjustable),
+                        Err(reason) => {
+                            tracing::warn!("the stored settings have no effect: {reason}")
+                        }
+                    }
+                    seen = value;
+                    unread_since.set(None);
+                }
+            }
+            let interval = if settings.are_unread() { FIRST_LOOK_INTERVAL } else { LOOK_INTERVAL };
+            store.runtime().clone().sleep(interval).await;
         }
-        let interval = if settings.are_unread() { FIRST_LOOK_INTERVAL } else { LOOK_INTERVAL };
-        store.runtime().clone().sleep(interval).await;
-    }
+    })
 }
 
 #[cfg(test)]

@@ -3,8 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use basalt_config::pacing;
-use basalt_engine::seam::{Clock, Spawn};
+use basalt_engine::seam::Spawn;
 use basalt_store::testing::{DRIVES, TestStore};
 use basalt_store::wrapping::WrappingKeys;
 
@@ -100,22 +99,5 @@ fn secrets_go_on_with_new_root_credentials() {
         assert!(!String::from_utf8_lossy(&kept[0].1).contains("=word"));
         new.0.restore(&history[0].id).await.expect("it is there");
         assert_eq!(password(&new.0.opened().await.expect("read")).as_deref(), Some("word"));
-    });
-}
-
-#[test]
-fn a_rest_ends_when_its_setting_changes() {
-    let world = TestStore::new(3, NOW_MS);
-    let runtime = world.runtime.clone();
-    world.simulation.block_on(&world.runtime, async move {
-        for (changes_after, ends_after) in [(5, 5), (100, 60)] {
-            let began = runtime.now();
-            let seconds = || runtime.now().since(began).as_secs();
-            pacing::sleep_unless_changed(&runtime, Duration::from_secs(60), || {
-                seconds() >= changes_after
-            })
-            .await;
-            assert_eq!(seconds(), ends_after);
-        }
     });
 }

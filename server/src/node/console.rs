@@ -10,9 +10,9 @@ use basalt_cluster::health::Overview;
 use basalt_engine::runtime::GlommioRuntime;
 use basalt_engine::runtime::net::Listener;
 use basalt_engine::seam::{Clock, Spawn};
-use basalt_http::console::ConsoleEndpoint;
+use basalt_http::console::Console;
 use basalt_http::console::history::{INTERVAL, Sample};
-use basalt_http::server::Console;
+use basalt_http::console_endpoint::ConsoleEndpoint;
 
 use super::listener::CoreListener;
 
@@ -25,7 +25,7 @@ pub(super) fn open<F: Future<Output = ()> + Clone + 'static>(
     if !site.is_served {
         return;
     }
-    let console = Rc::new(Console::new(site.clone()));
+    let console = Rc::new(Console::new(door.server.clone(), site.clone()));
     if let Err((address, error)) = listen(runtime, &console, door) {
         tracing::warn!(
             "the console cannot listen on {address}: {error}; it keeps retrying. Free the port, \

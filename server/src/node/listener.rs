@@ -13,7 +13,8 @@ use basalt_engine::runtime::balancer::{ConnectionBalancer, ConnectionHandoff};
 use basalt_engine::runtime::core_queue::CoreReceiver;
 use basalt_engine::runtime::net::{Listener, TcpStream};
 use basalt_engine::seam::{Clock, Spawn};
-use basalt_http::server::{Console, Server};
+use basalt_http::console::Console;
+use basalt_http::server::Server;
 use basalt_net::link::Stream;
 use basalt_net::reachability::Reachability;
 use basalt_net::service;
@@ -47,7 +48,7 @@ pub(super) struct PeerEndpoint {
 #[derive(Clone)]
 pub(super) struct CoreListener<F> {
     runtime: GlommioRuntime,
-    server: Server,
+    pub(super) server: Server,
     peers: Option<PeerEndpoint>,
     acceptor: Option<Acceptor>,
     stopped: F,
@@ -146,13 +147,13 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
 
     async fn enter_console(self, console: Rc<Console>, stream: TcpStream, _slot: Slot) {
         let (from, grant) = (stream.peer_address().ip(), self.buffers.grant());
-        let (server, bytes) = (&self.server, grant.buffer_bytes());
+        let bytes = grant.buffer_bytes();
         let Some(acceptor) = &self.acceptor else {
             let stream = HttpStream::new(stream);
-            return server.serve_console(&console, (stream, from), bytes, self.stopped).await;
+            return console.serve_connection(stream, from, bytes, self.stopped).await;
         };
         if let Some(stream) = acceptor.accept(stream).await {
-            server.serve_console(&console, (stream, from), bytes, self.stopped).await;
+            console.serve_connection(stream, from, bytes, self.stopped).await;
         }
     }
 

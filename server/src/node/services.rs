@@ -89,7 +89,7 @@ pub(super) fn serve_s3(
         freeze,
         pages.clone(),
     );
-    let admin = move |question| admin.clone().answer(question).boxed_local();
+    let admin = move |question| admin.clone().answer(question);
     let (are_public, seen, counting) = (config.public_metrics, overview.clone(), store.clone());
     let page = Box::new(move |page| {
         let (pages, seen, store) = (pages.clone(), seen.clone(), counting.clone());
@@ -107,7 +107,7 @@ pub(super) fn serve_s3(
     });
     let metrics = monitoring::Metrics { are_public, page };
     let (places, nodes) = (overview.places.clone(), overview.nodes.clone());
-    let look = move |topic, seen| witness.clone().ask_all(nodes.clone(), topic, seen).boxed_local();
+    let look = move |topic, seen| witness.clone().ask_all(nodes.clone(), topic, seen);
     let ending = shared.ending.clone();
     let checked = store.clone();
     // Who has ordered a restart, and waits for it, may ask before the cores have begun to stop.

@@ -1,6 +1,7 @@
 //! Parses durations such as `1h30m`.
 
 use std::time::Duration;
+
 /// Parses a Go duration such as `1h0m2.5s` or `5ms` into nanoseconds. An empty string is zero.
 pub fn nanos(text: &str) -> Option<u64> {
     if text == "0" {
@@ -44,4 +45,25 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
         rest = &unit[1..];
     }
     (1..=100 * 365 * 24 * 3600).contains(&seconds).then(|| Duration::from_secs(seconds))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_have_the_syntax_of_go() {
+        for (text, expected) in [
+            ("", Some(0)),
+            ("0s", Some(0)),
+            ("1.5µs", Some(1500)),
+            ("1h0m2.5s", Some(3_602_500_000_000)),
+            ("5", None),
+            ("ms", None),
+            ("-5ms", None),
+            ("1.2.3s", None),
+        ] {
+            assert_eq!(nanos(text), expected, "{text}");
+        }
+    }
 }

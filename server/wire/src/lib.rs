@@ -7,8 +7,10 @@ pub mod date;
 pub mod duration;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
+pub mod hex;
 pub mod percent;
 pub mod public_url;
 pub mod secret;
 pub mod text_encoding;
 pub mod trusted_proxies;
+pub mod xml;

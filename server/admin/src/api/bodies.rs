@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use basalt_engine::seam::{Spawn, SpawnBlocking};
 use basalt_net::mailbox::Mailbox;
-use basalt_s3::auth::Payload;
 use basalt_s3::error::S3Error;
 use basalt_s3::limits::timeouts::ConnectionWatchdog;
 use basalt_s3::protocol::body::{BodyExpectations, ChecksumScope, RequestBody};
+use basalt_s3::protocol::payload::Payload;
 use basalt_s3::protocol::response::{self, S3Response};
 use basalt_wire::admin::call::BodyFormat;
 use basalt_wire::admin::encryption;

@@ -4,14 +4,13 @@
 use std::collections::BTreeMap;
 
 use basalt_notify::events::{Kind, Version};
-use basalt_s3::bucket::configuration::Configuration;
 use basalt_s3::bucket::lifecycle::document;
-use basalt_s3::bucket::policy::POLICY;
+use basalt_s3::bucket::tagging::BUCKET_TAGS;
 use basalt_s3::bucket::versioning;
 use basalt_s3::error::{Code, S3Error};
-use basalt_s3::events::EventContext;
-use basalt_s3::object::lock::document::lock_document;
-use basalt_s3::object::tagging::BUCKET_TAGS;
+use basalt_s3::protocol::configuration::{Configuration, POLICY};
+use basalt_s3::protocol::context::EventContext;
+use basalt_s3::protocol::lock::lock_document;
 use basalt_s3::protocol::request::check_bucket_name;
 use basalt_s3::protocol::response::S3Response;
 use basalt_s3::xml;

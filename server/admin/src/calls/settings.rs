@@ -1,7 +1,7 @@
 //! Admin calls for settings (`mc admin config`).
 
 use basalt_config::catalog::{Section, Setting, subsystems};
-use basalt_config::text::{find_setting, unknown};
+use basalt_config::stored::text::{find_setting, unknown};
 use basalt_iam::admin_caller::AdminCaller;
 use basalt_iam::identity::stored_settings::Error as Unset;
 use basalt_iam::policy::Action;

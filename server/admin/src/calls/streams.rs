@@ -123,19 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn thresholds_are_durations_of_go() {
-        for (text, expected) in [
-            ("", Some(0)),
-            ("0s", Some(0)),
-            ("1.5µs", Some(1500)),
-            ("1h0m2.5s", Some(3_602_500_000_000)),
-            ("5", None),
-            ("ms", None),
-            ("-5ms", None),
-            ("1.2.3s", None),
-        ] {
-            assert_eq!(nanos(text), expected, "{text}");
-        }
+    fn a_threshold_must_be_a_duration() {
         assert!(view(StreamKind::Requests, &[("threshold", "soon")]).is_err());
     }
 

@@ -18,7 +18,6 @@ use std::task::{Context, Poll, ready};
 
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::Clock;
-use basalt_net::mailbox::Mailbox;
 use basalt_s3::limits::memory::MemoryAccount;
 use basalt_s3::limits::timeouts::{ConnectionTimeouts, ConnectionWatchdog, TimeoutAction};
 use basalt_s3::stats::RequestCounters;
@@ -29,7 +28,6 @@ use hyper::server::conn::http1;
 use hyper::service::{HttpService, service_fn};
 
 use super::Server;
-use super::console_api::Console;
 
 /// What is longer is not read to its end, and refused without S3's words. S3's own limits, which
 /// are lower, are the service's.
@@ -58,45 +56,25 @@ impl Server {
             let (parts, mut body) = request.into_parts();
             async move { Ok::<_, Infallible>(self.respond(parts, &mut body, peer, watch).await) }
         });
-        let store = self.store().clone();
-        let seen = StreamObservers {
-            watch: Rc::clone(&watch),
-            tally: Rc::clone(&self.inner.tally),
-            lacks_room: Box::new(move || store.is_read_budget_exhausted()),
-        };
-        serve(stream, &self.inner.runtime, seen, buffer_bytes, service, stop).await;
+        let observers = self.stream_observers(&watch);
+        serve(stream, &self.inner.runtime, observers, buffer_bytes, service, stop).await;
     }
 
-    fn watch_connection(&self, peer: IpAddr) -> Rc<ConnectionWatchdog> {
+    pub(crate) fn stream_observers(&self, watch: &Rc<ConnectionWatchdog>) -> StreamObservers {
+        let store = self.store().clone();
+        StreamObservers {
+            watch: Rc::clone(watch),
+            tally: Rc::clone(&self.inner.tally),
+            lacks_room: Box::new(move || store.is_read_budget_exhausted()),
+        }
+    }
+
+    pub(crate) fn watch_connection(&self, peer: IpAddr) -> Rc<ConnectionWatchdog> {
         let memory = self.inner.request_memory.account(peer);
         Rc::new(
             ConnectionWatchdog::new(self.inner.runtime.clone(), self.inner.patience)
                 .with_memory(memory),
         )
-    }
-
-    /// As [`Self::serve_connection`], on the port of the console.
-    pub async fn serve_console<S>(
-        &self,
-        console: &Rc<Console>,
-        (stream, peer): (S, IpAddr),
-        buffer_bytes: usize,
-        stop: impl Future<Output = ()>,
-    ) where
-        S: Read + Write + Unpin + 'static,
-    {
-        let watch = &self.watch_connection(peer);
-        let service = service_fn(|request: http::Request<Incoming>| {
-            watch.request_begins();
-            async move { Ok(self.respond_as_console(console, request, peer, watch).await) }
-        });
-        let store = self.store().clone();
-        let seen = StreamObservers {
-            watch: Rc::clone(watch),
-            tally: Rc::clone(&self.inner.tally),
-            lacks_room: Box::new(move || store.is_read_budget_exhausted()),
-        };
-        serve(stream, &self.inner.runtime, seen, buffer_bytes, service, stop).await;
     }
 
     /// Responds to one request on `stream` with a too-many-connections error, then closes it.
@@ -117,19 +95,19 @@ impl Server {
             answer.body_mut().ends_request_of(Rc::clone(&watch));
             async move { Ok::<_, Infallible>(answer) }
         });
-        let seen = StreamObservers {
+        let observers = StreamObservers {
             watch: Rc::clone(&watch),
             tally: Rc::clone(&self.inner.tally),
             lacks_room: Box::new(|| true),
         };
-        serve(stream, &self.inner.runtime, seen, 2 * HEAD_BYTES_MAX, service, stop).await;
+        serve(stream, &self.inner.runtime, observers, 2 * HEAD_BYTES_MAX, service, stop).await;
     }
 }
 
-async fn serve<S, F, B>(
+pub(crate) async fn serve<S, F, B>(
     stream: S,
     runtime: &RuntimeHandle,
-    seen: StreamObservers,
+    observers: StreamObservers,
     buffer_bytes: usize,
     service: F,
     stop: impl Future<Output = ()>,
@@ -139,7 +117,7 @@ async fn serve<S, F, B>(
     B: Body + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let StreamObservers { watch, tally, lacks_room } = seen;
+    let StreamObservers { watch, tally, lacks_room } = observers;
     let stream = MonitoredStream { stream, watch: Rc::clone(&watch), tally, is_shut: false };
     let mut connection = pin!(
         http1::Builder::new()
@@ -202,7 +180,7 @@ enum Event {
 }
 
 /// The timeout state and counters that track a stream's progress.
-struct StreamObservers {
+pub(crate) struct StreamObservers {
     watch: Rc<ConnectionWatchdog>,
     tally: Rc<RequestCounters>,
     /// Whether somebody needs what a paused answer holds.

@@ -2,9 +2,9 @@
 //! otherwise the server's allowed origins. No response depends on cookies, so an allowed origin
 //! gains no access beyond its signature.
 
-use basalt_s3::bucket::configuration::Configuration;
-use basalt_s3::bucket::cors::{CorsQuery, METHODS, Rules};
 use basalt_s3::error::{Code, S3Error};
+use basalt_s3::protocol::configuration::Configuration;
+use basalt_s3::protocol::cors::{CorsQuery, METHODS, Rules};
 use basalt_s3::protocol::request::check_bucket_name;
 use basalt_s3::protocol::response::{self, S3Response};
 use basalt_s3::protocol::target::Target;

@@ -26,7 +26,7 @@ use http::header::{CONNECTION, CONTENT_SECURITY_POLICY, DATE, EXPECT, HOST, Head
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Uri, Version};
 
-use super::{Server, console_api, cors};
+use super::{Server, browsers, cors};
 use crate::sts::browser::Step;
 use crate::sts::{self, pages};
 
@@ -36,7 +36,7 @@ const HEADERS_BYTES_MAX: usize = 8 << 10;
 const URI_BYTES_MAX: usize = 16 << 10;
 
 impl Server {
-    pub(super) fn respond<'a>(
+    pub(crate) fn respond<'a>(
         &'a self,
         parts: Parts,
         body: RawBody<'a>,
@@ -115,7 +115,7 @@ impl Server {
                 failure = failure.with("Condition", condition);
             }
             if let Ok(target) = Target::of(hosted, &uri) {
-                failure = failure.of_request(&method, &target);
+                failure = target.annotate(failure, &method);
             }
             match is_administration {
                 true => self.inner.administration.administrators_refusal(
@@ -142,7 +142,7 @@ impl Server {
         }
         self.complete_headers(&mut answer, &request_id);
         if is_beside_console {
-            let apart = HeaderValue::from_static(console_api::SANDBOX_POLICY);
+            let apart = HeaderValue::from_static(browsers::SANDBOX_POLICY);
             answer.headers_mut().append(CONTENT_SECURITY_POLICY, apart);
         }
         // What goes by a cookie is open to no other page.
@@ -205,7 +205,7 @@ impl Server {
         if hosted.is_none()
             && let Some(question) = MonitoringRequest::of(method, uri)
         {
-            return self.inner.monitoring.tell(question, &headers, arrival).await;
+            return self.inner.monitoring.serve(question, &headers, arrival).await;
         }
         if hosted.is_none()
             && let Some(answer) = self.redirect_to_console(method, uri, &headers)

@@ -71,7 +71,7 @@ impl TokenService {
         let seconds = ends_ms.saturating_sub(now_ms) / 1000;
         let seconds = seconds.min(wanted.seconds.unwrap_or(SECONDS_MAX));
         let made = self.make_for(&guest, seconds, &wanted, arrival).await?;
-        let more = |xml: &mut basalt_s3::xml::Writer| {
+        let more = |xml: &mut basalt_wire::xml::Writer| {
             assumed_user(xml);
             xml.text(of_subject, guest.source.subject());
         };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use basalt_fixture::world::{World, world};
-use basalt_http::server::console_api::sign_out::{RETRY_AFTER, SESSIONS_MAX};
+use basalt_http::console::sign_out::{RETRY_AFTER, SESSIONS_MAX};
 use basalt_s3::testing::{ACCESS, CAROL, SECRET, TestRequest};
 use sha2::Digest;
 

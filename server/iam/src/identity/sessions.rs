@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
-use futures_util::future::{Either, LocalBoxFuture, select};
+use futures_util::future::{Either, select};
 use serde::{Deserialize, Serialize};
 
 use super::records::IamRecord;

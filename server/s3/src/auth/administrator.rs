@@ -8,10 +8,11 @@ use basalt_wire::secret::Secret;
 
 use super::conditions::Arrival;
 use super::decision::{Requester, new_requester};
-use super::payload::Payload;
 use super::signature_fields::header_fields;
-use super::{AuthHead, Authenticator, Identity, Kind, Purpose, denied};
+use super::{AuthHead, Authenticator, Kind, Purpose, denied};
 use crate::error::S3Error;
+use crate::protocol::context::Identity;
+use crate::protocol::payload::Payload;
 
 pub struct Administrator {
     pub asker: Requester,

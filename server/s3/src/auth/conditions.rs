@@ -11,13 +11,14 @@ use http::HeaderMap;
 use http::request::Parts;
 
 use super::authorizer::Authorizer;
-use super::{Authenticated, Identity, SignatureSource, parse_decimal};
+use super::{Authenticated, SignatureSource};
 use crate::error::{Code, S3Error};
-use crate::object::lock::document::{RequestedLock, hold_name, mode_name};
-use crate::object::tagging;
-use crate::protocol::attributes;
+use crate::protocol::context::Identity;
+use crate::protocol::lock::{RequestedLock, hold_name, mode_name};
 use crate::protocol::operation::Operation;
 use crate::protocol::request::Request;
+use crate::protocol::target::parse_decimal;
+use crate::protocol::{attributes, tagging};
 
 /// Where and when a request came.
 #[derive(Clone, Copy)]

@@ -21,15 +21,16 @@ use http::HeaderMap;
 
 use super::authorizer::Authorizer;
 use super::conditions::{self, Arrival};
-use super::payload::Payload;
 use super::permissions::{GET, RequiredPermission};
-use super::{Authenticated, Identity, denied};
-use crate::bucket::policy::POLICY;
-use crate::bucket::versioning::parse_name;
+use super::{Authenticated, denied};
 use crate::error::{Code, S3Error};
-use crate::object::lock::document::RequestedLock;
+use crate::protocol::configuration::POLICY;
+use crate::protocol::context::Identity;
+use crate::protocol::lock::RequestedLock;
 use crate::protocol::operation::Operation;
+use crate::protocol::payload::Payload;
 use crate::protocol::request::{Request, check_key};
+use crate::protocol::version_id::parse_name;
 
 /// The caller, with the policies that apply in the buckets that the request names.
 pub struct Requester {

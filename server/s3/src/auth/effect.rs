@@ -19,10 +19,10 @@ use super::conditions;
 use super::decision::{Requester, is_absence};
 use super::permissions::{DELETE, RequiredPermission, write_permissions};
 use crate::error::S3Error;
-use crate::object::encryption::{AES, KEY_ARN, KMS};
-use crate::object::lock::document::RequestedLock;
-use crate::object::multipart::upload_id;
 use crate::protocol::attributes::storage_class_name;
+use crate::protocol::encryption::{AES, KEY_ARN, KMS};
+use crate::protocol::lock::RequestedLock;
+use crate::protocol::multipart::upload_id;
 use crate::protocol::operation::Operation;
 use crate::protocol::request::Request;
 

@@ -10,7 +10,7 @@ use basalt_wire::date;
 
 use super::SKEW_MS_MAX;
 use crate::error::{Code, S3Error};
-use crate::signature::sigv4::SignedPartsV4;
+use crate::protocol::signature::sigv4::SignedPartsV4;
 
 /// Headers that clients sign, but for those that begin with `x-amz-`.
 const OF_CLIENTS: [&str; 20] = [

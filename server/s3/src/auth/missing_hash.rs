@@ -8,12 +8,12 @@
 
 use http::header::USER_AGENT;
 
-use super::payload::Payload;
 use super::signature_fields::header_fields;
 use super::{AuthHead, Authenticated, Authenticator, Kind, Purpose};
 use crate::error::{Code, S3Error};
 use crate::protocol::operation::Operation;
-use crate::signature::sigv4::UNSIGNED_PAYLOAD;
+use crate::protocol::payload::Payload;
+use crate::protocol::signature::sigv4::UNSIGNED_PAYLOAD;
 
 const OF_NO_BODY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 const MISMATCH: &str = "Without a header x-amz-content-sha256 the signature has to cover the hash of the body that \

@@ -3,15 +3,17 @@
 
 use basalt_iam::policy::{Action, Resource};
 use http::HeaderMap;
+use md5::Digest;
 
-use crate::bucket::configuration::Configuration;
-use crate::error::S3Error;
-use crate::object::copy::CopySourceObject;
-use crate::object::delete::is_forced;
-use crate::object::lock::document::{HOLD, MODE};
-use crate::object::{replica, tagging};
+use crate::error::{Code, S3Error};
+use crate::protocol::configuration::Configuration;
+use crate::protocol::copy_source::CopySourceObject;
+use crate::protocol::extensions::{FORCE, is_forced};
+use crate::protocol::lock::{HOLD, MODE};
 use crate::protocol::operation::{Operation, UnsupportedConfiguration};
+use crate::protocol::replication::{self, REPLICA, STATUS, is_replication, names_version};
 use crate::protocol::request::Request;
+use crate::protocol::tagging;
 
 /// One action on one resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -108,7 +110,7 @@ impl RequiredPermissions {
             let version = request.parameter("versionId");
             RequiredPermission::of_version(actions, request.bucket(), request.key(), version)
         };
-        let replicating = replica::need(request)?;
+        let replicating = of_replication(request)?;
         let needs: Result<Vec<RequiredPermission>, S3Error> = match request.operation {
             O::ListBuckets
             | O::CreateBucket
@@ -134,7 +136,7 @@ impl RequiredPermissions {
             O::CopyPart => {
                 Ok([writing(request, false), vec![read(request.origin(), GET)]].concat())
             }
-            O::DeleteObject if replica::is_marker(request) => object(Action::DeleteObject),
+            O::DeleteObject if replication::is_marker(request) => object(Action::DeleteObject),
             O::DeleteObject => {
                 let needs = [version(DELETE)].into_iter().chain(comparing(request));
                 Ok(needs.chain(forcing(request)?).collect())
@@ -302,4 +304,34 @@ fn removing(unset: UnsupportedConfiguration) -> Action {
         UnsupportedConfiguration::RequestPayment => Action::PutBucketRequestPayment,
         UnsupportedConfiguration::Website => Action::DeleteBucketWebsite,
     }
+}
+
+/// The additional permission that a replication request requires. Fails if the request is not valid
+/// as replication.
+pub(crate) fn of_replication(request: &Request) -> Result<Option<RequiredPermission>, S3Error> {
+    if !is_replication(&request.headers) {
+        return Ok(None);
+    }
+    let action = match request.operation {
+        Operation::DeleteObject => Action::ReplicateDelete,
+        Operation::PutPart | Operation::CompleteUpload => Action::ReplicateObject,
+        operation if names_version(operation) => Action::ReplicateObject,
+        other => {
+            return Err(S3Error::not_implemented(&format!(
+                "{} as a replication request",
+                other.name()
+            )));
+        }
+    };
+    // A signature has to cover this header, and need not cover those of MinIO.
+    let is_whole =
+        request.header(STATUS) == Some(REPLICA) && request.parameter("versionId").is_some();
+    if names_version(request.operation) && !is_whole {
+        let text = format!("A replication request needs a versionId and {STATUS}: {REPLICA}.");
+        return Err(S3Error::new(Code::InvalidRequest, text));
+    }
+    if ["if-match", "if-none-match", FORCE].iter().any(|name| request.headers.contains_key(*name)) {
+        return Err(S3Error::not_implemented("A conditional or forced replication request"));
+    }
+    Ok(Some(RequiredPermission::of_object(action, request.bucket(), request.key())))
 }

@@ -104,7 +104,7 @@ impl PostPolicy {
         if operator == "content-length-range" {
             let number = |value: &Value| match value {
                 Value::Number(number) => number.as_u64(),
-                Value::String(text) => super::parse_decimal(text),
+                Value::String(text) => crate::protocol::target::parse_decimal(text),
                 _ => None,
             };
             let (Some(least), Some(most)) = (number(first), number(second)) else {

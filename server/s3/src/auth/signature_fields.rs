@@ -10,9 +10,9 @@ use http::HeaderMap;
 
 use super::denied;
 use crate::error::{Code, S3Error};
-use crate::object::delete::FORCE;
+use crate::protocol::extensions::FORCE;
+use crate::protocol::signature::sigv4::{self, Scope};
 use crate::protocol::target::Query;
-use crate::signature::sigv4::{self, Scope};
 
 /// Parameters of presigned URLs that are not headers in another place.
 pub(super) const PRESIGN_PARAMETERS: [&str; 7] = [
@@ -60,7 +60,7 @@ pub(super) fn query_error(text: impl Into<Cow<'static, str>>) -> S3Error {
 }
 
 /// The fields common to all kinds of version 4 signature.
-pub struct SignatureClaim<'a> {
+pub(super) struct SignatureClaim<'a> {
     pub(super) credential: &'a str,
     pub(super) access_key: &'a str,
     pub(super) scope: Scope,

@@ -9,9 +9,10 @@ use basalt_iam::policy::{
 use basalt_iam::providers::FederatedUser;
 
 use super::conditions::Arrival;
-use super::payload::Payload;
-use super::{AuthHead, Authenticator, Identity, Kind, Purpose, denied};
+use super::{AuthHead, Authenticator, Kind, Purpose, denied};
 use crate::error::S3Error;
+use crate::protocol::context::Identity;
+use crate::protocol::payload::Payload;
 
 /// Who has signed a request to the token service.
 pub struct TokenCaller {

@@ -8,9 +8,9 @@ use basalt_iam::policy::ConditionValues;
 use basalt_iam::users_file::User;
 use basalt_wire::secret::Secret;
 
-use super::Identity;
 use super::mismatch::unknown_key;
 use crate::error::{Code, S3Error};
+use crate::protocol::context::Identity;
 
 /// The root user's access key and secret.
 #[derive(Clone)]

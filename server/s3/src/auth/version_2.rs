@@ -5,17 +5,16 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::lookup::{TOKEN, session_token};
 use super::mismatch::{expired, is_of_client, mismatch, skewed, with_string_to_sign};
-use super::payload::Payload;
 use super::signature_fields::{NO_DATE, PRESIGN_PARAMETERS, hoisted_headers, single_header};
 use super::users::ClaimedIdentity;
-use super::{
-    AuthHead, Authenticated, Authenticator, Identity, SKEW_MS_MAX, SignatureSource, denied,
-    parse_decimal,
-};
+use super::{AuthHead, Authenticated, Authenticator, SKEW_MS_MAX, SignatureSource, denied};
 use crate::error::{Code, S3Error};
+use crate::protocol::context::Identity;
 use crate::protocol::form::Form;
-use crate::signature::sigv2::{self, SignedPartsV2};
-use crate::signature::sigv4;
+use crate::protocol::payload::Payload;
+use crate::protocol::signature::sigv2::{self, SignedPartsV2};
+use crate::protocol::signature::sigv4;
+use crate::protocol::target::parse_decimal;
 
 /// What a link of this version may say in place of headers, beside `x-amz-*`; all of it is signed as the
 /// headers are.
@@ -173,3 +172,6 @@ fn payload(headers: &HeaderMap) -> Result<Payload, S3Error> {
     let content = single_header(headers, "x-amz-content-sha256")?;
     Payload::without_key(content.unwrap_or(sigv4::UNSIGNED_PAYLOAD))
 }
+
+#[cfg(test)]
+mod tests;

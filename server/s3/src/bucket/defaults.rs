@@ -1,11 +1,11 @@
 //! Handles configuration that clients routinely query but that is never set here. It returns S3's
 //! "no such" codes or empty documents, and the fixed private ACL.
 
+use basalt_wire::xml::Writer;
 use bytes::Bytes;
 use http::StatusCode;
 use http_body::Body;
 
-use super::versioning::requested_version;
 use super::{BucketApi, owner};
 use crate::auth::Authorized;
 use crate::error::{Code, S3Error};
@@ -14,7 +14,8 @@ use crate::protocol::body::document;
 use crate::protocol::operation::UnsupportedConfiguration;
 use crate::protocol::request::{OWNER_ID, OWNER_NAME, Request};
 use crate::protocol::response::{self, S3Response};
-use crate::xml::{self, Writer};
+use crate::protocol::version_id::requested_version;
+use crate::xml;
 
 impl BucketApi {
     pub(crate) async fn unset(

@@ -6,12 +6,12 @@ use std::time::Duration;
 use basalt_engine::seam::Clock;
 use basalt_store::{ListedObject, Metadata, Tags};
 use basalt_wire::percent::encode_into;
+use basalt_wire::xml::Writer;
 
 use super::BucketApi;
 use crate::auth::{GET, GET_TAGS, Requester, RequiredPermission};
 use crate::error::S3Error;
 use crate::protocol::request::Request;
-use crate::xml::Writer;
 
 /// So many decisions are made before others get their turn.
 const DECISIONS_AT_ONCE: usize = 32;

@@ -3,19 +3,21 @@
 use basalt_store::{List, ListFrom, Listed, ListedObject, Listing};
 use basalt_wire::date;
 use basalt_wire::percent::encode_into;
+use basalt_wire::xml::Writer;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
 
 use super::list_metadata::ListedMetadata;
 use super::{BucketApi, owner};
-use crate::auth::{Authorized, Requester, parse_decimal};
+use crate::auth::{Authorized, Requester};
 use crate::error::S3Error;
+use crate::names;
+use crate::protocol::attributes;
 use crate::protocol::operation::Operation;
 use crate::protocol::request::{Request, check_key};
 use crate::protocol::response::{self, S3Response};
-use crate::protocol::{attributes, checksum};
-use crate::xml::Writer;
+use crate::protocol::target::parse_decimal;
 
 /// A page has at most so many keys and common prefixes.
 pub(crate) const KEYS_MAX: u32 = 1000;
@@ -215,7 +217,7 @@ impl<'a> ListObjectsQuery<'a> {
             xml.text("ETag", &format!("\"{}\"", object.etag));
             for one in &object.checksums {
                 xml.text("ChecksumAlgorithm", one.algorithm.name());
-                xml.text("ChecksumType", checksum::type_name(one.composite));
+                xml.text("ChecksumType", names::checksum_type(one.composite));
             }
             xml.number("Size", object.size);
             let shows_owner = self.form != ListApiVersion::V2

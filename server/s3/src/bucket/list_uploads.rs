@@ -1,21 +1,22 @@
 //! Handles ListMultipartUploads and ListParts.
 
 use basalt_store::{
-    ListUploads, ListedPart, ListedUpload, OpenUpload, PART_NUMBER_MAX, PartListing,
-    UploadChecksum, UploadListing, UploadsFrom,
+    ListUploads, ListedPart, ListedUpload, OpenUpload, PartListing, UploadChecksum, UploadListing,
+    UploadsFrom,
 };
 use basalt_wire::date;
+use basalt_wire::xml::Writer;
 use bytes::Bytes;
 
 use super::list_objects::{NameEncoding, limit};
 use super::{BucketApi, owner};
 use crate::auth::Authorized;
 use crate::error::S3Error;
-use crate::object::multipart::upload_id;
+use crate::names;
+use crate::protocol::multipart::{part_marker, upload_id};
 use crate::protocol::request::{OWNER_ID, OWNER_NAME, Request, check_key};
 use crate::protocol::response::{self, S3Response};
 use crate::protocol::{attributes, checksum};
-use crate::xml::Writer;
 
 /// A page has at most so many uploads and common prefixes, or parts.
 const ENTRIES_MAX: u32 = 1000;
@@ -55,17 +56,6 @@ impl BucketApi {
         let listing = self.store.list_parts(bucket, key, id, after, limit).await?;
         Ok(response::xml(parts_document(request, after, limit, &listing)?))
     }
-}
-
-/// Parses the part number after which the listing starts. 0 lists all parts.
-pub(crate) fn part_marker(text: Option<&str>) -> Result<u32, S3Error> {
-    let text = text.filter(|text| !text.is_empty()).unwrap_or("0");
-    let number = crate::auth::parse_decimal(text).filter(|number| *number <= i32::MAX as u64);
-    let number = number.ok_or_else(|| {
-        let why = "The part number marker must be a number from 0 to 2147483647.";
-        S3Error::argument("part-number-marker", text, why)
-    })?;
-    Ok(u32::try_from(number).expect("below the limit").min(PART_NUMBER_MAX))
 }
 
 struct UploadsPage<'a> {
@@ -164,7 +154,7 @@ fn initiator(xml: &mut Writer) {
 fn upload_checksum(checksum: Option<UploadChecksum>, xml: &mut Writer) {
     if let Some(checksum) = checksum {
         xml.text("ChecksumAlgorithm", checksum.algorithm.name());
-        xml.text("ChecksumType", checksum::type_name(checksum.composite));
+        xml.text("ChecksumType", names::checksum_type(checksum.composite));
     }
 }
 

@@ -4,18 +4,19 @@ use basalt_store::{
     ListVersions, ListedObject, ListedVersion, VersionListing, VersionName, VersionsFrom,
 };
 use basalt_wire::date;
+use basalt_wire::xml::Writer;
 use bytes::Bytes;
 
 use super::list_metadata::ListedMetadata;
 use super::list_objects::{KEYS_MAX, NameEncoding, is_common_prefix, limit};
-use super::versioning::parse_name;
 use super::{BucketApi, owner};
 use crate::auth::Authorized;
 use crate::error::S3Error;
+use crate::names;
+use crate::protocol::attributes;
 use crate::protocol::request::{Request, check_key};
 use crate::protocol::response::{self, S3Response};
-use crate::protocol::{attributes, checksum};
-use crate::xml::Writer;
+use crate::protocol::version_id::parse_name;
 
 /// The listing parameters as the client sent them.
 struct ListVersionsQuery<'a> {
@@ -153,7 +154,7 @@ impl<'a> ListVersionsQuery<'a> {
                 xml.text("ETag", &format!("\"{}\"", object.etag));
                 for one in &object.checksums {
                     xml.text("ChecksumAlgorithm", one.algorithm.name());
-                    xml.text("ChecksumType", checksum::type_name(one.composite));
+                    xml.text("ChecksumType", names::checksum_type(one.composite));
                 }
                 xml.number("Size", object.size);
                 xml.text(

@@ -6,6 +6,7 @@
 
 use basalt_iam::policy::{Json, POLICY_BYTES_MAX, Policy, PolicyError, PolicyOwner, compact};
 use basalt_wire::text_encoding;
+use basalt_wire::xml::Writer;
 use bytes::Bytes;
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
@@ -16,12 +17,10 @@ use crate::auth::Authorized;
 use crate::error::{Code, S3Error};
 use crate::limits::timeouts::ConnectionWatchdog;
 use crate::protocol::body::document_within;
+use crate::protocol::configuration::POLICY;
 use crate::protocol::request::Request;
 use crate::protocol::response::{self, S3Response};
-use crate::xml::Writer;
 
-/// The setting of a bucket that holds its policy.
-pub const POLICY: &str = "policy";
 /// Longest policy with its white space.
 const BODY_BYTES_MAX: usize = 128 << 10;
 

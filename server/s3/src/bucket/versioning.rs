@@ -1,9 +1,9 @@
-//! The versioning of a bucket, and how versions are named in requests and answers.
+//! Handles requests for a bucket's versioning configuration.
 
-use basalt_store::{Bucket, VersionName, Versioning, VersioningExclusions};
+use basalt_store::{Bucket, Versioning, VersioningExclusions};
+use basalt_wire::xml::Writer;
 use bytes::Bytes;
-use http::header::HeaderName;
-use http::{Response, StatusCode};
+use http::StatusCode;
 use http_body::Body;
 
 use super::BucketApi;
@@ -14,10 +14,7 @@ use crate::limits::timeouts::ConnectionWatchdog;
 use crate::protocol::body::document;
 use crate::protocol::request::{Request, check_key};
 use crate::protocol::response::{self, S3Response};
-use crate::xml::{self, Element, Writer, malformed};
-
-pub const VERSION_ID: HeaderName = HeaderName::from_static("x-amz-version-id");
-pub(crate) const DELETE_MARKER: HeaderName = HeaderName::from_static("x-amz-delete-marker");
+use crate::xml::{self, Element, malformed};
 
 const EXCLUDED_PREFIXES_MAX: usize = 10;
 
@@ -110,28 +107,6 @@ fn exempt(root: &Element) -> Result<VersioningExclusions, S3Error> {
 
 fn no_mfa() -> S3Error {
     S3Error::not_implemented("MFA delete (MfaDelete)")
-}
-
-/// The version that the request asks for.
-pub(crate) fn requested_version(request: &Request) -> Result<Option<VersionName>, S3Error> {
-    request.parameter("versionId").map(parse_name).transpose()
-}
-
-pub(crate) fn parse_name(text: &str) -> Result<VersionName, S3Error> {
-    VersionName::parse(text)
-        .ok_or_else(|| S3Error::argument("versionId", text, "Invalid version id specified"))
-}
-
-/// Names the version that an answer is about, where versions are kept.
-pub(crate) fn set_version<B>(answer: &mut Response<B>, version: Option<VersionName>) {
-    if let Some(version) = version {
-        response::set(answer, VERSION_ID, &version.to_string());
-    }
-}
-
-/// Like [`set_version`] for a write response, in which S3 omits the null version's ID.
-pub(crate) fn set_written_version<B>(answer: &mut Response<B>, version: Option<VersionName>) {
-    set_version(answer, version.filter(|version| *version != VersionName::Null));
 }
 
 #[cfg(test)]

@@ -3,10 +3,7 @@
 
 use std::borrow::Cow;
 
-use http::Method;
-
 use super::{Code, S3Error};
-use crate::protocol::target::Target;
 
 impl S3Error {
     /// Creates an error with one of S3's several messages for the code. `reason` is the specific
@@ -49,48 +46,5 @@ impl S3Error {
 
     pub fn detail(&self, name: &str) -> Option<&str> {
         self.details.iter().find(|(known, _)| *known == name).map(|(_, value)| value.as_str())
-    }
-
-    /// Adds the request fields that S3 echoes for this code.
-    pub fn of_request(self, method: &Method, target: &Target) -> Self {
-        let bucket = target.bucket.as_deref().unwrap_or_default();
-        let key = || String::from_utf8_lossy(target.key.as_deref().unwrap_or_default());
-        let parameter = |name| target.query.get(name).unwrap_or_default();
-        match self.code {
-            Code::BucketAlreadyExists
-            | Code::BucketAlreadyOwnedByYou
-            | Code::BucketNotEmpty
-            | Code::InvalidBucketName
-            | Code::NoSuchBucket
-            | Code::NoSuchBucketPolicy
-            | Code::NoSuchCorsConfiguration
-            | Code::NoSuchLifecycleConfiguration
-            | Code::NoSuchPublicAccessBlock
-            | Code::NoSuchTagSet
-            | Code::NoSuchWebsiteConfiguration
-            | Code::ObjectLockConfigurationNotFound
-            | Code::OwnershipControlsNotFound
-            | Code::ReplicationConfigurationNotFound
-            | Code::ServerSideEncryptionConfigurationNotFound => self.with("BucketName", bucket),
-            Code::NoSuchKey => self.with("Key", key()),
-            Code::NoSuchVersion => {
-                self.with("Key", key()).with("VersionId", parameter("versionId"))
-            }
-            Code::NoSuchUpload | Code::InvalidPartOrder => {
-                self.with("UploadId", parameter("uploadId"))
-            }
-            Code::InvalidPart if target.query.has("uploadId") => {
-                self.with("UploadId", parameter("uploadId"))
-            }
-            Code::MethodNotAllowed | Code::AccessForbidden => {
-                let resource = match (&target.bucket, &target.key) {
-                    (None, _) => "SERVICE",
-                    (Some(_), None) => "BUCKET",
-                    (Some(_), Some(_)) => "OBJECT",
-                };
-                self.with("Method", method.as_str()).with("ResourceType", resource)
-            }
-            _ => self,
-        }
     }
 }

@@ -16,11 +16,11 @@ use http::StatusCode;
 use http_body::Body;
 
 use super::Notifier;
-use super::rules::Rules;
 use crate::auth::Authorized;
 use crate::error::S3Error;
 use crate::limits::timeouts::ConnectionWatchdog;
 use crate::protocol::body::document;
+use crate::protocol::notification::Rules;
 use crate::protocol::request::Request;
 use crate::protocol::response::{self, S3Response};
 

@@ -17,11 +17,12 @@ use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, Response};
 
 use super::Notifier;
-use super::rules::with_kind;
-use crate::auth::{Arrival, AuthHead, Authorized, RequiredPermission, parse_decimal};
+use crate::auth::{Arrival, AuthHead, Authorized, RequiredPermission};
 use crate::error::{Code, S3Error};
+use crate::protocol::notification::with_kind;
 use crate::protocol::request::Request;
 use crate::protocol::response::{self, S3Response, S3ResponseBody};
+use crate::protocol::target::parse_decimal;
 
 /// Between two looks at the nodes.
 const INTERVAL: Duration = Duration::from_millis(250);

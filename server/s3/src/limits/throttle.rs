@@ -15,7 +15,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use http::HeaderName;
 
 use crate::error::{Code, S3Error};
-use crate::stats::InFlightRequest;
 
 const LIMIT: HeaderName = HeaderName::from_static("x-ratelimit-limit");
 const REMAINING: HeaderName = HeaderName::from_static("x-ratelimit-remaining");
@@ -91,15 +90,15 @@ pub struct RequestLimit {
 }
 
 impl RequestLimit {
-    pub fn throttle(
+    /// Admits one request. Without a limit it needs no permit.
+    pub(crate) fn admit(
         &self,
-        flight: &InFlightRequest,
         is_anonymous_upload: bool,
-    ) -> Result<(), S3Error> {
-        if let Some(requests_max) = self.requests_max.get() {
-            flight.holds(self.throttle.ticket(requests_max, is_anonymous_upload)?);
-        }
-        Ok(())
+    ) -> Result<Option<ThrottlePermit>, S3Error> {
+        self.requests_max
+            .get()
+            .map(|max| self.throttle.ticket(max, is_anonymous_upload))
+            .transpose()
     }
 }
 

@@ -7,32 +7,26 @@ use basalt_notify::events::{Kind, Version};
 use basalt_store::error::SourceError;
 use basalt_store::{
     Algorithm, Body, BodyDigests, Checksum, Hasher, ObjectBody, ObjectInfo, Put, Source, Span,
-    Store, UploadChecksum, VersionName, Written,
+    Store, UploadChecksum, Written,
 };
 use basalt_wire::date;
-use basalt_wire::percent::decode;
+use basalt_wire::xml::Writer;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName};
 
+use super::ObjectApi;
 use super::get::{OVERWRITE_RETRIES_MAX, unsatisfiable};
-use super::multipart::{part_number, upload_id};
-use super::{ObjectApi, check_size, encryption, tagging};
-use crate::auth::{Authorized, of_copied_tags, parse_decimal};
-use crate::bucket::versioning::{parse_name, set_written_version};
+use crate::auth::{Authorized, of_copied_tags};
 use crate::error::{Code, S3Error};
 use crate::protocol::attributes::{self, PreconditionResult, ReadConditions};
-use crate::protocol::checksum;
-use crate::protocol::request::{Request, check_bucket_name, check_key};
+use crate::protocol::body::check_size;
+use crate::protocol::copy_source::CopySourceObject;
+use crate::protocol::multipart::{part_number, upload_id};
+use crate::protocol::request::Request;
 use crate::protocol::response::{self, S3Response};
-use crate::xml::Writer;
-
-/// Where a copy comes from.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct CopySourceObject {
-    bucket: String,
-    key: Bytes,
-    version: Option<VersionName>,
-}
+use crate::protocol::target::parse_decimal;
+use crate::protocol::version_id::set_written_version;
+use crate::protocol::{checksum, encryption, tagging};
 
 impl ObjectApi {
     pub(crate) async fn copy_object(
@@ -209,57 +203,6 @@ impl ObjectApi {
             response::set(&mut answer, name, &version.to_string());
         }
         answer
-    }
-}
-
-impl CopySourceObject {
-    pub(crate) fn bucket(&self) -> &str {
-        &self.bucket
-    }
-
-    pub(crate) fn key(&self) -> &Bytes {
-        &self.key
-    }
-
-    /// A failure is about the source, not about what the request writes.
-    fn named_in(&self, failure: S3Error) -> S3Error {
-        let key = String::from_utf8_lossy(&self.key);
-        match failure.code {
-            Code::NoSuchBucket => failure.with("BucketName", &self.bucket),
-            Code::NoSuchKey => failure.with("Key", key),
-            Code::NoSuchVersion => {
-                failure.with("Key", key).with("VersionId", self.version().unwrap_or_default())
-            }
-            _ => failure,
-        }
-    }
-
-    /// The source version ID in request syntax.
-    pub(crate) fn version(&self) -> Option<String> {
-        self.version.map(|version| version.to_string())
-    }
-
-    pub(crate) fn of(headers: &HeaderMap) -> Result<Self, S3Error> {
-        let value = headers.get("x-amz-copy-source").expect("the operation was told by it");
-        let shown = String::from_utf8_lossy(value.as_bytes());
-        let invalid = |text: &'static str| S3Error::argument("x-amz-copy-source", &*shown, text);
-        let value = value.to_str().map_err(|_| invalid("x-amz-copy-source is not text."))?;
-        let (path, version) = match value.split_once("?versionId=") {
-            Some((path, version)) => (path, Some(version)),
-            None => (value, None),
-        };
-        let version = version.filter(|id| !id.is_empty()).map(parse_name).transpose()?;
-        let path = decode(path, false).ok_or_else(|| invalid("Invalid copy source encoding"))?;
-        let (bucket, key) = path
-            .strip_prefix('/')
-            .unwrap_or(&path)
-            .split_once('/')
-            .filter(|(_, key)| !key.is_empty())
-            .ok_or_else(|| invalid("x-amz-copy-source must name a bucket and a key."))?;
-        check_bucket_name(bucket)?;
-        check_key(key.as_bytes())?;
-        let key = Bytes::copy_from_slice(key.as_bytes());
-        Ok(Self { bucket: bucket.to_owned(), key, version })
     }
 }
 

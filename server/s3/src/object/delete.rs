@@ -1,42 +1,34 @@
-//! Handles DeleteObjects, with up to 1,000 keys and one result per key, and force deletes of a
-//! whole bucket or prefix.
+//! Handles DeleteObject, DeleteObjects (up to 1,000 keys, one result per key) and force deletes of
+//! a whole bucket or prefix.
 
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
 use basalt_store::{Condition, Deleted, Deletion, Error};
+use basalt_wire::xml::Writer;
 use bytes::Bytes;
-use http::HeaderMap;
+use http::StatusCode;
 
 use super::ObjectApi;
+use crate::auth::decision::Authorized;
 use crate::auth::{
     DECISIONS_AT_ONCE, DELETE, GET, PendingAuthorization, Requester, RequiredPermission,
 };
-use crate::bucket::versioning::parse_name;
 use crate::error::{Code, S3Error};
 use crate::limits::timeouts::ConnectionWatchdog;
-use crate::protocol::attributes::unquoted;
+use crate::names::DELETE_MARKER;
+use crate::protocol::attributes::{self, unquoted};
 use crate::protocol::body::{BodyExpectations, ChecksumScope, RequestBody};
+use crate::protocol::extensions::is_forced;
 use crate::protocol::incoming::Incoming;
 use crate::protocol::request::{Request, check_key};
 use crate::protocol::response::{self, S3Response};
-use crate::xml::{self, Element, Writer, malformed};
+use crate::protocol::version_id::{parse_name, requested_version, set_version};
+use crate::xml::{self, Element, malformed};
 
 const KEYS_MAX: usize = 1000;
 /// Enough for that many longest keys with every byte escaped, each with a version and an ETag.
 const DOCUMENT_BYTES_MAX: usize = 8 << 20;
-
-pub(crate) const FORCE: &str = "x-minio-force-delete";
-
-/// Whether MinIO's force-delete header requests deletion of everything in the bucket or prefix.
-pub(crate) fn is_forced(headers: &HeaderMap) -> Result<bool, S3Error> {
-    let Some(value) = headers.get(FORCE) else { return Ok(false) };
-    match value.as_bytes() {
-        b"1" | b"t" | b"T" | b"true" | b"TRUE" | b"True" => Ok(true),
-        b"0" | b"f" | b"F" | b"false" | b"FALSE" | b"False" => Ok(false),
-        _ => Err(S3Error::new(Code::InvalidRequest, "x-minio-force-delete must be true or false.")),
-    }
-}
 
 /// The parsed body of DeleteObjects.
 #[derive(Debug, PartialEq, Eq)]
@@ -54,6 +46,56 @@ struct Entry {
 }
 
 impl ObjectApi {
+    pub(crate) async fn delete_object(
+        &self,
+        request: &Request,
+        authorized: Authorized,
+    ) -> Result<S3Response, S3Error> {
+        if is_forced(&request.headers)? {
+            let is_of_one =
+                ["if-match", "x-amz-if-match-last-modified-time", "x-amz-if-match-size"];
+            if request.parameter("versionId").is_some()
+                || is_of_one.iter().any(|name| request.headers.contains_key(*name))
+            {
+                let text = "x-minio-force-delete removes every version and cannot be combined \
+                    with a versionId or a condition.";
+                return Err(S3Error::new(Code::InvalidRequest, text));
+            }
+            self.auth.refuse_force(request.bucket(), Code::InvalidArgument).await?;
+            let removed =
+                |deletion: &_, deleted| self.events.announce_deletion(request, deletion, deleted);
+            let (asker, bucket) = (authorized.asker(), request.bucket());
+            let forced = self.auth.begin_forced(&asker, bucket).await?;
+            let may_remove =
+                async |deletion: &Deletion| self.auth.may_remove(&forced, deletion).await;
+            Box::pin(self.store.delete_folder(bucket, request.key(), &may_remove, &removed))
+                .await?;
+            forced.outcome()?;
+            return Ok(response::empty(StatusCode::NO_CONTENT));
+        }
+        let condition = attributes::delete_condition(&request.headers)?;
+        let version = requested_version(request)?;
+        let (key, named) = (request.key().clone(), request.parameter("versionId"));
+        let may_bypass_governance =
+            self.may_bypass_governance(request, &authorized.asker(), &key, named).await;
+        let deletion = Deletion { key, version, condition, may_bypass_governance };
+        let deleted = match self.store.delete(request.bucket(), &deletion).await {
+            Ok(deleted) => {
+                self.events.announce_deletion(request, &deletion, deleted);
+                deleted
+            }
+            // Nothing to delete is a success, whatever it was to match.
+            Err(Error::NoSuchKey) => Deleted::absent(version),
+            Err(error) => return Err(error.into()),
+        };
+        let mut answer = response::empty(StatusCode::NO_CONTENT);
+        set_version(&mut answer, deleted.version);
+        if deleted.marker {
+            response::set(&mut answer, DELETE_MARKER, "true");
+        }
+        Ok(answer)
+    }
+
     pub(crate) async fn delete_objects(
         &self,
         request: &Request,

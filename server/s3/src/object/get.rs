@@ -5,21 +5,24 @@ pub mod veeam;
 use basalt_notify::events::{Kind, Version};
 use basalt_store::{ObjectBody, ObjectInfo, ObjectPart, Span, StorageClass, VersionName};
 use basalt_wire::date;
+use basalt_wire::xml::Writer;
 use bytes::Bytes;
 use http::header::{
     ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, HeaderName, LAST_MODIFIED,
 };
 use http::{HeaderValue, StatusCode};
 
-use super::{ObjectApi, encryption, set_checksum_type, set_checksums};
+use super::ObjectApi;
 use crate::auth::Authorized;
-use crate::bucket::versioning::{requested_version, set_version};
 use crate::error::{Code, S3Error};
+use crate::names;
 use crate::protocol::attributes::{self, PreconditionResult, ReadConditions, Selection};
-use crate::protocol::checksum;
 use crate::protocol::request::Request;
-use crate::protocol::response::{self, S3Response, S3ResponseBody};
-use crate::xml::Writer;
+use crate::protocol::response::{
+    self, S3Response, S3ResponseBody, set_checksum_type, set_checksums,
+};
+use crate::protocol::version_id::{requested_version, set_version};
+use crate::protocol::{checksum, encryption};
 
 /// Headers of the answer that a GET may choose, with the parameter that chooses.
 const OVERRIDES: [(&str, &str); 6] = [
@@ -240,11 +243,11 @@ impl RequestedAttributes {
             return Err(S3Error::argument("x-amz-object-attributes", names.join(","), text));
         }
         let parts_after =
-            crate::bucket::list_uploads::part_marker(request.header("x-amz-part-number-marker"))?;
+            crate::protocol::multipart::part_marker(request.header("x-amz-part-number-marker"))?;
         let parts_max = match request.header("x-amz-max-parts") {
             None => PARTS_MAX,
             Some(text) => {
-                let number = crate::auth::parse_decimal(text.trim());
+                let number = crate::protocol::target::parse_decimal(text.trim());
                 let number = number.and_then(|number| u32::try_from(number).ok());
                 let invalid = || {
                     let why = "x-amz-max-parts must be a number.";
@@ -273,7 +276,7 @@ impl RequestedAttributes {
                     let text = checksum::text(one, parts);
                     xml.text(checksum::element_name(one.algorithm), &text);
                 }
-                xml.text("ChecksumType", checksum::type_name(first.composite));
+                xml.text("ChecksumType", names::checksum_type(first.composite));
             });
         }
         if self.has("ObjectParts") && info.etag.parts > 0 {
@@ -324,7 +327,7 @@ impl<'a> ReadParameters<'a> {
                 let text = "Cannot specify both Range header and partNumber query parameter";
                 return Err(S3Error::new(Code::InvalidRequest, text));
             }
-            Some(text) => Some(super::multipart::part_number(text)?),
+            Some(text) => Some(crate::protocol::multipart::part_number(text)?),
         };
         Ok(Self { request, conditions: ReadConditions::of(&request.headers)?, part })
     }

@@ -1,66 +1,24 @@
-//! Handles and authorizes object lock requests: bucket configuration, retention and legal hold. The
-//! code that deletes versions enforces the lock for every caller.
-
-pub mod document;
+//! Handles and authorizes requests for retention and legal hold. The code that deletes versions
+//! enforces the lock for every caller.
 
 use basalt_engine::record::{ObjectLockState, RecordExtension};
 use basalt_engine::seam::Clock;
 use basalt_iam::policy::Action;
 use basalt_notify::events::{Kind, Version};
-use basalt_store::{Lock, ObjectInfo, VersionName, Versioning, VersioningExclusions};
+use basalt_store::{ObjectInfo, VersionName};
 use basalt_wire::date;
 use http::{HeaderMap, StatusCode};
 
-use super::{ObjectApi, replica};
-use crate::auth::{Authorized, Authorizer, Requester, RequiredPermission, hide_absence};
-use crate::bucket::BucketApi;
-use crate::bucket::versioning::{requested_version, set_version};
+use super::ObjectApi;
+use crate::auth::{Authorized, Requester, RequiredPermission, hide_absence};
 use crate::error::{Code, S3Error};
 use crate::protocol::operation::Operation;
 use crate::protocol::request::Request;
 use crate::protocol::response::{self, S3Response};
+use crate::protocol::version_id::{requested_version, set_version};
+use crate::protocol::{lock, replication};
 
 pub const BYPASS: &str = "x-amz-bypass-governance-retention";
-
-impl BucketApi {
-    pub(crate) async fn get_lock(
-        &self,
-        request: &Request,
-        _authorized: Authorized,
-    ) -> Result<S3Response, S3Error> {
-        let lock = self.store.bucket(request.bucket()).await?.lock;
-        let lock = lock.ok_or_else(|| S3Error::of(Code::ObjectLockConfigurationNotFound))?;
-        Ok(response::xml(document::lock_document(lock)))
-    }
-
-    pub(crate) async fn put_lock(
-        &self,
-        request: &Request,
-        document: &[u8],
-    ) -> Result<S3Response, S3Error> {
-        self.set_lock(request.bucket(), document::parse_lock(document)?).await?;
-        Ok(response::empty(StatusCode::OK))
-    }
-
-    /// Imports an object lock configuration. The archive need not enable versioning explicitly.
-    pub async fn import_lock(&self, bucket: &str, document: &[u8]) -> Result<(), S3Error> {
-        let lock = document::parse_lock(document)?;
-        if self.store.bucket(bucket).await?.versioning == Versioning::Unset {
-            self.store
-                .set_versioning(bucket, Versioning::Enabled, VersioningExclusions::default())
-                .await?;
-        }
-        self.set_lock(bucket, lock).await
-    }
-
-    async fn set_lock(&self, bucket: &str, lock: Lock) -> Result<(), S3Error> {
-        if self.store.rules(bucket).await?.is_some_and(|(_, rules)| rules.take_all_versions()) {
-            let text = "Remove the lifecycle rules with ExpiredObjectAllVersions or DelMarkerExpiration first.";
-            return Err(S3Error::new(Code::InvalidBucketState, text));
-        }
-        Ok(self.store.set_lock(bucket, lock).await?)
-    }
-}
 
 impl ObjectApi {
     /// GetObjectRetention and GetObjectLegalHold.
@@ -75,9 +33,9 @@ impl ObjectApi {
         authorized.check_tags(bucket, key, request.parameter("versionId"), &info.tags)?;
         let (kind, document) = match request.operation {
             Operation::GetLegalHold => {
-                (Kind::GetLegalHold, info.legal_hold.map(document::hold_document))
+                (Kind::GetLegalHold, info.legal_hold.map(lock::hold_document))
             }
-            _ => (Kind::GetRetention, info.protection.retention.map(document::retention_document)),
+            _ => (Kind::GetRetention, info.protection.retention.map(lock::retention_document)),
         };
         let document = document.ok_or_else(|| S3Error::of(Code::NoSuchObjectLockConfiguration))?;
         self.events.announce(request, kind, || Version::read(&info));
@@ -94,8 +52,8 @@ impl ObjectApi {
         let (bucket, key, now_ms) =
             (request.bucket(), request.key(), self.store.runtime().wall().0);
         let (action, asked) = match request.operation {
-            Operation::PutLegalHold => (Action::PutObjectLegalHold, document::parse_hold(document)),
-            _ => (Action::PutObjectRetention, document::parse_retention(document)),
+            Operation::PutLegalHold => (Action::PutObjectLegalHold, lock::parse_hold(document)),
+            _ => (Action::PutObjectRetention, lock::parse_retention(document)),
         };
         if let Ok(asked) = asked {
             asker.add_protection(asked, now_ms);
@@ -113,7 +71,7 @@ impl ObjectApi {
     async fn protect(
         &self,
         request: &Request,
-        asked: document::RequestedLock,
+        asked: lock::RequestedLock,
         may_bypass_governance: bool,
     ) -> Result<S3Response, S3Error> {
         let (bucket, key) = (request.bucket(), request.key());
@@ -140,11 +98,11 @@ impl ObjectApi {
         bucket: &str,
         headers: &HeaderMap,
     ) -> Result<RecordExtension, S3Error> {
-        let asked = document::RequestedLock::of(headers)?;
-        if asked != document::RequestedLock::default() {
+        let asked = lock::RequestedLock::of(headers)?;
+        if asked != lock::RequestedLock::default() {
             Box::pin(self.require_lock(bucket)).await?;
             // The retention of an original may be over before its replica comes.
-            if !replica::is_replication(headers) {
+            if !replication::is_replication(headers) {
                 asked.check_future(self.store.runtime().wall().0)?;
             }
         }
@@ -188,13 +146,13 @@ impl ObjectApi {
         if let Some(retention) = info.protection.retention
             && may(Action::GetObjectRetention).await
         {
-            response::set(answer, document::MODE, document::mode_name(retention.mode));
-            response::set(answer, document::UNTIL, &date::precise(retention.until_ms));
+            response::set(answer, lock::MODE, lock::mode_name(retention.mode));
+            response::set(answer, lock::UNTIL, &date::precise(retention.until_ms));
         }
         if let Some(is_held) = info.legal_hold
             && may(Action::GetObjectLegalHold).await
         {
-            response::set(answer, document::HOLD, document::hold_name(is_held));
+            response::set(answer, lock::HOLD, lock::hold_name(is_held));
         }
     }
 
@@ -202,22 +160,5 @@ impl ObjectApi {
         let text = "Bucket is missing Object Lock Configuration";
         let lock = self.store.bucket(bucket).await?.lock;
         lock.map(drop).ok_or_else(|| S3Error::new(Code::InvalidRequest, text))
-    }
-}
-
-impl Authorizer {
-    /// Rejects force deletes in locked or replicated buckets. One would delete everything up to the
-    /// first locked version, and would empty the replication targets too.
-    pub(crate) async fn refuse_force(&self, bucket: &str, code: Code) -> Result<(), S3Error> {
-        let text = "Force delete is not allowed in a bucket with object lock; delete each \
-            version by its ID.";
-        let replicated = "Force delete is not allowed in a replicated bucket; remove its \
-            replication rules first.";
-        let bucket = self.store.bucket(bucket).await?;
-        match (bucket.lock, bucket.replication) {
-            (Some(_), _) => Err(S3Error::new(code, text)),
-            (None, Some(_)) => Err(S3Error::new(code, replicated)),
-            (None, None) => Ok(()),
-        }
     }
 }

@@ -1,25 +1,28 @@
 //! Multipart uploads: begin, parts, complete, abort.
 
+use basalt_store::PART_NUMBER_MAX;
 use basalt_store::{Algorithm, Checksum, CompletionClaims, NewUpload, PartName, Written};
+use basalt_wire::xml::Writer;
 use bytes::Bytes;
 use http::header::HeaderName;
 use http::{HeaderMap, StatusCode};
 use http_body::Body;
 
-use super::{ObjectApi, checked_size, encryption, replica, tagging, written_answer};
-use crate::auth::{Authorized, parse_decimal};
-use crate::bucket::versioning::set_written_version;
+use super::{ObjectApi, replica};
+use crate::auth::Authorized;
 use crate::error::{Code, S3Error};
 use crate::limits::timeouts::ConnectionWatchdog;
+use crate::names;
 use crate::protocol::attributes::{self, unquoted};
-use crate::protocol::body::{BodyExpectations, ChecksumScope, RequestBody};
-use crate::protocol::checksum;
+use crate::protocol::body::{BodyExpectations, ChecksumScope, RequestBody, checked_size};
+use crate::protocol::multipart::{part_number, upload_id};
 use crate::protocol::request::Request;
-use crate::protocol::response::{self, S3Response};
-use crate::xml::{self, Element, Writer, malformed};
+use crate::protocol::response::{self, S3Response, written_answer};
+use crate::protocol::target::parse_decimal;
+use crate::protocol::version_id::set_written_version;
+use crate::protocol::{checksum, encryption, tagging};
+use crate::xml::{self, Element, malformed};
 
-/// Parts are numbered from 1.
-pub const PARTS_MAX: u32 = 10_000;
 /// Enough for that many parts with SHA-512 checksums, sizes and dates.
 pub const COMPLETION_BYTES_MAX: usize = 4 << 20;
 
@@ -51,7 +54,7 @@ impl ObjectApi {
             let name = HeaderName::from_static("x-amz-checksum-algorithm");
             response::set(&mut answer, name, sum.algorithm.name());
             let name = HeaderName::from_static("x-amz-checksum-type");
-            response::set(&mut answer, name, checksum::type_name(sum.composite));
+            response::set(&mut answer, name, names::checksum_type(sum.composite));
         }
         Ok(answer)
     }
@@ -136,18 +139,6 @@ impl ObjectApi {
     }
 }
 
-pub(crate) fn upload_id(request: &Request) -> &str {
-    request.parameter("uploadId").expect("the operation was told by it")
-}
-
-pub(crate) fn part_number(text: &str) -> Result<u32, S3Error> {
-    let number = parse_decimal(text).and_then(|number| u32::try_from(number).ok());
-    number.filter(|number| (1..=PARTS_MAX).contains(number)).ok_or_else(|| {
-        let why = "Part number must be an integer between 1 and 10000, inclusive.";
-        S3Error::argument("partNumber", text, why)
-    })
-}
-
 fn check_algorithm(of_upload: Algorithm, stated: Algorithm) -> Result<(), S3Error> {
     if of_upload == stated {
         return Ok(());
@@ -201,7 +192,7 @@ pub fn parse_completion(document: &[u8]) -> Result<Vec<PartName>, S3Error> {
     // SDKs have given the root various names.
     let root = xml::parse_any(document)?;
     root.allow(&["Part"])?;
-    if root.children.is_empty() || root.children.len() > PARTS_MAX as usize {
+    if root.children.is_empty() || root.children.len() > PART_NUMBER_MAX as usize {
         return Err(malformed("it must hold 1 to 10000 parts"));
     }
     let parts = root.children.iter().map(parse_part).collect::<Result<Vec<_>, _>>()?;
@@ -263,7 +254,7 @@ fn completion(request: &Request, location: &str, written: &Written) -> String {
         xml.text(checksum::element_name(one.algorithm), &text);
     }
     if let Some(first) = written.checksums.first() {
-        xml.text("ChecksumType", checksum::type_name(first.composite));
+        xml.text("ChecksumType", names::checksum_type(first.composite));
     }
     xml.finish()
 }

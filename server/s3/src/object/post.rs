@@ -7,26 +7,27 @@ use basalt_notify::events::{Kind, Version};
 use basalt_store::{Condition, Put, Tags, Written};
 use basalt_wire::client_address::ClientAddress;
 use basalt_wire::percent::encode_into;
+use basalt_wire::xml::Writer;
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, LOCATION, REFERER, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 
-use super::{ObjectApi, checked_size, tagging, written_answer};
-use crate::auth::{Arrival, access_key_of_form, parse_decimal};
-use crate::bucket::versioning::set_written_version;
+use super::ObjectApi;
+use crate::auth::{Arrival, access_key_of_form};
 use crate::error::{Code, S3Error};
-use crate::events::EventContext;
 use crate::limits::spool::PIECE_BYTES;
 use crate::limits::timeouts::ConnectionWatchdog;
 use crate::protocol::attributes::{self, CONTENT_HEADERS};
-use crate::protocol::body::{BodyExpectations, ChecksumScope, RequestBody};
+use crate::protocol::body::{BodyExpectations, ChecksumScope, RequestBody, checked_size};
+use crate::protocol::context::EventContext;
 use crate::protocol::form::{self, Form};
 use crate::protocol::incoming::Incoming;
 use crate::protocol::operation::refuse_headers;
 use crate::protocol::request::{check_bucket_name, check_key};
-use crate::protocol::response::{self, S3Response};
-use crate::protocol::target::Target;
-use crate::xml::Writer;
+use crate::protocol::response::{self, S3Response, written_answer};
+use crate::protocol::tagging;
+use crate::protocol::target::{Target, parse_decimal};
+use crate::protocol::version_id::set_written_version;
 
 /// In the key of a form, stands for the name of its file.
 const FILE_NAME: &str = "${filename}";
@@ -98,7 +99,7 @@ impl ObjectApi {
         let mut occasion = EventContext::new(id, authenticated.identity(), arrival.peer);
         let authorized = self.auth.authorize_form(authenticated, &headers, &tags, named, arrival);
         let authorized = authorized.await?;
-        self.limit.throttle(flight, is_anonymous)?;
+        flight.hold_throttle_permit(self.limit.admit(is_anonymous)?);
         self.events.load_notification_rules(&mut occasion, bucket).await?;
         self.auth.check_acl(bucket, &headers).await?;
         let extension = self.requested_extension(bucket, &headers).await?;
@@ -143,7 +144,7 @@ impl ObjectApi {
                 );
                 let location = self.endpoint.location(request, bucket, key.as_bytes());
                 let mut answer = posted(&form, bucket, &key, location, &written);
-                super::encryption::set_encryption_headers(
+                crate::protocol::encryption::set_encryption_headers(
                     &mut answer,
                     written.envelope.as_ref(),
                     &headers,

@@ -6,106 +6,34 @@
 
 use basalt_engine::record::ExternalVersionId;
 use basalt_engine::seam::Clock;
-use basalt_iam::policy::Action;
 use basalt_notify::events::{Kind, Version};
 use basalt_store::rules::replication::uuid;
 use basalt_store::{
     Condition, Deleted, Deletion, Error, ObjectInfo, Put, ReplicaOrigin, ReplicaUpdate, VersionName,
 };
 use basalt_wire::date;
+use basalt_wire::xml::Writer;
 use bytes::Bytes;
-use http::{HeaderMap, StatusCode};
+use http::StatusCode;
 use http_body::Body;
 use md5::{Digest, Md5};
 
-use super::delete::FORCE;
-use super::lock::document::RequestedLock;
-use super::{ObjectApi, checked_size, tagging, written_answer};
-use crate::auth::{Authorized, RequiredPermission};
-use crate::bucket::versioning::{DELETE_MARKER, requested_version, set_version};
-use crate::error::{Code, S3Error};
+use super::ObjectApi;
+use crate::auth::Authorized;
+use crate::error::S3Error;
 use crate::limits::timeouts::ConnectionWatchdog;
-use crate::protocol::attributes;
-use crate::protocol::body::{BodyExpectations, ChecksumScope, RequestBody};
+use crate::names::DELETE_MARKER;
+use crate::protocol::body::{BodyExpectations, ChecksumScope, RequestBody, checked_size};
+use crate::protocol::lock::RequestedLock;
 use crate::protocol::operation::Operation;
+use crate::protocol::replication::{MODIFIED, PROXY_REQUEST, is_marker, is_replication};
 use crate::protocol::request::Request;
-use crate::protocol::response::{self, S3Response};
-use crate::xml::Writer;
+use crate::protocol::response::{self, S3Response, written_answer};
+use crate::protocol::version_id::{requested_version, set_version};
+use crate::protocol::{attributes, tagging};
 
-/// Marks a replication request, whatever its value.
-pub const REQUEST: &str = "x-minio-source-replication-request";
-pub const STATUS: &str = "x-amz-replication-status";
-pub const REPLICA: &str = "REPLICA";
-pub const MODIFIED: &str = "x-minio-source-mtime";
-/// With the value `false`, stops MinIO from looking for the version on its own targets.
-pub const PROXY_REQUEST: &str = "x-minio-source-proxy-request";
-pub const MARKER: &str = "x-minio-source-deletemarker";
-/// What such a request may say, and no other. An ETag is made of the bytes that come, and changes count as they come.
-const OWN_HEADERS: [&str; 7] = [
-    REQUEST,
-    MODIFIED,
-    MARKER,
-    "x-minio-source-etag",
-    "x-minio-source-replication-legalhold-timestamp",
-    "x-minio-source-replication-retention-timestamp",
-    "x-minio-source-replication-tagging-timestamp",
-];
 /// So far the time of a replica may be ahead: until then it would stay current among those that follow.
 const AHEAD_MS_MAX: u64 = 15 * 60 * 1000;
-
-pub(crate) fn is_replication(headers: &HeaderMap) -> bool {
-    headers.contains_key(REQUEST)
-}
-
-/// Whether a delete request replicates a delete marker. Its version ID is then the marker's.
-pub(crate) fn is_marker(request: &Request) -> bool {
-    request.header(MARKER) == Some("true")
-}
-
-/// The request headers without the replication headers.
-pub(crate) fn other_headers(headers: &HeaderMap) -> HeaderMap {
-    let mut others = headers.clone();
-    for name in OWN_HEADERS {
-        others.remove(name);
-    }
-    others
-}
-
-/// Whether it names the version that it writes, or removes.
-pub(crate) fn names_version(operation: Operation) -> bool {
-    use Operation as O;
-    matches!(operation, O::PutObject | O::CopyObject | O::CreateUpload | O::DeleteObject)
-}
-
-/// The additional permission that a replication request requires. Fails if the request is not valid
-/// as replication.
-pub(crate) fn need(request: &Request) -> Result<Option<RequiredPermission>, S3Error> {
-    if !is_replication(&request.headers) {
-        return Ok(None);
-    }
-    let action = match request.operation {
-        Operation::DeleteObject => Action::ReplicateDelete,
-        Operation::PutPart | Operation::CompleteUpload => Action::ReplicateObject,
-        operation if names_version(operation) => Action::ReplicateObject,
-        other => {
-            return Err(S3Error::not_implemented(&format!(
-                "{} as a replication request",
-                other.name()
-            )));
-        }
-    };
-    // A signature has to cover this header, and need not cover those of MinIO.
-    let is_whole =
-        request.header(STATUS) == Some(REPLICA) && request.parameter("versionId").is_some();
-    if names_version(request.operation) && !is_whole {
-        let text = format!("A replication request needs a versionId and {STATUS}: {REPLICA}.");
-        return Err(S3Error::new(Code::InvalidRequest, text));
-    }
-    if ["if-match", "if-none-match", FORCE].iter().any(|name| request.headers.contains_key(*name)) {
-        return Err(S3Error::not_implemented("A conditional or forced replication request"));
-    }
-    Ok(Some(RequiredPermission::of_object(action, request.bucket(), request.key())))
-}
 
 /// The null version of another store is not the one of this: it gets an id, the same each time.
 fn id_of(request: &Request, name: VersionName, telling: &str) -> ExternalVersionId {
@@ -181,7 +109,7 @@ impl ObjectApi {
         if let Some(written) = store.put_replica(put, extension, original, &mut body).await? {
             self.events.announce(request, Kind::Put, || Version::written(&written, metadata));
             let mut answer = written_answer(&written);
-            super::encryption::set_encryption_headers(
+            crate::protocol::encryption::set_encryption_headers(
                 &mut answer,
                 written.envelope.as_ref(),
                 headers,

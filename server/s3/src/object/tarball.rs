@@ -16,28 +16,29 @@ mod writers;
 use basalt_engine::record::RecordExtension;
 use basalt_notify::events::{Kind, Version};
 use basalt_store::{Condition, Error, Put, Source, Tags};
+use basalt_wire::hex::hex_into;
 use bytes::Bytes;
 use http::header::ETAG;
 use http::{HeaderMap, StatusCode};
 use http_body::Body;
 
-use super::lock::document::RequestedLock;
-use super::{ObjectApi, check_size, checked_size, set_checksum_type, set_checksums, tagging};
+use super::ObjectApi;
 use crate::auth::{PendingAuthorization, Requester};
 use crate::error::{Code, S3Error};
 use crate::limits::timeouts::ConnectionWatchdog;
-use crate::protocol::attributes;
-use crate::protocol::body::{BodyExpectations, ChecksumScope, RequestBody};
+use crate::protocol::body::{
+    BodyExpectations, ChecksumScope, RequestBody, check_size, checked_size,
+};
+use crate::protocol::extensions::{EXTRACT_HEADERS, is_true};
+use crate::protocol::lock::RequestedLock;
 use crate::protocol::operation::refuse_headers;
 use crate::protocol::request::{Request, check_key};
-use crate::protocol::response::{self, S3Response};
-use crate::signature::sigv4::hex_into;
+use crate::protocol::response::{self, S3Response, set_checksum_type, set_checksums};
+use crate::protocol::{attributes, tagging};
 use entries::{BufferedEntry, Entries, Entry, StreamedEntry};
 use unpacked::TarStream;
 use writers::Writers;
 
-/// What asks for it: S3's name of old, and the one without `meta`.
-const ASKING: [&str; 2] = ["x-amz-meta-snowball-auto-extract", "x-amz-snowball-auto-extract"];
 /// What stands before the names of the options; the second is MinIO's.
 const OPTIONS: [&str; 2] = ["x-amz-meta-snowball-", "x-amz-meta-minio-snowball-"];
 /// Up to this size a file is taken into memory, and written beside others.
@@ -58,15 +59,6 @@ struct ExtractOptions<'a> {
     tags: Tags,
     /// A failure tells something about the bucket, so it is reported only to a sender who may write an entry.
     extension: Result<RecordExtension, S3Error>,
-}
-
-/// Whether a PUT with these headers requests tarball extraction.
-pub(crate) fn is_extract_request(headers: &HeaderMap) -> bool {
-    ASKING.iter().any(|name| is_true(headers, name))
-}
-
-fn is_true(headers: &HeaderMap, name: &str) -> bool {
-    headers.get(name).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"))
 }
 
 impl ObjectApi {
@@ -235,7 +227,7 @@ impl<'a> ExtractOptions<'a> {
         // What else is said of the tarball, as its type, is not said of the objects.
         let is_theirs = |name: &str| {
             let is_asking =
-                ASKING.contains(&name) || OPTIONS.iter().any(|one| name.starts_with(one));
+                EXTRACT_HEADERS.contains(&name) || OPTIONS.iter().any(|one| name.starts_with(one));
             (name.starts_with("x-amz-meta-") && !is_asking)
                 || name == "x-amz-storage-class"
                 || name.starts_with("x-amz-object-lock-")
@@ -285,7 +277,7 @@ impl<'a> ExtractOptions<'a> {
                 "A tarball entry with its own retention or legal hold",
             ));
         }
-        if super::encryption::has_encryption_headers(own) {
+        if crate::protocol::encryption::has_encryption_headers(own) {
             return Err(S3Error::not_implemented(
                 "A tarball entry with its own encryption settings",
             ));

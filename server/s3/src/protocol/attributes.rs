@@ -10,8 +10,8 @@ use basalt_wire::date;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::encoded_word;
+use super::lock::HOLD;
 use crate::error::{Code, S3Error};
-use crate::object::lock::document::HOLD;
 
 /// Content headers that are kept with an object.
 pub(crate) const CONTENT_HEADERS: [&str; 6] = [

@@ -16,11 +16,13 @@ use http_body::Body;
 
 use super::checksum;
 use super::chunked::Decoder;
+use super::payload::Payload;
 use super::request::Request;
-use crate::auth::{Payload, parse_decimal};
+use super::target::parse_decimal;
 use crate::error::{Code, S3Error};
 use crate::limits::memory::UNRESERVED_BYTES;
 use crate::limits::timeouts::ConnectionWatchdog;
+use crate::names;
 use crate::xml::{DOCUMENT_BYTES_MAX, too_long};
 
 /// A request holds its document, what was parsed from it, and what it makes of that.
@@ -380,7 +382,7 @@ impl<B: Body<Data = Bytes> + Unpin> Source for RequestBody<'_, B> {
             }
         };
         if let Some(stated) = self.expected.content_md5.filter(|stated| *stated != sums.md5) {
-            return Err(bad_digest(checksum::CONTENT_MD5, &stated, &sums.md5));
+            return Err(bad_digest(names::CONTENT_MD5, &stated, &sums.md5));
         }
         let mut kept = Vec::new();
         let mut trailers_used = 0;
@@ -432,3 +434,20 @@ fn stated_by_trailer(
 
 #[cfg(test)]
 mod tests;
+
+/// Longest object or part of one PUT, in bytes.
+pub(crate) const PUT_BYTES_MAX: u64 = 5 << 30;
+
+/// The size of a body that says it before it arrives.
+pub(crate) fn checked_size(expected: &BodyExpectations) -> Result<u64, S3Error> {
+    let size = expected.length()?;
+    check_size(size).map(|()| size)
+}
+
+pub(crate) fn check_size(size: u64) -> Result<(), S3Error> {
+    if size <= PUT_BYTES_MAX {
+        return Ok(());
+    }
+    let text = format!("The body has {size} bytes; {PUT_BYTES_MAX} are allowed.");
+    Err(S3Error::too_large(Code::EntityTooLarge, size, PUT_BYTES_MAX, text))
+}

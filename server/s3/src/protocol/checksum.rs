@@ -6,9 +6,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use http::HeaderMap;
 
 use crate::error::{Code, S3Error};
-
-/// What the header of that name is called where it does not match.
-pub(crate) const CONTENT_MD5: &str = "Content-MD5";
+use crate::names::{CONTENT_MD5, checksum_type};
 
 pub fn header_name(algorithm: Algorithm) -> &'static str {
     match algorithm {
@@ -38,10 +36,6 @@ pub fn element_name(algorithm: Algorithm) -> &'static str {
         Algorithm::XxHash3 => "ChecksumXXHASH3",
         Algorithm::XxHash128 => "ChecksumXXHASH128",
     }
-}
-
-pub(crate) fn type_name(composite: bool) -> &'static str {
-    if composite { "COMPOSITE" } else { "FULL_OBJECT" }
 }
 
 /// As S3 shows it: base64, and the number of parts where it is one of parts.
@@ -181,7 +175,7 @@ pub(crate) fn of_upload(headers: &HeaderMap) -> Result<Option<UploadChecksum>, S
         _ => composite,
     };
     if !possible {
-        let (kind, name) = (type_name(composite), name.to_ascii_lowercase());
+        let (kind, name) = (checksum_type(composite), name.to_ascii_lowercase());
         let text =
             format!("The {kind} checksum type cannot be used with the {name} checksum algorithm.");
         return Err(wrong(text));

@@ -12,7 +12,7 @@ use basalt_wire::percent::hex_digit;
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
-use crate::signature::sigv4::{ChunkChain, parse_sha256};
+use super::signature::sigv4::{ChunkChain, parse_sha256};
 
 /// Longest line before a chunk: 16 digits and a signature are 97 bytes.
 const LINE_BYTES_MAX: usize = 128;

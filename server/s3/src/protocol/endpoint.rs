@@ -44,18 +44,3 @@ impl Endpoint {
         format!("{scheme}://{}", text(HOST.as_str()).unwrap_or_default())
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_public_address_names_a_server() {
-        let url = |text: &str| PublicUrl::parse(text).and_then(|url| url.get().map(str::to_owned));
-        assert_eq!(url("https://s3.example/").as_deref(), Some("https://s3.example"));
-        assert_eq!(url("http://s3.example:9000/a").as_deref(), Some("http://s3.example:9000/a"));
-        for text in ["", "s3.example", "ftp://s3.example", "https://", "https://a/?b"] {
-            assert_eq!(url(text), None, "{text}");
-        }
-    }
-}

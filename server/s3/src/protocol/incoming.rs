@@ -7,17 +7,17 @@ use std::task::{Context, Poll, ready};
 use basalt_engine::handle::RuntimeHandle;
 use basalt_store::error::SourceError;
 use basalt_wire::client_address::ClientAddress;
+use basalt_wire::hex::hex_into;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, LocalBoxStream, StreamExt};
 use http_body::{Body, Frame};
 use sha2::{Digest, Sha256};
 
+use super::body::check_size;
 use crate::error::S3Error;
 use crate::limits::memory::UNRESERVED_BYTES;
 use crate::limits::spool::{PIECE_BYTES, Spool};
 use crate::limits::timeouts::ConnectionWatchdog;
-use crate::object::check_size;
-use crate::signature::sigv4::hex_into;
 use crate::stats::InFlightRequest;
 
 /// An unread rest of a body that is read before the request is answered.

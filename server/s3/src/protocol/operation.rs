@@ -5,10 +5,10 @@ mod unsupported;
 
 use http::{HeaderMap, Method};
 
+use super::configuration::Configuration;
 use super::target::{Query, Target};
-use crate::bucket::configuration::Configuration;
+use super::{extensions, replication};
 use crate::error::{Code, S3Error};
-use crate::object::{replica, tarball};
 use unsupported::{check_part, check_version, refuse_unknown_subresource, refuse_zip_extract};
 
 pub(crate) use unsupported::refuse_headers;
@@ -234,9 +234,9 @@ impl Operation {
     pub fn of(method: &Method, target: &Target, headers: &HeaderMap) -> Result<Self, S3Error> {
         let subresource = subresource(&target.query)?;
         refuse_unknown_subresource(method, target.key.is_some(), &target.query)?;
-        let is_replication = replica::is_replication(headers);
+        let is_replication = replication::is_replication(headers);
         match is_replication {
-            true => refuse_headers(&replica::other_headers(headers))?,
+            true => refuse_headers(&replication::other_headers(headers))?,
             false => refuse_headers(headers)?,
         }
         refuse_zip_extract(method, target, headers)?;
@@ -252,13 +252,13 @@ impl Operation {
             (Some(_), Some(_)) => {
                 let copies = headers.contains_key(COPY_SOURCE);
                 let operation = match of_object(method, subresource, &target.query, copies) {
-                    Some(Self::PutObject) if tarball::is_extract_request(headers) => {
+                    Some(Self::PutObject) if extensions::is_extract_request(headers) => {
                         Some(Self::PutTarball)
                     }
                     operation => operation,
                 };
                 if let Some(operation) = operation {
-                    if !(is_replication && replica::names_version(operation)) {
+                    if !(is_replication && replication::names_version(operation)) {
                         check_version(operation, &target.query)?;
                     }
                     check_part(operation, &target.query)?;

@@ -5,11 +5,11 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 use super::checksum;
+use super::context::EventContext;
+use super::copy_source::CopySourceObject;
 use super::operation::Operation;
 use super::target::Target;
 use crate::error::{Code, S3Error};
-use crate::events::EventContext;
-use crate::object::copy::CopySourceObject;
 
 /// The id that this server shows as the owner of everything.
 pub const OWNER_ID: &str = "6261736c74000000000000000000000000000000000000000000000000000001";

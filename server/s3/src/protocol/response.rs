@@ -6,15 +6,18 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
-use basalt_store::ObjectBody;
+use basalt_store::{Checksum, ObjectBody, Written};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::LocalBoxStream;
-use http::header::{CONTENT_TYPE, HeaderName};
+use http::header::{CONTENT_TYPE, ETAG, HeaderName};
 use http::{HeaderValue, Response, StatusCode};
 use http_body::{Frame, SizeHint};
 
+use super::version_id::set_written_version;
+use super::{checksum, response};
 use crate::limits::timeouts::ConnectionWatchdog;
+use crate::names;
 use crate::stats::InFlightRequest;
 
 /// So many bytes of an object are sent before more are verified: they are still in the processor's second cache then.
@@ -241,6 +244,29 @@ pub fn set<B>(answer: &mut Response<B>, name: HeaderName, value: &str) {
             answer.headers_mut().insert(name, value);
         }
         Err(_) => tracing::warn!(%name, "response header omitted: its value is not valid in HTTP"),
+    }
+}
+
+/// The answer to a PUT of an object or part.
+pub(crate) fn written_answer(written: &Written) -> S3Response {
+    let mut answer = response::empty(StatusCode::OK);
+    response::set(&mut answer, ETAG, &format!("\"{}\"", written.etag));
+    set_checksums(&mut answer, &written.checksums, written.etag.parts);
+    set_written_version(&mut answer, written.name);
+    answer
+}
+
+pub(crate) fn set_checksums(answer: &mut S3Response, checksums: &[Checksum], parts: u32) {
+    for one in checksums {
+        let name = HeaderName::from_static(checksum::header_name(one.algorithm));
+        response::set(answer, name, &checksum::text(one, parts));
+    }
+}
+
+pub(crate) fn set_checksum_type(answer: &mut S3Response, checksums: &[Checksum]) {
+    if let Some(first) = checksums.first() {
+        let name = HeaderName::from_static("x-amz-checksum-type");
+        response::set(answer, name, names::checksum_type(first.composite));
     }
 }
 

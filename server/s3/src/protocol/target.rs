@@ -5,7 +5,7 @@
 
 use basalt_wire::percent::decode;
 use bytes::Bytes;
-use http::Uri;
+use http::{Method, Uri};
 
 use crate::error::{Code, S3Error};
 
@@ -76,6 +76,49 @@ impl Target {
             query,
         })
     }
+
+    /// Adds the request fields that S3 echoes for the error's code.
+    pub fn annotate(&self, error: S3Error, method: &Method) -> S3Error {
+        let bucket = self.bucket.as_deref().unwrap_or_default();
+        let key = || String::from_utf8_lossy(self.key.as_deref().unwrap_or_default());
+        let parameter = |name| self.query.get(name).unwrap_or_default();
+        match error.code {
+            Code::BucketAlreadyExists
+            | Code::BucketAlreadyOwnedByYou
+            | Code::BucketNotEmpty
+            | Code::InvalidBucketName
+            | Code::NoSuchBucket
+            | Code::NoSuchBucketPolicy
+            | Code::NoSuchCorsConfiguration
+            | Code::NoSuchLifecycleConfiguration
+            | Code::NoSuchPublicAccessBlock
+            | Code::NoSuchTagSet
+            | Code::NoSuchWebsiteConfiguration
+            | Code::ObjectLockConfigurationNotFound
+            | Code::OwnershipControlsNotFound
+            | Code::ReplicationConfigurationNotFound
+            | Code::ServerSideEncryptionConfigurationNotFound => error.with("BucketName", bucket),
+            Code::NoSuchKey => error.with("Key", key()),
+            Code::NoSuchVersion => {
+                error.with("Key", key()).with("VersionId", parameter("versionId"))
+            }
+            Code::NoSuchUpload | Code::InvalidPartOrder => {
+                error.with("UploadId", parameter("uploadId"))
+            }
+            Code::InvalidPart if self.query.has("uploadId") => {
+                error.with("UploadId", parameter("uploadId"))
+            }
+            Code::MethodNotAllowed | Code::AccessForbidden => {
+                let resource = match (&self.bucket, &self.key) {
+                    (None, _) => "SERVICE",
+                    (Some(_), None) => "BUCKET",
+                    (Some(_), Some(_)) => "OBJECT",
+                };
+                error.with("Method", method.as_str()).with("ResourceType", resource)
+            }
+            _ => error,
+        }
+    }
 }
 
 impl Query {
@@ -124,6 +167,12 @@ const REPEATED: [&str; 6] = ["events", "group", "policy", "user", "userDNs", "us
 fn malformed(what: &'static str) -> S3Error {
     let message = format!("The {what} of the request is not valid percent-encoded UTF-8.");
     S3Error::new(Code::InvalidUri, message)
+}
+
+/// Digits only: no sign, no blanks.
+pub fn parse_decimal(text: &str) -> Option<u64> {
+    let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    if digits { text.parse().ok() } else { None }
 }
 
 #[cfg(test)]

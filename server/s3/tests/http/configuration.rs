@@ -1,7 +1,6 @@
 //! Configuration of a bucket, and what it does, over HTTP.
 
 use basalt_fixture::world::{Response, World, refused, world};
-use basalt_s3::bucket::configuration::{Ownership, PublicAccess};
 use basalt_s3::testing::{ALICE, TestRequest};
 
 const ANYBODY_READS: &str = r#"{"Version": "2012-10-17", "Statement": {"Effect": "Allow",
@@ -27,35 +26,6 @@ fn own(world: &World, ownership: &str) -> Response {
 
 fn policy(world: &World, text: &str) -> Response {
     world.ask("PUT", "/bucket?policy", &[], text.as_bytes())
-}
-
-#[test]
-fn documents_are_understood_or_refused() {
-    let of = |inner: &str| {
-        let root = "PublicAccessBlockConfiguration";
-        PublicAccess::parse(format!("<{root}>{inner}</{root}>").as_bytes()).ok()
-    };
-    let all = PublicAccess {
-        blocks_acls: true,
-        ignores_acls: true,
-        blocks_policy: true,
-        restricts: true,
-    };
-    assert_eq!(of(""), Some(PublicAccess::default()));
-    let restricts = PublicAccess { restricts: true, ..PublicAccess::default() };
-    assert_eq!(of("<RestrictPublicBuckets>TRUE</RestrictPublicBuckets>"), Some(restricts));
-    assert_eq!(of("<BlockPublicAcls>maybe</BlockPublicAcls>"), None);
-    assert_eq!(of("<Other>true</Other>"), None);
-    for one in [all, restricts, PublicAccess::default()] {
-        assert_eq!(PublicAccess::parse(one.document().as_bytes()), Ok(one));
-    }
-    for one in Ownership::ALL {
-        assert_eq!(Ownership::parse(one.document().as_bytes()), Ok(one));
-    }
-    for wrong in ["", "<Rule/>", "<Rule><ObjectOwnership>Mine</ObjectOwnership></Rule>"] {
-        let document = format!("<OwnershipControls>{wrong}</OwnershipControls>");
-        assert!(Ownership::parse(document.as_bytes()).is_err(), "{wrong}");
-    }
 }
 
 #[test]

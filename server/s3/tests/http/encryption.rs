@@ -6,7 +6,7 @@ use basalt_engine::seam::Spawn;
 use basalt_fixture::form::TestForm;
 use basalt_fixture::requests::{begin, complete, content_md5, keyed, master};
 use basalt_fixture::world::{Response, World, crc32, etag, refused, world};
-use basalt_s3::object::encryption::{
+use basalt_s3::protocol::encryption::{
     AES, ALGORITHM, BUCKET_KEY, CONTEXT, CUSTOMER, CUSTOMER_OF_SOURCE, KEY_ID, KMS, ROOT,
 };
 use basalt_s3::testing::tarballs::tar;

@@ -2,7 +2,6 @@
 
 use basalt_fixture::requests::{begin, complete, locked, put_part};
 use basalt_fixture::world::{Response, World, etag, refused, world};
-use basalt_s3::bucket::lifecycle::document::{parse, write};
 use basalt_s3::testing::NOW_MS;
 use basalt_store::testing::TestStore;
 
@@ -18,71 +17,6 @@ fn document(rule: &str) -> Vec<u8> {
 
 fn set(world: &World, rule: &str) -> Response {
     world.ask("PUT", "/bucket?lifecycle", &[], &document(rule))
-}
-
-#[test]
-fn rules_are_answered_as_they_were_put() {
-    let answered = |rule: &str| {
-        let (rules, spellings) = parse(&document(rule)).unwrap();
-        write(&rules, &spellings)
-    };
-    let both = format!("<Filter><And><Prefix> a</Prefix>{SIZE}</And></Filter>{DAY}");
-    assert!(answered(&both.replace("<And>", "").replace("</And>", "")).contains(&both));
-    let bare = format!("</Status><Prefix>a</Prefix>{DAY}");
-    assert!(
-        answered(&format!("<Filter><Prefix/></Filter><Prefix>a</Prefix>{DAY}")).contains(&bare)
-    );
-    for rule in [
-        &both,
-        &format!("<Filter>{TAG}</Filter>{DAY}"),
-        DELETED,
-        "<Expiration><Date>2030-01-01T00:00:00.000Z</Date></Expiration>",
-        "<Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration>",
-        "<Expiration><Days>1</Days><ExpiredObjectAllVersions>true</ExpiredObjectAllVersions></Expiration>",
-        "<NoncurrentVersionExpiration><NewerNoncurrentVersions>2</NewerNoncurrentVersions></NoncurrentVersionExpiration>",
-        "<AbortIncompleteMultipartUpload><DaysAfterInitiation>3</DaysAfterInitiation></AbortIncompleteMultipartUpload>",
-    ] {
-        assert!(answered(rule).contains(rule), "{rule}");
-    }
-}
-
-#[test]
-fn what_might_have_been_meant_more_narrowly_is_refused() {
-    for filter in [
-        "logs/",
-        "<prefix>a</prefix>",
-        "<Prefix/><Prefix>a</Prefix>",
-        "<Prefix><Value>a</Value></Prefix>",
-        "<And><Suffix>a</Suffix></And>",
-        "<And><And><Prefix>a</Prefix></And></And>",
-        "<And/><Prefix>a</Prefix>",
-        "<Tag/>",
-        "<Tag><Key>a</Key><Values>b</Values></Tag>",
-        "<ObjectSizeLessThan>0</ObjectSizeLessThan>",
-        "<ObjectSizeGreaterThan>1MiB</ObjectSizeGreaterThan>",
-        "<ObjectSizeGreaterThan/>",
-        "</Filter><Filter><Prefix>a</Prefix>",
-    ] {
-        assert!(parse(&document(&format!("<Filter>{filter}</Filter>{DAY}"))).is_err(), "{filter}");
-    }
-    for rule in [
-        "",
-        &format!("{TAG}{DAY}"),
-        &format!("<Status>Disabled</Status>{DAY}"),
-        &format!("<Prefix>a</Prefix><Filter><Prefix>b</Prefix></Filter>{DAY}"),
-        &format!("<Filter>{SIZE}</Filter>{DELETED}"),
-        "<Expiration/>",
-        "<Expiration><Days>0</Days></Expiration>",
-        "<Expiration><Days>-1</Days></Expiration>",
-        "<Expiration><Days>4294967297</Days></Expiration>",
-        "<Expiration><Date>0001-01-01T00:00:00Z</Date></Expiration>",
-        "<Expiration><Date>1970-01-01T00:00:00Z</Date></Expiration>",
-        "<Expiration><Days>1</Days><Date>2030-01-01T00:00:00Z</Date></Expiration>",
-        "<NoncurrentVersionExpiration/>",
-        "<DelMarkerExpiration/>",
-    ] {
-        assert!(parse(&document(rule)).is_err(), "{rule}");
-    }
 }
 
 #[test]
@@ -129,7 +63,7 @@ fn answers_tell_when_an_object_expires() {
         world
             .ask(method, target, &[], b"")
             .headers
-            .contains_key(basalt_s3::bucket::lifecycle::EXPIRATION)
+            .contains_key(basalt_s3::object::expiration::EXPIRATION)
     };
     assert!(!tells("PUT", "/bucket/untagged"));
     assert_eq!(world.ask("DELETE", "/bucket?lifecycle", &[], b"").status, 204);

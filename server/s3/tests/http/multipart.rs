@@ -1,7 +1,8 @@
 //! Multipart uploads.
 
 use basalt_fixture::world::{refused, world};
-use basalt_s3::object::multipart::{COMPLETION_BYTES_MAX, PARTS_MAX, parse_completion};
+use basalt_s3::object::multipart::{COMPLETION_BYTES_MAX, parse_completion};
+use basalt_store::PART_NUMBER_MAX;
 
 #[test]
 fn the_largest_completion_is_read_as_any_sdk_writes_it() {
@@ -13,7 +14,7 @@ fn the_largest_completion_is_read_as_any_sdk_writes_it() {
             "A".repeat(86)
         )
     };
-    let parts: String = (1..=PARTS_MAX).map(part).collect();
+    let parts: String = (1..=PART_NUMBER_MAX).map(part).collect();
     let world = world();
     let begun = world.ask("POST", "/bucket/key?uploads", &[], b"");
     let target = format!("/bucket/key?uploadId={}", begun.element("UploadId"));

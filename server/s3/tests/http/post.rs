@@ -2,7 +2,7 @@
 
 use basalt_fixture::form::TestForm;
 use basalt_fixture::world::{crc32, etag, refused, world};
-use basalt_s3::signature::sigv2;
+use basalt_s3::protocol::signature::sigv2;
 use basalt_s3::testing::{ACCESS, ALICE, TIMESTAMP, bytes};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;

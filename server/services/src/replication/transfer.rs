@@ -6,14 +6,14 @@
 
 use basalt_engine::record::Retention;
 use basalt_engine::seam::Clock;
-use basalt_s3::bucket::versioning::VERSION_ID;
-use basalt_s3::object::lock::document::{
+use basalt_s3::names::VERSION_ID;
+use basalt_s3::protocol::attributes::{self, unquoted};
+use basalt_s3::protocol::lock::{
     HOLD, MODE, UNTIL, hold_document, hold_name, mode_name, retention_document,
 };
-use basalt_s3::object::replica::{MARKER, MODIFIED, PROXY_REQUEST, REPLICA, REQUEST, STATUS};
-use basalt_s3::object::{encryption, tagging};
-use basalt_s3::protocol::attributes::{self, unquoted};
-use basalt_s3::xml::{self, Writer};
+use basalt_s3::protocol::replication::{MARKER, MODIFIED, PROXY_REQUEST, REPLICA, REQUEST, STATUS};
+use basalt_s3::protocol::{encryption, tagging};
+use basalt_s3::xml;
 use basalt_store::rules::replication::{Rules, TargetId};
 use basalt_store::{
     Body, Bucket, Error, ObjectBody, ObjectInfo, ObjectPart, PendingVersion, Span, Store,
@@ -22,6 +22,7 @@ use basalt_store::{
 use basalt_transport::outbound::{Response, StreamingBody};
 use basalt_wire::date;
 use basalt_wire::percent::encoded;
+use basalt_wire::xml::Writer;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;

@@ -7,14 +7,13 @@
 
 use basalt_iam::identity::RemoteTarget;
 use basalt_notify::events::{Kind, Version};
-use basalt_s3::bucket::configuration::Configuration;
-use basalt_s3::bucket::policy;
 use basalt_s3::bucket::replication::config::REMOVALS_OWED;
+use basalt_s3::bucket::tagging::BUCKET_TAGS;
 use basalt_s3::error::{Code, S3Error};
-use basalt_s3::events::EventContext;
-use basalt_s3::object::encryption;
-use basalt_s3::object::lock::document::lock_document;
-use basalt_s3::object::tagging::BUCKET_TAGS;
+use basalt_s3::protocol::configuration::{self, Configuration};
+use basalt_s3::protocol::context::EventContext;
+use basalt_s3::protocol::encryption;
+use basalt_s3::protocol::lock::lock_document;
 use basalt_s3::protocol::request::check_bucket_name;
 use basalt_store::rules::replication::{ARN_PREFIX, Rule, Rules, SITE_RULE_PREFIX, TargetId, uuid};
 use basalt_store::{Bucket, Error, Versioning, VersioningExclusions};
@@ -31,7 +30,7 @@ const PUBLIC_ACCESS: &str = "public-access";
 /// Fields that are settings as they are kept.
 const SETTINGS: [(&str, &str); 3] = [
     (PUBLIC_ACCESS, Configuration::PublicAccess.setting()),
-    (POLICY, policy::POLICY),
+    (POLICY, configuration::POLICY),
     (TAGS, BUCKET_TAGS),
 ];
 

@@ -12,10 +12,11 @@ use basalt_store::rules::lifecycle::{
     Transition, TransitionTime,
 };
 use basalt_wire::date;
+use basalt_wire::xml::Writer;
 
 use crate::error::{Code, S3Error};
 use crate::protocol::request::check_key;
-use crate::xml::{self, Element, Writer, malformed};
+use crate::xml::{self, Element, malformed};
 
 const RULES_MAX: usize = 1000;
 const ID_CHARACTERS_MAX: usize = 255;
@@ -300,5 +301,88 @@ fn write_filter(xml: &mut Writer, filter: &Filter, spelling: FilterSyntax) {
         xml.element("Filter", |xml| xml.element("And", conditions));
     } else if count == 1 || spelling.has_filter {
         xml.element("Filter", conditions);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: &str = "<Expiration><Days>1</Days></Expiration>";
+    const TAG: &str = "<Tag><Key>a</Key><Value>b</Value></Tag>";
+    const SIZE: &str = "<ObjectSizeGreaterThan>3</ObjectSizeGreaterThan>";
+    const DELETED: &str = "<DelMarkerExpiration><Days>2</Days></DelMarkerExpiration>";
+
+    fn document(rule: &str) -> Vec<u8> {
+        let rule = format!("<Rule><ID>one</ID><Status>Enabled</Status>{rule}</Rule>");
+        format!("<LifecycleConfiguration>{rule}</LifecycleConfiguration>").into_bytes()
+    }
+
+    #[test]
+    fn rules_are_answered_as_they_were_put() {
+        let answered = |rule: &str| {
+            let (rules, spellings) = parse(&document(rule)).unwrap();
+            write(&rules, &spellings)
+        };
+        let both = format!("<Filter><And><Prefix> a</Prefix>{SIZE}</And></Filter>{DAY}");
+        assert!(answered(&both.replace("<And>", "").replace("</And>", "")).contains(&both));
+        let bare = format!("</Status><Prefix>a</Prefix>{DAY}");
+        assert!(
+            answered(&format!("<Filter><Prefix/></Filter><Prefix>a</Prefix>{DAY}")).contains(&bare)
+        );
+        for rule in [
+            &both,
+            &format!("<Filter>{TAG}</Filter>{DAY}"),
+            DELETED,
+            "<Expiration><Date>2030-01-01T00:00:00.000Z</Date></Expiration>",
+            "<Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration>",
+            "<Expiration><Days>1</Days><ExpiredObjectAllVersions>true</ExpiredObjectAllVersions></Expiration>",
+            "<NoncurrentVersionExpiration><NewerNoncurrentVersions>2</NewerNoncurrentVersions></NoncurrentVersionExpiration>",
+            "<AbortIncompleteMultipartUpload><DaysAfterInitiation>3</DaysAfterInitiation></AbortIncompleteMultipartUpload>",
+        ] {
+            assert!(answered(rule).contains(rule), "{rule}");
+        }
+    }
+
+    #[test]
+    fn what_might_have_been_meant_more_narrowly_is_refused() {
+        for filter in [
+            "logs/",
+            "<prefix>a</prefix>",
+            "<Prefix/><Prefix>a</Prefix>",
+            "<Prefix><Value>a</Value></Prefix>",
+            "<And><Suffix>a</Suffix></And>",
+            "<And><And><Prefix>a</Prefix></And></And>",
+            "<And/><Prefix>a</Prefix>",
+            "<Tag/>",
+            "<Tag><Key>a</Key><Values>b</Values></Tag>",
+            "<ObjectSizeLessThan>0</ObjectSizeLessThan>",
+            "<ObjectSizeGreaterThan>1MiB</ObjectSizeGreaterThan>",
+            "<ObjectSizeGreaterThan/>",
+            "</Filter><Filter><Prefix>a</Prefix>",
+        ] {
+            assert!(
+                parse(&document(&format!("<Filter>{filter}</Filter>{DAY}"))).is_err(),
+                "{filter}"
+            );
+        }
+        for rule in [
+            "",
+            &format!("{TAG}{DAY}"),
+            &format!("<Status>Disabled</Status>{DAY}"),
+            &format!("<Prefix>a</Prefix><Filter><Prefix>b</Prefix></Filter>{DAY}"),
+            &format!("<Filter>{SIZE}</Filter>{DELETED}"),
+            "<Expiration/>",
+            "<Expiration><Days>0</Days></Expiration>",
+            "<Expiration><Days>-1</Days></Expiration>",
+            "<Expiration><Days>4294967297</Days></Expiration>",
+            "<Expiration><Date>0001-01-01T00:00:00Z</Date></Expiration>",
+            "<Expiration><Date>1970-01-01T00:00:00Z</Date></Expiration>",
+            "<Expiration><Days>1</Days><Date>2030-01-01T00:00:00Z</Date></Expiration>",
+            "<NoncurrentVersionExpiration/>",
+            "<DelMarkerExpiration/>",
+        ] {
+            assert!(parse(&document(rule)).is_err(), "{rule}");
+        }
     }
 }

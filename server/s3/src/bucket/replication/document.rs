@@ -3,10 +3,11 @@
 
 use basalt_store::Tags;
 use basalt_store::rules::replication::{Rule, Rules, SITE_RULE_PREFIX, TargetId};
+use basalt_wire::xml::Writer;
 
 use crate::error::{Code, S3Error};
 use crate::protocol::request::check_key;
-use crate::xml::{self, Element, Writer, malformed};
+use crate::xml::{self, Element, malformed};
 
 const RULES_MAX: usize = 1000;
 const ID_CHARACTERS_MAX: usize = 255;

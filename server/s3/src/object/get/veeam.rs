@@ -5,6 +5,7 @@ use basalt_engine::record::{Etag, ObjectLockState};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::OperationId;
 use basalt_store::{ObjectInfo, StorageClass};
+use basalt_wire::xml::Writer;
 use bytes::Bytes;
 use md5::{Digest, Md5};
 use serde_json::Value;
@@ -14,7 +15,6 @@ use crate::auth::Authorized;
 use crate::error::{Code, S3Error};
 use crate::object::ObjectApi;
 use crate::protocol::response::{S3Response, S3ResponseBody};
-use crate::xml::Writer;
 
 pub const FOLDER: &[u8] = b".system-d26a9498-cb7c-4a87-a44a-8ae204f5ba6c/";
 

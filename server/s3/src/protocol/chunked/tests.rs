@@ -1,5 +1,5 @@
 use super::*;
-use crate::signature::sigv4::{Scope, SigningKey};
+use crate::protocol::signature::sigv4::{Scope, SigningKey};
 
 type Decoded = (Vec<u8>, Vec<(String, String)>);
 const MALFORMED: fn(&SourceError) -> bool =

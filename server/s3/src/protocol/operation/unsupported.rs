@@ -4,10 +4,10 @@
 use http::{HeaderMap, Method};
 
 use super::{Operation, SUBRESOURCES};
-use crate::bucket::versioning::parse_name;
 use crate::error::S3Error;
-use crate::object::encryption;
+use crate::protocol::encryption;
 use crate::protocol::target::{Parameter, Query, Target};
+use crate::protocol::version_id::parse_name;
 
 /// Parameters that clients send without a value too.
 const PARAMETERS: [&str; 22] = [

@@ -123,7 +123,7 @@ impl ConsoleRequest {
             let _held = permit;
             encryption::encrypt_admin_body_fast(secret.reveal(), &plain)
         };
-        self.server.inner.runtime.spawn_blocking(work).await.map_err(fault)
+        self.server.runtime().spawn_blocking(work).await.map_err(fault)
     }
 
     async fn unseal(
@@ -136,7 +136,7 @@ impl ConsoleRequest {
             body.extend_from_slice(&bytes);
         }
         let work = move || encryption::decrypt_admin_body(secret.reveal(), body);
-        self.server.inner.runtime.spawn_blocking(work).await.map_err(fault)?.map_err(fault)
+        self.server.runtime().spawn_blocking(work).await.map_err(fault)?.map_err(fault)
     }
 }
 

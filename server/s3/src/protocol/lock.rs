@@ -4,10 +4,11 @@
 use basalt_engine::record::{Retention, RetentionMode};
 use basalt_store::{Lock, Period};
 use basalt_wire::date;
+use basalt_wire::xml::Writer;
 use http::{HeaderMap, HeaderName};
 
 use crate::error::{Code, S3Error};
-use crate::xml::{self, Writer, malformed};
+use crate::xml::{self, malformed};
 
 pub const MODE: HeaderName = HeaderName::from_static("x-amz-object-lock-mode");
 pub const UNTIL: HeaderName = HeaderName::from_static("x-amz-object-lock-retain-until-date");
@@ -59,7 +60,7 @@ impl RequestedLock {
         Ok(Self { retention, is_held })
     }
 
-    pub(super) fn check_future(self, now_ms: u64) -> Result<(), S3Error> {
+    pub(crate) fn check_future(self, now_ms: u64) -> Result<(), S3Error> {
         if self.retention.is_some_and(|retention| retention.until_ms <= now_ms) {
             let text = "The retain until date must be in the future.";
             return Err(S3Error::new(Code::InvalidRequest, text));
@@ -104,7 +105,7 @@ fn hold_of(name: &str) -> Option<bool> {
     [true, false].into_iter().find(|is_held| hold_name(*is_held) == name)
 }
 
-pub(super) fn parse_lock(document: &[u8]) -> Result<Lock, S3Error> {
+pub(crate) fn parse_lock(document: &[u8]) -> Result<Lock, S3Error> {
     let root = xml::parse(document, "ObjectLockConfiguration")?;
     root.allow_only(&["ObjectLockEnabled", "Rule"], &[])?;
     if root.word("ObjectLockEnabled")? != Some("Enabled") {
@@ -147,7 +148,7 @@ pub fn lock_document(lock: Lock) -> String {
 }
 
 /// An empty document asks for no retention.
-pub(super) fn parse_retention(document: &[u8]) -> Result<RequestedLock, S3Error> {
+pub(crate) fn parse_retention(document: &[u8]) -> Result<RequestedLock, S3Error> {
     // Some SDKs call it by the name of its type.
     let root = xml::parse_as(document, &["Retention", "ObjectLockRetention"])?;
     root.allow_only(&["Mode", "RetainUntilDate"], &[])?;
@@ -170,7 +171,7 @@ pub fn retention_document(retention: Retention) -> String {
     xml.finish()
 }
 
-pub(super) fn parse_hold(document: &[u8]) -> Result<RequestedLock, S3Error> {
+pub(crate) fn parse_hold(document: &[u8]) -> Result<RequestedLock, S3Error> {
     // Some SDKs call it by the name of its type.
     let root = xml::parse_as(document, &["LegalHold", "ObjectLockLegalHold"])?;
     root.allow_only(&["Status"], &[])?;

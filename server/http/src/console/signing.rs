@@ -2,19 +2,20 @@
 
 use basalt_engine::seam::Clock;
 use basalt_s3::error::S3Error;
-use basalt_s3::protocol::target::Target;
-use basalt_s3::signature::sigv4::{
-    ALGORITHM, Scope, SignedPartsV4, SigningKey, UNSIGNED_PAYLOAD, hex_into,
+use basalt_s3::protocol::signature::sigv4::{
+    ALGORITHM, Scope, SignedPartsV4, SigningKey, UNSIGNED_PAYLOAD,
 };
+use basalt_s3::protocol::target::Target;
 use basalt_wire::date;
+use basalt_wire::hex::hex_into;
 use basalt_wire::percent::encoded;
 use basalt_wire::secret::Secret;
 use http::header::HOST;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri};
 
+use super::session::Session;
 use super::unclear;
-use crate::console::host_as_sent;
-use crate::console::session::Session;
+use crate::console_endpoint::host_as_sent;
 use crate::server::Server;
 
 /// Traces tell requests of the console by it. It has no dot, so it names no bucket below any domain.
@@ -77,7 +78,7 @@ impl ConsoleUser {
         let headers = HeaderMap::from_iter([(HOST, value(&host)?)]);
         let target = Target::parse(uri.path(), Some(&query))?;
         let signature = self.signature(&Method::GET, &target, &headers, &scope);
-        let ends_ms = server.inner.runtime.wall().0 + seconds * 1000;
+        let ends_ms = server.runtime().wall().0 + seconds * 1000;
         let url = format!("{base}{}?{query}&X-Amz-Signature={signature}", uri.path());
         Ok((url, ends_ms.min(self.expires_ms.unwrap_or(u64::MAX))))
     }
@@ -109,8 +110,8 @@ impl ConsoleUser {
 
 fn scope(server: &Server) -> Scope {
     Scope {
-        timestamp: date::compact(server.inner.runtime.wall().0),
-        region: server.inner.auth.region().as_deref().unwrap_or("us-east-1").to_owned(),
+        timestamp: date::compact(server.runtime().wall().0),
+        region: server.authorizer().region().as_deref().unwrap_or("us-east-1").to_owned(),
         service: "s3",
     }
 }

@@ -1,11 +1,10 @@
 //! How the body of a request is protected, as `x-amz-content-sha256` says.
 
-use super::signature_fields::SignatureClaim;
+use super::signature::sigv4::{self, ChunkChain, Scope, SigningKey};
 use crate::error::S3Error;
-use crate::signature::sigv4::{self, ChunkChain, SigningKey};
 
 /// Bodies in chunks that are signed, without trailers and with them.
-pub(super) const SIGNED_CHUNKS: [&str; 2] =
+pub(crate) const SIGNED_CHUNKS: [&str; 2] =
     ["STREAMING-AWS4-HMAC-SHA256-PAYLOAD", "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER"];
 
 /// How the body of a request is protected.
@@ -24,17 +23,22 @@ pub enum Payload {
 }
 
 impl Payload {
-    pub fn new(content: &str, key: SigningKey, claim: SignatureClaim<'_>) -> Result<Self, S3Error> {
+    pub fn new(
+        content: &str,
+        key: SigningKey,
+        scope: Scope,
+        signature: &str,
+    ) -> Result<Self, S3Error> {
         let Some(form) = SIGNED_CHUNKS.iter().position(|form| *form == content) else {
             return Self::without_key(content);
         };
-        let seed = sigv4::parse_sha256(claim.signature.as_bytes()).expect("it was verified");
-        let chain = Box::new(ChunkChain::new(key, claim.scope, seed));
+        let seed = sigv4::parse_sha256(signature.as_bytes()).expect("it was verified");
+        let chain = Box::new(ChunkChain::new(key, scope, seed));
         Ok(Self::SignedChunks { chain, trailers: form == 1 })
     }
 
     /// Validates the header's syntax. This error takes precedence over signature errors.
-    pub(super) fn check_form(content: &str) -> Result<(), S3Error> {
+    pub(crate) fn check_form(content: &str) -> Result<(), S3Error> {
         match SIGNED_CHUNKS.contains(&content) {
             true => Ok(()),
             false => Self::without_key(content).map(drop),
@@ -42,7 +46,7 @@ impl Payload {
     }
 
     /// Parses the payload modes that do not need the request's signing key.
-    pub(super) fn without_key(content: &str) -> Result<Self, S3Error> {
+    pub(crate) fn without_key(content: &str) -> Result<Self, S3Error> {
         match content {
             sigv4::UNSIGNED_PAYLOAD => Ok(Self::Unsigned),
             "STREAMING-UNSIGNED-PAYLOAD-TRAILER" => Ok(Self::UnsignedChunks),

@@ -21,9 +21,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::reply::{self, Reply};
+use super::session::{PageToken, SESSION_LIFETIME_SECONDS, Session, UnverifiedSession};
 use super::signing::ConsoleUser;
 use super::{ConsoleRequest, unclear};
-use crate::console::session::{PageToken, SESSION_LIFETIME_SECONDS, Session, UnverifiedSession};
 use crate::sts::browser::CALLBACK_PATH;
 use crate::sts::pages::name_of;
 
@@ -57,7 +57,7 @@ impl ConsoleRequest {
     pub(super) async fn visitor(&self, page: &PageToken) -> Result<Option<ConsoleUser>, S3Error> {
         let Some((visitor, user)) = self.verified(page).await? else { return Ok(None) };
         let has_ended = self.is_revoked(&visitor.session).await?
-            || self.server.is_signed_out(&user, page, &visitor.session).await?;
+            || self.console.sign_outs.contains(&user, page, &visitor.session).await?;
         if has_ended {
             return Ok(None);
         }
@@ -68,7 +68,7 @@ impl ConsoleRequest {
     /// Ends the session on the server and in the browser.
     pub(super) async fn sign_out(&self, page: &PageToken) -> Result<Reply, S3Error> {
         if let Some((visitor, user)) = self.verified(page).await? {
-            self.server.sign_out(&user, page, &visitor.session).await;
+            self.console.sign_outs.add(&user, page, &visitor.session).await;
         }
         Ok(self.keep(page, ""))
     }
@@ -80,7 +80,7 @@ impl ConsoleRequest {
         let Some(claimed) = UnverifiedSession::among(&cookies.join(";"), page) else {
             return Ok(None);
         };
-        let found = self.server.inner.auth.secret_of(claimed.names()).await?;
+        let found = self.server.authorizer().secret_of(claimed.names()).await?;
         Ok(found.and_then(|found| {
             let session = claimed.verify(page, &found.secret, self.arrival.now_ms)?;
             Some((
@@ -92,12 +92,14 @@ impl ConsoleRequest {
 
     /// Whether the tokens of its user were revoked since it began, or the user was made anew.
     async fn is_revoked(&self, session: &Session) -> Result<bool, S3Error> {
-        let inner = &self.server.inner;
-        if session.session_token.is_some() || inner.auth.gate.is_reserved(&session.access_key) {
+        let server = &self.server;
+        if session.session_token.is_some()
+            || server.authorizer().gate.is_reserved(&session.access_key)
+        {
             return Ok(false);
         }
         let began_ms = session.ends_ms.saturating_sub(SESSION_LIFETIME_SECONDS * 1000);
-        let user = inner.identities.read::<User>(&session.access_key).await?;
+        let user = server.identities().read::<User>(&session.access_key).await?;
         Ok(user.is_some_and(|user| began_ms <= user.revoked_ms))
     }
 
@@ -121,9 +123,9 @@ impl ConsoleRequest {
     }
 
     async fn providers(&self) -> Vec<Value> {
-        let inner = &self.server.inner;
-        let late = pin!(inner.runtime.sleep(PROVIDERS_PATIENCE));
-        let Either::Left((Ok(all), _)) = select(pin!(inner.identities.providers()), late).await
+        let server = &self.server;
+        let late = pin!(server.runtime().sleep(PROVIDERS_PATIENCE));
+        let Either::Left((Ok(all), _)) = select(pin!(server.identities().providers()), late).await
         else {
             return Vec::new();
         };
@@ -140,10 +142,13 @@ impl ConsoleRequest {
         let (target, headers) = (&Target::parse("/", None)?, request.headers());
         let mut head =
             AuthHead { method: "GET", target, headers, body_sha256: None, claimant: None };
-        let claimant = self.server.inner.auth.claimant(&head).await?;
+        let claimant = self.server.authorizer().claimant(&head).await?;
         head.claimant = claimant.as_ref();
-        let administrator =
-            self.server.inner.auth.gate.administrator(&head, self.arrival, self.arrival.now_ms)?;
+        let administrator = self.server.authorizer().gate.administrator(
+            &head,
+            self.arrival,
+            self.arrival.now_ms,
+        )?;
         let verdict = |action, about| administrator.verdict(action, &about);
         let asking = administrator.asking_by(&verdict);
         let may = |action: &Action| action.scope() == Scope::Administration && asking.may(*action);
@@ -161,7 +166,7 @@ impl ConsoleRequest {
     ) -> Result<Reply, S3Error> {
         let shown = self.read(body, SHOWN_BYTES_MAX).await?;
         let shown = serde_json::from_slice(&shown).map_err(|_| unclear("body"))?;
-        let (runtime, page) = (self.server.inner.runtime.clone(), page.clone());
+        let (runtime, page) = (self.server.runtime().clone(), page.clone());
         let (telling, told) = futures_channel::oneshot::channel();
         // Who hangs up is accounted for all the same, and shortens no wait that follows a wrong password.
         runtime.spawn(async move { drop(telling.send(self.judge(&page, shown).await)) });
@@ -177,13 +182,13 @@ impl ConsoleRequest {
                 let (sealed, query) =
                     ((&*page.purpose(), &*attempt), Target::parse("/", Some(&query))?.query);
                 let made =
-                    self.server.inner.tokens.end_for_console(sealed, &query, self.arrival).await;
+                    self.server.token_service().end_for_console(sealed, &query, self.arrival).await;
                 made.map(|made| self.guest(made))
             }
         };
         self.account_for(&outcome).await;
         if outcome.is_err() {
-            self.server.inner.runtime.sleep(REFUSAL_TAKES).await;
+            self.server.runtime().sleep(REFUSAL_TAKES).await;
         }
         let ConsoleUser { session, secret, .. } = outcome?;
         Ok(self.keep(page, &session.signed(page, &secret)))
@@ -193,7 +198,7 @@ impl ConsoleRequest {
     /// directory with the same name, because any user can choose the name of such a key.
     async fn by_secret(&self, name: &str, shown: Secret) -> Result<ConsoleUser, S3Error> {
         let wrong = || S3Error::new(Code::AccessDenied, "The name or the secret is wrong.");
-        match self.server.inner.auth.secret_of((name, None)).await? {
+        match self.server.authorizer().secret_of((name, None)).await? {
             Some(found) if found.secret == shown => {
                 let session = self.begin(name.to_owned(), None);
                 Ok(ConsoleUser { session, secret: found.secret, expires_ms: found.expires_ms })
@@ -201,11 +206,9 @@ impl ConsoleRequest {
             Some(found) if found.user == name => Err(wrong()),
             Some(_) | None => {
                 let shown = (name, shown.reveal());
-                let made = self.server.inner.tokens.ldap_console_sign_in(
-                    shown,
-                    SESSION_LIFETIME_SECONDS,
-                    self.arrival,
-                );
+                let tokens = self.server.token_service();
+                let made =
+                    tokens.ldap_console_sign_in(shown, SESSION_LIFETIME_SECONDS, self.arrival);
                 made.await?.map(|made| self.guest(made)).ok_or_else(wrong)
             }
         }
@@ -228,7 +231,7 @@ impl ConsoleRequest {
     async fn account_for(&self, outcome: &Result<ConsoleUser, S3Error>) {
         let mut head = self.head.clone();
         head.uri = Uri::from_static("/?Action=ConsoleSignIn");
-        let id = format!("{:016X}", self.server.inner.runtime.random_u64());
+        let id = format!("{:016X}", self.server.runtime().random_u64());
         let Some(traced) = self.server.trace(&head, 0, self.arrival.peer, &id) else { return };
         traced.asks_for("ConsoleSignIn");
         let status = match outcome {
@@ -253,14 +256,13 @@ impl ConsoleRequest {
         let site = &self.console.site;
         let base = match (site.public_url(), site.named) {
             (Some(url), _) => url.to_owned(),
-            (None, Some(_)) => self.server.inner.endpoint.origin_asked(&self.head.headers),
+            (None, Some(_)) => self.server.endpoint().origin_asked(&self.head.headers),
             (None, None) => self.url_of_s3()?,
         };
         let name = self.query.get("name").unwrap_or_default();
         let (url, attempt) = self
             .server
-            .inner
-            .tokens
+            .token_service()
             .begin_for_console(name, base + CALLBACK_PATH, &page.purpose())
             .await?;
         Ok(reply::json(&json!({ "url": url, "attempt": attempt })))
@@ -269,7 +271,7 @@ impl ConsoleRequest {
     /// Has the browser keep this cookie, or none where it is empty.
     fn keep(&self, page: &PageToken, value: &str) -> Reply {
         let is_secure =
-            self.server.inner.endpoint.origin_asked(&self.head.headers).starts_with("https:");
+            self.server.endpoint().origin_asked(&self.head.headers).starts_with("https:");
         let mut reply = reply::json(&json!({}));
         for cookie in page.cookies(value, is_secure) {
             reply.headers_mut().append(SET_COOKIE, HeaderValue::try_from(cookie).expect("ASCII"));

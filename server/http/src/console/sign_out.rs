@@ -7,10 +7,13 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::pin::pin;
+use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_iam::identity::IamRecord;
+use basalt_s3::auth::Authorizer;
 use basalt_s3::error::S3Error;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -18,7 +21,7 @@ use futures_util::future::{Either, select};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::console::session::{PageToken, SESSION_LIFETIME_SECONDS, Session};
+use super::session::{PageToken, SESSION_LIFETIME_SECONDS, Session};
 use crate::server::Server;
 
 /// Sessions in one record. One more ends all sessions that began no later than the oldest of these.
@@ -66,10 +69,11 @@ impl SignedOut {
     }
 }
 
-/// What one node knows beside the stored records.
-#[derive(Default)]
-pub(crate) struct SignOuts {
-    /// By the name of their record.
+/// Records and checks sign-outs on one node.
+pub(super) struct SignOuts {
+    runtime: RuntimeHandle,
+    auth: Rc<Authorizer>,
+    /// Sign-outs that are not stored yet, by record name.
     unstored: RefCell<BTreeMap<String, SignedOut>>,
     /// Until then, root's requests do not wait for the record again.
     unreadable_until: Cell<Option<Moment>>,
@@ -80,57 +84,64 @@ fn record_name(user: &str) -> String {
     BASE64.encode(Sha256::digest(user))
 }
 
-impl Server {
-    pub(super) async fn is_signed_out(
+impl SignOuts {
+    pub(super) fn new(server: &Server) -> Self {
+        Self {
+            runtime: server.runtime().clone(),
+            auth: Rc::clone(server.authorizer()),
+            unstored: RefCell::default(),
+            unreadable_until: Cell::default(),
+        }
+    }
+
+    pub(super) async fn contains(
         &self,
         user: &str,
         page: &PageToken,
         session: &Session,
     ) -> Result<bool, S3Error> {
-        let (name, inner) = (record_name(user), &self.inner);
+        let name = record_name(user);
         let contains = |record: &SignedOut| record.contains(page, session);
-        if inner.sign_outs.unstored.borrow().get(&name).is_some_and(contains) {
+        if self.unstored.borrow().get(&name).is_some_and(contains) {
             return Ok(true);
         }
-        let reading = inner.identities.read::<SignedOut>(&name);
-        if !inner.auth.gate.is_reserved(&session.access_key) {
+        let reading = self.auth.identities.read::<SignedOut>(&name);
+        if !self.auth.gate.is_reserved(&session.access_key) {
             return Ok(reading.await?.as_ref().is_some_and(contains));
         }
-        let unreadable_until = &inner.sign_outs.unreadable_until;
-        if unreadable_until.get().is_some_and(|until| inner.runtime.now() < until) {
+        let unreadable_until = &self.unreadable_until;
+        if unreadable_until.get().is_some_and(|until| self.runtime.now() < until) {
             return Ok(false);
         }
         match self.in_time(reading).await {
             Some(Ok(record)) => return Ok(record.as_ref().is_some_and(contains)),
-            Some(Err(_)) | None => {
-                unreadable_until.set(Some(inner.runtime.now().plus(RETRY_AFTER)))
-            }
+            Some(Err(_)) | None => unreadable_until.set(Some(self.runtime.now().plus(RETRY_AFTER))),
         }
         Ok(false)
     }
 
-    pub(super) async fn sign_out(&self, user: &str, page: &PageToken, session: &Session) {
+    pub(super) async fn add(self: &Rc<Self>, user: &str, page: &PageToken, session: &Session) {
         let (name, added) = (record_name(user), SignedOut::of(page, session));
-        if self.store_sign_outs(&name, &added).await {
+        if self.store(&name, &added).await {
             return;
         }
         tracing::warn!(
             user,
             "a console sign-out cannot be written to the drives: other nodes accept the session until the drives are back"
         );
-        let mut unstored = self.inner.sign_outs.unstored.borrow_mut();
+        let mut unstored = self.unstored.borrow_mut();
         if !unstored.contains_key(&name) {
-            self.inner.runtime.spawn(self.clone().store_sign_outs_later(name.clone()));
+            self.runtime.spawn(Rc::clone(self).store_later(name.clone()));
         }
-        unstored.entry(name).or_default().merge(&added, self.inner.runtime.wall().0);
+        unstored.entry(name).or_default().merge(&added, self.runtime.wall().0);
     }
 
-    async fn store_sign_outs_later(self, name: String) {
-        let unstored = &self.inner.sign_outs.unstored;
+    async fn store_later(self: Rc<Self>, name: String) {
+        let unstored = &self.unstored;
         loop {
-            self.inner.runtime.sleep(RETRY_AFTER).await;
+            self.runtime.sleep(RETRY_AFTER).await;
             let added = unstored.borrow()[&name].clone();
-            let is_stored = self.store_sign_outs(&name, &added).await;
+            let is_stored = self.store(&name, &added).await;
             if is_stored && unstored.borrow()[&name].sessions == added.sessions {
                 unstored.borrow_mut().remove(&name);
                 return;
@@ -139,17 +150,17 @@ impl Server {
     }
 
     /// Whether it succeeded.
-    async fn store_sign_outs(&self, name: &str, added: &SignedOut) -> bool {
+    async fn store(&self, name: &str, added: &SignedOut) -> bool {
         let add = |before: Option<SignedOut>| {
             let mut record = before.unwrap_or_default();
-            record.merge(added, self.inner.runtime.wall().0);
+            record.merge(added, self.runtime.wall().0);
             Ok::<_, Infallible>(Some(record))
         };
-        matches!(self.in_time(self.inner.identities.change(name, add)).await, Some(Ok(())))
+        matches!(self.in_time(self.auth.identities.change(name, add)).await, Some(Ok(())))
     }
 
     async fn in_time<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        match select(pin!(work), pin!(self.inner.runtime.sleep(DRIVES_TIMEOUT))).await {
+        match select(pin!(work), pin!(self.runtime.sleep(DRIVES_TIMEOUT))).await {
             Either::Left((outcome, _)) => Some(outcome),
             Either::Right(_) => None,
         }

@@ -5,9 +5,10 @@
 use std::collections::BTreeSet;
 
 use basalt_notify::events::{Filter, Kind, Kinds, arn, parse_arn};
+use basalt_wire::xml::Writer;
 
 use crate::error::{Code, S3Error};
-use crate::xml::{self, Element, Writer, malformed};
+use crate::xml::{self, Element, malformed};
 
 const ROOT: &str = "NotificationConfiguration";
 const RULE: &str = "QueueConfiguration";
@@ -30,7 +31,7 @@ struct Rule {
 }
 
 impl Rules {
-    pub(super) fn parse(
+    pub(crate) fn parse(
         document: &[u8],
         region: Option<&str>,
         is_target: &dyn Fn(&str) -> bool,
@@ -57,7 +58,7 @@ impl Rules {
         Ok(Self(rules))
     }
 
-    pub(super) fn document(&self, region: &str) -> String {
+    pub(crate) fn document(&self, region: &str) -> String {
         let mut xml = Writer::s3(ROOT);
         for rule in &self.0 {
             xml.element(RULE, |xml| {
@@ -78,11 +79,11 @@ impl Rules {
         self.0.is_empty()
     }
 
-    pub(super) fn retain(&mut self, is_target: impl Fn(&str) -> bool) {
+    pub(crate) fn retain(&mut self, is_target: impl Fn(&str) -> bool) {
         self.0.retain(|rule| is_target(&rule.target));
     }
 
-    pub(super) fn targets(&self, kind: Kind, key: &str) -> BTreeSet<&str> {
+    pub(crate) fn targets(&self, kind: Kind, key: &str) -> BTreeSet<&str> {
         let rules = self.0.iter().filter(|rule| rule.kinds.have(kind) && rule.filter.passes(key));
         rules.map(|rule| rule.target.as_str()).collect()
     }
@@ -125,7 +126,7 @@ impl Rule {
     }
 }
 
-pub(super) fn with_kind(kinds: Kinds, name: &str) -> Result<Kinds, S3Error> {
+pub(crate) fn with_kind(kinds: Kinds, name: &str) -> Result<Kinds, S3Error> {
     let text = "A specified event is not supported for notifications.";
     kinds.with(name).ok_or_else(|| S3Error::argument("Event", name, text))
 }

@@ -21,8 +21,8 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use serde_json::{Value, json};
 
-use super::text;
-use crate::console::assets::Asset;
+use super::assets::Asset;
+use crate::headers::text;
 
 /// Nothing inline, nothing from elsewhere, and no text ever becomes markup.
 const OF_ASSETS: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \

@@ -7,6 +7,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use basalt_wire::hex::hex_into;
 use basalt_wire::percent::{encode_into, hex_digit};
 use basalt_wire::secret::Secret;
 use hmac::{Hmac, KeyInit, Mac};
@@ -279,11 +280,6 @@ impl ChunkChain {
         self.previous = *signature;
         verified
     }
-}
-
-pub fn hex_into(bytes: &[u8], out: &mut String) {
-    let digit = |half: u8| char::from(b"0123456789abcdef"[usize::from(half)]);
-    out.extend(bytes.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]));
 }
 
 pub(crate) fn parse_sha256(hex: &[u8]) -> Option<[u8; 32]> {

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
+use super::Stored;
 use crate::catalog::{self, COMMENT, Effect, SUBSYSTEMS, Section, Setting, Subsystem, is_absent};
 use crate::environment::Environment;
-use crate::stored::Stored;
 
 /// Of a subsystem and a key: what MinIO's exports hold of them does not say that somebody wanted it.
 const USUAL_OF_MINIO: (&str, &str, &str) = ("heal", "bitrotscan", "off");

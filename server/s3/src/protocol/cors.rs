@@ -2,15 +2,16 @@
 //! origins.
 
 use basalt_wire::allowed_origins::matches_wildcard;
+use basalt_wire::xml::Writer;
 use http::Response;
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, VARY,
 };
 
+use super::response;
 use crate::error::{Code, S3Error};
-use crate::protocol::response;
-use crate::xml::{self, Element, Writer, malformed};
+use crate::xml::{self, Element, malformed};
 
 const RULES_MAX: usize = 100;
 const DOCUMENT_BYTES_MAX: usize = 64 << 10;

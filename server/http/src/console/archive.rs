@@ -30,7 +30,8 @@ use zip::{CompressionMethod, DateTime, ZipWriter};
 use super::relay::whole_body;
 use super::reply::{self, Content, Reply};
 use super::signing::ConsoleUser;
-use super::{ConsoleRequest, text, unclear};
+use super::{ConsoleRequest, unclear};
+use crate::headers::text;
 
 const FORM_BYTES_MAX: usize = 8 << 20;
 const KEYS_MAX: usize = 50_000;
@@ -144,7 +145,7 @@ impl Archive {
             match self.visit.ask(&self.visitor, head, &mut whole_body(Vec::new())).await {
                 Ok(reply) if reply.status().is_success() => return Ok(reply),
                 Ok(reply) if reply.status() == StatusCode::TOO_MANY_REQUESTS => {
-                    self.visit.server.inner.runtime.sleep(PAUSE).await;
+                    self.visit.server.runtime().sleep(PAUSE).await;
                 }
                 _ => break,
             }

@@ -1,0 +1,246 @@
+//! Builds the APIs of one core from the operator's settings and the node's services.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use basalt_admin::api::AdminApi;
+use basalt_admin::monitoring::{Metrics, Monitoring};
+use basalt_admin::status::usage_cache::UsageCache;
+use basalt_admin::status::{self, NodeQueries};
+use basalt_cluster::health::{Health, HealthResponse};
+use basalt_iam::identity::Identities;
+use basalt_iam::providers::{ldap, openid};
+use basalt_iam::users_file::User;
+use basalt_notify::subscription::PollNodes;
+use basalt_notify::trace::TraceSubscribers;
+use basalt_notify::webhook::{CoreShare, Webhooks};
+use basalt_s3::api::S3Api;
+use basalt_s3::auth::{self, Authorizer, Credentials};
+use basalt_s3::bucket::BucketApi;
+use basalt_s3::bucket::replication::config::ReplicationConfig;
+use basalt_s3::events::Notifier;
+use basalt_s3::limits::memory;
+use basalt_s3::limits::spool::Spool;
+use basalt_s3::limits::throttle::{RequestLimit, Throttle};
+use basalt_s3::limits::timeouts::ConnectionTimeouts;
+use basalt_s3::object::ObjectApi;
+use basalt_s3::protocol::endpoint::Endpoint;
+use basalt_s3::protocol::virtual_hosts::Domains;
+use basalt_services::remote::RemoteClient;
+use basalt_services::replication::scheduler::Replicator;
+use basalt_services::sites::SiteReplicator;
+use basalt_services::tiers::Tiers;
+use basalt_settings::BaseConfig;
+use basalt_store::Store;
+use basalt_store::wrapping::WrappingKeys;
+use basalt_transport::outbound::{Dialer, Service, Transport};
+use basalt_wire::allowed_origins::Origins;
+use basalt_wire::public_url::PublicUrl;
+use basalt_wire::trusted_proxies::TrustedProxies;
+use futures_util::future::LocalBoxFuture;
+
+use super::{Inner, Server, freeze};
+use crate::console_endpoint::ConsoleEndpoint;
+use crate::sts::TokenService;
+
+/// Operator settings for the S3 endpoint.
+#[derive(Clone, Debug)]
+pub struct ServerSettings {
+    pub credentials: Credentials,
+    /// What the secrets of the users who are kept in the store, and the key of encrypted objects, are sealed under.
+    pub wrapping: WrappingKeys,
+    pub basis: Arc<BaseConfig>,
+    /// Those beside root.
+    pub users: Vec<User>,
+    /// `None`: clients may sign for any region.
+    pub region: Option<String>,
+    /// Requests may be signed by version 2 too.
+    pub takes_version_2: bool,
+    /// How clients speak to this server: `http` or `https`.
+    pub scheme: &'static str,
+    pub public_url: PublicUrl,
+    pub console: Option<ConsoleEndpoint>,
+    /// Names this server in its answers.
+    pub host_id: String,
+    pub patience: ConnectionTimeouts,
+    /// What the requests of one core may hold in memory, apart from object data.
+    pub request_bytes: u64,
+    pub spool: Spool,
+    pub throttle: Throttle,
+    /// Below these a host's name is a bucket's.
+    pub domains: Domains,
+    pub trusted_proxies: TrustedProxies,
+    /// Pages of these may use the server from a browser.
+    pub origins: Origins,
+}
+
+/// What a node does for the S3 endpoints of its cores.
+pub struct NodeServices {
+    pub part: CoreShare,
+    pub health: Box<dyn Fn(Health) -> LocalBoxFuture<'static, HealthResponse>>,
+    pub metrics: Metrics,
+    /// Answers administrators.
+    pub admin: NodeQueries,
+    pub look: PollNodes,
+    /// Runs what is asked of others.
+    pub errands: Rc<dyn Transport>,
+    /// Leads to those of them that do not speak HTTP.
+    pub lines: Dialer,
+}
+
+impl Server {
+    pub fn new(store: Store, configured: ServerSettings, node: NodeServices) -> Self {
+        let runtime = store.runtime().clone();
+        let auth = Rc::new(authorizer(&store, &configured));
+        let identities = auth.identities.clone();
+        let settings = basalt_settings::Settings::new(
+            store.clone(),
+            identities.clone(),
+            Arc::clone(&configured.basis),
+        );
+        let webhooks = |part| Webhooks::new(runtime.clone(), Rc::clone(&node.errands), part);
+        let audits = Rc::new(webhooks(node.part.clone()));
+        let reports = Rc::new(webhooks(CoreShare { core: 0, cores: 1, ..node.part.clone() }));
+        let api = s3_api(&auth, &settings, &configured, &node);
+        let administration = Rc::new(admin_api(&api, &settings, &node));
+        store.set_tier_transport(administration.tiers.carrier());
+        let endpoint = Rc::clone(&api.objects.endpoint);
+        let providers =
+            basalt_transport::outbound::client(&runtime, &node.errands, Service::IdentityProvider);
+        let tokens = Rc::new(TokenService {
+            runtime: runtime.clone(),
+            identities: identities.clone(),
+            auth: Rc::clone(&auth),
+            endpoint: Rc::clone(&endpoint),
+            verifier: openid::Verifier::new(runtime.clone(), providers),
+            directories: Rc::clone(&administration.directories),
+        });
+        let NodeServices { health, metrics, admin, part, .. } = node;
+        let inner = Inner {
+            monitoring: Monitoring { auth: Rc::clone(&auth), health, metrics, admin },
+            events: Rc::clone(&api.events),
+            limit: Rc::clone(&api.limit),
+            replicator: Rc::clone(&administration.replicator),
+            api,
+            administration,
+            tokens,
+            store,
+            runtime,
+            identities,
+            settings,
+            auth,
+            endpoint,
+            audits,
+            reports,
+            console: configured.console,
+            spool: configured.spool,
+            patience: configured.patience,
+            request_memory: memory::RequestMemory::new(configured.request_bytes),
+            origins: RefCell::new(configured.origins),
+            tally: Rc::default(),
+            trace_subscribers: Rc::new(TraceSubscribers::new(part.node)),
+            freeze: freeze::FreezeGate::default(),
+        };
+        Self { inner: Rc::new(inner) }
+    }
+}
+
+fn authorizer(store: &Store, configured: &ServerSettings) -> Authorizer {
+    let ServerSettings { credentials, users, region, wrapping, basis, trusted_proxies, .. } =
+        configured.clone();
+    let root = credentials.access_key().to_owned();
+    let gate = auth::Authenticator::new(credentials, users, region, configured.takes_version_2);
+    store.wrap_with(wrapping.clone());
+    let identities = Identities::new(
+        store.clone(),
+        &root,
+        gate.declared(),
+        wrapping,
+        Arc::new(basis.environment.clone()),
+    );
+    Authorizer::new(store.clone(), identities, gate, configured.scheme, trusted_proxies)
+}
+
+fn s3_api(
+    auth: &Rc<Authorizer>,
+    settings: &basalt_settings::Settings,
+    configured: &ServerSettings,
+    node: &NodeServices,
+) -> S3Api {
+    let ServerSettings { scheme, public_url, domains, host_id, throttle, spool, .. } =
+        configured.clone();
+    let store = &auth.store;
+    let endpoint = Rc::new(Endpoint { scheme, public_url, domains, host_id });
+    let limit = Rc::new(RequestLimit { throttle, requests_max: Cell::new(None) });
+    let events = Rc::new(Notifier::new(
+        Rc::clone(auth),
+        Rc::clone(&endpoint),
+        settings.clone(),
+        Rc::clone(&node.look),
+        Webhooks::new(store.runtime().clone(), Rc::clone(&node.errands), node.part.clone()),
+        node.part.node.clone(),
+    ));
+    let replication =
+        Rc::new(ReplicationConfig { store: store.clone(), identities: auth.identities.clone() });
+    let buckets = Rc::new(BucketApi {
+        store: store.clone(),
+        auth: Rc::clone(auth),
+        events: Rc::clone(&events),
+        replication: Rc::clone(&replication),
+    });
+    let query = Rc::clone(&node.admin);
+    let objects = ObjectApi {
+        store: store.clone(),
+        auth: Rc::clone(auth),
+        events: Rc::clone(&events),
+        limit: Rc::clone(&limit),
+        endpoint,
+        spool,
+        storage_info: Box::new(move || query(status::StatusQuery::StorageInfo)),
+    };
+    S3Api { auth: Rc::clone(auth), limit, events, replication, buckets, objects }
+}
+
+fn admin_api(api: &S3Api, settings: &basalt_settings::Settings, node: &NodeServices) -> AdminApi {
+    let (store, identities) = (&api.auth.store, &api.auth.identities);
+    let client =
+        RemoteClient { runtime: store.runtime().clone(), errands: Rc::clone(&node.errands) };
+    let tiers =
+        Tiers { store: store.clone(), identities: identities.clone(), client: client.clone() };
+    let replicator = Replicator {
+        store: store.clone(),
+        identities: identities.clone(),
+        replication: Rc::clone(&api.replication),
+        client: client.clone(),
+        replicated: Cell::default(),
+    };
+    let sites = SiteReplicator {
+        store: store.clone(),
+        identities: identities.clone(),
+        auth: Rc::clone(&api.auth),
+        events: Rc::clone(&api.events),
+        buckets: Rc::clone(&api.buckets),
+        replication: Rc::clone(&api.replication),
+        client,
+    };
+    AdminApi {
+        store: store.clone(),
+        identities: identities.clone(),
+        auth: Rc::clone(&api.auth),
+        endpoint: Rc::clone(&api.objects.endpoint),
+        events: Rc::clone(&api.events),
+        buckets: Rc::clone(&api.buckets),
+        settings: settings.clone(),
+        tiers: Rc::new(tiers),
+        replicator: Rc::new(replicator),
+        sites: Rc::new(sites),
+        directories: Rc::new(ldap::Client::new(store.runtime().clone(), Rc::clone(&node.lines))),
+        errands: Rc::clone(&node.errands),
+        admin: Rc::clone(&node.admin),
+        look: Rc::clone(&node.look),
+        endpoints: RefCell::default(),
+        census: UsageCache::default(),
+        key_derivation: Arc::default(),
+    }
+}

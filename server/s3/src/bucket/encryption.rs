@@ -1,0 +1,68 @@
+//! Handles requests for a bucket's default encryption.
+
+use basalt_store::{Bucket, DefaultEncryption};
+use http::StatusCode;
+
+use super::BucketApi;
+use crate::auth::decision::Authorized;
+use crate::error::{Code, S3Error};
+use crate::protocol::encryption::{name_in, parse, write};
+use crate::protocol::request::Request;
+use crate::protocol::response::{self, S3Response};
+
+impl BucketApi {
+    pub(crate) async fn get_encryption(
+        &self,
+        request: &Request,
+        _authorized: Authorized,
+    ) -> Result<S3Response, S3Error> {
+        let bucket = self.store.bucket(request.bucket()).await?;
+        let none = || S3Error::of(Code::ServerSideEncryptionConfigurationNotFound);
+        Ok(response::xml(self.encryption_document(&bucket).await?.ok_or_else(none)?))
+    }
+
+    pub async fn encryption_document(
+        &self,
+        bucket: &Bucket,
+    ) -> basalt_store::Result<Option<String>> {
+        let blocks = self.store.blocks_customer_keys(&bucket.name).await?;
+        let default = bucket.encryption.as_ref();
+        Ok((default.is_some() || blocks.is_some()).then(|| write(default, blocks)))
+    }
+
+    /// Replaces the default encryption and the blocked types.
+    pub async fn set_encryption(&self, bucket: &str, document: &[u8]) -> Result<(), S3Error> {
+        let (default, blocks) = parse(document)?;
+        self.set_default(bucket, default).await?;
+        Ok(self.store.block_customer_keys(bucket, blocks).await?)
+    }
+
+    /// Sites share the default encryption, and not the blocked types.
+    pub async fn set_shared_encryption(
+        &self,
+        bucket: &str,
+        document: &[u8],
+    ) -> Result<(), S3Error> {
+        self.set_default(bucket, parse(document)?.0).await
+    }
+
+    async fn set_default(
+        &self,
+        bucket: &str,
+        default: Option<DefaultEncryption>,
+    ) -> Result<(), S3Error> {
+        let named = default.as_ref().and_then(|default| default.master_key.clone());
+        let named = named.as_deref().filter(|named| !named.is_empty()).map(name_in);
+        Ok(self.store.set_encryption(bucket, default, named).await?)
+    }
+
+    pub(crate) async fn delete_encryption(
+        &self,
+        request: &Request,
+        _authorized: Authorized,
+    ) -> Result<S3Response, S3Error> {
+        self.store.set_encryption(request.bucket(), None, None).await?;
+        self.store.block_customer_keys(request.bucket(), None).await?;
+        Ok(response::empty(StatusCode::NO_CONTENT))
+    }
+}
