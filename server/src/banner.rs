@@ -11,6 +11,7 @@ use basalt_http::console_endpoint::ConsoleEndpoint;
 
 use crate::config::ServerConfig;
 use crate::credentials::{Credentials, Origin};
+use crate::version;
 
 /// Region that clients sign for when the server does not care.
 const ANY_REGION: &str = "us-east-1";
@@ -20,18 +21,20 @@ pub fn announce(config: &ServerConfig, memory: Budget) {
     let capacity = config.capacity();
     if config.output.json || config.output.quiet {
         tracing::info!(
-            address = %config.listen,
-            nodes = config.topology.nodes.len().max(1),
-            drives = config.topology.drives().count(),
-            sets = config.sets.len(),
-            raw_bytes = capacity.raw_bytes,
-            usable_bytes = capacity.usable_bytes,
-            memory_bytes = memory.bytes,
-            index_bytes = memory.index_bytes,
-            cores = memory.cores,
-            version = env!("CARGO_PKG_VERSION"),
-            "serving"
-        );
+                    address = %config.listen,
+                    nodes = config.topology.nodes.len().max(1),
+                    drives = config.topology.drives().count(),
+                    sets = config.sets.len(),
+                    raw_bytes = capacity.raw_bytes,
+                    usable_bytes = capacity.usable_bytes,
+                    memory_bytes = memory.bytes,
+                    index_bytes = memory.index_bytes,
+                    cores = memory.cores,
+                    version = env!("CARGO_PKG_VERSION"),
+        commit = version::COMMIT,
+        drive_format = version::DRIVE_FORMAT,
+                    "serving"
+                );
         return;
     }
     // A closed standard output is no reason not to serve.
@@ -41,7 +44,7 @@ pub fn announce(config: &ServerConfig, memory: Budget) {
 /// The start-up text.
 pub fn text(config: &ServerConfig, memory: Budget) -> String {
     let mut out = String::new();
-    let _ = writeln!(out, "Basalt {}\n", env!("CARGO_PKG_VERSION"));
+    let _ = writeln!(out, "Basalt {}\n", version::full());
     let endpoints = endpoints(config.scheme(), config.listen);
     if !config.output.anonymous {
         let _ = writeln!(out, "Endpoint:   {}", endpoints.join("  "));

@@ -17,7 +17,7 @@ const HELP_COLUMNS: usize = 100;
 #[derive(Parser, Debug)]
 #[command(
     name = "basalt",
-    version,
+    version = crate::version::full(),
     about = "An S3-compatible, erasure-coded object store",
     args_override_self = true,
     max_term_width = HELP_COLUMNS

@@ -1,8 +1,7 @@
-//! The server: command line, node start, objects over drives, S3.
+//! The `basalt` program: command line, configuration, start-up, listeners, and the wiring of the other crates.
 //!
-//! `cli`, `environment`, `config` and `topology` turn text into decisions; `start` and `node` act on
-//! them. `object` knows buckets, keys, payload and drives, and no HTTP; `s3` turns requests into
-//! calls of `object` and its answers into responses, and asks `policy` who may do what.
+//! [`cli`] and [`config`] turn arguments and variables into a checked configuration. [`start`] examines the machine, and
+//! [`node`] runs the cores.
 
 pub mod banner;
 pub mod cli;
@@ -13,3 +12,4 @@ pub mod manual;
 pub mod node;
 pub mod replace;
 pub mod start;
+mod version;

@@ -18,7 +18,8 @@ fn help_is_as_reviewed() {
         "after a review: basalt server --help </dev/null | cat > server/tests/help-server.txt"
     );
     let version = text(&basalt(place.path(), &["--version"], &[]).stdout);
-    assert_eq!(version.trim(), format!("basalt {}", env!("CARGO_PKG_VERSION")));
+    let (release, commit) = (env!("CARGO_PKG_VERSION"), env!("BASALT_COMMIT"));
+    assert_eq!(version.trim(), format!("basalt {release} (commit {commit}, drive format 4)"));
 }
 
 #[test]

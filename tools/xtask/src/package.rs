@@ -76,10 +76,11 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
 
 /// Why nothing can be packed here.
 pub(crate) fn hindrance() -> Option<String> {
-    lacking(&[("dpkg-deb", "dpkg"), ("rpmbuild", "rpm"), ("strip", "binutils")]).or_else(|| {
-        let error = said(git().args(["rev-parse", "HEAD"])).err()?;
-        Some(format!("Packages are made of a checkout of git: {error}"))
-    })
+    lacking(&[("dpkg-deb", "dpkg"), ("rpmbuild", "rpm"), ("objcopy", "binutils"), ("npm", "npm")])
+        .or_else(|| {
+            let error = said(git().args(["rev-parse", "HEAD"])).err()?;
+            Some(format!("Packages are made of a checkout of git: {error}"))
+        })
 }
 
 /// Of programs, each with Debian's package of it.
@@ -97,7 +98,10 @@ fn build(date: &str) -> Result<PathBuf> {
     let folder = command::target().join("package-build");
     let mut build = command::cargo();
     build.args(["build", "--release", "--locked", "--package", "basalt-server", "--target-dir"]);
-    build.arg(&folder).env("SOURCE_DATE_EPOCH", date).env("CARGO_PROFILE_RELEASE_DEBUG", "false");
+    build
+        .arg(&folder)
+        .env("SOURCE_DATE_EPOCH", date)
+        .env("CARGO_PROFILE_RELEASE_DEBUG", "line-tables-only");
     build.env("CARGO_ENCODED_RUSTFLAGS", flags("--remap-path-prefix").join("\x1f"));
     build.env("CFLAGS", flags("-ffile-prefix-map").join(" "));
     ensure!(build.status().context("starting cargo")?.success(), "the server was not built");
@@ -108,7 +112,8 @@ fn build(date: &str) -> Result<PathBuf> {
 fn pack(release: &Release, folder: &Path) -> Result<String> {
     let scratch = tempfile::tempdir_in(command::target())?;
     let tree = scratch.path().join("tree");
-    tree::lay_out(release, &tree)?;
+    let symbols = format!("basalt-{VERSION}-linux-{}.debug", std::env::consts::ARCH);
+    tree::lay_out(release, &tree, &folder.join(symbols))?;
     formats::archive(release, &tree, folder)?;
     formats::rpm(release, &tree, &scratch.path().join("rpm"), folder)?;
     formats::debian(release, &tree, folder)?;

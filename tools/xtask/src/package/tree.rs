@@ -27,13 +27,20 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("zsh", "usr/share/zsh/vendor-completions/_basalt"),
 ];
 
-pub(super) fn lay_out(release: &Release, tree: &Path) -> Result<()> {
+/// The program in the tree is stripped. Its symbols go to the file `symbols`.
+pub(super) fn lay_out(release: &Release, tree: &Path, symbols: &Path) -> Result<()> {
     let program = tree.join(PROGRAM);
     fs::create_dir_all(tree.join("usr/bin"))?;
-    // The names of functions stay, for backtraces and profiles.
-    said(Command::new("strip").args(["--strip-debug", "-o"]).arg(&program).arg(&release.program))?;
+    let objcopy = |options: &[&str], to: &Path| {
+        said(Command::new("objcopy").args(options).arg(&release.program).arg(to))
+    };
+    objcopy(&["--only-keep-debug", "--compress-debug-sections"], symbols)?;
+    objcopy(&["--strip-all", &format!("--add-gnu-debuglink={}", symbols.display())], &program)?;
     let version = said(Command::new(&program).arg("--version"))?;
-    ensure!(version == format!("basalt {VERSION}"), "the program is {version}, not {VERSION}");
+    ensure!(
+        version.starts_with(&format!("basalt {VERSION} ")),
+        "the program is {version}, not {VERSION}"
+    );
 
     for (shell, path) in COMPLETIONS {
         write(&tree.join(path), said(Command::new(&program).args(["completion", shell]))? + "\n")?;

@@ -1,0 +1,15 @@
+//! Identifies this build: its release, its commit and the newest drive format that it opens.
+
+use std::sync::LazyLock;
+
+use basalt_engine::format::SEVERAL_FILES_FORMAT;
+
+pub(crate) const COMMIT: &str = env!("BASALT_COMMIT");
+pub(crate) const DRIVE_FORMAT: u16 = SEVERAL_FILES_FORMAT;
+
+pub(crate) fn full() -> &'static str {
+    static FULL: LazyLock<String> = LazyLock::new(|| {
+        format!("{} (commit {COMMIT}, drive format {DRIVE_FORMAT})", env!("CARGO_PKG_VERSION"))
+    });
+    &FULL
+}
