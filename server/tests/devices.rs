@@ -50,7 +50,7 @@ impl Loop {
 
 fn loops<const N: usize>() -> Option<[Loop; N]> {
     if let Err(error) = File::options().write(true).open("/dev/loop-control") {
-        let _ = writeln!(std::io::stderr(), "SKIPPED: there are no loop devices here: {error}");
+        let _ = writeln!(std::io::stdout(), "SKIPPED: there are no loop devices here: {error}");
         return None;
     }
     Some([(); N].map(|()| Loop::new()))

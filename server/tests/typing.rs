@@ -145,13 +145,15 @@ fn a_directory_without_certificates_is_no_reason_for_http() {
 #[test]
 fn a_first_start_asks_where_only_some_drives_are_mounted() {
     // /dev/shm is mounted onto the root file system, and the link leads there.
-    let (place, mounted) =
-        (tempfile::tempdir().unwrap(), tempfile::tempdir_in("/dev/shm").unwrap());
     let device = |path: &Path| rustix::fs::stat(path).unwrap().st_dev;
-    let place = place.path();
-    if device(place) != device(Path::new("/")) {
-        return println!("SKIPPED: temporary directories are not on the root file system");
-    }
+    let mut places = ["/tmp", "/var/tmp", env!("CARGO_TARGET_TMPDIR"), "/"]
+        .into_iter()
+        .flat_map(tempfile::tempdir_in);
+    let Some(place) = places.find(|place| device(place.path()) == device(Path::new("/"))) else {
+        let skipped = b"SKIPPED: no temporary directory is on the root file system\n";
+        return std::io::Write::write_all(&mut std::io::stdout(), skipped).unwrap();
+    };
+    let (place, mounted) = (place.path(), tempfile::tempdir_in("/dev/shm").unwrap());
     std::os::unix::fs::symlink(mounted.path(), place.join("d1")).unwrap();
     let said = refused(place, &["d{1...2}"], &ROOT);
     assert_says(&said, &["are all drives mounted?", "/d2\n", "--confirm mounts"]);

@@ -140,7 +140,8 @@ mod tests {
         user: Option<u32>,
         restrict: impl FnMut() -> io::Result<()> + Send + Sync + 'static,
     ) -> String {
-        let mut command = Command::new(std::env::current_exe().expect("this test"));
+        // Through this link, another user can execute the test without access to its directories.
+        let mut command = Command::new("/proc/self/exe");
         let name = format!("runtime::limits::tests::{name}");
         command.args(["--exact", &name, "--nocapture", "--test-threads", "1"]).env(ROLE, "child");
         if let Some(user) = user {
@@ -171,20 +172,11 @@ mod tests {
         // SAFETY: plain system call.
         let root = unsafe { libc::geteuid() } == 0;
         if !root {
-            println!("SKIPPED: only root can start children as another user");
+            // The test harness would hide what `println!` prints.
+            let skipped = b"SKIPPED: only root can start children as another user\n";
+            std::io::Write::write_all(&mut std::io::stdout(), skipped).unwrap();
         }
         root
-    }
-
-    /// Another user must be able to execute this test.
-    fn reachable_by_others() -> bool {
-        let path = std::env::current_exe().expect("this test");
-        let status = Command::new("/bin/test").arg("-x").arg(path).uid(NOBODY).gid(NOBODY).status();
-        let reachable = status.is_ok_and(|status| status.success());
-        if !reachable {
-            println!("SKIPPED: user {NOBODY} cannot execute this test");
-        }
-        reachable
     }
 
     const FILES: (u64, u64) = (1024, 4096);
@@ -205,7 +197,7 @@ mod tests {
         let name = "cores_start_with_64_kib_of_locked_memory_unless_the_kernel_counts_rings";
         let root = is_root();
         for user in [None, Some(NOBODY)] {
-            if user.is_some() && !(root && reachable_by_others()) {
+            if user.is_some() && !root {
                 continue;
             }
             let said = child(name, user, (65536, 65536), FILES);
@@ -235,7 +227,7 @@ mod tests {
         let name = "the_default_limit_is_enough_and_a_low_soft_limit_is_raised";
         let root = is_root();
         for user in [None, Some(NOBODY)] {
-            if user.is_some() && !(root && reachable_by_others()) {
+            if user.is_some() && !root {
                 continue;
             }
             let said = child(name, user, (65536, 8 << 20), (32, 4096));

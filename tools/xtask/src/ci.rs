@@ -1,138 +1,85 @@
-//! `cargo xtask ci`: everything that has to pass, in one command: what the README names and what
-//! runs for every change.
-//!
-//! The whole-system tests run one target at a time with their output shown, because the seeds,
-//! points and minutes that they print are what a reader wants to see; each target of
-//! `basalt-tests` is found by asking cargo, so that a new one cannot be forgotten.
+//! `cargo xtask ci`: runs every check, and reports the failed and the skipped ones. [`steps`] lists them.
 
 mod blame;
+mod steps;
 
+use std::sync::Mutex;
+use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use clap::Args;
 
 use crate::command;
 use crate::verdict::Verdict;
 use blame::Blame;
+use steps::{Queue, Step};
 
-/// The tests that stand above the crates: model, simulation, crash.
-const SYSTEM_TESTS: &str = "basalt-tests";
-const SERVER: &str = "basalt-server";
-/// It has no tests, and what it depends on would have the server built a second time.
-const INDEX_BENCH: &str = "basalt-bench-index";
-const MACHETE: &str = "cargo-machete@0.9.2";
 /// A step that takes longer hangs: the slowest, a build from nothing on two cores, takes minutes.
 const LIMIT: Duration = Duration::from_secs(40 * 60);
+/// A check that cannot run on this machine prints this to standard output, followed by the reason.
+const SKIPPED: &str = "SKIPPED: ";
 
 #[derive(Args)]
 pub(crate) struct Options {
     /// Run only this step (may be repeated); an unknown name lists them all
     #[arg(long, value_name = "STEP")]
     only: Vec<String>,
+    /// Fail if a check is skipped because this machine lacks something
+    #[arg(long)]
+    no_skips: bool,
 }
 
-struct Step {
-    name: String,
-    arguments: Vec<String>,
-}
-
-impl Step {
-    fn new(name: &str, arguments: &str) -> Self {
-        let arguments = arguments.split(' ').map(str::to_owned).collect();
-        Self { name: name.to_owned(), arguments }
-    }
-}
-
-struct Done {
+#[derive(Default)]
+struct StepResult {
     name: String,
     verdict: Verdict,
     took: Duration,
     blame: Blame,
+    skipped: Vec<String>,
 }
 
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
-    let steps = choose(steps()?, &options.only)?;
+    let mut steps = choose(steps::all(options.only.is_empty())?, &options.only)?;
+    let [first, real_time, background] = [Queue::First, Queue::RealTime, Queue::Background]
+        .map(|queue| steps.extract_if(.., |step| step.queue == queue).collect::<Vec<_>>());
     let start = Instant::now();
-    let done: Vec<Done> = steps.iter().map(run_step).collect();
+    let mut results: Vec<_> = first.into_iter().map(run_step).collect();
+    let background = Mutex::new(background.into_iter());
+    let next = || background.lock().expect("no panic under the lock").next();
+    let run_background = || std::iter::from_fn(next).map(run_step).collect::<Vec<_>>();
+    thread::scope(|scope| {
+        let other = scope.spawn(run_background);
+        results.extend(real_time.into_iter().map(run_step));
+        results.extend(run_background());
+        results.extend(other.join().expect("running a step does not panic"));
+    });
+    Ok(report(&results, start.elapsed(), options.no_skips))
+}
+
+fn report(results: &[StepResult], took: Duration, no_skips: bool) -> Verdict {
     println!("\n{:<24} {:>8} {:>8} {:>8}", "step", "seconds", "passed", "failed");
-    let mut verdict = Verdict::default();
-    for Done { name, verdict: counts, took, .. } in &done {
-        println!(
-            "{name:<24} {:>8.1} {:>8} {:>8}",
-            took.as_secs_f64(),
-            counts.passed,
-            counts.failed
-        );
-        verdict += *counts;
+    let mut total = Verdict::default();
+    for StepResult { name, verdict, took, .. } in results {
+        let Verdict { passed, failed } = verdict;
+        println!("{name:<24} {:>8.1} {passed:>8} {failed:>8}", took.as_secs_f64());
+        total += *verdict;
     }
-    println!("{:<24} {:>8.1}", "all", start.elapsed().as_secs_f64());
-    for Done { name, blame, .. } in done.iter().filter(|done| done.verdict.failed > 0) {
-        println!("\n{name} failed; alone it is run by: cargo xtask ci --only {name}");
-        blame.lines().for_each(|line| println!("{line}"));
+    println!("{:<24} {:>8.1}", "all (steps overlap)", took.as_secs_f64());
+    for StepResult { name, verdict, blame, skipped, .. } in results {
+        for reason in skipped {
+            println!("{} in {name}: {reason}", if no_skips { "FAIL skipped" } else { "skipped" });
+            if no_skips {
+                total += Verdict::of(false);
+            }
+        }
+        if verdict.failed > 0 {
+            println!("\n{name} failed; to run it alone: cargo xtask ci --only {name}");
+            blame.lines().for_each(|line| println!("{line}"));
+        }
     }
-    println!("{verdict}");
-    Ok(verdict)
-}
-
-fn steps() -> Result<Vec<Step>> {
-    let mut steps = vec![
-        Step::new("fmt", "fmt --all --check"),
-        Step::new("clippy", "clippy --workspace --all-targets --release -- -D warnings"),
-        Step::new("unused", "machete"),
-        Step::new(
-            "test",
-            &format!(
-                "test --release --workspace --exclude {SYSTEM_TESTS} --exclude {SERVER} --exclude {INDEX_BENCH}"
-            ),
-        ),
-        // They take a quarter more time as they are than optimised, which takes longer than all of them.
-        Step::new(
-            "server",
-            &format!(
-                "test --release --package {SERVER} --lib \
-                 --config profile.release.package.{SERVER}.opt-level=0"
-            ),
-        ),
-        Step::new("programs", &format!("test --release --package {SERVER} --test *")),
-    ];
-    for target in system_test_targets()? {
-        let arguments =
-            format!("test --release --package {SYSTEM_TESTS} --test {target} -- --nocapture");
-        steps.push(Step::new(&target, &arguments));
-    }
-    let tool = "run --release --quiet --package xtask --example xtask --";
-    match command::find_program("prometheus") {
-        None => println!("SKIPPED: dashboards and alerts. They need Prometheus on PATH."),
-        Some(_) => steps.push(Step::new("dashboards", &format!("{tool} dashboards"))),
-    }
-    steps.push(Step::new("fuzz", &format!("{tool} fuzz --inputs 30000 --seed 2 --unoptimised")));
-    steps.push(Step::new("clients", &format!("{tool} clients --short")));
-    steps.push(Step::new("console", &format!("{tool} console")));
-    steps.push(Step::new("chaos", &format!("{tool} chaos --short")));
-    steps.push(Step::new("chaos-of-nodes", &format!("{tool} chaos --nodes --short")));
-    match crate::upgrade::released::hindrance() {
-        Some(hindrance) => println!("SKIPPED: the upgrade from the first release. {hindrance}"),
-        None => steps.push(Step::new("upgrade", &format!("{tool} upgrade"))),
-    }
-    match crate::package::hindrance() {
-        Some(hindrance) => println!("SKIPPED: the packages. {hindrance}"),
-        None => steps.push(Step::new("package", &format!("{tool} package --reuse --test"))),
-    }
-    Ok(steps)
-}
-
-fn system_test_targets() -> Result<Vec<String>> {
-    let mut metadata = command::cargo();
-    metadata.args(["metadata", "--no-deps", "--format-version", "1"]);
-    let output = command::output(&mut metadata, LIMIT)?;
-    let metadata: serde_json::Value = serde_json::from_slice(&output).context("cargo metadata")?;
-    let packages = metadata["packages"].as_array().context("cargo metadata without packages")?;
-    let package = packages.iter().find(|package| package["name"] == SYSTEM_TESTS);
-    let targets = package.and_then(|package| package["targets"].as_array());
-    let targets = targets.with_context(|| format!("cargo metadata without {SYSTEM_TESTS}"))?;
-    let tests = targets.iter().filter(|target| target["kind"][0] == "test");
-    Ok(tests.filter_map(|target| target["name"].as_str()).map(str::to_owned).collect())
+    println!("{total}");
+    total
 }
 
 fn choose(steps: Vec<Step>, only: &[String]) -> Result<Vec<Step>> {
@@ -145,61 +92,68 @@ fn choose(steps: Vec<Step>, only: &[String]) -> Result<Vec<Step>> {
     Ok(steps.into_iter().filter(|step| only.contains(&step.name)).collect())
 }
 
-fn run_step(step: &Step) -> Done {
-    println!("\n== {}: cargo {}", step.name, step.arguments.join(" "));
+/// Counts the checks that the step reports as passed and failed. A step that reports none counts as one check.
+fn run_step(Step { name, queue, mut command, missing }: Step) -> StepResult {
+    let mut result = StepResult { name, skipped: Vec::from_iter(missing), ..StepResult::default() };
+    if !result.skipped.is_empty() {
+        return result;
+    }
+    println!("\n== {}", result.name);
     let start = Instant::now();
-    let mut blame = Blame::default();
-    let verdict = execute(step, &mut blame).unwrap_or_else(|error| {
-        println!("{}: {error:#}", step.name);
-        blame.add(format!("{error:#}"));
-        Verdict::of(false)
+    let mut prefix = String::new();
+    if queue == Queue::Background {
+        prefix = format!("[{}] ", result.name);
+        command::lower_priority(&mut command);
+    }
+    let status = command::lines(&mut command, LIMIT, |line| {
+        println!("{prefix}{line}");
+        result.blame.read(line);
+        result.skipped.extend(line.split_once(SKIPPED).map(|(_, reason)| reason.to_owned()));
+        result.verdict += Verdict::parse(line).unwrap_or_default();
     });
-    Done { name: step.name.clone(), verdict, took: start.elapsed(), blame }
-}
-
-/// Counts what the step says it passed and failed; one that says nothing counts as a whole.
-fn execute(step: &Step, blame: &mut Blame) -> Result<Verdict> {
-    if step.name == "unused" {
-        install_machete()?;
+    let succeeded = status.map(|status| status.success()).unwrap_or_else(|error| {
+        result.blame.add(format!("{error:#}"));
+        false
+    });
+    if result.verdict == Verdict::default() || (!succeeded && result.verdict.failed == 0) {
+        result.verdict += Verdict::of(succeeded);
     }
-    let mut counted = Verdict::default();
-    let mut command = command::cargo();
-    let status = command::lines(command.args(&step.arguments), LIMIT, |line| {
-        println!("{line}");
-        blame.read(line);
-        if let Some(counts) = Verdict::parse(line) {
-            counted += counts;
-        }
-    })?;
-    if counted == Verdict::default() {
-        counted = Verdict::of(status.success());
-    } else if !status.success() && counted.failed == 0 {
-        counted += Verdict::of(false);
-    }
-    Ok(counted)
-}
-
-fn install_machete() -> Result<()> {
-    let present = command::output(command::cargo().args(["machete", "--version"]), LIMIT).is_ok();
-    if !present {
-        println!("installing {MACHETE}");
-        // Without optimisation: it has seconds of work, and minutes to be built.
-        command::output(command::cargo().args(["install", "--debug", "--locked", MACHETE]), LIMIT)?;
-    }
-    Ok(())
+    StepResult { took: start.elapsed(), ..result }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn shell(script: &str) -> Step {
+        let mut command = std::process::Command::new("sh");
+        command.args(["-c", script]);
+        Step { name: "shell".to_owned(), queue: Queue::Background, command, missing: None }
+    }
+
     #[test]
     fn only_named_steps_run_and_unknown_names_are_refused() {
-        let all = || vec![Step::new("fmt", "fmt"), Step::new("test", "test --release")];
+        let all = || ["fmt", "test"].map(|name| Step::cargo(name, Queue::First, name)).into();
         assert_eq!(choose(all(), &[]).expect("all").len(), 2);
         let chosen = choose(all(), &["test".to_owned()]).expect("one");
-        assert_eq!(chosen[0].arguments, ["test", "--release"]);
+        assert_eq!(Vec::from_iter(chosen[0].command.get_args()), ["test"]);
         let error = choose(all(), &["tests".to_owned()]).err().expect("refused");
         assert!(error.to_string().contains("fmt, test"), "{error}");
+    }
+
+    #[test]
+    fn a_skip_fails_the_run_only_with_no_skips() {
+        let results = [
+            run_step(shell("echo 'test a ... SKIPPED: no root'")),
+            run_step(Step { missing: Some("no Go".to_owned()), ..shell("exit 1") }),
+        ];
+        assert_eq!(report(&results, Duration::ZERO, false).failed, 0);
+        assert_eq!(report(&results, Duration::ZERO, true).failed, 2);
+    }
+
+    #[test]
+    fn a_step_that_exits_with_an_error_fails_whatever_it_printed() {
+        let result = run_step(shell("echo '3 passed, 0 failed'; exit 1"));
+        assert_eq!((result.verdict.passed, result.verdict.failed), (3, 1));
     }
 }

@@ -38,6 +38,20 @@ pub(crate) fn cargo() -> Command {
     command
 }
 
+/// Gives the program only the CPU time that others leave.
+pub(crate) fn lower_priority(command: &mut Command) {
+    let mut niced = Command::new("nice");
+    niced.args(["-n", "19"]).arg(command.get_program()).args(command.get_args());
+    niced.current_dir(command.get_current_dir().unwrap_or(Path::new(".")));
+    for (name, value) in command.get_envs() {
+        match value {
+            Some(value) => niced.env(name, value),
+            None => niced.env_remove(name),
+        };
+    }
+    *command = niced;
+}
+
 /// The program of this name on PATH.
 pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;

@@ -51,11 +51,20 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     Ok(verdict)
 }
 
+/// What has to be installed before the console can be tested.
+pub(crate) fn missing_program() -> Option<String> {
+    let has_both = chromium().is_some() && command::find_program("npm").is_some();
+    (!has_both).then(|| "Install Chromium and Node.js 20.".to_owned())
+}
+
+fn chromium() -> Option<PathBuf> {
+    std::env::var_os("CHROMIUM").map(PathBuf::from).or_else(|| command::find_program("chromium"))
+}
+
 /// A script that starts Chromium and servers.
 fn with_browser(script: &str, options: &Options) -> Result<Command> {
-    let chromium = std::env::var_os("CHROMIUM").map(PathBuf::from);
-    let chromium = chromium.or_else(|| command::find_program("chromium"));
-    let chromium = chromium.context("there is no chromium on PATH: install it, or set CHROMIUM")?;
+    let chromium =
+        chromium().context("there is no chromium on PATH: install it, or set CHROMIUM")?;
     let program = std::path::absolute(server::program(options.server.as_deref())?)?;
     let mut run = npm(&["run", "--silent", script])?;
     run.env("CHROMIUM", chromium).env("SERVER", program);

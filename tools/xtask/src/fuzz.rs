@@ -13,6 +13,7 @@ use clap::Args;
 use crate::command;
 use crate::random;
 use crate::verdict::Verdict;
+use crate::workspace::Workspace;
 
 /// Beside the time of the targets themselves: for building the tests.
 const BUILD_LIMIT: Duration = Duration::from_secs(25 * 60);
@@ -48,7 +49,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     println!("seed {seed}, {amount} {unit} for each of {} targets", targets.len());
     let mut verdict = Verdict::default();
     for target in &targets {
-        let mut command = tests(options, target);
+        let mut command = tests(options, target)?;
         command
             .args(["--", "--exact", "--nocapture"])
             .env(name, amount.to_string())
@@ -72,18 +73,16 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
 }
 
 /// Runs the tests of the server that have `name` in theirs.
-fn tests(options: &Options, name: &str) -> Command {
+fn tests(options: &Options, name: &str) -> Result<Command> {
     let mut command = command::cargo();
-    command.args(["test", "--release", "--quiet", "--package", "basalt-server", "--lib", name]);
-    if options.unoptimised {
-        command.args(["--config", "profile.release.package.basalt-server.opt-level=0"]);
-    }
-    command
+    command.args(Workspace::read()?.server_tests(!options.unoptimised).split(' '));
+    command.args(["--quiet", "--lib", name]);
+    Ok(command)
 }
 
 /// Their full names, as the test program knows them.
 fn targets(options: &Options) -> Result<Vec<String>> {
-    let mut list = tests(options, "fuzz::");
+    let mut list = tests(options, "fuzz::")?;
     list.args(["--", "--list"]);
     let output = command::output(&mut list, BUILD_LIMIT)?;
     let text = String::from_utf8(output).context("the list of tests")?;

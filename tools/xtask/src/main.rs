@@ -20,6 +20,7 @@ mod dashboards;
 mod fleet;
 mod fuzz;
 mod images;
+mod lint;
 mod package;
 mod proc;
 mod random;
@@ -28,6 +29,7 @@ mod server;
 mod sim;
 mod upgrade;
 mod verdict;
+mod workspace;
 
 use std::process::ExitCode;
 
@@ -44,6 +46,8 @@ struct Cli {
 enum Task {
     /// Run everything that has to pass: format, lints, tests, and the short forms below
     Ci(ci::Options),
+    /// Lint the scripts, and look for unused dependencies
+    Lint,
     /// Run real S3 clients against a server of its own, or against a running one
     Clients(clients::Options),
     /// Check and build the pages of the console, and use them in a headless Chromium
@@ -69,6 +73,7 @@ enum Task {
 fn main() -> ExitCode {
     let outcome = match Cli::parse().task {
         Task::Ci(options) => ci::run(&options),
+        Task::Lint => lint::run(),
         Task::Clients(options) => clients::run(&options),
         Task::Console(options) => console::run(&options),
         Task::Chaos(options) => chaos::run(&options),

@@ -185,8 +185,13 @@ pub(crate) fn program(named: Option<&Path>) -> Result<PathBuf> {
     let mut build = command::cargo();
     build.args(["build", "--quiet", "--release", "--package", "basalt-server"]);
     command::output(&mut build, Duration::from_secs(1800))?;
+    Ok(built_program())
+}
+
+/// Where cargo puts the optimised server.
+pub(crate) fn built_program() -> PathBuf {
     let folder = std::env::var_os("CARGO_TARGET_DIR").map_or_else(command::target, PathBuf::from);
-    Ok(folder.join("release/basalt"))
+    folder.join("release/basalt")
 }
 
 /// What the server has printed, line by line with the time of arrival, also kept in a file.

@@ -1,5 +1,5 @@
 //! `cargo xtask upgrade`: four nodes of the released server are replaced by this one under load, first to last, as
-//! docs/operating/operations.md tells operators to. No request may fail ([`load`]), and nothing may be lost or come back.
+//! docs/operating/upgrades.md tells operators to. No request may fail ([`load`]), and nothing may be lost or come back.
 //!
 //! The story goes on when the writers have done all kinds of work in the state that it has reached, not after a time.
 //!

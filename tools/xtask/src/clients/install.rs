@@ -127,6 +127,11 @@ impl Python {
         let Some(python) = command::find_program("python3") else {
             return Ok(Installed::Absent("there is no python3 on PATH".to_owned()));
         };
+        if command::output(Command::new(&python).args(["-c", "import ensurepip, venv"]), LIMIT)
+            .is_err()
+        {
+            return Ok(Installed::Absent("python3 lacks venv: install python3-venv".to_owned()));
+        }
         let requirements = sources().join(format!("python/{}.txt", self.requirements));
         let wanted = fs::read_to_string(&requirements)
             .with_context(|| format!("reading {}", requirements.display()))?;

@@ -4,6 +4,7 @@
 //! then finds those built already. Nothing that today's build leaves in the same folder is overwritten, since crates
 //! and program go by the commit.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -79,7 +80,11 @@ fn write_manifests(workspace: &Path, program: &str) -> Result<()> {
             &format!("\n[profile.release.package.basalt-{name}]\nopt-level = 0\ndebug = false\n");
         let folder = workspace.join(COMMIT).join(name);
         let (then, now) = (read(&folder)?, read(&today.join(name))?);
-        let (had, has) = (table(&then, "dependencies")?, table(&now, "dependencies")?);
+        let had = table(&then, "dependencies")?;
+        let has = match name {
+            "server" => dependencies_of_server(&now)?,
+            _ => table(&now, "dependencies")?.to_owned(),
+        };
         let is_gone = |line: &&str| has.lines().all(|kept| crate_in(kept) != crate_in(line));
         let both: Vec<&str> = has.lines().chain(had.lines().filter(is_gone)).collect();
         let manifest = then.replace(had, &both.join("\n"));
@@ -89,6 +94,20 @@ fn write_manifests(workspace: &Path, program: &str) -> Result<()> {
     fs::write(workspace.join("Cargo.toml"), root)?;
     fs::copy(today.join("Cargo.lock"), workspace.join("Cargo.lock"))?;
     Ok(())
+}
+
+/// The libraries that the server uses today, itself or through its crates.
+fn dependencies_of_server(manifest: &str) -> Result<String> {
+    let mut manifests = vec![manifest.to_owned()];
+    for entry in fs::read_dir(command::repository().join("server"))? {
+        manifests.extend(fs::read_to_string(entry?.path().join("Cargo.toml")).ok());
+    }
+    let mut lines = BTreeSet::new();
+    for manifest in &manifests {
+        lines.extend(table(manifest, "dependencies")?.lines());
+    }
+    lines.retain(|line| line.ends_with(".workspace = true") && !line.starts_with("basalt-"));
+    Ok(Vec::from_iter(lines).join("\n"))
 }
 
 fn crate_in(dependency: &str) -> Option<&str> {

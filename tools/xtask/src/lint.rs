@@ -1,0 +1,129 @@
+//! `cargo xtask lint`: finds unused Rust dependencies, and runs the usual linter on TypeScript, JavaScript, Python and
+//! shell files. The files in `.ci/unlinted.txt` are older than these checks and exempt. A linter is installed when a file
+//! needs it.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+
+use crate::command;
+use crate::verdict::Verdict;
+
+const EXEMPT: &str = include_str!("../../../.ci/unlinted.txt");
+const MACHETE: &str = "cargo-machete@0.9.2";
+const OXLINT: &str = "oxlint@1.99.0";
+const PYTHON_TOOLS: [&str; 2] = ["ruff==0.17.8", "mypy==2.5.0"];
+const LIMIT: Duration = Duration::from_secs(30 * 60);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Language {
+    Python,
+    Shell,
+    TypeScript,
+}
+
+impl Language {
+    fn of(path: &str, content: &str) -> Option<Self> {
+        let interpreter = content.lines().next().filter(|line| line.starts_with("#!/"));
+        let mut words = interpreter.unwrap_or_default().split(['/', ' ']);
+        let named = |word: &str| match word {
+            "py" | "python3" => Some(Self::Python),
+            "sh" | "bash" => Some(Self::Shell),
+            "ts" | "tsx" | "js" | "mjs" | "node" => Some(Self::TypeScript),
+            _ => None,
+        };
+        Path::new(path).extension().and_then(|it| named(it.to_str()?)).or(words.find_map(named))
+    }
+}
+
+pub(crate) fn run() -> Result<Verdict> {
+    let mut verdict = Verdict::default();
+    verdict.check("no unused dependencies", unused_dependencies());
+    let mut git = Command::new("git");
+    git.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]);
+    match command::output(git.current_dir(command::repository()), LIMIT) {
+        Ok(listed) => verdict += lint_scripts(&String::from_utf8(listed)?),
+        Err(error) => println!("SKIPPED: the linters. They need a git checkout: {error}"),
+    }
+    println!("{verdict}");
+    Ok(verdict)
+}
+
+fn lint_scripts(listed: &str) -> Verdict {
+    let language_of = |path: &str| {
+        Language::of(path, &fs::read_to_string(command::repository().join(path)).ok()?)
+    };
+    let new = listed.split('\0').filter(|path| EXEMPT.lines().all(|exempt| exempt != *path));
+    let mut verdict = Verdict::default();
+    for (language, program) in [
+        (Language::Python, "python3"),
+        (Language::Shell, "shellcheck"),
+        (Language::TypeScript, "npx"),
+    ] {
+        let files: Vec<_> =
+            new.clone().filter(|path| language_of(path) == Some(language)).collect();
+        if files.is_empty() {
+            continue;
+        }
+        if command::find_program(program).is_none() {
+            println!("SKIPPED: linting {language:?}. Install {program}.");
+            continue;
+        }
+        let mut linter = Command::new(program);
+        let outcome = match language {
+            Language::Python => python(&files),
+            Language::Shell => succeed(linter.args(&files)),
+            Language::TypeScript => {
+                succeed(linter.args(["--yes", OXLINT, "--deny-warnings"]).args(&files))
+            }
+        };
+        verdict.check(&format!("{language:?} files: {}", files.len()), outcome);
+    }
+    verdict
+}
+
+fn python(files: &[&str]) -> Result<String> {
+    let venv = command::target().join("linters");
+    let tool = |name| Command::new(venv.join("bin").join(name));
+    succeed(Command::new("python3").args(["-m", "venv"]).arg(&venv))?;
+    succeed(tool("pip").args(["install", "--quiet"]).args(PYTHON_TOOLS))?;
+    succeed(tool("ruff").args(["check", "--no-cache"]).args(files))?;
+    let is_test = |path: &str| path.contains("tests/") || path.starts_with("tools/xtask/clients/");
+    for source in files.iter().filter(|path| !is_test(path)) {
+        succeed(tool("mypy").args(["--strict", "--cache-dir=/dev/null", source]))?;
+    }
+    Ok(String::new())
+}
+
+fn unused_dependencies() -> Result<String> {
+    if command::output(command::cargo().args(["machete", "--version"]), LIMIT).is_err() {
+        println!("installing {MACHETE}");
+        // Unoptimised: it runs for seconds, and optimising it takes minutes.
+        command::output(command::cargo().args(["install", "--debug", "--locked", MACHETE]), LIMIT)?;
+    }
+    succeed(command::cargo().arg("machete"))
+}
+
+fn succeed(tool: &mut Command) -> Result<String> {
+    tool.current_dir(command::repository());
+    let status = command::lines(tool, LIMIT, |line| println!("{line}"))?;
+    ensure!(status.success(), "{}: {status}", tool.get_program().display());
+    Ok(String::new())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_language_comes_from_the_extension_or_the_interpreter() {
+        assert_eq!(Language::of("a/page.tsx", ""), Some(Language::TypeScript));
+        assert_eq!(Language::of("a.py", ""), Some(Language::Python));
+        assert_eq!(Language::of(".ci/run", "#!/usr/bin/env bash\n"), Some(Language::Shell));
+        assert_eq!(Language::of("postinst", "#!/bin/sh -e\n"), Some(Language::Shell));
+        assert_eq!(Language::of("lib.rs", "#![no_std] // sh\n"), None);
+    }
+}
