@@ -18,7 +18,7 @@ use basalt_engine::request::{Digest, Reply, Request, SetMap};
 use basalt_engine::sim::WallSkew;
 use basalt_engine::units::{DriveIndex, Epoch, Incarnation, Key, PayloadId, SetIndex, Slot};
 use basalt_net::quorum::Quorums;
-use basalt_store::repair::watermark::Watermark;
+use basalt_store::watermark::Watermark;
 use basalt_tests::world::degraded::{self, Scenario};
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::nemesis::Fault;

@@ -94,11 +94,11 @@ fn a_healthy_set_is_not_decoded_however_busy_it_is() {
             };
             // Until most drives have had such a read, it cannot be told from a drive that hangs.
             pass().await;
-            let learnt = store.windows();
+            let learnt = store.payload_io().windows();
             for _ in 0..32 / readers {
                 pass().await;
             }
-            (learnt, store.windows())
+            (learnt, store.payload_io().windows())
         });
         println!("{readers} readers: {windows:?}, of which at first {learnt:?}");
         assert_eq!((windows.read - learnt.read, windows.rebuilt_missing), (4096, 0));
@@ -160,7 +160,7 @@ async fn script(
     fleet::all_serve(&shared, &world, Duration::from_secs(60)).await;
     world.sleep(Duration::from_secs(2)).await;
     let store = shared.serving()[0].stores[0].clone();
-    store.create_bucket(BUCKET).await.expect("a sound cluster makes buckets");
+    store.buckets().create(BUCKET).await.expect("a sound cluster makes buckets");
     measure(&world, &store, 50, 50).await;
     // The last node's: clients are at the first.
     let disk = machine.places[0][NODES - 1].disk().expect("it was formatted");
@@ -203,7 +203,7 @@ async fn puts(
         };
         let start = world.now();
         let mut body = Zeros(Some(Bytes::from(vec![0; bytes])));
-        store.put(put, &mut body).await.expect("enough drives answer");
+        store.objects().put(put, &mut body).await.expect("enough drives answer");
         took.push(world.now().since(start));
     }
     percentile(took)
@@ -214,7 +214,7 @@ async fn gets(world: &SimRuntime, store: &SimStore, name: &str, count: usize) ->
     for number in 0..count {
         let start = world.now();
         let whole = |info: &basalt_store::ObjectInfo| Some(Span { start: 0, end: info.size });
-        let got = store.get(BUCKET, &key(name, number), None, whole).await;
+        let got = store.objects().get(BUCKET, &key(name, number), None, whole).await;
         let mut body = got.expect("enough drives answer").1.expect("a span was asked for");
         while body.next().await.expect("enough shards come").is_some() {}
         took.push(world.now().since(start));

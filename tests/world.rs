@@ -384,8 +384,8 @@ async fn make_buckets(shared: &Rc<Shared>) {
     let store = &node.stores[0];
     // Sets that are growing just now renew their maps, and may not know what came of a write.
     for bucket in [clients::BUCKETS[0], clients::BUCKETS[versions::KEEPS]] {
-        match store.create_bucket(bucket).await {
-            Err(Error::Unknown { .. }) => match store.create_bucket(bucket).await {
+        match store.buckets().create(bucket).await {
+            Err(Error::Unknown { .. }) => match store.buckets().create(bucket).await {
                 Ok(_) | Err(Error::BucketExists) => {}
                 Err(error) => panic!("a sound node makes buckets: {error}"),
             },
@@ -394,8 +394,9 @@ async fn make_buckets(shared: &Rc<Shared>) {
     }
     let start = node.cores[0].now();
     let bucket = clients::BUCKETS[versions::KEEPS];
+    let buckets = store.buckets();
     let keep =
-        || store.set_versioning(bucket, Versioning::Enabled, VersioningExclusions::default());
+        || buckets.set_versioning(bucket, Versioning::Enabled, VersioningExclusions::default());
     let mut kept = keep().await;
     while let Err(Error::Unknown { .. } | Error::Conflict) = kept {
         kept = keep().await;

@@ -17,7 +17,7 @@ use basalt_engine::runtime::files::{DriveStorage, Growth};
 use basalt_engine::runtime::{GlommioRuntime, Options, start};
 use basalt_engine::seam::Storage;
 use basalt_engine::units::{Key, Keyspace};
-use basalt_store::{bucket, version};
+use basalt_store::{bucket_key, incarnation_of, version};
 
 use crate::cli::Inspect;
 
@@ -175,11 +175,11 @@ async fn describe_object<S: Storage>(
     answer: &mut InspectResult,
 ) -> basalt_engine::Result<()> {
     let current = inspection
-        .key(&bucket::bucket_key(&target.bucket))
+        .key(&bucket_key(&target.bucket))
         .await?
         .and_then(|digest| digest.slots.last().cloned())
         .and_then(|slot| slot.accepted)
-        .and_then(|(_, record)| bucket::incarnation_of(&record));
+        .and_then(|(_, record)| incarnation_of(&record));
     let mut found: Vec<(Key, Digest)> = Vec::new();
     each_key(inspection, |key, digest| {
         let object = match key.space() {

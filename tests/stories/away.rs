@@ -83,8 +83,9 @@ fn a_put_waits_for_a_node_that_stands_still() {
 fn versions_are_made_and_removed_meanwhile() {
     outlasts_pauses(two_nodes, 1, async |story: &Story| {
         let (store, key) = (story.store(), Bytes::from_static(b"key"));
-        if store.bucket(BUCKET).await.map_err(shown)?.versioning != Versioning::Enabled {
+        if store.buckets().get(BUCKET).await.map_err(shown)?.versioning != Versioning::Enabled {
             store
+                .buckets()
                 .set_versioning(BUCKET, Versioning::Enabled, VersioningExclusions::default())
                 .await
                 .map_err(shown)?;
@@ -96,7 +97,7 @@ fn versions_are_made_and_removed_meanwhile() {
                 condition: Condition::None,
                 may_bypass_governance: false,
             };
-            store.delete(BUCKET, &deletion).await.map_err(shown)
+            store.objects().delete(BUCKET, &deletion).await.map_err(shown)
         };
         story.put("key", 100).await?;
         let marker = delete(None).await?.version;
@@ -118,8 +119,8 @@ fn an_upload_of_low_parity_is_completed_meanwhile() {
 #[test]
 fn a_bucket_is_made_and_deleted_meanwhile() {
     outlasts_pauses(four_nodes, 3, async |story: &Story| {
-        story.store().create_bucket("other").await.map_err(shown)?;
-        story.store().delete_bucket("other").await.map_err(shown)
+        story.store().buckets().create("other").await.map_err(shown)?;
+        story.store().buckets().delete("other").await.map_err(shown)
     });
 }
 

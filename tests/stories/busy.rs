@@ -128,7 +128,7 @@ fn the_room_of_many_parts_comes_back_soon() {
         node.upload("of many parts", PARTS, 100).await;
         let before = payload_bytes(node).await;
         let deletion = Deletion::of(Bytes::from_static(b"of many parts"));
-        node.store().delete(BUCKET, &deletion).await.expect("it is deleted");
+        node.store().objects().delete(BUCKET, &deletion).await.expect("it is deleted");
         // Until nobody can be reading it any more, and for the walk through all parts.
         node.pass(3 * 60 * SECOND).await;
         let left = payload_bytes(node).await;
@@ -164,7 +164,7 @@ fn full_drives_come_to_rest_and_are_made_whole_when_there_is_room() {
         assert!(looks.iter().any(|look| look.full > 0), "nothing is told of it: {looks:?}");
         for number in 0..500 {
             let deletion = Deletion::of(Bytes::from(format!("object {number}")));
-            let deleted = node.store().delete(BUCKET, &deletion).await;
+            let deleted = node.store().objects().delete(BUCKET, &deletion).await;
             deleted.expect("a full drive takes deletions");
         }
         node.pass(120 * SECOND).await;

@@ -100,12 +100,12 @@ async fn load(story: &Story, time: Duration) -> (usize, usize) {
 /// Returns how many reads and writes failed while the drives were repaired.
 fn repair(seed: u64, setting: Setting, at: &'static [u64]) -> (usize, usize) {
     tell(seed, setting, async move |story: &Story| {
-        let members = story.store().map(SetIndex(0)).drives;
+        let members = story.store().sets().map(SetIndex(0)).drives;
         corrupt(story, at).await;
         // Less time than a salvage waits for.
         let failed = load(story, 18 * SECOND).await;
         assert_eq!(partly_damaged(story), 0, "seed {seed}");
-        assert_eq!(story.store().map(SetIndex(0)).drives, members, "no drive lost its vote");
+        assert_eq!(story.store().sets().map(SetIndex(0)).drives, members, "no drive lost its vote");
         story.pass(200 * SECOND).await;
         verify_indexes(&story.shared.hosts()).await;
         assert_eq!(unrest(&story.shared.hosts(), &story.shared.witness, false).await, [""; 0]);
@@ -254,7 +254,7 @@ async fn assert_recovers(story: &Story, objects: usize) {
     story.pass(200 * SECOND).await;
     verify_indexes(&story.shared.hosts()).await;
     assert_eq!(partly_damaged(story), 0);
-    assert_eq!(story.store().muster(SetIndex(0)).await.missing, 0);
+    assert_eq!(story.store().membership().count_quorum(SetIndex(0)).await.missing, 0);
     let places = &story.machine.places[0];
     places[places.len() / 2..].iter().for_each(|place| place.unplug());
     assert_eq!(read_errors(story, objects).await, [""; 0]);
@@ -264,10 +264,10 @@ async fn assert_recovers(story: &Story, objects: usize) {
 fn half_of_the_drives_recover_from_pages_that_their_journals_need() {
     for (seed, nodes, at) in [(8, 1, &[0, 1]), (9, 4, &[2, 2]), (10, 2, &[0, 5])] {
         tell(seed, Setting { nodes, ..roomy() }, async move |story: &Story| {
-            let members = story.store().map(SetIndex(0)).drives;
+            let members = story.store().sets().map(SetIndex(0)).drives;
             corrupt_and_crash(story, OBJECTS, at).await;
             assert_recovers(story, OBJECTS).await;
-            assert_eq!(story.store().map(SetIndex(0)).drives[1..], members[1..]);
+            assert_eq!(story.store().sets().map(SetIndex(0)).drives[1..], members[1..]);
         });
     }
 }
@@ -285,7 +285,7 @@ fn half_of_the_drives_recover_from_the_loss_of_their_only_leaf() {
 #[test]
 fn no_drive_gives_up_its_vote_while_fewer_than_half_are_healthy() {
     tell(12, roomy(), async |story: &Story| {
-        let members = story.store().map(SetIndex(0)).drives;
+        let members = story.store().sets().map(SetIndex(0)).drives;
         corrupt_and_crash(story, OBJECTS, &[0, 1]).await;
         let last = &story.machine.places[0][3];
         last.unplug();
@@ -329,13 +329,16 @@ fn an_evicted_drive_that_returns_with_a_corrupt_page_is_healed() {
         let (place, store) = (&story.machine.places[0][0], story.store().for_records());
         place.unplug();
         story.pass(5 * SECOND).await;
-        let before = store.generation(SetIndex(0));
+        let before = store.sets().generation(SetIndex(0));
         let deletion = Deletion::of(name(0).into());
-        story.store().delete(BUCKET, &deletion).await.expect("a write quorum is online");
+        story.store().objects().delete(BUCKET, &deletion).await.expect("a write quorum is online");
         story.pass(10 * SECOND).await;
-        assert!(store.generation(SetIndex(0)) > before, "nothing was purged without the drive");
+        assert!(
+            store.sets().generation(SetIndex(0)) > before,
+            "nothing was purged without the drive"
+        );
         place.plug_in();
         story.pass(120 * SECOND).await;
-        assert_eq!(store.muster(SetIndex(0)).await.missing, 0);
+        assert_eq!(store.membership().count_quorum(SetIndex(0)).await.missing, 0);
     });
 }

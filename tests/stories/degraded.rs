@@ -130,7 +130,7 @@ fn the_schedule_of_the_comparison_survives_restarts() {
             let skew = WallSkew { offset_ms: hours_later * 3_600_000, drift_ppm: 0 };
             story.shared.serving()[0].cores.iter().for_each(|core| core.set_wall(skew));
             story.pass(6 * MINUTE).await;
-            let schedule = story.store().comparison_schedule(SET).await;
+            let schedule = story.store().repair().comparison_schedule(SET).await;
             schedule.expect("all drives are online").finished_ms
         };
         let first = restart_and_wait(0).await;
@@ -155,7 +155,8 @@ fn a_set_that_was_mostly_restored_answers_nothing_old() {
         story.restart().await;
         for _ in 0..10 {
             for node in story.shared.serving() {
-                let found = node.stores[0].head(BUCKET, &Bytes::from_static(b"new"), None).await;
+                let found =
+                    node.stores[0].objects().head(BUCKET, &Bytes::from_static(b"new"), None).await;
                 assert!(matches!(found, Err(Error::Unavailable { .. })), "{found:?}");
             }
             story.pass(3 * SECOND).await;
@@ -201,10 +202,10 @@ fn a_drive_stays_out_of_a_set_that_was_restored_without_it() {
         story.pass(5 * SECOND).await;
         places[3].plug_in();
         story.pass(30 * SECOND).await;
-        assert_eq!(story.store().muster(SetIndex(0)).await.missing, 2);
+        assert_eq!(story.store().membership().count_quorum(SetIndex(0)).await.missing, 2);
         places[2].plug_in();
         story.pass(30 * SECOND).await;
-        assert_eq!(story.store().muster(SetIndex(0)).await.missing, 1);
+        assert_eq!(story.store().membership().count_quorum(SetIndex(0)).await.missing, 1);
         overwrite(story, 1, OBJECT_BYTES + 3).await;
         story.read("key 0", 1, OBJECT_BYTES + 3).await.expect("the restored set goes on");
     });
@@ -213,7 +214,7 @@ fn a_drive_stays_out_of_a_set_that_was_restored_without_it() {
 #[test]
 fn a_drive_that_is_overwritten_with_an_old_copy_while_it_is_open_is_healed() {
     tell(3, Setting::default(), async |story: &Story| {
-        let (disk, epoch) = (disk_at(story, 0), story.store().map(SetIndex(0)).epoch);
+        let (disk, epoch) = (disk_at(story, 0), story.store().sets().map(SetIndex(0)).epoch);
         overwrite(story, 3, OBJECT_BYTES).await;
         let snapshot = snapshot_of(&disk);
         overwrite(story, 3, OBJECT_BYTES + 1).await;
@@ -224,7 +225,10 @@ fn a_drive_that_is_overwritten_with_an_old_copy_while_it_is_open_is_healed() {
         story.pass(SECOND).await;
         disk.overwrite_with(&snapshot);
         story.pass(60 * SECOND).await;
-        assert!(story.store().map(SetIndex(0)).epoch > epoch, "the drive never lost its vote");
+        assert!(
+            story.store().sets().map(SetIndex(0)).epoch > epoch,
+            "the drive never lost its vote"
+        );
         story.machine.places[0][2..].iter().for_each(|place| place.unplug());
         story.read("key 0", 1, OBJECT_BYTES + 1).await.expect("the drive has its shard again");
     });

@@ -76,7 +76,7 @@ async fn rot_indexes(story: &Story, harmed: usize) -> (Vec<DriveId>, Vec<SimDisk
 }
 
 fn voters(story: &Story) -> Vec<DriveId> {
-    let members = story.store().map(SetIndex(0)).drives.into_iter();
+    let members = story.store().sets().map(SetIndex(0)).drives.into_iter();
     members.filter(|member| member.voting).map(|member| member.drive).collect()
 }
 
@@ -139,12 +139,12 @@ fn what_was_lost_is_taken_back() {
         story.pass(20 * SECOND).await;
         emptied.0.set(true);
         let store = story.store();
-        let bucket = store.bucket(BUCKET).await.expect("it is there").incarnation;
+        let bucket = store.buckets().get(BUCKET).await.expect("it is there").incarnation;
         let key = Key::new(Keyspace::Objects, bucket, b"object");
         let mut told = String::new();
         for _ in 0..200 {
             // Drives that have lost payload would ask for that.
-            drop(store.settle_key(SetIndex(0), &key).await);
+            drop(store.repair().settle_key(SetIndex(0), &key).await);
             told = story.read("object", 1, MIB).await.expect_err("most of it is gone");
             if told.contains("lost") {
                 break;
@@ -170,7 +170,7 @@ fn a_bucket_that_is_not_deleted_takes_writes() {
                 (prng.duration(Duration::ZERO..3 * MS), prng.duration(MS..12 * MS));
             let node = story.shared.serving()[0].clone();
             let store = story.store();
-            node.cores[0].spawn(async move { drop(store.delete_bucket(BUCKET).await) });
+            node.cores[0].spawn(async move { drop(store.buckets().delete(BUCKET).await) });
             story.pass(put_after).await;
             let put = story.put("first", 4);
             let away = async {
@@ -181,7 +181,7 @@ fn a_bucket_that_is_not_deleted_takes_writes() {
             };
             let _ = futures_util::join!(put, away);
             story.pass(20 * SECOND).await;
-            if story.store().buckets().await.expect("it lists").is_empty() {
+            if story.store().buckets().list().await.expect("it lists").is_empty() {
                 return None;
             }
             Some(story.put("second", 4).await)
@@ -228,7 +228,8 @@ fn an_object_of_many_parts_follows_its_key() {
                 }
             }
             let store = story.store();
-            keys.iter().any(|key| store.place(BUCKET, key.as_bytes()).set == SetIndex(1))
+            keys.iter()
+                .any(|key| store.registers().place(BUCKET, key.as_bytes()).set == SetIndex(1))
         })
     });
     assert!(moved, "nothing had to move");

@@ -30,11 +30,11 @@ fn put_of(key: &Bytes, size: u64, condition: Condition) -> Put {
 /// Gives the purge something to do, until the present generation has expired.
 async fn outlast_generation(story: &Story) {
     let (store, key) = (story.store(), Bytes::from_static(b"passing"));
-    let seen = store.generation(SET);
-    let id = store.create_upload(BUCKET, &key, NewUpload::default()).await.expect("it begins");
-    store.abort_upload(BUCKET, &key, &id).await.expect("it is aborted");
+    let seen = store.sets().generation(SET);
+    let id = store.uploads().create(BUCKET, &key, NewUpload::default()).await.expect("it begins");
+    store.uploads().abort(BUCKET, &key, &id).await.expect("it is aborted");
     story.pass(10 * SECOND).await;
-    assert!(has_expired(seen, store.generation(SET)));
+    assert!(has_expired(seen, store.sets().generation(SET)));
 }
 
 /// Drives that do not hear who reads an object, so that they are asked again.
@@ -72,19 +72,21 @@ fn overtaken_by_a_move(writes: bool) -> Option<Error> {
         story.restart().await;
         story.pass(10 * SECOND).await;
         let (store, mover) = (story.store(), story.store().for_records());
-        mover.begin_moves().await.expect("it begins");
-        let opening = mover.current_assignment().await.expect("it is read");
-        mover.open_move(&opening, &opening.moves()[0]).await.expect("it opens");
-        let open = mover.current_assignment().await.expect("it is read");
-        let name = names.find(|name| store.place(BUCKET, name.as_bytes()).set != SET);
+        mover.rebalancer().begin_moves().await.expect("it begins");
+        let opening = mover.registers().current_assignment().await.expect("it is read");
+        mover.rebalancer().open_move(&opening, &opening.moves()[0]).await.expect("it opens");
+        let open = mover.registers().current_assignment().await.expect("it is read");
+        let name = names.find(|name| store.registers().place(BUCKET, name.as_bytes()).set != SET);
         let name = name.expect("one of them moves");
 
-        deaf.drives.borrow_mut().extend(store.map(SET).drives);
+        deaf.drives.borrow_mut().extend(store.sets().map(SET).drives);
         let (key, mut body) = (Bytes::from(name.clone()), Whole::new(Bytes::new()));
         let mut request = Box::pin(async {
             match writes {
-                true => store.put(put_of(&key, 0, Condition::Absent), &mut body).await.err(),
-                false => store.get(BUCKET, &key, None, |_| None).await.err(),
+                true => {
+                    store.objects().put(put_of(&key, 0, Condition::Absent), &mut body).await.err()
+                }
+                false => store.objects().get(BUCKET, &key, None, |_| None).await.err(),
             }
         });
         poll_fn(|context| match deaf.were_asked.get() {
@@ -94,8 +96,15 @@ fn overtaken_by_a_move(writes: bool) -> Option<Error> {
         .await;
         story.pass(SECOND / 100).await;
         deaf.drives.take();
-        mover.move_logs(&open.moves()[0], |_| ()).await.expect("they move");
-        while mover.rebalance_payloads(SET, |_| ()).await.expect("payload follows").seals > 0 {}
+        mover.rebalancer().move_logs(&open.moves()[0], |_| ()).await.expect("they move");
+        while mover
+            .rebalancer()
+            .rebalance_payloads(SET, |_| ())
+            .await
+            .expect("payload follows")
+            .seals
+            > 0
+        {}
 
         let error = request.await;
         assert_eq!(story.read(&name, 1, 100).await, Ok(()));
@@ -131,14 +140,15 @@ fn a_drive_that_is_full_of_outdated_shards_is_filled_again() {
                 condition: Condition::None,
                 may_bypass_governance: false,
             };
-            story.store().delete(BUCKET, &deletion).await.expect("it is deleted");
+            story.store().objects().delete(BUCKET, &deletion).await.expect("it is deleted");
         };
         let kept = count * 3 / 4;
         for number in kept..=count {
             delete(number).await;
         }
         story.pass(10 * SECOND).await;
-        let (place, member) = (&story.machine.places[0][1], story.store().map(SET).drives[1]);
+        let (place, member) =
+            (&story.machine.places[0][1], story.store().sets().map(SET).drives[1]);
         place.unmount();
         story.pass(60 * SECOND).await;
         for number in 1..kept {
@@ -146,10 +156,10 @@ fn a_drive_that_is_full_of_outdated_shards_is_filled_again() {
             story.pass(SECOND).await;
         }
         outlast_generation(story).await;
-        assert_ne!(story.store().map(SET).drives[1], member);
+        assert_ne!(story.store().sets().map(SET).drives[1], member);
         place.mount();
         story.pass(150 * SECOND).await;
-        assert_eq!(story.store().map(SET).drives[1], member);
+        assert_eq!(story.store().sets().map(SET).drives[1], member);
         story.machine.places[0][2..].iter().for_each(|place| place.unplug());
         for number in [0, 1, kept - 1] {
             assert_eq!(story.read(&number.to_string(), 1, BYTES).await, Ok(()));
@@ -178,11 +188,18 @@ fn a_body_may_outlast_turns_of_which_its_core_does_not_hear() {
         story.pass(10 * SECOND).await;
         let (idle, key) = (story.shared.serving()[0].stores[1].clone(), Bytes::from_static(b"key"));
         let body = || Slow(story, Whole::new(vec![7; 20_000].into()));
-        let put = async || idle.put(put_of(&key, 20_000, Condition::None), &mut body()).await.err();
+        let put = async || {
+            idle.objects().put(put_of(&key, 20_000, Condition::None), &mut body()).await.err()
+        };
         assert_eq!(put().await, None);
-        let id = idle.create_upload(BUCKET, &key, NewUpload::default()).await.expect("it begins");
-        assert_eq!(idle.put_part(BUCKET, &key, &id, 1, 20_000, &mut body()).await.err(), None);
-        idle.set_versioning(BUCKET, Versioning::Enabled, VersioningExclusions::default())
+        let id =
+            idle.uploads().create(BUCKET, &key, NewUpload::default()).await.expect("it begins");
+        assert_eq!(
+            idle.uploads().put_part(BUCKET, &key, &id, 1, 20_000, &mut body()).await.err(),
+            None
+        );
+        idle.buckets()
+            .set_versioning(BUCKET, Versioning::Enabled, VersioningExclusions::default())
             .await
             .expect("it is set");
         assert_eq!(put().await, None);

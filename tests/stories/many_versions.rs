@@ -67,8 +67,12 @@ fn assert_linear_in<T: 'static>(
         tell(1, Setting { growth, tamper, ..Setting::default() }, async move |story: &Story| {
             story.pass(10 * SECOND).await;
             let store = story.store();
-            let enabled =
-                store.set_versioning(BUCKET, Versioning::Enabled, VersioningExclusions::default());
+            let buckets = store.buckets();
+            let enabled = buckets.set_versioning(
+                BUCKET,
+                Versioning::Enabled,
+                VersioningExclusions::default(),
+            );
             enabled.await.expect("versioning is enabled");
             let prepared = Box::pin(prepare(story, versions)).await;
             story.pass(3 * SECOND).await;
@@ -86,7 +90,8 @@ async fn listed(story: &Story, key: &str) -> Vec<ListedVersion> {
     loop {
         let (bucket, prefix) = (BUCKET.to_owned(), Bytes::from(key.to_owned()));
         let list = ListVersions { bucket, prefix, delimiter: None, after, limit: 5 };
-        let listing = story.store().list_versions(list).await.expect("versions are listed");
+        let listing =
+            story.store().lister().list_versions(list).await.expect("versions are listed");
         entries.extend(listing.entries);
         after = listing.next;
         if after.is_none() {
@@ -101,9 +106,9 @@ async fn begin_move(story: &Story, versions: u32) -> String {
         story.restart().await;
         story.pass(10 * SECOND).await;
         let mover = story.store().for_records();
-        mover.begin_moves().await.expect("it begins");
-        let opening = mover.current_assignment().await.expect("it is read");
-        mover.open_move(&opening, &opening.moves()[0]).await.expect("it opens");
+        mover.rebalancer().begin_moves().await.expect("it begins");
+        let opening = mover.registers().current_assignment().await.expect("it is read");
+        mover.rebalancer().open_move(&opening, &opening.moves()[0]).await.expect("it opens");
     };
     let mut names = ["a", "b", "c", "d"].into_iter();
     for name in names.clone() {
@@ -113,7 +118,8 @@ async fn begin_move(story: &Story, versions: u32) -> String {
     }
     story.pass(3 * SECOND).await;
     opened().await;
-    let name = names.find(|name| story.store().place(BUCKET, name.as_bytes()).set != SET);
+    let name =
+        names.find(|name| story.store().registers().place(BUCKET, name.as_bytes()).set != SET);
     name.expect("one of them moves").to_owned()
 }
 
@@ -121,9 +127,16 @@ async fn begin_move(story: &Story, versions: u32) -> String {
 fn versions_move_to_a_new_pool() {
     assert_linear((15, 1), begin_move, async |story: &Story, versions, name: String| {
         let mover = story.store().for_records();
-        let open = mover.current_assignment().await.expect("it is read");
-        mover.move_logs(&open.moves()[0], |_| ()).await.expect("they move");
-        while mover.rebalance_payloads(SET, |_| ()).await.expect("payload follows").seals > 0 {}
+        let open = mover.registers().current_assignment().await.expect("it is read");
+        mover.rebalancer().move_logs(&open.moves()[0], |_| ()).await.expect("they move");
+        while mover
+            .rebalancer()
+            .rebalance_payloads(SET, |_| ())
+            .await
+            .expect("payload follows")
+            .seals
+            > 0
+        {}
         assert_eq!(listed(story, &name).await.len() as u32, versions);
         assert_eq!(story.read(&name, 1, 100).await, Ok(()));
     });
@@ -135,6 +148,7 @@ fn versions_are_listed_and_force_deleted_while_they_move() {
         assert_eq!(listed(story, &name).await.len() as u32, versions);
         let (store, key) = (story.store(), Bytes::from(name.clone()));
         store
+            .objects()
             .delete_folder(BUCKET, &key, &async |_| true, &|_, _| ())
             .await
             .expect("all are removed");
@@ -149,7 +163,7 @@ async fn replicate(story: &Story, versions: u32) {
         let id = ExternalVersionId::new(id.as_bytes()).expect("a UUID is an id");
         let (store, key) = (story.store(), Bytes::from_static(b"key"));
         let original = ReplicaOrigin { id, modified_ms: 1000 + number };
-        store.put_marker_replica(BUCKET, &key, original).await.expect("it is stored");
+        store.objects().put_marker_replica(BUCKET, &key, original).await.expect("it is stored");
     }
 }
 
@@ -167,6 +181,7 @@ fn replicas_are_force_deleted() {
     assert_linear((100, 0), replicate, async |story: &Story, _, ()| {
         let (store, key) = (story.store(), Bytes::from_static(b"key"));
         store
+            .objects()
             .delete_folder(BUCKET, &key, &async |_| true, &|_, _| ())
             .await
             .expect("all are removed");
@@ -179,9 +194,11 @@ fn replicas_expire() {
     assert_linear((100, 0), replicate, async |story: &Story, _, ()| {
         let (store, noncurrent) = (story.store(), Some(NoncurrentExpiry { days: 0, newer: 1 }));
         let rules = Rules(vec![Rule { is_enabled: true, noncurrent, ..Rule::default() }]);
-        store.set_rules(BUCKET, Some(&rules)).await.expect("rules are set");
-        let mut pass =
-            LifecyclePass::begin(&store, BUCKET).await.expect("it begins").expect("by rules");
+        store.buckets().set_rules(BUCKET, Some(&rules)).await.expect("rules are set");
+        let mut pass = LifecyclePass::begin(&store.lifecycle(), BUCKET)
+            .await
+            .expect("it begins")
+            .expect("by rules");
         while !pass.step(&async |_, _| ()).await.expect("a page is done").is_last {}
         assert_eq!(listed(story, "key").await.len(), 2);
     });
@@ -211,17 +228,28 @@ fn pending_replication_is_found_and_noted_between_writes() {
     let nothing = async |_: &Story, _: u32| ();
     assert_linear((100, 0), nothing, async |story: &Story, versions, ()| {
         let (store, key) = (story.store(), Bytes::from_static(b"key"));
-        store.set_replication(BUCKET, Some(&replication_rules())).await.expect("rules are set");
-        let (bucket, none) = (store.bucket(BUCKET).await.expect("it is there"), Targets::new());
+        store
+            .replication_queue()
+            .set_rules(BUCKET, Some(&replication_rules()))
+            .await
+            .expect("rules are set");
+        let (bucket, none) =
+            (store.buckets().get(BUCKET).await.expect("it is there"), Targets::new());
         for _ in 0..versions / 4 {
             for size in 1..=4 {
                 story.put("key", size).await.expect("it is written");
             }
-            let debts = store.debts(&bucket, &key).await.expect("they are read");
+            let debts =
+                store.replication().pending_versions(&bucket, &key).await.expect("they are read");
             assert_eq!(debts.iter().map(|debt| debt.size).collect::<Vec<_>>(), [1, 2, 3, 4]);
             for debt in &debts {
-                let sent =
-                    store.record_replication((&bucket, &key), debt, (&debt.owed, &none), false);
+                let replication = store.replication();
+                let sent = replication.record_replication(
+                    (&bucket, &key),
+                    debt,
+                    (&debt.owed, &none),
+                    false,
+                );
                 sent.await.expect("it is noted");
             }
         }
@@ -251,7 +279,7 @@ fn parts_of_removed_versions_are_released() {
                 let (version, condition) = (Some(name), Condition::None);
                 let deletion =
                     Deletion { key: object.key, version, condition, may_bypass_governance: false };
-                story.store().delete(BUCKET, &deletion).await.expect("it is removed");
+                story.store().objects().delete(BUCKET, &deletion).await.expect("it is removed");
             }
             story.pass(100 * SECOND).await;
             assert_eq!(payloads(), before / 2);
@@ -265,8 +293,9 @@ fn the_latest_replica_is_current_whichever_core_has_written_or_removed_others() 
     tell(1, Setting { cores: 2, ..Setting::default() }, async |story: &Story| {
         story.pass(10 * SECOND).await;
         let (stores, key) = (story.shared.serving()[0].stores.clone(), Bytes::from_static(b"key"));
+        let buckets = stores[0].buckets();
         let enabled =
-            stores[0].set_versioning(BUCKET, Versioning::Enabled, VersioningExclusions::default());
+            buckets.set_versioning(BUCKET, Versioning::Enabled, VersioningExclusions::default());
         enabled.await.expect("versioning is enabled");
         let current_ms = async || {
             let is_latest = |entry| match entry {
@@ -283,16 +312,23 @@ fn the_latest_replica_is_current_whichever_core_has_written_or_removed_others() 
                 modified_ms,
             };
             let (store, other) = (&stores[step / 3 % 2], &stores[1 - step / 3 % 2]);
-            let put = store.put_marker_replica(BUCKET, &key, original).await.expect("it is stored");
-            let again =
-                other.put_marker_replica(BUCKET, &key, original).await.expect("it is found");
+            let put = store
+                .objects()
+                .put_marker_replica(BUCKET, &key, original)
+                .await
+                .expect("it is stored");
+            let again = other
+                .objects()
+                .put_marker_replica(BUCKET, &key, original)
+                .await
+                .expect("it is found");
             assert_eq!((put.was_absent, again.was_absent), (false, true), "step {step}");
             stored.insert(modified_ms, put.version);
             if step % 4 == 3 {
                 let (_, version) = stored.pop_last().expect("one was just stored");
                 let (key, condition) = (key.clone(), Condition::None);
                 let deletion = Deletion { key, version, condition, may_bypass_governance: false };
-                other.remove_replica(BUCKET, &deletion).await.expect("it is removed");
+                other.objects().remove_replica(BUCKET, &deletion).await.expect("it is removed");
             }
             assert_eq!(current_ms().await, stored.keys().last().copied(), "step {step}");
         }

@@ -43,8 +43,8 @@ fn write(seed: u64, drives: usize, slow_ppm: u32, earlier_writes: u32) -> bool {
         // The purge turns only while it finds something to purge.
         story.world.spawn(async move {
             let key = Bytes::from_static(b"passing");
-            while let Ok(id) = other.create_upload(BUCKET, &key, NewUpload::default()).await {
-                drop(other.abort_upload(BUCKET, &key, &id).await);
+            while let Ok(id) = other.uploads().create(BUCKET, &key, NewUpload::default()).await {
+                drop(other.uploads().abort(BUCKET, &key, &id).await);
                 basalt_engine::seam::Clock::sleep(other.runtime(), SECOND / 7).await;
             }
         });
@@ -55,17 +55,17 @@ fn write(seed: u64, drives: usize, slow_ppm: u32, earlier_writes: u32) -> bool {
         if earlier_writes > 1 {
             let (key, condition) = (KEY.clone(), Condition::None);
             let deletion = Deletion { key, version: None, condition, may_bypass_governance: false };
-            store.delete(BUCKET, &deletion).await.expect("it is deleted");
+            store.objects().delete(BUCKET, &deletion).await.expect("it is deleted");
         }
         let (bucket, key, class) = (BUCKET.to_owned(), KEY.clone(), StorageClass::Standard);
         let (metadata, tags, condition) = (Vec::new(), Vec::new(), Condition::None);
         let put = Put { bucket, key, size: 0, class, metadata, tags, condition };
-        let seen = store.generation(SET);
-        let written = store.put(put, &mut Delaying(story, slow_ppm)).await;
-        let stored = store.head(BUCKET, &KEY, None).await.map(|info| info.size);
+        let seen = store.sets().generation(SET);
+        let written = store.objects().put(put, &mut Delaying(story, slow_ppm)).await;
+        let stored = store.objects().head(BUCKET, &KEY, None).await.map(|info| info.size);
         let case = format!("seed {seed}, {drives} drives, {earlier_writes} earlier writes");
         assert_eq!((written.err(), stored), (None, Ok(0)), "{case}");
-        has_expired(seen, store.generation(SET))
+        has_expired(seen, store.sets().generation(SET))
     })
 }
 

@@ -9,7 +9,7 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::{DriveIndex, Keyspace, SetIndex};
 use basalt_store::error::SourceError;
 use basalt_store::repair::schedule::Schedule;
-use basalt_store::repair::watermark::Watermark;
+use basalt_store::watermark::Watermark;
 use basalt_store::{
     BodyDigests, Checksum, CompletionClaims, Condition, Deletion, Error, NewUpload, PartName, Put,
     Source, StorageClass, VersionName, Versioning, VersioningExclusions,
@@ -65,7 +65,7 @@ fn put_of(key: &str, size: u64) -> Put {
 
 async fn put_version(story: &Story, key: &str) -> Option<VersionName> {
     let mut body = Whole::new(Bytes::from_static(b"some"));
-    story.store().put(put_of(key, 4), &mut body).await.expect("it is written").name
+    story.store().objects().put(put_of(key, 4), &mut body).await.expect("it is written").name
 }
 
 async fn delete(story: &Story, key: &str, version: Option<VersionName>) -> Option<VersionName> {
@@ -75,17 +75,19 @@ async fn delete(story: &Story, key: &str, version: Option<VersionName>) -> Optio
         condition: Condition::None,
         may_bypass_governance: false,
     };
-    story.store().delete(BUCKET, &deletion).await.expect("it is deleted").version
+    story.store().objects().delete(BUCKET, &deletion).await.expect("it is deleted").version
 }
 
 async fn is_absent(story: &Story, key: &str) -> bool {
-    let got = story.store().get(BUCKET, &Bytes::from(key.to_owned()), None, |_| None).await;
+    let got =
+        story.store().objects().get(BUCKET, &Bytes::from(key.to_owned()), None, |_| None).await;
     matches!(got, Err(Error::NoSuchKey))
 }
 
 async fn set_versioning(story: &Story, versioning: Versioning) {
     story
         .store()
+        .buckets()
         .set_versioning(BUCKET, versioning, VersioningExclusions::default())
         .await
         .expect("it is set");
@@ -94,8 +96,9 @@ async fn set_versioning(story: &Story, versioning: Versioning) {
 /// An upload with one part.
 async fn begin_upload(story: &Story, key: &Bytes) -> (String, PartName) {
     let (store, mut body) = (story.store(), Whole::new(Bytes::from_static(b"part")));
-    let id = store.create_upload(BUCKET, key, NewUpload::default()).await.expect("it begins");
-    let part = store.put_part(BUCKET, key, &id, 1, 4, &mut body).await.expect("it is taken");
+    let id = store.uploads().create(BUCKET, key, NewUpload::default()).await.expect("it begins");
+    let part =
+        store.uploads().put_part(BUCKET, key, &id, 1, 4, &mut body).await.expect("it is taken");
     (id, PartName { number: 1, etag: part.etag.to_string(), checksums: Vec::new() })
 }
 
@@ -119,14 +122,15 @@ fn what_was_written_and_deleted_leaves_the_drives_as_they_were() {
             }
             let key = Bytes::from_static(b"upload");
             let (id, _) = begin_upload(story, &key).await;
-            store.abort_upload(BUCKET, &key, &id).await.expect("it is aborted");
+            store.uploads().abort(BUCKET, &key, &id).await.expect("it is aborted");
             for (key, parts) in [("few parts", 3), ("many parts", 20)] {
                 story.upload(key, parts, 20_000).await;
                 delete(story, key, None).await;
             }
             store
                 .for_records()
-                .sweep_uploads(SET, Duration::ZERO)
+                .uploads()
+                .sweep(SET, Duration::ZERO)
                 .await
                 .expect("they are forgotten");
             put_version(story, "versions").await;
@@ -144,16 +148,20 @@ fn what_was_written_and_deleted_leaves_the_drives_as_they_were() {
             assert_eq!(counts(story).await, before);
 
             begin_upload(story, &key).await;
-            store.delete_bucket(BUCKET).await.expect("it is empty");
-            store.create_bucket("another").await.expect("it is made");
+            store.buckets().delete(BUCKET).await.expect("it is empty");
+            store.buckets().create("another").await.expect("it is made");
             story.pass(5 * PAUSE).await;
             assert_eq!(counts(story).await, before);
 
-            let map = store.map(SET);
+            let map = store.sets().map(SET);
             story.restart().await;
             story.pass(3 * PAUSE).await;
             assert_eq!(counts(story).await, before);
-            assert_eq!(story.store().map(SET), map, "nothing is deleted, so nothing is renewed");
+            assert_eq!(
+                story.store().sets().map(SET),
+                map,
+                "nothing is deleted, so nothing is renewed"
+            );
         });
     }
 }
@@ -169,7 +177,8 @@ fn parts_stay_for_as_long_as_a_manifest_lists_them() {
         story
             .store()
             .for_records()
-            .sweep_uploads(SET, Duration::ZERO)
+            .uploads()
+            .sweep(SET, Duration::ZERO)
             .await
             .expect("they are forgotten");
         story.pass(200 * SECOND).await;
@@ -213,13 +222,13 @@ fn a_drive_that_was_replaced_brings_nothing_back() {
         story.pass(10 * SECOND).await;
         let purged = counts(story).await;
         assert!(purged.iter().all(|counts| counts.0 == keys - 1), "{purged:?}");
-        let successor = story.store().map(SET).drives[1];
+        let successor = story.store().sets().map(SET).drives[1];
         place.mount();
         for _ in 0..150 {
             story.pass(SECOND).await;
             assert!(is_absent(story, "goes").await);
         }
-        let member = story.store().map(SET).drives[1];
+        let member = story.store().sets().map(SET).drives[1];
         assert!(member.voting && member != successor);
         assert_eq!(counts(story).await, purged);
         assert_eq!(story.read("stays", 1, 100).await, Ok(()));
@@ -251,13 +260,14 @@ fn a_put_may_take_longer_than_the_purge_of_its_key_or_its_bucket() {
                 story.pass(SECOND).await;
                 delete(story, "key", None).await;
                 if bucket_goes {
-                    store.delete_bucket(BUCKET).await.expect("it is empty");
+                    store.buckets().delete(BUCKET).await.expect("it is empty");
                 }
                 story.pass(30 * SECOND).await;
                 // The map, and the bucket.
                 assert_eq!(counts(story).await, [(2 - u64::from(bucket_goes), 0, 0); 4]);
             };
-            let (written, ()) = join(store.put(put_of("key", 4), &mut body), meanwhile).await;
+            let (written, ()) =
+                join(store.objects().put(put_of("key", 4), &mut body), meanwhile).await;
             assert_eq!(written.err(), bucket_goes.then_some(Error::NoSuchBucket));
             assert!(bucket_goes || !is_absent(story, "key").await);
         });
@@ -291,8 +301,8 @@ fn a_completion_that_is_repeated_makes_its_object_once() {
             let (store, key) = (story.store(), Bytes::from_static(b"key"));
             let (id, part) = begin_upload(story, &key).await;
             let (parts, claims) = ([part], CompletionClaims::default());
-            let complete =
-                || store.complete_upload(BUCKET, &key, &id, &parts, Condition::None, &claims);
+            let uploads = store.uploads();
+            let complete = || uploads.complete(BUCKET, &key, &id, &parts, Condition::None, &claims);
             complete().await.expect_err("it is cut off");
             cut.0.set(None);
             assert_eq!(is_absent(story, "key").await, !was_made);
@@ -301,9 +311,14 @@ fn a_completion_that_is_repeated_makes_its_object_once() {
                 delete(story, key, None).await;
             }
             story.pass(20 * SECOND).await;
-            assert!(store.generation(SET) >= 5);
+            assert!(store.sets().generation(SET) >= 5);
             if is_swept {
-                store.for_records().sweep_uploads(SET, Duration::ZERO).await.expect("it is swept");
+                store
+                    .for_records()
+                    .uploads()
+                    .sweep(SET, Duration::ZERO)
+                    .await
+                    .expect("it is swept");
             } else {
                 complete().await.expect("it comes to its end");
             }
@@ -345,7 +360,7 @@ fn no_request_fails_for_a_new_map() {
             story.pass(10 * SECOND).await;
             story.machine.wires.wire.borrow_mut().delay = Duration::ZERO..SECOND / 100;
             let store_of = |node: usize| story.shared.serving()[node % nodes].stores[0].clone();
-            let is_busy = || story.store().generation(SET) < 30;
+            let is_busy = || story.store().sets().generation(SET) < 30;
             let writers = (0..12).map(async |writer| {
                 let (store, other) = (store_of(writer), store_of(writer + 1));
                 for number in (0..).take_while(|_| is_busy()) {
@@ -354,9 +369,9 @@ fn no_request_fails_for_a_new_map() {
                     let (key, mut body) = (put.key.clone(), Whole::new(vec![7; size].into()));
                     let read = async {
                         story.pass(SECOND / 50).await;
-                        other.get(BUCKET, &key, None, |_| None).await.err()
+                        other.objects().get(BUCKET, &key, None, |_| None).await.err()
                     };
-                    let (written, read) = join(store.put(put, &mut body), read).await;
+                    let (written, read) = join(store.objects().put(put, &mut body), read).await;
                     assert_eq!(written.err(), None, "PUT, seed {seed}");
                     assert!(matches!(read, None | Some(Error::NoSuchKey)), "{read:?}, seed {seed}");
                     let deletion = Deletion {
@@ -366,7 +381,7 @@ fn no_request_fails_for_a_new_map() {
                         may_bypass_governance: false,
                     };
                     assert_eq!(
-                        store.delete(BUCKET, &deletion).await.err(),
+                        store.objects().delete(BUCKET, &deletion).await.err(),
                         None,
                         "DELETE, seed {seed}"
                     );
@@ -375,7 +390,9 @@ fn no_request_fails_for_a_new_map() {
             let renewals = async {
                 while is_busy() {
                     // It may lose against the purge.
-                    drop(store_of(1).fence_writers(SET, &mut Default::default()).await);
+                    drop(
+                        store_of(1).membership().fence_writers(SET, &mut Default::default()).await,
+                    );
                     story.pass(SECOND / 4).await;
                 }
             };

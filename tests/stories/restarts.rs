@@ -63,14 +63,14 @@ async fn put(story: &Story, mib: usize, before: impl AsyncFn(usize)) {
     story.pass(10 * SECOND).await;
     let bytes = content(mib);
     let mut body = Interrupted { left: bytes.clone(), sent: 0, before };
-    let written = story.store().put(put_of(&bytes), &mut body).await;
+    let written = story.store().objects().put(put_of(&bytes), &mut body).await;
     assert_eq!(written.map(|written| written.etag.md5), Ok(BodyDigests::of(&bytes).md5));
     assert_stored(story, &bytes).await;
 }
 
 async fn assert_stored(story: &Story, bytes: &Bytes) {
     let whole = |info: &ObjectInfo| Some(Span { start: 0, end: info.size });
-    let found = story.store().get(BUCKET, &KEY, None, whole).await.expect("it is there");
+    let found = story.store().objects().get(BUCKET, &KEY, None, whole).await.expect("it is there");
     let (mut body, mut read) = (found.1.expect("it has a body"), Vec::new());
     while let Some(piece) = body.next().await.expect("it is readable") {
         read.extend_from_slice(&piece);
@@ -226,13 +226,16 @@ fn while_two_drop_out(write: impl AsyncFnOnce(&Story, &Bytes) + 'static) {
 fn a_part_survives_two_drives_that_drop_out_in_turn() {
     while_two_drop_out(async |story: &Story, bytes: &Bytes| {
         let store = story.store();
-        let id = store.create_upload(BUCKET, &KEY, NewUpload::default()).await.expect("it begins");
+        let id =
+            store.uploads().create(BUCKET, &KEY, NewUpload::default()).await.expect("it begins");
         let mut body = Whole::new(bytes.clone());
-        let part = store.put_part(BUCKET, &KEY, &id, 1, bytes.len() as u64, &mut body).await;
+        let part =
+            store.uploads().put_part(BUCKET, &KEY, &id, 1, bytes.len() as u64, &mut body).await;
         let etag = part.expect("the part is stored").etag.to_string();
         let parts = [PartName { number: 1, etag, checksums: Vec::new() }];
         let claims = CompletionClaims::default();
-        let completed = store.complete_upload(BUCKET, &KEY, &id, &parts, Condition::None, &claims);
+        let uploads = store.uploads();
+        let completed = uploads.complete(BUCKET, &KEY, &id, &parts, Condition::None, &claims);
         assert_eq!(completed.await.err(), None);
     });
 }
@@ -241,7 +244,8 @@ fn a_part_survives_two_drives_that_drop_out_in_turn() {
 fn a_body_of_unknown_length_survives_two_drives_that_drop_out_in_turn() {
     while_two_drop_out(async |story: &Story, bytes: &Bytes| {
         let (store, mut body) = (story.store(), Whole::new(bytes.clone()));
-        let written = store.put_in_pieces(put_of(bytes), Default::default(), &mut body).await;
+        let written =
+            store.uploads().put_streaming(put_of(bytes), Default::default(), &mut body).await;
         assert_eq!(written.err(), None);
     });
 }

@@ -80,7 +80,7 @@ fn in_both_ways(growth: Growth, story: impl AsyncFn(&Story, &Corrupt) + Copy + '
 async fn objects(story: &Story) -> Vec<Bytes> {
     let (bucket, prefix) = (BUCKET.to_owned(), Bytes::new());
     let list = List { bucket, prefix, delimiter: None, after: None, limit: 1000 };
-    let entries = story.store().list(list).await.expect("they are listed").entries;
+    let entries = story.store().lister().list(list).await.expect("they are listed").entries;
     let key = |entry| match entry {
         Listed::Object(object) => object.key,
         Listed::CommonPrefix(prefix) => prefix,
@@ -91,7 +91,7 @@ async fn objects(story: &Story) -> Vec<Bytes> {
 async fn uploads(story: &Story) -> Vec<Bytes> {
     let (bucket, prefix) = (BUCKET.to_owned(), Bytes::new());
     let list = ListUploads { bucket, prefix, delimiter: None, after: None, limit: 1000 };
-    let entries = story.store().list_uploads(list).await.expect("they are listed").entries;
+    let entries = story.store().uploads().list(list).await.expect("they are listed").entries;
     let key = |entry| match entry {
         ListedUpload::Upload(upload) => upload.key,
         ListedUpload::CommonPrefix(prefix) => prefix,
@@ -107,17 +107,19 @@ fn expiry_goes_on_and_returns_to_the_key() {
         }
         let (store, expiration) = (story.store(), Some(Expiration::DateMs(0)));
         let rules = Rules(vec![Rule { is_enabled: true, expiration, ..Rule::default() }]);
-        store.set_rules(BUCKET, Some(&rules)).await.expect("rules are set");
+        store.buckets().set_rules(BUCKET, Some(&rules)).await.expect("rules are set");
         let pass = async || {
-            let mut pass =
-                LifecyclePass::begin(&store, BUCKET).await.expect("it begins").expect("by rules");
+            let mut pass = LifecyclePass::begin(&store.lifecycle(), BUCKET)
+                .await
+                .expect("it begins")
+                .expect("by rules");
             while !pass.step(&async |_, _| ()).await.expect("a page is done").is_last {}
         };
         corrupt.keys.replace(Some((Keyspace::Objects, name(7))));
         pass().await;
         corrupt.keys.take();
         assert_eq!(objects(story).await, [name(7)]);
-        assert!(store.expiry_counts().failures > 0);
+        assert!(store.lifecycle().expiry_counts().failures > 0);
         pass().await;
         assert_eq!(objects(story).await.len(), 0);
     });
@@ -129,16 +131,20 @@ fn the_sweep_of_uploads_goes_on_and_returns_to_the_upload() {
         in_both_ways(Growth::default(), async move |story: &Story, corrupt: &Corrupt| {
             let store = story.store();
             for key in (0..KEYS).map(name).map(Bytes::from) {
-                let id = store.create_upload(BUCKET, &key, NewUpload::default()).await;
+                let id = store.uploads().create(BUCKET, &key, NewUpload::default()).await;
                 let (id, mut body) = (id.expect("it begins"), Whole::new("part".into()));
-                store.put_part(BUCKET, &key, &id, 1, 4, &mut body).await.expect("it is stored");
+                store
+                    .uploads()
+                    .put_part(BUCKET, &key, &id, 1, 4, &mut body)
+                    .await
+                    .expect("it is stored");
             }
             let sweeper = store.for_records();
             corrupt.keys.replace(Some((space, name(7))));
-            sweeper.sweep_uploads(SET, Duration::ZERO).await.expect("the sweep ends");
+            sweeper.uploads().sweep(SET, Duration::ZERO).await.expect("the sweep ends");
             corrupt.keys.take();
             assert_eq!(uploads(story).await, [name(7)]);
-            sweeper.sweep_uploads(SET, Duration::ZERO).await.expect("the sweep ends");
+            sweeper.uploads().sweep(SET, Duration::ZERO).await.expect("the sweep ends");
             assert_eq!(uploads(story).await.len(), 0);
         });
     }
@@ -155,17 +161,21 @@ fn a_rebalance_goes_on_and_returns_to_the_key() {
         story.restart().await;
         story.pass(10 * SECOND).await;
         let mover = story.store().for_records();
-        mover.begin_moves().await.expect("it begins");
-        let opening = mover.current_assignment().await.expect("it is read");
-        mover.open_move(&opening, &opening.moves()[0]).await.expect("it opens");
-        let open = mover.current_assignment().await.expect("it is read");
-        mover.move_logs(&open.moves()[0], |_| ()).await.expect("they move");
-        let has_moved = |name: &String| mover.place(BUCKET, name.as_bytes()).set != SET;
+        mover.rebalancer().begin_moves().await.expect("it begins");
+        let opening = mover.registers().current_assignment().await.expect("it is read");
+        mover.rebalancer().open_move(&opening, &opening.moves()[0]).await.expect("it opens");
+        let open = mover.registers().current_assignment().await.expect("it is read");
+        mover.rebalancer().move_logs(&open.moves()[0], |_| ()).await.expect("they move");
+        let has_moved = |name: &String| mover.registers().place(BUCKET, name.as_bytes()).set != SET;
         let moved: Vec<String> = (0..KEYS).map(name).filter(has_moved).collect();
         let follow = async || {
             let (mut ended, mut left) = (0, 0);
             for _ in 0..3 {
-                let followed = mover.rebalance_payloads(SET, |_| ()).await.expect("the walk ends");
+                let followed = mover
+                    .rebalancer()
+                    .rebalance_payloads(SET, |_| ())
+                    .await
+                    .expect("the walk ends");
                 (ended, left) = (ended + followed.ended, followed.seals - followed.ended);
             }
             (ended as usize, left)
@@ -181,25 +191,36 @@ fn a_rebalance_goes_on_and_returns_to_the_key() {
 fn replication_of_existing_versions_goes_on_and_returns_to_the_key() {
     in_both_ways(Growth::default(), async |story: &Story, corrupt: &Corrupt| {
         let store = story.store();
+        let buckets = store.buckets();
         let enabled =
-            store.set_versioning(BUCKET, Versioning::Enabled, VersioningExclusions::default());
+            buckets.set_versioning(BUCKET, Versioning::Enabled, VersioningExclusions::default());
         enabled.await.expect("versioning is enabled");
         for number in 0..KEYS {
             story.put(&name(number), 100).await.expect("it is written");
         }
-        store.set_replication(BUCKET, Some(&replication_rules())).await.expect("rules are set");
-        let bucket = store.bucket(BUCKET).await.expect("it is there");
+        store
+            .replication_queue()
+            .set_rules(BUCKET, Some(&replication_rules()))
+            .await
+            .expect("rules are set");
+        let bucket = store.buckets().get(BUCKET).await.expect("it is there");
         let walk = async || {
             let store = store.for_records();
-            while store.catch_up_with_rules(&bucket).await.expect("a page is done") {}
+            while store.replication().catch_up_with_rules(&bucket).await.expect("a page is done") {}
             corrupt.keys.take();
             let mut unmarked = Vec::new();
             for key in (0..KEYS).map(name).map(Bytes::from) {
-                if store.debts(&bucket, &key).await.expect("they are read").is_empty() {
+                if store
+                    .replication()
+                    .pending_versions(&bucket, &key)
+                    .await
+                    .expect("they are read")
+                    .is_empty()
+                {
                     unmarked.push(key);
                 }
             }
-            (unmarked, store.is_catching_up(&bucket).await.expect("it is read"))
+            (unmarked, store.replication_queue().is_catching_up(&bucket).await.expect("it is read"))
         };
         corrupt.keys.replace(Some((Keyspace::Objects, name(7))));
         assert_eq!(walk().await, (vec![name(7).into()], true));
@@ -243,7 +264,7 @@ fn transitions_and_the_tier_sweep_go_on_after_an_object_that_the_tier_refuses() 
         let (store, tier) =
             (story.store().for_records(), Rc::new(RefCell::new(Refusing::default())));
         let remote = Rc::clone(&tier);
-        store.set_tier_transport(Rc::new(move |_, trip| {
+        store.payload_io().set_tier_transport(Rc::new(move |_, trip| {
             std::future::ready(remote.borrow_mut().answer(trip)).boxed_local()
         }));
         for number in 0..OBJECTS {
@@ -251,14 +272,17 @@ fn transitions_and_the_tier_sweep_go_on_after_an_object_that_the_tier_refuses() 
         }
         let pass = async |rule: Rule| {
             let rules = Rules(vec![Rule { is_enabled: true, ..rule }]);
-            store.set_rules(BUCKET, Some(&rules)).await.expect("rules are set");
-            let mut pass =
-                LifecyclePass::begin(&store, BUCKET).await.expect("it begins").expect("by rules");
+            store.buckets().set_rules(BUCKET, Some(&rules)).await.expect("rules are set");
+            let mut pass = LifecyclePass::begin(&store.lifecycle(), BUCKET)
+                .await
+                .expect("it begins")
+                .expect("by rules");
             while !pass.step(&async |_, _| ()).await.expect("a page is done").is_last {}
             tier.borrow().objects.len()
         };
         let sweep = async || {
-            let mut sweep = TierSweep::begin(&store).await.expect("it begins").expect("with work");
+            let mut sweep =
+                TierSweep::begin(&store.tiering()).await.expect("it begins").expect("with work");
             while !sweep.step().await.expect("a page is done") {}
             tier.borrow().objects.len()
         };

@@ -17,7 +17,7 @@ fn disk(story: &Story, position: usize) -> SimDisk {
 }
 
 fn voters(story: &Story) -> Vec<DriveId> {
-    let members = story.store().map(SetIndex(0)).drives.into_iter();
+    let members = story.store().sets().map(SetIndex(0)).drives.into_iter();
     members.filter(|member| member.voting).map(|member| member.drive).collect()
 }
 

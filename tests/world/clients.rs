@@ -183,8 +183,9 @@ impl Client {
             tags: Vec::new(),
             condition: condition.clone(),
         };
-        let (start, answer) =
-            self.ask_write(move |store| async move { store.put(put, &mut sent).await }).await;
+        let (start, answer) = self
+            .ask_write(move |store| async move { store.objects().put(put, &mut sent).await })
+            .await;
         if let Answer::Done(Ok(written)) = &answer {
             assert_eq!(written.etag.to_string(), etag);
         }
@@ -219,7 +220,9 @@ impl Client {
 
     async fn look(&mut self, bucket: usize, key: Bytes) -> Option<String> {
         let (_, answer) = self
-            .ask(move |store| async move { store.head(BUCKETS[bucket], &key, None).await })
+            .ask(
+                move |store| async move { store.objects().head(BUCKETS[bucket], &key, None).await },
+            )
             .await;
         match answer {
             Answer::Done(Ok(info)) => Some(info.etag.to_string()),
@@ -244,8 +247,10 @@ impl Client {
             condition: condition.clone(),
             may_bypass_governance: false,
         };
-        let (start, answer) = self
-            .ask(move |store| async move { store.delete(BUCKETS[bucket], &deletion).await })
+        let (start, answer) =
+            self.ask(move |store| async move {
+                store.objects().delete(BUCKETS[bucket], &deletion).await
+            })
             .await;
         if bucket == KEEPS {
             let name = answer.done().and_then(|deleted| deleted.version);
@@ -309,7 +314,7 @@ impl Client {
         let (start, answer) = self
             .ask(move |store| async move {
                 if !with_body {
-                    let info = store.head(BUCKETS[bucket], &name, None).await?;
+                    let info = store.objects().head(BUCKETS[bucket], &name, None).await?;
                     return Ok((info.etag.to_string(), info.size, None));
                 }
                 let mut asked = None;
@@ -317,7 +322,8 @@ impl Client {
                     asked = Some(span(info.size, draw));
                     asked
                 };
-                let (info, body) = store.get(BUCKETS[bucket], &name, None, select).await?;
+                let (info, body) =
+                    store.objects().get(BUCKETS[bucket], &name, None, select).await?;
                 let mut body = body.expect("a span was asked for");
                 let mut bytes = BytesMut::new();
                 let mut whole = Ok(());
@@ -384,7 +390,7 @@ impl Client {
         if self.prng.coin() {
             let client = format!("client {} creates the bucket", self.number);
             let (start, answer) =
-                self.ask(|store| async move { store.create_bucket(BUCKETS[1]).await }).await;
+                self.ask(|store| async move { store.buckets().create(BUCKETS[1]).await }).await;
             let end = self.runtime.now();
             let there = Some(1);
             self.shared.with(&name, |r| match answer {
@@ -398,7 +404,7 @@ impl Client {
         }
         let client = format!("client {} deletes the bucket", self.number);
         let (start, answer) =
-            self.ask(|store| async move { store.delete_bucket(BUCKETS[1]).await }).await;
+            self.ask(|store| async move { store.buckets().delete(BUCKETS[1]).await }).await;
         let end = self.runtime.now();
         let emptied = matches!(answer, Answer::Done(Ok(())));
         self.shared.with(&name, |r| match answer {
@@ -421,7 +427,8 @@ impl Client {
     /// Where its key begins to move to another set just then, a write may not know what came of it: like any
     /// client, this one tries again.
     pub async fn write_all(mut self) {
-        let may_be_unknown = self.shared.serving().iter().any(|node| node.stores[0].has_grown());
+        let may_be_unknown =
+            self.shared.serving().iter().any(|node| node.stores[0].sets().has_grown());
         let mut keys = VecDeque::from(self.shared.keys());
         let mut unknown = 0;
         while let Some(key) = keys.pop_front() {
@@ -445,8 +452,9 @@ impl Client {
                 tags: Vec::new(),
                 condition: Condition::None,
             };
-            let (start, answer) =
-                self.ask_write(move |store| async move { store.put(put, &mut sent).await }).await;
+            let (start, answer) = self
+                .ask_write(move |store| async move { store.objects().put(put, &mut sent).await })
+                .await;
             match &answer {
                 Answer::Done(Err(Error::Unknown { .. }))
                     if may_be_unknown && unknown < UNKNOWN_MAX =>
@@ -473,7 +481,7 @@ impl Client {
                 let name = key.clone();
                 let (_, answer) = self
                     .ask(move |store| async move {
-                        match store.head(bucket_name, &name, None).await {
+                        match store.objects().head(bucket_name, &name, None).await {
                             // What was lost was never acknowledged: the inspector knows.
                             Ok(_)
                             | Err(
@@ -487,7 +495,7 @@ impl Client {
                         let select = |info: &basalt_store::ObjectInfo| {
                             Some(Span { start: 0, end: info.size })
                         };
-                        let found = store.get(bucket_name, &name, None, select).await;
+                        let found = store.objects().get(bucket_name, &name, None, select).await;
                         let Ok((_, Some(mut body))) = found else { return Ok(()) };
                         while body.next().await.expect("every byte is readable").is_some() {}
                         Ok(())

@@ -50,7 +50,7 @@ pub fn run(seed: u64, scenario: Scenario, tamper: Option<Rc<dyn Tamper>>) -> Ran
             let mut nemesis = Nemesis::idle(&story, prng.fork());
             nemesis.start(false).await;
             make_buckets(&story.shared).await;
-            story.store().create_bucket(BUCKET).await.expect("a sound cluster makes buckets");
+            story.store().buckets().create(BUCKET).await.expect("a sound cluster makes buckets");
             let load = Load::start(&story, &mut prng);
             match scenario {
                 Scenario::Heal => heal(&story, &load, &mut prng).await,
@@ -147,7 +147,7 @@ async fn put_all(story: &Story, prefix: &str, bytes: usize) {
 
 async fn delete(story: &Story, name: &str) {
     let deletion = Deletion::of(Bytes::from(name.to_owned()));
-    story.store().delete(BUCKET, &deletion).await.expect("a write quorum is online");
+    story.store().objects().delete(BUCKET, &deletion).await.expect("a write quorum is online");
 }
 
 async fn restart(story: &Story, nodes: &[usize]) {
@@ -166,6 +166,7 @@ async fn heal(story: &Rc<Story>, load: &Rc<Load>, prng: &mut Prng) {
             let tags = vec![("n".to_owned(), format!("{number}"))];
             tagger
                 .store()
+                .objects()
                 .set_tags(BUCKET, &key, None, &tags)
                 .await
                 .expect("a write quorum is online");
@@ -180,7 +181,7 @@ async fn heal(story: &Rc<Story>, load: &Rc<Load>, prng: &mut Prng) {
     restart(story, &[node]).await;
     story.pass(HEALED_WITHIN).await;
 
-    let bucket = story.store().bucket(BUCKET).await.expect("it exists").incarnation;
+    let bucket = story.store().buckets().get(BUCKET).await.expect("it exists").incarnation;
     for seat in story.machine.seats_of(node) {
         let drive = story.shared.hosts()[&seat].1.drive().expect("the drive is online");
         for name in names("missed") {
@@ -228,7 +229,7 @@ async fn restore(story: &Story, load: &Load, prng: &mut Prng) {
 
     let deadline = story.world.now().plus(CURRENT_WITHIN);
     loop {
-        let muster = story.store().for_records().muster(SET).await;
+        let muster = story.store().for_records().membership().count_quorum(SET).await;
         let unavailable = read_on(story, node).await;
         if unavailable == 0 && muster.missing == 0 {
             break;
@@ -263,7 +264,7 @@ async fn read_on(story: &Story, node: usize) -> usize {
         [("changed", Some(OBJECT_BYTES + 1)), ("new", Some(OBJECT_BYTES)), ("deleted", None)]
     {
         for name in names(prefix) {
-            let found = match store.head(BUCKET, &Bytes::from(name.clone()), None).await {
+            let found = match store.objects().head(BUCKET, &Bytes::from(name.clone()), None).await {
                 Ok(info) => Some(info.size as usize),
                 Err(Error::NoSuchKey) => None,
                 Err(Error::Unavailable { .. }) => {
@@ -317,10 +318,11 @@ async fn outage(story: &Story, prng: &mut Prng) {
     place.plug_in();
     let deadline = story.world.now().plus(60 * SECOND);
     loop {
-        let is_healed = story.store().for_records().muster(SET).await.missing == 0;
+        let is_healed =
+            story.store().for_records().membership().count_quorum(SET).await.missing == 0;
         for store in story.shared.serving().iter().map(|node| &node.stores[0]) {
             for name in names("deleted") {
-                let found = store.head(BUCKET, &Bytes::from(name.clone()), None).await;
+                let found = store.objects().head(BUCKET, &Bytes::from(name.clone()), None).await;
                 assert_eq!(found.err(), Some(Error::NoSuchKey), "{name} is back");
             }
         }

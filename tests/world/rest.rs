@@ -30,7 +30,7 @@ const TASKS_OF_LANE: usize = 3;
 /// I15: nothing is live but in the buckets that are there.
 pub(super) async fn judge_buckets(runtime: &SimRuntime, shared: &Rc<Shared>) {
     let there = ask(runtime, shared, |store| async move {
-        let buckets = store.buckets().await.expect("a sound node answers");
+        let buckets = store.buckets().list().await.expect("a sound node answers");
         buckets.into_iter().map(|bucket| bucket.incarnation).collect::<BTreeSet<_>>()
     })
     .await;
@@ -47,7 +47,7 @@ pub(super) async fn write_to_every_bucket(
 ) {
     runtime.sleep(CLOSERS_ARE_GONE).await;
     ask(runtime, shared, move |store| async move {
-        for bucket in store.buckets().await.expect("a sound node answers") {
+        for bucket in store.buckets().list().await.expect("a sound node answers") {
             let key = Bytes::from_static(b"after the storm");
             let put = Put {
                 bucket: bucket.name.clone(),
@@ -58,8 +58,9 @@ pub(super) async fn write_to_every_bucket(
                 tags: Vec::new(),
                 condition: Condition::None,
             };
-            let write =
-                || async { store.put(put.clone(), &mut story::Whole::new(Bytes::new())).await };
+            let write = || async {
+                store.objects().put(put.clone(), &mut story::Whole::new(Bytes::new())).await
+            };
             let mut written = write().await;
             if written.is_err() && may_be_apart {
                 // Where clocks are apart, whoever meets a closing first looks on for a while.
@@ -69,7 +70,10 @@ pub(super) async fn write_to_every_bucket(
             let may_go = bucket.name != super::clients::BUCKETS[0];
             if may_go && matches!(written, Err(Error::NoSuchBucket)) {
                 // It was closing, and somebody has finished that.
-                assert_eq!(store.bucket(&bucket.name).await.err(), Some(Error::NoSuchBucket));
+                assert_eq!(
+                    store.buckets().get(&bucket.name).await.err(),
+                    Some(Error::NoSuchBucket)
+                );
                 continue;
             }
             let written =
@@ -77,7 +81,11 @@ pub(super) async fn write_to_every_bucket(
             let condition = Condition::None;
             let deletion =
                 Deletion { key, version: written.name, condition, may_bypass_governance: false };
-            store.delete(&bucket.name, &deletion).await.expect("it was there a moment ago");
+            store
+                .objects()
+                .delete(&bucket.name, &deletion)
+                .await
+                .expect("it was there a moment ago");
         }
     })
     .await;
@@ -86,9 +94,11 @@ pub(super) async fn write_to_every_bucket(
 /// Whether keys still have to move to sets that were added.
 async fn unmoved(runtime: &SimRuntime, shared: &Rc<Shared>) -> Option<String> {
     let store = |store: node::SimStore| async move {
-        let assignment = store.current_assignment().await.map_err(|error| error.to_string())?;
+        let assignment =
+            store.registers().current_assignment().await.map_err(|error| error.to_string())?;
         let counts = assignment.counts();
-        let has_ended = assignment.moves().is_empty() && counts.len() == store.sets().count();
+        let has_ended =
+            assignment.moves().is_empty() && counts.len() == store.sets().indexes().count();
         let all_have = counts.iter().all(|count| *count > 0);
         if has_ended && all_have { Ok(()) } else { Err(format!("keys move: {assignment:?}")) }
     };

@@ -121,7 +121,7 @@ pub fn tell<T: 'static>(
     let told = Story { world: world.clone(), machine, shared };
     let ended = simulation.block_on(&world, async move {
         told.start(&told.machine.founded()).await;
-        told.store().create_bucket(BUCKET).await.expect("a sound cluster makes buckets");
+        told.store().buckets().create(BUCKET).await.expect("a sound cluster makes buckets");
         story(&told).await
     });
     fleet.dismiss();
@@ -163,20 +163,21 @@ impl Story {
             tags: Vec::new(),
             condition: Condition::None,
         };
-        let written = self.store().put(put, &mut Whole::new(body(1, bytes))).await;
+        let written = self.store().objects().put(put, &mut Whole::new(body(1, bytes))).await;
         written.map(drop).map_err(|error| error.to_string())
     }
 
     /// Uploads an object of `parts` parts of `bytes` bytes each.
     pub async fn upload(&self, key: &str, parts: u32, bytes: usize) {
         let (store, key) = (self.store(), Bytes::copy_from_slice(key.as_bytes()));
-        let upload = store.create_upload(BUCKET, &key, NewUpload::default()).await;
+        let upload = store.uploads().create(BUCKET, &key, NewUpload::default()).await;
         let id = upload.expect("an upload begins");
         let part = |number: u32| {
             let (store, key, id) = (store.clone(), key.clone(), id.clone());
             async move {
                 let mut body = Whole::new(body(number, bytes));
-                let part = store.put_part(BUCKET, &key, &id, number, bytes as u64, &mut body);
+                let uploads = store.uploads();
+                let part = uploads.put_part(BUCKET, &key, &id, number, bytes as u64, &mut body);
                 let etag = part.await.expect("a part is taken").etag.to_string();
                 PartName { number, etag, checksums: Vec::new() }
             }
@@ -184,7 +185,8 @@ impl Story {
         let parts: Vec<PartName> =
             stream::iter((1..=parts).map(part)).buffered(PARTS_IN_FLIGHT).collect().await;
         let (condition, claims) = (Condition::None, CompletionClaims::default());
-        let completed = store.complete_upload(BUCKET, &key, &id, &parts, condition, &claims);
+        let uploads = store.uploads();
+        let completed = uploads.complete(BUCKET, &key, &id, &parts, condition, &claims);
         completed.await.expect("the upload is completed");
     }
 
@@ -203,7 +205,7 @@ impl Story {
     ) -> Result<(), String> {
         let key = Bytes::copy_from_slice(key.as_bytes());
         let whole = |info: &basalt_store::ObjectInfo| Some(Span { start: 0, end: info.size });
-        let got = store.get(BUCKET, &key, None, whole).await;
+        let got = store.objects().get(BUCKET, &key, None, whole).await;
         let (_, object) = got.map_err(|error| format!("GET: {error}"))?;
         let mut object = object.ok_or("no body")?;
         let mut expected = (1..=parts).flat_map(|part| body(part, bytes));

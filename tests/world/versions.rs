@@ -221,6 +221,7 @@ impl Client {
         let (start, answer) = self
             .ask(move |store| async move {
                 store
+                    .buckets()
                     .set_versioning(BUCKETS[KEEPS], versioning, VersioningExclusions::default())
                     .await
             })
@@ -247,12 +248,13 @@ impl Client {
                 let select =
                     |info: &basalt_store::ObjectInfo| Some(Span { start: 0, end: info.size });
                 let bucket = BUCKETS[KEEPS];
-                let (info, body) = match store.get(bucket, &name, Some(version), select).await {
-                    Ok((info, body)) => (info, body.expect("a span was asked for")),
-                    Err(Error::IsMarker { .. }) => return Ok(Some((MARKER.to_owned(), None))),
-                    Err(Error::NoSuchVersion) => return Ok(None),
-                    Err(error) => return Err(error),
-                };
+                let (info, body) =
+                    match store.objects().get(bucket, &name, Some(version), select).await {
+                        Ok((info, body)) => (info, body.expect("a span was asked for")),
+                        Err(Error::IsMarker { .. }) => return Ok(Some((MARKER.to_owned(), None))),
+                        Err(Error::NoSuchVersion) => return Ok(None),
+                        Err(error) => return Err(error),
+                    };
                 assert_eq!(info.version, Some(version), "the version that was asked for");
                 let (mut bytes, mut body) = (BytesMut::new(), body);
                 while let Some(piece) = body.next().await? {
@@ -295,7 +297,9 @@ impl Client {
             may_bypass_governance: false,
         };
         let (start, answer) = self
-            .ask(move |store| async move { store.delete(BUCKETS[KEEPS], &deletion).await })
+            .ask(
+                move |store| async move { store.objects().delete(BUCKETS[KEEPS], &deletion).await },
+            )
             .await;
         match answer {
             Answer::Done(Ok(_)) => self.note_read(key, version, start, true, None, "removes"),
@@ -335,7 +339,7 @@ impl Client {
                         after: after.take(),
                         limit,
                     };
-                    let listing = store.list_versions(list).await?;
+                    let listing = store.lister().list_versions(list).await?;
                     assert!(listing.entries.len() <= limit as usize);
                     listed.extend(listing.entries);
                     match listing.next {
@@ -388,7 +392,7 @@ impl Client {
             let name = key.clone();
             let (_, answer) = self
                 .ask(move |store| async move {
-                    match store.head(BUCKETS[KEEPS], &name, None).await {
+                    match store.objects().head(BUCKETS[KEEPS], &name, None).await {
                         Ok(info) => Ok(Some((info.version, info.etag.to_string()))),
                         Err(Error::Deleted { marker }) => {
                             Ok(Some((Some(marker), MARKER.to_owned())))
@@ -408,7 +412,8 @@ impl Client {
     /// Once all versions are removed, so can the bucket be. Answers `false` where a drive that was harmed
     /// was noticed only now: then the node comes to rest again first.
     pub async fn remove_versions(mut self) -> bool {
-        let (_, bucket) = self.ask(|store| async move { store.bucket(BUCKETS[KEEPS]).await }).await;
+        let (_, bucket) =
+            self.ask(|store| async move { store.buckets().get(BUCKETS[KEEPS]).await }).await;
         if matches!(bucket, Answer::Done(Err(Error::NoSuchBucket))) {
             return true;
         }
@@ -421,8 +426,10 @@ impl Client {
                 condition: Condition::None,
                 may_bypass_governance: false,
             };
-            let (start, answer) = self
-                .ask(move |store| async move { store.delete(BUCKETS[KEEPS], &deletion).await })
+            let (start, answer) =
+                self.ask(move |store| async move {
+                    store.objects().delete(BUCKETS[KEEPS], &deletion).await
+                })
                 .await;
             let is_done = matches!(answer, Answer::Done(Ok(_)));
             self.note_read(key, version, start, is_done, None, "removes");
@@ -436,7 +443,7 @@ impl Client {
             }
         }
         let (_, answer) =
-            self.ask(|store| async move { store.delete_bucket(BUCKETS[KEEPS]).await }).await;
+            self.ask(|store| async move { store.buckets().delete(BUCKETS[KEEPS]).await }).await;
         match answer {
             Answer::Done(Ok(())) => true,
             Answer::Done(Err(Error::Unavailable { .. } | Error::Unknown { .. })) => false,

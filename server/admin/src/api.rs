@@ -142,7 +142,7 @@ impl AdminApi {
             }
             AdminRoute::OfRebalance { starts } => {
                 asking.check(StatusQuery::Rebalance.actions())?;
-                match (self.store.has_grown(), starts) {
+                match (self.store.sets().has_grown(), starts) {
                     (true, _) => Ok(response::json((self.admin)(StatusQuery::Rebalance).await?)),
                     (false, true) => Err(AdminError::from(Reason::RebalanceNeedless).into()),
                     (false, false) => Err(AdminError::from(Reason::RebalanceNotStarted).into()),

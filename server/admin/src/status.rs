@@ -22,7 +22,7 @@ use basalt_cluster::shutdown::{Outcomes, ShutdownHandle, stop_all_nodes};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::DeploymentId;
 use basalt_iam::policy::action::Action;
-use basalt_store::store::Store;
+use basalt_store::Store;
 use futures_util::future::{LocalBoxFuture, join};
 use serde_json::json;
 
@@ -135,7 +135,8 @@ impl ClusterStatus {
             StatusQuery::Info => {
                 let nodes = self.overview.nodes.ask(places.all_nodes()).await;
                 // The rest is worth knowing when too few drives answer to say what there is.
-                let (used, region) = join(self.store.buckets_with_usage(), self.region()).await;
+                let (used, region) =
+                    join(self.store.buckets().list_with_usage(), self.region()).await;
                 let about = info::InfoInputs {
                     nodes: &nodes,
                     deployment: self.deployment,
@@ -182,7 +183,7 @@ impl ClusterStatus {
                 Ok(self.overview.look(message).to_string())
             }
             StatusQuery::ScanningOf(bucket) => {
-                self.store.bucket(&bucket).await?;
+                self.store.buckets().get(&bucket).await?;
                 let now = self.store.runtime().wall();
                 Ok(self.overview.look(|sets| scanner::of_bucket(places, sets, now)).to_string())
             }

@@ -80,11 +80,11 @@ impl Overview {
         cores: u16,
     ) {
         let mut redundancy = Redundancy::new(self.places.clone());
-        let mut backlogs: Vec<Backlog> = store.sets().map(|_| Backlog::new()).collect();
+        let mut backlogs: Vec<Backlog> = store.sets().indexes().map(|_| Backlog::new()).collect();
         let (mut looked, mut works) =
-            (runtime.now(), vec![SetProgress::new(); store.sets().count()]);
+            (runtime.now(), vec![SetProgress::new(); store.sets().indexes().count()]);
         loop {
-            let sets = store.sets().zip(&mut backlogs);
+            let sets = store.sets().indexes().zip(&mut backlogs);
             let fresh = sets.map(|(set, backlog)| probe::look(&store, &self.places, set, backlog));
             let mut fresh = join_all(fresh).await;
             let elapsed = runtime.now().since(std::mem::replace(&mut looked, runtime.now()));

@@ -8,7 +8,7 @@ use basalt_config::topology::node_address::NodeAddress;
 use basalt_config::topology::storage_class::StorageClasses;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_net::node::NodeIndex;
-use basalt_store::store::ClassParity;
+use basalt_store::ClassParity;
 
 #[derive(Clone, Debug)]
 pub struct DeploymentInventory {

@@ -70,9 +70,9 @@ async fn owns_first_online_drive(store: &Store, set: SetIndex, seats: &SetPositi
     if seats.are_all_here() {
         return true;
     }
-    let drives = DriveSet::all(store.mailbox().drive_count(set));
+    let drives = DriveSet::all(store.sets().mailbox().drive_count(set));
     let requests = drives.iter().map(|drive| (drive, Request::Status)).collect();
-    let mut replies = store.mailbox().send(set, requests);
+    let mut replies = store.sets().mailbox().send(set, requests);
     let mut answering = DriveSet::EMPTY;
     while let Some((drive, reply)) = replies.next().await {
         if !matches!(reply, Reply::Failed(_)) {

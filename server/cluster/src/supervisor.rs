@@ -29,7 +29,7 @@ use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{BlockCount, DeploymentId, DriveId, DriveIndex, SetIndex};
 use basalt_net::cores::DriveResponse;
 use basalt_store::Store;
-use basalt_store::repair::membership::{is_treated_as_voting, map_key};
+use basalt_store::membership::{is_treated_as_voting, map_key};
 use futures_util::future::{Either, select};
 
 use crate::format::{Identity, LocationContents};
@@ -505,7 +505,7 @@ fn asks_a_candidate(set: SetIndex, position: DriveIndex, request: &Request) -> b
 mod tests {
     use basalt_engine::subset::DriveSet;
     use basalt_engine::units::{Ballot, Epoch, Slot};
-    use basalt_store::repair::membership::proposer_of_map;
+    use basalt_store::proposer_of_map;
 
     use super::*;
 

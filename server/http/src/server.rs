@@ -164,7 +164,7 @@ impl Server {
             events: self.inner.events.targets.sent(),
             endpoints: self.inner.administration.endpoints.borrow().clone(),
             replicated: self.inner.replicator.replicated.get(),
-            windows: self.store().windows(),
+            windows: self.store().payload_io().windows(),
             ..self.inner.tally.counts()
         }
     }
@@ -187,7 +187,8 @@ impl Server {
         self.inner.auth.gate.set_region(adjustable.region.as_deref());
         self.inner.origins.replace(adjustable.origins.clone());
         self.inner.limit.requests_max.set(adjustable.requests_max);
-        let (audits, deployment) = (Rc::clone(&self.inner.audits), self.store().deployment());
+        let (audits, deployment) =
+            (Rc::clone(&self.inner.audits), self.store().sets().deployment());
         audits.aim(&adjustable.audits);
         let audit: Option<Audit> = match audits.are_there() {
             true => Some(Rc::new(move |trace| audits.send(&trace.entry(deployment)))),

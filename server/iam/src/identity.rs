@@ -125,7 +125,7 @@ impl Identities {
         if name.len() > NAME_BYTES_MAX {
             return Ok(None);
         }
-        match self.store.value(&name_of::<T>(name)).await? {
+        match self.store.values().get(&name_of::<T>(name)).await? {
             Some(bytes) => self.open(name, &bytes).await.map(Some),
             None => Ok(None),
         }
@@ -133,8 +133,8 @@ impl Identities {
 
     /// All records of a kind, by name. Secrets are not decrypted and are left empty.
     pub async fn list<T: IamRecord>(&self) -> Result<Vec<(String, T)>> {
-        let (mut found, mut values) = (Vec::new(), self.store.each_value(T::FOLDER));
-        while let Some((name, bytes)) = values.next(&self.store).await? {
+        let (mut found, mut values) = (Vec::new(), self.store.values().scan(T::FOLDER));
+        while let Some((name, bytes)) = values.next(&self.store.values()).await? {
             let (one, _) = decode(&name, &bytes, &self.root)?;
             found.push((name, one));
         }
@@ -149,8 +149,8 @@ impl Identities {
         let of_root = texts.contains(&self.root()).then_some(&records::OF_ROOT);
         let texts: Vec<Vec<u8>> = texts.iter().chain(of_root).map(written).collect();
         let holds = |bytes: &Bytes, text: &Vec<u8>| bytes.windows(text.len()).any(|at| at == text);
-        let (mut found, mut values) = (Vec::new(), self.store.each_value(T::FOLDER));
-        while let Some((name, bytes)) = values.next(&self.store).await? {
+        let (mut found, mut values) = (Vec::new(), self.store.values().scan(T::FOLDER));
+        while let Some((name, bytes)) = values.next(&self.store.values()).await? {
             if texts.iter().any(|text| holds(&bytes, text)) {
                 let (one, _) = decode(&name, &bytes, &self.root)?;
                 found.push((name, one));
@@ -161,8 +161,8 @@ impl Identities {
 
     /// As [`Self::list`], with their secrets.
     pub async fn list_decrypted<T: IamRecord>(&self) -> Result<Vec<(String, T)>> {
-        let (mut found, mut values) = (Vec::new(), self.store.each_value(T::FOLDER));
-        while let Some((name, bytes)) = values.next(&self.store).await? {
+        let (mut found, mut values) = (Vec::new(), self.store.values().scan(T::FOLDER));
+        while let Some((name, bytes)) = values.next(&self.store.values()).await? {
             let one = self.open(&name, &bytes).await?;
             found.push((name, one));
         }
@@ -184,7 +184,7 @@ impl Identities {
             };
         }
         for _ in 0..RACES_MAX {
-            let before = self.store.value_to_change(&name_of::<T>(name)).await?;
+            let before = self.store.values().get_for_update(&name_of::<T>(name)).await?;
             let held = match &before.bytes {
                 Some(bytes) => Some(self.open(name, bytes).await?),
                 None => None,
@@ -193,7 +193,7 @@ impl Identities {
                 Some(value) => Some(self.close(name, value).await?),
                 None => None,
             };
-            match self.store.change_value(before, bytes).await {
+            match self.store.values().update(before, bytes).await {
                 Err(basalt_store::Error::Conflict) => {}
                 outcome => return Ok(outcome?),
             }

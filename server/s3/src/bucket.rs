@@ -80,7 +80,7 @@ impl BucketApi {
         let region = request.target.query.filled("bucket-region");
         let mut buckets = match (region, self.auth.region().as_deref()) {
             (Some(asked), Some(region)) if asked != region => Vec::new(),
-            _ => self.store.buckets().await?,
+            _ => self.store.buckets().list().await?,
         };
         buckets.retain(|bucket| bucket.name.starts_with(prefix) && *bucket.name > *after);
         buckets.sort_by(|one, other| one.name.cmp(&other.name));
@@ -161,7 +161,7 @@ impl BucketApi {
             return Err(S3Error::of(Code::InvalidBucketAcl));
         }
         let is_site = self.replication.is_site().await?;
-        if let Err(error) = self.store.create_bucket_with(name, lock).await {
+        if let Err(error) = self.store.buckets().create_with(name, lock).await {
             // To whom a bucket is nothing, it is somebody else's.
             let is_others =
                 error == Error::BucketExists && !self.auth.may_see(&mut asker, name).await?;
@@ -175,20 +175,21 @@ impl BucketApi {
         // At a site it keeps versions before anybody is told that it is there.
         if is_site {
             self.store
+                .buckets()
                 .set_versioning(name, Versioning::Enabled, VersioningExclusions::default())
                 .await?;
         }
         // Cut off in between, the bucket is there without: nobody was told that it has them.
         if !tags.is_empty() {
-            self.store.set_bucket_setting(name, BUCKET_TAGS, encode_bucket_tags(&tags)).await?;
+            self.store.buckets().set_setting(name, BUCKET_TAGS, encode_bucket_tags(&tags)).await?;
         }
         if let Some(location) = location.filter(|location| self.keeps_location(location)) {
             let kept = Some(Bytes::from(location));
-            self.store.set_bucket_setting(name, CREATED_IN, kept).await?;
+            self.store.buckets().set_setting(name, CREATED_IN, kept).await?;
         }
         if let Some(ownership) = ownership {
             let (setting, kept) = (Configuration::Ownership.setting(), ownership.document());
-            self.store.set_bucket_setting(name, setting, Some(Bytes::from(kept))).await?;
+            self.store.buckets().set_setting(name, setting, Some(Bytes::from(kept))).await?;
         }
         let mut answer = response::empty(StatusCode::OK);
         response::set(&mut answer, LOCATION, &format!("/{name}"));
@@ -206,10 +207,10 @@ impl BucketApi {
     /// `None` is S3's first region, where nobody named it.
     async fn region_of(&self, bucket: &str) -> Result<Option<String>, S3Error> {
         if let Some(own) = self.auth.region() {
-            self.store.bucket(bucket).await?;
+            self.store.buckets().get(bucket).await?;
             return Ok(Some(own.to_string()).filter(|own| own != DEFAULT_REGION));
         }
-        let created_in = self.store.bucket_setting(bucket, CREATED_IN).await?;
+        let created_in = self.store.buckets().setting(bucket, CREATED_IN).await?;
         Ok(created_in.map(|region| String::from_utf8_lossy(&region).into_owned()))
     }
 
@@ -258,14 +259,15 @@ impl BucketApi {
                 let asker = authorized.asker();
                 let forced = self.auth.begin_forced(&asker, name).await?;
                 let may_remove = async |it: &Deletion| self.auth.may_remove(&forced, it).await;
-                let deleting = self.store.force_delete_bucket(name, &may_remove, &removed);
+                let objects = self.store.objects();
+                let deleting = objects.force_delete_bucket(name, &may_remove, &removed);
                 let deleted = Box::pin(deleting).await;
                 if deleted == Err(Error::BucketNotEmpty) {
                     forced.outcome()?;
                 }
                 deleted
             }
-            false => self.store.delete_bucket(name).await,
+            false => self.store.buckets().delete(name).await,
         };
         match deleted {
             Ok(()) => {
@@ -276,7 +278,7 @@ impl BucketApi {
             }
             // What is left there may show in no list of objects.
             Err(Error::BucketNotEmpty)
-                if self.store.bucket(name).await?.versioning != Versioning::Unset =>
+                if self.store.buckets().get(name).await?.versioning != Versioning::Unset =>
             {
                 let text = "The bucket you tried to delete is not empty. You must delete all versions in \
                             the bucket.";

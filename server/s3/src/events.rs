@@ -147,7 +147,7 @@ impl Notifier {
         name: Option<VersionName>,
     ) {
         if self.is_wanted(&request.occasion, what(request, kind)) {
-            let info = Box::pin(self.store.head(request.bucket(), request.key(), name)).await;
+            let info = self.store.objects().head(request.bucket(), request.key(), name).await;
             self.announce(request, kind, || {
                 info.as_ref().map_or(Version::named(name), Version::read)
             });
@@ -159,7 +159,8 @@ impl Notifier {
     pub(crate) async fn announce_completion(&self, request: &Request, written: &Written) {
         let kind = Kind::CompleteUpload;
         if self.is_wanted(&request.occasion, what(request, kind)) {
-            let info = self.store.head(request.bucket(), request.key(), written.name);
+            let objects = self.store.objects();
+            let info = objects.head(request.bucket(), request.key(), written.name);
             let info = Box::pin(info).await.ok().filter(|info| info.etag == written.etag);
             let metadata = info.map(|info| info.metadata).unwrap_or_default();
             self.announce(request, kind, || Version::written(written, metadata));
@@ -245,7 +246,7 @@ impl Notifier {
             at_ms,
             sequencer: sequencer.get(),
             region: region.as_deref().unwrap_or_default(),
-            deployment: self.store.deployment(),
+            deployment: self.store.sets().deployment(),
             host_id: &self.endpoint.host_id,
         };
         if listeners.want(now, kind, bucket) {

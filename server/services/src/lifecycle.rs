@@ -126,7 +126,7 @@ impl Lifecycle {
 /// Returns a pass for each bucket that has rules, if this node owns the work.
 async fn refresh_passes(store: &Store, context: &Context, mut under_way: Passes) -> Passes {
     // That the first set cannot be read is logged by who watches its drives.
-    let buckets = store.buckets().await.unwrap_or_default();
+    let buckets = store.buckets().list().await.unwrap_or_default();
     let ruled: Vec<_> =
         buckets.into_iter().filter_map(|bucket| Some((bucket.name, bucket.rules?))).collect();
     let mut passes = Passes::new();
@@ -135,10 +135,13 @@ async fn refresh_passes(store: &Store, context: &Context, mut under_way: Passes)
     }
     for name in ruled {
         let pass = match under_way.remove(&name) {
-            None => {
-                ok_or_report(store, context, &name.0, LifecyclePass::begin(store, &name.0).await)
-                    .flatten()
-            }
+            None => ok_or_report(
+                store,
+                context,
+                &name.0,
+                LifecyclePass::begin(&store.lifecycle(), &name.0).await,
+            )
+            .flatten(),
             pass => pass,
         };
         passes.extend(pass.map(|pass| (name, pass)));
@@ -152,7 +155,7 @@ async fn refresh_sweep(
     under_way: Option<TierSweep>,
 ) -> Option<TierSweep> {
     let sweep = match under_way {
-        None => TierSweep::begin(store).await.ok()??,
+        None => TierSweep::begin(&store.tiering()).await.ok()??,
         Some(sweep) => sweep,
     };
     context.is_owner().await.then_some(sweep)
@@ -166,7 +169,7 @@ fn ok_or_report<T>(
 ) -> Option<T> {
     if let Some(error) = outcome.as_ref().err().filter(|error| **error != Error::NoSuchBucket) {
         tracing::warn!(bucket, %error, "lifecycle rules were not applied; will retry");
-        store.count_expiry(|counts| counts.failures += 1);
+        store.lifecycle().count_expiry(|counts| counts.failures += 1);
         context.reporter().error(error);
     }
     outcome.ok()

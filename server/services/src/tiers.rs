@@ -36,7 +36,7 @@ impl Tiers {
     }
 
     pub async fn add_tier(&self, (name, mut tier): (String, Tier)) -> Result<(), S3Error> {
-        self.store.require_all_upgraded("a tier").await?;
+        self.store.sets().require_all_upgraded("a tier").await?;
         check_bucket_name(&tier.bucket)?;
         if self.identities.read::<Tier>(&name).await?.is_some() {
             return Err(AdminError::from(Reason::TierExists).into());
@@ -54,7 +54,7 @@ impl Tiers {
 
     pub async fn remove_tier(&self, name: &str, is_forced: bool) -> Result<(), S3Error> {
         let Some(tier) = self.identities.read::<Tier>(name).await? else { return Ok(()) };
-        let check = async || match !is_forced && self.store.needs_tier(name).await? {
+        let check = async || match !is_forced && self.store.tiering().needs_tier(name).await? {
             true => Err(S3Error::from(AdminError::from(Reason::TierNeeded))),
             false => Ok(()),
         };

@@ -165,7 +165,7 @@ impl Settings {
     /// The history entries, newest first.
     pub fn history(&self) -> LocalBoxFuture<'_, Result<Vec<HistoryEntry>>> {
         Box::pin(async move {
-            let values = self.store.values(HISTORY).await?;
+            let values = self.store.values().list(HISTORY).await?;
             let past =
                 values.iter().rev().filter_map(|(_, value)| serde_json::from_slice(value).ok());
             Ok(past.collect())
@@ -194,8 +194,8 @@ impl Settings {
     pub fn forget<'a>(&'a self, id: &'a str) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let past = self.past(id).await?;
-            let before = self.store.value_to_change(&name_of(&past)).await?;
-            Ok(self.store.change_value(before, None).await?)
+            let before = self.store.values().get_for_update(&name_of(&past)).await?;
+            Ok(self.store.values().update(before, None).await?)
         })
     }
 
@@ -213,9 +213,9 @@ impl Settings {
             let keys = self.identities.keys().await?;
             past.sealed = Some(keys.seal(&name_of(&past), &Secret::new(whole)));
         }
-        let before = self.store.value_to_change(&name_of(&past)).await?;
+        let before = self.store.values().get_for_update(&name_of(&past)).await?;
         let value = serde_json::to_vec(&past).expect("texts and a number");
-        Ok(self.store.change_value(before, Some(value.into())).await?)
+        Ok(self.store.values().update(before, Some(value.into())).await?)
     }
 
     /// Returns when the change counts on every node.
@@ -224,7 +224,7 @@ impl Settings {
         change: impl Fn(&Stored) -> std::result::Result<Stored, String>,
     ) -> Result<()> {
         for _ in 0..RACES_MAX {
-            let before = self.store.value_to_change(CURRENT).await?;
+            let before = self.store.values().get_for_update(CURRENT).await?;
             let held = decode(before.bytes.clone())?;
             let mut stored = change(&held).map_err(Error::Refused)?;
             self.basis.consider(&stored).map_err(Error::Refused)?;
@@ -233,7 +233,7 @@ impl Settings {
                 stored.seal(&*keys);
             }
             let value = serde_json::to_vec(&stored).expect("texts");
-            match self.store.change_value(before, Some(value.into())).await {
+            match self.store.values().update(before, Some(value.into())).await {
                 Err(basalt_store::Error::Conflict) => {}
                 Err(error) => return Err(error.into()),
                 Ok(()) => {
@@ -265,7 +265,7 @@ fn follow<'a>(
         unread_since.set(Some(store.runtime().now()));
         let mut seen: Option<Bytes> = None;
         loop {
-            let value = store.value(CURRENT).await;
+            let value = store.values().get(CURRENT).await;
             if matches!(value, Ok(None)) {
                 unread_since.set(None);
             }

@@ -95,7 +95,7 @@ fn secrets_go_on_with_new_root_credentials() {
         new.0.reset("identity_ldap").await.expect("known");
         let history = new.0.history().await.expect("read");
         assert_eq!(history[0].text, "identity_ldap");
-        let kept = new.0.store.values(HISTORY).await.expect("read");
+        let kept = new.0.store.values().list(HISTORY).await.expect("read");
         assert!(!String::from_utf8_lossy(&kept[0].1).contains("=word"));
         new.0.restore(&history[0].id).await.expect("it is there");
         assert_eq!(password(&new.0.opened().await.expect("read")).as_deref(), Some("word"));

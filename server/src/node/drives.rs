@@ -23,8 +23,8 @@ use basalt_http::server::Server;
 use basalt_net::cores::{DriveResponse, Owner, Serve, cores_among};
 use basalt_services::lifecycle;
 use basalt_settings::dynamic::LiveSettings;
+use basalt_store::SYSTEM_SET;
 use basalt_store::Store;
-use basalt_store::bucket::SYSTEM_SET;
 use futures_util::future::join_all;
 
 use super::bootstrap::distributed;

@@ -97,7 +97,7 @@ pub(super) fn serve_s3(
             let used = match page {
                 // While too few drives answer, these figures are left out, not told to be zero.
                 metrics::MetricsPage::Cluster | metrics::MetricsPage::Bucket => {
-                    store.buckets_with_usage().await.ok()
+                    store.buckets().list_with_usage().await.ok()
                 }
                 metrics::MetricsPage::Node | metrics::MetricsPage::Resource => None,
             };
@@ -136,7 +136,7 @@ pub(super) fn serve_s3(
     };
     let server = server::Server::new(store.clone(), config.settings.clone(), node);
     if runtime.core() == CoreId(0) {
-        runtime.spawn(store.rewrap_at_start());
+        runtime.spawn(store.keyring().rewrap_at_start());
         runtime.spawn(server.identities().clone().renew_keys_at_start());
     }
     server

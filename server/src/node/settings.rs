@@ -17,10 +17,10 @@ pub(super) fn follow(
 ) -> impl Future<Output = ()> {
     let (runtime, places) = (store.runtime().clone(), overview.places);
     let reporter = (runtime.core() == CoreId(0))
-        .then(|| LogForwarder::new(&runtime, server.reports(), store.deployment()));
+        .then(|| LogForwarder::new(&runtime, server.reports(), store.sets().deployment()));
     let settings = server.settings().clone();
     let apply = move |now: &DynamicConfig| {
-        store.set_parity(now.parity.clone());
+        store.sets().set_parity(now.parity.clone());
         places.set_parity(now.parity.clone());
         server.adjust(now);
         if let Some(reporter) = &reporter {

@@ -1,21 +1,22 @@
 //! Parameter and result types of the object layer.
 
+pub(crate) mod bucket_config;
+pub(crate) mod versioning_exclusions;
+
 use std::future::Future;
 
 use basalt_engine::checksum::crc64;
-use basalt_engine::record::{Etag, ExternalVersionId, ObjectLockState};
+use basalt_engine::record::{Etag, ExternalVersionId, ObjectLockState, Record};
 use basalt_engine::units::{Incarnation, OperationId, VersionId};
 use bytes::Bytes;
 use md5::{Digest, Md5};
 
-use crate::bucket::encryption::DefaultEncryption;
-use crate::bucket::exempt::VersioningExclusions;
-use crate::bucket::lock::Lock;
-use crate::bucket::quota::Quota;
-use crate::bucket::rules::RulesRevision;
 use crate::encryption::envelope::Envelope;
-use crate::error::{Result, SourceError};
+use crate::error::{Error, Result, SourceError};
+use crate::span::Span;
 use crate::version::VersionName;
+use bucket_config::{DefaultEncryption, Lock, Quota, RulesRevision};
+use versioning_exclusions::VersioningExclusions;
 
 pub const DAY_MS: u64 = 24 * 3600 * 1000;
 
@@ -176,6 +177,32 @@ pub enum Condition {
     Record(OperationId),
 }
 
+impl Condition {
+    /// Whether a write may follow `head`, the key's live record.
+    pub(crate) fn holds(&self, head: Option<&Record>) -> bool {
+        match (self, head) {
+            (Self::None, _) => true,
+            (Self::Absent, head) => head.is_none(),
+            (Self::Present, head) => head.is_some(),
+            (Self::Matches(etag), Some(record)) => record.etag().to_string() == *etag,
+            (Self::Differs(etag), Some(record)) => record.etag().to_string() != *etag,
+            (Self::Differs(_), None) => true,
+            (Self::Record(operation), Some(record)) => record.operation() == *operation,
+            (Self::Matches(_) | Self::Record(_), None) => false,
+        }
+    }
+
+    pub(crate) fn check(&self, head: Option<&Record>) -> Result<()> {
+        match (self.holds(head), self, head) {
+            (true, _, _) => Ok(()),
+            (false, Self::Matches(_) | Self::Present | Self::Record(_), None) => {
+                Err(Error::NoSuchKey)
+            }
+            (false, _, _) => Err(Error::PreconditionFailed),
+        }
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct Put {
     pub bucket: String,
@@ -312,13 +339,6 @@ pub struct ObjectPart {
     pub span: Span,
     /// At most one; kept where every part has one.
     pub checksums: Vec<Checksum>,
-}
-
-/// Bytes `start..end` of an object, `end <= size`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Span {
-    pub start: u64,
-    pub end: u64,
 }
 
 #[derive(Clone, Debug)]

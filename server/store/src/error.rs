@@ -4,7 +4,6 @@
 use basalt_engine::record::Transform;
 use basalt_engine::units::{SetIndex, VersionId};
 
-use crate::encryption::EncryptionError;
 use crate::version::VersionName;
 
 pub type Result<T> = std::result::Result<T, Error>;
@@ -155,4 +154,30 @@ pub enum SourceError {
     Tarball(&'static str),
     #[error("the body did not arrive in time")]
     TimedOut,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum EncryptionError {
+    #[error("the server has no master key; start all nodes with the same MINIO_KMS_SECRET_KEY")]
+    NoMasterKey,
+    #[error("there is no master key '{named}'; the server's master key is '{present}'")]
+    OtherMasterKey { named: String, present: String },
+    #[error(
+        "the key-encryption key is wrapped with another master key; restart this node with that \
+         master key in MINIO_KMS_SECRET_KEY, or in BASALT_KMS_SECRET_KEY_OLD to rotate it"
+    )]
+    WrappedOtherwise,
+    #[error("the object is encrypted with SSE-C; the request must provide its key")]
+    KeyLacks,
+    #[error("the SSE-C key in the request does not match the object's key")]
+    WrongKey,
+    #[error("the request's encryption parameters do not apply to this object")]
+    InVain,
+    #[error(
+        "the bucket blocks SSE-C writes; use another encryption, or change its BlockedEncryptionTypes"
+    )]
+    Blocked,
+    /// All checksums hold, so no drive did that by accident.
+    #[error("the encrypted object failed authentication: it was altered on the drives")]
+    Altered,
 }

@@ -1,17 +1,85 @@
 //! The data path between request bodies and shards on drives: layout, staging, reading and
 //! rebuilding.
 
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::Clock;
+
+use crate::handle::Handle;
+use crate::sets::ErasureSets;
+use admission::Admission;
+use read::WindowCounts;
+use tier::TierTransport;
+
 pub(crate) mod admission;
-mod catch_up;
-mod gathered;
-pub(crate) mod hashing;
+pub(crate) mod body;
+mod decode;
+pub(crate) mod heal;
 pub(crate) mod layout;
-pub(crate) mod manifest;
-pub(crate) mod reach;
+mod manifests;
 pub(crate) mod read;
 pub(crate) mod rebuild;
-pub(crate) mod restage;
-pub(crate) mod shards;
-pub(crate) mod stage;
-pub(crate) mod unnamed;
+pub(crate) mod tier;
 pub(crate) mod window;
+
+/// Reads payloads from drives and tiers, and rebuilds their shards.
+pub type PayloadIo = Handle<PayloadState>;
+
+/// The layers that [`PayloadIo`] uses, and its state on one core.
+pub struct PayloadState {
+    sets: ErasureSets,
+
+    read_budget: Admission,
+    /// Half of the budget above: a client that stalls holds its share for a minute.
+    anonymous_reading: Admission,
+    windows: RefCell<WindowCounts>,
+    tier_transport: RefCell<Option<TierTransport>>,
+}
+
+impl PayloadState {
+    pub(crate) fn new(sets: &ErasureSets, budget_bytes: u64) -> Rc<Self> {
+        let read_budget = Admission::new(budget_bytes);
+        Rc::new(Self {
+            sets: sets.clone(),
+            anonymous_reading: read_budget.half(),
+            windows: RefCell::default(),
+            tier_transport: RefCell::default(),
+            read_budget,
+        })
+    }
+}
+
+impl PayloadIo {
+    fn runtime(&self) -> &RuntimeHandle {
+        self.state.sets.runtime()
+    }
+
+    fn sets(&self) -> &ErasureSets {
+        &self.state.sets
+    }
+
+    pub(crate) fn admitted_bytes(&self) -> u64 {
+        self.state.read_budget.admitted_bytes()
+    }
+
+    /// Room for payload on its way from drives.
+    pub(crate) fn read_budget(&self) -> &Admission {
+        if self.is_anonymous() { &self.state.anonymous_reading } else { &self.state.read_budget }
+    }
+
+    /// Whether a reader is blocked because the read memory budget is exhausted.
+    pub fn is_read_budget_exhausted(&self) -> bool {
+        self.state.read_budget.is_waited_for() || self.state.anonymous_reading.is_waited_for()
+    }
+
+    /// This core's read window counters.
+    pub fn windows(&self) -> WindowCounts {
+        *self.state.windows.borrow()
+    }
+
+    pub(crate) fn count_windows(&self, count: impl FnOnce(&mut WindowCounts)) {
+        count(&mut self.state.windows.borrow_mut());
+    }
+}

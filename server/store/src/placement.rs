@@ -8,6 +8,7 @@ pub mod assignment;
 
 use std::hash::Hasher;
 
+use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
 use siphasher::sip::SipHasher24;
 
@@ -57,6 +58,17 @@ fn hash(deployment: DeploymentId, bucket: &str, key: &[u8]) -> u64 {
     hasher.write(&[0]);
     hasher.write(key);
     hasher.finish()
+}
+
+/// The set that holds the system keyspace.
+pub const SYSTEM_SET: SetIndex = SetIndex(0);
+
+/// Where a key lives.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct KeyLocation {
+    pub set: SetIndex,
+    /// The drive that holds shard 0 of what is written now.
+    pub first_drive: DriveIndex,
 }
 
 #[cfg(test)]

@@ -7,23 +7,30 @@
 //! losing them only restarts the process. Several purges may run concurrently.
 
 mod buckets;
-mod kept;
-mod spent;
-mod turn;
+mod exemptions;
+mod generation;
+pub(crate) mod scan;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::rc::Rc;
 
 use basalt_engine::generation::{has_expired, is_turning};
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{Refusal, Reply, Request};
 use basalt_engine::seam::Random;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Epoch, Incarnation, Key, Keyspace, SetIndex};
 use basalt_net::mailbox::Mailbox;
 
-use crate::error::{Error, Result};
-use crate::key::head::MAPS_MAX;
-use crate::store::Store;
-use spent::PurgeableKey;
+use crate::error::Result;
+use crate::handle::Handle;
+use crate::list::{Lister, ListerState};
+use crate::membership::{MembershipState, SetMembership};
+use crate::payload::{PayloadIo, PayloadState};
+use crate::register::{RegisterState, Registers};
+use crate::sets::ErasureSets;
+use crate::staging::{Stager, StagerState};
+use scan::PurgeableKey;
 
 const SPACES: [Keyspace; 5] =
     [Keyspace::System, Keyspace::Objects, Keyspace::Uploads, Keyspace::Parts, Keyspace::Versions];
@@ -34,11 +41,11 @@ const NOTED_MAX: u64 = 1 << 20;
 /// Keys of a keyspace that one round looks at only to find that they stay.
 const KEPT_MAX: usize = 1 << 16;
 /// Keys that are looked up at the same time.
-const IN_FLIGHT: usize = 32;
+pub(crate) const IN_FLIGHT: usize = 32;
 
 /// What the purge of a set remembers from round to round.
 pub struct Purge {
-    store: Store,
+    purger: Purger,
     set: SetIndex,
     /// So that nobody can choose names whose hashes are the same.
     salt: u128,
@@ -75,12 +82,13 @@ fn start_of(space: Keyspace, bucket: Incarnation) -> Key {
 }
 
 impl Purge {
-    pub fn new(store: &Store, set: SetIndex) -> Self {
+    pub fn new(purger: &Purger, set: SetIndex) -> Self {
         Self {
-            store: store.for_records(),
+            purger: purger.for_records(),
             set,
-            salt: store.runtime().random_u128(),
-            notes_max: (store.writing().limit_bytes() / BYTES_FOR_NOTE).min(NOTED_MAX) as usize,
+            salt: purger.runtime().random_u128(),
+            notes_max: (purger.stager().write_budget().limit_bytes() / BYTES_FOR_NOTE)
+                .min(NOTED_MAX) as usize,
             after: SPACES.map(|space| start_of(space, Incarnation::default())),
             noted: Vec::new(),
             buckets: Vec::new(),
@@ -91,16 +99,16 @@ impl Purge {
     /// Runs one round, which needs every drive in the map. The map is unchanged if no key is
     /// purgeable.
     pub async fn round(&mut self) -> Result<Purged> {
-        let (store, set) = (self.store.clone(), self.set);
+        let (purger, set) = (self.purger.clone(), self.set);
         let mut purged = Purged::default();
-        if is_turning(store.generation(set)) {
-            return store.finish_turn(set).await.map(|()| purged);
+        if is_turning(purger.sets().generation(set)) {
+            return purger.finish_advance(set).await.map(|()| purged);
         }
-        let generation = store.generation(set);
-        if generation == 0 || store.may_move().await? {
+        let generation = purger.sets().generation(set);
+        if generation == 0 || purger.may_move().await? {
             return Ok(purged);
         }
-        store.require_current(set).await?;
+        purger.sets().require_current(set).await?;
         // What a round has left that did not come to its end.
         purged.keys += self.purge_expired().await?;
         for space in 0..SPACES.len() {
@@ -108,10 +116,10 @@ impl Purge {
         }
         self.note_buckets(generation).await?;
         if !self.noted.is_empty() || !self.buckets.is_empty() {
-            let epoch = store.epoch(set);
+            let epoch = purger.sets().epoch(set);
             // A move that begins from now on renews the map, and so comes after this turn or ends it.
-            if !store.may_move().await? {
-                store.turn(set, epoch).await?;
+            if !purger.may_move().await? {
+                purger.advance_generation(set, epoch).await?;
                 purged.keys += self.purge_expired().await?;
             }
         }
@@ -138,10 +146,10 @@ impl Purge {
         let is_resumed = after != start;
         let (mut next, mut kept) = (Some(after), 0);
         while let Some(after) = next.take_if(|_| noted.hashes.len() < most && kept < KEPT_MAX) {
-            let mut page = self.store.spent_page(self.set, generation, &after).await?;
+            let mut page = self.purger.purgeable_page(self.set, generation, &after).await?;
             page.keys.retain(|spent| !self.noted.iter().any(|noted| self.is_among(noted, spent)));
             let count = page.keys.len();
-            let going = self.store.without_kept(self.set, page.keys).await;
+            let going = self.purger.without_exempt(self.set, page.keys).await;
             kept += count - going.len();
             noted.hashes.extend(going.iter().map(|spent| self.hash(spent)));
             if let Some(last) = going.last() {
@@ -162,17 +170,17 @@ impl Purge {
 
     /// Purges what was noted long enough ago. Answers how many keys that were.
     async fn purge_expired(&mut self) -> Result<usize> {
-        let (set, generation) = (self.set, self.store.generation(self.set));
+        let (set, generation) = (self.set, self.purger.sets().generation(self.set));
         let mut purged = 0;
         while let Some(noted) =
             self.noted.first().filter(|noted| has_expired(noted.generation, generation))
         {
-            let page = self.store.spent_page(set, generation, &noted.after).await?;
+            let page = self.purger.purgeable_page(set, generation, &noted.after).await?;
             let keys = page.keys.into_iter().filter(|spent| self.is_among(noted, spent));
             let keys: Vec<_> = keys.map(|spent| (spent.key, spent.slot)).collect();
             if !keys.is_empty() {
                 let purge = |epoch| Request::Purge { epoch, keys: keys.clone() };
-                self.store.ask_all(set, generation, purge, done).await?;
+                self.purger.sets().ask_all(set, generation, purge, done).await?;
                 purged += keys.len();
             }
             match page.next.filter(|next| *next < noted.last) {
@@ -197,57 +205,61 @@ impl Purge {
     }
 }
 
-fn done(reply: Reply) -> Option<()> {
+pub(crate) fn done(reply: Reply) -> Option<()> {
     matches!(reply, Reply::Done).then_some(())
 }
 
-impl Store {
-    /// Whether logs move between sets, or are about to.
-    async fn may_move(&self) -> Result<bool> {
-        if !self.has_grown() {
-            return Ok(false);
-        }
-        let now = self.current_assignment().await?;
-        Ok(now.sets() < self.sets().count() || !now.moves().is_empty() || now.begun().is_some())
+/// Purges deleted keys and advances the generations of sets.
+pub type Purger = Handle<PurgerState>;
+
+/// The layers that [`Purger`] uses.
+pub struct PurgerState {
+    pub(crate) sets: ErasureSets,
+    pub(crate) payload_io: Rc<PayloadState>,
+    pub(crate) registers: Rc<RegisterState>,
+    pub(crate) stager: Rc<StagerState>,
+    pub(crate) lister: Rc<ListerState>,
+    pub(crate) membership: Rc<MembershipState>,
+}
+
+impl Purger {
+    fn runtime(&self) -> &RuntimeHandle {
+        self.state.sets.runtime()
     }
 
-    /// What every drive in the map answers, while all of them vote and the map is of `generation`.
-    async fn ask_all<T>(
-        &self,
-        set: SetIndex,
-        generation: u32,
-        request: impl Fn(Epoch) -> Request,
-        take: impl Fn(Reply) -> Option<T>,
-    ) -> Result<Vec<(DriveIndex, T)>> {
-        for _ in 0..MAPS_MAX {
-            if self.generation(set) != generation {
-                break;
-            }
-            let members = self.occupied(set);
-            let requests =
-                self.voting_drives(set).iter().map(|drive| (drive, request(self.epoch(set))));
-            let mut replies = self.mailbox().send(set, requests.collect());
-            let (mut answers, mut refusing) = (Vec::new(), DriveSet::EMPTY);
-            while let Some((drive, reply)) = replies.next().await {
-                match reply {
-                    Reply::Refused { refusal, .. } => {
-                        refusing.insert(drive);
-                        if let Refusal::OldEpoch(map) = refusal {
-                            self.learn_map(set, *map);
-                        }
-                    }
-                    reply => answers.extend(take(reply).map(|answer| (drive, answer))),
-                }
-            }
-            match (members.len() - answers.len()) as u32 {
-                0 => return Ok(answers),
-                _ if !refusing.is_empty() => self.bring_map(set, refusing).await,
-                short_by => {
-                    return Err(Error::Unavailable { set, action: "purge deleted keys", short_by });
-                }
-            }
+    fn sets(&self) -> &ErasureSets {
+        &self.state.sets
+    }
+
+    fn payload_io(&self) -> PayloadIo {
+        self.layer(&self.state.payload_io)
+    }
+
+    fn registers(&self) -> Registers {
+        self.layer(&self.state.registers)
+    }
+
+    fn stager(&self) -> Stager {
+        self.layer(&self.state.stager)
+    }
+
+    fn lister(&self) -> Lister {
+        self.layer(&self.state.lister)
+    }
+
+    fn membership(&self) -> SetMembership {
+        self.layer(&self.state.membership)
+    }
+
+    /// Whether logs move between sets, or are about to.
+    async fn may_move(&self) -> Result<bool> {
+        if !self.sets().has_grown() {
+            return Ok(false);
         }
-        Err(Error::Busy)
+        let now = self.registers().current_assignment().await?;
+        Ok(now.sets() < self.sets().indexes().count()
+            || !now.moves().is_empty()
+            || now.begun().is_some())
     }
 }
 
@@ -255,10 +267,10 @@ impl Store {
 mod tests {
     use bytes::Bytes;
 
-    use super::spent;
+    use super::scan;
     use super::*;
     use crate::api::{Condition, Deletion, Put, StorageClass};
-    use crate::payload::stage::BytesSource;
+    use crate::staging::stage::BytesSource;
     use crate::testing::{TestStore, settle_all};
 
     #[test]
@@ -266,7 +278,7 @@ mod tests {
         let world = TestStore::new(1, 1_700_000_000_000).upgraded();
         let store = world.store.clone();
         world.simulation.block_on(&world.runtime, async move {
-            store.create_bucket("bucket").await.expect("all is well");
+            store.buckets().create("bucket").await.expect("all is well");
             let come_and_go = async |name: String| {
                 let put = Put {
                     bucket: "bucket".to_owned(),
@@ -277,16 +289,24 @@ mod tests {
                     tags: Vec::new(),
                     condition: Condition::None,
                 };
-                store.put(put, &mut BytesSource::new(Bytes::new())).await.expect("all is well");
-                store.delete("bucket", &Deletion::of(name.into())).await.expect("all is well");
+                store
+                    .objects()
+                    .put(put, &mut BytesSource::new(Bytes::new()))
+                    .await
+                    .expect("all is well");
+                store
+                    .objects()
+                    .delete("bucket", &Deletion::of(name.into()))
+                    .await
+                    .expect("all is well");
             };
-            let count = spent::PAGE_KEYS as usize + 10;
+            let count = scan::PAGE_KEYS as usize + 10;
             for number in 0..count {
                 come_and_go(format!("key {number:04}")).await;
             }
             settle_all(&store.for_records()).await;
-            let mut purge = Purge::new(&store, SetIndex(0));
-            purge.notes_max = spent::PAGE_KEYS as usize;
+            let mut purge = Purge::new(&store.purger(), SetIndex(0));
+            purge.notes_max = scan::PAGE_KEYS as usize;
             let mut round = purge.round().await.expect("all answer");
             assert_eq!(round, Purged { keys: 0, has_more: true });
 

@@ -1,13 +1,98 @@
 //! Healing of an erasure set: settling records, comparing drives, healing replacement drives,
 //! changing membership, inspecting versions on demand, and marking unrecoverable versions as lost.
 
-mod certify;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Clock, Moment};
+
+use crate::bucket::{Buckets, BucketsState};
+use crate::handle::Handle;
+use crate::membership::{MembershipState, SetMembership};
+use crate::payload::{PayloadIo, PayloadState};
+use crate::register::{RegisterState, Registers};
+use crate::sets::ErasureSets;
+use crate::value::{SystemValues, ValuesState};
+use lost::LossCandidates;
+
+mod closed_bucket;
 pub(crate) mod differences;
-pub mod examine;
 pub(crate) mod lost;
-pub mod membership;
-pub mod other_drives;
-pub(crate) mod refill;
+mod replacement;
 pub mod schedule;
 pub mod settle;
-pub mod watermark;
+
+/// Heals the records and shards of an erasure set.
+pub type Repair = Handle<RepairState>;
+
+/// The layers that [`Repair`] uses, and its state on one core.
+pub struct RepairState {
+    sets: ErasureSets,
+    payload_io: Rc<PayloadState>,
+    registers: Rc<RegisterState>,
+    buckets: Rc<BucketsState>,
+    membership: Rc<MembershipState>,
+
+    lost_after: Duration,
+    loss_candidates: RefCell<LossCandidates>,
+    settled: Cell<(u64, Moment)>,
+}
+
+impl RepairState {
+    pub(crate) fn new(
+        sets: &ErasureSets,
+        payload_io: &Rc<PayloadState>,
+        registers: &Rc<RegisterState>,
+        buckets: &Rc<BucketsState>,
+        membership: &Rc<MembershipState>,
+        lost_after: Duration,
+    ) -> Rc<Self> {
+        Rc::new(Self {
+            sets: sets.clone(),
+            payload_io: payload_io.clone(),
+            registers: registers.clone(),
+            buckets: buckets.clone(),
+            membership: membership.clone(),
+            loss_candidates: RefCell::default(),
+            settled: Cell::default(),
+            lost_after,
+        })
+    }
+}
+
+impl Repair {
+    fn runtime(&self) -> &RuntimeHandle {
+        self.state.sets.runtime()
+    }
+
+    fn sets(&self) -> &ErasureSets {
+        &self.state.sets
+    }
+
+    fn payload_io(&self) -> PayloadIo {
+        self.layer(&self.state.payload_io)
+    }
+
+    fn registers(&self) -> Registers {
+        self.layer(&self.state.registers)
+    }
+
+    fn buckets(&self) -> Buckets {
+        self.layer(&self.state.buckets)
+    }
+
+    fn membership(&self) -> SetMembership {
+        self.layer(&self.state.membership)
+    }
+
+    /// How many keys this core has settled on all drives, and when the last one.
+    pub fn settled(&self) -> (u64, Moment) {
+        self.state.settled.get()
+    }
+
+    pub(crate) fn note_settled(&self) {
+        self.state.settled.update(|(keys, _)| (keys + 1, self.runtime().now()));
+    }
+}

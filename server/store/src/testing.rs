@@ -19,7 +19,8 @@ use basalt_net::mailbox::{Mailbox, Replies};
 use basalt_net::node::NodeIndex;
 
 use crate::repair::lost::LOST_AFTER;
-use crate::store::{ClassParity, Deployment, Store};
+use crate::sets::{ClassParity, Deployment};
+use crate::store::Store;
 use crate::upload::multipart::PART_BYTES_MIN;
 
 pub const DRIVES: u8 = 4;
@@ -46,7 +47,7 @@ pub struct TestMailbox {
 impl Store {
     /// The mailbox of a store that [`TestStore`] created.
     pub fn test_mailbox(&self) -> &TestMailbox {
-        (self.mailbox() as &dyn Any).downcast_ref().expect("the store of a test")
+        (self.sets().mailbox() as &dyn Any).downcast_ref().expect("the store of a test")
     }
 
     pub fn sim_runtime(&self) -> &SimRuntime {
@@ -195,16 +196,16 @@ impl TestStore {
     }
 
     fn core_over(&self, mailbox: TestMailbox) -> Store {
-        let maps = self.store.sets().map(|set| self.store.map(set)).collect();
+        let maps = self.store.sets().indexes().map(|set| self.store.sets().map(set)).collect();
         let deployment = Deployment { maps, ..self.deployment.clone() };
         Store::new(mailbox, self.runtime.clone(), deployment)
     }
 
     /// The store after every node is known to run this release.
     pub fn upgraded(self) -> Self {
-        for set in self.store.sets() {
+        for set in self.store.sets().indexes() {
             let store = self.store.clone();
-            let begin = async move { store.begin_generations(set).await };
+            let begin = async move { store.membership().begin_generations(set).await };
             self.simulation.block_on(&self.runtime, begin).expect("all drives answer");
         }
         self
@@ -238,7 +239,7 @@ async fn form(
 
 /// A record without payload.
 pub fn bare_record(store: &Store, kind: Kind) -> Record {
-    Record::encode(&Fields { kind, ..store.tombstone().fields() })
+    Record::encode(&Fields { kind, ..store.registers().tombstone().fields() })
 }
 
 /// Settles every key that any drive knows, twice, since settling one may change another.
@@ -248,14 +249,14 @@ pub async fn settle_all(store: &Store) {
         let mut keys = std::collections::BTreeSet::new();
         for drive in 0..DRIVES {
             let request = Request::Scan { after: None, limit: 10_000 };
-            let mut replies = store.mailbox().send(set, vec![(DriveIndex(drive), request)]);
+            let mut replies = store.sets().mailbox().send(set, vec![(DriveIndex(drive), request)]);
             if let Some((_, Reply::Scanned { entries, more })) = replies.next().await {
                 assert!(!more, "a small world");
                 keys.extend(entries.into_iter().map(|entry| entry.key));
             }
         }
         for key in keys {
-            store.settle_key(set, &key).await.expect("it settles");
+            store.repair().settle_key(set, &key).await.expect("it settles");
         }
     }
 }
@@ -264,18 +265,26 @@ pub async fn settle_all(store: &Store) {
 pub async fn free_orphans(store: &Store) {
     let set = SetIndex(0);
     for drive in (0..DRIVES).map(DriveIndex) {
-        for orphan in store.orphans(set, drive).await.expect("it tells") {
-            store.free_orphan(set, &[drive], &orphan).await.expect("it is freed or needed");
+        for orphan in store.repair().orphans(set, drive).await.expect("it tells") {
+            store
+                .repair()
+                .free_orphan(set, &[drive], &orphan)
+                .await
+                .expect("it is freed or needed");
         }
     }
 }
 
 /// The payloads of an object as they are on the drives.
 pub async fn stored(store: &Store, bucket: &str, key: &bytes::Bytes) -> Vec<u8> {
-    let object = store.object(bucket, key, None, false).await.expect("it is there");
+    let object = store.objects().object(bucket, key, None, false).await.expect("it is there");
     let mut stored = Vec::new();
-    for layout in store.parts_payloads(&object.key, &object.record).await.expect("all is well") {
-        stored.extend(store.whole_payload(&object.key, &layout).await.expect("all is well"));
+    for layout in
+        store.payload_io().parts_payloads(&object.key, &object.record).await.expect("all is well")
+    {
+        stored.extend(
+            store.payload_io().whole_payload(&object.key, &layout).await.expect("all is well"),
+        );
     }
     stored
 }

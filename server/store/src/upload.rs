@@ -5,68 +5,46 @@
 //! starts with the creation time, so upload keys sort by name, then by time.
 
 mod assembly;
+mod attributes;
 pub(crate) mod checksums;
 mod completion;
-pub(crate) mod family;
+mod list;
 pub(crate) mod multipart;
-pub(crate) mod parts;
-pub(crate) mod pieces;
-pub(crate) mod relocated;
-mod shown;
-pub(crate) mod upload_list;
-pub(crate) mod upload_sweep;
+pub(crate) mod streaming;
+pub(crate) mod sweep;
 
 use std::rc::Rc;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{
     Fields, Kind, ObjectLockState, PayloadForm, Record, RecordExtension, Transform,
 };
 use basalt_engine::request::Certificate;
+use basalt_engine::seam::Clock;
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, Slot};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::api::{Algorithm, Condition, StorageClass, UploadChecksum, Versioning};
-use crate::bucket::encryption::DefaultEncryption;
-use crate::bucket::lock::Lock;
-use crate::bucket::quota::Quota;
-use crate::bucket::rules::RulesRevision;
+use crate::api::bucket_config::{DefaultEncryption, Lock, Quota, RulesRevision};
+use crate::api::{Condition, Versioning};
+use crate::bucket::{Buckets, BucketsState};
 use crate::encryption::envelope::Envelope;
 use crate::error::{Error, Result};
-use crate::home::RoutedKey;
-use crate::key::head::KeyRead;
-use crate::key::register::Write;
+use crate::format::upload::{State, Upload, names_in, uploads_of};
+use crate::handle::Handle;
+use crate::keyring::{Keyring, KeyringState};
+use crate::object::{Objects, ObjectsState};
+use crate::payload::{PayloadIo, PayloadState};
+use crate::placement::KeyLocation;
+use crate::register::head::KeyRead;
+use crate::register::write::Write;
+use crate::register::{RegisterState, Registers};
+use crate::replication_queue::{QueueState, ReplicationQueue};
 use crate::rules::replication::Rules;
-use crate::store::{KeyLocation, Store};
+use crate::sets::ErasureSets;
+use crate::staging::{Stager, StagerState};
 
-const ID_BYTES: usize = 16;
 /// Bits of an upload id that are chance; those above are milliseconds since 1970.
 const ID_CHANCE_BITS: u32 = 80;
-
-/// What an upload's record holds.
-#[derive(Clone, Debug)]
-pub(crate) struct Upload {
-    pub state: State,
-    pub class: StorageClass,
-    pub checksum: Option<UploadChecksum>,
-    /// The metadata and tags of the object to be, as its record will hold them.
-    pub attributes: Bytes,
-    /// What was asked for the object to be. It stands in the annex of the upload's record, and protects nothing there.
-    pub protection: ObjectLockState,
-    /// Of the object to be, where that is encrypted. It stands in the annex too, and only there: beside the object's record
-    /// there is no room for it.
-    pub envelope: Option<Envelope>,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum State {
-    Open,
-    /// The object's record, decided or about to be, and the head that it follows. It may stand in the
-    /// slot after that and in no other, so whoever completes again proposes the very same there, or
-    /// learns who won it. If that is another, a new record takes its place here first.
-    Completing(Record, Option<Certificate>),
-    /// The object's record, and the slot in which it was decided.
-    Completed(Record, Slot),
-}
 
 /// What binds a completion to the slot in which the log of `object` goes on, as it was `read`. The first slot of a
 /// later generation follows no head in particular, but slot 0 of that generation.
@@ -85,103 +63,6 @@ pub(crate) fn bound_to(base: Option<Certificate>) -> (Slot, Option<Certificate>)
         base.map_or(Slot::first(1), |base| base.slot.next()),
         base.filter(|base| base.slot.sequence > 0),
     )
-}
-
-impl Upload {
-    /// Whether clients see it: until its object is there, so that whoever looks finds one or the other.
-    pub(crate) fn is_visible(&self) -> bool {
-        matches!(self.state, State::Open | State::Completing(..))
-    }
-
-    /// That of all its parts.
-    pub(crate) fn transform(&self) -> Transform {
-        if self.envelope.is_some() { Transform::Encrypted } else { Transform::None }
-    }
-
-    /// State (u8), class (u8), algorithm (u8, 0: none), composite (u8), record length (u32), base
-    /// (slot: generation u32, sequence u32, 0.0: the key was absent; operation u128), then the
-    /// record, or the attributes while there is none. What is completed has its slot in the place of the
-    /// base's.
-    pub(crate) fn encode(&self) -> Bytes {
-        let mut out = BytesMut::new();
-        let (state, record, base) = match &self.state {
-            State::Open => (1, None, None),
-            State::Completing(record, base) => (2, Some(record), *base),
-            State::Completed(record, slot) => {
-                (3, Some(record), Some(Certificate { slot: *slot, operation: OperationId(0) }))
-            }
-        };
-        let none = Certificate { slot: Slot::default(), operation: OperationId(0) };
-        let base = base.unwrap_or(none);
-        let record = record.map(|record| with_wrapped_key(record, Bytes::new()));
-        let record: &[u8] = record.as_ref().map_or(&[], |record| record.bytes());
-        out.put_u8(state);
-        out.put_u8(self.class as u8);
-        out.put_u8(self.checksum.map_or(0, |checksum| checksum.algorithm as u8));
-        out.put_u8(u8::from(self.checksum.is_some_and(|checksum| checksum.composite)));
-        out.put_u32_le(u32::try_from(record.len()).expect("records are short"));
-        out.put_u32_le(base.slot.generation);
-        out.put_u32_le(base.slot.sequence);
-        out.put_u128_le(base.operation.0);
-        out.put_slice(record);
-        if self.state == State::Open {
-            out.put_slice(&self.attributes);
-        }
-        out.freeze()
-    }
-
-    pub(crate) fn of(record: &Record) -> Option<Self> {
-        let mut bytes = record.metadata();
-        if record.kind() != Kind::Data || bytes.remaining() < 32 {
-            return None;
-        }
-        let state = bytes.get_u8();
-        let class = StorageClass::from_stored(bytes.get_u8());
-        let number = bytes.get_u8();
-        let composite = bytes.get_u8() == 1;
-        let checksum = Algorithm::ALL
-            .into_iter()
-            .find(|algorithm| *algorithm as u8 == number)
-            .map(|algorithm| UploadChecksum { algorithm, composite });
-        let length = bytes.get_u32_le() as usize;
-        let slot = Slot { generation: bytes.get_u32_le(), sequence: bytes.get_u32_le() };
-        let base = Certificate { slot, operation: OperationId(bytes.get_u128_le()) };
-        let base = Some(base).filter(|base| base.slot != Slot::default());
-        if bytes.remaining() < length {
-            return None;
-        }
-        let object = bytes.split_to(length);
-        let RecordExtension { protection, wrapped_key, .. } = record.extension();
-        let envelope = match wrapped_key.is_empty() {
-            true => None,
-            false => Some(Envelope::decode(&wrapped_key)?),
-        };
-        let (state, attributes) = match state {
-            1 => (State::Open, bytes),
-            2 | 3 => {
-                let object = with_wrapped_key(&Record::decode(object).ok()?, wrapped_key);
-                let attributes = object.metadata();
-                let is_completed = state == 3;
-                let state = match is_completed {
-                    true => State::Completed(object, slot),
-                    false => State::Completing(object, base),
-                };
-                (state, attributes)
-            }
-            _ => return None,
-        };
-        Some(Self { state, class, checksum, attributes, protection, envelope })
-    }
-}
-
-fn with_wrapped_key(record: &Record, wrapped_key: Bytes) -> Record {
-    match record.extension() {
-        extension if extension.wrapped_key == wrapped_key => record.clone(),
-        extension => Record::encode(&Fields {
-            extension: RecordExtension { wrapped_key, ..extension },
-            ..record.fields()
-        }),
-    }
 }
 
 /// Everything that names one upload.
@@ -233,42 +114,16 @@ impl UploadLocation {
     }
 }
 
-/// What every key of any upload to the object `key` begins with, in the keyspace of uploads.
-pub(crate) fn uploads_of(incarnation: Incarnation, key: &[u8]) -> Key {
-    Key::new(Keyspace::Uploads, incarnation, &[key, &[0]].concat())
-}
-
 /// When the upload began, in milliseconds since 1970.
 pub(crate) fn begun_ms(id: u128) -> u64 {
     (id >> ID_CHANCE_BITS) as u64
-}
-
-/// The object's name and the upload id in the name of an upload's key, or at the beginning of a
-/// part's.
-pub(crate) fn names_in(name: &[u8]) -> Option<(&[u8], u128)> {
-    let end = name.iter().position(|byte| *byte == 0)?;
-    let id = name.get(end + 1..end + 1 + ID_BYTES)?;
-    Some((&name[..end], u128::from_be_bytes(id.try_into().expect("sixteen bytes"))))
-}
-
-/// The key of the object that an upload's key, or a part's, belongs to.
-pub(crate) fn object_key(key: &Key) -> Option<Key> {
-    let (name, _) = names_in(key.name())?;
-    Some(Key::new(Keyspace::Objects, key.bucket(), name))
-}
-
-/// The key of the upload that an upload's key, or a part's, belongs to.
-pub(crate) fn upload_key(key: &Key) -> Option<Key> {
-    let (name, _) = names_in(key.name())?;
-    let name = &key.name()[..name.len() + 1 + ID_BYTES];
-    Some(Key::new(Keyspace::Uploads, key.bucket(), name))
 }
 
 pub(crate) fn new_id(wall_ms: u64, chance: u128) -> u128 {
     u128::from(wall_ms) << ID_CHANCE_BITS | chance & ((1 << ID_CHANCE_BITS) - 1)
 }
 
-/// Whether the upload is the store's own: its id says that it began in 1970 ([`crate::pools::rewriting`]).
+/// Whether the upload is the store's own: its id says that it began in 1970 ([`crate::rebalance::rewrite`]).
 pub(crate) fn is_of_store(id: u128) -> bool {
     begun_ms(id) == 0
 }
@@ -283,18 +138,70 @@ pub(crate) fn parse_id(id: &str) -> Result<u128> {
     parsed.ok_or(Error::NoSuchUpload)
 }
 
-impl Store {
+/// Runs multipart uploads.
+pub type Uploads = Handle<UploadsState>;
+
+/// The layers that [`Uploads`] uses, and its state on one core.
+pub struct UploadsState {
+    pub(crate) sets: ErasureSets,
+    pub(crate) payload_io: Rc<PayloadState>,
+    pub(crate) registers: Rc<RegisterState>,
+    pub(crate) stager: Rc<StagerState>,
+    pub(crate) keyring: Rc<KeyringState>,
+    pub(crate) buckets: Rc<BucketsState>,
+    pub(crate) replication_queue: Rc<QueueState>,
+    pub(crate) objects: Rc<ObjectsState>,
+    pub(crate) part_bytes_min: u64,
+}
+
+impl Uploads {
+    fn runtime(&self) -> &RuntimeHandle {
+        self.state.sets.runtime()
+    }
+
+    fn sets(&self) -> &ErasureSets {
+        &self.state.sets
+    }
+
+    fn payload_io(&self) -> PayloadIo {
+        self.layer(&self.state.payload_io)
+    }
+
+    fn registers(&self) -> Registers {
+        self.layer(&self.state.registers)
+    }
+
+    fn stager(&self) -> Stager {
+        self.layer(&self.state.stager)
+    }
+
+    fn keyring(&self) -> Keyring {
+        self.layer(&self.state.keyring)
+    }
+
+    fn buckets(&self) -> Buckets {
+        self.layer(&self.state.buckets)
+    }
+
+    fn replication_queue(&self) -> ReplicationQueue {
+        self.layer(&self.state.replication_queue)
+    }
+
+    fn objects(&self) -> Objects {
+        self.layer(&self.state.objects)
+    }
+
     /// The place of the upload that a client names.
     pub(crate) async fn upload_named(
         &self,
         bucket: &str,
         key: &Bytes,
         id: &str,
-    ) -> Result<(RoutedKey, UploadLocation)> {
+    ) -> Result<(Self, UploadLocation)> {
         match parse_id(id) {
             Ok(id) => self.upload_place(bucket, key, id).await,
             // Where the bucket is missing, that is what is wrong.
-            Err(unknown) => self.bucket(bucket).await.and(Err(unknown)),
+            Err(unknown) => self.registers().read_bucket(bucket).await.and(Err(unknown)),
         }
     }
 
@@ -304,19 +211,20 @@ impl Store {
         bucket: &str,
         key: &Bytes,
         id: u128,
-    ) -> Result<(RoutedKey, UploadLocation)> {
-        let found = self.bucket(bucket).await?;
-        let home = self.home_to_write(bucket, key).await?;
+    ) -> Result<(Self, UploadLocation)> {
+        let found = self.registers().read_bucket(bucket).await?;
+        let home = self.objects().route_to_write(bucket, key).await?;
         let names = UploadLocation::new(home.place, found.incarnation, key, id);
         let (versioning, quota) = (found.versioning_of(key), found.quota());
-        let replication = self.replication_of(&found, key).await?;
+        let replication = self.replication_queue().rules_for_key(&found, key).await?;
         let (lock, encryption) = (found.lock.unwrap_or_default(), found.encryption);
         let names = UploadLocation { edition: found.replication, ..names };
-        Ok((home, UploadLocation { versioning, quota, lock, replication, encryption, ..names }))
+        let routed = self.with_scope(home.objects().scope());
+        Ok((routed, UploadLocation { versioning, quota, lock, replication, encryption, ..names }))
     }
 
     pub(crate) async fn upload_value(&self, names: &UploadLocation) -> Result<(KeyRead, Upload)> {
-        let read = self.read_key(names.place.set, &names.upload).await?;
+        let read = self.registers().read_key(names.place.set, &names.upload).await?;
         let upload = read.live().and_then(Upload::of).ok_or(Error::NoSuchUpload)?;
         Ok((read, upload))
     }
@@ -341,7 +249,10 @@ impl Store {
             wrapped_key,
             ..RecordExtension::default()
         };
-        Record::encode(&Fields { extension, ..self.system_record(upload.encode()).fields() })
+        Record::encode(&Fields {
+            extension,
+            ..self.registers().system_record(upload.encode()).fields()
+        })
     }
 
     pub(crate) async fn write_upload(
@@ -360,14 +271,14 @@ impl Store {
             _ => Vec::new(),
         };
         let write = write.telling_of(manifest);
-        self.write_key(names.place.set, write).await.map_err(lost_race)
+        self.registers().write_key(names.place.set, write).await.map_err(lost_race)
     }
 
     /// Ends the upload's register, unless somebody else changed it since `before`.
     pub(crate) async fn end_upload(&self, names: &UploadLocation, before: &KeyRead) -> Result<()> {
         let (key, condition): (Key, Condition) = (names.upload.clone(), before.condition());
-        let write = Write::tombstone(key, self.tombstone(), condition, before);
-        self.write_key(names.place.set, write).await.map_err(lost_race)
+        let write = Write::tombstone(key, self.registers().tombstone(), condition, before);
+        self.registers().write_key(names.place.set, write).await.map_err(lost_race)
     }
 }
 

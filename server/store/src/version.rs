@@ -5,12 +5,6 @@
 //! slot (s, 1) is by definition the record decided in slot s of the object's key. A key's versions
 //! all belong to the generation of its head; archive keys of other generations are ignored.
 
-mod anew;
-pub(crate) mod annex;
-pub(crate) mod archive;
-pub(crate) mod cache;
-pub(crate) mod version_list;
-
 use basalt_engine::generation::is_bridge;
 use basalt_engine::record::{ExternalVersionId, Kind, Lineage, Record};
 use basalt_engine::request::Certificate;
@@ -333,7 +327,7 @@ mod tests {
         for which in [VersionSelector::Null, VersionSelector::Of(SLOT)] {
             for current in [None, Some(VersionSelector::Null), Some(VersionSelector::Of(SLOT))] {
                 let removal = Removal { which, at, current };
-                let record = crate::delete::blank(Kind::Removed, OperationId(1), 0)
+                let record = crate::register::records::blank(Kind::Removed, OperationId(1), 0)
                     .with_metadata(removal.encode());
                 assert_eq!(Removal::of(&record), Some(removal));
             }

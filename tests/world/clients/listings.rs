@@ -24,7 +24,7 @@ impl Client {
                         after: after.take(),
                         limit,
                     };
-                    let listing = store.list(list).await?;
+                    let listing = store.lister().list(list).await?;
                     listed.extend(listing.entries);
                     match listing.next {
                         Some(next) => after = Some(next),

@@ -23,7 +23,7 @@ impl Client {
         let (_, answer) = self
             .ask(move |store| async move {
                 let new = NewUpload { class, ..NewUpload::default() };
-                store.create_upload(BUCKETS[bucket], &name, new).await
+                store.uploads().create(BUCKETS[bucket], &name, new).await
             })
             .await;
         let Answer::Done(Ok(id)) = answer else { return };
@@ -44,7 +44,10 @@ impl Client {
             let (_, answer) = self
                 .ask(move |store| async move {
                     let bucket = BUCKETS[bucket];
-                    store.put_part(bucket, &part_key, &part_id, number, size, &mut sent).await
+                    store
+                        .uploads()
+                        .put_part(bucket, &part_key, &part_id, number, size, &mut sent)
+                        .await
                 })
                 .await;
             let Answer::Done(Ok(_)) = answer else {
@@ -67,8 +70,10 @@ impl Client {
     }
 
     async fn abort(&mut self, bucket: usize, key: Bytes, id: String) {
-        self.ask(move |store| async move { store.abort_upload(BUCKETS[bucket], &key, &id).await })
-            .await;
+        self.ask(
+            move |store| async move { store.uploads().abort(BUCKETS[bucket], &key, &id).await },
+        )
+        .await;
     }
 
     async fn complete(
@@ -88,7 +93,7 @@ impl Client {
                     let bucket = BUCKETS[bucket];
                     let claims = CompletionClaims::default();
                     let condition = Condition::None;
-                    store.complete_upload(bucket, &name, &id, &parts, condition, &claims).await
+                    store.uploads().complete(bucket, &name, &id, &parts, condition, &claims).await
                 })
                 .await;
             let began = *began.get_or_insert(start);

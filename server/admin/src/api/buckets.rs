@@ -52,12 +52,12 @@ impl AdminApi {
                 serde_json::to_vec(&outcome).expect("names are texts")
             }
             Call::Quota => {
-                let bucket = self.store.bucket(&named.unwrap_or_default()).await?;
+                let bucket = self.store.buckets().get(&named.unwrap_or_default()).await?;
                 quota::document(bucket.quota_bytes)
             }
             Call::SetQuota => {
                 let bytes_max = quota::parse(body)?;
-                self.store.set_quota(&named.unwrap_or_default(), bytes_max).await?;
+                self.store.buckets().set_quota(&named.unwrap_or_default(), bytes_max).await?;
                 Vec::new()
             }
         };
@@ -66,8 +66,8 @@ impl AdminApi {
 
     async fn export_settings(&self, named: Option<String>) -> Result<Vec<u8>, S3Error> {
         let buckets = match named {
-            Some(name) => vec![self.store.bucket(&name).await?],
-            None => self.store.buckets().await?,
+            Some(name) => vec![self.store.buckets().get(&name).await?],
+            None => self.store.buckets().list().await?,
         };
         let mut documents = Vec::new();
         for bucket in buckets {
@@ -91,7 +91,9 @@ impl AdminApi {
         if let Some(lock) = bucket.lock {
             documents.push((path(Document::ObjectLock), lock_document(lock).into_bytes()));
         }
-        if let Some((rules, presentation)) = self.store.presented_rules(&bucket.name).await? {
+        if let Some((rules, presentation)) =
+            self.store.buckets().presented_rules(&bucket.name).await?
+        {
             let text = document::write(&rules, &presentation.filters);
             documents.push((path(Document::Lifecycle), text.into_bytes()));
         }
@@ -105,7 +107,7 @@ impl AdminApi {
         let notification = self.events.notification(&bucket.name).await?;
         documents.push((path(Document::Notification), notification.into_bytes()));
         for (document, setting) in KEPT {
-            let kept = self.store.bucket_setting(&bucket.name, setting).await?;
+            let kept = self.store.buckets().setting(&bucket.name, setting).await?;
             documents.extend(kept.map(|text| (path(document), text.to_vec())));
         }
         Ok(documents)
@@ -162,7 +164,7 @@ impl AdminApi {
 
     async fn have_bucket(&self, name: &str) -> Result<(), S3Error> {
         check_bucket_name(name)?;
-        match self.store.create_bucket(name).await {
+        match self.store.buckets().create(name).await {
             Ok(_) => {
                 let nobody = (&EventContext::default(), &HeaderMap::new());
                 self.events.announce_of(nobody, (Kind::BucketCreated, name, b""), Version::default);
@@ -183,7 +185,7 @@ impl AdminApi {
         match document {
             Document::Versioning => {
                 let (versioning, exempt) = versioning::parse(&text)?;
-                Ok(self.store.set_versioning(bucket, versioning, exempt).await?)
+                Ok(self.store.buckets().set_versioning(bucket, versioning, exempt).await?)
             }
             Document::Policy => self.buckets.set_policy_as_minio(bucket, text.into()).await,
             Document::Tagging => self.buckets.tag_bucket(bucket, &text).await,
@@ -199,7 +201,9 @@ impl AdminApi {
             Document::Notification => self.events.set_notification(bucket, &text).await,
             Document::Lifecycle => self.buckets.set_lifecycle(bucket, &text, None).await,
             Document::Encryption => self.buckets.set_encryption(bucket, &text).await,
-            Document::Quota => Ok(self.store.set_quota(bucket, quota::parse(&text)?).await?),
+            Document::Quota => {
+                Ok(self.store.buckets().set_quota(bucket, quota::parse(&text)?).await?)
+            }
             Document::ObjectLock => self.buckets.import_lock(bucket, &text).await,
             // MinIO writes it of every bucket, and in XML whatever its name says.
             Document::Targets

@@ -26,8 +26,10 @@ impl AdminApi {
                 return Ok(response::json(told.to_string()));
             }
             tiers::Call::Usage => {
-                let (all, usage) =
-                    (self.identities.list::<Tier>().await?, self.store.tier_usage().await?);
+                let (all, usage) = (
+                    self.identities.list::<Tier>().await?,
+                    self.store.tiering().tier_usage().await?,
+                );
                 let of = |name: &String| usage.get(name).copied().unwrap_or_default();
                 let told: Value = all
                     .iter()
@@ -60,7 +62,7 @@ impl AdminApi {
         body: &[u8],
     ) -> Result<S3Response, S3Error> {
         let named = query.filled("bucket");
-        let bucket = async || self.store.bucket(named.unwrap_or_default()).await;
+        let bucket = async || self.store.buckets().get(named.unwrap_or_default()).await;
         match call {
             targets::Call::Set => {
                 let is_update = query.get("update") == Some("true");
@@ -73,7 +75,7 @@ impl AdminApi {
             targets::Call::List => {
                 let buckets = match named {
                     Some(_) => vec![bucket().await?],
-                    None => self.store.buckets().await?,
+                    None => self.store.buckets().list().await?,
                 };
                 let is_meant = query.filled("type").is_none_or(|kind| kind == "replication");
                 let told =

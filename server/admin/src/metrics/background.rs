@@ -97,12 +97,12 @@ impl Gauges {
             survey.begin_if_due();
             survey.surveyed()
         });
-        let (settled, settled_at) = self.store.settled();
+        let (settled, settled_at) = self.store.repair().settled();
         Background {
             drives: drives.collect(),
             sent_bytes: link::bytes_sent(),
             received_bytes: link::bytes_received(),
-            expiry: self.store.expiry_counts(),
+            expiry: self.store.lifecycle().expiry_counts(),
             settled,
             settled_at: settled_at.max(self.began),
             surveyed,

@@ -158,7 +158,7 @@ impl UsageScanner {
     async fn pass(&self) -> Result<()> {
         self.unrested.take();
         let mut found = BTreeMap::new();
-        for bucket in self.store.buckets().await? {
+        for bucket in self.store.buckets().list().await? {
             self.surveyed.borrow_mut().passed.buckets_begun += 1;
             match self.walk(&bucket.name).await {
                 Ok(distribution) => found.insert(bucket.name, distribution),
@@ -180,7 +180,7 @@ impl UsageScanner {
             let list =
                 ListVersions { bucket, prefix, delimiter: None, after, limit: PAGE_VERSIONS };
             let began = self.store.runtime().now();
-            let page = self.store.list_versions(list).await?;
+            let page = self.store.lister().list_versions(list).await?;
             for entry in page.entries {
                 if let ListedVersion::Version { object, name, .. } = entry {
                     let passed = &mut self.surveyed.borrow_mut().passed;

@@ -88,8 +88,8 @@ pub(crate) async fn page(
     query: Query,
 ) -> Result<Value> {
     let mut buckets: Vec<String> = match query.bucket.as_str() {
-        "" => store.buckets().await?.into_iter().map(|bucket| bucket.name).collect(),
-        name => vec![store.bucket(name).await?.name],
+        "" => store.buckets().list().await?.into_iter().map(|bucket| bucket.name).collect(),
+        name => vec![store.buckets().get(name).await?.name],
     };
     buckets.sort_unstable();
     let start = |bucket: &String| Marker { bucket: bucket.clone(), after: None };
@@ -109,7 +109,7 @@ pub(crate) async fn page(
             after: after.map(|(key, version)| VersionsFrom::Version(key, version)),
             limit: BATCH.min(query.limit - objects.len()) as u32,
         };
-        let listing = match store.list_versions(list).await {
+        let listing = match store.lister().list_versions(list).await {
             // It was deleted meanwhile.
             Err(Error::NoSuchBucket) => Default::default(),
             listing => listing?,
@@ -123,7 +123,7 @@ pub(crate) async fn page(
         }
         scanned += versions.len();
         let assess = async |(key, version, size): &(Bytes, VersionName, u64)| {
-            let finding = store.assess(&bucket, key, *version).await?;
+            let finding = store.inspector().assess(&bucket, key, *version).await?;
             let mut object = described(places, &finding);
             object["bucket"] = bucket.as_str().into();
             object["key"] = String::from_utf8_lossy(key).into();
@@ -214,9 +214,10 @@ mod tests {
         let (store, off) = (world.store.clone(), world.mailbox.off.clone());
         world.simulation.block_on(&world.runtime, async move {
             for bucket in ["one", "two"] {
-                store.create_bucket(bucket).await.expect("created");
+                store.buckets().create(bucket).await.expect("created");
             }
             store
+                .buckets()
                 .set_versioning("two", Versioning::Enabled, VersioningExclusions::default())
                 .await
                 .expect("set");
@@ -252,7 +253,7 @@ mod tests {
         let world = TestStore::new(1, WALL_START_MS);
         let (store, off) = (world.store.clone(), world.mailbox.off.clone());
         world.simulation.block_on(&world.runtime, async move {
-            store.create_bucket("one").await.expect("created");
+            store.buckets().create("one").await.expect("created");
             for (key, corrupt) in [("three", 3), ("two", 2)] {
                 put(&store, "one", key).await;
                 for drive in 0..corrupt {

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use basalt_cluster::layout::DeploymentInventory;
 use basalt_engine::seam::{Clock, Random};
-use basalt_store::bucket::SYSTEM_SET;
-use basalt_store::repair::examine::{Drives, ExamineOptions, ExamineReport, Health};
+use basalt_store::SYSTEM_SET;
+use basalt_store::examine::{Drives, ExamineOptions, ExamineReport, Health};
 use basalt_store::version::VersionName;
 use basalt_store::{Error, ListVersions, ListedVersion, Result, Store, VersionsFrom};
 use basalt_wire::date::iso;
@@ -114,14 +114,14 @@ impl HealSequences<'_> {
         match step {
             Step::Begin(options) => {
                 if !bucket.is_empty() {
-                    self.store.bucket(&bucket).await?;
+                    self.store.buckets().get(&bucket).await?;
                 }
                 self.forget(|walk| walk.began_ms.saturating_add(KEPT_MS) < now_ms).await?;
                 let walk =
                     HealSequence { bucket, prefix, options, began_ms: now_ms, told: 0, at: None };
                 let token = format!("{:032x}", self.store.runtime().random_u128());
-                let before = self.store.value_to_change(&format!("{WALKS}{token}")).await?;
-                self.store.change_value(before, Some(encode(&walk))).await?;
+                let before = self.store.values().get_for_update(&format!("{WALKS}{token}")).await?;
+                self.store.values().update(before, Some(encode(&walk))).await?;
                 Ok(begun(&token, now_ms))
             }
             Step::GoOn(token) => self.go_on(&token).await,
@@ -136,10 +136,10 @@ impl HealSequences<'_> {
     /// Ends walks. Answers the token of one of them.
     async fn forget(&self, is_meant: impl Fn(&HealSequence) -> bool) -> Result<Option<String>> {
         let mut forgotten = None;
-        for (token, value) in self.store.values(WALKS).await? {
+        for (token, value) in self.store.values().list(WALKS).await? {
             if decode(&value).is_none_or(|walk| is_meant(&walk)) {
-                let before = self.store.value_to_change(&format!("{WALKS}{token}")).await?;
-                match self.store.change_value(before, None).await {
+                let before = self.store.values().get_for_update(&format!("{WALKS}{token}")).await?;
+                match self.store.values().update(before, None).await {
                     // It goes on just now, and is at its end soon or met again.
                     Ok(()) | Err(Error::Conflict) => forgotten = Some(token),
                     Err(error) => return Err(error),
@@ -150,7 +150,7 @@ impl HealSequences<'_> {
     }
 
     async fn go_on(&self, token: &str) -> Result<Value> {
-        let before = self.store.value_to_change(&format!("{WALKS}{token}")).await?;
+        let before = self.store.values().get_for_update(&format!("{WALKS}{token}")).await?;
         let Some(mut walk) = before.bytes.as_ref().and_then(decode) else {
             let detail = "Unknown heal sequence: it has finished or was stopped.";
             return Ok(
@@ -165,7 +165,7 @@ impl HealSequences<'_> {
         }
         let told = walk.message(if is_at_end { "finished" } else { "running" }, "", items);
         let kept = (!is_at_end).then(|| encode(&walk));
-        match self.store.change_value(before, kept).await {
+        match self.store.values().update(before, kept).await {
             Ok(()) => Ok(told),
             // Somebody else has asked meanwhile, and is told.
             Err(Error::Conflict) => Ok(walk.message("running", "", Vec::new())),
@@ -203,11 +203,14 @@ impl HealSequences<'_> {
         });
         let (store, of) = (self.store, &bucket);
         let examine = |(key, name, is_marker): (Bytes, VersionName, bool)| async move {
-            let is_meant = options.take_in(self.places.pool_of(store.place(of, &key).set));
+            let is_meant =
+                options.take_in(self.places.pool_of(store.registers().place(of, &key).set));
             // A marker has no bytes.
             let found = match is_marker || !is_meant {
                 true => None,
-                false => Some(store.examine(of, &key, Some(name), options.care()).await),
+                false => {
+                    Some(store.inspector().examine(of, &key, Some(name), options.care()).await)
+                }
             };
             (key, name, found)
         };
@@ -246,12 +249,12 @@ impl HealSequences<'_> {
             after,
             limit: ITEMS_MAX / 10,
         };
-        self.store.list_versions(list).await
+        self.store.lister().list_versions(list).await
     }
 
     /// The first bucket behind that name that the walk is about.
     async fn bucket_after(&self, walk: &HealSequence, name: &str) -> Result<Option<String>> {
-        let buckets = self.store.buckets().await?.into_iter().map(|bucket| bucket.name);
+        let buckets = self.store.buckets().list().await?.into_iter().map(|bucket| bucket.name);
         let is_meant = |one: &String| walk.bucket.is_empty() || *one == walk.bucket;
         Ok(buckets.filter(|one| is_meant(one) && **one > *name).min())
     }
@@ -259,7 +262,7 @@ impl HealSequences<'_> {
     /// What is told of a bucket itself: the drives that keep what is known of it.
     async fn enter(&self, walk: &mut HealSequence, bucket: String, items: &mut Vec<Value>) {
         walk.told += 1;
-        let found = self.store.probe_set_drives(SYSTEM_SET).await;
+        let found = self.store.inspector().probe_set_drives(SYSTEM_SET).await;
         let drives = drives(self.places, &found);
         items.push(json!({
             "resultId": walk.told,
@@ -387,10 +390,10 @@ mod tests {
             let places = places(1);
             let walks = HealSequences { store: &store, places: &places };
             for bucket in ["one", "two"] {
-                store.create_bucket(bucket).await.expect("made");
+                store.buckets().create(bucket).await.expect("made");
             }
             let versioning = (Versioning::Enabled, VersioningExclusions::default());
-            store.set_versioning("two", versioning.0, versioning.1).await.expect("set");
+            store.buckets().set_versioning("two", versioning.0, versioning.1).await.expect("set");
             off.borrow_mut().push(DriveIndex(3));
             let names = (0..700).map(|number| ("one", format!("a/{number:03}")));
             for (bucket, key) in names.chain([("two", "k".to_owned()), ("two", "k".to_owned())]) {
@@ -405,7 +408,11 @@ mod tests {
                     tags: Vec::new(),
                     condition: Condition::None,
                 };
-                store.put(put, &mut BytesSource::new(body.into())).await.expect("three are enough");
+                store
+                    .objects()
+                    .put(put, &mut BytesSource::new(body.into()))
+                    .await
+                    .expect("three are enough");
             }
             off.borrow_mut().clear();
             let options = Options { recursive: true, ..Options::default() };
@@ -440,10 +447,10 @@ mod tests {
             // The keys are on the only set of the first pool, and on the first of the second.
             let places = places(1);
             let walks = HealSequences { store: &store, places: &places };
-            store.create_bucket("one").await.expect("made");
+            store.buckets().create("one").await.expect("made");
             let mut keys = [0; 2];
             for key in (0..120).map(|number| Bytes::from(number.to_string())) {
-                keys[usize::from(store.place("one", &key).set.0)] += 1;
+                keys[usize::from(store.registers().place("one", &key).set.0)] += 1;
                 let put = Put {
                     bucket: "one".to_owned(),
                     key,
@@ -453,7 +460,11 @@ mod tests {
                     tags: Vec::new(),
                     condition: Condition::None,
                 };
-                store.put(put, &mut BytesSource::new(vec![1].into())).await.expect("stored");
+                store
+                    .objects()
+                    .put(put, &mut BytesSource::new(vec![1].into()))
+                    .await
+                    .expect("stored");
             }
             for (pool, set, expected) in [
                 (Some(0), None, keys[0]),
@@ -477,7 +488,7 @@ mod tests {
         world.simulation.block_on(&world.runtime, async move {
             let places = places(1);
             let walks = HealSequences { store: &store, places: &places };
-            store.create_bucket("one").await.expect("made");
+            store.buckets().create("one").await.expect("made");
             let begin = Step::Begin(Options::default());
             let missing = walks.answer(ask("none", "", begin.clone())).await;
             assert_eq!(missing, Err(Error::NoSuchBucket));

@@ -30,8 +30,10 @@ pub(crate) struct RebalanceInputs {
 
 impl RebalanceInputs {
     pub(crate) async fn read(store: &Store) -> Result<Self> {
-        let moved = try_join_all(store.sets().map(|set| RebalanceTotals::read(store, set))).await?;
-        let assignment = store.current_assignment().await?;
+        let moved =
+            try_join_all(store.sets().indexes().map(|set| RebalanceTotals::read(store, set)))
+                .await?;
+        let assignment = store.registers().current_assignment().await?;
         Ok(Self { assignment, moved, now_ms: store.runtime().wall().0 })
     }
 

@@ -33,8 +33,9 @@ struct LastUsage {
 
 impl UsageCache {
     pub async fn take(&self, store: &Store) -> UsageSnapshot {
-        let sets = join_all(store.sets().map(|set| store.usage_of_set(set)));
-        let (buckets, sets) = join(store.buckets(), sets).await;
+        let buckets = store.buckets();
+        let sets = join_all(store.sets().indexes().map(|set| buckets.usage_of_set(set)));
+        let (buckets, sets) = join(buckets.list(), sets).await;
         self.sum(buckets, sets, store.runtime().wall())
     }
 

@@ -52,7 +52,7 @@ pub(super) async fn check(
     if places.nodes.len() == 1 {
         return Err(MaintenanceBlocker::OnlyNode);
     }
-    let sets = stream::iter(store.sets()).map(Ok);
+    let sets = stream::iter(store.sets().indexes()).map(Ok);
     let checks = sets.try_for_each_concurrent(SETS_AT_ONCE, |set| check_set(store, places, set));
     match select(pin!(checks), pin!(store.runtime().sleep(DEADLINE))).await {
         Either::Left((verdict, _)) => verdict,
@@ -68,7 +68,7 @@ async fn check_set(
     // The last look may be older than the stop of the previous node.
     let state = probe::drives(store, places, set).await;
     let remaining = drives_to_check(&state, drives_here(places, set))?;
-    let unsettled = async || match store.unsettled(set, remaining).await {
+    let unsettled = async || match store.inspector().unsettled(set, remaining).await {
         Unsettled::Keys(keys) => Ok(keys),
         Unsettled::TooMany => Err(MaintenanceBlocker::TooMany(set)),
         Unsettled::NoAnswer => Err(MaintenanceBlocker::NoAnswer(set)),
@@ -105,11 +105,12 @@ async fn check_key(
 ) -> Result<(), MaintenanceBlocker> {
     let mut attempts = 1;
     loop {
-        let obstacle = match store.depends_on(set, key, |set| drives_here(places, set)).await {
-            Ok(false) => return Ok(()),
-            Ok(true) => MaintenanceBlocker::Shards(set),
-            Err(_) => MaintenanceBlocker::NoAnswer(set),
-        };
+        let obstacle =
+            match store.inspector().depends_on(set, key, |set| drives_here(places, set)).await {
+                Ok(false) => return Ok(()),
+                Ok(true) => MaintenanceBlocker::Shards(set),
+                Err(_) => MaintenanceBlocker::NoAnswer(set),
+            };
         if attempts == ATTEMPTS {
             return Err(obstacle);
         }

@@ -10,8 +10,8 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
 use basalt_net::mailbox::Mailbox;
 use basalt_store::Store;
+use basalt_store::membership::map_key;
 use basalt_store::redundancy::{UNSETTLED_MAX, Unsettled};
-use basalt_store::repair::membership::map_key;
 use futures_util::future::{Either, join, select};
 
 use super::backlog::Backlog;
@@ -24,10 +24,11 @@ const PATIENCE_NAPS: u32 = 4;
 
 /// The drives of a set as they are now, without regard to objects pending heal.
 pub(super) async fn drives(store: &Store, places: &DeploymentInventory, set: SetIndex) -> SetState {
-    let all = DriveSet::all(store.mailbox().drive_count(set));
+    let all = DriveSet::all(store.sets().mailbox().drive_count(set));
     // A node that is silent right now may speak, and its drives answer, before the second is over.
     let ask = |request: Request| {
         store
+            .sets()
             .mailbox()
             .send_required(set, all.iter().map(|drive| (drive, request.clone())).collect())
     };
@@ -63,7 +64,7 @@ pub(super) async fn drives(store: &Store, places: &DeploymentInventory, set: Set
         within_patience(store.runtime(), collect_digest).await;
     }
     let parity = usize::from(places.parity(usize::from(set.0)).standard);
-    SetState::new(set, parity, &store.map(set), answers)
+    SetState::new(set, parity, &store.sets().map(set), answers)
 }
 
 /// As [`drives`], and whether objects are pending heal. `backlog` carries that from look to look.
@@ -79,7 +80,7 @@ pub(super) async fn look(
     if backlog.see_drives(state.voting() == all.len(), most > 0, clock.now()) {
         let sample = match most > UNSETTLED_MAX as u64 {
             true => Some(Unsettled::TooMany),
-            false => within_patience(clock, store.unsettled(set, all)).await,
+            false => within_patience(clock, store.inspector().unsettled(set, all)).await,
         };
         backlog.see_sample(sample.unwrap_or(Unsettled::NoAnswer), clock.now());
     }

@@ -93,15 +93,20 @@ pub(super) async fn put_sized(store: &Store, bucket: &str, key: &str, bytes: usi
         tags: Vec::new(),
         condition: Condition::None,
     };
-    store.put(put, &mut BytesSource::new(vec![7; bytes].into())).await.expect("it is stored");
+    store
+        .objects()
+        .put(put, &mut BytesSource::new(vec![7; bytes].into()))
+        .await
+        .expect("it is stored");
 }
 
 /// Has a drive of set 0 find its shard of an object corrupt.
 pub async fn damage_shard(store: &Store, bucket: &str, key: &str, drive: DriveIndex) {
-    let incarnation = store.bucket(bucket).await.expect("it exists").incarnation;
+    let incarnation = store.buckets().get(bucket).await.expect("it exists").incarnation;
     let key = Key::new(Keyspace::Objects, incarnation, key.as_bytes());
-    let ask =
-        async |request| store.mailbox().send(SetIndex(0), vec![(drive, request)]).next().await;
+    let ask = async |request| {
+        store.sets().mailbox().send(SetIndex(0), vec![(drive, request)]).next().await
+    };
     let Some((_, Reply::Digest(digest))) =
         ask(Request::Digest { key: key.clone(), payload: false }).await
     else {

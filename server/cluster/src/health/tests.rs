@@ -25,7 +25,7 @@ fn simulate(test: impl AsyncFnOnce(SimStore) + 'static) {
     let world = TestStore::new(1, WALL_START_MS);
     let store = world.store.clone();
     world.simulation.block_on(&world.runtime, async move {
-        store.create_bucket("bucket").await.expect("created");
+        store.buckets().create("bucket").await.expect("created");
         test(store).await;
     });
 }

@@ -15,7 +15,7 @@ use basalt_engine::drive::{Drive, SalvageProgress};
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::DriveId;
 use basalt_store::Store;
-use basalt_store::repair::other_drives::OtherDrives;
+use basalt_store::membership::other_drives::OtherDrives;
 
 use super::{DriveLocation, DriveSupervisor};
 
@@ -96,11 +96,11 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
 
     /// Whether the set has everything without this place, which is missing.
     async fn can_be_spared(&self, store: &Store) -> bool {
-        let muster = store.muster(self.set).await;
+        let muster = store.membership().count_quorum(self.set).await;
         muster.missing == 1
             && muster.spare > 0
             && muster.deciding_without > 0
-            && OtherDrives::of(store, self.set, self.position).are_healthy().await
+            && OtherDrives::of(&store.membership(), self.set, self.position).are_healthy().await
     }
 
     /// Salvages the drive at this location if it was closed for salvage. Returns whether it did.

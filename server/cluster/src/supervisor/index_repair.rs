@@ -14,7 +14,7 @@ use basalt_engine::drive::{Drive, KeyRange, RebuildReport};
 use basalt_engine::seam::{Moment, Runtime};
 use basalt_engine::units::Key;
 use basalt_store::Store;
-use basalt_store::repair::other_drives::OtherDrives;
+use basalt_store::membership::other_drives::OtherDrives;
 
 use super::{DriveLocation, DriveSupervisor};
 
@@ -122,7 +122,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             now
         });
         repair.since.set(Some(since));
-        let others = OtherDrives::of(store, self.set, self.position);
+        let others = OtherDrives::of(&store.membership(), self.set, self.position);
         // A salvage needs neither a write quorum of the present members nor a decision on each lost key.
         if repair.has_failed.get()
             && now.since(since) >= patience
@@ -194,7 +194,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
 
     async fn rebuild_index(&self, store: &Store, patience: Duration) {
         let Some(drive) = self.drive().filter(|drive| drive.unreadable_pages() > 0) else { return };
-        let mut others = OtherDrives::of(store, self.set, self.position);
+        let mut others = OtherDrives::of(&store.membership(), self.set, self.position);
         others.note_closed_buckets().await;
         let map = others.decide_newer_map().await;
         let is_needed_as_newcomer =

@@ -20,7 +20,7 @@ use basalt_engine::request::{Member, SetMap};
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::{DriveId, Epoch};
 use basalt_store::Store;
-use basalt_store::repair::membership::QuorumCount;
+use basalt_store::membership::QuorumCount;
 
 use super::replacement::EmptyLocation;
 use super::rollback::Freshness;
@@ -41,13 +41,13 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             ));
         }
         // A drive installs decided maps only; this one may be the first to show a newer one.
-        store.learn_map(self.set, identity.map.clone());
+        store.sets().learn_map(self.set, identity.map.clone());
         let text = |error: &dyn std::fmt::Display| error.to_string();
         if self.salvage(identity.drive, store).await.map_err(|error| text(&error))? {
             // It is another one now, which joins at the next look.
             return Ok(());
         }
-        let map = store.map(self.set);
+        let map = store.sets().map(self.set);
         if is_left_behind(identity.drive, identity.map.generation, &map) {
             return self.take_back_without_keys(identity.drive, store).await;
         }
@@ -70,7 +70,8 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                  all of them from one point in time"
             )
         };
-        let QuorumCount { missing, deciding_without, .. } = store.muster(self.set).await;
+        let QuorumCount { missing, deciding_without, .. } =
+            store.membership().count_quorum(self.set).await;
         if missing > deciding_without {
             return Err(text(&"too few other drives are current"));
         }
@@ -80,7 +81,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             "drive is older than the last purge of deleted keys: it keeps its shards, and its \
              metadata is healed from the other drives"
         );
-        let map = store.map(self.set);
+        let map = store.sets().map(self.set);
         if map.drives.contains(&Member { drive, voting: true }) {
             return self.open_under(None, Freshness::OutOfDate).await.map_err(|error| text(&error));
         }
@@ -104,11 +105,11 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         patience: Duration,
         store: &Store,
     ) -> Result<(), String> {
-        if store.map(self.set).epoch == Epoch(0) {
+        if store.sets().map(self.set).epoch == Epoch(0) {
             return Err("no drive of its erasure set is available to heal it from".to_owned());
         }
         let QuorumCount { missing, spare, deciding_without, majority_without } =
-            store.muster(self.set).await;
+            store.membership().count_quorum(self.set).await;
         let is_given_up = self.bay.is_given_up().await;
         let was_emptied = self.was_open.get();
         let vacancy = EmptyLocation {
@@ -133,7 +134,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         }
         let text = |error: &dyn std::fmt::Display| error.to_string();
         let drive = DriveId(self.runtime.random_u128());
-        self.format(drive, store.map(self.set)).await.map_err(|error| text(&error))?;
+        self.format(drive, store.sets().map(self.set)).await.map_err(|error| text(&error))?;
         self.open_under(None, Freshness::Current).await.map_err(|error| text(&error))?;
         self.join(drive, store).await.map_err(|error| text(&error))
     }
@@ -142,7 +143,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     /// it, the drive may already help to decide the map that admits it. Otherwise a set with fewer
     /// than W remaining drives could never be healed.
     pub async fn join(&self, drive: DriveId, store: &Store) -> Result<(), basalt_store::Error> {
-        let map = store.join(self.set, self.position, drive).await?;
+        let map = store.membership().join(self.set, self.position, drive).await?;
         self.announce_joined(&map, store).await
     }
 
@@ -152,7 +153,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         map: &SetMap,
         store: &Store,
     ) -> Result<(), basalt_store::Error> {
-        store.install(self.set, map).await?;
+        store.sets().install(self.set, map).await?;
         tracing::info!(
             drive = self.bay.name(),
             set = self.set.0,
@@ -184,7 +185,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         drive: &Rc<Drive<R, B::Storage>>,
         store: &Store,
     ) {
-        let map = store.map(self.set);
+        let map = store.sets().map(self.set);
         let behind = drive.map().epoch < map.epoch;
         let blank = !map.drives[usize::from(self.position.0)].voting;
         if (!behind && !blank) || self.comparing.get() || drive.damaged().is_some() {
@@ -194,7 +195,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         let (host, store) = (self.clone(), store.clone());
         self.runtime.spawn(async move {
             let result = if behind {
-                store.install(host.set, &map).await.map(drop)
+                store.sets().install(host.set, &map).await.map(drop)
             } else {
                 host.compare_and_admit(&store).await
             };
@@ -206,11 +207,11 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     }
 
     async fn compare_and_admit(&self, store: &Store) -> Result<(), basalt_store::Error> {
-        let map = store.map(self.set);
+        let map = store.sets().map(self.set);
         // What was decided before the newcomer's map was durable on W drives is what it may lack.
-        store.install(self.set, &map).await?;
+        store.sets().install(self.set, &map).await?;
         let (name, set) = (self.bay.name(), self.set.0);
-        let compared = store.compare(self.set, self.position).await?;
+        let compared = store.repair().compare(self.set, self.position).await?;
         if compared.lacking > 0 {
             tracing::info!(
                 drive = name,
@@ -220,7 +221,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             );
             return Ok(());
         }
-        store.admit(self.set, self.position, &map.drives).await?;
+        store.membership().admit(self.set, self.position, &map.drives).await?;
         tracing::info!(
             drive = self.bay.name(),
             set,

@@ -19,7 +19,7 @@ use basalt_engine::seam::{Moment, Runtime};
 use basalt_engine::subset::DriveSet;
 use basalt_net::mailbox::Mailbox;
 use basalt_net::quorum::Quorums;
-use basalt_store::repair::watermark::{Comparison, Divergence, Watermark};
+use basalt_store::watermark::{Comparison, Divergence, Watermark};
 use basalt_store::{Error, Store};
 use futures_channel::oneshot;
 use futures_util::future::select;
@@ -172,7 +172,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
 
     /// Checks each drive that is opened here, and raises its watermark, for as long as the core runs.
     pub(super) async fn guard_against_rollback(self: Rc<Self>, store: Store) {
-        let drives = store.mailbox().drive_count(self.set);
+        let drives = store.sets().mailbox().drive_count(self.set);
         let others = DriveSet::all(drives) - DriveSet::one(self.position);
         let (check, next_raise) = (&self.rollback, Cell::new(self.runtime.now()));
         loop {
@@ -218,7 +218,8 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             match self.raise_watermark(drive).await {
                 Some(watermark) => {
                     let store = store.clone();
-                    self.runtime.spawn(async move { store.publish_watermark(watermark).await });
+                    self.runtime
+                        .spawn(async move { store.sets().publish_watermark(watermark).await });
                 }
                 None => check.has_changed.set(true),
             }
@@ -265,9 +266,9 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 return;
             }
             // The drives of this node are open by now, or offline. Other nodes may still be connecting or starting.
-            let silent = (others & store.occupied(self.set)) - check.compared.get();
+            let silent = (others & store.sets().occupied(self.set)) - check.compared.get();
             let may_answer =
-                silent.iter().any(|at| store.mailbox().remote_node(self.set, at).is_some());
+                silent.iter().any(|at| store.sets().mailbox().remote_node(self.set, at).is_some());
             if !may_answer || time_left() <= RETRY_AT_OPENING {
                 break;
             }
@@ -289,7 +290,8 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     ) {
         let check = &self.rollback;
         let asked = others - check.compared.get();
-        let comparison = store.compare_watermark(self.set, self.position, asked, within).await;
+        let comparison =
+            store.sets().compare_watermark(self.set, self.position, asked, within).await;
         match comparison {
             _ if !self.has(drive) => {}
             Comparison::NotBehind(drives) => check.compared.update(|before| before | drives),
@@ -320,7 +322,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         if check.shares_history.get() || reachable.is_empty() || check.is_out_of_date() {
             return;
         }
-        match store.divergence(self.set, self.position, reachable, within).await {
+        match store.sets().divergence(self.set, self.position, reachable, within).await {
             _ if !self.has(drive) => {}
             Divergence::Unknown => {}
             Divergence::None => {
@@ -376,7 +378,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         drive: &Rc<Drive<R, B::Storage>>,
         store: &Store,
     ) -> Result<(), String> {
-        let joined = match store.join(self.set, self.position, drive.id()).await {
+        let joined = match store.membership().join(self.set, self.position, drive.id()).await {
             // Another drive has changed the map first. The watch tries again.
             Err(Error::Conflict | Error::PreconditionFailed) => return Ok(()),
             joined => joined,
@@ -387,7 +389,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                  of date, restore all of them from one point in time"
             )
         })?;
-        store.learn_map(self.set, map.clone());
+        store.sets().learn_map(self.set, map.clone());
         self.rollback.freshness.set(Freshness::Rejoining);
         if let Err(error) = drive.rejoin(map.clone()).await {
             self.rollback.freshness.set(Freshness::OutOfDate);

@@ -121,7 +121,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         let payload = unsound.payload;
         let key = match unsound.is_named {
             true => Ok(Some(unsound.key.clone())),
-            false => store.key_that_lists(self.set, &unsound.key, payload).await,
+            false => store.registers().key_that_lists(self.set, &unsound.key, payload).await,
         };
         let handed = match key {
             // No object needs the shard.

@@ -55,13 +55,14 @@ impl Comparison {
         let (store, set) = (&self.store, self.set);
         let mut stored = match self.in_progress.take() {
             Some(stored) => stored,
-            None => store.comparison_schedule(set).await?,
+            None => store.repair().comparison_schedule(set).await?,
         };
         reporter.restore_last_pass(stored.finished_ms.map(WallMs));
         if !stored.is_due(store.runtime().wall().0, self.period) {
             return Ok(Next::Interval);
         }
-        let (keys, next) = store.compare_for_a_while(set, stored.resume_after.take()).await?;
+        let (keys, next) =
+            store.repair().compare_for_a_while(set, stored.resume_after.take()).await?;
         reporter.add_processed(keys as u64);
         if keys > 0 {
             tracing::warn!(
@@ -74,7 +75,7 @@ impl Comparison {
             stored.finished_ms = Some(store.runtime().wall().0);
         }
         stored.resume_after = next;
-        store.save_comparison_schedule(set, &stored).await?;
+        store.repair().save_comparison_schedule(set, &stored).await?;
         if stored.resume_after.is_some() {
             self.in_progress = Some(stored);
             return Ok(Next::Continue);

@@ -59,8 +59,8 @@ impl Eviction {
 
     /// Notes which drives are offline, and removes them if that is due.
     pub(crate) async fn check(&mut self, store: &Store) {
-        let (set, occupied) = (self.set, store.occupied(self.set));
-        let replies = store.poll(set, occupied, ANSWER_DEADLINE, || Request::Status).await;
+        let (set, occupied) = (self.set, store.sets().occupied(self.set));
+        let replies = store.sets().poll(set, occupied, ANSWER_DEADLINE, || Request::Status).await;
         let status = |(drive, reply)| match reply {
             Reply::Status(status) => Some((drive, *status)),
             _ => None,
@@ -84,7 +84,7 @@ impl Eviction {
         if !self.limits.has_too_many_tombstones(status.keys, status.unsettled, versions) {
             return;
         }
-        match store.vacate(set, offline).await {
+        match store.membership().vacate(set, offline).await {
             Ok(()) => tracing::warn!(
                 set = set.0,
                 positions = ?offline,
@@ -101,7 +101,8 @@ async fn versions_on(store: &Store, set: SetIndex, drive: DriveIndex) -> Option<
     let (mut after, mut versions) = (None, 0);
     loop {
         let request = || Request::Usage { after, limit: PAGE_BUCKETS };
-        let reply = store.poll(set, DriveSet::one(drive), ANSWER_DEADLINE, request).await.pop()?;
+        let reply =
+            store.sets().poll(set, DriveSet::one(drive), ANSWER_DEADLINE, request).await.pop()?;
         let (_, Reply::Usage { buckets, more }) = reply else { return None };
         versions += buckets.iter().map(|(_, usage)| usage.versions + usage.markers).sum::<u64>();
         if !more {

@@ -73,7 +73,7 @@ impl Worker for Healer {
 
     fn budget(&self) -> Budget {
         Budget {
-            concurrency: Some(self.store.healing_concurrency(self.set)),
+            concurrency: Some(self.store.repair().healing_concurrency(self.set)),
             rest_factor: Some(IDLE_FACTOR),
             ..Budget::default()
         }
@@ -142,7 +142,7 @@ impl Healer {
             }
             candidates.retain(|one| one.margin >= band.lowest);
             self.heal(candidates, context.reporter()).await;
-            if let Err(error) = self.store.fence_lost_writers(self.set).await {
+            if let Err(error) = self.store.repair().fence_lost_writers(self.set).await {
                 tracing::debug!(set = self.set.0, %error, "erasure set map not refreshed yet");
             }
             let Some(next) = page.next else { break };

@@ -19,16 +19,16 @@ pub fn start(store: &Store, set: SetIndex) {
 async fn follow_map_forever(store: Store, set: SetIndex) {
     // A renewal may wait for a drive that hangs.
     store.runtime().spawn(fence_forever(store.clone(), set));
-    for drive in (0..store.mailbox().drive_count(set) as u8).map(DriveIndex).cycle() {
+    for drive in (0..store.sets().mailbox().drive_count(set) as u8).map(DriveIndex).cycle() {
         store.runtime().sleep(INTERVAL).await;
-        store.fetch_map(set, drive).await;
+        store.sets().fetch_map(set, drive).await;
     }
 }
 
 async fn fence_forever(store: Store, set: SetIndex) {
     loop {
         store.runtime().sleep(INTERVAL).await;
-        if let Err(error) = store.fence_lost_writers(set).await {
+        if let Err(error) = store.repair().fence_lost_writers(set).await {
             tracing::debug!(set = set.0, %error, "erasure set map not refreshed yet");
         }
     }

@@ -79,7 +79,7 @@ impl Worker for OrphanSweep {
         let (store, set, reporter) = (&self.store, self.set, context.reporter());
         let ripe = look(store, set, &self.seats, &mut self.window).await;
         if !ripe.is_empty()
-            && let Err(error) = store.require_current(set).await
+            && let Err(error) = store.sets().require_current(set).await
         {
             tracing::debug!(set = set.0, %error, "orphaned shard cleanup postponed");
             return Err(error.into());
@@ -103,13 +103,14 @@ impl Worker for OrphanSweep {
             if unneeded.is_empty() {
                 continue;
             }
-            if let Err(error) = store.fence_writers(set, &mut renewal).await {
+            if let Err(error) = store.membership().fence_writers(set, &mut renewal).await {
                 tracing::debug!(set = set.0, %error, "orphaned shard cleanup postponed");
                 reporter.error(&error);
                 break;
             }
+            let repair = store.repair();
             let frees =
-                unneeded.iter().map(|(orphan, drives)| store.free_orphan(set, drives, orphan));
+                unneeded.iter().map(|(orphan, drives)| repair.free_orphan(set, drives, orphan));
             for result in join_all(frees).await {
                 match result {
                     Ok(count) => freed += count,
@@ -143,7 +144,7 @@ async fn look(
     let (drives, mut after) = (seats.drives(), window.after);
     for _ in 0..WINDOW_PAGES {
         let request = || Request::Orphans { after, limit: PAGE_PAYLOADS };
-        let (page, next) = store.payload_page(set, drives, request).await;
+        let (page, next) = store.registers().payload_page(set, drives, request).await;
         let now = store.runtime().now();
         for (drive, orphan) in page {
             let place = (drive, orphan.payload);
@@ -178,13 +179,13 @@ async fn stays(
     set: SetIndex,
     (orphan, drives): &(Orphan, Vec<DriveIndex>),
 ) -> Result<bool, Error> {
-    if store.is_needed(set, orphan).await? {
+    if store.repair().is_needed(set, orphan).await? {
         return Ok(true);
     }
     // Only now: that read has brought the map, which another core may have changed.
-    let members = store.map(set).drives;
+    let members = store.sets().map(set).drives;
     let all_vote = drives.iter().all(|drive| members[usize::from(drive.0)].voting);
-    Ok(!all_vote && store.may_belong_to_lost(set, orphan).await?)
+    Ok(!all_vote && store.repair().may_belong_to_lost(set, orphan).await?)
 }
 
 #[cfg(test)]
@@ -234,8 +235,9 @@ mod tests {
                 let staged =
                     drives[0].handle(Request::StageSmall { payload, key, operation, shard });
                 assert!(matches!(staged.await, Reply::Done));
-                let map = store.join(set, DriveIndex(0), drives[0].id()).await.unwrap();
-                store.install(set, &map).await.unwrap();
+                let map =
+                    store.membership().join(set, DriveIndex(0), drives[0].id()).await.unwrap();
+                store.sets().install(set, &map).await.unwrap();
                 assert!(!map.drives[0].voting);
                 sweep_repeatedly(OrphanSweep::new(store, set, SetPositions::all_here(4))).await;
                 assert_eq!(drives[0].payload_count(), left, "beside {kind:?}");

@@ -38,7 +38,7 @@ impl Purger {
         pause: Duration,
         limits: Limits,
     ) -> Self {
-        let (eviction, purge) = (Eviction::new(set, limits), Purge::new(&store, set));
+        let (eviction, purge) = (Eviction::new(set, limits), Purge::new(&store.purger(), set));
         Self {
             store,
             set,
@@ -63,12 +63,12 @@ impl Worker for Purger {
     async fn should_run(&mut self, context: &Context) -> bool {
         let (store, set) = (&self.store, self.set);
         self.checks_left -= 1;
-        if self.checks_left > 0 && !is_turning(store.generation(set)) {
+        if self.checks_left > 0 && !is_turning(store.sets().generation(set)) {
             return false;
         }
         self.checks_left = CHECKS;
-        let missing = store.muster(set).await.missing;
-        let vacant = self.drives - store.occupied(set).len();
+        let missing = store.membership().count_quorum(set).await.missing;
+        let vacant = self.drives - store.sets().occupied(set).len();
         self.has_offline_drive = missing > vacant;
         let is_owner = context.is_owner().await;
         if !is_owner || !self.has_offline_drive {

@@ -28,7 +28,7 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Returns at once if no pool was ever added.
 pub(super) async fn run(runner: Runner, store: Store, set: SetIndex, ownership: Ownership) {
-    if !store.has_grown() {
+    if !store.sets().has_grown() {
         return;
     }
     let moved = Rc::new(Cell::new(None));
@@ -102,10 +102,10 @@ impl SetRebalancer {
         let set = self.set;
         // Moves begin where the assignment is.
         if set == SetIndex(0) {
-            self.store.begin_moves().await?;
+            self.store.rebalancer().begin_moves().await?;
             self.open_moves().await?;
         }
-        let assignment = self.store.current_assignment().await?;
+        let assignment = self.store.registers().current_assignment().await?;
         if self.moved.get().is_none() {
             self.moved.set(RebalanceTotals::read(&self.store, set).await.ok());
         }
@@ -127,11 +127,11 @@ impl SetRebalancer {
 
     async fn open_moves(&self) -> Result<()> {
         loop {
-            let assignment = self.store.current_assignment().await?;
+            let assignment = self.store.registers().current_assignment().await?;
             let Some(one) = assignment.moves().iter().find(|one| !one.is_open) else {
                 return Ok(());
             };
-            self.store.open_move(&assignment, one).await?;
+            self.store.rebalancer().open_move(&assignment, one).await?;
             tracing::info!(
                 from = one.from.0,
                 to = one.to.0,
@@ -142,9 +142,11 @@ impl SetRebalancer {
     }
 
     async fn move_logs(&self, one: &Move, reporter: &Reporter) -> Result<LogMoveProgress> {
-        let mut report = Report::begin(self.store.runtime(), self.store.keys_on(one.from).await);
+        let mut report =
+            Report::begin(self.store.runtime(), self.store.rebalancer().keys_on(one.from).await);
         let now = || self.store.runtime().now();
-        let walked = self.store.move_logs(one, |walked| {
+        let rebalancer = self.store.rebalancer();
+        let walked = rebalancer.move_logs(one, |walked| {
             reporter.set_pass_position(walked.keys, report.all);
             let left_ms = report.left_ms(now(), walked.keys);
             self.note(|moved| RebalanceTotals {
@@ -200,7 +202,8 @@ impl SetRebalancer {
         let (before, mut counted) = (self.moved.get().unwrap_or_default(), 0);
         let mut report = Report::begin(self.store.runtime(), before.keys);
         let now = || self.store.runtime().now();
-        let followed = self.store.rebalance_payloads(set, |followed| {
+        let rebalancer = self.store.rebalancer();
+        let followed = rebalancer.rebalance_payloads(set, |followed| {
             reporter.set_pass_position(followed.seals, report.all);
             reporter
                 .add_processed(followed.bytes - std::mem::replace(&mut counted, followed.bytes));

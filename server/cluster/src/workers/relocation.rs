@@ -39,7 +39,7 @@ impl Worker for RelocationSweep {
 
     async fn step(&mut self, context: &Context) -> StepResult {
         let (store, set) = (&self.store, self.set);
-        let released = store.release_relocated(set, self.drives, self.after).await;
+        let released = store.registers().release_relocated(set, self.drives, self.after).await;
         let released = released.inspect_err(|error| {
             tracing::warn!(set = set.0, %error, "scan for parts of deleted objects failed; will retry");
         })?;

@@ -25,21 +25,21 @@ pub(super) async fn finish(
     reach: Reachability,
     all_support_version: impl Fn(u8) -> bool,
 ) -> bool {
-    if store.generation(set) > 0 {
+    if store.sets().generation(set) > 0 {
         refuse_earlier_releases(&store, &reach);
         return false;
     }
-    while store.generation(set) == 0 {
+    while store.sets().generation(set) == 0 {
         let is_due = is_upgraded(&store) || all_support_version(VERSION_OF_GENERATIONS);
         if is_due && ownership.is_owner().await {
-            match store.begin_generations(set).await {
+            match store.membership().begin_generations(set).await {
                 Ok(()) => break,
                 Err(error) => tracing::debug!(set = set.0, %error, "no generation yet"),
             }
         }
         store.runtime().clone().sleep(LOOK_INTERVAL).await;
         // Another node may have done it.
-        store.muster(set).await;
+        store.membership().count_quorum(set).await;
     }
     refuse_earlier_releases(&store, &reach);
     true
@@ -53,5 +53,5 @@ pub fn refuse_earlier_releases(store: &Store, reach: &Reachability) {
 }
 
 fn is_upgraded(store: &Store) -> bool {
-    store.sets().any(|set| store.generation(set) > 0)
+    store.sets().indexes().any(|set| store.sets().generation(set) > 0)
 }

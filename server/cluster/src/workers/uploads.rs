@@ -32,7 +32,7 @@ impl Worker for UploadSweep {
 
     async fn step(&mut self, context: &Context) -> StepResult {
         let (store, set) = (&self.store, self.set);
-        let swept = store.sweep_uploads(set, self.expiry.get().age).await;
+        let swept = store.uploads().sweep(set, self.expiry.get().age).await;
         let swept = swept.inspect_err(|error| {
             tracing::warn!(set = set.0, %error, "scan for idle multipart uploads failed; will retry");
         })?;

@@ -65,7 +65,7 @@ impl Server {
         StreamObservers {
             watch: Rc::clone(watch),
             tally: Rc::clone(&self.inner.tally),
-            lacks_room: Box::new(move || store.is_read_budget_exhausted()),
+            lacks_room: Box::new(move || store.payload_io().is_read_budget_exhausted()),
         }
     }
 

@@ -104,7 +104,7 @@ impl Server {
         let reports = Rc::new(webhooks(CoreShare { core: 0, cores: 1, ..node.part.clone() }));
         let api = s3_api(&auth, &settings, &configured, &node);
         let administration = Rc::new(admin_api(&api, &settings, &node));
-        store.set_tier_transport(administration.tiers.carrier());
+        store.payload_io().set_tier_transport(administration.tiers.carrier());
         let endpoint = Rc::clone(&api.objects.endpoint);
         let providers =
             basalt_transport::outbound::client(&runtime, &node.errands, Service::IdentityProvider);
@@ -151,7 +151,7 @@ fn authorizer(store: &Store, configured: &ServerSettings) -> Authorizer {
         configured.clone();
     let root = credentials.access_key().to_owned();
     let gate = auth::Authenticator::new(credentials, users, region, configured.takes_version_2);
-    store.wrap_with(wrapping.clone());
+    store.keyring().wrap_with(wrapping.clone());
     let identities = Identities::new(
         store.clone(),
         &root,

@@ -59,7 +59,7 @@ fn let_pass(world: &World, seconds: u64) {
 /// The number of stored sign-ins.
 fn visitors(world: &World) -> usize {
     let store = world.store.clone();
-    let read = async move { store.values("visitor/").await };
+    let read = async move { store.values().list("visitor/").await };
     world.simulation.block_on(&world.runtime, read).expect("the drives answer").len()
 }
 
@@ -415,8 +415,8 @@ fn providers_are_administered_as_with_minio() {
     assert!(text(&world, "config").contains("client_secret=hidden"));
     let store = world.store.clone();
     let kept = world.simulation.block_on(&world.runtime, async move {
-        let mut all = store.values("settings/").await.expect("read");
-        all.extend(store.values("identity/").await.expect("read"));
+        let mut all = store.values().list("settings/").await.expect("read");
+        all.extend(store.values().list("identity/").await.expect("read"));
         all
     });
     assert!(!kept.is_empty());

@@ -179,8 +179,8 @@ impl Identities {
             let runtime = self.store.runtime();
             let revision = Bytes::copy_from_slice(&runtime.random_u128().to_le_bytes());
             loop {
-                let before = self.store.value_to_change(REVISION).await?;
-                match self.store.change_value(before, Some(revision.clone())).await {
+                let before = self.store.values().get_for_update(REVISION).await?;
+                match self.store.values().update(before, Some(revision.clone())).await {
                     // Whoever was faster may have written it before our change was made.
                     Err(Error::Conflict) => {}
                     outcome => break outcome?,
@@ -194,7 +194,7 @@ impl Identities {
 
     /// The current revision, which differs after each published change.
     pub fn revision(&self) -> LocalBoxFuture<'_, Result<Option<Bytes>>> {
-        Box::pin(async move { Ok(self.store.value(REVISION).await?) })
+        Box::pin(async move { Ok(self.store.values().get(REVISION).await?) })
     }
 
     /// Drops cache entries that may be stale.
@@ -219,7 +219,7 @@ impl Identities {
     fn read_revision(&self) -> LocalBoxFuture<'_, basalt_store::Result<()>> {
         Box::pin(async move {
             let began = self.store.runtime().now();
-            let revision = self.store.value(REVISION).await?;
+            let revision = self.store.values().get(REVISION).await?;
             self.known.learn(revision, began);
             Ok(())
         })

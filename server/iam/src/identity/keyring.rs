@@ -124,17 +124,17 @@ impl Identities {
             let generation = self.known.generation();
             let mut has_waited = false;
             let keys = loop {
-                let before = self.store.value_to_change(KEYS).await?;
+                let before = self.store.values().get_for_update(KEYS).await?;
                 if let Some(bytes) = &before.bytes {
                     break self.unwrap(bytes)?.0;
                 }
-                if !self.store.uses_drive_keys() && !has_waited {
-                    self.store.await_drive_keys().await;
+                if !self.store.values().uses_drive_keys() && !has_waited {
+                    self.store.values().await_drive_keys().await;
                     has_waited = true;
                     continue;
                 }
                 let first = WrappedKeyring { keys: vec![self.make(0)] };
-                match self.store.change_value(before, Some(encode(&first))).await {
+                match self.store.values().update(before, Some(encode(&first))).await {
                     Ok(()) | Err(basalt_store::Error::Conflict) => {}
                     Err(error) => return Err(error.into()),
                 }
@@ -150,7 +150,7 @@ impl Identities {
     /// required of the operator.
     pub async fn renew_keys_at_start(self) {
         loop {
-            let is_upgraded = self.store.uses_drive_keys();
+            let is_upgraded = self.store.values().uses_drive_keys();
             let renewal = async {
                 let Some(newest) = self.renew_keys().await? else { return Ok(is_upgraded) };
                 self.store.runtime().sleep(SLOWEST_WRITE).await;
@@ -168,7 +168,8 @@ impl Identities {
 
     /// Whether the newest key was made without a veil, and the next would not be.
     fn has_outlived(&self, kept: &WrappedKeyring) -> bool {
-        self.store.uses_drive_keys() && kept.keys.first().is_some_and(|newest| !newest.is_veiled)
+        self.store.values().uses_drive_keys()
+            && kept.keys.first().is_some_and(|newest| !newest.is_veiled)
     }
 
     /// Re-encrypts all secrets if the keyring is wrapped with previous credentials or was not
@@ -176,7 +177,7 @@ impl Identities {
     /// a slow writer may still store a secret encrypted with one.
     pub fn renew_keys(&self) -> LocalBoxFuture<'_, Result<Option<u32>>> {
         Box::pin(async move {
-            let before = self.store.value_to_change(KEYS).await?;
+            let before = self.store.values().get_for_update(KEYS).await?;
             let Some(bytes) = &before.bytes else { return Ok(None) };
             let ((keys, is_former), kept) = (self.unwrap(bytes)?, decode(bytes)?);
             let is_due = is_former || self.has_outlived(&kept);
@@ -201,7 +202,8 @@ impl Identities {
                     renewed.push(WrappedKey { wrapped: self.wrap(old.id, &key), ..old });
                 }
                 self.store
-                    .change_value(before, Some(encode(&WrappedKeyring { keys: renewed })))
+                    .values()
+                    .update(before, Some(encode(&WrappedKeyring { keys: renewed })))
                     .await?;
             }
             // Whoever seals from now on does it with the new key. Whoever wrote that may not have come to say so.
@@ -222,14 +224,14 @@ impl Identities {
     /// Where nobody has sealed with them for long. They stay if something turns up that they have sealed.
     async fn forget_keys_before(&self, newest: u32) -> Result<()> {
         let sealed = self.seal_all_anew().await?;
-        let before = self.store.value_to_change(KEYS).await?;
+        let before = self.store.values().get_for_update(KEYS).await?;
         let mut wrapped = decode(before.bytes.as_ref().expect("nobody removes it"))?;
         // Another node may have done it, or begun a renewal.
         if sealed > 0 || wrapped.keys.len() == 1 || wrapped.keys[0].id != newest {
             return Ok(());
         }
         wrapped.keys.truncate(1);
-        self.store.change_value(before, Some(encode(&wrapped))).await?;
+        self.store.values().update(before, Some(encode(&wrapped))).await?;
         self.publish().await
     }
 
@@ -247,7 +249,7 @@ impl Identities {
     async fn seal_anew<T: IamRecord>(&self) -> Result<usize> {
         let keys = self.keys().await?;
         let mut count = 0;
-        for (name, bytes) in self.store.values(T::FOLDER).await? {
+        for (name, bytes) in self.store.values().list(T::FOLDER).await? {
             let unclear = |reason| Error::Unclear { what: name.clone(), reason };
             let (_, sealed) = super::records::decode::<T>(&bytes).map_err(unclear)?;
             if sealed.is_none_or(|sealed| keys.is_of_newest(&sealed)) {
@@ -301,7 +303,7 @@ impl Identities {
         WrappedKey {
             id,
             wrapped: self.wrap(id, &random()),
-            is_veiled: self.store.uses_drive_keys(),
+            is_veiled: self.store.values().uses_drive_keys(),
         }
     }
 

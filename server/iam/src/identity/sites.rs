@@ -147,8 +147,8 @@ impl Identities {
         beginning: &str,
         mut show: impl FnMut(String, T),
     ) -> Result<()> {
-        let mut values = self.store.each_value(&super::name_of::<T>(beginning));
-        while let Some((rest, bytes)) = values.next(&self.store).await? {
+        let mut values = self.store.values().scan(&super::name_of::<T>(beginning));
+        while let Some((rest, bytes)) = values.next(&self.store.values()).await? {
             let name = format!("{beginning}{rest}");
             let one = self.open(&name, &bytes).await?;
             show(name, one);

@@ -2,7 +2,7 @@
 //! identity providers are configured in them.
 
 use basalt_config::stored::{SecretCipher, Stored};
-use basalt_store::store::Store;
+use basalt_store::Store;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
@@ -58,23 +58,23 @@ pub type Result<T> = std::result::Result<T, Error>;
 
 /// Loads the stored settings without decrypting their secrets.
 pub fn load_stored_settings(store: &Store) -> LocalBoxFuture<'_, Result<Stored>> {
-    Box::pin(async move { decode(store.value(CURRENT).await?) })
+    Box::pin(async move { decode(store.values().get(CURRENT).await?) })
 }
 
 /// Re-encrypts the secrets that use an older key and returns their number.
 pub async fn reencrypt_settings(store: &Store, keys: &Keys) -> Result<usize> {
     let mut count = seal_current_anew(store, keys).await?;
-    for (name, value) in store.values(HISTORY).await? {
+    for (name, value) in store.values().list(HISTORY).await? {
         let Ok(past) = serde_json::from_slice::<HistoryEntry>(&value) else { continue };
         let name = format!("{HISTORY}{name}");
         let older = past.sealed.as_ref().filter(|sealed| !keys.is_of_newest(sealed));
         let Some(text) = older.and_then(|sealed| keys.open(&name, sealed)) else { continue };
-        let before = store.value_to_change(&name).await?;
+        let before = store.values().get_for_update(&name).await?;
         // What was forgotten meanwhile does not come back.
         if before.bytes.is_some() {
             let past = HistoryEntry { sealed: Some(keys.seal(&name, &text)), ..past };
             let value = serde_json::to_vec(&past).expect("texts and a number");
-            store.change_value(before, Some(value.into())).await?;
+            store.values().update(before, Some(value.into())).await?;
             count += 1;
         }
     }
@@ -83,14 +83,14 @@ pub async fn reencrypt_settings(store: &Store, keys: &Keys) -> Result<usize> {
 
 async fn seal_current_anew(store: &Store, keys: &Keys) -> Result<usize> {
     loop {
-        let before = store.value_to_change(CURRENT).await?;
+        let before = store.values().get_for_update(CURRENT).await?;
         let mut stored = decode(before.bytes.clone())?;
         let count = stored.seal_anew(keys);
         if count == 0 {
             return Ok(0);
         }
         let value = serde_json::to_vec(&stored).expect("texts");
-        match store.change_value(before, Some(value.into())).await {
+        match store.values().update(before, Some(value.into())).await {
             Err(basalt_store::Error::Conflict) => {}
             outcome => return Ok(outcome.map(|()| count)?),
         }

@@ -209,11 +209,11 @@ fn secrets_are_sealed_for_their_place() {
     run(6, async |here, _| {
         set(&here, "alice", Some(user("alice-secret"))).await;
         set(&here, "bob", Some(user("bobs-secret"))).await;
-        let alice = here.store.value("user/alice").await.expect("read").expect("there");
+        let alice = here.store.values().get("user/alice").await.expect("read").expect("there");
         assert!(!String::from_utf8_lossy(&alice).contains("alice-secret"));
         // Whoever can write to drives cannot put one user's secret in the place of another's.
-        let before = here.store.value_to_change("user/bob").await.expect("read");
-        here.store.change_value(before, Some(alice)).await.expect("written");
+        let before = here.store.values().get_for_update("user/bob").await.expect("read");
+        here.store.values().update(before, Some(alice)).await.expect("written");
         assert!(matches!(here.read::<User>("bob").await, Err(Error::Unclear { .. })));
     });
 }
@@ -229,22 +229,22 @@ fn new_root_credentials_keep_the_users_and_leave_nothing_to_the_old_ones() {
     let old_again = with(WrappingKeys::new(KEY, Vec::new()));
     world.simulation.block_on(&world.runtime, async move {
         set(&old, "alice", Some(user("alice-secret"))).await;
-        let sealed = old.store.value("user/alice").await.expect("read").expect("there");
+        let sealed = old.store.values().get("user/alice").await.expect("read").expect("there");
         assert_eq!(new.read::<User>("alice").await, Err(Error::Sealed));
         assert_eq!(new.renew_keys().await, Err(Error::Sealed));
         told.clone().renew_keys_at_start().await;
         let alice = new_again.read::<User>("alice").await.expect("opens").expect("there");
         assert_eq!(alice.secret.reveal(), "alice-secret");
         assert_eq!(old_again.read::<User>("alice").await, Err(Error::Sealed));
-        let before = told.store.value_to_change("user/alice").await.expect("read");
+        let before = told.store.values().get_for_update("user/alice").await.expect("read");
         assert_ne!(before.bytes, Some(sealed.clone()));
-        told.store.change_value(before, Some(sealed)).await.expect("written");
+        told.store.values().update(before, Some(sealed)).await.expect("written");
         assert!(told.read::<User>("alice").await.is_err(), "the old key is forgotten");
     });
 }
 
 async fn kept_keys(core: &Core) -> Vec<serde_json::Value> {
-    let kept = core.store.value("identity/keys").await.expect("read").expect("there");
+    let kept = core.store.values().get("identity/keys").await.expect("read").expect("there");
     let kept: serde_json::Value = serde_json::from_slice(&kept).expect("JSON");
     kept["keys"].as_array().expect("a list").clone()
 }
@@ -273,15 +273,15 @@ fn what_is_written_late_with_the_old_key_is_not_lost_to_nodes_that_start_one_aft
     let (old, one, other, runtime) = (core(&world), told(), told(), world.runtime.clone());
     world.simulation.block_on(&world.runtime, async move {
         set(&old, "alice", Some(user("alice-secret"))).await;
-        let sealed = old.store.value("user/alice").await.expect("read");
+        let sealed = old.store.values().get("user/alice").await.expect("read");
         let later = async {
             runtime.sleep(Duration::from_secs(5)).await;
             other.renew_keys_at_start().await;
         };
         let slow = async {
             runtime.sleep(Duration::from_secs(60)).await;
-            let before = old.store.value_to_change("user/alice").await.expect("read");
-            old.store.change_value(before, sealed).await.expect("written");
+            let before = old.store.values().get_for_update("user/alice").await.expect("read");
+            old.store.values().update(before, sealed).await.expect("written");
         };
         futures_util::join!(one.clone().renew_keys_at_start(), later, slow);
         assert_eq!(kept_keys(&one).await.len(), 1);
@@ -298,7 +298,11 @@ fn a_key_that_drives_could_not_veil_is_renewed_at_the_end_of_the_upgrade() {
         world.simulation.block_on(&world.runtime, async move {
             let upgrade = async {
                 runtime.sleep(Duration::from_millis(upgraded_after_ms)).await;
-                core.store.begin_generations(SetIndex(0)).await.expect("all drives answer");
+                core.store
+                    .membership()
+                    .begin_generations(SetIndex(0))
+                    .await
+                    .expect("all drives answer");
             };
             let adding = set(&core, "alice", Some(user("alice-secret")));
             let [one, other] = [core.clone(), other].map(Core::renew_keys_at_start);

@@ -404,7 +404,7 @@ impl Authorizer {
         }
         let key = Bytes::copy_from_slice(key.as_bytes());
         let version = need.version.as_deref().map(parse_name).transpose().ok()?;
-        let absent = self.store.head(bucket, &key, version).await.err();
+        let absent = self.store.objects().head(bucket, &key, version).await.err();
         absent.filter(is_absence).map(S3Error::from)
     }
 
@@ -448,7 +448,7 @@ impl Authorizer {
         if asker.policies.contains_key(bucket) {
             return Ok(());
         }
-        let policy = match self.store.bucket_setting(bucket, POLICY).await? {
+        let policy = match self.store.buckets().setting(bucket, POLICY).await? {
             None => None,
             Some(text) => Some(self.policies.read(bucket, text)?),
         };
@@ -470,7 +470,12 @@ impl Authorizer {
         // The body of a request may name a key that no object can have.
         check_key(key.as_bytes())?;
         let version = need.version.as_deref().map(parse_name).transpose()?;
-        match self.store.head(bucket, &Bytes::copy_from_slice(key.as_bytes()), version).await {
+        match self
+            .store
+            .objects()
+            .head(bucket, &Bytes::copy_from_slice(key.as_bytes()), version)
+            .await
+        {
             Ok(info) => Ok(info.tags),
             Err(Error::NoSuchBucket) => Ok(Tags::new()),
             Err(error) if is_absence(&error) => Ok(Tags::new()),

@@ -89,8 +89,8 @@ impl Authorizer {
             return Ok(());
         }
         let Some(attributes) = self.attributes_of_upload(request).await? else { return Ok(()) };
-        let is_default =
-            attributes.envelope.is_some() && self.store.encrypts(request.bucket()).await?;
+        let is_default = attributes.envelope.is_some()
+            && self.store.buckets().encrypts(request.bucket()).await?;
         let need =
             RequiredPermission::of_object(Action::PutObject, request.bucket(), request.key());
         // If none is allowed, the last one stays, and the request is refused by it.
@@ -106,7 +106,7 @@ impl Authorizer {
     /// A completion that is repeated is judged by the object.
     async fn attributes_of_upload(&self, request: &Request) -> Result<Option<Attributes>, Error> {
         let (bucket, key) = (request.bucket(), request.key());
-        match self.store.upload(bucket, key, upload_id(request)).await {
+        match self.store.uploads().info(bucket, key, upload_id(request)).await {
             Ok(upload) => {
                 let (class, protection) = (upload.class, upload.protection);
                 let (tags, envelope) = (upload.tags, upload.envelope);
@@ -116,7 +116,7 @@ impl Authorizer {
             Err(Error::NoSuchUpload | Error::NoSuchBucket) => return Ok(None),
             Err(error) => return Err(error),
         }
-        match self.store.head(bucket, key, None).await {
+        match self.store.objects().head(bucket, key, None).await {
             Ok(object) => {
                 let (class, protection) = (object.class, object.protection);
                 Ok(Some(Attributes {
@@ -136,7 +136,7 @@ impl Authorizer {
         asker: &'a Requester,
         bucket: &'a str,
     ) -> Result<ForcedDeletion<'a>, S3Error> {
-        let has_versions = self.store.bucket(bucket).await?.versioning != Versioning::Unset;
+        let has_versions = self.store.buckets().get(bucket).await?.versioning != Versioning::Unset;
         let (decisions, first_refusal) = Default::default();
         Ok(ForcedDeletion { asker, bucket, has_versions, decisions, first_refusal })
     }

@@ -21,7 +21,7 @@ impl BucketApi {
         _authorized: Authorized,
         which: Configuration,
     ) -> Result<S3Response, S3Error> {
-        let kept = self.store.bucket_setting(request.bucket(), which.setting()).await?;
+        let kept = self.store.buckets().setting(request.bucket(), which.setting()).await?;
         let kept = kept.ok_or_else(|| which.missing())?;
         Ok(response::xml(String::from_utf8_lossy(&kept).into_owned()))
     }
@@ -46,9 +46,9 @@ impl BucketApi {
         which: Configuration,
         document: &[u8],
     ) -> Result<(), S3Error> {
-        self.store.bucket(bucket).await?;
+        self.store.buckets().get(bucket).await?;
         let kept = Bytes::from(which.understood(document)?);
-        Ok(self.store.set_bucket_setting(bucket, which.setting(), Some(kept)).await?)
+        Ok(self.store.buckets().set_setting(bucket, which.setting(), Some(kept)).await?)
     }
 
     pub(crate) async fn delete_configuration(
@@ -57,7 +57,7 @@ impl BucketApi {
         _authorized: Authorized,
         which: Configuration,
     ) -> Result<S3Response, S3Error> {
-        self.store.set_bucket_setting(request.bucket(), which.setting(), None).await?;
+        self.store.buckets().set_setting(request.bucket(), which.setting(), None).await?;
         Ok(response::empty(StatusCode::NO_CONTENT))
     }
 }

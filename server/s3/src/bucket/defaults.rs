@@ -65,10 +65,10 @@ impl BucketApi {
     async fn check_exists(&self, request: &Request) -> Result<(), S3Error> {
         let bucket = request.bucket();
         match &request.target.key {
-            None => drop(self.store.bucket(bucket).await?),
+            None => drop(self.store.buckets().get(bucket).await?),
             Some(key) => {
                 let version = requested_version(request)?;
-                drop(self.store.head(bucket, key, version).await?);
+                drop(self.store.objects().head(bucket, key, version).await?);
             }
         }
         Ok(())

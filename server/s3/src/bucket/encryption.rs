@@ -16,7 +16,7 @@ impl BucketApi {
         request: &Request,
         _authorized: Authorized,
     ) -> Result<S3Response, S3Error> {
-        let bucket = self.store.bucket(request.bucket()).await?;
+        let bucket = self.store.buckets().get(request.bucket()).await?;
         let none = || S3Error::of(Code::ServerSideEncryptionConfigurationNotFound);
         Ok(response::xml(self.encryption_document(&bucket).await?.ok_or_else(none)?))
     }
@@ -25,7 +25,7 @@ impl BucketApi {
         &self,
         bucket: &Bucket,
     ) -> basalt_store::Result<Option<String>> {
-        let blocks = self.store.blocks_customer_keys(&bucket.name).await?;
+        let blocks = self.store.buckets().blocks_customer_keys(&bucket.name).await?;
         let default = bucket.encryption.as_ref();
         Ok((default.is_some() || blocks.is_some()).then(|| write(default, blocks)))
     }
@@ -34,7 +34,7 @@ impl BucketApi {
     pub async fn set_encryption(&self, bucket: &str, document: &[u8]) -> Result<(), S3Error> {
         let (default, blocks) = parse(document)?;
         self.set_default(bucket, default).await?;
-        Ok(self.store.block_customer_keys(bucket, blocks).await?)
+        Ok(self.store.buckets().block_customer_keys(bucket, blocks).await?)
     }
 
     /// Sites share the default encryption, and not the blocked types.
@@ -53,7 +53,7 @@ impl BucketApi {
     ) -> Result<(), S3Error> {
         let named = default.as_ref().and_then(|default| default.master_key.clone());
         let named = named.as_deref().filter(|named| !named.is_empty()).map(name_in);
-        Ok(self.store.set_encryption(bucket, default, named).await?)
+        Ok(self.store.buckets().set_encryption(bucket, default, named).await?)
     }
 
     pub(crate) async fn delete_encryption(
@@ -61,8 +61,8 @@ impl BucketApi {
         request: &Request,
         _authorized: Authorized,
     ) -> Result<S3Response, S3Error> {
-        self.store.set_encryption(request.bucket(), None, None).await?;
-        self.store.block_customer_keys(request.bucket(), None).await?;
+        self.store.buckets().set_encryption(request.bucket(), None, None).await?;
+        self.store.buckets().block_customer_keys(request.bucket(), None).await?;
         Ok(response::empty(StatusCode::NO_CONTENT))
     }
 }

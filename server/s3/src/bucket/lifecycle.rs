@@ -24,7 +24,7 @@ impl BucketApi {
         request: &Request,
         _authorized: Authorized,
     ) -> Result<S3Response, S3Error> {
-        let rules = self.store.presented_rules(request.bucket()).await?;
+        let rules = self.store.buckets().presented_rules(request.bucket()).await?;
         let (rules, Presentation { minimum_size, filters }) =
             rules.ok_or_else(|| S3Error::of(Code::NoSuchLifecycleConfiguration))?;
         let mut answer = response::xml(document::write(&rules, &filters));
@@ -58,7 +58,7 @@ impl BucketApi {
         text: &[u8],
         minimum_size: Option<&str>,
     ) -> Result<(), S3Error> {
-        let has_lock = self.store.bucket(bucket).await?.lock.is_some();
+        let has_lock = self.store.buckets().get(bucket).await?.lock.is_some();
         let (mut rules, filters) = document::parse(text)?;
         if has_lock && rules.take_all_versions() {
             let text = "ExpiredObjectAllVersions and DelMarkerExpiration cannot be used in a bucket with object lock.";
@@ -69,7 +69,11 @@ impl BucketApi {
             rule.id = format!("{:032x}", self.store.runtime().random_u128());
         }
         let presentation = Presentation { minimum_size: minimum_size.map(str::to_owned), filters };
-        Ok(self.store.set_presented_rules(bucket, Some(&rules), Some(&presentation)).await?)
+        Ok(self
+            .store
+            .buckets()
+            .set_presented_rules(bucket, Some(&rules), Some(&presentation))
+            .await?)
     }
 
     pub(crate) async fn delete_lifecycle(
@@ -77,7 +81,7 @@ impl BucketApi {
         request: &Request,
         _authorized: Authorized,
     ) -> Result<S3Response, S3Error> {
-        self.store.set_rules(request.bucket(), None).await?;
+        self.store.buckets().set_rules(request.bucket(), None).await?;
         Ok(response::empty(StatusCode::NO_CONTENT))
     }
 

@@ -72,7 +72,7 @@ impl BucketApi {
             check_key(from)?;
         }
         let listing = if page.limit == 0 {
-            self.store.bucket(page.request.bucket()).await?;
+            self.store.buckets().get(page.request.bucket()).await?;
             Listing::default()
         } else {
             let list = List {
@@ -82,7 +82,7 @@ impl BucketApi {
                 after,
                 limit: page.limit,
             };
-            self.store.list(list).await?
+            self.store.lister().list(list).await?
         };
         let objects = listing.entries.iter().filter_map(|entry| match entry {
             Listed::Object(object) => Some((object, None)),

@@ -30,7 +30,7 @@ impl BucketApi {
         let page = UploadsPage::of(request)?;
         let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
         let listing = if page.limit == 0 {
-            self.store.bucket(request.bucket()).await?;
+            self.store.buckets().get(request.bucket()).await?;
             UploadListing::default()
         } else {
             let list = ListUploads {
@@ -40,7 +40,7 @@ impl BucketApi {
                 after: page.after(),
                 limit: page.limit,
             };
-            self.store.list_uploads(list).await?
+            self.store.uploads().list(list).await?
         };
         Ok(response::xml(page.document(&listing)))
     }
@@ -53,7 +53,7 @@ impl BucketApi {
         let limit = limit(request, "max-parts", ENTRIES_MAX)?;
         let after = part_marker(request.parameter("part-number-marker"))?;
         let (bucket, key, id) = (request.bucket(), request.key(), upload_id(request));
-        let listing = self.store.list_parts(bucket, key, id, after, limit).await?;
+        let listing = self.store.uploads().list_parts(bucket, key, id, after, limit).await?;
         Ok(response::xml(parts_document(request, after, limit, &listing)?))
     }
 }

@@ -37,7 +37,7 @@ impl BucketApi {
         let after = page.after()?;
         check_key(page.prefix.as_bytes())?;
         let listing = if page.limit == 0 {
-            self.store.bucket(request.bucket()).await?;
+            self.store.buckets().get(request.bucket()).await?;
             VersionListing::default()
         } else {
             let list = ListVersions {
@@ -47,7 +47,7 @@ impl BucketApi {
                 after,
                 limit: page.limit,
             };
-            self.store.list_versions(list).await?
+            self.store.lister().list_versions(list).await?
         };
         let objects = listing.entries.iter().filter_map(|entry| match entry {
             ListedVersion::Version { object, name, .. } => Some((object, Some(name.to_string()))),

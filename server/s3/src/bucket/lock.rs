@@ -16,7 +16,7 @@ impl BucketApi {
         request: &Request,
         _authorized: Authorized,
     ) -> Result<S3Response, S3Error> {
-        let lock = self.store.bucket(request.bucket()).await?.lock;
+        let lock = self.store.buckets().get(request.bucket()).await?.lock;
         let lock = lock.ok_or_else(|| S3Error::of(Code::ObjectLockConfigurationNotFound))?;
         Ok(response::xml(lock::lock_document(lock)))
     }
@@ -33,8 +33,9 @@ impl BucketApi {
     /// Imports an object lock configuration. The archive need not enable versioning explicitly.
     pub async fn import_lock(&self, bucket: &str, document: &[u8]) -> Result<(), S3Error> {
         let lock = lock::parse_lock(document)?;
-        if self.store.bucket(bucket).await?.versioning == Versioning::Unset {
+        if self.store.buckets().get(bucket).await?.versioning == Versioning::Unset {
             self.store
+                .buckets()
                 .set_versioning(bucket, Versioning::Enabled, VersioningExclusions::default())
                 .await?;
         }
@@ -42,10 +43,16 @@ impl BucketApi {
     }
 
     async fn set_lock(&self, bucket: &str, lock: Lock) -> Result<(), S3Error> {
-        if self.store.rules(bucket).await?.is_some_and(|(_, rules)| rules.take_all_versions()) {
+        if self
+            .store
+            .buckets()
+            .rules(bucket)
+            .await?
+            .is_some_and(|(_, rules)| rules.take_all_versions())
+        {
             let text = "Remove the lifecycle rules with ExpiredObjectAllVersions or DelMarkerExpiration first.";
             return Err(S3Error::new(Code::InvalidBucketState, text));
         }
-        Ok(self.store.set_lock(bucket, lock).await?)
+        Ok(self.store.buckets().set_lock(bucket, lock).await?)
     }
 }

@@ -30,7 +30,7 @@ impl BucketApi {
         request: &Request,
         _authorized: Authorized,
     ) -> Result<S3Response, S3Error> {
-        let kept = self.store.bucket_setting(request.bucket(), POLICY).await?;
+        let kept = self.store.buckets().setting(request.bucket(), POLICY).await?;
         let kept = kept.ok_or_else(|| S3Error::of(Code::NoSuchBucketPolicy))?;
         let mut answer = response::text(String::from_utf8_lossy(&kept).into_owned());
         response::set(&mut answer, CONTENT_TYPE, "application/json");
@@ -59,7 +59,7 @@ impl BucketApi {
     /// these clients show.
     pub async fn set_policy_as_minio(&self, bucket: &str, text: Bytes) -> Result<(), S3Error> {
         if has_no_statements(&text) {
-            return Ok(self.store.set_bucket_setting(bucket, POLICY, None).await?);
+            return Ok(self.store.buckets().set_setting(bucket, POLICY, None).await?);
         }
         self.set_policy(bucket, text).await.map_err(|mut failure| {
             if let Some(reason) = failure.detail("Reason") {
@@ -71,7 +71,7 @@ impl BucketApi {
 
     /// Puts a bucket under the policy that a document is.
     async fn set_policy(&self, bucket: &str, text: Bytes) -> Result<(), S3Error> {
-        self.store.bucket(bucket).await?;
+        self.store.buckets().get(bucket).await?;
         let malformed = |flaw: PolicyError| {
             let reason = format!("The policy is not valid: {}.", flaw.reason);
             let text = flaw.summary.unwrap_or_else(|| reason.clone());
@@ -91,7 +91,7 @@ impl BucketApi {
         }
         // Nodes of earlier releases count the white space.
         let text = if text.len() > POLICY_BYTES_MAX { compact(&text).collect() } else { text };
-        Ok(self.store.set_bucket_setting(bucket, POLICY, Some(text)).await?)
+        Ok(self.store.buckets().set_setting(bucket, POLICY, Some(text)).await?)
     }
 
     pub(crate) async fn delete_bucket_policy(
@@ -99,7 +99,7 @@ impl BucketApi {
         request: &Request,
         _authorized: Authorized,
     ) -> Result<S3Response, S3Error> {
-        self.store.set_bucket_setting(request.bucket(), POLICY, None).await?;
+        self.store.buckets().set_setting(request.bucket(), POLICY, None).await?;
         Ok(response::empty(StatusCode::NO_CONTENT))
     }
 
@@ -109,7 +109,7 @@ impl BucketApi {
         _authorized: Authorized,
     ) -> Result<S3Response, S3Error> {
         let bucket = request.bucket();
-        let is_public = match self.store.bucket_setting(bucket, POLICY).await? {
+        let is_public = match self.store.buckets().setting(bucket, POLICY).await? {
             None => false,
             // One that is not understood allows nothing.
             Some(text) => Policy::parse(&text, PolicyOwner::Bucket(bucket))

@@ -20,8 +20,8 @@ pub(super) use config::refuse_own_source;
 
 impl BucketApi {
     pub(crate) async fn get_replication(&self, request: &Request) -> Result<S3Response, S3Error> {
-        let bucket = self.store.bucket(request.bucket()).await?;
-        let rules = self.store.replication(&bucket).await?;
+        let bucket = self.store.buckets().get(request.bucket()).await?;
+        let rules = self.store.replication_queue().rules(&bucket).await?;
         let rules = rules.ok_or_else(|| S3Error::of(Code::ReplicationConfigurationNotFound))?;
         Ok(match request.parameter("replication-metrics") {
             Some(version) => response::json(
@@ -36,7 +36,7 @@ impl BucketApi {
         request: &Request,
         text: &[u8],
     ) -> Result<S3Response, S3Error> {
-        let bucket = self.store.bucket(request.bucket()).await?;
+        let bucket = self.store.buckets().get(request.bucket()).await?;
         self.replication.refuse_rules_at_site().await?;
         let mut rules = document::parse(text)?;
         if bucket.versioning != Versioning::Enabled {
@@ -52,7 +52,7 @@ impl BucketApi {
                 rule.id = format!("{:032x}", self.store.runtime().random_u128());
             }
         }
-        self.store.set_replication(&bucket.name, Some(&rules)).await?;
+        self.store.replication_queue().set_rules(&bucket.name, Some(&rules)).await?;
         Ok(response::empty(StatusCode::OK))
     }
 
@@ -61,12 +61,12 @@ impl BucketApi {
         &self,
         request: &Request,
     ) -> Result<S3Response, S3Error> {
-        let bucket = self.store.bucket(request.bucket()).await?;
+        let bucket = self.store.buckets().get(request.bucket()).await?;
         if bucket.replication.is_none() {
             return Ok(response::empty(StatusCode::NO_CONTENT));
         }
         self.replication.refuse_rules_at_site().await?;
-        self.store.set_replication(&bucket.name, None).await?;
+        self.store.replication_queue().set_rules(&bucket.name, None).await?;
         self.replication.forget_targets(&bucket.name).await;
         // MinIO's clients take S3's 204 for a failure.
         Ok(response::empty(StatusCode::OK))

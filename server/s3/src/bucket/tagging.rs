@@ -20,7 +20,7 @@ impl BucketApi {
         request: &Request,
         _authorized: Authorized,
     ) -> Result<S3Response, S3Error> {
-        match self.store.bucket_setting(request.bucket(), BUCKET_TAGS).await? {
+        match self.store.buckets().setting(request.bucket(), BUCKET_TAGS).await? {
             Some(kept) => Ok(response::xml(document(&parse(&kept)?))),
             None => Err(S3Error::of(Code::NoSuchTagSet)),
         }
@@ -42,7 +42,7 @@ impl BucketApi {
     pub async fn tag_bucket(&self, bucket: &str, document: &[u8]) -> Result<(), S3Error> {
         let tags = parse(document)?;
         check_of_bucket(&tags)?;
-        Ok(self.store.set_bucket_setting(bucket, BUCKET_TAGS, encode_bucket_tags(&tags)).await?)
+        Ok(self.store.buckets().set_setting(bucket, BUCKET_TAGS, encode_bucket_tags(&tags)).await?)
     }
 
     pub(crate) async fn delete_bucket_tags(
@@ -50,7 +50,7 @@ impl BucketApi {
         request: &Request,
         _authorized: Authorized,
     ) -> Result<S3Response, S3Error> {
-        self.store.set_bucket_setting(request.bucket(), BUCKET_TAGS, None).await?;
+        self.store.buckets().set_setting(request.bucket(), BUCKET_TAGS, None).await?;
         Ok(response::empty(StatusCode::NO_CONTENT))
     }
 }

@@ -24,7 +24,7 @@ impl BucketApi {
         request: &Request,
         _authorized: Authorized,
     ) -> Result<S3Response, S3Error> {
-        let bucket = self.store.bucket(request.bucket()).await?;
+        let bucket = self.store.buckets().get(request.bucket()).await?;
         refuse_own_source(&request.headers, &bucket)?;
         Ok(response::xml(configuration(&bucket)))
     }
@@ -41,7 +41,7 @@ impl BucketApi {
         if names_device {
             return Err(no_mfa());
         }
-        self.store.set_versioning(request.bucket(), versioning, exempt).await?;
+        self.store.buckets().set_versioning(request.bucket(), versioning, exempt).await?;
         Ok(response::empty(StatusCode::OK))
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_net::mailbox::Mailbox;
-use basalt_store::bucket::SYSTEM_SET;
+use basalt_store::SYSTEM_SET;
 use bytes::Bytes;
 use futures_channel::oneshot;
 use futures_util::future::{FutureExt, Shared};
@@ -74,7 +74,7 @@ impl Notifier {
     }
 
     pub async fn set_notification(&self, bucket: &str, document: &[u8]) -> Result<(), S3Error> {
-        let before = self.store.bucket_setting(bucket, SETTING).await?;
+        let before = self.store.buckets().setting(bucket, SETTING).await?;
         self.require_targets().await?;
         let is_target = |target: &str| self.targets.have(target);
         let rules = Rules::parse(document, self.auth.region().as_deref(), &is_target)?;
@@ -82,8 +82,8 @@ impl Notifier {
         if kept.is_none() && before.is_none() {
             return Ok(());
         }
-        self.store.require_all_upgraded("an event notification rule").await?;
-        self.store.set_bucket_setting(bucket, SETTING, kept).await?;
+        self.store.sets().require_all_upgraded("an event notification rule").await?;
+        self.store.buckets().set_setting(bucket, SETTING, kept).await?;
         self.store.runtime().sleep(FRESH).await;
         Ok(())
     }
@@ -159,7 +159,7 @@ impl Notifier {
     }
 
     async fn kept_rules(&self, bucket: &str) -> basalt_store::Result<Rules> {
-        let kept = self.store.bucket_setting(bucket, SETTING).await?;
+        let kept = self.store.buckets().setting(bucket, SETTING).await?;
         let Some(kept) = kept else { return Ok(Rules::default()) };
         Ok(Rules::parse(&kept, None, &|_| true).unwrap_or_else(|failure| {
             let reason = failure.message;

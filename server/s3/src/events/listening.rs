@@ -69,9 +69,9 @@ impl Notifier {
     ) -> Result<S3Response, S3Error> {
         let (interest, ping) = (interest(&request)?, ping(&request)?);
         if let Some(bucket) = &interest.bucket {
-            self.store.bucket(bucket).await?;
+            self.store.buckets().get(bucket).await?;
         }
-        self.store.require_all_upgraded("listening for events").await?;
+        self.store.sets().require_all_upgraded("listening for events").await?;
         if Rc::strong_count(&self.listening) > LISTENERS_MAX {
             let text =
                 format!("A core serves {LISTENERS_MAX} event listeners; use fewer, or a webhook.");

@@ -60,7 +60,7 @@ impl ObjectApi {
         if is_same
             && !is_described_anew
             && !is_encrypted_anew
-            && !store.encrypts(request.bucket()).await?
+            && !store.buckets().encrypts(request.bucket()).await?
         {
             let text = "This copy request is illegal because it is trying to copy an object to itself \
                         without changing the object's metadata, storage class, website redirect \
@@ -83,7 +83,7 @@ impl ObjectApi {
         };
         let kept = algorithm.or(info.checksums.first().map(|checksum| checksum.algorithm));
         let mut copied = CopyStream::new(body, kept.unwrap_or(Algorithm::DEFAULT));
-        let written = store.put_extended(put, extension, &mut copied).await;
+        let written = store.objects().put_extended(put, extension, &mut copied).await;
         let written = written.map_err(|error| copied.cause(error))?;
         self.events.announce(request, Kind::Copy, || {
             Version::written(&written, metadata().unwrap_or_default())
@@ -103,7 +103,7 @@ impl ObjectApi {
         let number = part_number(request.parameter("partNumber").unwrap_or_default())?;
         let range = request.header("x-amz-copy-source-range").map(parse_range).transpose()?;
         let (bucket, key, id) = (request.bucket(), request.key(), upload_id(request));
-        let upload = self.store.upload(bucket, key, id).await?;
+        let upload = self.store.uploads().info(bucket, key, id).await?;
         let (info, body) =
             self.open(&authorized, request.origin(), &request.headers, range).await?;
         let size = range.map_or(info.size, |span| span.end - span.start);
@@ -112,6 +112,7 @@ impl ObjectApi {
         let mut copied = CopyStream::new(body, sum.algorithm);
         let written = self
             .store_to_write(&request.headers)?
+            .uploads()
             .put_part(bucket, key, id, number, size, &mut copied)
             .await;
         let written = written.map_err(|error| copied.cause(error))?;
@@ -160,7 +161,7 @@ impl ObjectApi {
     ) -> Result<(ObjectInfo, Option<ObjectBody>), S3Error> {
         let mut refusal = None;
         let select = |info: &ObjectInfo| {
-            if let Err(error) = store.check_key(info.envelope.as_ref()) {
+            if let Err(error) = store.keyring().check_key(info.envelope.as_ref()) {
                 refusal = Some(error.into());
                 return None;
             }
@@ -176,7 +177,7 @@ impl ObjectApi {
             }
             range.or((info.size > 0).then_some(Span { start: 0, end: info.size }))
         };
-        let source = store.get(&origin.bucket, &origin.key, origin.version, select).await;
+        let source = store.objects().get(&origin.bucket, &origin.key, origin.version, select).await;
         let (info, body) = source.map_err(|error| match error {
             basalt_store::Error::IsMarker { .. } => {
                 let text = "The source of a copy must not be a delete marker.";
@@ -292,6 +293,8 @@ mod tests {
     use std::collections::VecDeque;
 
     use basalt_engine::units::SetIndex;
+
+    use basalt_store::VersionName;
 
     use super::*;
     use crate::testing::run;

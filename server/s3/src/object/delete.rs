@@ -68,8 +68,13 @@ impl ObjectApi {
             let forced = self.auth.begin_forced(&asker, bucket).await?;
             let may_remove =
                 async |deletion: &Deletion| self.auth.may_remove(&forced, deletion).await;
-            Box::pin(self.store.delete_folder(bucket, request.key(), &may_remove, &removed))
-                .await?;
+            Box::pin(self.store.objects().delete_folder(
+                bucket,
+                request.key(),
+                &may_remove,
+                &removed,
+            ))
+            .await?;
             forced.outcome()?;
             return Ok(response::empty(StatusCode::NO_CONTENT));
         }
@@ -79,7 +84,7 @@ impl ObjectApi {
         let may_bypass_governance =
             self.may_bypass_governance(request, &authorized.asker(), &key, named).await;
         let deletion = Deletion { key, version, condition, may_bypass_governance };
-        let deleted = match self.store.delete(request.bucket(), &deletion).await {
+        let deleted = match self.store.objects().delete(request.bucket(), &deletion).await {
             Ok(deleted) => {
                 self.events.announce_deletion(request, &deletion, deleted);
                 deleted
@@ -170,7 +175,12 @@ impl ObjectApi {
         // A sender who may delete none of the keys does not learn whether the bucket exists.
         let mut done = match valid.is_empty() && !asker.is_root() {
             true => Vec::new().into_iter(),
-            false => self.store.delete_many(request.bucket(), &valid, &removed).await?.into_iter(),
+            false => self
+                .store
+                .objects()
+                .delete_many(request.bucket(), &valid, &removed)
+                .await?
+                .into_iter(),
         };
         let outcome = |entry: &Entry| {
             let deletion = entry.deletion.clone()?;

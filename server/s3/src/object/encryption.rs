@@ -27,7 +27,7 @@ impl ObjectApi {
                             method specified";
                 Err(S3Error::new(Code::InvalidArgument, text))
             }
-            (one, other) => Ok(self.store.under(one.or(other))),
+            (one, other) => Ok(self.store.with_encryption(one.or(other))),
         }
     }
 
@@ -40,12 +40,12 @@ impl ObjectApi {
             let text = "x-amz-server-side-encryption header is not supported for this operation.";
             return Err(S3Error::new(Code::InvalidArgument, text));
         }
-        Ok(self.store.under(self.of_customer(headers, CUSTOMER)?))
+        Ok(self.store.with_encryption(self.of_customer(headers, CUSTOMER)?))
     }
 
     /// Returns a store handle for reading a copy source with these encryption headers.
     pub(crate) fn store_to_copy_from(&self, headers: &HeaderMap) -> Result<Store, S3Error> {
-        Ok(self.store.under(self.of_customer(headers, CUSTOMER_OF_SOURCE)?))
+        Ok(self.store.with_encryption(self.of_customer(headers, CUSTOMER_OF_SOURCE)?))
     }
 
     /// No failure repeats a value: any of them may be the key.

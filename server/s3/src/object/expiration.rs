@@ -20,7 +20,7 @@ impl ObjectApi {
         info: &ObjectInfo,
     ) {
         if request.parameter("versionId").is_none()
-            && let Some(rules) = self.store.rules_for_response(request.bucket()).await
+            && let Some(rules) = self.store.buckets().rules_for_response(request.bucket()).await
             && let Some(told) = expiry(&rules, request, info.size, &info.tags, info.modified_ms)
         {
             response::set(answer, EXPIRATION, &told);
@@ -34,7 +34,7 @@ impl ObjectApi {
         request: &Request,
         written: &Written,
     ) {
-        if let Some(rules) = self.store.rules_for_response(request.bucket()).await
+        if let Some(rules) = self.store.buckets().rules_for_response(request.bucket()).await
             && let Some(told) =
                 expiry(&rules, request, written.size, &written.tags, written.modified_ms)
         {

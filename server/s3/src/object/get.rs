@@ -129,6 +129,7 @@ impl ObjectApi {
     ) -> bool {
         !self
             .store
+            .objects()
             .head(bucket, key, version)
             .await
             .is_ok_and(|now| now.operation == info.operation)
@@ -145,17 +146,17 @@ impl ObjectApi {
         let store = self.store_to_read(&request.headers)?.for_client(request.is_anonymous);
         let mut sent = None;
         let mut select = |info: &ObjectInfo, parts: &[ObjectPart]| {
-            let has_key = store.check_key(info.envelope.as_ref()).map_err(S3Error::from);
+            let has_key = store.keyring().check_key(info.envelope.as_ref()).map_err(S3Error::from);
             let selected = has_key.and_then(|()| asked.select(info, parts));
             let span = selected.as_ref().ok().and_then(|sent| sent.span(info));
             sent = Some(selected);
             span
         };
         let (info, parts, body) = match asked.part {
-            Some(_) => store.get_with_parts(bucket, key, version, select).await?,
+            Some(_) => store.objects().get_with_parts(bucket, key, version, select).await?,
             None => {
                 let select = |info: &ObjectInfo| select(info, &[]);
-                let (info, body) = store.get(bucket, key, version, select).await?;
+                let (info, body) = store.objects().get(bucket, key, version, select).await?;
                 (info, Vec::new(), body)
             }
         };
@@ -173,15 +174,15 @@ impl ObjectApi {
         self.receive_version_probe(request).await?;
         let store = self.store_to_read(&request.headers)?;
         let found = match asked.part {
-            Some(_) => store.head_with_parts(bucket, key, version).await,
-            None => store.head(bucket, key, version).await.map(|info| (info, Vec::new())),
+            Some(_) => store.objects().head_with_parts(bucket, key, version).await,
+            None => store.objects().head(bucket, key, version).await.map(|info| (info, Vec::new())),
         };
         let (info, parts) = match found {
             Ok(found) => found,
             Err(error) => return self.generate_or_fail(&asked, &authorized, error.into()).await,
         };
         authorized.check_tags(bucket, key, request.parameter("versionId"), &info.tags)?;
-        store.check_key(info.envelope.as_ref())?;
+        store.keyring().check_key(info.envelope.as_ref())?;
         let sent = asked.select(&info, &parts)?;
         let mut answer = asked.head_of_answer(&info, &parts, sent)?;
         self.set_lock_headers(&mut answer, request, &authorized, &info).await;
@@ -201,15 +202,15 @@ impl ObjectApi {
         let wanted = RequestedAttributes::of(request);
         if wanted.is_err() {
             // That there is no such bucket says more.
-            self.store.bucket(bucket).await?;
+            self.store.buckets().get(bucket).await?;
         }
         let (wanted, store) = (wanted?, self.store_to_read(&request.headers)?);
         let (info, parts) = match wanted.has("ObjectParts") {
-            true => store.head_with_parts(bucket, key, version).await?,
-            false => (store.head(bucket, key, version).await?, Vec::new()),
+            true => store.objects().head_with_parts(bucket, key, version).await?,
+            false => (store.objects().head(bucket, key, version).await?, Vec::new()),
         };
         authorized.check_tags(bucket, key, request.parameter("versionId"), &info.tags)?;
-        store.check_key(info.envelope.as_ref())?;
+        store.keyring().check_key(info.envelope.as_ref())?;
         self.events.announce(request, Kind::Attributes, || Version::read(&info));
         let mut answer = response::xml(wanted.document(&info, &parts));
         response::set(&mut answer, LAST_MODIFIED, &date::http(info.modified_ms));

@@ -29,7 +29,7 @@ impl ObjectApi {
     ) -> Result<S3Response, S3Error> {
         let (bucket, key) = (request.bucket(), request.key());
         self.require_lock(bucket).await?;
-        let info = self.store.head(bucket, key, requested_version(request)?).await?;
+        let info = self.store.objects().head(bucket, key, requested_version(request)?).await?;
         authorized.check_tags(bucket, key, request.parameter("versionId"), &info.tags)?;
         let (kind, document) = match request.operation {
             Operation::GetLegalHold => {
@@ -77,12 +77,25 @@ impl ObjectApi {
         let (bucket, key) = (request.bucket(), request.key());
         let name = match requested_version(request)? {
             Some(name) => name,
-            None => self.store.head(bucket, key, None).await?.version.unwrap_or(VersionName::Null),
+            None => self
+                .store
+                .objects()
+                .head(bucket, key, None)
+                .await?
+                .version
+                .unwrap_or(VersionName::Null),
         };
         let retain = |from| ObjectLockState { retention: asked.retention, ..from };
         match asked.is_held {
-            Some(is_held) => self.store.set_legal_hold(bucket, key, name, is_held).await?,
-            None => self.store.protect(bucket, key, name, may_bypass_governance, retain).await?,
+            Some(is_held) => {
+                self.store.objects().set_legal_hold(bucket, key, name, is_held).await?
+            }
+            None => {
+                self.store
+                    .objects()
+                    .protect(bucket, key, name, may_bypass_governance, retain)
+                    .await?
+            }
         }
         let kind = if asked.is_held.is_some() { Kind::PutLegalHold } else { Kind::PutRetention };
         self.events.announce_unread(request, kind, Some(name)).await;
@@ -158,7 +171,7 @@ impl ObjectApi {
 
     async fn require_lock(&self, bucket: &str) -> Result<(), S3Error> {
         let text = "Bucket is missing Object Lock Configuration";
-        let lock = self.store.bucket(bucket).await?.lock;
+        let lock = self.store.buckets().get(bucket).await?.lock;
         lock.map(drop).ok_or_else(|| S3Error::new(Code::InvalidRequest, text))
     }
 }

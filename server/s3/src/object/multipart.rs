@@ -43,7 +43,8 @@ impl ObjectApi {
             original: replica::original_id(request)?,
         };
         let (bucket, key) = (request.bucket(), request.key());
-        let (id, envelope) = self.store_to_write(headers)?.begin_upload(bucket, key, new).await?;
+        let (id, envelope) =
+            self.store_to_write(headers)?.uploads().begin(bucket, key, new).await?;
         let mut xml = Writer::s3("InitiateMultipartUploadResult");
         xml.text("Bucket", bucket);
         xml.text("Key", &String::from_utf8_lossy(key));
@@ -68,7 +69,7 @@ impl ObjectApi {
     ) -> Result<S3Response, S3Error> {
         let number = part_number(request.parameter("partNumber").unwrap_or_default())?;
         let (bucket, key, id) = (request.bucket(), request.key(), upload_id(request));
-        let upload = self.store.upload(bucket, key, id).await?;
+        let upload = self.store.uploads().info(bucket, key, id).await?;
         // The checksum of the whole is made from those of the parts, so a part gets one even where
         // the client states none, or another.
         let checksums = match &upload.checksum {
@@ -82,7 +83,7 @@ impl ObjectApi {
         let size = checked_size(&expected)?;
         let mut body = RequestBody::new(body, watch, expected);
         let store = self.store_to_write(&request.headers)?.for_client(request.is_anonymous);
-        let written = store.put_part(bucket, key, id, number, size, &mut body).await?;
+        let written = store.uploads().put_part(bucket, key, id, number, size, &mut body).await?;
         let mut answer = written_answer(&written);
         encryption::set_encryption_headers(
             &mut answer,
@@ -111,9 +112,9 @@ impl ObjectApi {
         let parts = parse_completion(&document)?;
         let (bucket, key, id) = (request.bucket(), request.key(), upload_id(request));
         let written =
-            self.store.complete_upload(bucket, key, id, &parts, condition, &claims).await?;
+            self.store.uploads().complete(bucket, key, id, &parts, condition, &claims).await?;
         if claims.original_ms.is_some() {
-            Box::pin(self.store.make_latest_current(bucket, key)).await?;
+            self.store.objects().make_latest_current(bucket, key).await?;
         }
         self.events.announce_completion(request, &written).await;
         let location = self.endpoint.location(&request.headers, bucket, key);
@@ -134,7 +135,7 @@ impl ObjectApi {
         _authorized: Authorized,
     ) -> Result<S3Response, S3Error> {
         let (bucket, key) = (request.bucket(), request.key());
-        self.store.abort_upload(bucket, key, upload_id(request)).await?;
+        self.store.uploads().abort(bucket, key, upload_id(request)).await?;
         Ok(response::empty(StatusCode::NO_CONTENT))
     }
 }

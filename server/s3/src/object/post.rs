@@ -128,7 +128,7 @@ impl ObjectApi {
             condition: Condition::None,
         };
         let mut source = RequestBody::new(&mut file, watch, expected);
-        let written = store.put_extended(put, extension, &mut source).await;
+        let written = store.objects().put_extended(put, extension, &mut source).await;
         drop(source);
         match (written, file.fault()) {
             (Ok(written), _) => {

@@ -44,13 +44,18 @@ impl ObjectApi {
             true if request.is_anonymous => {
                 self.check_prospect(&put).await?;
                 watch.reserve(PIECE_BYTES as u64).await?;
-                Box::pin(store.put_in_reserved_pieces(put, extension.protection, &mut body)).await?
+                Box::pin(store.uploads().put_streaming_reserved(
+                    put,
+                    extension.protection,
+                    &mut body,
+                ))
+                .await?
             }
             true => {
                 self.check_prospect(&put).await?;
-                store.put_in_pieces(put, extension.protection, &mut body).await?
+                store.uploads().put_streaming(put, extension.protection, &mut body).await?
             }
-            false => store.put_extended(put, extension, &mut body).await?,
+            false => store.objects().put_extended(put, extension, &mut body).await?,
         };
         self.events.announce(request, Kind::Put, || {
             Version::written(&written, attributes::metadata(&request.headers).unwrap_or_default())
@@ -72,9 +77,9 @@ impl ObjectApi {
     /// is decided.
     async fn check_prospect(&self, put: &Put) -> Result<(), Error> {
         if matches!(put.condition, Condition::None) {
-            return self.store.bucket(&put.bucket).await.map(drop);
+            return self.store.buckets().get(&put.bucket).await.map(drop);
         }
-        let etag = match self.store.head(&put.bucket, &put.key, None).await {
+        let etag = match self.store.objects().head(&put.bucket, &put.key, None).await {
             Ok(info) => Some(info.etag.to_string()),
             Err(Error::NoSuchKey | Error::Deleted { .. }) => None,
             Err(error) => return Err(error),

@@ -106,7 +106,9 @@ impl ObjectApi {
         let extension = self.requested_extension(&put.bucket, headers).await?;
         let mut body = RequestBody::new(body, watch, expected);
         let store = self.store_to_write(headers)?;
-        if let Some(written) = store.put_replica(put, extension, original, &mut body).await? {
+        if let Some(written) =
+            store.objects().put_replica(put, extension, original, &mut body).await?
+        {
             self.events.announce(request, Kind::Put, || Version::written(&written, metadata));
             let mut answer = written_answer(&written);
             crate::protocol::encryption::set_encryption_headers(
@@ -127,7 +129,7 @@ impl ObjectApi {
     /// first delivery may have been interrupted before the latest version was made current again.
     pub(crate) async fn receive_version_probe(&self, request: &Request) -> Result<(), S3Error> {
         if request.header(PROXY_REQUEST) == Some("false") {
-            Box::pin(self.store.make_latest_current(request.bucket(), request.key())).await?;
+            self.store.objects().make_latest_current(request.bucket(), request.key()).await?;
         }
         Ok(())
     }
@@ -142,9 +144,9 @@ impl ObjectApi {
         if amendment != ReplicaUpdate::default() {
             // Fails where there is no lock for what is asked.
             self.requested_extension(bucket, &request.headers).await?;
-            self.store.amend(bucket, key, id, &amendment).await?;
+            self.store.objects().update_replica(bucket, key, id, &amendment).await?;
         }
-        Ok(self.store.head(bucket, key, VersionName::parse(id.as_str())).await?)
+        Ok(self.store.objects().head(bucket, key, VersionName::parse(id.as_str())).await?)
     }
 
     /// Applies a replicated metadata change, which arrives as a copy of a version onto itself.
@@ -177,12 +179,15 @@ impl ObjectApi {
         let mut deletion = Deletion::of(key.clone());
         let deleted = match (is_marker(request), requested_version(request)?) {
             (true, _) => {
-                self.store.put_marker_replica(bucket, key, self.original(request)?).await?
+                self.store
+                    .objects()
+                    .put_marker_replica(bucket, key, self.original(request)?)
+                    .await?
             }
             (false, None | Some(VersionName::Null)) => Deleted::absent(Some(VersionName::Null)),
             (false, version) => {
                 deletion.version = version;
-                match self.store.remove_replica(bucket, &deletion).await {
+                match self.store.objects().remove_replica(bucket, &deletion).await {
                     Err(Error::NoSuchKey) => Deleted::absent(version),
                     deleted => deleted?,
                 }

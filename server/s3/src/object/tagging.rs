@@ -24,7 +24,7 @@ impl ObjectApi {
         authorized: Authorized,
     ) -> Result<S3Response, S3Error> {
         let version = requested_version(request)?;
-        let info = self.store.head(request.bucket(), request.key(), version).await?;
+        let info = self.store.objects().head(request.bucket(), request.key(), version).await?;
         let asked = request.parameter("versionId");
         authorized.check_tags(request.bucket(), request.key(), asked, &info.tags)?;
         let mut answer = response::xml(document(&info.tags));
@@ -67,7 +67,8 @@ impl ObjectApi {
         status: StatusCode,
     ) -> Result<S3Response, S3Error> {
         let asked = requested_version(request)?;
-        let version = self.store.set_tags(request.bucket(), request.key(), asked, tags).await?;
+        let version =
+            self.store.objects().set_tags(request.bucket(), request.key(), asked, tags).await?;
         self.events.announce_unread(request, kind, version).await;
         let mut answer = response::empty(status);
         set_version(&mut answer, version);

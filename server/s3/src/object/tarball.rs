@@ -169,7 +169,7 @@ impl ObjectApi {
         let store = self.store_to_write(headers).expect("that was checked at the beginning");
         let store = store.for_client(plan.request.is_anonymous);
         let extension = plan.extension().expect("that was checked before the first entry").clone();
-        let written = store.put_extended(put, extension, content).await?;
+        let written = store.objects().put_extended(put, extension, content).await?;
         self.events.announce_of((occasion, headers), what, || Version::written(&written, metadata));
         Ok(())
     }

@@ -102,7 +102,7 @@ fn a_policy_that_is_not_understood_is_no_permission() {
     put(&world, "/bucket/key");
     let kept = Bytes::from_static(b"{\"Version\": \"2030-01-01\", \"Statement\": []}");
     let store = world.store.clone();
-    let writing = async move { store.set_bucket_setting("bucket", "policy", Some(kept)).await };
+    let writing = async move { store.buckets().set_setting("bucket", "policy", Some(kept)).await };
     world.simulation.block_on(&world.runtime, writing).expect("written");
     denied(&world.ask_unsigned("GET", "/bucket/key", &[], b""));
     denied(&world.ask_as(ALICE, "GET", "/bucket/key", &[], b""));

@@ -26,8 +26,8 @@ const PACKAGE: usize = 64 << 10;
 
 /// As after a start with these keys.
 fn restart(world: &World, wrapping: WrappingKeys) {
-    world.store.wrap_with(wrapping);
-    world.runtime.spawn(world.store.clone().rewrap_at_start());
+    world.store.keyring().wrap_with(wrapping);
+    world.runtime.spawn(world.store.keyring().rewrap_at_start());
     world.simulation.run_for(Duration::from_secs(1));
 }
 
@@ -428,6 +428,6 @@ fn checksums_under_a_customer_key_are_shown_only_with_the_key() {
     }
     assert_eq!(get(&world, "key?attributes", &asking).element("ChecksumCRC32"), crc);
     let store = world.store.clone();
-    let without_key = async move { store.head("bucket", &"key".into(), None).await };
+    let without_key = async move { store.objects().head("bucket", &"key".into(), None).await };
     assert_eq!(world.simulation.block_on(&world.runtime, without_key).unwrap().checksums, []);
 }

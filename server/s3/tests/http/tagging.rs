@@ -174,12 +174,12 @@ fn upkeep(world: &World, key: &str) {
     let (store, key) = (world.store.clone(), key.to_owned());
     world.simulation.block_on(&world.runtime, async move {
         let set = SetIndex(0);
-        let bucket = store.bucket("bucket").await.expect("it is there");
+        let bucket = store.buckets().get("bucket").await.expect("it is there");
         let key = Key::new(Keyspace::Objects, bucket.incarnation, key.as_bytes());
-        store.settle_key(set, &key).await.expect("every drive answers");
+        store.repair().settle_key(set, &key).await.expect("every drive answers");
         for drive in (0..4).map(DriveIndex) {
-            for orphan in store.orphans(set, drive).await.expect("it answers") {
-                store.free_orphan(set, &[drive], &orphan).await.expect("it answers");
+            for orphan in store.repair().orphans(set, drive).await.expect("it answers") {
+                store.repair().free_orphan(set, &[drive], &orphan).await.expect("it answers");
             }
         }
     });

@@ -59,7 +59,7 @@ fn completion(parts: &[(u32, String)]) -> String {
 fn sweep(world: &World, age: Duration) -> UploadSweepCounts {
     let store = world.store.clone();
     world.simulation.block_on(&world.runtime, async move {
-        store.sweep_uploads(SET, age).await.expect("every drive answers")
+        store.uploads().sweep(SET, age).await.expect("every drive answers")
     })
 }
 
@@ -252,9 +252,9 @@ fn upload(world: &World, key: &str, count: u32, data: &[u8]) {
 fn release(world: &World) -> usize {
     let store = world.store.clone();
     world.simulation.block_on(&world.runtime, async move {
-        let seats = SetPositions::all_here(store.mailbox().drive_count(SET));
+        let seats = SetPositions::all_here(store.sets().mailbox().drive_count(SET));
         basalt_store::testing::settle_all(&store).await;
-        let released = store.release_relocated(SET, seats.drives(), None).await;
+        let released = store.registers().release_relocated(SET, seats.drives(), None).await;
         let released = released.expect("every drive answers");
         assert_eq!(released.next, None, "all of it was one page");
         released.shards
@@ -289,7 +289,7 @@ fn who_reads_an_object_gets_all_of_its_parts_though_it_is_gone() {
         let store = world.store.clone();
         let (mut body, mut piece) = world.simulation.block_on(&world.runtime, async move {
             let whole = |info: &ObjectInfo| Some(Span { start: 0, end: info.size });
-            let found = store.get("bucket", &Bytes::from("key"), None, whole).await;
+            let found = store.objects().get("bucket", &Bytes::from("key"), None, whole).await;
             let mut body = found.expect("it is there").1.expect("all of it");
             let first = body.next().await.expect("its first bytes");
             (body, first)
@@ -504,8 +504,9 @@ fn free_orphans(world: &World) -> usize {
     world.simulation.block_on(&world.runtime, async move {
         let mut freed = 0;
         for drive in (0..4).map(DriveIndex) {
-            for orphan in store.orphans(SET, drive).await.expect("it answers") {
-                freed += store.free_orphan(SET, &[drive], &orphan).await.expect("all answer");
+            for orphan in store.repair().orphans(SET, drive).await.expect("it answers") {
+                freed +=
+                    store.repair().free_orphan(SET, &[drive], &orphan).await.expect("all answer");
             }
         }
         freed
@@ -516,10 +517,10 @@ fn free_orphans(world: &World) -> usize {
 fn rebuild_a_part(world: &World, key: &'static str) {
     let (store, runtime) = (world.store.clone(), world.runtime.clone());
     world.simulation.block_on(&runtime, async move {
-        let ask = |request| store.mailbox().send(SET, vec![(DriveIndex(0), request)]);
+        let ask = |request| store.sets().mailbox().send(SET, vec![(DriveIndex(0), request)]);
         let told = ask(Request::Relocated { after: None, limit: 1 }).next().await;
         let Some((_, Reply::Orphans { entries, .. })) = told else { panic!("{told:?}") };
-        let incarnation = store.bucket("bucket").await.expect("it is there").incarnation;
+        let incarnation = store.buckets().get("bucket").await.expect("it is there").incarnation;
         let object = Key::new(Keyspace::Objects, incarnation, key.as_bytes());
         let drop = Request::DoubtShard { payload: entries[0].payload, key: object.clone() };
         let dropped = ask(drop).next().await;
@@ -528,7 +529,10 @@ fn rebuild_a_part(world: &World, key: &'static str) {
         let Some((_, Reply::Scanned { entries, .. })) = told else { panic!("{told:?}") };
         let keys: Vec<&Key> = entries.iter().map(|entry| &entry.key).collect();
         assert_eq!(keys, [&object]);
-        assert_eq!(store.settle_key(SET, &object).await.expect("settled"), SettleOutcome::Fully);
+        assert_eq!(
+            store.repair().settle_key(SET, &object).await.expect("settled"),
+            SettleOutcome::Fully
+        );
     });
 }
 

@@ -29,7 +29,7 @@ fn the_documents_are_generated_unless_an_object_is_stored() {
 fn a_quota_is_the_capacity() {
     let world = world();
     let store = world.store.clone();
-    let set = async move { store.set_quota("bucket", Some(1000)).await };
+    let set = async move { store.buckets().set_quota("bucket", Some(1000)).await };
     world.simulation.block_on(&world.runtime, set).unwrap();
     world.ask("PUT", "/bucket/key", &[], b"data");
     world.let_readers_go();

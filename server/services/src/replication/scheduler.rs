@@ -143,7 +143,7 @@ impl Worker for Scheduler {
     }
 
     async fn step(&mut self, _: &Context) -> StepResult {
-        let mut found = self.scan.turn(&self.sender.server.store).await;
+        let mut found = self.scan.turn(&self.sender.server.store.replication()).await;
         let has_more = self.scan.is_under_way() && !found.is_empty();
         found.retain(|item| self.sender.is_due(item));
         for items in found.chunk_by(|one, next| one.bucket == next.bucket) {
@@ -226,12 +226,12 @@ impl Sender {
         // That the first set cannot be read is logged by who watches its drives.
         let store = &self.server.store;
         if !names.contains_key(&incarnation) {
-            let buckets = store.buckets().await.ok()?;
+            let buckets = store.buckets().list().await.ok()?;
             *names = buckets.into_iter().map(|bucket| (bucket.incarnation, bucket.name)).collect();
             self.links.borrow_mut().retain(|(bucket, _), _| names.contains_key(bucket));
         }
-        let bucket = store.bucket(names.get(&incarnation)?).await.ok()?;
-        let rules = store.replication(&bucket).await.ok()?.unwrap_or_default();
+        let bucket = store.buckets().get(names.get(&incarnation)?).await.ok()?;
+        let rules = store.replication_queue().rules(&bucket).await.ok()?.unwrap_or_default();
         (bucket.incarnation == incarnation).then(|| Rc::new(SourceBucket { bucket, rules }))
     }
 
@@ -243,7 +243,8 @@ impl Sender {
             }
             PendingSubject::Removal(chore) => self.send_removal(source, chore).await,
             PendingSubject::CatchingUp => {
-                self.alone(bucket, &Bytes::new(), store.catch_up_with_rules(bucket)).await
+                self.alone(bucket, &Bytes::new(), store.replication().catch_up_with_rules(bucket))
+                    .await
             }
         };
         let (mut pauses, now) = (self.pauses.borrow_mut(), self.now());
@@ -260,7 +261,7 @@ impl Sender {
                     PendingSubject::Removal(chore) => chore.as_bytes(),
                     PendingSubject::CatchingUp => b"",
                 };
-                store.set_aside("replication", (&bucket.name, name), error);
+                store.registers().report_skipped("replication", (&bucket.name, name), error);
             }
             Ok(_) => {}
         }
@@ -306,14 +307,17 @@ impl Sender {
 
     async fn present_rules(&self, source: &SourceBucket) -> Result<Rc<Rules>> {
         let store = &self.server.store;
-        let rules = store.replication(&store.bucket(&source.bucket.name).await?).await?;
+        let rules = store
+            .replication_queue()
+            .rules(&store.buckets().get(&source.bucket.name).await?)
+            .await?;
         Ok(rules.unwrap_or_default())
     }
 
     async fn send_versions(&self, source: &SourceBucket, key: &Bytes) -> Result<bool> {
         let (store, bucket) = (&self.server.store, &source.bucket);
         let (mut behind, mut has_got_on) = (Targets::new(), false);
-        for debt in store.debts(bucket, key).await? {
+        for debt in store.replication().pending_versions(bucket, key).await? {
             let (mut arrived, mut has_failed) = (Targets::new(), false);
             let mut void = self.unnamed(source, &debt.owed).await?;
             let targets = &(&debt.owed - &void) - &behind;
@@ -329,7 +333,10 @@ impl Sender {
                     }
                 }
             }
-            store.record_replication((bucket, key), &debt, (&arrived, &void), has_failed).await?;
+            store
+                .replication()
+                .record_replication((bucket, key), &debt, (&arrived, &void), has_failed)
+                .await?;
             has_got_on |= !arrived.is_empty() || !void.is_empty();
         }
         Ok(has_got_on)
@@ -337,7 +344,7 @@ impl Sender {
 
     async fn send_removal(&self, source: &SourceBucket, chore: &str) -> Result<Option<bool>> {
         let (store, bucket) = (&self.server.store, &source.bucket);
-        let Some(removal) = store.pending_removal(bucket, chore).await? else {
+        let Some(removal) = store.replication_queue().pending_removal(bucket, chore).await? else {
             return Ok(Some(false));
         };
         let key = Bytes::from(removal.key.clone());
@@ -348,7 +355,7 @@ impl Sender {
                 owed.extend(self.present_rules(source).await?.sites());
             }
             let is_for_sites = !owed.is_disjoint(&source.rules.sites());
-            if store.has_removed(bucket, &removal, is_for_sites).await? {
+            if store.replication().has_removed(bucket, &removal, is_for_sites).await? {
                 let task = Task::Removal { name: &removal.name, alias: &removal.alias };
                 for (target, sent) in self.send(source, &key, &owed, task).await {
                     if matches!(sent, Some(Ok(_))) {
@@ -362,6 +369,7 @@ impl Sender {
                 return Ok(false);
             }
             store
+                .replication()
                 .note_removal(bucket, chore, &PendingRemoval { owed, ..removal })
                 .await
                 .map(|()| true)

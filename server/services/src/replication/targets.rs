@@ -31,7 +31,7 @@ impl Replicator {
         mut target: RemoteTarget,
         is_update: bool,
     ) -> Result<String, S3Error> {
-        self.store.require_all_upgraded("replication").await?;
+        self.store.sets().require_all_upgraded("replication").await?;
         self.replication.refuse_rules_at_site().await?;
         check_bucket_name(&target.bucket)?;
         let others = self.replication.targets_of(bucket).await?;
@@ -136,7 +136,12 @@ impl Replicator {
             self.replication.targets_of(bucket).await?.iter().any(|target| target.arn == arn);
         let id = TargetId::of_arn(arn).filter(|_| is_there);
         let id = id.ok_or(AdminError::from(Reason::RemoteTargetMissing))?;
-        if self.store.replication(bucket).await?.is_some_and(|rules| rules.targets().contains(&id))
+        if self
+            .store
+            .replication_queue()
+            .rules(bucket)
+            .await?
+            .is_some_and(|rules| rules.targets().contains(&id))
         {
             return Err(AdminError::from(Reason::RemoteTargetInUse).into());
         }

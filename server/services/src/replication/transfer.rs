@@ -82,9 +82,12 @@ impl KeyReplication<'_> {
         debt: &PendingVersion,
     ) -> Result<ReplicationOutcome, RemoteError> {
         let store = self.store;
-        let found = match store.head_with_parts(&self.bucket.name, self.key, Some(debt.name)).await
+        let found = match store
+            .objects()
+            .head_with_parts(&self.bucket.name, self.key, Some(debt.name))
+            .await
         {
-            Ok((info, _)) if store.check_key(info.envelope.as_ref()).is_err() => {
+            Ok((info, _)) if store.keyring().check_key(info.envelope.as_ref()).is_err() => {
                 return Ok(ReplicationOutcome::Void);
             }
             Ok(found) => Some(found),
@@ -278,7 +281,7 @@ impl KeyReplication<'_> {
     ) -> Result<Option<ObjectBody>, RemoteError> {
         let is_it = |now: &ObjectInfo| (now.size, now.etag) == (info.size, info.etag);
         let select = |now: &ObjectInfo| (is_it(now) && span.start < span.end).then_some(span);
-        let found = self.store.get(&self.bucket.name, self.key, Some(name), select).await;
+        let found = self.store.objects().get(&self.bucket.name, self.key, Some(name), select).await;
         let (now, body) = found.map_err(RemoteError::own)?;
         if is_it(&now) {
             Ok(body)

@@ -42,7 +42,7 @@ const NOT_PUBLIC: &[u8] =
 impl SiteGroup<'_> {
     pub(super) async fn find_bucket(&self, name: &str) -> Result<Option<LocalItem>, S3Error> {
         let store = &self.server.store;
-        let bucket = match store.bucket(name).await {
+        let bucket = match store.buckets().get(name).await {
             Err(Error::NoSuchBucket) => return Ok(None),
             bucket => bucket?,
         };
@@ -52,7 +52,7 @@ impl SiteGroup<'_> {
             (QUOTA, bucket.quota_bytes.map(|bytes| bytes.to_string())),
         ];
         for (field, setting) in SETTINGS {
-            let kept = store.bucket_setting(name, setting).await?;
+            let kept = store.buckets().setting(name, setting).await?;
             fields.push((field, kept.map(|text| String::from_utf8_lossy(&text).into_owned())));
         }
         let set = fields.into_iter().filter_map(|(field, value)| Some((field.to_owned(), value?)));
@@ -76,13 +76,13 @@ impl SiteGroup<'_> {
             (None, None) => return Ok(0),
             (Some(found), None) => {
                 // One that stays does not wait for its removals: these may wait behind versions that need it at the others.
-                let bucket = store.bucket(name).await?;
-                let deleted = match store.is_empty(bucket.incarnation).await? {
+                let bucket = store.buckets().get(name).await?;
+                let deleted = match store.buckets().is_empty(bucket.incarnation).await? {
                     false => Err(Error::BucketNotEmpty),
-                    true if store.has_pending_removals(&bucket).await? => {
+                    true if store.replication_queue().has_pending_removals(&bucket).await? => {
                         return Err(S3Error::new(Code::BucketNotEmpty, REMOVALS_OWED));
                     }
-                    true => store.delete_bucket(name).await,
+                    true => store.buckets().delete(name).await,
                 };
                 match deleted {
                     Ok(()) => {
@@ -112,8 +112,9 @@ impl SiteGroup<'_> {
             (Some(found), Some(wanted)) => (found.mark, wanted),
             (None, Some(wanted)) => {
                 check_bucket_name(name)?;
-                let bucket = store.create_bucket(name).await?;
+                let bucket = store.buckets().create(name).await?;
                 store
+                    .buckets()
                     .set_versioning(name, Versioning::Enabled, VersioningExclusions::default())
                     .await?;
                 announce(Kind::BucketCreated);
@@ -128,11 +129,15 @@ impl SiteGroup<'_> {
         }
         for (field, setting) in settings.into_iter().filter(|(field, _)| differs(*field)) {
             store
-                .set_bucket_setting(name, setting, wanted.get(field).cloned().map(Bytes::from))
+                .buckets()
+                .set_setting(name, setting, wanted.get(field).cloned().map(Bytes::from))
                 .await?;
         }
         if differs(QUOTA) {
-            store.set_quota(name, wanted.get(QUOTA).and_then(|bytes| bytes.parse().ok())).await?;
+            store
+                .buckets()
+                .set_quota(name, wanted.get(QUOTA).and_then(|bytes| bytes.parse().ok()))
+                .await?;
         }
         if let Some(lock) = wanted.get(LOCK).filter(|_| differs(LOCK)) {
             server.buckets.import_lock(name, lock.as_bytes()).await?;
@@ -142,7 +147,7 @@ impl SiteGroup<'_> {
             Some(document) => {
                 server.buckets.set_shared_encryption(name, document.as_bytes()).await?
             }
-            None => store.set_encryption(name, None, None).await?,
+            None => store.buckets().set_encryption(name, None, None).await?,
         }
         Ok(mark)
     }
@@ -157,10 +162,11 @@ impl SiteGroup<'_> {
         let (store, name) = (&self.server.store, &bucket.name);
         if !self.others.is_empty() && bucket.versioning != Versioning::Enabled {
             store
+                .buckets()
                 .set_versioning(name, Versioning::Enabled, VersioningExclusions::default())
                 .await?;
         }
-        let before = store.replication(bucket).await?.map(|rules| rules.0.clone());
+        let before = store.replication_queue().rules(bucket).await?.map(|rules| rules.0.clone());
         let before = before.unwrap_or_default();
         let mut rules: Vec<Rule> =
             before.iter().filter(|one| !one.is_for_site()).cloned().collect();
@@ -196,7 +202,10 @@ impl SiteGroup<'_> {
             return Ok(());
         }
         let rules = Rules(rules);
-        store.set_replication(name, Some(&rules).filter(|rules| !rules.0.is_empty())).await?;
+        store
+            .replication_queue()
+            .set_rules(name, Some(&rules).filter(|rules| !rules.0.is_empty()))
+            .await?;
         for former in before.iter().filter(|rule| !rules.targets().contains(&rule.target)) {
             self.server.change_kept::<RemoteTarget>(&name_of(former.target), |_| Ok(None)).await?;
         }

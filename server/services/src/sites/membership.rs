@@ -31,14 +31,14 @@ impl SiteReplicator {
         if query.get("replicateILMExpiry") == Some("true") {
             return Err(S3Error::not_implemented("--replicate-ilm-expiry"));
         }
-        self.store.require_all_upgraded("site replication").await?;
+        self.store.sets().require_all_upgraded("site replication").await?;
         let (named, mut all) = (parse_sites_to_add(body)?, Vec::new());
         for one in &named {
             let told = self.introduction_of(one).await?;
             let (deployment, region) = (told.deployment.clone(), told.region.clone());
             all.push((Address { deployment, region, ..one.address.clone() }, told));
         }
-        let asked = self.store.deployment().to_string();
+        let asked = self.store.sets().deployment().to_string();
         let runtime = self.store.runtime();
         let invitations = invitations(&all, &asked, runtime.wall().0, || runtime.random_u64());
         let mut invited: Vec<_> = named.iter().zip(invitations.map_err(refusal)?).collect();
@@ -89,13 +89,13 @@ impl SiteReplicator {
     }
 
     pub(super) async fn introduce(&self) -> Result<String, S3Error> {
-        self.store.require_all_upgraded("site replication").await?;
+        self.store.sets().require_all_upgraded("site replication").await?;
         let (membership, others) = self.league().await?.map(|one| (one.own, one.others)).unzip();
         let others = others.into_iter().flatten().map(|(ticket, site)| (ticket, site.address));
         let introduction = Introduction {
-            deployment: self.store.deployment().to_string(),
+            deployment: self.store.sets().deployment().to_string(),
             region: self.auth.region().as_deref().unwrap_or_default().to_owned(),
-            has_buckets: !self.store.buckets().await?.is_empty(),
+            has_buckets: !self.store.buckets().list().await?.is_empty(),
             membership,
             others: others.collect(),
         };
@@ -103,12 +103,12 @@ impl SiteReplicator {
     }
 
     pub(super) async fn follow_invitation(&self, body: &[u8]) -> Result<(), S3Error> {
-        self.store.require_all_upgraded("site replication").await?;
+        self.store.sets().require_all_upgraded("site replication").await?;
         let Invitation { membership, others } =
             serde_json::from_slice(body).map_err(|_| AdminError::from(Reason::BodyUnreadable))?;
         let is_ticket =
             |text: &str| text.len() <= 64 && text.bytes().all(|one| one.is_ascii_alphanumeric());
-        if membership.address.deployment != self.store.deployment().to_string()
+        if membership.address.deployment != self.store.sets().deployment().to_string()
             || !others
                 .iter()
                 .map(|other| &other.0)

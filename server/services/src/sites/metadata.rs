@@ -116,14 +116,14 @@ impl SiteGroup<'_> {
         self.write(&entry, taken).await?;
         // Its versions wait for that.
         if item.kind == Kind::Bucket && !life.is_over {
-            self.wire(&self.server.store.bucket(&item.name).await?, Some(life)).await?;
+            self.wire(&self.server.store.buckets().get(&item.name).await?, Some(life)).await?;
         }
         Ok(())
     }
 
     /// The summary that the site sync task last stored.
     pub(super) async fn summary(&self) -> Result<Summary, S3Error> {
-        let kept = self.server.store.value(SUMMARY).await?.unwrap_or_default();
+        let kept = self.server.store.values().get(SUMMARY).await?.unwrap_or_default();
         let (ticket, summary): (String, Summary) =
             serde_json::from_slice(&kept).unwrap_or_default();
         Ok(if ticket == self.own.ticket { summary } else { Summary::new() })
@@ -131,9 +131,9 @@ impl SiteGroup<'_> {
 
     pub(super) async fn write_summary(&self, summary: &Summary) -> Result<(), S3Error> {
         let text = serde_json::to_vec(&(&self.own.ticket, summary)).expect("numbers");
-        let before = self.server.store.value_to_change(SUMMARY).await?;
+        let before = self.server.store.values().get_for_update(SUMMARY).await?;
         if before.bytes.as_deref() != Some(&text[..]) {
-            self.server.store.change_value(before, Some(text.into())).await?;
+            self.server.store.values().update(before, Some(text.into())).await?;
         }
         Ok(())
     }

@@ -237,7 +237,7 @@ impl SiteSync {
     }
 
     async fn notice_buckets(&mut self, league: &SiteGroup<'_>) -> Result<(), S3Error> {
-        let all = league.server.store.buckets().await?;
+        let all = league.server.store.buckets().list().await?;
         let all: BTreeMap<_, _> = all.into_iter().map(|one| (one.name.clone(), one)).collect();
         self.buckets.retain(|name, seen| all.get(name) == Some(seen));
         let names = all.keys().chain(self.noted_buckets.keys());
@@ -347,7 +347,7 @@ impl SiteGroup<'_> {
             if server.shut_out(|ticket| sites.iter().any(|site| site.0 == ticket)).await? {
                 server.identities.publish().await?;
             }
-            for bucket in server.store.buckets().await? {
+            for bucket in server.store.buckets().list().await? {
                 self.wire(&bucket, None).await?;
             }
         }
@@ -355,8 +355,8 @@ impl SiteGroup<'_> {
             server.change_kept::<EncryptedSiteEntry>(&name, |_| Ok(None)).await?;
         }
         if own.has_left {
-            let summary = server.store.value_to_change(SUMMARY).await?;
-            server.store.change_value(summary, None).await?;
+            let summary = server.store.values().get_for_update(SUMMARY).await?;
+            server.store.values().update(summary, None).await?;
             server
                 .change_kept::<Membership>(Membership::OWN, |held| {
                     Ok(held.filter(|held| held != own))

@@ -195,7 +195,7 @@ fn targets_are_for_administrators_and_their_secrets_for_nobody() {
     let store = here.store.clone();
     let kept = here
         .simulation
-        .block_on(&here.runtime, async move { store.values("remote-target/").await });
+        .block_on(&here.runtime, async move { store.values().list("remote-target/").await });
     let kept = String::from_utf8(kept.expect("all is well")[0].1.to_vec()).expect("JSON");
     assert!(kept.contains("sealed") && !kept.contains(SECRET), "{kept}");
 

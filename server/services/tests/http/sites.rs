@@ -292,7 +292,7 @@ fn the_status_names_what_a_site_lacks() {
     assert_eq!(sites.s3(0, "PUT", "/bucket", b"").status, 200);
     let status =
         |query: &str| sites.call(0, "GET", &format!("site-replication/status{query}")).document;
-    let of = |site: usize| sites.worlds[site].store.deployment().to_string();
+    let of = |site: usize| sites.worlds[site].store.sets().deployment().to_string();
     sites.settle();
     let told = status("");
     assert_eq!((&told["MaxUsers"], &told["MaxBuckets"]), (&json!(1), &json!(1)));
@@ -323,8 +323,9 @@ fn sites_that_part_keep_what_they_have_and_nothing_of_each_other() {
         assert_eq!(sites.s3(site, "GET", "/bucket/key", b"").text(), "data");
         assert_eq!(sites.s3(site, "GET", "/bucket?replication", b"").status, 404);
         let store = world.store.clone();
-        let left =
-            async move { [store.values("site").await, store.values("remote-target/").await] };
+        let left = async move {
+            [store.values().list("site").await, store.values().list("remote-target/").await]
+        };
         assert_eq!(world.simulation.block_on(&world.runtime, left), [Ok(vec![]), Ok(vec![])]);
     }
     sites.settle();

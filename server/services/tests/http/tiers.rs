@@ -90,7 +90,10 @@ const AS_IT_IS: (&str, &str) = ("Version", "v1");
 fn pass(world: &World) {
     let store = world.server().store().clone();
     world.simulation.block_on(&world.runtime, async move {
-        let mut pass = LifecyclePass::begin(&store, "bucket").await.unwrap().expect("it has rules");
+        let mut pass = LifecyclePass::begin(&store.lifecycle(), "bucket")
+            .await
+            .unwrap()
+            .expect("it has rules");
         while !Box::pin(pass.step(&async |_, _| ())).await.unwrap().is_last {}
     });
 }
@@ -171,7 +174,7 @@ fn a_rule_takes_objects_to_a_tier_which_stays_while_they_do() {
     other.is_down.set(true);
     pass(&world);
     assert_eq!(
-        (head().header("x-amz-storage-class"), world.store.expiry_counts().failures),
+        (head().header("x-amz-storage-class"), world.store.lifecycle().expiry_counts().failures),
         ("", 1)
     );
     other.is_down.set(false);

@@ -13,9 +13,10 @@ use basalt_engine::record::Record;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::units::Incarnation;
 
+use super::Buckets;
 use crate::api::Versioning;
+use crate::api::bucket_config::Quota;
 use crate::error::{Error, Result};
-use crate::store::Store;
 use crate::version::is_null;
 
 /// For so long what drives told is taken as it is. Then they are asked again, beside the writes.
@@ -23,13 +24,6 @@ const FRESH: Duration = Duration::from_secs(1);
 /// What is older is nothing to go by: the write waits for an answer.
 const STALE: Duration = Duration::from_secs(5);
 const BUCKETS_REMEMBERED_MAX: usize = 10_000;
-
-/// A bucket and its quota.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Quota {
-    pub bucket: Incarnation,
-    pub bytes_max: Option<u64>,
-}
 
 /// This core's cached usage of buckets that have a quota.
 #[derive(Clone, Default)]
@@ -116,9 +110,9 @@ impl QuotaCache {
     }
 }
 
-impl Store {
+impl Buckets {
     /// Room for `bytes` more in a bucket. Nothing is asked where it has no quota.
-    pub(crate) async fn claim_room(
+    pub(crate) async fn reserve_quota(
         &self,
         quota: Quota,
         bytes: u64,
@@ -128,26 +122,26 @@ impl Store {
         }
         let now = self.runtime().now();
         let is_within = |limit, then: Option<Moment>| then.is_some_and(|at| now.since(at) < limit);
-        let QuotaUsage { asked, answered, .. } = self.quotas().with(quota.bucket, |used| *used);
+        let QuotaUsage { asked, answered, .. } = self.state.quotas.with(quota.bucket, |used| *used);
         if !is_within(STALE, answered) {
             self.ask_for_usage(quota.bucket).await;
         } else if !is_within(FRESH, asked) {
-            let store = self.clone();
-            self.runtime().spawn(async move { store.ask_for_usage(quota.bucket).await });
+            let this = self.clone();
+            self.runtime().spawn(async move { this.ask_for_usage(quota.bucket).await });
         }
-        if let Ok(claimed) = self.quotas().claim(quota, bytes) {
+        if let Ok(claimed) = self.state.quotas.claim(quota, bytes) {
             return Ok(Some(claimed));
         }
         // Much may have been deleted since: nothing is refused by what was told before.
         self.ask_for_usage(quota.bucket).await;
-        self.quotas().claim(quota, bytes).map(Some)
+        self.state.quotas.claim(quota, bytes).map(Some)
     }
 
     /// Where no drive tells, as while all other nodes are of an earlier release, it stays as it was.
     async fn ask_for_usage(&self, bucket: Incarnation) {
-        let known = self.quotas();
+        let known = &self.state.quotas;
         let ended = known.ask(bucket, self.runtime().now());
-        let usage = self.bucket_usage(bucket).await;
+        let usage = self.usage(bucket).await;
         known.with(bucket, |used| {
             used.answered = Some(self.runtime().now());
             if let Ok(usage) = usage {

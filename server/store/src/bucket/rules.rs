@@ -9,31 +9,19 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment, Random};
+use futures_util::future::LocalBoxFuture;
 
-use super::stored::Value;
-use super::{ATTEMPTS, SYSTEM_SET};
+use super::{ATTEMPTS, Buckets};
+use crate::api::bucket_config::RulesRevision;
 use crate::error::{Error, Result};
+use crate::format::bucket::Value;
+use crate::placement::SYSTEM_SET;
 use crate::rules::lifecycle::{Presentation, Rules};
-use crate::store::Store;
 
 /// For so long answers tell of rules without a look at their bucket.
 const TOLD_FOR: Duration = Duration::from_secs(1);
 /// Of all editions that a core has at hand.
 const RULES_MAX: usize = 10_000;
-
-/// Identifies a revision of rules, uniquely across all buckets.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct RulesRevision(pub(crate) u64);
-
-impl RulesRevision {
-    fn setting(self) -> String {
-        format!("lifecycle/{:016x}", self.0)
-    }
-
-    fn presentation(self) -> String {
-        format!("lifecycle-presentation/{:016x}", self.0)
-    }
-}
 
 /// The revisions that a core has cached, and when each was last seen to be current.
 #[derive(Default)]
@@ -58,81 +46,98 @@ impl LifecycleRulesCache {
     }
 }
 
-impl Store {
+impl Buckets {
     /// Replaces the lifecycle rules. No deletion under the old rules starts after this returns.
     pub async fn set_rules(&self, bucket: &str, rules: Option<&Rules>) -> Result<()> {
         self.set_presented_rules(bucket, rules, None).await
     }
 
     /// As [`Self::set_rules`], and stores how the client wrote them.
-    pub async fn set_presented_rules(
-        &self,
-        bucket: &str,
-        rules: Option<&Rules>,
-        presentation: Option<&Presentation>,
-    ) -> Result<()> {
-        let new = rules.map(|_| RulesRevision(self.runtime().random_u64()));
-        if let Some((edition, rules)) = new.zip(rules) {
-            self.require_upgraded(SYSTEM_SET, "a lifecycle rule").await?;
-            let stored = serde_json::to_vec(rules).expect("texts, numbers and lists");
-            self.set_bucket_setting(bucket, &edition.setting(), Some(stored.into())).await?;
-            if let Some(presentation) = presentation {
-                let stored = serde_json::to_vec(presentation).expect("texts, flags and lists");
-                self.set_bucket_setting(bucket, &edition.presentation(), Some(stored.into()))
-                    .await?;
+    pub fn set_presented_rules<'a>(
+        &'a self,
+        bucket: &'a str,
+        rules: Option<&'a Rules>,
+        presentation: Option<&'a Presentation>,
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let new = rules.map(|_| RulesRevision(self.runtime().random_u64()));
+            if let Some((edition, rules)) = new.zip(rules) {
+                self.sets().require_upgraded(SYSTEM_SET, "a lifecycle rule").await?;
+                let stored = serde_json::to_vec(rules).expect("texts, numbers and lists");
+                self.set_setting(bucket, &edition.setting(), Some(stored.into())).await?;
+                if let Some(presentation) = presentation {
+                    let stored = serde_json::to_vec(presentation).expect("texts, flags and lists");
+                    self.set_setting(bucket, &edition.presentation(), Some(stored.into())).await?;
+                }
             }
-        }
-        let before = self.change_bucket(bucket, &|value| Value { rules: new, ..value }).await?;
-        let former = before.rules.filter(|former| Some(*former) != new);
-        for setting in former.into_iter().flat_map(|it| [it.setting(), it.presentation()]) {
-            if let Err(error) = self.set_bucket_setting(bucket, &setting, None).await {
-                tracing::debug!(bucket, %error, "could not remove the previous lifecycle rules; they have no effect");
+            let before = self.change_bucket(bucket, &|value| Value { rules: new, ..value }).await?;
+            let former = before.rules.filter(|former| Some(*former) != new);
+            for setting in former.into_iter().flat_map(|it| [it.setting(), it.presentation()]) {
+                if let Err(error) = self.set_setting(bucket, &setting, None).await {
+                    tracing::debug!(bucket, %error, "could not remove the previous lifecycle rules; they have no effect");
+                }
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// The current rules, and how they were written. Rules that an earlier release stored get the default presentation.
-    pub async fn presented_rules(&self, bucket: &str) -> Result<Option<(Rc<Rules>, Presentation)>> {
-        for _ in 0..ATTEMPTS {
-            let Some((edition, rules)) = self.rules(bucket).await? else { return Ok(None) };
-            let stored = self.bucket_setting(bucket, &edition.presentation()).await?;
-            // It is also missing if other rules have just replaced these.
-            if stored.is_some() || self.bucket(bucket).await?.rules == Some(edition) {
-                let presentation = stored.and_then(|stored| serde_json::from_slice(&stored).ok());
-                return Ok(Some((rules, presentation.unwrap_or_default())));
+    pub fn presented_rules<'a>(
+        &'a self,
+        bucket: &'a str,
+    ) -> LocalBoxFuture<'a, Result<Option<(Rc<Rules>, Presentation)>>> {
+        Box::pin(async move {
+            for _ in 0..ATTEMPTS {
+                let Some((edition, rules)) = self.rules(bucket).await? else { return Ok(None) };
+                let stored = self.setting(bucket, &edition.presentation()).await?;
+                // It is also missing if other rules have just replaced these.
+                if stored.is_some() || self.get(bucket).await?.rules == Some(edition) {
+                    let presentation =
+                        stored.and_then(|stored| serde_json::from_slice(&stored).ok());
+                    return Ok(Some((rules, presentation.unwrap_or_default())));
+                }
             }
-        }
-        Err(Error::Conflict)
+            Err(Error::Conflict)
+        })
     }
 
     /// The current lifecycle rules.
-    pub async fn rules(&self, bucket: &str) -> Result<Option<(RulesRevision, Rc<Rules>)>> {
-        for _ in 0..ATTEMPTS {
-            let now = self.runtime().now();
-            let Some(edition) = self.bucket(bucket).await?.rules else { return Ok(None) };
-            if let Some(rules) = self.editions().confirm(edition, now) {
-                return Ok(Some((edition, rules)));
+    pub fn rules<'a>(
+        &'a self,
+        bucket: &'a str,
+    ) -> LocalBoxFuture<'a, Result<Option<(RulesRevision, Rc<Rules>)>>> {
+        Box::pin(async move {
+            for _ in 0..ATTEMPTS {
+                let now = self.runtime().now();
+                let Some(edition) = self.get(bucket).await?.rules else {
+                    return Ok(None);
+                };
+                if let Some(rules) = self.state.lifecycle_rules.confirm(edition, now) {
+                    return Ok(Some((edition, rules)));
+                }
+                // Where it is not there, another has just taken its place.
+                if let Some(stored) = self.setting(bucket, &edition.setting()).await? {
+                    return Ok(Some((
+                        edition,
+                        self.state.lifecycle_rules.learn(edition, &stored, now)?,
+                    )));
+                }
             }
-            // Where it is not there, another has just taken its place.
-            if let Some(stored) = self.bucket_setting(bucket, &edition.setting()).await? {
-                return Ok(Some((edition, self.editions().learn(edition, &stored, now)?)));
-            }
-        }
-        Err(Error::RulesUnreadable)
+            Err(Error::RulesUnreadable)
+        })
     }
 
     /// The rules for response headers, never for deletion. Reads nothing if the bucket had no rules
     /// when this core last read it.
     pub async fn rules_for_response(&self, bucket: &str) -> Option<Rc<Rules>> {
-        let edition = self.remembered_bucket(bucket)?.rules?;
-        let known = self.editions().0.borrow().get(&edition).cloned();
+        let edition = self.registers().cached_bucket(bucket)?.rules?;
+        let known = self.state.lifecycle_rules.0.borrow().get(&edition).cloned();
         match known {
             Some((rules, seen)) if self.runtime().now().since(seen) < TOLD_FOR => Some(rules),
             _ => {
                 // One looks, and the others go on meanwhile.
-                self.editions().confirm(edition, self.runtime().now());
-                Box::pin(self.rules(bucket)).await.ok()?.map(|(_, rules)| rules)
+                self.state.lifecycle_rules.confirm(edition, self.runtime().now());
+                self.rules(bucket).await.ok()?.map(|(_, rules)| rules)
             }
         }
     }

@@ -10,12 +10,12 @@ use basalt_engine::seam::Clock;
 use basalt_engine::units::{DriveIndex, Incarnation, SetIndex};
 use basalt_engine::usage::Usage;
 use basalt_net::mailbox::Mailbox;
-use futures_util::future::join_all;
+use futures_util::future::{LocalBoxFuture, join_all};
 
+use super::Buckets;
 use crate::api::Bucket;
 use crate::error::{Error, Result};
-use crate::key::asking::STEP_DEADLINE;
-use crate::store::Store;
+use crate::sets::query::STEP_DEADLINE;
 
 /// Buckets that a drive tells of at a time.
 const PAGE_BUCKETS: u32 = 1000;
@@ -23,29 +23,31 @@ const DRIVES_ASKED: usize = 3;
 
 type Page = (Vec<(Incarnation, Usage)>, bool);
 
-impl Store {
+impl Buckets {
     /// All buckets with their usage.
-    pub async fn buckets_with_usage(&self) -> Result<Vec<(Bucket, Usage)>> {
-        let buckets = self.buckets().await?;
-        let mut usages = BTreeMap::<Incarnation, Usage>::new();
-        for set in self.sets() {
-            for (bucket, usage) in self.usage_of_set(set).await? {
-                let sum = usages.entry(bucket).or_default();
-                *sum = sum.plus(usage);
+    pub fn list_with_usage(&self) -> LocalBoxFuture<'_, Result<Vec<(Bucket, Usage)>>> {
+        Box::pin(async move {
+            let buckets = self.registers().read_buckets().await?;
+            let mut usages = BTreeMap::<Incarnation, Usage>::new();
+            for set in self.sets().indexes() {
+                for (bucket, usage) in self.usage_of_set(set).await? {
+                    let sum = usages.entry(bucket).or_default();
+                    *sum = sum.plus(usage);
+                }
             }
-        }
-        let used = |bucket: Bucket| {
-            let usage = usages.remove(&bucket.incarnation).unwrap_or_default();
-            (bucket, usage)
-        };
-        Ok(buckets.into_iter().map(used).collect())
+            let used = |bucket: Bucket| {
+                let usage = usages.remove(&bucket.incarnation).unwrap_or_default();
+                (bucket, usage)
+            };
+            Ok(buckets.into_iter().map(used).collect())
+        })
     }
 
     /// The usage of each bucket on one set.
     pub async fn usage_of_set(&self, set: SetIndex) -> Result<BTreeMap<Incarnation, Usage>> {
         let (mut usages, mut after) = (BTreeMap::new(), None);
         loop {
-            let (page, more) = self.told_of_usage(set, after, PAGE_BUCKETS).await?;
+            let (page, more) = self.usage_on_drives(set, after, PAGE_BUCKETS).await?;
             after = page.last().map(|(bucket, _)| *bucket);
             usages.extend(page);
             if !more {
@@ -55,9 +57,9 @@ impl Store {
     }
 
     /// The usage of one bucket over all sets.
-    pub async fn bucket_usage(&self, bucket: Incarnation) -> Result<Usage> {
+    pub async fn usage(&self, bucket: Incarnation) -> Result<Usage> {
         let before = bucket.0.checked_sub(1).map(Incarnation);
-        let asked = self.sets().map(|set| self.told_of_usage(set, before, 1));
+        let asked = self.sets().indexes().map(|set| self.usage_on_drives(set, before, 1));
         let mut sum = Usage::default();
         for told in join_all(asked).await {
             let (found, _) = told?;
@@ -67,21 +69,22 @@ impl Store {
         Ok(sum)
     }
 
-    async fn told_of_usage(
+    async fn usage_on_drives(
         &self,
         set: SetIndex,
         after: Option<Incarnation>,
         limit: u32,
     ) -> Result<Page> {
-        let drives = (0..self.mailbox().drive_count(set) as u8).map(DriveIndex);
-        let voting: Vec<DriveIndex> = drives.filter(|&drive| self.is_voting(set, drive)).collect();
+        let drives = (0..self.sets().mailbox().drive_count(set) as u8).map(DriveIndex);
+        let voting: Vec<DriveIndex> =
+            drives.filter(|&drive| self.sets().is_voting(set, drive)).collect();
         for asked in voting.chunks(DRIVES_ASKED) {
             let request = Request::Usage { after, limit };
             let requests = asked.iter().map(|&drive| (drive, request.clone())).collect();
-            let mut replies = self.mailbox().send(set, requests);
+            let mut replies = self.sets().mailbox().send(set, requests);
             let deadline = self.runtime().now().plus(STEP_DEADLINE);
             let mut told = Vec::new();
-            while let Some((_, reply)) = self.next_before(&mut replies, deadline).await {
+            while let Some((_, reply)) = self.sets().next_before(&mut replies, deadline).await {
                 // Nodes of earlier releases say how their drives are instead.
                 if let Reply::Usage { buckets, more } = reply {
                     told.push((buckets, more));

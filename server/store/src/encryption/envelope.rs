@@ -9,7 +9,7 @@ use aws_lc_rs::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 use aws_lc_rs::hmac;
 use bytes::{Buf, BufMut, Bytes};
 
-use super::packages::TAG_BYTES;
+use super::chunks::TAG_BYTES;
 use crate::wrapping::{KEY_BYTES, cipher, random};
 
 const SALT_BYTES: usize = 32;
@@ -67,7 +67,7 @@ impl ObjectKey {
 
     /// The ETag of a body with that MD5. Under a customer's key it tells nothing of the body, and is still the same for a part
     /// that is sent twice.
-    pub(super) fn etag(&self, md5: [u8; 16]) -> [u8; 16] {
+    pub(crate) fn etag(&self, md5: [u8; 16]) -> [u8; 16] {
         if !self.envelope.is_of_customer() {
             return md5;
         }

@@ -17,13 +17,13 @@ use basalt_net::lag::Lag;
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
+use super::PayloadIo;
 use super::admission::{Admission, Permit};
-use super::gathered::{DecodeBlocker, WindowShards};
+use super::decode::{DecodeBlocker, WindowShards};
 use super::window::{ShardFault, Window};
-use crate::api::Span;
 use crate::error::{Error, Result};
-use crate::key::asking::{DriveQuery, LAST_RESORT, STEP_DEADLINE};
-use crate::store::Store;
+use crate::sets::query::{DriveQuery, LAST_RESORT, STEP_DEADLINE};
+use crate::span::Span;
 
 /// Object bytes that a window aims at where memory is scarce. Elsewhere it is a run: one read of each drive, with the
 /// checksums.
@@ -55,7 +55,7 @@ impl std::ops::AddAssign for WindowCounts {
 
 /// Reads bytes `span` of one payload, in order.
 pub(crate) struct PayloadReader {
-    store: Store,
+    payload_io: PayloadIo,
     /// What is being read.
     key: Key,
     layout: Layout,
@@ -111,7 +111,7 @@ struct WindowRead {
 
 impl PayloadReader {
     pub(crate) fn new(
-        store: Store,
+        payload_io: PayloadIo,
         key: Key,
         layout: Layout,
         span: Span,
@@ -120,7 +120,7 @@ impl PayloadReader {
         assert!(span.start <= span.end && span.end <= layout.bytes);
         let (avoid, reported) = (ShardSet::EMPTY, ShardSet::EMPTY);
         Self {
-            store,
+            payload_io,
             key,
             layout,
             ahead: span,
@@ -177,7 +177,7 @@ impl PayloadReader {
         };
         if was_whole && !reading.gathered.rebuilt.is_empty() {
             let missing = self.avoid | self.shards_that(Lag::failing);
-            self.store.count_windows(|counts| {
+            self.payload_io.count_windows(|counts| {
                 match reading.gathered.rebuilt.is_disjoint(missing) {
                     true => counts.rebuilt_slow += 1,
                     false => counts.rebuilt_missing += 1,
@@ -192,7 +192,8 @@ impl PayloadReader {
         if self.following.is_none()
             && let Some(window) = self.window_ahead()
         {
-            let room = self.turn.wait(window.bytes(&self.layout), self.store.runtime()).await?;
+            let room =
+                self.turn.wait(window.bytes(&self.layout), self.payload_io.runtime()).await?;
             self.following = Some(self.begin(window, room));
         }
         let next = self.following.take();
@@ -218,7 +219,7 @@ impl PayloadReader {
 
     fn begin(&mut self, window: Window, _room: Option<Permit>) -> Box<WindowRead> {
         self.ahead.start = window.span.end;
-        self.store.count_windows(|counts| counts.read += 1);
+        self.payload_io.count_windows(|counts| counts.read += 1);
         let gathered = WindowShards::new(&self.layout, window);
         let asked = self.ask(window, self.first_choice(gathered.wanted));
         Box::new(WindowRead {
@@ -240,7 +241,7 @@ impl PayloadReader {
         if !others.is_disjoint(doubtful) && wanted.is_disjoint(self.avoid) {
             return wanted;
         }
-        let now = self.store.runtime().now();
+        let now = self.payload_io.runtime().now();
         others | ((wanted - self.avoid) & self.shards_that(|lag| lag.to_try(now)))
     }
 
@@ -256,7 +257,7 @@ impl PayloadReader {
     }
 
     fn shards_that(&self, are: impl FnOnce(&Lag) -> DriveSet) -> ShardSet {
-        self.layout.shards_on(self.store.lag(self.set(), are))
+        self.layout.shards_on(self.payload_io.sets().lag(self.set(), are))
     }
 
     fn set(&self) -> SetIndex {
@@ -264,7 +265,7 @@ impl PayloadReader {
     }
 
     fn ask(&self, window: Window, shards: ShardSet) -> DriveQuery {
-        self.store.ask(self.set(), self.requests(window, shards))
+        self.payload_io.sets().ask(self.set(), self.requests(window, shards))
     }
 
     fn requests(&self, window: Window, shards: ShardSet) -> Vec<(DriveIndex, Request)> {
@@ -278,14 +279,14 @@ impl PayloadReader {
     async fn gather(&mut self, reading: &mut WindowRead) -> Result<()> {
         let WindowShards { window, wanted, .. } = reading.gathered;
         let needed = usize::from(self.layout.data_shards);
-        let began = self.store.runtime().now();
+        let began = self.payload_io.runtime().now();
         let ends = began.plus(DEADLINE);
-        let (mut since, mut patience) = (began, self.store.late_after(&reading.asked));
+        let (mut since, mut patience) = (began, self.payload_io.sets().late_after(&reading.asked));
         // Those that are not counted on any more, whatever is known of their drives.
         let mut overdue = ShardSet::EMPTY;
         let mut insists = false;
         loop {
-            while let Some((drive, reply)) = reading.asked.at_hand() {
+            while let Some((drive, reply)) = reading.asked.try_next() {
                 self.take(reading, drive, reply);
             }
             let usable = reading.gathered.usable();
@@ -302,7 +303,7 @@ impl PayloadReader {
                 reading
                     .asked
                     .add(self.ask(window, self.likeliest(others, needed - expected.len())));
-                since = self.store.runtime().now();
+                since = self.payload_io.runtime().now();
                 continue;
             }
             if coming.is_empty() {
@@ -311,12 +312,13 @@ impl PayloadReader {
                 }
                 // Without the drives that could not be reached it fails: they may be back in a moment.
                 let away = std::mem::replace(&mut reading.away, ShardSet::EMPTY);
-                reading.asked = self.store.insist(self.set(), self.requests(window, away));
+                reading.asked =
+                    self.payload_io.sets().send_required(self.set(), self.requests(window, away));
                 continue;
             }
             let until = since.plus(patience.min(LAST_RESORT)).min(ends);
-            let answer = self.store.next_answer(&mut reading.asked, until).await;
-            let now = self.store.runtime().now();
+            let answer = self.payload_io.sets().next_answer(&mut reading.asked, until).await;
+            let now = self.payload_io.runtime().now();
             match answer {
                 Some((drive, reply)) => self.take(reading, drive, reply),
                 None if now >= ends => return Err(unreadable),
@@ -326,8 +328,8 @@ impl PayloadReader {
                     reading.asked.open = DriveSet::EMPTY;
                 }
                 None => {
-                    self.store.note_waited(&reading.asked, since);
-                    let late_after = self.store.late_after(&reading.asked);
+                    self.payload_io.sets().note_waited(&reading.asked, since);
+                    let late_after = self.payload_io.sets().late_after(&reading.asked);
                     // One read may be stuck while its drive answers all others.
                     if now.since(began)
                         >= (late_after * LONGER * LONGER).clamp(LAST_RESORT, STEP_DEADLINE)
@@ -361,7 +363,12 @@ impl PayloadReader {
         if fault == ShardFault::Wrong && !self.reported.contains(shard) {
             self.reported.insert(shard);
             let drive = self.layout.drive_of(shard);
-            self.store.report_wrong_shard(&self.key, self.set(), drive, self.layout.payload);
+            self.payload_io.sets().report_wrong_shard(
+                &self.key,
+                self.set(),
+                drive,
+                self.layout.payload,
+            );
         }
     }
 }

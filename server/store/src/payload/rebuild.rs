@@ -14,10 +14,10 @@ use basalt_engine::units::{BLOCK_BYTES, BlockCount, DriveIndex, Key, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
+use super::PayloadIo;
 use super::layout::checksum_shard;
 use super::window::{ShardFault, Window, rebuild};
 use crate::error::{Error, Result};
-use crate::store::Store;
 
 /// How long the drives may take for one step.
 const STEP_DEADLINE: Duration = Duration::from_secs(20);
@@ -26,7 +26,7 @@ const OTHERS_AFTER: Duration = Duration::from_secs(1);
 
 /// Makes shards of `layout` durable on the drives that lack them. Answers what became of each.
 pub(crate) async fn rebuild_shards(
-    store: &Store,
+    payload_io: &PayloadIo,
     key: &Key,
     record: &Record,
     layout: &Layout,
@@ -34,7 +34,7 @@ pub(crate) async fn rebuild_shards(
 ) -> Vec<(DriveIndex, Result<()>)> {
     let wanted = lacking.iter().map(|&(drive, shard)| RebuildTarget { drive, shard, failed: None });
     let (wanted, lame) = (wanted.collect(), ShardSet::EMPTY);
-    let mut rebuild = Rebuild { store, key, layout, wanted, lame };
+    let mut rebuild = Rebuild { payload_io, key, layout, wanted, lame };
     match layout.is_small() {
         true => rebuild.whole(record).await,
         false => rebuild.run_by_run(record).await,
@@ -43,8 +43,8 @@ pub(crate) async fn rebuild_shards(
 }
 
 /// Writes one run of the open, unsealed shards on `lacking`, read from `sources` if they answer. Answers what became of each.
-pub(super) async fn rebuild_run(
-    store: &Store,
+pub(crate) async fn rebuild_run(
+    payload_io: &PayloadIo,
     key: &Key,
     layout: &Layout,
     run: u64,
@@ -54,7 +54,7 @@ pub(super) async fn rebuild_run(
     // Every write in flight may be at this after a restart, so its memory counts.
     let shards = usize::from(layout.data_shards) + 2 * lacking.len();
     let bytes = (Window::run(layout, run).shard_bytes() * shards) as u64;
-    let _room = match store.reading().admit(bytes, store.runtime()).await {
+    let _room = match payload_io.read_budget().admit(bytes, payload_io.runtime()).await {
         Ok(room) => room,
         Err(error) => return lacking.iter().map(|drive| (drive, Err(error.clone()))).collect(),
     };
@@ -62,13 +62,13 @@ pub(super) async fn rebuild_run(
     let wanted =
         lacking.iter().map(|drive| RebuildTarget { drive, shard: shard_on(drive), failed: None });
     let lame = (layout.drives() - sources).iter().map(shard_on).collect();
-    let mut rebuild = Rebuild { store, key, layout, wanted: wanted.collect(), lame };
+    let mut rebuild = Rebuild { payload_io, key, layout, wanted: wanted.collect(), lame };
     rebuild.one_run(run).await;
     rebuild.outcomes()
 }
 
 struct Rebuild<'a> {
-    store: &'a Store,
+    payload_io: &'a PayloadIo,
     key: &'a Key,
     layout: &'a Layout,
     wanted: Vec<RebuildTarget>,
@@ -179,11 +179,11 @@ impl Rebuild<'_> {
         shards: &mut [Option<Bytes>],
     ) -> (usize, ShardSet) {
         let set = SetIndex(self.layout.set);
-        let (layout, store) = (self.layout, self.store);
-        let clock = store.runtime();
+        let (layout, payload_io) = (self.layout, self.payload_io);
+        let clock = payload_io.runtime();
         let send = |sources: Vec<usize>| {
             let request = |shard: usize| (layout.drive_of(shard), window.request(layout));
-            store.mailbox().send(set, sources.into_iter().map(request).collect())
+            payload_io.sets().mailbox().send(set, sources.into_iter().map(request).collect())
         };
         let (first, others) = self.sources();
         let mut unanswered: ShardSet = first.iter().copied().collect();
@@ -191,7 +191,8 @@ impl Rebuild<'_> {
         let mut deadline = clock.now().plus(OTHERS_AFTER);
         let mut sound = 0;
         while sound < usize::from(layout.data_shards) {
-            let Some((drive, reply)) = store.next_before(&mut replies, deadline).await else {
+            let Some((drive, reply)) = payload_io.sets().next_before(&mut replies, deadline).await
+            else {
                 let Some(others) = others.take() else { break };
                 self.lame |= unanswered;
                 unanswered |= others.iter().copied().collect();
@@ -207,7 +208,7 @@ impl Rebuild<'_> {
                     sound += 1;
                 }
                 Err(ShardFault::Wrong) if !self.is_wanted(shard) => {
-                    store.report_wrong_shard(self.key, set, drive, layout.payload);
+                    payload_io.sets().report_wrong_shard(self.key, set, drive, layout.payload);
                 }
                 Err(ShardFault::Missing) => self.lame.insert(shard),
                 Err(ShardFault::Wrong) => {}
@@ -219,11 +220,11 @@ impl Rebuild<'_> {
     /// The shards to read first, k of those that nobody wants, and all others.
     fn sources(&self) -> (Vec<usize>, Vec<usize>) {
         let set = SetIndex(self.layout.set);
-        let resting = self.store.resting(set);
+        let backed_off = self.payload_io.sets().backed_off(set);
         let preference = |shard: &usize| {
             let drive = self.layout.drive_of(*shard);
-            let is_away = self.store.mailbox().remote_node(set, drive).is_some();
-            let is_lame = self.lame.contains(*shard) || resting.contains(drive);
+            let is_away = self.payload_io.sets().mailbox().remote_node(set, drive).is_some();
+            let is_lame = self.lame.contains(*shard) || backed_off.contains(drive);
             (self.is_wanted(*shard), is_lame, is_away)
         };
         let mut first: Vec<usize> = (0..self.layout.shards()).collect();
@@ -247,10 +248,12 @@ impl Rebuild<'_> {
         let requests: Vec<_> =
             self.open().map(|wanted| (wanted.drive, request(wanted.shard))).collect();
         let asked: DriveSet = requests.iter().map(|(drive, _)| *drive).collect();
-        let mut replies = self.store.mailbox().send(set, requests);
-        let deadline = self.store.runtime().now().plus(STEP_DEADLINE);
+        let mut replies = self.payload_io.sets().mailbox().send(set, requests);
+        let deadline = self.payload_io.runtime().now().plus(STEP_DEADLINE);
         let (mut done, mut full) = (DriveSet::EMPTY, DriveSet::EMPTY);
-        while let Some((drive, reply)) = self.store.next_before(&mut replies, deadline).await {
+        while let Some((drive, reply)) =
+            self.payload_io.sets().next_before(&mut replies, deadline).await
+        {
             match reply {
                 Reply::Done => done.insert(drive),
                 Reply::Failed(basalt_engine::Error::Full { .. }) => full.insert(drive),

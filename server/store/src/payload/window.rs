@@ -13,7 +13,7 @@ use basalt_engine::units::{BLOCK_BYTES, BlockCount};
 use bytes::Bytes;
 
 use super::layout::checksum_shard;
-use crate::api::Span;
+use crate::span::Span;
 
 /// The bytes `span` of the payload and their offsets in every shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,10 +15,10 @@ use basalt_net::reader::Head;
 use basalt_net::update::WriteIntent;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
-use super::spent::scanned;
+use super::scan::scanned;
 use super::{IN_FLIGHT, Purge, SPACES, done, start_of};
 use crate::error::Result;
-use crate::list::Range;
+use crate::register::range::Range;
 
 /// Marks that one round asks of a drive.
 const MARKS_MAX: u32 = 1024;
@@ -26,12 +26,13 @@ const MARKS_MAX: u32 = 1024;
 impl Purge {
     /// Notes buckets that are closed on a drive and deleted, and ends what is left in them.
     pub(super) async fn note_buckets(&mut self, generation: u32) -> Result<()> {
-        let (store, set, after) = (&self.store, self.set, self.buckets_after);
+        let (purger, set, after) = (&self.purger, self.set, self.buckets_after);
         let closed = |reply| match reply {
             Reply::Closed(buckets) => Some(buckets),
             _ => None,
         };
-        let pages = store
+        let pages = purger
+            .sets()
             .ask_all(set, generation, |_| Request::Closed { after, limit: MARKS_MAX }, closed)
             .await?;
         self.buckets_after =
@@ -45,11 +46,12 @@ impl Purge {
             return Ok(());
         }
         // In this order: a bucket is closed after it was made.
-        for bucket in store.buckets().await? {
+        for bucket in purger.registers().read_buckets().await? {
             gone.remove(&bucket.incarnation);
         }
         // No drive was in a later generation while they were still there.
-        store
+        purger
+            .sets()
             .ask_all(
                 set,
                 generation,
@@ -71,14 +73,14 @@ impl Purge {
 
     /// Answers whether the bucket was empty, as one is that was deleted.
     async fn end_what_is_left(&self, bucket: Incarnation) -> Result<bool> {
-        let (store, set) = (&self.store, self.set);
-        if store.has_versions(set, bucket).await? {
+        let (purger, set) = (&self.purger, self.set);
+        if purger.lister().has_versions(set, bucket).await? {
             return Ok(false);
         }
         for space in SPACES {
             let mut left = Range::all(set, start_of(space, bucket)).with_markers();
             loop {
-                let page = left.next_page(store).await?;
+                let page = left.next_page(&purger.registers()).await?;
                 if page.is_empty() {
                     break;
                 }
@@ -89,8 +91,17 @@ impl Purge {
                         }
                         _ => WriteIntent::Nothing,
                     };
-                    let read = store.read_key_here(set, found.key()).await?;
-                    store.write_after(set, found.key(), store.tombstone(), read.found, wish).await
+                    let read = purger.registers().read_key_here(set, found.key()).await?;
+                    purger
+                        .registers()
+                        .write_after(
+                            set,
+                            found.key(),
+                            purger.registers().tombstone(),
+                            read.found,
+                            wish,
+                        )
+                        .await
                 });
                 stream::iter(ends).buffer_unordered(IN_FLIGHT).try_collect::<()>().await?;
             }
@@ -105,7 +116,7 @@ impl Purge {
         {
             if !self.has_keys(incarnation, generation).await? {
                 let forget = |_| Request::ReopenBucket { incarnation, by: None };
-                self.store.ask_all(self.set, generation, forget, done).await?;
+                self.purger.sets().ask_all(self.set, generation, forget, done).await?;
             }
             self.buckets.remove(0);
         }
@@ -115,7 +126,7 @@ impl Purge {
     async fn has_keys(&self, bucket: Incarnation, generation: u32) -> Result<bool> {
         for space in SPACES {
             let first = |_| Request::Scan { after: Some(start_of(space, bucket)), limit: 1 };
-            let pages = self.store.ask_all(self.set, generation, first, scanned).await?;
+            let pages = self.purger.sets().ask_all(self.set, generation, first, scanned).await?;
             if pages
                 .iter()
                 .flat_map(|(_, (entries, _))| entries)

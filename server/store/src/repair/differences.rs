@@ -17,9 +17,9 @@ use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
 use futures_util::stream::{self, StreamExt};
 
-use super::settle::IN_FLIGHT;
+use super::Repair;
 use crate::error::{Error, Result};
-use crate::store::Store;
+use crate::payload::heal::IN_FLIGHT;
 
 /// Keys of a range where nothing differed lately, and of one where something did.
 const RANGE_KEYS: u32 = 512;
@@ -65,11 +65,11 @@ impl Differences {
     /// Looks at the next range. Answers the keys of it that are held differently; `None` at the end.
     pub(crate) async fn next(
         &mut self,
-        store: &Store,
+        repair: &Repair,
     ) -> Result<Option<BTreeMap<Key, DriveKeyStates>>> {
         while !self.is_over {
             if !self.is_dense {
-                let hashes = self.hashes(store).await?;
+                let hashes = self.hashes(repair).await?;
                 if self.are_alike(&hashes) {
                     self.go_on_behind(hashes.into_values().next().and_then(|hash| hash.next));
                     self.limit = (2 * self.limit).min(RANGE_KEYS);
@@ -80,7 +80,7 @@ impl Differences {
                     continue;
                 }
             }
-            let (mut keys, last) = self.keys(store).await?;
+            let (mut keys, last) = self.keys(repair).await?;
             let all = keys.len();
             keys.retain(|_, told| self.is_different(told));
             self.is_dense = 2 * keys.len() > all;
@@ -111,9 +111,9 @@ impl Differences {
         !same || (self.newcomer.is_some() && first.is_none_or(|(_, is_settled)| !is_settled))
     }
 
-    async fn hashes(&self, store: &Store) -> Result<BTreeMap<DriveIndex, RangeHash>> {
+    async fn hashes(&self, repair: &Repair) -> Result<BTreeMap<DriveIndex, RangeHash>> {
         let request = || Request::HashRange { after: self.after.clone(), limit: self.limit };
-        self.ask(store, request, |reply| match reply {
+        self.ask(repair, request, |reply| match reply {
             Reply::RangeHash(hash) => Some(hash),
             _ => None,
         })
@@ -122,9 +122,9 @@ impl Differences {
 
     /// What drives tell of the keys of the range, and the last key of which all do; `None` where there are
     /// no more.
-    async fn keys(&self, store: &Store) -> Result<(BTreeMap<Key, DriveKeyStates>, Option<Key>)> {
+    async fn keys(&self, repair: &Repair) -> Result<(BTreeMap<Key, DriveKeyStates>, Option<Key>)> {
         let request = || Request::Scan { after: self.after.clone(), limit: self.limit };
-        let pages = self.ask(store, request, |reply| match reply {
+        let pages = self.ask(repair, request, |reply| match reply {
             Reply::Scanned { entries, more } => Some((entries, more)),
             _ => None,
         });
@@ -149,20 +149,20 @@ impl Differences {
     /// Asks the drives that are compared. R that vote have to answer, and the newcomer.
     async fn ask<T>(
         &self,
-        store: &Store,
+        repair: &Repair,
         request: impl Fn() -> Request,
         take: impl Fn(Reply) -> Option<T>,
     ) -> Result<BTreeMap<DriveIndex, T>> {
-        let voting = store.voting_drives(self.set).iter();
+        let voting = repair.sets().voting_drives(self.set).iter();
         let voting = voting.filter(|drive| Some(*drive) != self.newcomer);
         let asked = voting.chain(self.newcomer).map(|drive| (drive, request())).collect();
-        let mut replies = store.mailbox().send(self.set, asked);
+        let mut replies = repair.sets().mailbox().send(self.set, asked);
         let mut answers = BTreeMap::new();
         while let Some((drive, reply)) = replies.next().await {
             answers.extend(take(reply).map(|answer| (drive, answer)));
         }
         let is_there = self.newcomer.is_none_or(|newcomer| answers.contains_key(&newcomer));
-        let needed = store.quorums(self.set).read + usize::from(self.newcomer.is_some());
+        let needed = repair.sets().quorums(self.set).read + usize::from(self.newcomer.is_some());
         let lacking = needed.saturating_sub(answers.len()).max(usize::from(!is_there));
         match u32::try_from(lacking).expect("at most sixteen") {
             0 => Ok(answers),
@@ -173,7 +173,7 @@ impl Differences {
     }
 }
 
-impl Store {
+impl Repair {
     /// Settles the keys after `after` that the drives hold differently although none lists them as unsettled, for about
     /// a minute. Returns how many there were, and the key after which to continue; `None` at the end.
     pub async fn compare_for_a_while(
@@ -192,7 +192,7 @@ impl Store {
             }
             let mut lasting = Vec::new();
             while let Some((key, told)) = keys.pop_first() {
-                if self.told_now(set, &key, &told).await == told {
+                if self.current_key_states(set, &key, &told).await == told {
                     lasting.push(key);
                 }
             }
@@ -209,12 +209,17 @@ impl Store {
     }
 
     /// What the drives that `told` something tell now.
-    async fn told_now(&self, set: SetIndex, key: &Key, told: &DriveKeyStates) -> DriveKeyStates {
+    async fn current_key_states(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        told: &DriveKeyStates,
+    ) -> DriveKeyStates {
         let newest = |digest: Digest| {
             let slot = digest.slots.last()?;
             Some((slot.slot, slot.settled && slot.has_shards))
         };
-        let digests = self.digests(set, key).await.into_iter();
+        let digests = self.sets().digests(set, key).await.into_iter();
         let same = digests.filter(|(drive, _)| told.contains_key(drive));
         same.map(|(drive, digest)| (drive, newest(digest))).collect()
     }

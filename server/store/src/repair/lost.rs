@@ -12,14 +12,14 @@
 //! A lost version is followed by a record that marks it as lost and references the same payloads.
 //! The key stays listed and keeps the data that the version superseded. If an old drive returns
 //! with enough shards, the version is readable again and a further record clears the mark
-//! ([`Store::take_back`]).
+//! ([`Repair::take_back`]).
 //!
 //! No writer may still be about to acknowledge the version, so both conditions must hold
 //! (`docs/internals/protocol.md`, "Lost"):
 //! - Every drive of the current map replies as a member with that map. The missing shards were thus
 //!   on drives that may never return, or were discarded.
 //! - The same record already lacked shards under an older map, and a newer map has since been
-//!   installed ([`Store::fence_lost_writers`]). A writer proposes in one epoch and drives
+//!   installed ([`Repair::fence_lost_writers`]). A writer proposes in one epoch and drives
 //!   reject steps of older epochs, so no copy is in flight and the writer cannot succeed.
 
 use std::collections::BTreeMap;
@@ -37,8 +37,8 @@ use basalt_net::loss::{
 use basalt_net::mailbox::Mailbox;
 use basalt_net::reader::{Head, QuorumRead};
 
+use super::Repair;
 use crate::error::{Error, Result};
-use crate::store::Store;
 use crate::version::{VersionSelector, archived_in};
 
 /// How long a version must be unreachable, with all drives responding, before it counts as lost.
@@ -95,36 +95,38 @@ impl LossCandidates {
     }
 }
 
-impl Store {
+impl Repair {
     /// Finds out whether the newest record of the key is lost, and does what follows from it. Answers whether
     /// another record is the newest one now, or this one is decided.
     pub(crate) async fn consider_loss(&self, set: SetIndex, key: &Key) -> Result<bool> {
-        let epoch = self.map(set).epoch;
+        let epoch = self.sets().map(set).epoch;
         let Some(newest) = self.newest(set, key).await else {
             return Ok(false);
         };
         let (slot, record) = &newest.head;
         let left = self.left_of(set, key, record).await.unwrap_or(RemainingShards::Enough);
         if left == RemainingShards::Enough {
-            self.missed().borrow_mut().forget(set, key);
+            self.state.loss_candidates.borrow_mut().forget(set, key);
             return Ok(false);
         }
         let now = self.runtime().now();
         let what = SuspectedLoss::of(&newest.head, epoch);
         let miss = LossCandidate { what, since: now, is_gone: left == RemainingShards::TooFew };
-        let known = self.missed().borrow_mut().note((set, key.clone()), miss);
-        let known = known.filter(|_| self.map(set).epoch == epoch).unwrap_or(miss);
+        let known = self.state.loss_candidates.borrow_mut().note((set, key.clone()), miss);
+        let known = known.filter(|_| self.sets().map(set).epoch == epoch).unwrap_or(miss);
         let is_fenced = known.what.is_certain(&what);
-        let has_lasted = now.since(known.since) >= self.lost_after();
+        let has_lasted = now.since(known.since) >= self.state.lost_after;
         match loss::judge(newest.decided, miss.is_gone, is_fenced, has_lasted) {
             LossVerdict::Wait => return Ok(false),
             LossVerdict::Decide => {
                 let operation = record.operation();
-                self.decide_without_payload(set, key, *slot, newest.base, operation).await?;
+                self.registers()
+                    .decide_without_payload(set, key, *slot, newest.base, operation)
+                    .await?;
             }
             LossVerdict::Lost => {
                 self.decide_lost(set, key, newest).await?;
-                self.missed().borrow_mut().forget(set, key);
+                self.state.loss_candidates.borrow_mut().forget(set, key);
             }
         }
         Ok(true)
@@ -133,7 +135,7 @@ impl Store {
     /// Whether that record of the key cannot be had back from the drives that are there: its shards are missing, or
     /// have been corrupt for too long to blame a passing read error.
     pub(crate) fn is_gone(&self, set: SetIndex, key: &Key, head: &Head) -> bool {
-        let missed = self.missed().borrow();
+        let missed = self.state.loss_candidates.borrow();
         let known = missed.0.get(&(set, key.clone()));
         known.is_some_and(|known| {
             let has_lasted = self.runtime().now().since(known.since) >= CORRUPT_AFTER;
@@ -143,17 +145,17 @@ impl Store {
 
     /// Renews the map if records were found without enough shards under the current one.
     pub async fn fence_lost_writers(&self, set: SetIndex) -> Result<()> {
-        let epoch = self.map(set).epoch;
-        let needed = self.missed().borrow().any_since(set, epoch);
-        if needed { self.renew_map(set).await } else { Ok(()) }
+        let epoch = self.sets().map(set).epoch;
+        let needed = self.state.loss_candidates.borrow().any_since(set, epoch);
+        if needed { self.membership().renew_map(set).await } else { Ok(()) }
     }
 
     /// The newest record of the key that is decided, or else may be, and whether it is decided, as
     /// every member tells with the present map; `None` where one does not answer.
     async fn newest(&self, set: SetIndex, key: &Key) -> Option<NewestRecord> {
-        let map = self.map(set);
-        let mut reading = QuorumRead::new(self.quorums(set), self.voting_drives(set));
-        for (drive, digest) in self.digests(set, key).await {
+        let map = self.sets().map(set);
+        let mut reading = QuorumRead::new(self.sets().quorums(set), self.sets().voting_drives(set));
+        for (drive, digest) in self.sets().digests(set, key).await {
             reading.add(drive, digest);
         }
         NewestRecord::of(&reading, DriveSet::all(map.drive_count()), map.epoch)
@@ -167,7 +169,7 @@ impl Store {
         let own: Vec<Layout> = record.payloads().collect();
         match self.left_of_payloads(set, &own).await? {
             RemainingShards::Enough if record.form() == PayloadForm::Manifest => {
-                let all = self.payloads_of(key, record).await.ok()?;
+                let all = self.payload_io().payloads_of(key, record).await.ok()?;
                 self.left_of_payloads(set, &all).await
             }
             left => Some(left),
@@ -203,9 +205,9 @@ impl Store {
         if layouts.is_empty() {
             return Some(layouts);
         }
-        let drives = DriveSet::all(self.drive_count(set));
+        let drives = DriveSet::all(self.sets().drive_count(set));
         let ask = |drive| (drive, question(&layouts));
-        let mut replies = self.mailbox().send(set, drives.iter().map(ask).collect());
+        let mut replies = self.sets().mailbox().send(set, drives.iter().map(ask).collect());
         let mut census = ShardCensus::of(layouts);
         while let Some((drive, reply)) = replies.next().await {
             match reply {
@@ -238,7 +240,7 @@ impl Store {
         let lost = described_anew(key, slot, lost);
         let wish =
             move |head: Option<&Head>| loss::loss_write_intent(record.operation(), slot, head);
-        self.write_after(set, key, lost, newest.found(), wish).await
+        self.registers().write_after(set, key, lost, newest.found(), wish).await
     }
 
     /// Rebuilds what was lost, if enough of it has turned up, and has it decided that it is there. Answers
@@ -249,18 +251,20 @@ impl Store {
             return Ok(false);
         }
         let found = found_record(lost, OperationId(self.runtime().random_u128()));
-        let Ok(payloads) = self.payloads_of(key, &found).await else { return Ok(false) };
-        let drives = (0..self.drive_count(set) as u8).map(DriveIndex).collect();
-        self.complete_shards(set, key, &found, &payloads, &drives).await;
-        if !self.are_within_reach(payloads.into_iter()).await {
+        let Ok(payloads) = self.payload_io().payloads_of(key, &found).await else {
+            return Ok(false);
+        };
+        let drives = (0..self.sets().drive_count(set) as u8).map(DriveIndex).collect();
+        self.payload_io().complete_shards(set, key, &found, &payloads, &drives).await;
+        if !self.sets().are_within_reach(payloads.into_iter()).await {
             return Ok(false);
         }
-        let read = self.read_key_here(set, key).await?;
+        let read = self.registers().read_key_here(set, key).await?;
         let (operation, slot) = (lost.operation(), *slot);
         let wish = move |head: Option<&Head>| loss::loss_write_intent(operation, slot, head);
         let version = found.version();
         let found = described_anew(key, slot, found);
-        self.write_after(set, key, found, read.found().clone(), wish).await?;
+        self.registers().write_after(set, key, found, read.found().clone(), wish).await?;
         tracing::warn!(set = set.0, ?key, %version, "a lost version is readable again");
         Ok(true)
     }
@@ -280,17 +284,17 @@ impl Store {
             return Err(lost);
         }
         let found = found_record(&record, record.operation());
-        let is_there = match self.payloads_of(key, &found).await {
-            Ok(payloads) => self.are_within_reach(payloads.into_iter()).await,
+        let is_there = match self.payload_io().payloads_of(key, &found).await {
+            Ok(payloads) => self.sets().are_within_reach(payloads.into_iter()).await,
             Err(_) => false,
         };
         if !is_there {
             return Err(lost);
         }
         // Settling says so for good.
-        let (store, key) = (self.clone(), key.clone());
+        let (this, key) = (self.clone(), key.clone());
         self.runtime().spawn(async move {
-            if let Err(error) = store.settle_key(set, &key).await {
+            if let Err(error) = this.settle_key(set, &key).await {
                 tracing::debug!(set = set.0, ?key, %error, "a lost version is not restored yet");
             }
         });
@@ -311,13 +315,5 @@ fn first_of(layout: &Layout) -> Request {
     match layout.is_small() {
         true => Request::ReadSmall { payload: layout.payload },
         false => Request::ReadRun { payload: layout.payload, first_block: 0, blocks: 1 },
-    }
-}
-
-/// What answers for a version that is lost.
-pub(crate) fn refuse_lost(set: SetIndex, record: &Record) -> Result<()> {
-    match record.kind() {
-        Kind::Lost => Err(Error::Lost { set, version: record.version() }),
-        _ => Ok(()),
     }
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
+use super::Repair;
 use crate::api::Condition;
 use crate::error::Result;
-use crate::key::register::Write;
-use crate::store::Store;
+use crate::register::write::Write;
 
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Schedule {
@@ -43,16 +43,19 @@ impl Schedule {
     }
 }
 
-impl Store {
+impl Repair {
     pub async fn comparison_schedule(&self, set: SetIndex) -> Result<Schedule> {
-        let read = self.read_key(set, &Schedule::key()).await?;
+        let read = self.registers().read_key(set, &Schedule::key()).await?;
         Ok(read.live().map(|record| Schedule::decode(record.metadata())).unwrap_or_default())
     }
 
     pub async fn save_comparison_schedule(&self, set: SetIndex, schedule: &Schedule) -> Result<()> {
-        let (before, record) =
-            (self.read_key(set, &Schedule::key()).await?, self.system_record(schedule.encode()));
-        self.write_key(set, Write::staged(Schedule::key(), record, Condition::None, &before, None))
+        let (before, record) = (
+            self.registers().read_key(set, &Schedule::key()).await?,
+            self.registers().system_record(schedule.encode()),
+        );
+        self.registers()
+            .write_key(set, Write::staged(Schedule::key(), record, Condition::None, &before, None))
             .await
     }
 }

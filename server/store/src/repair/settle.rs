@@ -16,10 +16,10 @@ use basalt_net::mailbox::Mailbox;
 use basalt_net::proposer::copy_for;
 use basalt_net::quorum::shards_to_acknowledge_degraded;
 
+use super::Repair;
 use crate::error::{Error, Result};
-use crate::payload::rebuild::rebuild_shards;
-use crate::store::Store;
-use crate::upload::{State, Upload, object_key, upload_key};
+use crate::format::upload::{State, Upload, object_key, upload_key};
+use crate::payload::heal::IN_FLIGHT;
 use crate::version::{archived_in, may_have_archives};
 
 /// Orphans that one request asks for.
@@ -38,9 +38,6 @@ pub enum SettleOutcome {
     Absent,
 }
 
-/// Keys of a set that are settled at the same time by one who has many.
-pub(crate) const IN_FLIGHT: usize = 8;
-
 /// The most keys that a node heals at the same time in one set, and the most large objects among them.
 const HEALING_CONCURRENCY_MAX: usize = 256;
 pub const LARGE_IN_FLIGHT_MAX: usize = 2 * IN_FLIGHT;
@@ -57,32 +54,14 @@ fn concurrency_at(response: Duration) -> usize {
     (scaled as usize).clamp(IN_FLIGHT, HEALING_CONCURRENCY_MAX)
 }
 
-/// The result of healing a record's shards.
-pub(crate) struct ShardHealOutcome {
-    /// Drives that have everything.
-    pub drives: DriveSet,
-    /// No rebuilding failed for want of shards.
-    pub is_readable: bool,
-    /// A drive has no room for its shard.
-    pub is_full: bool,
-}
-
-/// The shards that drives report as missing.
-struct MissingShards {
-    /// The drives that said so, each complete once it has what it lacks.
-    complete: BTreeSet<DriveIndex>,
-    /// What they lack, by the index of the payload.
-    shards: BTreeMap<usize, Vec<(DriveIndex, usize)>>,
-}
-
-impl Store {
+impl Repair {
     /// Settles one key as far as the responding drives allow. Works in any key scope.
     pub async fn settle_key(&self, set: SetIndex, key: &Key) -> Result<SettleOutcome> {
-        let store = self.for_records();
-        let settled = match store.settle_head(set, key).await {
+        let this = self.for_records();
+        let settled = match this.settle_head(set, key).await {
             Err(Error::BucketClosing) => {
-                store.settle_in_closed_bucket(set, key).await?;
-                store.settle_head(set, key).await
+                this.settle_in_closed_bucket(set, key).await?;
+                this.settle_head(set, key).await
             }
             settled => settled,
         };
@@ -94,49 +73,50 @@ impl Store {
 
     /// How many keys a node heals at the same time.
     pub fn healing_concurrency(&self, set: SetIndex) -> usize {
-        self.response_time(set).map_or(IN_FLIGHT, concurrency_at)
+        self.sets().response_time(set).map_or(IN_FLIGHT, concurrency_at)
     }
 
     async fn settle_head(&self, set: SetIndex, key: &Key) -> Result<SettleOutcome> {
-        self.let_go(set, key).await?;
+        self.registers().hand_over(set, key).await?;
         if key.space() == Keyspace::Versions {
-            self.tend_archive(set, key).await?;
+            self.registers().reconcile_noncurrent(set, key).await?;
         }
-        let seen = self.generation(set);
-        let head = match self.decide_head(set, key).await {
+        let seen = self.sets().generation(set);
+        let head = match self.registers().decide_head(set, key).await {
             Err(Error::Unreadable { .. }) if self.consider_loss(set, key).await? => {
-                self.decide_head(set, key).await?
+                self.registers().decide_head(set, key).await?
             }
             head => head?,
         };
-        let digests = self.digests(set, key).await;
-        self.end_vain_proposals(set, key, head.as_ref(), &digests).await?;
+        let digests = self.sets().digests(set, key).await;
+        self.end_stale_proposals(set, key, head.as_ref(), &digests).await?;
         let Some((slot, record)) = head else { return Ok(SettleOutcome::Absent) };
         if key.space() == Keyspace::Objects {
-            self.end_what_is_gone(set, key, slot, &record).await?;
+            self.registers().end_what_is_gone(set, key, slot, &record).await?;
         }
-        let drives = self.mailbox().drive_count(set);
-        let taught = self.teach(set, key, slot, &record, &digests, seen).await;
+        let drives = self.sets().mailbox().drive_count(set);
+        let taught = self.send_record(set, key, slot, &record, &digests, seen).await;
         if self.take_back(set, key, &(slot, record.clone())).await? {
             return Box::pin(self.settle_head(set, key)).await;
         }
-        let payloads = match self.payloads_of(key, &record).await {
+        let payloads = match self.payload_io().payloads_of(key, &record).await {
             // A manifest that cannot be read may be lost, too.
             Err(Error::Unreadable { .. }) => None,
             payloads => Some(payloads?),
         };
         let (mut is_readable, mut is_full) = (false, false);
         if let Some(payloads) = payloads {
-            let completed = self.complete_shards(set, key, &record, &payloads, &taught).await;
+            let completed =
+                self.payload_io().complete_shards(set, key, &record, &payloads, &taught).await;
             let certificate = Certificate { slot, operation: record.operation() };
-            let needed = self.drives_to_settle(set, &record);
+            let needed = self.sets().drives_to_settle(set, &record);
             if needed.is_subset(completed.drives) {
                 let listed = payloads.get(record.payload_count()..).unwrap_or_default();
-                self.certify_settled(set, needed, key, certificate, listed).await?;
+                self.sets().certify_settled(set, needed, key, certificate, listed).await?;
                 return Ok(SettleOutcome::Fully);
             }
             if self.is_durable_on(set, completed.drives, &payloads) {
-                self.trim(set, key, certificate).await;
+                self.sets().trim(set, key, certificate).await;
             }
             (is_readable, is_full) = (completed.is_readable, completed.is_full);
         }
@@ -154,22 +134,22 @@ impl Store {
             shards >= shards_to_acknowledge_degraded(layout.data_shards, layout.parity_shards)
         };
         let mut here = payloads.iter().filter(|layout| layout.set == set.0);
-        drives.len() >= self.quorums(set).accept && here.all(is_durable)
+        drives.len() >= self.sets().quorums(set).accept && here.all(is_durable)
     }
 
     /// Has nothing of a key left that may still be decided. Every voting drive has to say so: one alone may know
     /// of it.
     pub(crate) async fn end_pending(&self, set: SetIndex, key: &Key) -> Result<()> {
         for _ in 0..ATTEMPTS {
-            let head = self.decide_head(set, key).await?;
-            let digests = self.digests(set, key).await;
+            let head = self.registers().decide_head(set, key).await?;
+            let digests = self.sets().digests(set, key).await;
             let silent =
-                self.voting_drives(set).iter().filter(|drive| !digests.contains_key(drive));
+                self.sets().voting_drives(set).iter().filter(|drive| !digests.contains_key(drive));
             let short_by = silent.count() as u32;
             if short_by > 0 {
                 return Err(Error::Unavailable { set, action: "resolve pending writes", short_by });
             }
-            if !self.end_vain_proposals(set, key, head.as_ref(), &digests).await? {
+            if !self.end_stale_proposals(set, key, head.as_ref(), &digests).await? {
                 return Ok(());
             }
         }
@@ -177,7 +157,7 @@ impl Store {
     }
 
     /// Decides or abandons what was accepted above the head by too few. Answers whether there was anything.
-    async fn end_vain_proposals(
+    async fn end_stale_proposals(
         &self,
         set: SetIndex,
         key: &Key,
@@ -194,12 +174,12 @@ impl Store {
         let Some(slot) = above else { return Ok(false) };
         let base =
             head.map(|(slot, record)| Certificate { slot: *slot, operation: record.operation() });
-        self.decide_slot(set, key, slot, base).await.map(|_| true)
+        self.registers().decide_slot(set, key, slot, base).await.map(|_| true)
     }
 
     /// Gives every drive that answers the head's record and certificate, as read under the generation `seen`.
     /// Returns those that have them.
-    async fn teach(
+    async fn send_record(
         &self,
         set: SetIndex,
         key: &Key,
@@ -219,9 +199,9 @@ impl Store {
             return knowing;
         }
         let copy = self.copy_in_hand(set, record).await;
-        let epoch = self.map(set).epoch;
+        let epoch = self.sets().map(set).epoch;
         knowing.retain(|drive| !lacking.contains(drive));
-        if has_expired(seen, self.generation(set)) {
+        if has_expired(seen, self.sets().generation(set)) {
             return knowing;
         }
         let requests = lacking
@@ -232,13 +212,15 @@ impl Store {
                 (drive, Request::Learn { epoch, key, slot, record, copy })
             })
             .collect();
-        let mut replies = self.mailbox().send(set, requests);
+        let mut replies = self.sets().mailbox().send(set, requests);
         let mut behind = false;
         while let Some((drive, reply)) = replies.next().await {
             match reply {
                 Reply::Accepted { .. } => drop(knowing.insert(drive)),
                 Reply::Refused { refusal: Refusal::NewEpoch(_), .. } => behind = true,
-                Reply::Refused { refusal: Refusal::OldEpoch(map), .. } => self.learn_map(set, *map),
+                Reply::Refused { refusal: Refusal::OldEpoch(map), .. } => {
+                    self.sets().learn_map(set, *map)
+                }
                 _ => tracing::debug!(
                     set = set.0,
                     drive = drive.0,
@@ -248,7 +230,7 @@ impl Store {
             }
         }
         // The node of a drive that missed a map may not know of it either. It learns the next time.
-        if behind && let Err(error) = self.install(set, &self.map(set)).await {
+        if behind && let Err(error) = self.sets().install(set, &self.sets().map(set)).await {
             tracing::debug!(set = set.0, %error, "map not installed yet");
         }
         knowing
@@ -265,7 +247,7 @@ impl Store {
             .iter()
             .map(|&drive| (DriveIndex(drive), Request::ReadSmall { payload }))
             .collect();
-        let mut replies = self.mailbox().send(set, requests);
+        let mut replies = self.sets().mailbox().send(set, requests);
         while let Some((_, reply)) = replies.next().await {
             if let Reply::Small(shard) = reply
                 && shard.is_copy_of(&layout)
@@ -276,82 +258,13 @@ impl Store {
         None
     }
 
-    /// Rebuilds the shards that drives lack.
-    pub(crate) async fn complete_shards(
-        &self,
-        set: SetIndex,
-        key: &Key,
-        record: &Record,
-        payloads: &[Layout],
-        drives: &BTreeSet<DriveIndex>,
-    ) -> ShardHealOutcome {
-        let MissingShards { mut complete, shards } = self.missing_on(set, drives, payloads).await;
-        let (mut is_readable, mut is_full) = (true, false);
-        for (payload, lacking) in shards {
-            let layout = &payloads[payload];
-            for (drive, rebuilt) in rebuild_shards(self, key, record, layout, &lacking).await {
-                if let Err(error) = rebuilt {
-                    tracing::debug!(set = set.0, drive = drive.0, %error, "shard not rebuilt");
-                    complete.remove(&drive);
-                    is_readable &= !matches!(error, Error::Unreadable { .. });
-                    is_full |= matches!(error, Error::Full { .. });
-                }
-            }
-        }
-        ShardHealOutcome { drives: complete.into_iter().collect(), is_readable, is_full }
-    }
-
-    /// The payloads that `record` asks of drives: first its own, then those that its manifest lists.
-    pub(crate) async fn payloads_of(&self, key: &Key, record: &Record) -> Result<Vec<Layout>> {
-        let mut payloads: Vec<Layout> = match record.kind() {
-            Kind::Data | Kind::Moved => record.payloads().collect(),
-            Kind::Tombstone | Kind::Relocated | Kind::Lost | Kind::Marker | Kind::Removed => {
-                return Ok(Vec::new());
-            }
-        };
-        if record.form() == PayloadForm::Manifest {
-            payloads.extend(self.manifest(key, &record.payload(0)).await?);
-        }
-        Ok(payloads)
-    }
-
-    /// Asks drives which shards of the payloads they have.
-    async fn missing_on(
-        &self,
-        set: SetIndex,
-        drives: &BTreeSet<DriveIndex>,
-        payloads: &[Layout],
-    ) -> MissingShards {
-        let owed_to = |drive: DriveIndex| {
-            let here = payloads.iter().enumerate().filter(|(_, layout)| layout.set == set.0);
-            here.filter_map(move |(payload, layout)| Some((payload, layout.shard_of(drive.0)?)))
-        };
-        let (asked, content): (BTreeSet<DriveIndex>, BTreeSet<DriveIndex>) =
-            drives.iter().partition(|drive| owed_to(**drive).next().is_some());
-        let request = |&drive: &DriveIndex| {
-            let owed = owed_to(drive).map(|(payload, _)| payloads[payload].payload).collect();
-            (drive, Request::Holds { payloads: owed })
-        };
-        let mut missing = MissingShards { complete: content, shards: BTreeMap::new() };
-        let mut replies = self.mailbox().send(set, asked.iter().map(request).collect());
-        while let Some((drive, reply)) = replies.next().await {
-            let Reply::Holds(holds) = reply else { continue };
-            assert_eq!(holds.len(), owed_to(drive).count(), "one answer for each payload");
-            missing.complete.insert(drive);
-            for ((payload, shard), _) in owed_to(drive).zip(holds).filter(|(_, has)| !has) {
-                missing.shards.entry(payload).or_default().push((drive, shard));
-            }
-        }
-        missing
-    }
-
     /// The payloads staged on `drive` that none of its records references.
     pub async fn orphans(&self, set: SetIndex, drive: DriveIndex) -> Result<Vec<Orphan>> {
         let mut orphans: Vec<Orphan> = Vec::new();
         loop {
             let after = orphans.last().map(|orphan| orphan.payload);
             let request = Request::Orphans { after, limit: ORPHANS_PAGE };
-            let mut replies = self.mailbox().send(set, vec![(drive, request)]);
+            let mut replies = self.sets().mailbox().send(set, vec![(drive, request)]);
             let Some((_, Reply::Orphans { entries, more })) = replies.next().await else {
                 return Err(Error::Unavailable {
                     set,
@@ -378,7 +291,7 @@ impl Store {
             return Ok(true);
         }
         // Where the key has moved, what became of it is told there.
-        match self.moved_to(set, &orphan.key).await? {
+        match self.registers().moved_to(set, &orphan.key).await? {
             Some(home) => self.needs_orphan(home, orphan).await,
             None => Ok(false),
         }
@@ -394,13 +307,17 @@ impl Store {
             Keyspace::Objects | Keyspace::System => Some(key.clone()),
         };
         let Some(object) = object else { return Ok(false) };
-        let home = self.moved_to(set, key).await?.unwrap_or(set);
-        let read = self.read_key(home, &object).await?;
+        let home = self.registers().moved_to(set, key).await?.unwrap_or(set);
+        let read = self.registers().read_key(home, &object).await?;
         if read.head().is_some_and(|(_, record)| record.kind() == Kind::Lost) {
             return Ok(true);
         }
         Ok(may_have_archives(read.head())
-            && !self.payloads_archived_among(home, &object, &BTreeSet::new()).await?.1)
+            && !self
+                .registers()
+                .noncurrent_payloads_among(home, &object, &BTreeSet::new())
+                .await?
+                .1)
     }
 
     /// Frees a payload that an abandoned operation staged on `drives`, unless its record turns out
@@ -416,21 +333,19 @@ impl Store {
             return Ok(0);
         }
         let discard = |&drive| (drive, Request::Discard { payload: orphan.payload });
-        let mut replies = self.mailbox().send(set, drives.iter().map(discard).collect());
+        let mut replies = self.sets().mailbox().send(set, drives.iter().map(discard).collect());
         let mut freed = 0;
         while let Some((_, reply)) = replies.next().await {
             freed += usize::from(matches!(reply, Reply::Done));
         }
         Ok(freed)
     }
-}
 
-impl Store {
     /// Whether anything decided needs the payload: the head of the key under which it was staged, with
     /// what its manifest lists; for what was staged in an upload also the upload itself, while it is
     /// there, and the object that it made. Heads come before archives: versions go that way.
     pub(crate) async fn needs_orphan(&self, set: SetIndex, orphan: &Orphan) -> Result<bool> {
-        let head = self.decide_head(set, &orphan.key).await?;
+        let head = self.registers().decide_head(set, &orphan.key).await?;
         if let Some((_, record)) = &head
             && (record.operation() == orphan.operation || self.lists(record, orphan).await?)
         {
@@ -447,7 +362,7 @@ impl Store {
             return Ok(false);
         }
         let Some(upload) = upload_key(&orphan.key) else { return Ok(false) };
-        if let Some((_, record)) = self.decide_head(set, &upload).await?
+        if let Some((_, record)) = self.registers().decide_head(set, &upload).await?
             && let Some(upload) = Upload::of(&record)
         {
             match upload.state {
@@ -465,7 +380,7 @@ impl Store {
 
     /// Whether a version of the object needs the payload.
     async fn object_needs(&self, set: SetIndex, object: &Key, orphan: &Orphan) -> Result<bool> {
-        let head = self.decide_head(set, object).await?;
+        let head = self.registers().decide_head(set, object).await?;
         if let Some((_, record)) = &head
             && self.lists(record, orphan).await?
         {
@@ -486,13 +401,15 @@ impl Store {
             return Ok(false);
         }
         // A version that is lost needs nothing any more, whether as head or in its archive.
-        let (listed, _) =
-            self.payloads_archived_among(set, object, &[orphan.payload].into()).await?;
+        let (listed, _) = self
+            .registers()
+            .noncurrent_payloads_among(set, object, &[orphan.payload].into())
+            .await?;
         Ok(listed.contains(&orphan.payload))
     }
 
     async fn lists(&self, record: &Record, orphan: &Orphan) -> Result<bool> {
-        let listed = self.payloads_of(&orphan.key, record).await?;
+        let listed = self.payload_io().payloads_of(&orphan.key, record).await?;
         Ok(listed.iter().any(|layout| layout.payload == orphan.payload))
     }
 }

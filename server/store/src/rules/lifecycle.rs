@@ -4,7 +4,7 @@
 //! Rules are stored as JSON under these field names. A rule with an unknown field is rejected,
 //! because that field may narrow its scope.
 
-mod succession;
+pub(crate) mod succession;
 mod transition;
 
 use serde::{Deserialize, Serialize};

@@ -10,17 +10,19 @@ use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{OperationId, VersionId};
 use bytes::Bytes;
 
-use super::shown::{MultipartAttributes, Part};
-use super::{Upload, UploadLocation, family};
+use super::attributes::{MultipartAttributes, Part};
+use super::{UploadLocation, Uploads};
 use crate::api::{Checksum, CompletionClaims, PartName, StorageClass};
-use crate::encryption::enveloped;
 use crate::error::{Error, Result};
-use crate::list::Range;
-use crate::metadata::{decode_checksums, encode_checksums_and_parts};
-use crate::payload::{manifest, stage};
-use crate::repair::lost::refuse_lost;
-use crate::replication::note_completed;
-use crate::store::Store;
+use crate::format::envelope::enveloped;
+use crate::format::manifest;
+use crate::format::metadata::{decode_checksums, encode_checksums_and_parts};
+use crate::format::upload::Upload;
+use crate::payload::body::refuse_lost;
+use crate::register::part_groups;
+use crate::register::range::Range;
+use crate::replication_queue::note_completed;
+use crate::staging::stage;
 
 /// The result of assembling an upload's parts.
 #[derive(Clone, Copy)]
@@ -31,7 +33,7 @@ pub(super) enum Outcome<'a> {
     Whole { md5: [u8; 16], checksums: &'a Bytes },
 }
 
-impl Store {
+impl Uploads {
     /// The records of the parts that a completion names, checked against what it says of them.
     pub(super) async fn chosen_parts(
         &self,
@@ -43,9 +45,9 @@ impl Store {
             return Err(Error::InvalidPartOrder);
         }
         let mut stored = std::collections::BTreeMap::new();
-        self.take_over_all(names.place.set, &names.parts).await?;
+        self.registers().take_over_all(names.place.set, &names.parts).await?;
         let mut range = Range::all(names.place.set, names.parts.clone());
-        while let Some((key, record)) = range.next(self).await? {
+        while let Some((key, record)) = range.next(&self.registers()).await? {
             stored.insert(names.part_number(&key), record);
         }
         let mut chosen = Vec::with_capacity(parts.len());
@@ -74,8 +76,8 @@ impl Store {
                 return Err(Error::PartWithoutChecksum { number: part.number, name });
             }
             let last = index + 1 == parts.len();
-            if !last && record.size() < self.part_bytes_min() {
-                let (bytes, bytes_min) = (record.size(), self.part_bytes_min());
+            if !last && record.size() < self.state.part_bytes_min {
+                let (bytes, bytes_min) = (record.size(), self.state.part_bytes_min);
                 return Err(Error::PartTooSmall { number: part.number, bytes, bytes_min });
             }
             chosen.push(Part { number: part.number, record });
@@ -149,7 +151,9 @@ impl Store {
             names.replication.as_deref(),
             names.object.name(),
         )?;
-        self.admit_annex(names.place.set, &fields.extension, names.versioning).await?;
+        self.objects()
+            .admit_extension(names.place.set, &fields.extension, names.versioning)
+            .await?;
         Ok(Record::encode(&fields))
     }
 
@@ -160,13 +164,15 @@ impl Store {
         operation: OperationId,
         bytes: Bytes,
     ) -> Result<Layout> {
-        let seen = self.read_key(names.place.set, &names.object).await?;
+        let seen = self.registers().read_key(names.place.set, &names.object).await?;
         let class = StorageClass::Standard;
-        let layout = self.layout(operation, names.place, class, bytes.len() as u64, 0, &seen)?;
-        let layout = family::adopt(&names.upload, layout.expect("a manifest is not empty"));
+        let layout =
+            self.stager().layout(operation, names.place, class, bytes.len() as u64, 0, &seen)?;
+        let layout = part_groups::adopt(&names.upload, layout.expect("a manifest is not empty"));
         assert!(!layout.is_co_staged(), "a manifest is long enough");
         let mut body = stage::BytesSource::new(bytes);
-        let staged = stage::stage(self, &names.upload, operation, layout, &mut body).await?;
+        let staged =
+            stage::stage(&self.stager(), &names.upload, operation, layout, &mut body).await?;
         Ok(staged.layout.expect("a manifest is not empty"))
     }
 }

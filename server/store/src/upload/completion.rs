@@ -9,37 +9,40 @@ use basalt_engine::request::Certificate;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{OperationId, Slot, VersionId};
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 
 use super::assembly::Outcome;
-use super::{State, Upload, UploadLocation, binding, bound_to};
+use super::{UploadLocation, Uploads, binding, bound_to};
 use crate::api::{CompletionClaims, Condition, PartName, Versioning, Written};
 use crate::bucket::quota::replaced_bytes;
-use crate::encryption::envelope_of;
 use crate::error::{Error, Result};
-use crate::key::head::KeyRead;
-use crate::key::register::Write;
-use crate::key::slot::Winner;
-use crate::metadata::{decode_checksums, decode_metadata};
-use crate::put::shown_name;
-use crate::store::Store;
+use crate::format::envelope::envelope_of;
+use crate::format::metadata::{decode_checksums, decode_metadata};
+use crate::format::upload::{State, Upload};
+use crate::object::put::shown_name;
+use crate::register::head::KeyRead;
+use crate::register::slot::Winner;
+use crate::register::write::Write;
 use crate::version::{is_null, must_be_kept};
 
 /// Races against other writers of the object, or of the upload, that are lost before it is given up for now.
 pub(super) const RACES_MAX: usize = 64;
 
-impl Store {
+impl Uploads {
     /// Completes an upload and checks `claims` against the result. After a race with another
     /// completion or an abort, it returns the upload's actual outcome.
-    pub async fn complete_upload(
-        &self,
-        bucket: &str,
-        key: &Bytes,
-        id: &str,
-        parts: &[PartName],
+    pub fn complete<'a>(
+        &'a self,
+        bucket: &'a str,
+        key: &'a Bytes,
+        id: &'a str,
+        parts: &'a [PartName],
         condition: Condition,
-        claims: &CompletionClaims,
-    ) -> Result<Written> {
-        self.end_in(bucket, key, id, parts, condition, Outcome::InParts(claims)).await
+        claims: &'a CompletionClaims,
+    ) -> LocalBoxFuture<'a, Result<Written>> {
+        Box::pin(async move {
+            self.end_in(bucket, key, id, parts, condition, Outcome::InParts(claims)).await
+        })
     }
 
     /// Completes an upload, whose parts become `outcome`.
@@ -53,12 +56,12 @@ impl Store {
         outcome: Outcome<'_>,
     ) -> Result<Written> {
         let begun = self.runtime().now();
-        let (store, names) = self.upload_named(bucket, key, id).await?;
+        let (routed, names) = self.upload_named(bucket, key, id).await?;
         for _ in 0..RACES_MAX {
-            match store.complete_as_it_is(&names, parts, &condition, outcome).await {
+            match routed.complete_as_it_is(&names, parts, &condition, outcome).await {
                 Err(Error::Conflict) => {}
                 outcome => {
-                    self.catch_up_behind_write(bucket, names.edition, begun);
+                    self.replication_queue().catch_up_behind_write(bucket, names.edition, begun);
                     return outcome;
                 }
             }
@@ -89,21 +92,31 @@ impl Store {
                         return Err(if is_same { error } else { Error::Conflict });
                     }
                 };
-                let head = self.read_key(names.place.set, &names.object).await?;
-                self.check_condition(names.place.set, &names.object, &head, condition).await?;
+                let head = self.registers().read_key(names.place.set, &names.object).await?;
+                self.registers()
+                    .check_condition(names.place.set, &names.object, &head, condition)
+                    .await?;
                 let replaced = replaced_bytes(names.versioning, head.live());
                 let bytes = chosen.iter().map(|part| part.record.size()).sum::<u64>();
                 let at = (names.place.set, &names.object);
-                let twin = self.twin_of_upload(at, &head, upload.attributes.clone(), bytes);
+                let objects = self.objects();
+                let twin = objects.twin_of_upload(at, &head, upload.attributes.clone(), bytes);
                 if let Some((slot, twin)) = twin.await? {
                     self.end_upload(names, &before).await?;
                     self.remove_parts(names, &[]).await?;
                     return Ok(written(&twin, slot));
                 }
-                room = self.claim_room(names.quota, bytes.saturating_sub(replaced)).await?;
+                room = self
+                    .buckets()
+                    .reserve_quota(names.quota, bytes.saturating_sub(replaced))
+                    .await?;
                 let record = self.assemble(names, &upload, &chosen, outcome).await?;
-                let record =
-                    Record::encode(&self.following(at, &head, names.versioning, &record).await?);
+                let record = Record::encode(
+                    &self
+                        .registers()
+                        .next_version_fields(at, &head, names.versioning, &record)
+                        .await?,
+                );
                 let base = binding(&names.object, &head);
                 upload.state = State::Completing(record.clone(), base);
                 self.write_upload(names, &before, &upload).await?;
@@ -135,19 +148,19 @@ impl Store {
         let mut attempts = 0..RACES_MAX;
         let slot = loop {
             attempts.next().ok_or(Error::Busy)?;
-            let head = self.read_key(set, &names.object).await?;
+            let head = self.registers().read_key(set, &names.object).await?;
             let (slot, proof) = bound_to(base);
             // By version: tags may have been set on it since.
             if head.live().is_some_and(|live| live.version() == record.version()) {
                 // Whoever had it decided may not have lived to count its shards.
-                if !self.may_be_acknowledged(&record).await {
+                if !self.sets().may_be_acknowledged(&record).await {
                     let action = "acknowledge the completed upload";
                     return Err(Error::Unavailable { set, action, short_by: 1 });
                 }
                 break slot;
             }
             if head.next_slot(&names.object) == slot {
-                if !self.is_within_reach(&record).await {
+                if !self.sets().is_within_reach(&record).await {
                     return Err(Error::Unreadable { set, short_by: 1 });
                 }
                 let is_null = is_null(&record);
@@ -156,21 +169,29 @@ impl Store {
                     && names.versioning == Versioning::Enabled
                     && head.head().is_some_and(|(_, head)| must_be_kept(head, false));
                 let is_locked = is_null
-                    && self.versioning_after(&names.object, &head, Versioning::Suspended).await?
+                    && self
+                        .registers()
+                        .versioning_after(&names.object, &head, Versioning::Suspended)
+                        .await?
                         == Versioning::Enabled;
                 if ends_what_is_kept || is_locked {
                     let condition = condition.as_ref().unwrap_or(&Condition::None);
-                    (upload, record) = self.complete_anew(names, upload, &head, condition).await?;
+                    (upload, record) =
+                        self.retry_completion(names, upload, &head, condition).await?;
                     base = binding(&names.object, &head);
                     continue;
                 }
                 if record.lineage().is_some() {
-                    self.make_way(set, &names.object, &head, is_null).await?;
+                    self.registers().preserve_head(set, &names.object, &head, is_null).await?;
                 }
                 let write = Write::shared(names.object.clone(), record.clone(), &head);
-                match self.write_key(set, write).await {
+                match self.registers().write_key(set, write).await {
                     Ok(()) if record.lineage().is_some() && is_null => {
-                        self.end_replaced_null_in_background(set, names.object.clone(), slot);
+                        self.registers().end_replaced_null_in_background(
+                            set,
+                            names.object.clone(),
+                            slot,
+                        );
                         break slot;
                     }
                     Ok(()) => break slot,
@@ -179,7 +200,7 @@ impl Store {
                     Err(error) => return Err(error),
                 }
             }
-            match self.winner(set, &names.object, slot, proof).await? {
+            match self.registers().winner(set, &names.object, slot, proof).await? {
                 Winner::Is(winner) if winner == record.operation() => {
                     overwritten = true;
                     break slot;
@@ -194,7 +215,8 @@ impl Store {
                         self.give_up_completion(names, &upload).await?;
                         return Err(Error::NoSuchUpload);
                     };
-                    (upload, record) = self.complete_anew(names, upload, &head, condition).await?;
+                    (upload, record) =
+                        self.retry_completion(names, upload, &head, condition).await?;
                     base = binding(&names.object, &head);
                 }
                 Winner::Forgotten => {
@@ -206,10 +228,11 @@ impl Store {
         let (before, _) = self.upload_value(names).await?;
         let completed = Upload { state: State::Completed(record.clone(), slot), ..upload };
         self.write_upload(names, &before, &completed).await?;
-        let gone = overwritten && !self.is_there(set, &names.object, slot, &record).await?;
+        let gone = overwritten
+            && !self.registers().version_exists(set, &names.object, slot, &record).await?;
         let kept = match gone {
             true => Vec::new(),
-            false => self.parts_payloads(&names.object, &record).await?,
+            false => self.payload_io().parts_payloads(&names.object, &record).await?,
         };
         self.remove_parts(names, &kept).await?;
         Ok(written(&record, slot))
@@ -217,7 +240,7 @@ impl Store {
 
     /// Another write won the slot that the record was bound to: a new one takes its place, for the slot
     /// after `head`.
-    async fn complete_anew(
+    async fn retry_completion(
         &self,
         names: &UploadLocation,
         upload: Upload,
@@ -232,11 +255,17 @@ impl Store {
             unreachable!("only what is being completed is completed anew");
         };
         let set = names.place.set;
-        let versioning = self.versioning_after(&names.object, head, names.versioning).await?;
-        let allowed = match self.check_condition(set, &names.object, head, condition).await {
-            Ok(()) => self.following((set, &names.object), head, versioning, record).await,
-            Err(error) => Err(error),
-        };
+        let versioning =
+            self.registers().versioning_after(&names.object, head, names.versioning).await?;
+        let allowed =
+            match self.registers().check_condition(set, &names.object, head, condition).await {
+                Ok(()) => {
+                    self.registers()
+                        .next_version_fields((set, &names.object), head, versioning, record)
+                        .await
+                }
+                Err(error) => Err(error),
+            };
         if let Err(failed @ (Error::PreconditionFailed | Error::NoSuchKey)) = allowed {
             // The upload is open again, its parts intact.
             self.write_upload(names, &before, &Upload { state: State::Open, ..upload }).await?;

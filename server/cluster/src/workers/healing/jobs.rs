@@ -38,7 +38,7 @@ impl Jobs {
 
     pub(super) fn has_capacity_for(&self, candidate: &Candidate) -> bool {
         let large = || self.running.values().filter(|is_large| **is_large).count();
-        self.running.len() < self.store.healing_concurrency(self.set)
+        self.running.len() < self.store.repair().healing_concurrency(self.set)
             && (!candidate.is_large || large() < LARGE_IN_FLIGHT_MAX)
     }
 
@@ -48,7 +48,7 @@ impl Jobs {
         let (store, set, key) = (self.store.clone(), self.set, candidate.key.clone());
         self.store.runtime().spawn(async move {
             // The healer is gone only if its core is stopping.
-            let _ = sender.send(store.settle_key(set, &key).await);
+            let _ = sender.send(store.repair().settle_key(set, &key).await);
         });
         let finished = receiver
             .map(|result| Finished { candidate, result: result.unwrap_or(Err(Error::Busy)) });

@@ -98,12 +98,12 @@ impl Scanner {
         let mut page = Page { entries: BTreeMap::new(), next: None, drives: Drives::default() };
         let local_online = self.ask(here, after, &mut page).await;
         if !page.entries.is_empty() {
-            let remote = DriveSet::all(self.store.mailbox().drive_count(self.set)) - here;
+            let remote = DriveSet::all(self.store.sets().mailbox().drive_count(self.set)) - here;
             self.remote_online = self.ask(remote, after, &mut page).await;
         }
         let is_on_page = |key: &Key| page.next.as_ref().is_none_or(|next| key <= next);
         page.entries.retain(|key, entry| is_on_page(key) && !entry.listed.is_disjoint(here));
-        let occupied = self.store.occupied(self.set);
+        let occupied = self.store.sets().occupied(self.set);
         Page { drives: Drives { online: local_online | self.remote_online, occupied }, ..page }
     }
 
@@ -111,7 +111,9 @@ impl Scanner {
     async fn ask(&self, drives: DriveSet, after: Option<&Key>, page: &mut Page) -> DriveSet {
         let request = || Request::Unsettled { after: after.cloned(), limit: PAGE_KEYS };
         let mut online = DriveSet::EMPTY;
-        for (drive, reply) in self.store.poll(self.set, drives, ANSWER_DEADLINE, request).await {
+        for (drive, reply) in
+            self.store.sets().poll(self.set, drives, ANSWER_DEADLINE, request).await
+        {
             let Reply::Scanned { entries, more } = reply else { continue };
             online.insert(drive);
             let end = entries.last().filter(|_| more).map(|last| last.key.clone());
@@ -139,7 +141,7 @@ impl Scanner {
                 is_large: record.is_none_or(|record| record.size() > LARGE_BYTES),
             }
         });
-        let in_flight = READS_PER_JOB * self.store.healing_concurrency(self.set);
+        let in_flight = READS_PER_JOB * self.store.repair().healing_concurrency(self.set);
         stream::iter(assessed).buffered(in_flight).collect().await
     }
 
@@ -147,7 +149,7 @@ impl Scanner {
         let local = entry.listed & self.seats.drives();
         let drive = DriveSet::one((local & entry.holders).iter().chain(local.iter()).next()?);
         let request = || Request::Digest { key: key.clone(), payload: false };
-        match self.store.poll(self.set, drive, ANSWER_DEADLINE, request).await.pop()? {
+        match self.store.sets().poll(self.set, drive, ANSWER_DEADLINE, request).await.pop()? {
             (_, Reply::Digest(digest)) => {
                 digest.slots.into_iter().rev().find_map(|slot| Some(slot.accepted?.1))
             }
@@ -161,9 +163,9 @@ impl Scanner {
             shards.count() as i32 - i32::from(layout.data_shards)
         });
         // The parts that a manifest lists are not read for this: they are assumed to have the standard parity.
-        let missing = self.store.mailbox().drive_count(self.set) - sound.len();
+        let missing = self.store.sets().mailbox().drive_count(self.set) - sound.len();
         let of_parts = (record.form() == PayloadForm::Manifest).then(|| {
-            i32::from(self.store.parity(self.set, StorageClass::Standard)) - missing as i32
+            i32::from(self.store.sets().parity(self.set, StorageClass::Standard)) - missing as i32
         });
         of_payloads.chain(of_parts).min().unwrap_or(sound.len() as i32 - 1)
     }

@@ -28,8 +28,8 @@ pub struct RebalanceTotals {
 
 impl RebalanceTotals {
     pub async fn read(store: &Store, set: SetIndex) -> Result<Self> {
-        let (sets, began_ms) = (store.sets().count(), store.runtime().wall().0);
-        let kept = decode(store.value(&name(set)).await?.as_deref());
+        let (sets, began_ms) = (store.sets().indexes().count(), store.runtime().wall().0);
+        let kept = decode(store.values().get(&name(set)).await?.as_deref());
         Ok(kept.filter(|kept| kept.sets == sets).unwrap_or(Self {
             sets,
             began_ms,
@@ -40,13 +40,16 @@ impl RebalanceTotals {
     /// Stores the counts, unless another node has stored more progress: that node may never write
     /// again.
     pub async fn write(self, store: &Store, set: SetIndex) -> Result<()> {
-        let before = store.value_to_change(&name(set)).await?;
+        let before = store.values().get_for_update(&name(set)).await?;
         let stays =
             |kept: Self| kept == self || (kept.sets, kept.at_rest) > (self.sets, self.at_rest);
         if decode(before.bytes.as_deref()).is_some_and(stays) {
             return Ok(());
         }
-        store.change_value(before, Some(serde_json::to_vec(&self).expect("numbers").into())).await
+        store
+            .values()
+            .update(before, Some(serde_json::to_vec(&self).expect("numbers").into()))
+            .await
     }
 }
 

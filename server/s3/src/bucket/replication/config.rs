@@ -103,7 +103,8 @@ impl ReplicationConfig {
     /// Fails unless the bucket has its site replication rules. Called before a site may write to
     /// it.
     pub(crate) async fn require_rules_for_sites(&self, name: &str) -> Result<(), S3Error> {
-        let rules = self.store.replication(&self.store.bucket(name).await?).await?;
+        let rules =
+            self.store.replication_queue().rules(&self.store.buckets().get(name).await?).await?;
         let text =
             "The bucket is new on this site and is not set up for site replication yet; try again.";
         match rules.is_some_and(|rules| !rules.sites().is_empty()) {
@@ -118,9 +119,9 @@ impl ReplicationConfig {
         if !self.is_site().await? {
             return Ok(());
         }
-        let bucket = self.store.bucket(name).await?;
+        let bucket = self.store.buckets().get(name).await?;
         for _ in 0..LOOKS {
-            if !self.store.has_pending_removals(&bucket).await? {
+            if !self.store.replication_queue().has_pending_removals(&bucket).await? {
                 return Ok(());
             }
             self.store.runtime().sleep(LOOK_INTERVAL).await;

@@ -96,7 +96,7 @@ impl ReplicationConfig {
         &self,
         bucket: &str,
     ) -> basalt_store::Result<BTreeMap<TargetId, TargetStatistics>> {
-        let stored = self.store.bucket_setting(bucket, SETTING).await?;
+        let stored = self.store.buckets().setting(bucket, SETTING).await?;
         Ok(stored.and_then(|stored| serde_json::from_slice(&stored).ok()).unwrap_or_default())
     }
 
@@ -105,7 +105,8 @@ impl ReplicationConfig {
         bucket: &str,
         unwritten: BTreeMap<TargetId, UnsavedStatistics>,
     ) -> basalt_store::Result<()> {
-        let rules = self.store.replication(&self.store.bucket(bucket).await?).await?;
+        let rules =
+            self.store.replication_queue().rules(&self.store.buckets().get(bucket).await?).await?;
         let targets = rules.map(|rules| rules.targets()).unwrap_or_default();
         let mut all = self.figures_of(bucket).await?;
         for (target, unwritten) in unwritten {
@@ -113,7 +114,7 @@ impl ReplicationConfig {
         }
         all.retain(|target, _| targets.contains(target));
         let stored = serde_json::to_vec(&all).expect("numbers");
-        self.store.set_bucket_setting(bucket, SETTING, Some(stored.into())).await
+        self.store.buckets().set_setting(bucket, SETTING, Some(stored.into())).await
     }
 
     /// Returns the statistics in the given `version` of MinIO's JSON format.
@@ -128,7 +129,7 @@ impl ReplicationConfig {
         for rule in &rules.0 {
             metrics["Stats"][&rule.arn] = told(all.get(&rule.target), now_ms);
         }
-        let queue = json!({ "count": self.store.backlog(bucket, COUNTED_MAX).await, "bytes": 0 });
+        let queue = json!({ "count": self.store.replication().backlog(bucket, COUNTED_MAX).await, "bytes": 0 });
         metrics["queued"] = json!({ "curr": queue });
         if version != "2" {
             return Ok(metrics.to_string());

@@ -51,9 +51,9 @@ impl ObjectApi {
     }
 
     async fn space(&self, bucket: &str) -> Result<Space, S3Error> {
-        let bucket = self.store.bucket(bucket).await?;
+        let bucket = self.store.buckets().get(bucket).await?;
         if let Some(capacity) = bucket.quota_bytes {
-            let used = self.store.bucket_usage(bucket.incarnation).await?.bytes;
+            let used = self.store.buckets().usage(bucket.incarnation).await?.bytes;
             return Ok(Space { capacity, available: capacity.saturating_sub(used), used });
         }
         let info = (self.storage_info)().await?;

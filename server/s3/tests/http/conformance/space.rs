@@ -79,7 +79,7 @@ fn fill(world: &World) -> Vec<String> {
 }
 
 fn ask_drive(world: &World, drive: u8, request: Request) -> Reply {
-    let mut replies = world.store.mailbox().send(SET, vec![(DriveIndex(drive), request)]);
+    let mut replies = world.store.sets().mailbox().send(SET, vec![(DriveIndex(drive), request)]);
     let reply = world.simulation.block_on(&world.runtime, async move { replies.next().await });
     reply.expect("it answers").1
 }

@@ -50,7 +50,8 @@ fn left(world: &World) -> usize {
     let store = world.store.clone();
     world.simulation.block_on(&world.runtime, async move {
         settle_all(&store).await;
-        let released = store.release_relocated(SetIndex(0), DriveSet::all(4), None).await;
+        let released =
+            store.registers().release_relocated(SetIndex(0), DriveSet::all(4), None).await;
         released.expect("every drive answers");
         free_orphans(&store).await;
     });

@@ -14,17 +14,22 @@ use super::{ENABLED, LENGTHS, SUSPENDED, all, delete, get, put, set, versioned};
 pub(super) fn tidy(world: &World) {
     let store = world.store.clone();
     let set = SetIndex(0);
-    let drives = DriveSet::all(store.mailbox().drive_count(set));
+    let drives = DriveSet::all(store.sets().mailbox().drive_count(set));
     world.simulation.run_for(Duration::from_secs(10));
     world.simulation.block_on(&world.runtime.clone(), async move {
         for _ in 0..3 {
             basalt_store::testing::settle_all(&store).await;
             let now = Duration::from_secs(48 * 3600);
-            store.sweep_uploads(set, now).await.expect("swept");
+            store.uploads().sweep(set, now).await.expect("swept");
             basalt_store::testing::free_orphans(&store).await;
             let mut after = None;
             loop {
-                after = store.release_relocated(set, drives, after).await.expect("released").next;
+                after = store
+                    .registers()
+                    .release_relocated(set, drives, after)
+                    .await
+                    .expect("released")
+                    .next;
                 if after.is_none() {
                     break;
                 }

@@ -234,13 +234,17 @@ fn a_change_that_comes_while_a_version_is_sent_is_still_owed() {
     put(here, "key", &[], b"data");
     let store = here.store.clone();
     let left = here.simulation.block_on(&here.runtime, async move {
-        let (bucket, key) = (store.bucket("bucket").await?, "key".into());
-        let debt = store.debts(&bucket, &key).await?.remove(0);
-        store.set_tags("bucket", &key, None, &vec![("a".to_owned(), "b".to_owned())]).await?;
+        let (bucket, key) = (store.buckets().get("bucket").await?, "key".into());
+        let debt = store.replication().pending_versions(&bucket, &key).await?.remove(0);
         store
+            .objects()
+            .set_tags("bucket", &key, None, &vec![("a".to_owned(), "b".to_owned())])
+            .await?;
+        store
+            .replication()
             .record_replication((&bucket, &key), &debt, (&debt.owed, &Default::default()), false)
             .await?;
-        store.debts(&bucket, &key).await
+        store.replication().pending_versions(&bucket, &key).await
     });
     assert_eq!(left.map(|debts| debts.len()), Ok(1));
 }
@@ -256,7 +260,7 @@ fn lifecycle_rules_leave_what_is_owed() {
         let store = here.store.clone();
         set_clock(here, 3 * DAY_MS as i64);
         here.simulation.block_on(&here.runtime, async move {
-            let mut pass = LifecyclePass::begin(&store, "bucket")
+            let mut pass = LifecyclePass::begin(&store.lifecycle(), "bucket")
                 .await
                 .expect("all is well")
                 .expect("it has rules");
@@ -347,26 +351,28 @@ fn what_is_encrypted_arrives_so_or_not_at_all() {
     let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
     let master_key = |byte| WrappingKeys::new([byte; 32], Vec::new()).named("key");
     let (asked, body) = (("x-amz-server-side-encryption", "AES256"), bytes(70_000));
-    here.store.wrap_with(master_key(1));
+    here.store.keyring().wrap_with(master_key(1));
     replicate(here, 1, "");
     put(here, "whole", &[asked], &body);
     let id = begin(here, "parts", &[asked]);
     put_part(here, "parts", &id, 1, &body);
     assert_eq!(complete(here, "parts", &id, &[(1, &etag(&body))]).status, 200);
-    let store =
-        here.server().store().under(Some(RequestedEncryption::Customer(CustomerKey([3; 32]))));
+    let store = here
+        .server()
+        .store()
+        .with_encryption(Some(RequestedEncryption::Customer(CustomerKey([3; 32]))));
     here.simulation.block_on(&here.runtime, async move {
         let (class, metadata, tags, condition) = Default::default();
         let (bucket, key) = ("bucket".to_owned(), "of a customer".into());
         let put = Put { bucket, key, size: 4, class, metadata, tags, condition };
-        store.put(put, &mut BytesSource::new("data".into())).await.expect("all is well");
+        store.objects().put(put, &mut BytesSource::new("data".into())).await.expect("all is well");
     });
     start_sender(here);
     sites.pass(10);
     assert_eq!((status(here, "whole"), status(here, "parts")), ("FAILED".into(), "FAILED".into()));
     assert!(!versions(there).contains("<Key>"), "it has no master key");
 
-    there.store.wrap_with(master_key(2));
+    there.store.keyring().wrap_with(master_key(2));
     sites.pass(200);
     for key in ["whole", "parts"] {
         let replica = there.ask("GET", &format!("/bucket/{key}"), &[], b"");

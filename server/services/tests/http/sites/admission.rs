@@ -112,7 +112,9 @@ fn secrets_are_neither_on_the_way_nor_on_drives_and_a_late_answer_counts_for_not
     let heard = sites.heard.take();
     let mut seen: Vec<u8> = heard.iter().flat_map(|both| [&both.0[..], &both.1].concat()).collect();
     let (world, store) = (&sites.worlds[0], sites.worlds[0].store.clone());
-    let kept = async move { [store.values("site").await, store.values("remote-target/").await] };
+    let kept = async move {
+        [store.values().list("site").await, store.values().list("remote-target/").await]
+    };
     let kept = world.simulation.block_on(&world.runtime, kept).map(|kept| kept.expect("read"));
     seen.extend(kept.concat().into_iter().flat_map(|(_, bytes)| bytes));
     for path in ["site-replication/info", "site-replication/status", "list-remote-targets"] {
@@ -125,7 +127,7 @@ fn secrets_are_neither_on_the_way_nor_on_drives_and_a_late_answer_counts_for_not
     let late = heard.into_iter().map(|(_, answer)| answer).max_by_key(Vec::len);
     sites.forged.replace(late);
     let status = sites.call(0, "GET", "site-replication/status").document;
-    let other = sites.worlds[1].store.deployment().to_string();
+    let other = sites.worlds[1].store.sets().deployment().to_string();
     assert_eq!(status["Metrics"]["replMetrics"][other]["isOnline"], false);
 }
 
@@ -167,8 +169,8 @@ fn nobody_gets_a_right_before_the_denial_that_goes_with_it() {
     // As for a round that has gone by the policies before it was made.
     let (world, store) = (&sites.worlds[0], sites.worlds[0].store.clone());
     world.simulation.block_on(&world.runtime, async move {
-        let before = store.value_to_change("policy/denial").await.expect("all is well");
-        store.change_value(before, None).await.expect("nobody else");
+        let before = store.values().get_for_update("policy/denial").await.expect("all is well");
+        store.values().update(before, None).await.expect("nobody else");
     });
     sites.is_stopped[0].set(false);
     sites.settle();
@@ -184,8 +186,8 @@ fn a_site_hears_of_removals_while_it_cannot_read_one_of_its_own_groups() {
     let (world, store) = (&sites.worlds[1], sites.worlds[1].store.clone());
     let identities = world.server().identities().clone();
     world.simulation.block_on(&world.runtime, async move {
-        let before = store.value_to_change("group/unreadable").await.expect("all is well");
-        store.change_value(before, Some("no document".into())).await.expect("nobody else");
+        let before = store.values().get_for_update("group/unreadable").await.expect("all is well");
+        store.values().update(before, Some("no document".into())).await.expect("nobody else");
         identities.publish().await.expect("all is well");
     });
     sites.call(0, "DELETE", "remove-user?accessKey=ann").is_done();

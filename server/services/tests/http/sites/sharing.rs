@@ -149,7 +149,7 @@ fn a_site_that_is_restored_catches_up_and_takes_nobody_back() {
     let backup = world.simulation.block_on(&world.runtime, async move {
         let mut backup = Vec::new();
         for folder in folders {
-            backup.push(store.values(folder).await.expect("all is well"));
+            backup.push(store.values().list(folder).await.expect("all is well"));
         }
         backup
     });
@@ -162,11 +162,12 @@ fn a_site_that_is_restored_catches_up_and_takes_nobody_back() {
     let (store, identities) = (world.store.clone(), world.server().identities().clone());
     world.simulation.block_on(&world.runtime, async move {
         for (folder, kept) in folders.into_iter().zip(backup) {
-            let present = store.values(folder).await.expect("all is well");
+            let present = store.values().list(folder).await.expect("all is well");
             let gone = present.into_iter().map(|(name, _)| (name, None));
             for (name, bytes) in gone.chain(kept.into_iter().map(|(name, one)| (name, Some(one)))) {
-                let before = store.value_to_change(&format!("{folder}{name}")).await.expect("read");
-                store.change_value(before, bytes).await.expect("nobody else");
+                let before =
+                    store.values().get_for_update(&format!("{folder}{name}")).await.expect("read");
+                store.values().update(before, bytes).await.expect("nobody else");
             }
         }
         identities.publish().await.expect("all is well");

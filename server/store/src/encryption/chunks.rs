@@ -1,0 +1,282 @@
+//! The format of an encrypted payload: chunks of 64 KiB of plaintext (the last may be shorter),
+//! each stored as nonce, AES-256-GCM ciphertext and tag. A range read needs only the chunks that it
+//! overlaps.
+//!
+//! Invariants: a nonce is a random per-payload number plus the chunk index, so no nonce is reused
+//! even if a part is uploaded twice. The tag covers the part number, the chunk index and whether
+//! the chunk is the last.
+
+use std::collections::VecDeque;
+
+use aws_lc_rs::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
+use bytes::{BufMut, Bytes, BytesMut};
+
+use crate::error::EncryptionError;
+use crate::span::Span;
+use crate::wrapping::random;
+
+pub(crate) const TAG_BYTES: usize = 16;
+pub(crate) const PLAIN_BYTES: u64 = 64 << 10;
+const FRAME_BYTES: u64 = (NONCE_LEN + TAG_BYTES) as u64;
+
+/// How long the payload of so many bytes is.
+pub(crate) fn stored_bytes(plain: u64) -> u64 {
+    plain + plain.div_ceil(PLAIN_BYTES) * FRAME_BYTES
+}
+
+/// One encrypted payload.
+#[derive(Clone, Copy)]
+pub(crate) struct EncryptedChunks {
+    part: u16,
+    pub plain_bytes: u64,
+}
+
+impl EncryptedChunks {
+    /// Those of a payload of so many bytes; `None` where nothing that is encrypted has that length.
+    pub(crate) fn of(part: u16, bytes: u64) -> Option<Self> {
+        let plain_bytes =
+            bytes.checked_sub(bytes.div_ceil(PLAIN_BYTES + FRAME_BYTES) * FRAME_BYTES)?;
+        (stored_bytes(plain_bytes) == bytes).then_some(Self { part, plain_bytes })
+    }
+
+    /// Of something that is no part.
+    pub(crate) fn holding(plain_bytes: u64) -> Self {
+        Self { part: 0, plain_bytes }
+    }
+
+    /// Where the packages stand that hold these bytes.
+    fn stored(self, span: Span) -> Span {
+        let start = span.start / PLAIN_BYTES * PLAIN_BYTES;
+        let end = span.end.next_multiple_of(PLAIN_BYTES).min(self.plain_bytes);
+        Span { start: stored_bytes(start), end: stored_bytes(end) }
+    }
+
+    /// What the package of that number holds.
+    fn span(self, number: u64) -> Span {
+        let start = number * PLAIN_BYTES;
+        Span { start, end: (start + PLAIN_BYTES).min(self.plain_bytes) }
+    }
+
+    /// Before a package is opened it is this long.
+    fn package_bytes(self, number: u64) -> usize {
+        let Span { start, end } = self.span(number);
+        (end - start + FRAME_BYTES) as usize
+    }
+
+    fn covered(self, number: u64) -> Aad<[u8; 11]> {
+        let mut covered = [0; 11];
+        let mut out = &mut covered[..];
+        out.put_u16_le(self.part);
+        out.put_u64_le(number);
+        out.put_u8(u8::from(self.span(number).end == self.plain_bytes));
+        Aad::from(covered)
+    }
+}
+
+/// The nonce of a package from that of the first, and the other way round.
+fn with_number(mut nonce: [u8; NONCE_LEN], number: u64) -> [u8; NONCE_LEN] {
+    nonce.iter_mut().zip(number.to_le_bytes()).for_each(|(byte, added)| *byte ^= added);
+    nonce
+}
+
+/// Moves bytes from `pending` to `package` until that has `length`. Answers whether it has.
+fn gather(package: &mut BytesMut, pending: &mut Bytes, length: usize) -> bool {
+    let taken = pending.split_to(pending.len().min(length - package.len()));
+    package.extend_from_slice(&taken);
+    package.len() == length
+}
+
+/// Encrypts one payload into chunks.
+pub(crate) struct ChunkEncryptor {
+    packages: EncryptedChunks,
+    first_nonce: [u8; NONCE_LEN],
+    number: u64,
+    package: BytesMut,
+}
+
+impl ChunkEncryptor {
+    pub(crate) fn new(packages: EncryptedChunks) -> Self {
+        Self { packages, first_nonce: random(), number: 0, package: BytesMut::new() }
+    }
+
+    /// Under a key that is for these bytes alone: whoever packs them again makes the same packages.
+    pub(crate) fn repeatable(packages: EncryptedChunks) -> Self {
+        Self { first_nonce: [0; NONCE_LEN], ..Self::new(packages) }
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.number * PLAIN_BYTES >= self.packages.plain_bytes
+    }
+
+    /// Takes of `pending` what the next package lacks, and answers that if it is whole.
+    pub(crate) fn next(&mut self, cipher: &LessSafeKey, pending: &mut Bytes) -> Option<Bytes> {
+        let length = self.packages.package_bytes(self.number);
+        let nonce = with_number(self.first_nonce, self.number);
+        if self.package.is_empty() {
+            self.package = BytesMut::with_capacity(length);
+            self.package.put_slice(&nonce);
+        }
+        if !gather(&mut self.package, pending, length - TAG_BYTES) {
+            return None;
+        }
+        let mut package = std::mem::take(&mut self.package);
+        let (nonce, covered) =
+            (Nonce::assume_unique_for_key(nonce), self.packages.covered(self.number));
+        let tag = cipher.seal_in_place_separate_tag(nonce, covered, &mut package[NONCE_LEN..]);
+        package.put_slice(tag.expect("it is short").as_ref());
+        self.number += 1;
+        Some(package.freeze())
+    }
+}
+
+/// Decrypts the chunks of an object's payloads as they are read.
+pub(crate) struct ChunkDecryptor {
+    cipher: LessSafeKey,
+    /// What is still to be given out of each payload.
+    ahead: VecDeque<(EncryptedChunks, Span)>,
+    /// Of the first of these, once a package of it was seen.
+    first_nonce: Option<[u8; NONCE_LEN]>,
+    pending: Bytes,
+    package: BytesMut,
+}
+
+impl ChunkDecryptor {
+    pub(crate) fn new(cipher: LessSafeKey) -> Self {
+        let (ahead, pending, package) = Default::default();
+        Self { cipher, ahead, first_nonce: None, pending, package }
+    }
+
+    /// These bytes of a payload are to follow. Answers which of those that are stored it takes for that.
+    pub(crate) fn expect(&mut self, packages: EncryptedChunks, span: Span) -> Span {
+        assert!(span.start < span.end && span.end <= packages.plain_bytes);
+        self.ahead.push_back((packages, span));
+        packages.stored(span)
+    }
+
+    /// The next stored bytes, when [`Self::next`] has answered none.
+    pub(crate) fn push(&mut self, stored: Bytes) {
+        assert!(self.pending.is_empty());
+        self.pending = stored;
+    }
+
+    /// `None` where more has to be pushed, and at the end.
+    pub(crate) fn next(&mut self) -> Result<Option<Bytes>, EncryptionError> {
+        let Some((packages, span)) = self.ahead.front_mut() else { return Ok(None) };
+        let number = span.start / PLAIN_BYTES;
+        let length = packages.package_bytes(number);
+        self.package.reserve(length - self.package.len());
+        if !gather(&mut self.package, &mut self.pending, length) {
+            return Ok(None);
+        }
+        let mut package = std::mem::take(&mut self.package);
+        let (nonce, closed) = package.split_first_chunk_mut::<NONCE_LEN>().expect("it is whole");
+        // Another attempt at the same part has left packages whose tags are as good.
+        let first_nonce = with_number(*nonce, number);
+        if *self.first_nonce.get_or_insert(first_nonce) != first_nonce {
+            return Err(EncryptionError::Altered);
+        }
+        let nonce = Nonce::assume_unique_for_key(*nonce);
+        self.cipher
+            .open_in_place(nonce, packages.covered(number), closed)
+            .map_err(|_| EncryptionError::Altered)?;
+        let held = packages.span(number);
+        let within = |at: u64| NONCE_LEN + (at - held.start) as usize;
+        let end = span.end.min(held.end);
+        let bytes = package.freeze().slice(within(span.start)..within(end));
+        span.start = end;
+        if span.start == span.end {
+            self.ahead.pop_front();
+            self.first_nonce = None;
+        }
+        Ok(Some(bytes))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wrapping::cipher;
+
+    const PLAIN: usize = PLAIN_BYTES as usize;
+    const STORED: usize = PLAIN + FRAME_BYTES as usize;
+
+    fn plain(length: usize) -> Vec<u8> {
+        (0..length).map(|at| (at * 7 / 5) as u8).collect()
+    }
+
+    fn of(part: u16, length: usize) -> EncryptedChunks {
+        EncryptedChunks { part, plain_bytes: length as u64 }
+    }
+
+    fn packed(packages: EncryptedChunks) -> Vec<u8> {
+        let (mut packing, mut stored) = (ChunkEncryptor::new(packages), Vec::new());
+        for piece in plain(packages.plain_bytes as usize).chunks(40_001) {
+            let mut pending = Bytes::copy_from_slice(piece);
+            while !pending.is_empty() {
+                stored.extend(packing.next(&cipher(&[7; 32]), &mut pending).unwrap_or_default());
+            }
+        }
+        assert!(packing.is_done());
+        stored
+    }
+
+    fn read(
+        packages: EncryptedChunks,
+        stored: &[u8],
+        start: usize,
+        end: usize,
+    ) -> Result<Vec<u8>, EncryptionError> {
+        let mut unpacking = ChunkDecryptor::new(cipher(&[7; 32]));
+        let span = unpacking.expect(packages, Span { start: start as u64, end: end as u64 });
+        let mut read = Vec::new();
+        for piece in stored[span.start as usize..span.end as usize].chunks(100_003) {
+            unpacking.push(Bytes::copy_from_slice(piece));
+            while let Some(bytes) = unpacking.next()? {
+                read.extend_from_slice(&bytes);
+            }
+        }
+        Ok(read)
+    }
+
+    #[test]
+    fn every_range_at_the_edges_of_packages_comes_back() {
+        let edges = [0, 1, PLAIN - 1, PLAIN, PLAIN + 1, 2 * PLAIN, 3 * PLAIN - 1, 3 * PLAIN + 5];
+        for length in edges.into_iter().skip(1) {
+            let (packages, plain) = (of(3, length), plain(length));
+            let stored = packed(packages);
+            assert_eq!(stored.len() as u64, stored_bytes(length as u64));
+            for start in edges {
+                for end in edges.into_iter().filter(|end| start < *end && *end <= length) {
+                    let read = read(packages, &stored, start, end).expect("nobody altered it");
+                    assert!(read == plain[start..end], "{start}..{end} of {length}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn what_is_altered_moved_cut_or_mixed_is_not_given_out() {
+        let packages = of(1, 3 * PLAIN);
+        let stored = packed(packages);
+        let whole = |stored: &[u8]| read(packages, stored, 0, 3 * PLAIN);
+        for at in [0, NONCE_LEN, STORED - 1, 3 * STORED - 1] {
+            let mut altered = stored.clone();
+            altered[at] ^= 1;
+            assert_eq!(whole(&altered), Err(EncryptionError::Altered), "byte {at}");
+        }
+        let moved = [&stored[STORED..2 * STORED], &stored[STORED..]].concat();
+        assert_eq!(read(packages, &moved, 0, 1), Err(EncryptionError::Altered));
+        assert_eq!(
+            read(of(2, 3 * PLAIN), &stored, 0, 1),
+            Err(EncryptionError::Altered),
+            "another part"
+        );
+        assert_eq!(
+            read(of(1, 2 * PLAIN), &stored, 0, 2 * PLAIN),
+            Err(EncryptionError::Altered),
+            "cut"
+        );
+        let mixed = [&stored[..STORED], &packed(packages)[STORED..]].concat();
+        assert_eq!(whole(&mixed), Err(EncryptionError::Altered));
+    }
+}

@@ -1,0 +1,75 @@
+//! A version's replication status: whether it is a replica, which targets have it, and which are
+//! pending. It is stored in the record's metadata (`docs/internals/format.md`).
+//!
+//! Invariant: a record is marked as pending replication exactly while its status names a pending
+//! target.
+
+use basalt_engine::record::{ExternalVersionId, Fields, PendingFlags};
+use bytes::Bytes;
+
+use super::metadata::{tab_in, with_tab};
+use crate::rules::replication::{TargetId, Targets};
+
+const REPLICA: &str = "REPLICA";
+const FAILED: &str = "FAILED";
+const RELEASED: &str = "released";
+
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(crate) struct VersionReplication {
+    pub is_replica: bool,
+    /// The last try to send it did.
+    pub has_failed: bool,
+    /// Its legal hold was lifted here. Unless so, a target keeps one that it has.
+    pub is_released: bool,
+    /// Who lacks the version, or its present tags or protection.
+    pub owed: Targets,
+    pub arrived: Targets,
+    /// In an upload alone: the id of the replica that it is to become.
+    pub id_to_be: Option<ExternalVersionId>,
+}
+
+impl VersionReplication {
+    pub(crate) fn replica() -> Self {
+        Self { is_replica: true, ..Self::default() }
+    }
+
+    pub(crate) fn of(metadata: Bytes) -> Self {
+        let Some((status, words)) = tab_in(metadata) else { return Self::default() };
+        let after = |sign| words.split(' ').filter_map(move |word| word.strip_prefix(sign));
+        Self {
+            is_replica: status == REPLICA,
+            has_failed: status == FAILED,
+            is_released: words.split(' ').any(|word| word == RELEASED),
+            owed: after('-').filter_map(TargetId::parse).collect(),
+            arrived: after('+').filter_map(TargetId::parse).collect(),
+            id_to_be: after('=').find_map(|id| ExternalVersionId::new(id.as_bytes())),
+        }
+    }
+
+    /// As clients are told.
+    fn status(&self) -> Option<&'static str> {
+        match (self.is_replica, self.owed.is_empty()) {
+            (true, _) => Some(REPLICA),
+            (false, false) => Some(if self.has_failed { FAILED } else { "PENDING" }),
+            (false, true) => (!self.arrived.is_empty()).then_some("COMPLETED"),
+        }
+    }
+
+    /// The same metadata with this tab.
+    pub(crate) fn among(&self, metadata: Bytes) -> Bytes {
+        let owed = self.owed.iter().map(|target| format!("-{target}"));
+        let arrived = self.arrived.iter().map(|target| format!("+{target}"));
+        let id = self.id_to_be.map(|id| format!("={}", id.as_str()));
+        let released = (self.is_released && !self.owed.is_empty()).then(|| RELEASED.to_owned());
+        let words = owed.chain(arrived).chain(released).chain(id).collect::<Vec<_>>().join(" ");
+        with_tab(metadata, self.status().map(|status| (status, words.as_str())))
+    }
+
+    pub(crate) fn write(&self, fields: &mut Fields) {
+        fields.metadata = self.among(fields.metadata.clone());
+        fields.extension.pending = match self.owed.is_empty() {
+            true => fields.extension.pending.without(PendingFlags::REPLICATION),
+            false => fields.extension.pending.with(PendingFlags::REPLICATION),
+        };
+    }
+}

@@ -1,0 +1,122 @@
+//! The stub that replaces a record's payloads after a transition. It is stored in the record
+//! extension, which every update of a version preserves. See `docs/internals/format.md`, "Tiers".
+//!
+//! The stored payloads, followed by their manifest if there are several, form one encrypted stream
+//! with its own key. That stream is split into tier chunks.
+
+use aws_lc_rs::aead::LessSafeKey;
+use basalt_engine::record::{RecordExtension, Transform};
+use basalt_engine::units::{DeploymentId, OperationId};
+use bytes::{Buf, BufMut, Bytes};
+
+use crate::encryption::chunks::{EncryptedChunks, PLAIN_BYTES, stored_bytes};
+use crate::wrapping::{KEY_BYTES, cipher};
+
+/// The first byte, which that of no envelope is.
+const KIND: u8 = 4;
+
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Stub {
+    pub tier: String,
+    /// Of the record whose payloads these were.
+    pub id: OperationId,
+    pub(crate) key: [u8; KEY_BYTES],
+    pub payload_bytes: u64,
+    /// 0 where there was one payload.
+    pub manifest_bytes: u32,
+    /// Of that one.
+    pub part: u16,
+    pub(crate) parcel_packages: u16,
+}
+
+impl Stub {
+    /// The stub of a version, and the wrapped key that it had before.
+    pub(crate) fn of(extension: &RecordExtension) -> Option<(Self, Bytes)> {
+        let mut rest =
+            (extension.transform == Transform::Encrypted).then(|| extension.wrapped_key.clone())?;
+        Some((Self::take(&mut rest)?, rest))
+    }
+
+    /// `extension`, of the version once it has this stub.
+    pub(crate) fn in_annex(&self, extension: RecordExtension) -> RecordExtension {
+        let mut wrapped_key = Vec::new();
+        self.encode_into(&mut wrapped_key);
+        wrapped_key.put_slice(&extension.wrapped_key);
+        RecordExtension {
+            transform: Transform::Encrypted,
+            wrapped_key: wrapped_key.into(),
+            ..extension
+        }
+    }
+
+    pub(crate) fn encode_into(&self, out: &mut Vec<u8>) {
+        out.put_u8(KIND);
+        put_text(&self.tier, out);
+        out.put_u128_le(self.id.0);
+        out.put_slice(&self.key);
+        out.put_u64_le(self.payload_bytes);
+        out.put_u32_le(self.manifest_bytes);
+        out.put_u16_le(self.part);
+        out.put_u16_le(self.parcel_packages);
+    }
+
+    pub(crate) fn take(bytes: &mut Bytes) -> Option<Self> {
+        bytes.try_get_u8().ok().filter(|kind| *kind == KIND)?;
+        let (tier, id) = (take_text(bytes)?, OperationId(bytes.try_get_u128_le().ok()?));
+        let mut key = [0; KEY_BYTES];
+        bytes.try_copy_to_slice(&mut key).ok()?;
+        Some(Self {
+            tier,
+            id,
+            key,
+            payload_bytes: bytes.try_get_u64_le().ok()?,
+            manifest_bytes: bytes.try_get_u32_le().ok()?,
+            part: bytes.try_get_u16_le().ok()?,
+            parcel_packages: bytes.try_get_u16_le().ok().filter(|count| *count > 0)?,
+        })
+    }
+
+    pub(crate) fn cipher(&self) -> LessSafeKey {
+        cipher(&self.key)
+    }
+
+    pub(crate) fn packages(&self) -> EncryptedChunks {
+        EncryptedChunks::holding(self.payload_bytes + u64::from(self.manifest_bytes))
+    }
+
+    /// Of all but the last.
+    pub(crate) fn parcel_bytes(&self) -> u64 {
+        stored_bytes(u64::from(self.parcel_packages) * PLAIN_BYTES)
+    }
+
+    /// Of all parcels together.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        stored_bytes(self.packages().plain_bytes)
+    }
+
+    pub(crate) fn parcels(&self) -> u64 {
+        self.stored_bytes().div_ceil(self.parcel_bytes())
+    }
+
+    /// Deployments and tiers may share a bucket and its prefix.
+    pub(crate) fn parcel_name(&self, deployment: DeploymentId, number: u64) -> String {
+        let (tier, id) = (&self.tier, format!("{:032x}", self.id.0));
+        format!("{:032x}/{tier}/{}/{}/{id}.{number}", deployment.0, &id[28..30], &id[30..])
+    }
+}
+
+/// The tier that a version is on.
+pub(crate) fn tier_of(extension: &RecordExtension) -> Option<String> {
+    Stub::of(extension).map(|(stub, _)| stub.tier)
+}
+
+pub(crate) fn put_text(text: &str, out: &mut Vec<u8>) {
+    out.put_u8(u8::try_from(text.len()).expect("names of tiers, buckets and versions are short"));
+    out.put_slice(text.as_bytes());
+}
+
+pub(crate) fn take_text(bytes: &mut Bytes) -> Option<String> {
+    let mut text = vec![0; bytes.try_get_u8().ok()?.into()];
+    bytes.try_copy_to_slice(&mut text).ok()?;
+    String::from_utf8(text).ok()
+}

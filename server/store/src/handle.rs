@@ -1,0 +1,94 @@
+//! The handle through which a layer of the store is used, and the request context that it carries.
+
+use std::rc::Rc;
+
+use basalt_engine::units::SetIndex;
+
+use crate::encryption::RequestedEncryption;
+use crate::placement::Partition;
+
+/// The keys on which a handle may run protocol steps.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum KeyScope {
+    /// Only system keys, which never move. A new store has this scope.
+    System,
+    /// The key of one request. Every step fails once `partition` has moved away from `home`.
+    Request { partition: Partition, home: SetIndex },
+    /// The records that a set holds, even if their partitions have moved.
+    Records,
+}
+
+/// One layer's state on this core, with the context of the request or job that uses it.
+///
+/// `S` holds the layer's own state and the lower layers that it uses, so it bounds what the layer's
+/// methods can reach. Handles of lower layers inherit the context. Cloning does not allocate.
+pub struct Handle<S> {
+    pub(crate) state: Rc<S>,
+    scope: KeyScope,
+    encryption: Option<Rc<RequestedEncryption>>,
+    is_anonymous: bool,
+}
+
+impl<S> Clone for Handle<S> {
+    fn clone(&self) -> Self {
+        self.layer(&self.state)
+    }
+}
+
+impl<S> Handle<S> {
+    /// A handle that belongs to no request.
+    pub(crate) fn root(state: S) -> Self {
+        Self {
+            state: Rc::new(state),
+            scope: KeyScope::System,
+            encryption: None,
+            is_anonymous: false,
+        }
+    }
+
+    /// The handle of another layer, with the same context.
+    pub(crate) fn layer<T>(&self, state: &Rc<T>) -> Handle<T> {
+        Handle {
+            state: Rc::clone(state),
+            scope: self.scope,
+            encryption: self.encryption.clone(),
+            is_anonymous: self.is_anonymous,
+        }
+    }
+
+    pub(crate) fn with_scope(&self, scope: KeyScope) -> Self {
+        Self { scope, ..self.clone() }
+    }
+
+    /// A handle for work on the records that a set holds, even if their partitions have moved.
+    /// Listings are the only client requests that use it.
+    #[must_use]
+    pub fn for_records(&self) -> Self {
+        self.with_scope(KeyScope::Records)
+    }
+
+    /// A handle that applies one request's encryption parameters to its reads and writes.
+    #[must_use]
+    pub fn with_encryption(&self, requested: Option<RequestedEncryption>) -> Self {
+        Self { encryption: requested.map(Rc::new), ..self.clone() }
+    }
+
+    /// A handle for one request. If it `is_anonymous`, its object data cannot take all the memory
+    /// that signed requests need.
+    #[must_use]
+    pub fn for_client(self, is_anonymous: bool) -> Self {
+        Self { is_anonymous, ..self }
+    }
+
+    pub(crate) fn scope(&self) -> KeyScope {
+        self.scope
+    }
+
+    pub(crate) fn requested_encryption(&self) -> Option<&RequestedEncryption> {
+        self.encryption.as_deref()
+    }
+
+    pub(crate) fn is_anonymous(&self) -> bool {
+        self.is_anonymous
+    }
+}

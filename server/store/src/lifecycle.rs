@@ -1,0 +1,410 @@
+//! The lifecycle pass over one bucket. Page by page, it expires or transitions the versions that
+//! are due, then aborts the multipart uploads that are due.
+//!
+//! The listing only yields candidates. Each deletion rereads the bucket to confirm that the rules
+//! are current, and is conditional on the evaluated record and its position among the key's
+//! versions. A pass can therefore stop at any point, and several can run concurrently.
+
+use std::cell::RefCell;
+use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Clock, Moment};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use futures_util::stream::{self, StreamExt};
+
+use crate::api::bucket_config::RulesRevision;
+use crate::api::{
+    Bucket, Condition, Deleted, Deletion, ListUploads, ListVersions, ListedUpload, ListedVersion,
+    UploadsFrom, VersionsFrom,
+};
+use crate::bucket::{Buckets, BucketsState};
+use crate::error::{Error, Result};
+use crate::handle::Handle;
+use crate::list::{Lister, ListerState};
+use crate::object::extension::check_removal;
+use crate::object::{Objects, ObjectsState};
+use crate::payload::tier::{Outages, TierRequest};
+use crate::payload::{PayloadIo, PayloadState};
+use crate::register::skipped::SkippedItems;
+use crate::register::{RegisterState, Registers};
+use crate::replication_queue::tasks::DeleteOrigin;
+use crate::replication_queue::{QueueState, ReplicationQueue};
+use crate::rules::lifecycle::{
+    DueExpiry, DueTransition, Rules, ScannedVersion, VersionEvaluator, VersionPosition,
+};
+use crate::sets::ErasureSets;
+use crate::tiering::{Tiering, TieringState};
+use crate::upload::{Uploads, UploadsState};
+
+const JOB: &str = "lifecycle";
+const PAGE: u32 = 500;
+const KEYS_IN_FLIGHT: usize = 32;
+const TRANSITIONS_IN_FLIGHT: usize = 8;
+/// The setting with the key that a long pass has come to. Whoever begins next goes on behind it, so that restarts and
+/// new rules do not keep the end of a large bucket waiting for ever.
+const BOOKMARK: &str = "lifecycle-bookmark";
+const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Counters of a core's lifecycle passes.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct ExpiryCounts {
+    pub judged: u64,
+    pub expired: u64,
+    pub aborted: u64,
+    pub failures: u64,
+    pub passes: u64,
+}
+
+impl ExpiryCounts {
+    pub fn add(&mut self, other: Self) {
+        self.judged += other.judged;
+        self.expired += other.expired;
+        self.aborted += other.aborted;
+        self.failures += other.failures;
+        self.passes += other.passes;
+    }
+}
+
+/// The result of processing one page.
+#[derive(Default)]
+pub struct LifecycleStep {
+    /// How long it took to find out what is due.
+    pub looked: Duration,
+    pub is_last: bool,
+}
+
+pub struct LifecyclePass {
+    lifecycle: Lifecycle,
+    bucket: String,
+    edition: RulesRevision,
+    rules: Rc<Rules>,
+    page: u32,
+    /// Those that are not done yet.
+    prefixes: VecDeque<Bytes>,
+    /// Within the first of them.
+    after: Option<VersionsFrom>,
+    succession: VersionEvaluator,
+    uploads_after: Option<UploadsFrom>,
+    bookmarked: Moment,
+    /// The tiers that were needed so far.
+    checked: RefCell<BTreeSet<String>>,
+    outages: Outages,
+}
+
+impl LifecyclePass {
+    /// Starts a pass. Returns `None` if the bucket has no rules.
+    pub async fn begin(lifecycle: &Lifecycle, bucket: &str) -> Result<Option<Self>> {
+        let Some((edition, rules)) = lifecycle.buckets().rules(bucket).await? else {
+            return Ok(None);
+        };
+        // Without it the pass is only longer.
+        let bookmark = lifecycle.buckets().setting(bucket, BOOKMARK).await.unwrap_or_default();
+        let mut prefixes: VecDeque<Bytes> =
+            rules.prefixes().into_iter().map(|prefix| prefix.to_owned().into()).collect();
+        if let Some(key) = &bookmark {
+            prefixes.retain(|prefix| prefix > key || key.starts_with(prefix));
+        }
+        let within =
+            bookmark.filter(|key| prefixes.front().is_some_and(|first| key.starts_with(first)));
+        Ok(Some(Self {
+            lifecycle: lifecycle.clone(),
+            bucket: bucket.to_owned(),
+            edition,
+            rules,
+            page: PAGE,
+            prefixes,
+            after: within.map(VersionsFrom::Key),
+            succession: VersionEvaluator::default(),
+            uploads_after: None,
+            bookmarked: lifecycle.runtime().now(),
+            checked: RefCell::default(),
+            outages: Outages::default(),
+        }))
+    }
+
+    /// Processes one page and reports each deletion to `announce` immediately. The pass must not be
+    /// used after an error.
+    pub async fn step(
+        &mut self,
+        announce: &impl AsyncFn(&Deletion, Deleted),
+    ) -> Result<LifecycleStep> {
+        let Some(prefix) = self.prefixes.front().cloned() else {
+            let is_last = !self.rules.has_upload_rules() || self.abort_uploads().await?;
+            if is_last {
+                self.lifecycle.buckets().set_setting(&self.bucket, BOOKMARK, None).await?;
+                self.lifecycle.count_expiry(|counts| counts.passes += 1);
+            }
+            return Ok(LifecycleStep { is_last, ..LifecycleStep::default() });
+        };
+        self.leave_bookmark().await;
+        let began = self.lifecycle.runtime().now();
+        let dues = self.judge(prefix).await?;
+        let looked = self.lifecycle.runtime().now().since(began);
+        self.expire(&dues, announce).await;
+        let leaving = self.succession.take_due_transitions();
+        Box::pin(self.take_to_tiers(&leaving)).await;
+        Ok(LifecycleStep { looked, is_last: false })
+    }
+
+    async fn leave_bookmark(&mut self) {
+        let (bucket, now) = (&self.bucket, self.lifecycle.runtime().now());
+        let Some(VersionsFrom::Version(key, _)) = &self.after else { return };
+        if now.since(self.bookmarked) < BOOKMARK_INTERVAL {
+            return;
+        }
+        self.bookmarked = now;
+        // Drives that are too full for it need the pass all the more.
+        if let Err(error) =
+            self.lifecycle.buckets().set_setting(bucket, BOOKMARK, Some(key.clone())).await
+        {
+            tracing::debug!(bucket, %error, "could not save the position of the lifecycle pass");
+        }
+    }
+
+    /// What is due on the next page.
+    async fn judge(&mut self, prefix: Bytes) -> Result<Vec<DueExpiry>> {
+        let (bucket, after) = (self.bucket.clone(), self.after.clone());
+        let list = ListVersions { bucket, prefix, delimiter: None, after, limit: self.page };
+        // Versions that are left out make the others look newer, so nothing becomes due by that.
+        let aside = SkippedItems::new(JOB);
+        let listing = self.lifecycle.lister().list_versions_for(list, Some(&aside)).await?;
+        self.lifecycle.count_expiry(|counts| counts.failures += aside.count());
+        self.lifecycle.count_expiry(|counts| counts.judged += listing.entries.len() as u64);
+        let now_ms = self.lifecycle.runtime().wall().0;
+        let versions = listing.entries.into_iter().filter_map(|entry| seen(entry, now_ms));
+        let mut dues: Vec<DueExpiry> =
+            versions.filter_map(|seen| self.succession.see(&self.rules, seen, now_ms)).collect();
+        self.after = listing.next;
+        if self.after.is_none() {
+            dues.extend(self.succession.end());
+            self.prefixes.pop_front();
+        }
+        Ok(dues)
+    }
+
+    async fn expire(&self, dues: &[DueExpiry], announce: &impl AsyncFn(&Deletion, Deleted)) {
+        let keys: Vec<&[DueExpiry]> = dues.chunk_by(|one, next| one.key == next.key).collect();
+        for keys in keys.chunks(KEYS_IN_FLIGHT) {
+            join_all(keys.iter().map(|dues| self.expire_of_key(dues, announce))).await;
+        }
+    }
+
+    /// In order, up to the first that has changed since it was judged. One that fails holds up no other.
+    async fn expire_of_key(&self, dues: &[DueExpiry], announce: &impl AsyncFn(&Deletion, Deleted)) {
+        for due in dues {
+            let version = (due.standing != VersionPosition::Current).then_some(due.name);
+            let condition = Condition::Record(due.operation);
+            let deletion =
+                Deletion { key: due.key.clone(), version, condition, may_bypass_governance: false };
+            let expiring = async {
+                self.lifecycle
+                    .objects()
+                    .delete_in(
+                        &self.ruled_bucket().await?,
+                        &deletion,
+                        DeleteOrigin::Lifecycle(due.standing),
+                    )
+                    .await
+            };
+            let outcome = expiring.await;
+            if outcome.as_ref().is_err_and(has_changed) {
+                break;
+            }
+            let Some(deleted) = self.noted(&due.key, outcome) else { continue };
+            self.lifecycle.count_expiry(|counts| counts.expired += 1);
+            announce(&deletion, deleted).await;
+        }
+    }
+
+    async fn take_to_tiers(&self, leaving: &[DueTransition]) {
+        // Each version that is begun with leaves a receipt, so a tier that is down is found out before.
+        for DueTransition { key, tier, .. } in leaving {
+            if self.checked.borrow_mut().insert(tier.clone()) {
+                self.noted(
+                    key,
+                    self.lifecycle.payload_io().request_tier(tier, TierRequest::Check).await,
+                );
+            }
+        }
+        let take = async |leaving: &DueTransition| {
+            let is_wanted = async || self.ruled_bucket().await.map(drop);
+            self.lifecycle
+                .tiering()
+                .transition(&self.ruled_bucket().await?, leaving, is_wanted)
+                .await
+        };
+        let taking =
+            stream::iter(leaving).for_each_concurrent(TRANSITIONS_IN_FLIGHT, async |leaving| {
+                if self.outages.is_down(&leaving.tier) {
+                    return;
+                }
+                match take(leaving).await {
+                    Ok(_) => self.outages.note_success(&leaving.tier),
+                    Err(error)
+                        if self
+                            .outages
+                            .is_of_one_item(&self.lifecycle.payload_io(), &error)
+                            .await =>
+                    {
+                        self.set_aside(&leaving.key, &error);
+                    }
+                    failed => drop(self.noted(&leaving.key, failed)),
+                }
+            });
+        taking.await;
+    }
+
+    /// Those of the next page. Answers whether it was the last.
+    async fn abort_uploads(&mut self) -> Result<bool> {
+        let (bucket, prefix, after) =
+            (self.bucket.clone(), Bytes::new(), self.uploads_after.take());
+        let list = ListUploads { bucket, prefix, delimiter: None, after, limit: self.page };
+        let aside = SkippedItems::new(JOB);
+        let listing = self.lifecycle.uploads().list_for(list, Some(&aside)).await?;
+        self.lifecycle.count_expiry(|counts| counts.failures += aside.count());
+        let now_ms = self.lifecycle.runtime().wall().0;
+        for entry in listing.entries {
+            let ListedUpload::Upload(upload) = entry else { continue };
+            if !self.rules.is_upload_due(&upload.key, upload.begun_ms, now_ms) {
+                continue;
+            }
+            let aborting = async {
+                self.ruled_bucket().await?;
+                self.lifecycle.uploads().abort(&self.bucket, &upload.key, &upload.id).await
+            };
+            if self.noted(&upload.key, Box::pin(aborting).await).is_some() {
+                self.lifecycle.count_expiry(|counts| counts.aborted += 1);
+            }
+        }
+        self.uploads_after = listing.next;
+        Ok(self.uploads_after.is_none())
+    }
+
+    /// The bucket as it is now, if these are still its rules.
+    async fn ruled_bucket(&self) -> Result<Bucket> {
+        let bucket = self.lifecycle.registers().read_bucket(&self.bucket).await?;
+        // Lock and such rules refuse each other, unless they are set at the same moment.
+        let clash = bucket.lock.is_some() && self.rules.take_all_versions();
+        // Until then a version may be owed that does not say so.
+        let is_early = self.lifecycle.replication_queue().is_catching_up(&bucket).await?;
+        if bucket.rules == Some(self.edition) && !clash && !is_early {
+            Ok(bucket)
+        } else {
+            Err(Error::PreconditionFailed)
+        }
+    }
+
+    /// Counts a failure. That something has changed since it was judged is none.
+    fn noted<T>(&self, key: &Bytes, outcome: Result<T>) -> Option<T> {
+        match &outcome {
+            Ok(_) => {}
+            Err(error) if has_changed(error) => {}
+            Err(Error::Tier { tier, reason }) => {
+                if self.outages.note_down(tier) {
+                    let text = "tier transition failed; versions stay on the drives; run `mc ilm tier check`";
+                    tracing::warn!(bucket = self.bucket, tier, reason, "{text}");
+                    self.lifecycle.count_expiry(|counts| counts.failures += 1);
+                }
+            }
+            Err(error) => self.set_aside(key, error),
+        }
+        outcome.ok()
+    }
+
+    fn set_aside(&self, key: &Bytes, error: &Error) {
+        self.lifecycle.registers().report_skipped(JOB, (&self.bucket, key), error);
+        self.lifecycle.count_expiry(|counts| counts.failures += 1);
+    }
+}
+
+/// Whether the error only says that something has changed since it was judged.
+fn has_changed(error: &Error) -> bool {
+    use Error::{NoSuchBucket, NoSuchKey, NoSuchUpload, NoSuchVersion, PreconditionFailed};
+    matches!(error, PreconditionFailed | NoSuchKey | NoSuchVersion | NoSuchUpload | NoSuchBucket)
+}
+
+fn seen(entry: ListedVersion, now_ms: u64) -> Option<ScannedVersion> {
+    let ListedVersion::Version { object, name, is_latest, is_marker } = entry else { return None };
+    Some(ScannedVersion {
+        name,
+        operation: object.operation,
+        modified_ms: object.modified_ms,
+        size: (!is_marker).then_some(object.size),
+        tags: object.attributes().1,
+        is_current: is_latest,
+        is_protected: object.is_pending || check_removal(object.protection, false, now_ms).is_err(),
+        is_lost: object.is_lost,
+        is_on_tier: object.tier.is_some(),
+        key: object.key,
+    })
+}
+
+#[cfg(test)]
+mod tests;
+
+/// Applies the lifecycle rules of buckets.
+pub type Lifecycle = Handle<LifecycleState>;
+
+/// The layers that [`Lifecycle`] uses, and its state on one core.
+pub struct LifecycleState {
+    pub(crate) sets: ErasureSets,
+    pub(crate) payload_io: Rc<PayloadState>,
+    pub(crate) registers: Rc<RegisterState>,
+    pub(crate) lister: Rc<ListerState>,
+    pub(crate) buckets: Rc<BucketsState>,
+    pub(crate) replication_queue: Rc<QueueState>,
+    pub(crate) objects: Rc<ObjectsState>,
+    pub(crate) uploads: Rc<UploadsState>,
+    pub(crate) tiering: Rc<TieringState>,
+    pub(crate) expiry: RefCell<ExpiryCounts>,
+}
+
+impl Lifecycle {
+    fn runtime(&self) -> &RuntimeHandle {
+        self.state.sets.runtime()
+    }
+
+    fn payload_io(&self) -> PayloadIo {
+        self.layer(&self.state.payload_io)
+    }
+
+    fn registers(&self) -> Registers {
+        self.layer(&self.state.registers)
+    }
+
+    fn lister(&self) -> Lister {
+        self.layer(&self.state.lister)
+    }
+
+    fn buckets(&self) -> Buckets {
+        self.layer(&self.state.buckets)
+    }
+
+    fn replication_queue(&self) -> ReplicationQueue {
+        self.layer(&self.state.replication_queue)
+    }
+
+    fn objects(&self) -> Objects {
+        self.layer(&self.state.objects)
+    }
+
+    fn uploads(&self) -> Uploads {
+        self.layer(&self.state.uploads)
+    }
+
+    fn tiering(&self) -> Tiering {
+        self.layer(&self.state.tiering)
+    }
+
+    pub fn expiry_counts(&self) -> ExpiryCounts {
+        *self.state.expiry.borrow()
+    }
+
+    pub fn count_expiry(&self, count: impl FnOnce(&mut ExpiryCounts)) {
+        count(&mut self.state.expiry.borrow_mut());
+    }
+}

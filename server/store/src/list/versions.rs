@@ -1,0 +1,525 @@
+//! ListObjectVersions. For each set it lists a page of heads, then the noncurrent versions of those
+//! keys. A version only moves from the head to its archive key, so this order cannot miss it.
+//!
+//! Archive keys whose object key is not in the first listing are dead. Within a key the head comes
+//! first, then noncurrent versions, newest first. The null version has a fixed archive key and is
+//! sorted in by its slot.
+//!
+//! During rebalancing a set also lists keys with forwarding records. If the new set was read before
+//! such a key arrived, the key is listed separately.
+
+use std::collections::VecDeque;
+
+use basalt_engine::record::{Kind, Record};
+use basalt_engine::request::ListAfter;
+use basalt_engine::seam::SpawnBlocking;
+use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex, Slot};
+use basalt_net::reader::Head;
+use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+
+use super::Lister;
+use crate::api::{ListVersions, ListedVersion, VersionListing, VersionsFrom};
+use crate::error::Result;
+use crate::register::head::KeyRead;
+use crate::register::noncurrent::Version;
+use crate::register::range::{ConfirmedEntry, Range, listed_object};
+use crate::register::skipped::{SkippedItems, or_aside};
+use crate::version::{
+    Removal, VersionName, VersionSelector, archive_slot, archived_in, archives_of, generation_of,
+    has_external_ids, is_null,
+};
+
+impl Lister {
+    pub fn list_versions(&self, list: ListVersions) -> LocalBoxFuture<'_, Result<VersionListing>> {
+        Box::pin(async move { self.list_versions_for(list, None).await })
+    }
+
+    /// With `aside`, for a background job: keys and versions that cannot be read are left out, and noted there.
+    pub(crate) async fn list_versions_for(
+        &self,
+        list: ListVersions,
+        aside: Option<&SkippedItems>,
+    ) -> Result<VersionListing> {
+        let incarnation = self.registers().read_bucket(&list.bucket).await?.incarnation;
+        let this = &self.for_records();
+        let mut walks = Vec::new();
+        for set in self.sets().indexes() {
+            walks.push(Walk::begin(this, set, incarnation, &list, aside).await?);
+        }
+        let mut listing = VersionListing::default();
+        loop {
+            for walk in &mut walks {
+                walk.fill(this).await?;
+            }
+            let least = (0..walks.len())
+                .filter_map(|walk| Some((walks[walk].ready.front()?.order().clone(), walk)))
+                .min();
+            let Some((_, least)) = least else {
+                listing.next = None;
+                return Ok(listing);
+            };
+            if listing.entries.len() == list.limit as usize {
+                return Ok(listing);
+            }
+            let entry = walks[least].ready.pop_front().expect("it has the least entry");
+            // A key that two sets tell of has moved, and the newer one is right.
+            let is_told_again = |walk: &Walk| {
+                let next = walk.ready.front();
+                next.is_some_and(|next| next.is_of_key() && next.order() == entry.order())
+            };
+            if entry.is_of_key() && walks[least + 1..].iter().any(is_told_again) {
+                continue;
+            }
+            if let Entry::Sealed(key) = entry {
+                let walk =
+                    Walk::of_key(this, walks[least].set, key.clone(), list.limit, aside).await;
+                walks.extend(or_aside((&this.registers(), aside), &key, walk).await?);
+                continue;
+            }
+            // Several sets may have keys under one prefix.
+            if let (Entry::Group(prefix), Some(VersionsFrom::Prefix(last))) =
+                (&entry, &listing.next)
+                && prefix.name() == last
+            {
+                continue;
+            }
+            listing.next = Some(entry.position());
+            listing.entries.push(entry.listed());
+        }
+    }
+
+    /// Whether there is a version of anything in the incarnation on that set.
+    pub(crate) async fn has_versions(
+        &self,
+        set: SetIndex,
+        incarnation: Incarnation,
+    ) -> Result<bool> {
+        let mut walk = Walk::over(set, Key::new(Keyspace::Objects, incarnation, b""), None, 1000);
+        let this = &self.for_records();
+        loop {
+            walk.fill(this).await?;
+            let Some(entry) = walk.ready.pop_front() else { return Ok(false) };
+            let Entry::Sealed(key) = entry else { return Ok(true) };
+            let mut elsewhere = Walk::of_key(this, set, key, 1000, None).await?;
+            elsewhere.fill(this).await?;
+            if !elsewhere.ready.is_empty() {
+                return Ok(true);
+            }
+        }
+    }
+}
+
+/// An entry that a scan yields.
+enum Entry {
+    Version {
+        key: Key,
+        which: VersionSelector,
+        position: Slot,
+        record: Record,
+        is_latest: bool,
+    },
+    /// A key whose versions another set has.
+    Sealed(Key),
+    Group(Key),
+}
+
+impl Entry {
+    fn order(&self) -> &Key {
+        match self {
+            Self::Version { key, .. } | Self::Sealed(key) | Self::Group(key) => key,
+        }
+    }
+
+    fn is_of_key(&self) -> bool {
+        !matches!(self, Self::Group(_))
+    }
+
+    /// Where the next page begins if this is the last of one.
+    fn position(&self) -> VersionsFrom {
+        match self {
+            Self::Group(prefix) => VersionsFrom::Prefix(prefix.name_bytes()),
+            Self::Sealed(_) => unreachable!("it is looked up before"),
+            // Of the null version, too: its slot is told, where it may be gone by then.
+            Self::Version { key, position, record, .. } => {
+                let name = match record.lineage() {
+                    // There is no other one.
+                    None => VersionName::Null,
+                    Some(_) => VersionName::Id { slot: *position, version: record.version() },
+                };
+                VersionsFrom::Version(key.name_bytes(), name)
+            }
+        }
+    }
+
+    fn listed(self) -> ListedVersion {
+        match self {
+            Self::Group(prefix) => ListedVersion::CommonPrefix(prefix.name_bytes()),
+            Self::Sealed(_) => unreachable!("it is looked up before"),
+            Self::Version { key, which, record, is_latest, .. } => ListedVersion::Version {
+                object: listed_object(key.name_bytes(), &record),
+                name: which.name(&record),
+                is_latest,
+                is_marker: record.kind() == Kind::Marker,
+            },
+        }
+    }
+}
+
+/// The versions of one set under a prefix.
+struct Walk {
+    set: SetIndex,
+    /// In the keyspace of objects.
+    prefix: Key,
+    page_keys: u32,
+    delimiter: Option<Bytes>,
+    heads: Range,
+    /// Heads of which the versions are still to come.
+    batch: VecDeque<ConfirmedEntry>,
+    /// The archives of the keys in the batch.
+    archives: Option<Archives>,
+    /// Behind which the archives of the next batch begin.
+    passed: Option<ListAfter>,
+    open: Option<OpenKey>,
+    ready: VecDeque<Entry>,
+    aside: Option<SkippedItems>,
+}
+
+/// A peekable iterator over archive keys.
+struct Archives {
+    range: Range,
+    /// Its object and its generation, too.
+    next: Option<(Key, u32, VersionSelector, Slot, Record)>,
+}
+
+/// The key whose versions are being listed.
+struct OpenKey {
+    key: Key,
+    /// The version that is at the head, or removed: its archive says nothing.
+    passed_over: VersionSelector,
+    latest: Option<VersionSelector>,
+    /// Only what is older is told: than the head as it was listed, or than where the page begins.
+    below: Slot,
+    /// The null version, until its place is reached.
+    null: Option<(Slot, Record)>,
+}
+
+impl Walk {
+    fn over(set: SetIndex, prefix: Key, after: Option<ListAfter>, page_keys: u32) -> Self {
+        let heads = Range::from(set, prefix.clone(), after.clone()).with_markers();
+        Self {
+            set,
+            prefix,
+            page_keys,
+            delimiter: None,
+            heads: heads.in_pages_of(page_keys + 1),
+            batch: VecDeque::new(),
+            archives: None,
+            passed: after.map(|after| match after {
+                ListAfter::Key(key) => ListAfter::Prefix(archives_of(&key)),
+                ListAfter::Prefix(key) => ListAfter::Prefix(in_archives(&key)),
+            }),
+            open: None,
+            ready: VecDeque::new(),
+            aside: None,
+        }
+    }
+
+    async fn begin(
+        lister: &Lister,
+        set: SetIndex,
+        incarnation: Incarnation,
+        list: &ListVersions,
+        aside: Option<&SkippedItems>,
+    ) -> Result<Self> {
+        let key = |name: &[u8]| Key::new(Keyspace::Objects, incarnation, name);
+        let after = list.after.as_ref().map(|from| match from {
+            VersionsFrom::Key(name) | VersionsFrom::Version(name, _) => ListAfter::Key(key(name)),
+            VersionsFrom::Prefix(name) => ListAfter::Prefix(key(name)),
+        });
+        let mut walk = Self::over(set, key(&list.prefix), after, list.limit);
+        walk.delimiter = list.delimiter.clone();
+        walk.heads = walk.heads.grouped_by(list.delimiter.clone()).setting_aside(aside);
+        walk.aside = aside.cloned();
+        if let Some(VersionsFrom::Version(name, version)) = &list.after
+            && lister.registers().place(&list.bucket, name).set == set
+            && name.starts_with(&list.prefix)
+        {
+            let begun = walk.go_on_within(lister, key(name), *version).await;
+            if or_aside((&lister.registers(), aside), &key(name), begun).await?.is_none() {
+                (walk.open, walk.ready) = (None, VecDeque::new());
+            }
+        }
+        Ok(walk)
+    }
+
+    /// The versions of one key that `set` has a seal of, where its log goes on.
+    async fn of_key(
+        lister: &Lister,
+        set: SetIndex,
+        key: Key,
+        page_keys: u32,
+        aside: Option<&SkippedItems>,
+    ) -> Result<Self> {
+        let (home, read) = lister.registers().read_following_moves(set, &key).await?;
+        let mut walk = Self::over(home, key.clone(), None, page_keys);
+        walk.heads = walk.heads.ended();
+        if let Some(head) = read.head().filter(|(_, record)| is_entry(record)) {
+            walk.open_key(lister, key.clone(), head, None).await?;
+            if head.1.kind().is_version() {
+                walk.tell_head(&key, head);
+            }
+            lister.registers().take_over_all(home, &archives_of(&key)).await?;
+            let range = Range::all(home, archives_of(&key)).with_markers().with_seals();
+            walk.archives = Some(Archives { range: range.setting_aside(aside), next: None });
+        }
+        Ok(walk)
+    }
+
+    /// Begins behind a version of `key`. It may be gone by now, with its key: who deletes what is listed
+    /// goes on like that. Where the null version is gone, or one with a foreign id, nobody can tell what stood behind it, so all
+    /// of the key is told.
+    async fn go_on_within(
+        &mut self,
+        lister: &Lister,
+        key: Key,
+        version: VersionName,
+    ) -> Result<()> {
+        let read = lister.registers().read_key(self.set, &key).await?;
+        let Some(head) = read.head().filter(|(_, record)| is_entry(record)) else { return Ok(()) };
+        let null = match head.1.lineage() {
+            Some(_) => {
+                lister
+                    .registers()
+                    .noncurrent_version(
+                        self.set,
+                        &key,
+                        head.0.generation,
+                        VersionSelector::Null,
+                        false,
+                    )
+                    .await?
+            }
+            None => None,
+        };
+        let null = null.and_then(|null| Some((null.archived?.slot(), null.record)));
+        let named = match Version::of_head(&read).filter(|head| head.name() == version) {
+            Some(head) => Some(head.which),
+            None if has_external_ids(&head.1) => {
+                lister.registers().noncurrent_named(self.set, &key, head, version).await?
+            }
+            None => None,
+        };
+        let below = match version {
+            _ if let Some(VersionSelector::Of(slot)) = named => Some(slot),
+            VersionName::Id { slot, .. } => Some(slot),
+            VersionName::Foreign(_) => (!has_external_ids(&head.1)).then(Slot::default),
+            VersionName::Null if head.1.kind().is_version() && is_null(&head.1) => Some(head.0),
+            VersionName::Null => null
+                .as_ref()
+                .map(|(slot, _)| Slot { generation: head.0.generation, sequence: slot.generation }),
+        };
+        // All that the key has now is newer than a version of an earlier generation.
+        if below.is_some_and(|below| below.generation < head.0.generation) {
+            return Ok(());
+        }
+        self.open_key(lister, key.clone(), head, below).await?;
+        match below {
+            Some(_) => {
+                if let (Some(open), Some((slot, record))) = (&mut self.open, null) {
+                    open.expect_null(slot, record);
+                }
+            }
+            None if head.1.kind().is_version() => self.tell_head(&key, head),
+            None => {}
+        }
+        lister.registers().take_over_all(self.set, &archives_of(&key)).await?;
+        let after = below.map(|below| {
+            ListAfter::Key(VersionSelector::Of(below).archive(&key, below.generation))
+        });
+        let range = Range::from(self.set, archives_of(&key), after).with_markers().with_seals();
+        let range = range.in_pages_of(self.page_keys + 2).setting_aside(self.aside.as_ref());
+        self.archives = Some(Archives { range, next: None });
+        Ok(())
+    }
+
+    /// Goes on until there is an entry, or nothing more.
+    async fn fill(&mut self, lister: &Lister) -> Result<()> {
+        while self.ready.is_empty() {
+            if self.open.is_some() {
+                self.take_archive(lister).await?;
+                continue;
+            }
+            match self.batch.pop_front() {
+                Some(ConfirmedEntry::Group(prefix)) => self.ready.push_back(Entry::Group(prefix)),
+                Some(ConfirmedEntry::Sealed(key)) => self.ready.push_back(Entry::Sealed(key)),
+                Some(ConfirmedEntry::Live(key, slot, record)) => {
+                    let head = (slot, record);
+                    let opened = self.open_key(lister, key.clone(), &head, None).await;
+                    let opened =
+                        or_aside((&lister.registers(), self.aside.as_ref()), &key, opened).await?;
+                    if opened.is_some() && head.1.kind().is_version() {
+                        self.tell_head(&key, &head);
+                    }
+                }
+                None if !self.take_batch(lister).await? => return Ok(()),
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// The next page of heads; then the archives of its keys are to be read.
+    async fn take_batch(&mut self, lister: &Lister) -> Result<bool> {
+        self.batch = self.heads.next_page(&lister.registers()).await?;
+        let Some(last) = self.batch.back() else { return Ok(false) };
+        let passed = match last {
+            ConfirmedEntry::Live(key, ..) | ConfirmedEntry::Sealed(key) => archives_of(key),
+            ConfirmedEntry::Group(prefix) => in_archives(prefix),
+        };
+        let after = self.passed.replace(ListAfter::Prefix(passed));
+        let has_archives = |found: &ConfirmedEntry| match found {
+            ConfirmedEntry::Live(_, _, record) => record.lineage().is_some(),
+            ConfirmedEntry::Sealed(_) | ConfirmedEntry::Group(_) => false,
+        };
+        for found in self.batch.iter().filter(|found| has_archives(found)) {
+            let taken = lister.registers().take_over_all(self.set, &archives_of(found.key())).await;
+            or_aside((&lister.registers(), self.aside.as_ref()), found.key(), taken).await?;
+        }
+        let range = || {
+            let range = Range::from(self.set, in_archives(&self.prefix), after);
+            // Archives may have moved since their heads were listed.
+            let range = range.with_markers().with_seals_of(&self.heads);
+            let range = range.grouped_by(self.delimiter.clone());
+            range.in_pages_of(self.page_keys + 2).setting_aside(self.aside.as_ref())
+        };
+        let wanted = self.batch.iter().any(has_archives);
+        self.archives = wanted.then(|| Archives { range: range(), next: None });
+        Ok(true)
+    }
+
+    async fn open_key(
+        &mut self,
+        lister: &Lister,
+        key: Key,
+        head: &Head,
+        below: Option<Slot>,
+    ) -> Result<()> {
+        let (slot, record) = head;
+        let mut open = OpenKey {
+            key,
+            passed_over: VersionSelector::of(*slot, record),
+            latest: Some(VersionSelector::of(*slot, record)),
+            below: below.map_or(slot.next(), |below| below.min(slot.next())),
+            null: None,
+        };
+        if let Some(removal) = Removal::of(record) {
+            open.passed_over = removal.which;
+            let read = KeyRead::of_head(head.clone());
+            let current =
+                lister.registers().current_version(self.set, &open.key, &read, false).await?;
+            open.latest = current.map(|version| version.which);
+        }
+        self.open = Some(open);
+        Ok(())
+    }
+
+    fn tell_head(&mut self, key: &Key, (slot, record): &Head) {
+        let which = VersionSelector::of(*slot, record);
+        let position = match which {
+            VersionSelector::Of(slot) => slot,
+            VersionSelector::Null => *slot,
+        };
+        let (key, record) = (key.clone(), record.clone());
+        self.ready.push_back(Entry::Version { key, which, position, record, is_latest: true });
+    }
+
+    /// Takes the next archive of the open key, or closes it.
+    async fn take_archive(&mut self, lister: &Lister) -> Result<()> {
+        let open = self.open.as_mut().expect("a key is open");
+        let next = match &mut self.archives {
+            Some(archives) => archives.next_of(lister, &open.key, open.below.generation).await?,
+            None => None,
+        };
+        match next {
+            Some((which, ..)) if open.passed_over == which => {}
+            Some((VersionSelector::Null, slot, record)) => open.expect_null(slot, record),
+            Some((VersionSelector::Of(of), _, record)) => {
+                if open.null.as_ref().is_some_and(|(slot, _)| *slot > archive_slot(of)) {
+                    self.ready.extend(open.tell_null());
+                }
+                if of < open.below {
+                    self.ready.push_back(open.archived(VersionSelector::Of(of), of, record));
+                }
+            }
+            None => {
+                self.ready.extend(open.tell_null());
+                self.open = None;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl OpenKey {
+    fn archived(&self, which: VersionSelector, position: Slot, record: Record) -> Entry {
+        let (key, is_latest) = (self.key.clone(), self.latest == Some(which));
+        Entry::Version { key, which, position, record, is_latest }
+    }
+
+    /// Tells the archived null version when its turn comes.
+    fn expect_null(&mut self, slot: Slot, record: Record) {
+        if self.passed_over != VersionSelector::Null && slot < archive_slot(self.below) {
+            self.null = Some((slot, record));
+        }
+    }
+
+    fn tell_null(&mut self) -> Option<Entry> {
+        let (slot, record) = self.null.take()?;
+        // The archive's slots begin with the slot of the object's key.
+        let position = Slot { generation: self.below.generation, sequence: slot.generation };
+        Some(self.archived(VersionSelector::Null, position, record))
+    }
+}
+
+impl Archives {
+    /// The next archive if it is of `object`; those of keys before it, and of other generations, say nothing.
+    async fn next_of(
+        &mut self,
+        lister: &Lister,
+        object: &Key,
+        generation: u32,
+    ) -> Result<Option<(VersionSelector, Slot, Record)>> {
+        loop {
+            if self.next.is_none() {
+                let Some((key, slot, record)) = self.range.next_slot(&lister.registers()).await?
+                else {
+                    return Ok(None);
+                };
+                let Some((of, which)) = archived_in(&key) else { continue };
+                self.next = Some((of, generation_of(&key), which, slot, record));
+            }
+            match self.next.as_ref().map(|(of, ..)| of.cmp(object)) {
+                Some(std::cmp::Ordering::Greater) => return Ok(None),
+                Some(std::cmp::Ordering::Equal) => {
+                    if let Some((_, of, which, slot, record)) = self.next.take()
+                        && of == generation
+                    {
+                        return Ok(Some((which, slot, record)));
+                    }
+                }
+                _ => self.next = None,
+            }
+        }
+    }
+}
+
+/// Whether a key with that head has versions to tell of.
+fn is_entry(record: &Record) -> bool {
+    record.kind().is_version() || record.kind() == Kind::Removed
+}
+
+/// The same beginning of names among the archives.
+fn in_archives(objects: &Key) -> Key {
+    Key::new(Keyspace::Versions, objects.bucket(), objects.name())
+}

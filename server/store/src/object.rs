@@ -1,0 +1,85 @@
+//! Operations on objects and their versions: PUT, GET, HEAD, DELETE, tagging, retention and legal
+//! hold, and incoming replicas.
+
+use std::rc::Rc;
+
+use basalt_engine::handle::RuntimeHandle;
+
+use crate::bucket::{Buckets, BucketsState};
+use crate::handle::Handle;
+use crate::keyring::{Keyring, KeyringState};
+use crate::list::{Lister, ListerState};
+use crate::payload::{PayloadIo, PayloadState};
+use crate::register::{RegisterState, Registers};
+use crate::repair::{Repair, RepairState};
+use crate::replication_queue::{QueueState, ReplicationQueue};
+use crate::sets::ErasureSets;
+use crate::staging::{Stager, StagerState};
+
+pub(crate) mod delete;
+pub(crate) mod extension;
+mod force_delete;
+mod get;
+pub(crate) mod put;
+pub(crate) mod replica;
+pub(crate) mod routed;
+mod tagging;
+mod update;
+
+/// Writes, reads, updates and deletes objects and their versions.
+pub type Objects = Handle<ObjectsState>;
+
+/// The layers that [`Objects`] uses.
+pub struct ObjectsState {
+    pub(crate) sets: ErasureSets,
+    pub(crate) payload_io: Rc<PayloadState>,
+    pub(crate) registers: Rc<RegisterState>,
+    pub(crate) stager: Rc<StagerState>,
+    pub(crate) keyring: Rc<KeyringState>,
+    pub(crate) lister: Rc<ListerState>,
+    pub(crate) buckets: Rc<BucketsState>,
+    pub(crate) repair: Rc<RepairState>,
+    pub(crate) replication_queue: Rc<QueueState>,
+}
+
+impl Objects {
+    fn runtime(&self) -> &RuntimeHandle {
+        self.state.sets.runtime()
+    }
+
+    fn sets(&self) -> &ErasureSets {
+        &self.state.sets
+    }
+
+    fn payload_io(&self) -> PayloadIo {
+        self.layer(&self.state.payload_io)
+    }
+
+    fn registers(&self) -> Registers {
+        self.layer(&self.state.registers)
+    }
+
+    fn stager(&self) -> Stager {
+        self.layer(&self.state.stager)
+    }
+
+    fn keyring(&self) -> Keyring {
+        self.layer(&self.state.keyring)
+    }
+
+    fn lister(&self) -> Lister {
+        self.layer(&self.state.lister)
+    }
+
+    fn buckets(&self) -> Buckets {
+        self.layer(&self.state.buckets)
+    }
+
+    fn repair(&self) -> Repair {
+        self.layer(&self.state.repair)
+    }
+
+    fn replication_queue(&self) -> ReplicationQueue {
+        self.layer(&self.state.replication_queue)
+    }
+}

@@ -1,0 +1,379 @@
+//! The DELETE path. It decides a tombstone if there is an object to delete, or a delete marker in a
+//! versioned bucket. Deletion by version id is permanent: a noncurrent version is removed from its
+//! archive key, and a current version by a record that names the new current version.
+
+use std::collections::BTreeMap;
+
+use basalt_engine::record::{Etag, Fields, Kind, Lineage, PayloadForm, Record};
+use basalt_engine::seam::{Clock, Random};
+use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, VersionId};
+use bytes::Bytes;
+use futures_util::future::{LocalBoxFuture, join_all};
+
+use super::Objects;
+use super::extension::check_removal;
+use super::routed::RoutedKey;
+use crate::api::{Bucket, Condition, Deleted, Deletion, Versioning};
+use crate::error::{Error, Result};
+use crate::register::head::KeyRead;
+use crate::register::noncurrent::{Version, keeps_versions};
+use crate::register::records::blank;
+use crate::register::write::Write;
+use crate::replication_queue::tasks::DeleteOrigin;
+use crate::rules::lifecycle::VersionPosition;
+use crate::rules::replication::Rules;
+use crate::version::{Removal, VersionName, VersionSelector, has_external_ids};
+
+/// Keys of one DeleteObjects that are worked on at the same time.
+const DELETES_IN_FLIGHT: usize = 64;
+/// Times that a removal begins anew because another write came in between.
+const ATTEMPTS: u32 = 64;
+
+/// A callback that runs as soon as each deletion completes.
+pub(crate) type OnDeleted<'a> = &'a dyn Fn(&Deletion, Deleted);
+
+impl Objects {
+    /// Deletes an object or version. Also succeeds if it does not exist.
+    pub fn delete<'a>(
+        &'a self,
+        bucket: &'a str,
+        deletion: &'a Deletion,
+    ) -> LocalBoxFuture<'a, Result<Deleted>> {
+        Box::pin(async move {
+            let (begun, bucket) =
+                (self.runtime().now(), self.registers().read_bucket(bucket).await?);
+            let deleted = self.delete_in(&bucket, deletion, DeleteOrigin::Client).await?;
+            self.replication_queue().catch_up_behind_write(&bucket.name, bucket.replication, begun);
+            Ok(deleted)
+        })
+    }
+
+    /// One result for each key, in order.
+    pub fn delete_many<'a>(
+        &'a self,
+        bucket: &'a str,
+        deletions: &'a [Deletion],
+        removed: OnDeleted<'a>,
+    ) -> LocalBoxFuture<'a, Result<Vec<Result<Deleted>>>> {
+        Box::pin(async move {
+            let (begun, bucket) =
+                (self.runtime().now(), self.registers().read_bucket(bucket).await?);
+            // Versions of one key are deleted one after the other: they would only collide.
+            let mut by_key: BTreeMap<&Bytes, Vec<usize>> = BTreeMap::new();
+            for (place, deletion) in deletions.iter().enumerate() {
+                by_key.entry(&deletion.key).or_default().push(place);
+            }
+            let by_key: Vec<Vec<usize>> = by_key.into_values().collect();
+            let mut results: Vec<(usize, Result<Deleted>)> = Vec::with_capacity(deletions.len());
+            for keys in by_key.chunks(DELETES_IN_FLIGHT) {
+                let bucket = &bucket;
+                let deletes = keys.iter().map(|places| async move {
+                    let mut done = Vec::with_capacity(places.len());
+                    for &place in places {
+                        let outcome =
+                            self.delete_in(bucket, &deletions[place], DeleteOrigin::Client).await;
+                        done.push((place, outcome.inspect(|one| removed(&deletions[place], *one))));
+                    }
+                    done
+                });
+                results.extend(join_all(deletes).await.into_iter().flatten());
+            }
+            self.replication_queue().catch_up_behind_write(&bucket.name, bucket.replication, begun);
+            results.sort_by_key(|(place, _)| *place);
+            Ok(results.into_iter().map(|(_, result)| result).collect())
+        })
+    }
+
+    pub(crate) async fn delete_in(
+        &self,
+        bucket: &Bucket,
+        deletion: &Deletion,
+        deleter: DeleteOrigin,
+    ) -> Result<Deleted> {
+        let delete = async |home: RoutedKey| home.delete_at_home(bucket, deletion, deleter).await;
+        self.write_routed(&bucket.name, &deletion.key, delete).await
+    }
+}
+
+impl RoutedKey {
+    async fn delete_at_home(
+        &self,
+        bucket: &Bucket,
+        deletion: &Deletion,
+        deleter: DeleteOrigin,
+    ) -> Result<Deleted> {
+        let key = Key::new(Keyspace::Objects, bucket.incarnation, &deletion.key);
+        let condition = deletion.condition.clone();
+        let before = self.registers().read_key(self.place.set, &key).await?;
+        let versioning = bucket.versioning_of(&deletion.key);
+        let keeps = keeps_versions(versioning, before.head());
+        // What lifecycle rules delete is each store's own affair.
+        let standing = deleter.standing();
+        let rules = match standing {
+            None => self.replication_queue().rules_for_key(bucket, &deletion.key).await?,
+            Some(_) => None,
+        };
+        let rules = rules.as_deref();
+        match deletion.version {
+            Some(name) if keeps => {
+                self.remove_version(&key, before, name, deletion, deleter, rules).await
+            }
+            Some(name)
+                if standing.is_some_and(|one| {
+                    one != VersionPosition::Alone || name != VersionName::Null
+                }) =>
+            {
+                Err(Error::NoSuchKey)
+            }
+            Some(VersionName::Id { .. } | VersionName::Foreign(_)) => {
+                Ok(Deleted::absent(deletion.version))
+            }
+            Some(VersionName::Null) if standing.is_none() => {
+                // The version may be locked meanwhile: a removal by name never becomes a delete marker.
+                Box::pin(self.remove_only_version(key, before, deletion, deleter, versioning)).await
+            }
+            _ if !keeps => self.delete_only_version(key, &before, condition, versioning).await,
+            _ => self.mark_deleted(key, &before, condition, versioning, rules).await,
+        }
+    }
+
+    /// Where no versions are kept.
+    async fn delete_only_version(
+        &self,
+        key: Key,
+        before: &KeyRead,
+        condition: Condition,
+        versioning: Versioning,
+    ) -> Result<Deleted> {
+        let Some(live) = before.live() else {
+            return missing(&condition).map(|()| Deleted::absent(None));
+        };
+        condition.check(Some(live))?;
+        let write = Write::tombstone(key, self.registers().tombstone(), condition, before);
+        self.registers().write_key(self.place.set, write.in_bucket(versioning)).await?;
+        Ok(Deleted::default())
+    }
+
+    /// Removes the null version by name where no versions were kept when the key was `read`.
+    async fn remove_only_version(
+        &self,
+        key: Key,
+        mut read: KeyRead,
+        deletion: &Deletion,
+        deleter: DeleteOrigin,
+        versioning: Versioning,
+    ) -> Result<Deleted> {
+        for _ in 0..ATTEMPTS {
+            if keeps_versions(versioning, read.head()) {
+                let name = VersionName::Null;
+                return self.remove_version(&key, read, name, deletion, deleter, None).await;
+            }
+            let Some(live) = read.live() else {
+                return missing(&deletion.condition).map(|()| Deleted::absent(None));
+            };
+            deletion.condition.check(Some(live))?;
+            let unchanged = Condition::Record(live.operation());
+            match self.delete_only_version(key.clone(), &read, unchanged, versioning).await {
+                Err(Error::PreconditionFailed | Error::NoSuchKey) => {}
+                outcome => return outcome,
+            }
+            read = self.registers().read_key(self.place.set, &key).await?;
+        }
+        Err(Error::Busy)
+    }
+
+    /// The current version gets a successor that says that the key is deleted, even where there is none.
+    async fn mark_deleted(
+        &self,
+        key: Key,
+        before: &KeyRead,
+        condition: Condition,
+        versioning: Versioning,
+        rules: Option<&Rules>,
+    ) -> Result<Deleted> {
+        let operation = OperationId(self.runtime().random_u128());
+        let mut marker = blank(Kind::Marker, operation, self.runtime().wall().0);
+        if let Some(rules) = rules {
+            marker = Box::pin(self.replication_queue().mark_marker_pending(
+                (self.place.set, &key),
+                before,
+                rules,
+                marker,
+            ))
+            .await?;
+        }
+        let write = Write::staged(key, marker, condition, before, None).in_bucket(versioning);
+        let written = self.registers().write_key_at(self.place.set, write).await?;
+        let (slot, record) = written.expect("a delete marker is always written");
+        let version = Some(VersionSelector::of(slot, &record).name(&record));
+        Ok(Deleted { version, marker: true, was_absent: false })
+    }
+
+    /// Removes one version for good. Succeeds as well where it is not there.
+    async fn remove_version(
+        &self,
+        key: &Key,
+        before: KeyRead,
+        name: VersionName,
+        deletion: &Deletion,
+        deleter: DeleteOrigin,
+        mut rules: Option<&Rules>,
+    ) -> Result<Deleted> {
+        let (condition, may_bypass_governance) =
+            (&deletion.condition, deletion.may_bypass_governance);
+        let (mut read, standing) = (before, deleter.standing());
+        for _ in 0..ATTEMPTS {
+            let Some(version) =
+                self.registers().version_named(self.place.set, key, &read, name, false).await?
+            else {
+                return missing(condition).map(|()| Deleted::absent(Some(name)));
+            };
+            let is_of_read = version.archived.is_some()
+                || Version::of_head(&read).is_some_and(|head| head.which == version.which);
+            if !is_of_read || version.generation != read.slot().generation {
+                // It was found under a newer head.
+                read = self.registers().read_key(self.place.set, key).await?;
+                continue;
+            }
+            // Delete markers expire too.
+            let is_weighed = version.record.kind().is_live() || standing.is_some();
+            condition.check(Some(&version.record).filter(|_| is_weighed))?;
+            let now_ms = self.runtime().wall().0;
+            let judged = standing.map(|_| version.record.operation());
+            let check = move |record: &Record| match judged {
+                Some(judged) if judged != record.operation() => Err(Error::PreconditionFailed),
+                _ => check_removal(record.extension().protection, may_bypass_governance, now_ms),
+            };
+            check(&version.record)?;
+            if let Some(rules) = rules.take() {
+                Box::pin(self.replication_queue().queue_removal(key, &version, rules, deleter))
+                    .await?;
+            }
+            let marker = version.record.kind() == Kind::Marker;
+            let is_current = self.is_current(key, &read, &version).await?;
+            if let Some(standing) = standing
+                && !Box::pin(self.stands(key, &read, &version, is_current, standing)).await?
+            {
+                return Err(Error::PreconditionFailed);
+            }
+            if is_current {
+                match self.remove_current(key, &read, &version).await {
+                    // Another write came in between.
+                    Err(Error::Busy) => {
+                        read = self.registers().read_key(self.place.set, key).await?;
+                        continue;
+                    }
+                    outcome => outcome?,
+                }
+            } else {
+                self.registers().delete_noncurrent(self.place.set, key, &version, check).await?;
+            }
+            // The one that has come last may be a replica that is older than another.
+            if is_current && read.head().is_some_and(|(_, head)| has_external_ids(head)) {
+                Box::pin(self.reorder(key)).await?;
+            }
+            // The version is gone; what follows only spares others a look.
+            let buried = match self.registers().read_key(self.place.set, key).await {
+                Ok(now) => self.registers().tombstone_if_empty(self.place.set, key, &now).await,
+                Err(error) => Err(error),
+            };
+            if let Err(error) = buried {
+                tracing::debug!(set = self.place.set.0, ?key, %error, "could not remove a key that has no versions");
+            }
+            return Ok(Deleted { version: Some(name), marker, was_absent: false });
+        }
+        Err(Error::Busy)
+    }
+
+    /// Whether a version has that standing under the head that was `read`.
+    async fn stands(
+        &self,
+        key: &Key,
+        read: &KeyRead,
+        version: &Version,
+        is_current: bool,
+        standing: VersionPosition,
+    ) -> Result<bool> {
+        let set = self.place.set;
+        Ok(match (standing, is_current) {
+            (VersionPosition::Alone, true) => self
+                .registers()
+                .newest_noncurrent(set, key, version.generation, version.which)
+                .await?
+                .is_none(),
+            (VersionPosition::Behind(newer, operation), false) => {
+                let newer = self.registers().version_named(set, key, read, newer, false).await?;
+                newer.is_some_and(|newer| newer.record.operation() == operation)
+            }
+            (VersionPosition::Under(operation), false) => {
+                let current = self.registers().current_version(set, key, read, false).await?;
+                current.is_some_and(|current| current.record.operation() == operation)
+            }
+            _ => false,
+        })
+    }
+
+    async fn is_current(&self, key: &Key, read: &KeyRead, version: &Version) -> Result<bool> {
+        if version.archived.is_none() {
+            return Ok(true);
+        }
+        if read.head().is_none_or(|(_, record)| record.kind() != Kind::Removed) {
+            return Ok(false);
+        }
+        let current = self.registers().current_version(self.place.set, key, read, false).await?;
+        Ok(current.is_some_and(|current| current.which == version.which))
+    }
+
+    /// The slot after the head says that the version is removed, and which one is current now. Fails as
+    /// [`Error::Busy`] where another write has that slot.
+    async fn remove_current(&self, key: &Key, read: &KeyRead, version: &Version) -> Result<()> {
+        let head = read.head().expect("a version is there");
+        if let Some(removal) = Removal::of(&head.1) {
+            self.registers()
+                .finish_removal(self.place.set, key, head.0.generation, removal)
+                .await?;
+        }
+        let current = self
+            .registers()
+            .newest_noncurrent(self.place.set, key, head.0.generation, version.which)
+            .await?;
+        let removal = match &version.archived {
+            None => {
+                // What the tombstone in the archive follows has to be known there.
+                self.registers()
+                    .store_noncurrent(self.place.set, key, head.0, &head.1, read.found.generation)
+                    .await?;
+                Removal::of_head(head, current)
+            }
+            Some(archived) => {
+                let at = archived.certificate().expect("the version was read there");
+                Removal { which: version.which, at, current }
+            }
+        };
+        let operation = OperationId(self.runtime().random_u128());
+        let record = blank(Kind::Removed, operation, self.runtime().wall().0)
+            .with_metadata(removal.encode())
+            .with_lineage(Some(Lineage {
+                has_external_ids: has_external_ids(&head.1),
+                ..Lineage::default()
+            }));
+        self.registers()
+            .write_key(self.place.set, Write::shared(key.clone(), record, read))
+            .await?;
+        if let Err(error) =
+            self.registers().finish_removal(self.place.set, key, head.0.generation, removal).await
+        {
+            // It is removed all the same: whoever writes next does this first.
+            tracing::debug!(set = self.place.set.0, ?key, %error, "could not remove the archive key of a deleted version");
+        }
+        Ok(())
+    }
+}
+
+/// What a deletion of something that is not there comes to.
+fn missing(condition: &Condition) -> Result<()> {
+    match condition {
+        Condition::None | Condition::Absent | Condition::Differs(_) => Ok(()),
+        Condition::Present | Condition::Matches(_) | Condition::Record(_) => Err(Error::NoSuchKey),
+    }
+}

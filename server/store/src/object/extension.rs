@@ -1,0 +1,241 @@
+//! Validates and updates a version's record extension, and enforces retention and legal hold. See
+//! `docs/internals/protocol.md`, "Versions".
+//!
+//! Invariants: a write protects only a version with an id, and a null version is protected only in a bucket with object
+//! lock. A version whose protection was acknowledged is neither removed nor replaced while that lasts.
+
+use basalt_engine::record::{
+    ExternalVersionId, Fields, Kind, Lineage, ObjectLockState, PendingFlags, Record,
+    RecordExtension, RetentionMode, WRAPPED_KEY_BYTES_MAX,
+};
+use basalt_engine::seam::{Clock, Random};
+use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex};
+use bytes::Bytes;
+
+use super::Objects;
+use super::routed::RoutedKey;
+use super::update::ATTEMPTS;
+use crate::api::Versioning;
+use crate::error::{Error, Result};
+use crate::format::metadata::with_hold;
+use crate::format::replication_status::VersionReplication;
+use crate::register::noncurrent::Version;
+use crate::register::records::name_of;
+use crate::register::write::Write;
+use crate::replication_queue::owe_change;
+use crate::version::{VersionName, is_null};
+
+const NEEDS_AN_ID: Error = Error::InvalidAnnex(
+    "retention, legal hold and explicit version ids require versioning to be enabled",
+);
+const RETAINED: Error = Error::Protected { by: "an unexpired retention period" };
+const HELD: Error = Error::Protected { by: "a legal hold" };
+
+/// Fails unless a version that is written under that versioning may have the annex.
+pub(crate) fn check_annex(extension: &RecordExtension, versioning: Versioning) -> Result<()> {
+    if extension.wrapped_key.len() > WRAPPED_KEY_BYTES_MAX {
+        return Err(Error::InvalidAnnex("the wrapped key is too long"));
+    }
+    let name = extension.external_id.map(name_of).transpose()?;
+    let needs_an_id = name.is_some() || extension.protection != ObjectLockState::default();
+    if needs_an_id && versioning != Versioning::Enabled { Err(NEEDS_AN_ID) } else { Ok(()) }
+}
+
+/// Fails while the version is protected. A retention in governance mode is nothing to who `may_govern`.
+pub(crate) fn check_removal(
+    protection: ObjectLockState,
+    may_bypass_governance: bool,
+    now_ms: u64,
+) -> Result<()> {
+    match protection.is_held {
+        true => Err(HELD),
+        false => {
+            check_change(protection, ObjectLockState::default(), may_bypass_governance, now_ms)
+        }
+    }
+}
+
+/// Fails where a retention that binds would become shorter, or of another mode.
+fn check_change(
+    from: ObjectLockState,
+    to: ObjectLockState,
+    may_bypass_governance: bool,
+    now_ms: u64,
+) -> Result<()> {
+    let Some(from) = from.retention.filter(|from| now_ms < from.until_ms) else { return Ok(()) };
+    let is_kept =
+        to.retention.is_some_and(|to| to.until_ms >= from.until_ms && to.mode == from.mode);
+    if is_kept || (may_bypass_governance && from.mode == RetentionMode::Governance) {
+        Ok(())
+    } else {
+        Err(RETAINED)
+    }
+}
+
+impl Objects {
+    /// Fails unless the set may have a version with that annex which is written under that versioning.
+    pub(crate) async fn admit_extension(
+        &self,
+        set: SetIndex,
+        extension: &RecordExtension,
+        versioning: Versioning,
+    ) -> Result<()> {
+        if !extension.is_empty() {
+            self.sets().require_upgraded(set, "a version with extended metadata").await?;
+        }
+        check_annex(extension, versioning)
+    }
+
+    /// The record extension of the current object or the given version.
+    pub async fn extension(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        name: Option<VersionName>,
+    ) -> Result<RecordExtension> {
+        Ok(self.object(bucket, key, name, false).await?.record.extension())
+    }
+
+    /// Changes a version's retention or legal hold. With `may_govern`, a governance-mode retention
+    /// can be shortened.
+    pub async fn protect(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        name: VersionName,
+        may_bypass_governance: bool,
+        change: impl Fn(ObjectLockState) -> ObjectLockState,
+    ) -> Result<()> {
+        self.change_protection(bucket, key, name, may_bypass_governance, |fields| {
+            fields.extension.protection = change(fields.extension.protection);
+        })
+        .await
+    }
+
+    /// Sets the legal hold of a version to on or off.
+    pub async fn set_legal_hold(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        name: VersionName,
+        is_held: bool,
+    ) -> Result<()> {
+        self.change_protection(bucket, key, name, false, |fields| {
+            fields.extension.protection.is_held = is_held;
+            fields.metadata = with_hold(fields.metadata.clone(), is_held);
+        })
+        .await
+    }
+
+    async fn change_protection(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        name: VersionName,
+        may_bypass_governance: bool,
+        change: impl Fn(&mut Fields),
+    ) -> Result<()> {
+        let found = self.registers().read_bucket(bucket).await?;
+        if name == VersionName::Null && found.lock.is_none() {
+            return Err(NEEDS_AN_ID);
+        }
+        let object = Key::new(Keyspace::Objects, found.incarnation, key);
+        let rules = self.replication_queue().rules_for_key(&found, key).await?;
+        let protect = async |home: RoutedKey| {
+            home.sets().require_upgraded(home.place.set, "retention or legal hold").await?;
+            if name == VersionName::Null {
+                Box::pin(home.fence_null_writers(&object)).await?;
+            }
+            let change = |fields: &mut Fields| {
+                let from = fields.extension.protection;
+                change(fields);
+                // A writer that still takes the bucket for unversioned notices a lineage.
+                fields.lineage.get_or_insert(Lineage { is_null: true, ..Lineage::default() });
+                let mut tab = VersionReplication::of(fields.metadata.clone());
+                tab.is_released |= from.is_held && !fields.extension.protection.is_held;
+                owe_change(fields, tab, rules.as_deref(), key);
+                check_change(
+                    from,
+                    fields.extension.protection,
+                    may_bypass_governance,
+                    self.runtime().wall().0,
+                )
+            };
+            home.describe_anew(&object, true, Some(name), change).await?;
+            home.objects().fence_removals(home.place.set, &object, name).await
+        };
+        self.write_routed(bucket, key, protect).await
+    }
+
+    /// Clears a pending mark of a version.
+    pub async fn mark_done(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        name: VersionName,
+        done: PendingFlags,
+    ) -> Result<()> {
+        let object = Key::new(
+            Keyspace::Objects,
+            self.registers().read_bucket(bucket).await?.incarnation,
+            key,
+        );
+        let change = |fields: &mut Fields| {
+            fields.extension.pending = fields.extension.pending.without(done);
+            Ok(())
+        };
+        let end =
+            async |home: RoutedKey| home.describe_anew(&object, true, Some(name), change).await;
+        self.write_routed(bucket, key, end).await.map(drop)
+    }
+
+    /// Succeeds once no removal of the version that was weighed before this call can be decided any more. One that
+    /// is archived and current is removed in the slot after the key's head, not in its archive: that slot is taken.
+    pub(crate) async fn fence_removals(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        name: VersionName,
+    ) -> Result<()> {
+        for _ in 0..ATTEMPTS {
+            let read = self.registers().read_key(set, key).await?;
+            let version = self.registers().version_named(set, key, &read, name, false).await?;
+            // A marker may have taken the place of a null version.
+            version.filter(|one| one.record.kind() != Kind::Marker).ok_or(Error::NoSuchVersion)?;
+            let Some((_, head)) = read.head().filter(|(_, head)| head.kind() == Kind::Removed)
+            else {
+                return Ok(());
+            };
+            self.registers().preserve_head(set, key, &read, false).await?;
+            let operation = OperationId(self.runtime().random_u128());
+            let again = Record::encode(&Fields { operation, ..head.fields() });
+            match self.registers().write_key(set, Write::shared(key.clone(), again, &read)).await {
+                Err(Error::Busy) => {}
+                outcome => return outcome,
+            }
+        }
+        Err(Error::Busy)
+    }
+}
+
+impl RoutedKey {
+    /// Decides a slot of a key in a locked bucket. Every writer that read the bucket before it was locked then loses its
+    /// slot, and learns of the lock by `Registers::versioning_after`. If the null version is the head, protecting it takes that slot.
+    async fn fence_null_writers(&self, key: &Key) -> Result<()> {
+        let read = self.registers().read_key(self.place.set, key).await?;
+        match Version::of_head(&read).map(|head| head.name()) {
+            Some(VersionName::Null) => Ok(()),
+            None => self.objects().fence_removals(self.place.set, key, VersionName::Null).await,
+            name => match self.describe_any_anew(key, (true, true), name, |_, _| Ok(())).await {
+                // If the head was archived or removed meanwhile, that took the slot.
+                Ok(_) | Err(Error::NoSuchVersion) => Ok(()),
+                Err(error) => Err(error),
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod null_tests;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,237 @@
+//! GET and HEAD: the record from a quorum of drives, the bytes from k of them.
+
+use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
+use basalt_engine::units::{Key, Keyspace, SetIndex};
+use bytes::{Bytes, BytesMut};
+use futures_util::future::LocalBoxFuture;
+
+use super::Objects;
+use super::routed::RoutedKey;
+use crate::api::{ObjectInfo, ObjectPart, StorageClass};
+use crate::encryption::RequestedEncryption;
+use crate::error::{Error, Result};
+use crate::format::envelope::envelope_of;
+use crate::format::metadata::{decode_with_hold, parts_in, read_checksums};
+use crate::format::tier_stub::{Stub, tier_of};
+use crate::format::{manifest, parts};
+use crate::payload::body::ObjectBody;
+use crate::register::bucket_record::CachedBucket;
+use crate::span::Span;
+use crate::version::VersionName;
+
+impl Objects {
+    /// Returns the metadata of the current object or the given version.
+    pub async fn head(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        version: Option<VersionName>,
+    ) -> Result<ObjectInfo> {
+        Ok(self.object(bucket, key, version, false).await?.info(self.requested_encryption()))
+    }
+
+    /// Calls `select` once with the object's metadata. It returns the range to read (`None` for no
+    /// bytes, as for a 304 or 412), and the body yields exactly that range.
+    pub async fn get(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        version: Option<VersionName>,
+        select: impl FnOnce(&ObjectInfo) -> Option<Span>,
+    ) -> Result<(ObjectInfo, Option<ObjectBody>)> {
+        let object = self.object(bucket, key, version, true).await?;
+        let info = object.info(self.requested_encryption());
+        let Some(span) = select(&info) else { return Ok((info, None)) };
+        let body = self.body(&object.key, &object.record, object.copy, span).await?.in_line();
+        Ok((info, Some(body)))
+    }
+
+    /// As [`Self::head`], and also returns the parts of a multipart object.
+    pub async fn head_with_parts(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        version: Option<VersionName>,
+    ) -> Result<(ObjectInfo, Vec<ObjectPart>)> {
+        let object = self.object(bucket, key, version, false).await?;
+        Ok((
+            object.info(self.requested_encryption()),
+            self.parts_of(&object.key, &object.record).await?,
+        ))
+    }
+
+    /// As [`Self::get`], for callers that select by part.
+    pub async fn get_with_parts(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        version: Option<VersionName>,
+        select: impl FnOnce(&ObjectInfo, &[ObjectPart]) -> Option<Span>,
+    ) -> Result<(ObjectInfo, Vec<ObjectPart>, Option<ObjectBody>)> {
+        let object = self.object(bucket, key, version, true).await?;
+        let (info, parts) = (
+            object.info(self.requested_encryption()),
+            self.parts_of(&object.key, &object.record).await?,
+        );
+        let Some(span) = select(&info, &parts) else { return Ok((info, parts, None)) };
+        let body = self.body(&object.key, &object.record, object.copy, span).await?.in_line();
+        Ok((info, parts, Some(body)))
+    }
+
+    async fn parts_of(&self, key: &Key, record: &Record) -> Result<Vec<ObjectPart>> {
+        if record.etag().parts == 0 {
+            return Ok(Vec::new());
+        }
+        let table = match record.form() {
+            PayloadForm::Manifest => {
+                Some(self.payload_io().whole_manifest(key, &record.payload(0)).await?.parts)
+            }
+            PayloadForm::None | PayloadForm::Inline => {
+                match (parts_in(record.checksums()), Stub::of(&record.extension())) {
+                    (None, Some((stub, _))) => Box::pin(self.payload_io().manifest_on_tier(&stub))
+                        .await?
+                        .map(|manifest| manifest.parts),
+                    (table, _) => table,
+                }
+            }
+        };
+        // A table that is not there was lost by nobody: the record came from elsewhere.
+        Ok(table.and_then(parts::decode).unwrap_or_default())
+    }
+
+    /// The key's current object, or that version of it. The bucket's register is read only where nothing
+    /// is there in the incarnation that this core remembers: a bucket is deleted only after all that was
+    /// in it, so a version that is there proves that its bucket is.
+    pub(crate) fn object<'a>(
+        &'a self,
+        bucket: &'a str,
+        key: &'a Bytes,
+        version: Option<VersionName>,
+        with_copy: bool,
+    ) -> LocalBoxFuture<'a, Result<Object>> {
+        Box::pin(async move {
+            let remembered = self.registers().cached_bucket(bucket);
+            let mut missing = None;
+            if let Some(known) = remembered {
+                match self.object_in(bucket, known, key, version, with_copy).await {
+                    Err(error @ (Error::NoSuchKey | Error::NoSuchVersion)) => missing = Some(error),
+                    outcome => return outcome,
+                }
+            }
+            let found = self.registers().read_bucket(bucket).await?;
+            if let (Some(known), Some(missing)) = (remembered, missing)
+                && known.incarnation == found.incarnation
+            {
+                return Err(missing);
+            }
+            self.object_in(bucket, CachedBucket::of(&found), key, version, with_copy).await
+        })
+    }
+
+    pub(crate) async fn object_in(
+        &self,
+        bucket: &str,
+        known: CachedBucket,
+        key: &Bytes,
+        name: Option<VersionName>,
+        with_copy: bool,
+    ) -> Result<Object> {
+        let stored = Key::new(Keyspace::Objects, known.incarnation, key);
+        let find = async |home: RoutedKey| {
+            let (set, first) = (home.place.set, home.place.first_drive);
+            let read = home.registers().read_head(set, &stored, first, with_copy).await?;
+            let version = match name {
+                None => home.registers().current_version(set, &stored, &read, with_copy).await?,
+                Some(name) => {
+                    home.registers().version_named(set, &stored, &read, name, with_copy).await?
+                }
+            };
+            Ok((set, version))
+        };
+        let (set, version) = self.read_routed(bucket, key, find).await?;
+        let missing = if name.is_some() { Error::NoSuchVersion } else { Error::NoSuchKey };
+        let version = version.ok_or(missing)?;
+        if version.record.kind() == Kind::Marker {
+            let marker = version.name();
+            let modified_ms = version.record.modified_ms();
+            return Err(match name {
+                Some(_) => Error::IsMarker { marker, modified_ms },
+                None => Error::Deleted { marker },
+            });
+        }
+        let keeps_versions = known.keeps_versions || version.record.lineage().is_some();
+        let name = keeps_versions.then(|| version.name());
+        let key = version.key(stored);
+        let record = self.repair().readable(set, &key, version.record).await?;
+        Ok(Object { key, name, record, copy: version.copy })
+    }
+
+    /// Bytes `span` of the object that `record` describes; `copy` is its payload, if it came along. Whoever
+    /// wants an object's bytes comes through here.
+    pub(crate) async fn body(
+        &self,
+        key: &Key,
+        record: &Record,
+        copy: Option<Bytes>,
+        span: Span,
+    ) -> Result<ObjectBody> {
+        assert!(span.start <= span.end && span.end <= record.size());
+        let (mut body, extension) = (ObjectBody::of(&self.payload_io(), key), record.extension());
+        match (envelope_of(&extension)?, &copy) {
+            (Some(envelope), _) => body.decrypt_with(self.keyring().unwrap_key(&envelope).await?),
+            (None, Some(copy)) => return Ok(body.at_hand(copy, span)),
+            (None, None) => {}
+        }
+        match Stub::of(&extension) {
+            Some((stub, _)) => Box::pin(body.on_tier(stub, record.size(), span)).await,
+            None => body.on_drives(
+                self.payload_io().parts_payloads(key, record).await?,
+                copy,
+                record.size(),
+                span,
+            ),
+        }
+    }
+}
+
+/// An object as it was found.
+pub(crate) struct Object {
+    /// Where its record stands: the object's key, or the archive.
+    pub key: Key,
+    /// `None` where no versions are kept.
+    name: Option<VersionName>,
+    pub record: Record,
+    /// The payload, where it travels with the record and came along.
+    pub copy: Option<Bytes>,
+}
+
+impl Object {
+    /// What a data record says to a client that has `asked` for that encryption.
+    fn info(&self, asked: Option<&RequestedEncryption>) -> ObjectInfo {
+        let record = &self.record;
+        assert_eq!(record.kind(), Kind::Data);
+        let (metadata, tags, is_hold_off) = decode_with_hold(record.metadata()).unwrap_or_default();
+        let extension = record.extension();
+        let (envelope, is_held) =
+            (envelope_of(&extension).unwrap_or_default(), extension.protection.is_held);
+        let checksums = read_checksums(record.checksums(), || match asked? {
+            RequestedEncryption::Customer(key) => envelope.as_ref()?.open(&key.0),
+            RequestedEncryption::Server | RequestedEncryption::Master { .. } => None,
+        });
+        ObjectInfo {
+            operation: record.operation(),
+            size: record.size(),
+            etag: record.etag(),
+            modified_ms: record.modified_ms(),
+            class: StorageClass::from_stored(record.class()),
+            version: self.name,
+            metadata,
+            tags,
+            protection: extension.protection,
+            tier: tier_of(&extension),
+            legal_hold: (is_held || is_hold_off).then_some(is_held),
+            envelope,
+            checksums: checksums.unwrap_or_default(),
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! The PUT path: read the bucket and the key, stage the body, decide the record, respond. Data
+//! written before the decision is invisible and reclaimable.
+
+use std::rc::Rc;
+
+use basalt_engine::record::{Etag, Fields, Kind, Layout, PayloadForm, Record, RecordExtension};
+use basalt_engine::seam::{Clock, Moment, Random};
+use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, Slot, VersionId};
+use bytes::Bytes;
+use futures_util::future::{LocalBoxFuture, join};
+
+use super::Objects;
+use super::extension::check_annex;
+use super::routed::RoutedKey;
+use crate::api::bucket_config::DefaultEncryption;
+use crate::api::{Bucket, Put, Source, Written};
+use crate::bucket::quota::{QuotaReservation, replaced_bytes};
+use crate::encryption::envelope::ObjectKey;
+use crate::error::Result;
+use crate::format::envelope::enveloped;
+use crate::format::metadata::{check_length, encode_metadata, stored_checksums};
+use crate::payload::layout;
+use crate::register::head::KeyRead;
+use crate::register::write::Write;
+use crate::replication_queue::{ReplicaOrigin, owe_new};
+use crate::rules::replication::Rules;
+use crate::staging::stage::Staged;
+use crate::version::{VersionName, VersionSelector};
+
+/// The state of a PUT that has passed its checks and may read its body.
+struct PreparedPut {
+    begun: Moment,
+    home: RoutedKey,
+    bucket: Bucket,
+    key: Key,
+    before: KeyRead,
+    metadata: Bytes,
+    extension: RecordExtension,
+    object_key: Option<ObjectKey>,
+    rules: Option<Rc<Rules>>,
+    quota: Option<QuotaReservation>,
+}
+
+impl Objects {
+    pub async fn put(&self, put: Put, body: &mut impl Source) -> Result<Written> {
+        self.put_extended(put, RecordExtension::default(), body).await
+    }
+
+    /// As [`Self::put`], with a record extension. A version id that the key already has fails the
+    /// write like a precondition.
+    pub async fn put_extended(
+        &self,
+        put: Put,
+        extension: RecordExtension,
+        body: &mut impl Source,
+    ) -> Result<Written> {
+        self.put_version(put, extension, None, body).await
+    }
+
+    /// As [`Self::put_extended`]. With an `original`, it writes a replica.
+    pub(crate) async fn put_version(
+        &self,
+        put: Put,
+        extension: RecordExtension,
+        original: Option<ReplicaOrigin>,
+        body: &mut impl Source,
+    ) -> Result<Written> {
+        let prepared = self.prepare_put(&put, extension).await?;
+        let PreparedPut { home, key, before, object_key, .. } = &prepared;
+        let (stager, object_key) = (self.stager(), object_key.as_ref());
+        let operation = OperationId(self.runtime().random_u128());
+        let bytes = ObjectKey::payload_bytes(object_key, put.size);
+        let layout = stager.layout(operation, home.place, put.class, bytes, 0, before)?;
+        let staged = stager.stage_body((key, operation), layout, object_key, body).await?;
+        self.commit_put(put, prepared, staged, original).await
+    }
+
+    /// Reads the bucket and the key, checks the preconditions, and resolves encryption, replication
+    /// and quota.
+    fn prepare_put<'a>(
+        &'a self,
+        put: &'a Put,
+        extension: RecordExtension,
+    ) -> LocalBoxFuture<'a, Result<PreparedPut>> {
+        Box::pin(async move {
+            let metadata = encode_metadata(&put.metadata, &put.tags);
+            check_length(&metadata)?;
+            let read = async |home: RoutedKey| {
+                let (bucket, key, before) = home.read_bucket_and_key(&put.bucket, &put.key).await?;
+                home.registers()
+                    .check_condition(home.place.set, &key, &before, &put.condition)
+                    .await?;
+                Ok((home, bucket, key, before))
+            };
+            let begun = self.runtime().now();
+            let (home, bucket, key, before) =
+                self.write_routed(&put.bucket, &put.key, read).await?;
+            let versioning = bucket.versioning_of(&put.key);
+            self.buckets().check_not_blocked(&put.bucket).await?;
+            let wanted = self
+                .keyring()
+                .effective_encryption(bucket.encryption.as_ref().map(DefaultEncryption::asked));
+            let object_key = self.keyring().new_key(home.place.set, wanted).await?;
+            let extension = enveloped(extension, object_key.as_ref().map(|key| &key.envelope));
+            if !extension.is_empty() || bucket.lock.is_some() {
+                self.sets()
+                    .require_upgraded(home.place.set, "a version with extended metadata")
+                    .await?;
+                check_annex(&extension, versioning)?;
+            }
+            let rules = self.replication_queue().rules_for_key(&bucket, &put.key).await?;
+            let replaced = replaced_bytes(versioning, before.live());
+            let quota = self
+                .buckets()
+                .reserve_quota(bucket.quota(), put.size.saturating_sub(replaced))
+                .await?;
+            Ok(PreparedPut {
+                begun,
+                home,
+                bucket,
+                key,
+                before,
+                metadata,
+                extension,
+                object_key,
+                rules,
+                quota,
+            })
+        })
+    }
+
+    /// Builds the version's record and decides it, which makes the version visible.
+    async fn commit_put(
+        &self,
+        put: Put,
+        prepared: PreparedPut,
+        staged: Staged,
+        original: Option<ReplicaOrigin>,
+    ) -> Result<Written> {
+        let PreparedPut {
+            begun,
+            home,
+            bucket,
+            key,
+            before,
+            metadata,
+            extension,
+            object_key,
+            rules,
+            quota,
+        } = prepared;
+        let checksums = stored_checksums(&staged.checksums, object_key.as_ref());
+        let mut fields =
+            Fields { extension, checksums, metadata, ..self.version_fields(&put, &staged) };
+        if let Some(lock) = bucket.lock {
+            fields.extension.protection =
+                lock.protection(fields.extension.protection, fields.modified_ms);
+        }
+        match (original, rules) {
+            (Some(original), _) => original.stamp(&mut fields),
+            (None, Some(rules)) => owe_new(&mut fields, &rules, &put.key, &put.tags),
+            (None, None) => {}
+        }
+        let condition = put.condition;
+        let write = Write::staged(key, Record::encode(&fields), condition, &before, staged.copy);
+        let write = write.in_bucket(bucket.versioning_of(&put.key));
+        let decided = home.registers().write_key_at(home.place.set, write).await?;
+        self.replication_queue().catch_up_behind_write(&put.bucket, bucket.replication, begun);
+        if let Some(quota) = quota {
+            quota.written();
+        }
+        let name = decided.and_then(|(slot, record)| shown_name(slot, &record));
+        let (etag, version, size) = (fields.etag, fields.version, fields.size);
+        let (modified_ms, tags) = (fields.modified_ms, put.tags);
+        let (checksums, envelope) = (staged.checksums, object_key.map(|key| key.envelope));
+        Ok(Written { etag, version, name, checksums, size, modified_ms, tags, envelope })
+    }
+
+    fn version_fields(&self, put: &Put, staged: &Staged) -> Fields {
+        let operation = staged.operation;
+        Fields {
+            operation,
+            version: VersionId(operation.0),
+            kind: Kind::Data,
+            class: put.class as u8,
+            incarnation: Default::default(),
+            lineage: None,
+            modified_ms: self.runtime().wall().0,
+            size: put.size,
+            etag: Etag { md5: staged.sums.md5, parts: 0 },
+            form: if staged.layout.is_some() { PayloadForm::Inline } else { PayloadForm::None },
+            payloads: staged.layout.iter().cloned().collect(),
+            checksums: Default::default(),
+            metadata: Default::default(),
+            extension: Default::default(),
+        }
+    }
+}
+
+impl RoutedKey {
+    /// Reads a bucket and the head of a key in it: concurrently, if the bucket's incarnation is cached.
+    async fn read_bucket_and_key(
+        &self,
+        bucket: &str,
+        name: &[u8],
+    ) -> Result<(Bucket, Key, KeyRead)> {
+        let set = self.place.set;
+        let key_in = |incarnation: Incarnation| Key::new(Keyspace::Objects, incarnation, name);
+        let Some(known) = self.registers().cached_bucket(bucket) else {
+            let bucket = self.registers().read_bucket(bucket).await?;
+            let key = key_in(bucket.incarnation);
+            let read = self.registers().read_key(set, &key).await?;
+            return Ok((bucket, key, read));
+        };
+        let key = key_in(known.incarnation);
+        let (found, read) =
+            join(self.registers().read_bucket(bucket), self.registers().read_key(set, &key)).await;
+        let found = found?;
+        if found.incarnation == known.incarnation {
+            return Ok((found, key, read?));
+        }
+        let key = key_in(found.incarnation);
+        let read = self.registers().read_key(set, &key).await?;
+        Ok((found, key, read))
+    }
+}
+
+/// The version id in the response to a write; `None` if the key keeps no versions.
+pub(crate) fn shown_name(slot: Slot, record: &Record) -> Option<VersionName> {
+    record.lineage().map(|_| VersionSelector::of(slot, record).name(record))
+}

@@ -1,0 +1,109 @@
+//! Runs a request's operation on the erasure set of its key, and retries it if the key moves.
+
+use std::ops::Deref;
+
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Clock, Random};
+
+use super::Objects;
+use crate::error::{Error, Result};
+use crate::handle::KeyScope;
+use crate::payload::PayloadIo;
+use crate::placement::KeyLocation;
+use crate::register::Registers;
+use crate::replication_queue::ReplicationQueue;
+use crate::sets::ErasureSets;
+use crate::staging::Stager;
+
+/// Times that a client's request begins anew because the key's partition has moved.
+const MOVES_MAX: usize = 4;
+
+/// A store bound to one key and its set for one request. Every step fails once the key has moved.
+/// Only [`Objects::read_routed`] creates it, from the assignment, so a request's operations on its key
+/// are methods of this type.
+pub(crate) struct RoutedKey {
+    objects: Objects,
+    pub place: KeyLocation,
+}
+
+impl Objects {
+    /// Reads a key on the set where it lives, and again where it moves meanwhile.
+    pub(crate) async fn read_routed<T>(
+        &self,
+        bucket: &str,
+        key: &[u8],
+        read: impl AsyncFn(RoutedKey) -> Result<T>,
+    ) -> Result<T> {
+        for _ in 0..MOVES_MAX {
+            match read(self.route(bucket, key).await?).await {
+                Err(Error::Moved) => {}
+                done => return done,
+            }
+        }
+        Err(Error::Moved)
+    }
+
+    /// As [`Self::read_routed`], for who may write. Nothing that cannot be repeated may be in `write`.
+    pub(crate) async fn write_routed<T>(
+        &self,
+        bucket: &str,
+        key: &[u8],
+        write: impl AsyncFn(RoutedKey) -> Result<T>,
+    ) -> Result<T> {
+        for _ in 0..MOVES_MAX {
+            match write(self.route_to_write(bucket, key).await?).await {
+                Err(Error::Moved) => {}
+                done => return done,
+            }
+        }
+        Err(Error::Moved)
+    }
+
+    pub(crate) async fn route(&self, bucket: &str, key: &[u8]) -> Result<RoutedKey> {
+        let assignment = self.registers().assignment().await?;
+        let partition = self.registers().partition(bucket, key);
+        let home = assignment.set(partition);
+        let this = self.with_scope(KeyScope::Request { partition, home });
+        Ok(RoutedKey { objects: this, place: self.registers().place_on(home, bucket, key) })
+    }
+
+    /// The home of a key that may be written: not before a move of its partition is open.
+    pub(crate) async fn route_to_write(&self, bucket: &str, key: &[u8]) -> Result<RoutedKey> {
+        loop {
+            let home = self.route(bucket, key).await?;
+            if !self.registers().wait_for_opening(home.place.set).await? {
+                return Ok(home);
+            }
+        }
+    }
+}
+
+impl RoutedKey {
+    pub(crate) fn objects(&self) -> &Objects {
+        &self.objects
+    }
+
+    pub(crate) fn runtime(&self) -> &RuntimeHandle {
+        self.objects.runtime()
+    }
+
+    pub(crate) fn sets(&self) -> &ErasureSets {
+        self.objects.sets()
+    }
+
+    pub(crate) fn payload_io(&self) -> PayloadIo {
+        self.objects.payload_io()
+    }
+
+    pub(crate) fn registers(&self) -> Registers {
+        self.objects.registers()
+    }
+
+    pub(crate) fn stager(&self) -> Stager {
+        self.objects.stager()
+    }
+
+    pub(crate) fn replication_queue(&self) -> ReplicationQueue {
+        self.objects.replication_queue()
+    }
+}

@@ -1,0 +1,50 @@
+//! Tagging of existing objects. The record is decided again with the new tags; the version keeps
+//! its id, time and payload.
+
+use basalt_engine::record::Fields;
+use basalt_engine::units::{Key, Keyspace};
+use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+
+use super::Objects;
+use super::routed::RoutedKey;
+use crate::api::{Tags, Versioning};
+use crate::error::Result;
+use crate::format::metadata::with_tags;
+use crate::format::replication_status::VersionReplication;
+use crate::replication_queue::owe_change;
+use crate::version::VersionName;
+
+impl Objects {
+    /// Replaces all tags of the current object or the given version. Returns the version's name if
+    /// the bucket is versioned.
+    pub fn set_tags<'a>(
+        &'a self,
+        bucket: &'a str,
+        key: &'a Bytes,
+        name: Option<VersionName>,
+        tags: &'a Tags,
+    ) -> LocalBoxFuture<'a, Result<Option<VersionName>>> {
+        Box::pin(async move {
+            let found = self.registers().read_bucket(bucket).await?;
+            let object = Key::new(Keyspace::Objects, found.incarnation, key);
+            let keeps_versions = found.versioning != Versioning::Unset;
+            let rules = self.replication_queue().rules_for_key(&found, key).await?;
+            let change = |fields: &mut Fields| {
+                let tab = VersionReplication::of(fields.metadata.clone());
+                fields.metadata = with_tags(fields.metadata.clone(), tags)?;
+                owe_change(fields, tab, rules.as_deref(), key);
+                Ok(())
+            };
+            let tag = async |home: RoutedKey| {
+                let tagged = home.describe_anew(&object, keeps_versions, name, change).await?;
+                // A rule may have judged it by the tags that it had.
+                if let Some(name) = tagged.filter(|_| found.rules.is_some()) {
+                    Box::pin(home.objects().fence_removals(home.place.set, &object, name)).await?;
+                }
+                Ok(tagged)
+            };
+            self.write_routed(bucket, key, tag).await
+        })
+    }
+}

@@ -1,0 +1,163 @@
+//! Updates a version's metadata by deciding its record again with one change. The version keeps its
+//! id, time and payload.
+//!
+//! Invariant: each update is applied to the record that it directly follows, so no update is lost.
+
+use basalt_engine::record::{Fields, Kind, Layout, Record};
+use basalt_engine::request::SmallShard;
+use basalt_engine::seam::{Clock, Random};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{Key, OperationId};
+use basalt_net::mailbox::Mailbox;
+use bytes::Bytes;
+
+use super::routed::RoutedKey;
+use crate::api::StorageClass;
+use crate::error::{Error, Result};
+use crate::payload::layout;
+use crate::register::write::Write;
+use crate::sets::query::STEP_DEADLINE;
+use crate::version::VersionName;
+
+/// Times that a change begins anew because another write came in between.
+pub(crate) const ATTEMPTS: u32 = 64;
+
+impl RoutedKey {
+    /// Changes what is said of the key's object, or of that version of it, whose name it answers where versions
+    /// are kept.
+    pub(crate) async fn describe_anew(
+        &self,
+        key: &Key,
+        keeps_versions: bool,
+        name: Option<VersionName>,
+        change: impl Fn(&mut Fields) -> Result<()>,
+    ) -> Result<Option<VersionName>> {
+        self.describe_any_anew(key, (keeps_versions, false), name, |fields, _| change(fields)).await
+    }
+
+    /// As [`Self::describe_anew`], while the version has the record of that operation. Otherwise it fails as a condition does.
+    pub(crate) async fn describe_from(
+        &self,
+        key: &Key,
+        name: VersionName,
+        operation: OperationId,
+        change: impl Fn(&mut Fields),
+    ) -> Result<()> {
+        let change = |fields: &mut Fields, former: &Record| {
+            change(fields);
+            if former.operation() == operation { Ok(()) } else { Err(Error::PreconditionFailed) }
+        };
+        self.describe_any_anew(key, (false, false), Some(name), change).await.map(drop)
+    }
+
+    /// As [`Self::describe_anew`], of a delete marker too for who `takes_markers`. `change` is shown the record that
+    /// it follows.
+    pub(crate) async fn describe_any_anew(
+        &self,
+        key: &Key,
+        (keeps_versions, takes_markers): (bool, bool),
+        name: Option<VersionName>,
+        change: impl Fn(&mut Fields, &Record) -> Result<()>,
+    ) -> Result<Option<VersionName>> {
+        let place = self.place;
+        // Drives that do not answer are not waited for once more.
+        let patience = self.runtime().now().plus(STEP_DEADLINE);
+        let mut unread = None;
+        for _ in 0..ATTEMPTS {
+            let head = self.registers().read_head(place.set, key, place.first_drive, true).await?;
+            let version = match name {
+                None => self.registers().current_version(place.set, key, &head, true).await?,
+                Some(name) => {
+                    self.registers().version_named(place.set, key, &head, name, true).await?
+                }
+            };
+            let missing = if name.is_some() { Error::NoSuchVersion } else { Error::NoSuchKey };
+            let version = version.ok_or(missing)?;
+            let marker = version.name();
+            let is_marker = version.record.kind() == Kind::Marker;
+            if is_marker && !takes_markers {
+                let modified_ms = version.record.modified_ms();
+                return Err(match name {
+                    Some(_) => Error::IsMarker { marker, modified_ms },
+                    None => Error::Deleted { marker },
+                });
+            }
+            let shown = (keeps_versions || version.record.lineage().is_some()).then_some(marker);
+            // Where the version stands: its archive, or the key of which it is the head.
+            let (at, before) = match &version.archived {
+                Some(archived) => (version.key(key.clone()), archived),
+                None => (key.clone(), &head),
+            };
+            let record = &version.record;
+            let mut fields = Fields {
+                operation: OperationId(self.runtime().random_u128()),
+                lineage: record.lineage().map(|lineage| version.which.described_anew(lineage)),
+                ..record.fields()
+            };
+            change(&mut fields, record)?;
+            if !fields.fit() {
+                return Err(Error::InvalidAnnex(
+                    "the version's metadata is too large for this update",
+                ));
+            }
+            let copy = version.copy.clone();
+            let copy = match self.travelling(&at, copy, &mut fields).await {
+                // Its bytes go soon after it was overwritten or described anew.
+                Err(Error::Unreadable { .. }) if unread != Some(record.operation()) => {
+                    unread = Some(record.operation());
+                    continue;
+                }
+                copy => copy?,
+            };
+            let write = match is_marker {
+                // No condition holds of a marker.
+                true => Write::shared(at, Record::encode(&fields), before),
+                false => Write::restated(at, record, Record::encode(&fields), before, copy),
+            };
+            match self.registers().write_key(place.set, write).await {
+                // It was overwritten or described anew, or the version has moved to its archive.
+                Err(Error::PreconditionFailed | Error::NoSuchKey) => {}
+                Err(Error::Busy) if is_marker => {}
+                // Others went first, and nobody can tell any more whether this change was there in between. Whoever
+                // asked would only ask again.
+                Err(Error::Unknown { is_full: false, .. }) if self.runtime().now() < patience => {}
+                outcome => return outcome.map(|()| shown),
+            }
+        }
+        Err(Error::Busy)
+    }
+
+    /// A payload that travels with its record travels again, as a payload of its own: the copies of
+    /// the former one go with the former record.
+    async fn travelling(
+        &self,
+        key: &Key,
+        copy: Option<Bytes>,
+        fields: &mut Fields,
+    ) -> Result<Option<SmallShard>> {
+        let Some(layout) = fields.payloads.first_mut().filter(|layout| layout.is_co_staged())
+        else {
+            return Ok(None);
+        };
+        let bytes = match copy {
+            Some(copy) => copy,
+            None => self.payload_io().whole_payload(key, layout).await?,
+        };
+        let (payload, place) = (layout::payload_of(fields.operation), self.place);
+        *layout = match layout.set == place.set.0 {
+            true => Layout { payload, ..layout.clone() },
+            // The key has moved, and its copies have not.
+            false => {
+                let class = StorageClass::from_stored(fields.class);
+                let everybody = DriveSet::all(self.sets().drive_count(place.set));
+                layout::choose(
+                    payload,
+                    layout.bytes,
+                    layout.part,
+                    self.stager().layout_params(place, class, everybody)?,
+                )
+            }
+        };
+        Ok(Some(SmallShard::copy(layout.payload, bytes)))
+    }
+}

@@ -1,0 +1,279 @@
+//! The body of a GET. It streams payloads from the drives, which keep them during the read, or from
+//! a tier, and decrypts them if needed.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use basalt_engine::drive::READ_GRACE_PERIOD;
+use basalt_engine::record::{Kind, Layout, Record};
+use basalt_engine::seam::{Clock, Moment, Random, Spawn};
+use basalt_engine::units::{Key, SetIndex};
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::{Either, join};
+
+use super::PayloadIo;
+use super::read::{PayloadReader, ReadAdmission};
+use super::tier::reader::TierReader;
+use crate::api::Body;
+use crate::encryption::chunks::{ChunkDecryptor, EncryptedChunks};
+use crate::encryption::envelope::ObjectKey;
+use crate::error::{EncryptionError, Error, Result};
+use crate::format::tier_stub::Stub;
+use crate::span::Span;
+
+/// Drives that keep payloads for a reader are told so again after this.
+const KEEP_AGAIN: Duration = READ_GRACE_PERIOD.checked_div(3).expect("three is not zero");
+
+/// Streams an object: first the bytes already in memory, then each payload. A started read
+/// completes even if the object is deleted or overwritten: drives keep a payload once they have
+/// served part of it, and are asked to keep the others before the first byte is returned.
+pub struct ObjectBody {
+    payload_io: PayloadIo,
+    key: Key,
+    bytes: Option<Bytes>,
+    current: Option<PayloadReader>,
+    later: VecDeque<(Layout, Span)>,
+    /// When drives were told last to keep what is still to come. `None`: nothing was read yet.
+    kept: Option<Moment>,
+    turn: ReadAdmission,
+    /// Where what is read is encrypted.
+    unpacking: Option<Box<ChunkDecryptor>>,
+    /// Where it is on a tier.
+    fetching: Option<Box<TierReader>>,
+}
+
+impl ObjectBody {
+    /// It takes room in memory as it is read, and waits for it.
+    pub(crate) fn in_line(mut self) -> Self {
+        self.turn.admission = Some(self.payload_io.read_budget().clone());
+        self
+    }
+
+    /// Bypasses read admission. For copies, which wait for write admission instead.
+    #[must_use]
+    pub fn without_admission(self) -> Self {
+        Self { turn: ReadAdmission::default(), ..self }
+    }
+
+    /// Asks drives to keep all payloads for a later read. Returns whether they are present.
+    pub async fn hold(&mut self) -> bool {
+        self.kept = Some(self.payload_io.runtime().now());
+        self.later.is_empty() || self.keep().await
+    }
+
+    pub(crate) fn of(payload_io: &PayloadIo, key: &Key) -> Self {
+        Self {
+            payload_io: payload_io.clone(),
+            key: key.clone(),
+            bytes: None,
+            current: None,
+            later: VecDeque::new(),
+            kept: None,
+            turn: ReadAdmission::default(),
+            unpacking: None,
+            fetching: None,
+        }
+    }
+
+    pub(crate) fn decrypt_with(&mut self, key: ObjectKey) {
+        self.unpacking = Some(Box::new(ChunkDecryptor::new(key.cipher)));
+    }
+
+    /// These bytes of a payload that came along with its record.
+    pub(crate) fn at_hand(self, copy: &Bytes, span: Span) -> Self {
+        Self { bytes: Some(copy.slice(span.start as usize..span.end as usize)), ..self }
+    }
+
+    /// Bytes `span` of an object of `size` that has these payloads.
+    pub(crate) fn on_drives(
+        mut self,
+        payloads: Vec<Layout>,
+        copy: Option<Bytes>,
+        size: u64,
+        span: Span,
+    ) -> Result<Self> {
+        let mut start = 0;
+        for layout in payloads {
+            match (self.select((layout.part, layout.bytes), &mut start, span)?, &copy) {
+                (Some(stored), Some(copy)) => self = self.at_hand(copy, stored),
+                (Some(stored), None) => self.later.push_back((layout, stored)),
+                (None, _) => {}
+            }
+        }
+        self.holding(start, size)
+    }
+
+    /// As [`Self::on_drives`], of payloads that follow each other on a tier. Where they begin matters only to who decrypts.
+    pub(crate) async fn on_tier(mut self, stub: Stub, size: u64, span: Span) -> Result<Self> {
+        let mut payloads = vec![(stub.part, stub.payload_bytes)];
+        if self.unpacking.is_some()
+            && let Some(manifest) = self.payload_io.manifest_on_tier(&stub).await?
+        {
+            payloads = manifest.payloads.iter().map(|layout| (layout.part, layout.bytes)).collect();
+        }
+        let (mut start, mut before, mut all) = (0, 0, None::<Span>);
+        for (part, bytes) in payloads {
+            if let Some(stored) = self.select((part, bytes), &mut start, span)? {
+                let first = all.map_or(before + stored.start, |all| all.start);
+                all = Some(Span { start: first, end: before + stored.end });
+            }
+            before += bytes;
+        }
+        self.fetching = all.map(|span| Box::new(TierReader::new(stub, span)));
+        self.holding(start, size)
+    }
+
+    /// What is to be read of the next payload, by its part number and length, for `span` of the object. It begins at
+    /// byte `start` of that, which is moved to its end.
+    fn select(
+        &mut self,
+        (part, bytes): (u16, u64),
+        start: &mut u64,
+        span: Span,
+    ) -> Result<Option<Span>> {
+        let packages = self
+            .unpacking
+            .as_ref()
+            .map(|_| EncryptedChunks::of(part, bytes).ok_or(EncryptionError::Altered));
+        let packages = packages.transpose()?;
+        let begins = *start;
+        *start += packages.map_or(bytes, |packages| packages.plain_bytes);
+        let (from, to) = (span.start.max(begins), span.end.min(*start));
+        Ok((from < to).then(|| {
+            let within = Span { start: from - begins, end: to - begins };
+            match self.unpacking.as_mut().zip(packages) {
+                Some((unpacking, packages)) => unpacking.expect(packages, within),
+                None => within,
+            }
+        }))
+    }
+
+    fn holding(self, bytes: u64, size: u64) -> Result<Self> {
+        if self.unpacking.is_some() && bytes != size {
+            Err(EncryptionError::Altered.into())
+        } else {
+            Ok(self)
+        }
+    }
+
+    /// Has drives keep what is still to come. Whether it is there.
+    fn keep(&self) -> impl Future<Output = bool> + use<> {
+        let (payloads, payload_io) = (self.payloads(), self.payload_io.clone());
+        async move { payload_io.sets().keep(payloads.into_iter()).await }
+    }
+
+    /// Those of which bytes are still to come.
+    fn payloads(&self) -> Vec<Layout> {
+        let current = self.current.iter().map(|reader| reader.layout().clone());
+        current.chain(self.later.iter().map(|(layout, _)| layout.clone())).collect()
+    }
+
+    /// For who reads slowly.
+    fn keep_again(&mut self) {
+        let now = self.payload_io.runtime().now();
+        if self.kept.is_some_and(|kept| now.since(kept) >= KEEP_AGAIN) {
+            self.kept = Some(now);
+            self.payload_io.runtime().spawn(self.keep().map(drop));
+        }
+    }
+
+    /// The next bytes of payloads.
+    async fn next_stored(&mut self) -> Result<Option<Bytes>> {
+        if let Some(bytes) = self.bytes.take().filter(|bytes| !bytes.is_empty()) {
+            return Ok(Some(bytes));
+        }
+        if let Some(fetching) = &mut self.fetching {
+            let bytes = Box::pin(fetching.next(&self.payload_io, &self.turn)).await;
+            self.turn.has_begun = true;
+            return bytes;
+        }
+        self.keep_again();
+        loop {
+            if let Some(reader) = &mut self.current {
+                if let Some(bytes) = reader.next().await? {
+                    return Ok(Some(bytes));
+                }
+                self.current = None;
+            }
+            let Some((layout, span)) = self.later.pop_front() else { return Ok(None) };
+            let (payload_io, key) = (self.payload_io.clone(), self.key.clone());
+            self.current =
+                Some(PayloadReader::new(payload_io, key, layout, span, self.turn.clone()));
+            // What follows belongs to an answer that has begun.
+            self.turn.has_begun = true;
+            if self.kept.is_none() {
+                return self.first().await;
+            }
+        }
+    }
+
+    /// The first bytes of the first payload, where all others are there as well.
+    async fn first(&mut self) -> Result<Option<Bytes>> {
+        self.kept = Some(self.payload_io.runtime().now());
+        let keeping = match self.later.is_empty() {
+            true => Either::Left(std::future::ready(true)),
+            false => Either::Right(self.keep()),
+        };
+        let Some(reader) = &mut self.current else { return Ok(None) };
+        let set = SetIndex(reader.layout().set);
+        let (first, are_kept) = join(reader.next(), keeping).await;
+        let first = first?;
+        if are_kept { Ok(first) } else { Err(Error::Unreadable { set, short_by: 1 }) }
+    }
+}
+
+impl PayloadIo {
+    /// The bytes of a record that is neither encrypted nor tiered, such as a system value.
+    pub(crate) async fn plain_body(
+        &self,
+        key: &Key,
+        record: &Record,
+        copy: Option<Bytes>,
+        span: Span,
+    ) -> Result<ObjectBody> {
+        let body = ObjectBody::of(self, key);
+        match copy {
+            Some(copy) => Ok(body.at_hand(&copy, span)),
+            None => {
+                body.on_drives(self.parts_payloads(key, record).await?, None, record.size(), span)
+            }
+        }
+    }
+}
+
+impl Body for ObjectBody {
+    fn keeper(&self) -> Option<Box<dyn Fn()>> {
+        let (payload_io, payloads) = (self.payload_io.clone(), self.payloads());
+        let keep = move || {
+            let (runtime, payload_io, payloads) =
+                (payload_io.runtime(), payload_io.clone(), payloads.clone());
+            runtime.spawn(async move {
+                payload_io.sets().keep(payloads.into_iter()).await;
+            });
+        };
+        Some(Box::new(keep))
+    }
+
+    async fn next(&mut self) -> Result<Option<Bytes>> {
+        loop {
+            if let Some(unpacking) = &mut self.unpacking
+                && let Some(bytes) = unpacking.next()?
+            {
+                return Ok(Some(bytes));
+            }
+            match (self.next_stored().await?, &mut self.unpacking) {
+                (Some(stored), Some(unpacking)) => unpacking.push(stored),
+                (bytes, _) => return Ok(bytes),
+            }
+        }
+    }
+}
+
+/// What answers for a version that is lost.
+pub(crate) fn refuse_lost(set: SetIndex, record: &Record) -> Result<()> {
+    match record.kind() {
+        Kind::Lost => Err(Error::Lost { set, version: record.version() }),
+        _ => Ok(()),
+    }
+}

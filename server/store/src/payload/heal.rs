@@ -1,0 +1,127 @@
+//! Finds the shards of a record's payloads that drives lack, and has them rebuilt.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::time::Duration;
+
+use basalt_engine::record::{Layout, Record};
+use basalt_engine::request::{Digest, Reply, Request};
+use basalt_engine::seam::{Clock, Spawn};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, Key, SetIndex};
+use futures_channel::oneshot;
+use futures_util::future::select;
+
+use super::PayloadIo;
+use super::rebuild::rebuild_shards;
+use crate::error::Error;
+
+/// Keys of a set that are settled at the same time by one who has many.
+pub(crate) const IN_FLIGHT: usize = 8;
+
+/// The result of healing a record's shards.
+pub(crate) struct ShardHealOutcome {
+    /// Drives that have everything.
+    pub drives: DriveSet,
+    /// No rebuilding failed for want of shards.
+    pub is_readable: bool,
+    /// A drive has no room for its shard.
+    pub is_full: bool,
+}
+
+/// The shards that drives report as missing.
+struct MissingShards {
+    /// The drives that said so, each complete once it has what it lacks.
+    complete: BTreeSet<DriveIndex>,
+    /// What they lack, by the index of the payload.
+    shards: BTreeMap<usize, Vec<(DriveIndex, usize)>>,
+}
+
+impl PayloadIo {
+    /// Rebuilds the shards that drives lack.
+    pub(crate) async fn complete_shards(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        record: &Record,
+        payloads: &[Layout],
+        drives: &BTreeSet<DriveIndex>,
+    ) -> ShardHealOutcome {
+        let MissingShards { mut complete, shards } = self.missing_on(set, drives, payloads).await;
+        let (mut is_readable, mut is_full) = (true, false);
+        for (payload, lacking) in shards {
+            let layout = &payloads[payload];
+            for (drive, rebuilt) in rebuild_shards(self, key, record, layout, &lacking).await {
+                if let Err(error) = rebuilt {
+                    tracing::debug!(set = set.0, drive = drive.0, %error, "shard not rebuilt");
+                    complete.remove(&drive);
+                    is_readable &= !matches!(error, Error::Unreadable { .. });
+                    is_full |= matches!(error, Error::Full { .. });
+                }
+            }
+        }
+        ShardHealOutcome { drives: complete.into_iter().collect(), is_readable, is_full }
+    }
+
+    /// Asks drives which shards of the payloads they have.
+    pub(crate) async fn missing_on(
+        &self,
+        set: SetIndex,
+        drives: &BTreeSet<DriveIndex>,
+        payloads: &[Layout],
+    ) -> MissingShards {
+        let owed_to = |drive: DriveIndex| {
+            let here = payloads.iter().enumerate().filter(|(_, layout)| layout.set == set.0);
+            here.filter_map(move |(payload, layout)| Some((payload, layout.shard_of(drive.0)?)))
+        };
+        let (asked, content): (BTreeSet<DriveIndex>, BTreeSet<DriveIndex>) =
+            drives.iter().partition(|drive| owed_to(**drive).next().is_some());
+        let request = |&drive: &DriveIndex| {
+            let owed = owed_to(drive).map(|(payload, _)| payloads[payload].payload).collect();
+            (drive, Request::Holds { payloads: owed })
+        };
+        let mut missing = MissingShards { complete: content, shards: BTreeMap::new() };
+        let mut replies = self.sets().mailbox().send(set, asked.iter().map(request).collect());
+        while let Some((drive, reply)) = replies.next().await {
+            let Reply::Holds(holds) = reply else { continue };
+            assert_eq!(holds.len(), owed_to(drive).count(), "one answer for each payload");
+            missing.complete.insert(drive);
+            for ((payload, shard), _) in owed_to(drive).zip(holds).filter(|(_, has)| !has) {
+                missing.shards.entry(payload).or_default().push((drive, shard));
+            }
+        }
+        missing
+    }
+
+    /// Rebuilds what the drives that answer lack of a decided record, for a writer who cannot acknowledge it: a drive
+    /// that was left behind while staging stands in for one that has gone since. The writer counts them anew.
+    pub(crate) async fn rebuild_missing_shards(&self, set: SetIndex, key: &Key, record: &Record) {
+        let this = self.for_records();
+        let (key, record) = (key.clone(), record.clone());
+        let (rebuilding, rebuilt) = oneshot::channel::<()>();
+        self.runtime().spawn(async move {
+            let drives = this.sets().digests(set, &key).await.into_keys().collect();
+            let payloads: Vec<Layout> = record.payloads().collect();
+            // Whoever else is writing the same shard, late or to settle it, may spoil an attempt.
+            for _ in 0..MAKING_UP_ATTEMPTS {
+                let completed = this.complete_shards(set, &key, &record, &payloads, &drives).await;
+                if completed.drives.len() == drives.len()
+                    || !completed.is_readable
+                    || completed.is_full
+                {
+                    break;
+                }
+                this.runtime().sleep(MAKING_UP_PAUSE).await;
+            }
+            drop(rebuilding);
+        });
+        select(rebuilt, pin!(self.runtime().sleep(MAKING_UP_MAX))).await;
+    }
+}
+
+/// How long a writer waits for shards to be rebuilt.
+const MAKING_UP_MAX: Duration = Duration::from_secs(10);
+
+const MAKING_UP_ATTEMPTS: u32 = 5;
+
+const MAKING_UP_PAUSE: Duration = Duration::from_millis(200);

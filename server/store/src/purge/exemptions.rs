@@ -1,0 +1,143 @@
+//! Exempts purgeable keys that are still needed:
+//!
+//! - An object's key while an upload to it is being completed. The caller that finishes the
+//!   completion, however late, must learn whether its record was decided.
+//! - The keys of an upload's parts while a manifest lists their payloads. Drives use these keys to
+//!   distinguish the payloads from orphans.
+//!
+//! Invariant: a key is kept if its check fails.
+
+use std::collections::BTreeSet;
+
+use basalt_engine::record::{Kind, PayloadForm, Record};
+use basalt_engine::request::{ListAfter, Reply, Request};
+use basalt_engine::units::{Key, Keyspace, PayloadId, SetIndex};
+use basalt_net::mailbox::Mailbox;
+use futures_util::stream::{self, StreamExt};
+
+use super::scan::PurgeableKey;
+use super::{IN_FLIGHT, Purger, start_of};
+use crate::error::Result;
+use crate::format::upload::{State, Upload, object_key, upload_key};
+use crate::register::range::Range;
+use crate::version::{archives_of, may_have_archives};
+
+impl Purger {
+    /// Those of `keys`, which ascend in one keyspace, that may go.
+    pub(super) async fn without_exempt(
+        &self,
+        set: SetIndex,
+        keys: Vec<PurgeableKey>,
+    ) -> Vec<PurgeableKey> {
+        let groups = keys.chunk_by(|one, next| match one.key.space() {
+            Keyspace::Parts => object_key(&one.key) == object_key(&next.key),
+            _ => one.key.bucket() == next.key.bucket(),
+        });
+        let looks = groups.map(|group| async move {
+            self.purgeable_among(set, group).await.unwrap_or_else(|error| {
+                tracing::debug!(set = set.0, key = ?group[0].key, %error, "purge of a key postponed");
+                vec![false; group.len()]
+            })
+        });
+        let may_go: Vec<bool> = stream::iter(looks).buffered(IN_FLIGHT).concat().await;
+        keys.into_iter().zip(may_go).filter_map(|(spent, may_go)| may_go.then_some(spent)).collect()
+    }
+
+    /// Of keys of one bucket; of parts, those of one object.
+    async fn purgeable_among(&self, set: SetIndex, group: &[PurgeableKey]) -> Result<Vec<bool>> {
+        let (first, last) = (&group[0].key, &group[group.len() - 1].key);
+        Ok(match (first.space(), object_key(first)) {
+            (Keyspace::Objects, _) => {
+                let kept = self.being_completed(set, first, last).await?;
+                group.iter().map(|spent| !kept.contains(&spent.key)).collect()
+            }
+            (Keyspace::Parts, Some(object)) => {
+                let kept = self.uploads_listed(set, &object).await?;
+                let may_go = |spent: &PurgeableKey| {
+                    kept.as_ref()
+                        .zip(upload_key(&spent.key))
+                        .is_some_and(|(kept, upload)| !kept.contains(&upload))
+                };
+                group.iter().map(may_go).collect()
+            }
+            _ => vec![true; group.len()],
+        })
+    }
+
+    /// The objects from `first` to `last` to which an upload is being completed.
+    async fn being_completed(
+        &self,
+        set: SetIndex,
+        first: &Key,
+        last: &Key,
+    ) -> Result<BTreeSet<Key>> {
+        let after = ListAfter::Key(Key::new(Keyspace::Uploads, first.bucket(), first.name()));
+        let mut uploads =
+            Range::from(set, start_of(Keyspace::Uploads, first.bucket()), Some(after));
+        let mut objects = BTreeSet::new();
+        while let Some((key, record)) = uploads.next(&self.registers()).await? {
+            let Some(object) = object_key(&key) else { continue };
+            if object > *last {
+                break;
+            }
+            if Upload::of(&record)
+                .is_none_or(|upload| matches!(upload.state, State::Completing(..)))
+            {
+                objects.insert(object);
+            }
+        }
+        Ok(objects)
+    }
+
+    /// The uploads whose parts are listed by a manifest of the object's versions; `None` where that may be any.
+    async fn uploads_listed(&self, set: SetIndex, object: &Key) -> Result<Option<BTreeSet<Key>>> {
+        let head = self.registers().decide_head(set, object).await?;
+        let mut archives = Range::all(set, archives_of(object)).with_markers().with_seals();
+        if !may_have_archives(head.as_ref()) {
+            archives = archives.ended();
+        }
+        let mut head = head.map(|(_, record)| (object.clone(), record));
+        let mut uploads = BTreeSet::new();
+        loop {
+            let version = match head.take() {
+                None => archives.next_here(&self.registers()).await?,
+                head => head,
+            };
+            let Some((key, record)) = version else { return Ok(Some(uploads)) };
+            if record.kind() == Kind::Lost {
+                return Ok(None);
+            }
+            if record.form() == PayloadForm::Manifest {
+                let Some(upload) = self.upload_listed(set, &key, &record).await? else {
+                    return Ok(None);
+                };
+                uploads.insert(upload);
+            }
+        }
+    }
+
+    /// The upload of which a record with a manifest was made: its first part was staged under a key of that one.
+    async fn upload_listed(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        record: &Record,
+    ) -> Result<Option<Key>> {
+        let parts = self.payload_io().parts_payloads(key, record).await?;
+        let Some(first) = parts.iter().find(|part| part.set == set.0) else { return Ok(None) };
+        let after = first.payload.0.checked_sub(1).map(PayloadId);
+        let request = |drive| (drive, Request::Relocated { after, limit: 1 });
+        let mut replies =
+            self.sets().mailbox().send(set, first.drives().iter().map(request).collect());
+        while let Some((_, reply)) = replies.next().await {
+            if let Reply::Orphans { entries, .. } = reply
+                && let [held] = &entries[..]
+                && held.payload == first.payload
+                && held.key.space() == Keyspace::Parts
+            {
+                return Ok(upload_key(&held.key));
+            }
+        }
+        Ok(None)
+    }
+}

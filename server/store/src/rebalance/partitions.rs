@@ -1,0 +1,261 @@
+//! The steps of a partition move (`docs/operating/pools.md`). Any node may run any step,
+//! concurrently or repeatedly. The next step depends only on the assignment.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use basalt_engine::request::{DriveStatus, Reply, Request};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, SetIndex};
+use basalt_net::mailbox::Mailbox;
+use futures_util::future::join_all;
+
+use super::Rebalancer;
+use crate::api::StorageClass;
+use crate::error::{Error, Result};
+use crate::format::forwarding::sealed;
+use crate::placement::SYSTEM_SET;
+use crate::placement::assignment::{Assignment, Move};
+use crate::register::head::KeyRead;
+use crate::register::routing::assignment_key;
+use crate::register::write::Write;
+
+/// Logs that are taken over at the same time.
+const IN_FLIGHT: usize = 16;
+/// Keys that one scan request asks for.
+const SCAN_KEYS: u32 = 512;
+/// The unit of what a set counts for.
+const SHARE_BYTES: u64 = 1 << 20;
+
+/// The progress of a scan over a source set's keys.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct LogMoveProgress {
+    pub keys: u64,
+    /// Those of the partitions that move.
+    pub moving: u64,
+    /// Those that could not be taken over yet.
+    pub failed: u64,
+    /// Drives of the source that did not answer throughout.
+    pub unheard: DriveSet,
+}
+
+/// Some of the keys that drives of a set know.
+struct ScanPage {
+    keys: BTreeSet<Key>,
+    /// Where the next page begins; `None` at the end.
+    next: Option<Key>,
+    /// Voting drives that did not answer: they may know more.
+    unheard: DriveSet,
+}
+
+impl Rebalancer {
+    /// The approximate number of keys on the set.
+    pub async fn keys_on(&self, set: SetIndex) -> u64 {
+        let statuses = self.statuses(set).await;
+        statuses.iter().map(|status| status.keys).max().unwrap_or(0)
+    }
+
+    async fn statuses(&self, set: SetIndex) -> Vec<DriveStatus> {
+        let drives = self.sets().drive_count(set) as u8;
+        let requests = (0..drives).map(|drive| (DriveIndex(drive), Request::Status)).collect();
+        let mut replies = self.sets().mailbox().send(set, requests);
+        let mut statuses = Vec::new();
+        while let Some((_, reply)) = replies.next().await {
+            if let Reply::Status(status) = reply {
+                statuses.push(*status);
+            }
+        }
+        statuses
+    }
+
+    /// Adds new sets to the assignment and starts the moves that are due. Returns whether anything
+    /// changed.
+    pub async fn begin_moves(&self) -> Result<bool> {
+        let there = self.sets().indexes().count();
+        let mut changed = false;
+        if self.registers().current_assignment().await?.sets() < there {
+            let shares = self.shares().await?;
+            let enter = |now: &Assignment| (now.sets() < there).then(|| now.entered(&shares));
+            changed |= self.change_assignment(enter).await?;
+        }
+        while self.change_assignment(Assignment::begun).await? {
+            changed = true;
+        }
+        Ok(changed)
+    }
+
+    /// What each set counts for: what it can hold of objects, in MiB.
+    async fn shares(&self) -> Result<Vec<u32>> {
+        let mut shares = Vec::new();
+        for set in self.sets().indexes() {
+            let statuses = self.statuses(set).await;
+            let needed = self.sets().quorums(set).accept;
+            let least = statuses.iter().map(|status| status.capacity_bytes).min();
+            let Some(least) = least.filter(|_| statuses.len() >= needed) else {
+                let short_by = u32::try_from(needed - statuses.len()).expect("at most sixteen");
+                return Err(Error::Unavailable {
+                    set,
+                    action: "take part in rebalancing",
+                    short_by,
+                });
+            };
+            let parity = self.sets().parity(set, StorageClass::Standard);
+            let data = self.sets().drive_count(set) as u64 - u64::from(parity);
+            let share = (least * data / SHARE_BYTES).max(1);
+            shares.push(u32::try_from(share).unwrap_or(u32::MAX));
+        }
+        Ok(shares)
+    }
+
+    /// Opens a pending move of `seen`, announcing it to all cores through newer maps of both sets.
+    /// Cancels the move if the maps cannot be renewed.
+    pub async fn open_move(&self, seen: &Assignment, one: &Move) -> Result<()> {
+        let mut renewed = Ok(());
+        for set in [one.to, one.from] {
+            if renewed.is_ok() {
+                renewed = self.membership().renew_map(set).await;
+            }
+        }
+        if renewed.is_ok() {
+            renewed = self.purger().catch_up_generation(one.to, one.from).await;
+        }
+        // Only of the assignment that was there before the maps: whoever has these knows it.
+        let change = |now: &Assignment| {
+            (now.number == seen.number).then(|| match renewed {
+                Ok(()) => now.opened(one.to),
+                Err(_) => now.taken_back(one.to),
+            })
+        };
+        self.change_assignment(change).await?;
+        renewed
+    }
+
+    /// Takes over every log of an open move that is still on the source. Calls `progress` after
+    /// each page. The move ends if nothing failed and every drive replied.
+    ///
+    /// Every drive must reply, because a single drive may hold a write that began before the move
+    /// and can still be decided. After the move no reader would look for that write, and its key
+    /// may have been rewritten. Each drive first receives the map under which no such write can
+    /// begin.
+    pub async fn move_logs(
+        &self,
+        one: &Move,
+        mut progress: impl FnMut(LogMoveProgress),
+    ) -> Result<LogMoveProgress> {
+        let fenced = self.sets().install(one.from, &self.sets().map(one.from)).await?;
+        let buckets = self.registers().read_buckets().await?.into_iter();
+        let buckets: BTreeMap<Incarnation, String> =
+            buckets.map(|bucket| (bucket.incarnation, bucket.name)).collect();
+        let unheard = self.sets().voting_drives(one.from) - fenced;
+        let mut walked = LogMoveProgress { unheard, ..LogMoveProgress::default() };
+        let mut after: Option<Key> = None;
+        loop {
+            let ScanPage { keys, next, unheard } = self.scan_page(one.from, after).await?;
+            walked.keys += keys.len() as u64;
+            walked.unheard |= unheard;
+            let moves = |key: &Key| {
+                let bucket = buckets.get(&key.bucket()).filter(|_| key.space() != Keyspace::System);
+                let partition =
+                    bucket.and_then(|bucket| self.registers().partition_of(bucket, key));
+                partition.is_some_and(|partition| one.partitions.contains(&partition.0))
+            };
+            let moving: Vec<Key> = keys.into_iter().filter(moves).collect();
+            walked.moving += moving.len() as u64;
+            for keys in moving.chunks(IN_FLIGHT) {
+                let taken = join_all(keys.iter().map(|key| self.end_at_source(one, key))).await;
+                for (key, taken) in keys.iter().zip(taken) {
+                    if let Err(error) = taken {
+                        walked.failed += 1;
+                        self.registers().report_skipped_key("rebalance", key, &error).await;
+                    }
+                }
+            }
+            progress(walked);
+            match next {
+                Some(next) => after = Some(next),
+                None => break,
+            }
+        }
+        if walked.failed == 0 && walked.unheard.is_empty() {
+            let ended =
+                |now: &Assignment| (now.move_to(one.to) == Some(one)).then(|| now.ended(one.to));
+            self.change_assignment(ended).await?;
+        }
+        Ok(walked)
+    }
+
+    /// Has the log of a key end at the source of its move, whatever its destination knows by now. What too few
+    /// drives accepted there before the move could else be decided after it, and nobody would take it over.
+    async fn end_at_source(&self, one: &Move, key: &Key) -> Result<()> {
+        self.registers().read_key(one.to, key).await?;
+        let over_there = self.for_records();
+        let there = over_there.registers().read_key_here(one.from, key).await?;
+        if there.head().is_some_and(|(_, record)| sealed(record).is_some()) {
+            return Ok(());
+        }
+        over_there.repair().end_pending(one.from, key).await?;
+        self.registers().hand_over(one.from, key).await
+    }
+
+    /// The keys after `after` that any of the voting drives knows that answer, at least R of them, up to where
+    /// the shortest page ends.
+    async fn scan_page(&self, set: SetIndex, after: Option<Key>) -> Result<ScanPage> {
+        let asked = self.sets().voting_drives(set);
+        let requests = asked
+            .iter()
+            .map(|drive| (drive, Request::Scan { after: after.clone(), limit: SCAN_KEYS }))
+            .collect();
+        let mut replies = self.sets().mailbox().send(set, requests);
+        let mut keys = BTreeSet::new();
+        let mut bound: Option<Key> = None;
+        let mut heard = DriveSet::EMPTY;
+        while let Some((drive, reply)) = replies.next().await {
+            let Reply::Scanned { entries, more } = reply else { continue };
+            heard.insert(drive);
+            let last = entries.last().map(|entry| entry.key.clone());
+            if let Some(last) = last.filter(|_| more) {
+                bound = Some(bound.map_or(last.clone(), |bound| bound.min(last)));
+            }
+            keys.extend(entries.into_iter().map(|entry| entry.key));
+        }
+        let needed = self.sets().quorums(set).read;
+        if heard.len() < needed {
+            let short_by = (needed - heard.len()) as u32;
+            return Err(Error::Unavailable { set, action: "compare its drives", short_by });
+        }
+        if let Some(bound) = &bound {
+            keys.retain(|key| key <= bound);
+        }
+        Ok(ScanPage { keys, next: bound, unheard: asked - heard })
+    }
+
+    /// Decides what `change` makes of the assignment. Answers whether it did: somebody else may have
+    /// changed it.
+    async fn change_assignment(
+        &self,
+        change: impl Fn(&Assignment) -> Option<Assignment>,
+    ) -> Result<bool> {
+        let before = self.registers().read_key(SYSTEM_SET, &assignment_key()).await?;
+        self.registers().learn_assignment(&before)?;
+        let Some(next) = change(&self.registers().assignment_cache().known()) else {
+            return Ok(false);
+        };
+        let value = next.encode().map_err(|error| {
+            tracing::error!(%error, "cannot rebalance onto the added erasure sets");
+            Error::Full { set: SYSTEM_SET }
+        })?;
+        match self.write_assignment(&before, value).await {
+            Ok(()) => {
+                self.registers().assignment_cache().learn(next);
+                Ok(true)
+            }
+            Err(Error::PreconditionFailed | Error::NoSuchKey) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn write_assignment(&self, before: &KeyRead, value: bytes::Bytes) -> Result<()> {
+        let record = self.registers().system_record(value);
+        let write = Write::staged(assignment_key(), record, before.condition(), before, None);
+        self.registers().write_key(SYSTEM_SET, write).await
+    }
+}

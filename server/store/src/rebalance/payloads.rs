@@ -1,0 +1,314 @@
+//! The second phase of a partition move: copies payloads to the new set and deletes the forwarding
+//! records (`docs/operating/pools.md`).
+//!
+//! A forwarding record retains the payloads of the record that it replaced. On the new set they may
+//! be needed by the key's head, a noncurrent version, a part or a multipart object. Needed payloads
+//! are rewritten on the sets that hold those records, and the records are updated. A tombstone
+//! follows the forwarding record once its payloads are no longer needed.
+//!
+//! The source keeps all data until that tombstone. It is decided only after every drive of the new
+//! set has confirmed its record and shards, so a later read there cannot need the source.
+//!
+//! The forwarding records of one object are processed together, so its versions are scanned once.
+
+use std::collections::BTreeSet;
+
+use basalt_engine::record::{Fields, Kind, Layout, Record};
+use basalt_engine::request::Orphan;
+use basalt_engine::units::{Key, Keyspace, OperationId, PayloadId, SetIndex};
+use futures_util::future::join_all;
+
+use super::Rebalancer;
+use crate::api::Condition;
+use crate::error::{Error, Result};
+use crate::format::forwarding::sealed;
+use crate::format::upload::object_key;
+use crate::register::head::KeyRead;
+use crate::register::range::Range;
+use crate::register::skipped::SkippedItems;
+use crate::register::write::Write;
+use crate::repair::settle::SettleOutcome;
+use crate::version::{VersionSelector, archived_in, archives_of, may_have_archives};
+
+const JOB: &str = "rebalance";
+/// Objects that are worked on at the same time.
+const IN_FLIGHT: usize = 4;
+/// Seals of one object that are in memory together.
+const SEALS_MAX: usize = 8192;
+/// Keyspaces whose logs move, in the order in which their payload does.
+const SPACES: [Keyspace; 4] =
+    [Keyspace::Objects, Keyspace::Versions, Keyspace::Uploads, Keyspace::Parts];
+
+/// The result of a scan over a set's forwarding records.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct PayloadMoveProgress {
+    /// Seals that were worked on.
+    pub seals: u64,
+    /// Those whose payload was brought home, or needed by nobody.
+    pub ended: u64,
+    /// What they had coded.
+    pub bytes: u64,
+}
+
+/// The payloads that the versions of an object list.
+pub(super) struct ReferencedPayloads {
+    pub payloads: BTreeSet<PayloadId>,
+    /// A version is lost, and may have listed others.
+    pub has_lost: bool,
+}
+
+type ForwardedKey = (Key, Record);
+
+/// The forwarding records of one keyspace and bucket on a set, grouped by object.
+struct ForwardedKeys {
+    range: Range,
+    /// The first one of the next object.
+    ahead: Option<ForwardedKey>,
+}
+
+/// The key of the object that `key` belongs to.
+fn object_of(key: &Key) -> Option<Key> {
+    match key.space() {
+        Keyspace::Versions => archived_in(key).map(|(object, _)| object),
+        Keyspace::Uploads | Keyspace::Parts => object_key(key),
+        Keyspace::Objects | Keyspace::System => Some(key.clone()),
+    }
+}
+
+impl Rebalancer {
+    /// Moves the payloads that the set still holds for keys that left it. Calls `progress`
+    /// periodically.
+    pub async fn rebalance_payloads(
+        &self,
+        set: SetIndex,
+        mut progress: impl FnMut(PayloadMoveProgress),
+    ) -> Result<PayloadMoveProgress> {
+        let (mut followed, aside) = (PayloadMoveProgress::default(), SkippedItems::new(JOB));
+        for space in SPACES {
+            for incarnation in self.sets().incarnations(set, &[space]).await? {
+                let range = Range::all(set, Key::new(space, incarnation, b""));
+                let range = range.with_markers().with_seals().setting_aside(Some(&aside));
+                let mut seals = ForwardedKeys { range, ahead: None };
+                loop {
+                    let objects = self.next_forwarded(set, &mut seals).await?;
+                    if objects.is_empty() {
+                        break;
+                    }
+                    let ends =
+                        objects.iter().map(|seals| self.delete_forwarding_records(set, seals));
+                    for (seals, ended) in objects.iter().zip(join_all(ends).await) {
+                        followed.seals += seals.len() as u64;
+                        match ended {
+                            Ok(ended) => {
+                                followed.ended += ended.len() as u64;
+                                followed.bytes += ended.iter().map(|seal| seal.size()).sum::<u64>();
+                            }
+                            Err(error) => {
+                                self.registers().report_skipped_key(JOB, &seals[0].0, &error).await
+                            }
+                        }
+                    }
+                    progress(followed);
+                }
+            }
+        }
+        // What could not be listed may be seals, so the set is not at rest.
+        followed.seals += aside.count();
+        Ok(followed)
+    }
+
+    /// The next seals that have payload, or will be purged once they are over: those of a few objects, by object.
+    async fn next_forwarded(
+        &self,
+        set: SetIndex,
+        seals: &mut ForwardedKeys,
+    ) -> Result<Vec<Vec<ForwardedKey>>> {
+        let mut objects: Vec<Vec<ForwardedKey>> = Vec::new();
+        loop {
+            let next = match seals.ahead.take() {
+                None => seals.range.next_here(&self.registers()).await?,
+                ahead => ahead,
+            };
+            let Some((key, record)) = next else { return Ok(objects) };
+            let is_due = record.payload_count() > 0 || self.sets().generation(set) > 0;
+            if record.kind() != Kind::Moved || !is_due {
+                continue;
+            }
+            let is_full = objects.len() == IN_FLIGHT;
+            let same = objects.last_mut().filter(|last| object_of(&last[0].0) == object_of(&key));
+            match same {
+                Some(same) if same.len() < SEALS_MAX => same.push((key, record)),
+                None if !is_full => objects.push(vec![(key, record)]),
+                _ => {
+                    seals.ahead = Some((key, record));
+                    return Ok(objects);
+                }
+            }
+        }
+    }
+
+    /// Ends those seals of one object whose payload nothing needs any more, and answers them.
+    async fn delete_forwarding_records<'a>(
+        &self,
+        set: SetIndex,
+        seals: &'a [ForwardedKey],
+    ) -> Result<Vec<&'a Record>> {
+        let (home, object) = (self.registers().set_of(&seals[0].0).await?, object_of(&seals[0].0));
+        let mut at_home = vec![None; seals.len()];
+        if let Some(home) = home {
+            for ((key, _), at_home) in seals.iter().zip(&mut at_home) {
+                // The node that sealed it may have died before it moved the log.
+                let read = self.registers().read_key(home, key).await?;
+                *at_home = read.head().map(|(_, record)| record.operation());
+            }
+            if let Some(object) = &object
+                && !self.move_payloads(home, object).await?
+            {
+                return Ok(Vec::new());
+            }
+        }
+        let (mut ended, mut listed) = (Vec::new(), None);
+        for (seal, at_home) in seals.iter().zip(at_home) {
+            let ending = async {
+                match home {
+                    Some(home)
+                        if self
+                            .needs_forwarding_record(home, seal, at_home, &mut listed)
+                            .await? =>
+                    {
+                        Ok(false)
+                    }
+                    _ => self.delete_forwarding_record(set, &seal.0, &seal.1).await.map(|()| true),
+                }
+            };
+            match ending.await {
+                Ok(has_ended) => ended.extend(has_ended.then_some(&seal.1)),
+                Err(error) => self.registers().report_skipped_key(JOB, &seal.0, &error).await,
+            }
+        }
+        Ok(ended)
+    }
+
+    /// Whether a seal has to stay, though all versions of its object are whole at `home`. `at_home` is the operation of
+    /// its key's head there.
+    async fn needs_forwarding_record(
+        &self,
+        home: SetIndex,
+        (key, seal): &ForwardedKey,
+        at_home: Option<OperationId>,
+        listed: &mut Option<ReferencedPayloads>,
+    ) -> Result<bool> {
+        let (object, head) = (object_of(key), sealed(seal).map(|sealed| sealed.head.1));
+        if let (Some(object), Some(head)) = (&object, &head) {
+            self.end_rewriting(home, object, head.version(), listed).await?;
+        }
+        let operation = head.map_or(seal.operation(), |record| record.operation());
+        let is_current = at_home == Some(operation);
+        let Some(Layout { payload, .. }) = seal.payloads().next() else {
+            // Markers and uploads have no payload to wait for, and are not to rest on fewer drives than before.
+            return Ok(is_current
+                && self.repair().settle_key(home, key).await? == SettleOutcome::OnLiveDrives);
+        };
+        if let (Some(object), Keyspace::Objects | Keyspace::Versions) = (&object, key.space()) {
+            // A payload that no version lists is never listed again, so the walk may be older than this seal's turn.
+            let listed = self.listed_once(home, object, listed).await?;
+            return Ok(is_current || listed.payloads.contains(&payload));
+        }
+        let (key, idle) = (key.clone(), std::time::Duration::ZERO);
+        let orphan = Orphan { payload, key, operation, predates_restart: true, sealed: true, idle };
+        self.repair().needs_orphan(home, &orphan).await
+    }
+
+    /// What the versions of `object` list, unless that is `known` already.
+    pub(super) async fn listed_once<'a>(
+        &self,
+        home: SetIndex,
+        object: &Key,
+        known: &'a mut Option<ReferencedPayloads>,
+    ) -> Result<&'a ReferencedPayloads> {
+        if let Some(listed) = known.take() {
+            return Ok(known.insert(listed));
+        }
+        let head = self.registers().decide_head(home, object).await?;
+        let (mut payloads, is_all) = match may_have_archives(head.as_ref()) {
+            true => self.registers().noncurrent_payloads(home, object, &|_| true).await?,
+            false => (BTreeSet::new(), true),
+        };
+        let mut has_lost = false;
+        if let Some((_, record)) = &head {
+            payloads.extend(
+                self.payload_io().payloads_of(object, record).await?.iter().map(|one| one.payload),
+            );
+            has_lost = record.kind() == Kind::Lost || !is_all;
+        }
+        Ok(known.insert(ReferencedPayloads { payloads, has_lost }))
+    }
+
+    async fn delete_forwarding_record(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        seal: &Record,
+    ) -> Result<()> {
+        let read = self.registers().read_key_here(set, key).await?;
+        if read.head().is_none_or(|(_, record)| record.operation() != seal.operation()) {
+            return Ok(());
+        }
+        // It goes on saying whether there were versions, whose archives may have seals of their own.
+        let tombstone = self.registers().tombstone().with_lineage(seal.lineage());
+        self.registers().write_key(set, Write::unsealing(key.clone(), tombstone, &read)).await
+    }
+
+    /// Writes payloads again that versions of an object have on other sets than the one where it lives. Answers
+    /// whether all of its versions are whole there.
+    async fn move_payloads(&self, home: SetIndex, object: &Key) -> Result<bool> {
+        let read = self.registers().read_key(home, object).await?;
+        let Some((slot, record)) = read.head() else { return Ok(true) };
+        let mut are_whole = true;
+        if record.lineage().is_some() {
+            self.registers().take_over_all(home, &archives_of(object)).await?;
+            let mut archives = Range::all(home, archives_of(object)).with_markers().with_seals();
+            while let Some((archive, _)) = archives.next(&self.registers()).await? {
+                let archived = self.registers().read_key(home, &archive).await?;
+                let which = archived_in(&archive).map(|(_, which)| which);
+                if let (Some(which), Some((_, record))) = (which, archived.head()) {
+                    let brought = self.move_payload(home, &archive, record, which, &archived).await;
+                    if let Err(error) = &brought {
+                        self.registers().report_skipped_key(JOB, &archive, error).await;
+                    }
+                    are_whole &= brought == Ok(true);
+                }
+            }
+        }
+        let which = VersionSelector::of(*slot, record);
+        Ok(self.move_payload(home, object, record, which, &read).await? && are_whole)
+    }
+
+    /// As [`Self::move_payloads`], of one version, whose record stands in `key`.
+    async fn move_payload(
+        &self,
+        home: SetIndex,
+        key: &Key,
+        record: &Record,
+        which: VersionSelector,
+        before: &KeyRead,
+    ) -> Result<bool> {
+        if record.kind() != Kind::Data {
+            return Ok(true);
+        }
+        let is_elsewhere = |layout: &Layout| layout.set != home.0;
+        if !self.payload_io().payloads_of(key, record).await?.iter().any(is_elsewhere) {
+            return Ok(matches!(self.repair().settle_key(home, key).await?, SettleOutcome::Fully));
+        }
+        let (fields, copy) = self.rewritten(home, key, record, before).await?;
+        let lineage = record.lineage().map(|lineage| which.described_anew(lineage));
+        let fields = Fields { lineage, ..fields };
+        let condition = Condition::Record(record.operation());
+        let write = Write::staged(key.clone(), Record::encode(&fields), condition, before, copy);
+        match self.registers().write_key(home, write).await {
+            // It was overwritten or described anew, or is an archive by now.
+            Err(Error::PreconditionFailed | Error::NoSuchKey) => Ok(false),
+            written => written.map(|()| false),
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! Rewrites a version's payloads on the erasure set that its key has moved to.
+//!
+//! A single payload is written like any object. Several can take hours, so each becomes a part of
+//! an internal multipart upload next to the object. The parts have decided records, so they are
+//! never orphans and an interrupted move can resume. Each part's shards are counted before the
+//! object's record lists it.
+//!
+//! The upload id is derived from the version. Its timestamp is in 1970, which distinguishes it from
+//! client uploads; clients can neither see nor end it. The upload ends before the forwarding record
+//! that retains the old payloads.
+
+use basalt_engine::record::{Etag, Fields, Kind, Layout, PayloadForm, Record};
+use basalt_engine::request::SmallShard;
+use basalt_engine::seam::{Clock, Random};
+use basalt_engine::units::{DriveIndex, Key, OperationId, SetIndex, VersionId};
+use basalt_net::mailbox::Mailbox;
+use bytes::Bytes;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+
+use super::Rebalancer;
+use super::payloads::ReferencedPayloads;
+use crate::api::{Condition, Source, StorageClass};
+use crate::error::{Error, Result};
+use crate::format::manifest;
+use crate::format::upload::{State, Upload};
+use crate::placement::KeyLocation;
+use crate::register::head::KeyRead;
+use crate::register::write::Write;
+use crate::staging::restage::FromDrives;
+use crate::staging::stage::{self, Staged};
+use crate::upload::{UploadLocation, new_id};
+use crate::version::archived_in;
+
+/// Parts that are written again at the same time.
+const PARTS_IN_FLIGHT: usize = 4;
+
+impl Rebalancer {
+    /// What the record of `key` says once all of its payloads are on the set `home`, and the copy that travels
+    /// with it.
+    pub(crate) async fn rewritten(
+        &self,
+        home: SetIndex,
+        key: &Key,
+        record: &Record,
+        before: &KeyRead,
+    ) -> Result<(Fields, Option<SmallShard>)> {
+        let drives = self.sets().drive_count(home) as u64;
+        let first_drive = DriveIndex((self.runtime().random_u64() % drives) as u8);
+        let place = KeyLocation { set: home, first_drive };
+        let operation = OperationId(self.runtime().random_u128());
+        let rewriting = PayloadRewrite { rebalancer: self, place, key, record, before, operation };
+        let (payloads, copy) = rewriting.payloads().await?;
+        Ok((Fields { operation, payloads, ..record.fields() }, copy))
+    }
+
+    /// Ends the upload by which that version of `object` was brought to the set `home`: its payloads belong to
+    /// the object, if that lists them.
+    pub(super) async fn end_rewriting(
+        &self,
+        home: SetIndex,
+        object: &Key,
+        version: VersionId,
+        listed: &mut Option<ReferencedPayloads>,
+    ) -> Result<()> {
+        let place = KeyLocation { set: home, first_drive: DriveIndex(0) };
+        let names = upload_of(place, object, version);
+        let before = self.registers().read_key(home, &names.upload).await?;
+        if before.live().is_none() {
+            return Ok(());
+        }
+        let ReferencedPayloads { payloads, has_lost } =
+            self.listed_once(home, object, listed).await?;
+        self.uploads()
+            .end_parts(&names, |payload| *has_lost || payloads.contains(&payload))
+            .await?;
+        self.uploads().end_upload(&names, &before).await
+    }
+}
+
+/// The names of the upload by which a version of an object moves.
+fn upload_of(place: KeyLocation, object: &Key, version: VersionId) -> UploadLocation {
+    UploadLocation::new(place, object.bucket(), object.name(), new_id(0, version.0))
+}
+
+struct PayloadRewrite<'a> {
+    rebalancer: &'a Rebalancer,
+    place: KeyLocation,
+    key: &'a Key,
+    record: &'a Record,
+    before: &'a KeyRead,
+    /// Of the record that will name them.
+    operation: OperationId,
+}
+
+impl PayloadRewrite<'_> {
+    /// What the record names from now on, and the copy that travels with it.
+    async fn payloads(&self) -> Result<(Vec<Layout>, Option<SmallShard>)> {
+        let own: Vec<Layout> = self.record.payloads().collect();
+        if self.record.form() == PayloadForm::Manifest {
+            let manifest = self.rebalancer.payload_io().whole_manifest(self.key, &own[0]).await?;
+            let parts = self.parts(manifest.payloads).await?;
+            let bytes = manifest::encode(&parts, &manifest.parts);
+            let size = bytes.len() as u64;
+            let mut body = stage::BytesSource::new(bytes);
+            let staged = self.stage(self.key, self.operation, size, 0, &mut body).await?;
+            return Ok((staged.layout.into_iter().collect(), None));
+        }
+        match &own[..] {
+            [only] if self.record.etag().parts == 0 => {
+                let mut body = self.body(only);
+                let (bytes, part) = (only.bytes, only.part);
+                let staged = self.stage(self.key, self.operation, bytes, part, &mut body).await?;
+                Ok((staged.layout.into_iter().collect(), staged.copy))
+            }
+            _ => Ok((self.parts(own).await?, None)),
+        }
+    }
+
+    async fn parts(&self, layouts: Vec<Layout>) -> Result<Vec<Layout>> {
+        let object = archived_in(self.key).map_or_else(|| self.key.clone(), |(object, _)| object);
+        let names = upload_of(self.place, &object, self.record.version());
+        self.begin(&names).await?;
+        let parts = layouts.iter().zip(1u32..).map(|(layout, number)| {
+            let names = &names;
+            async move { self.part(names, number, layout).await }
+        });
+        stream::iter(parts).buffered(PARTS_IN_FLIGHT).try_collect().await
+    }
+
+    async fn begin(&self, names: &UploadLocation) -> Result<()> {
+        let (rebalancer, set) = (self.rebalancer, self.place.set);
+        let before = rebalancer.registers().read_key(set, &names.upload).await?;
+        if before.live().is_some() {
+            return Ok(());
+        }
+        let class = StorageClass::from_stored(self.record.class());
+        let upload = Upload {
+            state: State::Open,
+            class,
+            checksum: None,
+            attributes: Bytes::new(),
+            protection: Default::default(),
+            envelope: None,
+        };
+        let record = rebalancer.registers().system_record(upload.encode());
+        let write = Write::staged(names.upload.clone(), record, Condition::Absent, &before, None);
+        match rebalancer.registers().write_key(set, write).await {
+            // Another node is at it as well.
+            Err(Error::PreconditionFailed) => Ok(()),
+            written => written,
+        }
+    }
+
+    /// One payload of several, as the part of that number. It may be there from an earlier time.
+    async fn part(&self, names: &UploadLocation, number: u32, layout: &Layout) -> Result<Layout> {
+        let set = self.place.set;
+        if layout.set == set.0 {
+            return Ok(layout.clone());
+        }
+        let key = names.part(number);
+        let before = self.rebalancer.registers().read_key(set, &key).await?;
+        // The version of such a part says which payload it was made of.
+        let version = VersionId(layout.payload.0);
+        let there = before.live().filter(|record| record.version() == version);
+        let there = there.and_then(|record| record.payloads().next());
+        if let Some(there) = there.filter(|there| there.set == set.0) {
+            return Ok(Layout { part: layout.part, ..there });
+        }
+        let operation = OperationId(self.rebalancer.runtime().random_u128());
+        let mut body = self.body(layout);
+        let staged = self.stage(&key, operation, layout.bytes, layout.part, &mut body).await?;
+        let moved = staged.layout.expect("a payload is not empty");
+        let record = Record::encode(&Fields {
+            operation,
+            version,
+            kind: Kind::Data,
+            class: self.record.class(),
+            incarnation: names.incarnation,
+            lineage: None,
+            modified_ms: self.rebalancer.runtime().wall().0,
+            size: layout.bytes,
+            etag: Etag { md5: staged.sums.md5, parts: 0 },
+            form: PayloadForm::Inline,
+            payloads: vec![moved.clone()],
+            checksums: Bytes::new(),
+            metadata: Bytes::new(),
+            extension: Default::default(),
+        });
+        let write = Write::staged(key, record, Condition::None, &before, staged.copy);
+        self.rebalancer.registers().write_key(set, write).await?;
+        Ok(moved)
+    }
+
+    async fn stage(
+        &self,
+        key: &Key,
+        operation: OperationId,
+        bytes: u64,
+        part: u16,
+        body: &mut impl Source,
+    ) -> Result<Staged> {
+        let class = StorageClass::from_stored(self.record.class());
+        let layout = self.rebalancer.stager().layout(
+            operation,
+            self.place,
+            class,
+            bytes,
+            part,
+            self.before,
+        )?;
+        let layout = layout.expect("a payload is not empty");
+        stage::stage(&self.rebalancer.stager(), key, operation, layout, body).await
+    }
+
+    fn body(&self, layout: &Layout) -> FromDrives {
+        FromDrives::new(&self.rebalancer.stager(), self.key, layout)
+    }
+}

@@ -1,0 +1,89 @@
+//! Step-by-step tests of forwarding records, from the move of their logs to their deletion.
+
+use basalt_engine::record::Kind;
+use basalt_engine::request::{Reply, Request};
+use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex, Slot};
+
+use crate::api::{Condition, Deletion};
+use crate::placement::assignment::Move;
+use crate::store::Store;
+use crate::testing::{DRIVES, TestStore, bare_record};
+
+type Grown = Store;
+
+async fn open_next_move(store: &Grown) -> Move {
+    store.rebalancer().begin_moves().await.unwrap();
+    let seen = store.registers().current_assignment().await.unwrap();
+    store.rebalancer().open_move(&seen, &seen.moves()[0]).await.unwrap();
+    store.registers().current_assignment().await.unwrap().moves()[0].clone()
+}
+
+/// The first move is open, and its source has a record without payload in a key that is to go.
+async fn about_to_move(store: &Grown, kind: Kind) -> (Move, Key) {
+    store.buckets().create("bucket").await.unwrap();
+    let incarnation = store.buckets().get("bucket").await.unwrap().incarnation;
+    let one = open_next_move(store).await;
+    let moves = |key: &Key| {
+        one.partitions.contains(&store.registers().partition_of("bucket", key).unwrap().0)
+    };
+    let key = |number: u32| Key::new(Keyspace::Objects, incarnation, number.to_string().as_bytes());
+    let key = (0..1000).map(key).find(moves).unwrap();
+    let record = bare_record(store, kind);
+    for drive in store.test_mailbox().drives.chunks(DRIVES.into()).nth(one.from.0.into()).unwrap() {
+        let (epoch, key, record) = (drive.map().epoch, key.clone(), record.clone());
+        let learn = Request::Learn { epoch, key, slot: Slot::first(1), record, copy: None };
+        assert!(matches!(drive.handle(learn).await, Reply::Accepted { .. }));
+    }
+    (one, key)
+}
+
+async fn kind_on(store: &Grown, set: SetIndex, key: &Key) -> Option<Kind> {
+    store.registers().read_key_here(set, key).await.unwrap().head().map(|(_, record)| record.kind())
+}
+
+#[test]
+fn a_seal_without_payload_stays_until_all_new_drives_have_its_record() {
+    let world = TestStore::grown(1);
+    let store = world.store.for_records();
+    world.simulation.block_on(&world.runtime, async move {
+        let (one, key) = about_to_move(&store, Kind::Marker).await;
+        store.test_mailbox().off.borrow_mut().push(DriveIndex(2 * DRIVES));
+        store.rebalancer().move_logs(&one, drop).await.unwrap();
+        store.rebalancer().rebalance_payloads(one.from, drop).await.unwrap();
+        assert_eq!(kind_on(&store, one.to, &key).await, Some(Kind::Marker));
+        assert_eq!(kind_on(&store, one.from, &key).await, Some(Kind::Moved));
+
+        store.test_mailbox().off.borrow_mut().clear();
+        store.rebalancer().rebalance_payloads(one.from, drop).await.unwrap();
+        assert_eq!(kind_on(&store, one.from, &key).await, Some(Kind::Tombstone));
+    });
+}
+
+#[test]
+fn a_later_move_does_not_bring_back_what_is_purged_and_still_sealed() {
+    let world = TestStore::grown(2);
+    let store = world.store.for_records();
+    world.simulation.block_on(&world.runtime, async move {
+        let (first, key) = about_to_move(&store, Kind::Data).await;
+        store.rebalancer().move_logs(&first, drop).await.unwrap();
+        let deletion = Deletion {
+            key: key.name_bytes(),
+            version: None,
+            condition: Condition::None,
+            may_bypass_governance: false,
+        };
+        store.objects().delete("bucket", &deletion).await.unwrap();
+        store.repair().settle_key(first.to, &key).await.unwrap();
+        let slot = store.registers().read_key_here(first.to, &key).await.unwrap().head().unwrap().0;
+        for drive in &store.test_mailbox().drives[2 * usize::from(DRIVES)..] {
+            let keys = vec![(key.clone(), slot)];
+            drive.handle(Request::Purge { epoch: drive.map().epoch, keys }).await;
+        }
+        assert_eq!(kind_on(&store, first.to, &key).await, None);
+        assert_eq!(kind_on(&store, first.from, &key).await, Some(Kind::Moved));
+
+        assert_eq!(open_next_move(&store).await.to, first.to);
+        store.repair().settle_key(first.from, &key).await.unwrap();
+        assert_eq!(kind_on(&store, first.to, &key).await, None);
+    });
+}

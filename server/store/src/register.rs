@@ -1,0 +1,94 @@
+//! A key as a consensus register, decided slot by slot: drive selection, reading the head, deciding
+//! the next slot, and copying decided records without a ballot.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use ahash::AHashMap;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::Clock;
+
+use crate::handle::Handle;
+use crate::payload::{PayloadIo, PayloadState};
+use crate::sets::ErasureSets;
+use bucket_confirmation::BucketConfirmations;
+use bucket_record::{CachedBucket, UnfinishedBucketOps};
+use part_groups::FamiliesToCheck;
+use routing::AssignmentCache;
+use skipped::SkipWarnings;
+use takeover::TakenOver;
+use version_cache::VersionCache;
+
+pub(crate) mod bucket_confirmation;
+pub(crate) mod bucket_record;
+mod expired_write;
+pub(crate) mod head;
+pub(crate) mod noncurrent;
+pub(crate) mod part_groups;
+mod part_release;
+pub(crate) mod range;
+pub(crate) mod records;
+pub(crate) mod routing;
+pub(crate) mod skipped;
+pub(crate) mod slot;
+pub(crate) mod takeover;
+pub(crate) mod version_cache;
+pub(crate) mod write;
+
+/// Reads, writes and scans keys through consensus.
+pub type Registers = Handle<RegisterState>;
+
+/// The layers that [`Registers`] uses, and its state on one core.
+pub struct RegisterState {
+    sets: ErasureSets,
+    payload_io: Rc<PayloadState>,
+
+    assignment_cache: AssignmentCache,
+    taken_over: TakenOver,
+    /// Each bucket as it was last read. Never iterated, so its order cannot affect a replay.
+    buckets: RefCell<AHashMap<String, CachedBucket>>,
+    bucket_confirmations: RefCell<BucketConfirmations>,
+    unfinished_bucket_ops: RefCell<UnfinishedBucketOps>,
+    version_cache: VersionCache,
+    part_groups: RefCell<FamiliesToCheck>,
+    skip_warnings: SkipWarnings,
+}
+
+impl RegisterState {
+    pub(crate) fn new(
+        sets: &ErasureSets,
+        payload_io: &Rc<PayloadState>,
+        founded_sets: u16,
+    ) -> Rc<Self> {
+        Rc::new(Self {
+            sets: sets.clone(),
+            payload_io: payload_io.clone(),
+            assignment_cache: AssignmentCache::new(founded_sets),
+            taken_over: TakenOver::default(),
+            buckets: RefCell::default(),
+            bucket_confirmations: RefCell::default(),
+            unfinished_bucket_ops: RefCell::default(),
+            version_cache: VersionCache::default(),
+            part_groups: RefCell::default(),
+            skip_warnings: SkipWarnings::default(),
+        })
+    }
+}
+
+impl Registers {
+    fn runtime(&self) -> &RuntimeHandle {
+        self.state.sets.runtime()
+    }
+
+    fn sets(&self) -> &ErasureSets {
+        &self.state.sets
+    }
+
+    fn payload_io(&self) -> PayloadIo {
+        self.layer(&self.state.payload_io)
+    }
+
+    pub(crate) fn assignment_cache(&self) -> &AssignmentCache {
+        &self.state.assignment_cache
+    }
+}

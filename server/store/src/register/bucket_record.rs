@@ -1,0 +1,218 @@
+//! Reads and writes the registers of buckets, and reopens a bucket whose deletion was abandoned.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use basalt_engine::record::{Fields, Record};
+use basalt_engine::request::Request;
+use basalt_engine::seam::{Clock, Moment, Random};
+use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, OperationId};
+
+use super::Registers;
+use super::head::KeyRead;
+use super::range::Range;
+use super::write::Write;
+use crate::api::bucket_config::RulesRevision;
+use crate::api::{Bucket, Condition, Versioning};
+use crate::error::{Error, Result};
+use crate::format::bucket::{OPENING_CLASS, State, Value};
+use crate::placement::SYSTEM_SET;
+
+pub(crate) const NAME_PREFIX: &[u8] = b"bucket/";
+
+/// A closing or opening that is older than this is finished by whoever meets it.
+const STALE_AFTER: Duration = Duration::from_secs(10);
+
+const UNFINISHED_MAX: usize = 10_000;
+
+/// When this core first saw each unfinished bucket operation of another caller.
+#[derive(Default)]
+pub(crate) struct UnfinishedBucketOps(BTreeMap<Incarnation, (OperationId, Moment)>);
+
+impl UnfinishedBucketOps {
+    fn met(&mut self, bucket: Incarnation, operation: OperationId, now: Moment) -> Moment {
+        if self.0.len() >= UNFINISHED_MAX {
+            self.0.clear();
+        }
+        let known = self.0.entry(bucket).or_insert((operation, now));
+        if known.0 != operation {
+            *known = (operation, now);
+        }
+        known.1
+    }
+}
+
+pub fn bucket_key(name: &str) -> Key {
+    Key::new(Keyspace::System, Incarnation::default(), &[NAME_PREFIX, name.as_bytes()].concat())
+}
+
+impl Registers {
+    pub(crate) async fn read_bucket(&self, name: &str) -> Result<Bucket> {
+        let drives = self.sets().quorums(SYSTEM_SET).drives as u64;
+        // The looks at one bucket are spread over the drives.
+        let start = DriveIndex((self.runtime().random_u64() % drives) as u8);
+        let begun = self.sets().generations_learned();
+        let read = self.read_head(SYSTEM_SET, &bucket_key(name), start, false).await?;
+        let bucket = read.live().and_then(Value::of).map(|value| value.bucket(name));
+        self.cache_bucket(name, bucket.as_ref());
+        if let Some(bucket) = &bucket {
+            self.state.bucket_confirmations.borrow_mut().note_bucket(bucket, begun);
+        }
+        bucket.ok_or(Error::NoSuchBucket)
+    }
+
+    pub(crate) async fn read_buckets(&self) -> Result<Vec<Bucket>> {
+        let mut buckets = Vec::new();
+        let prefix = Key::new(Keyspace::System, Incarnation::default(), NAME_PREFIX);
+        let mut range = Range::all(SYSTEM_SET, prefix);
+        while let Some((key, record)) = range.next(self).await? {
+            let name = String::from_utf8_lossy(&key.name()[NAME_PREFIX.len()..]).into_owned();
+            buckets.extend(Value::of(&record).map(|value| value.bucket(&name)));
+        }
+        Ok(buckets)
+    }
+
+    /// Has all drives that answer take writes to a bucket again, and then says so in the register.
+    pub(crate) async fn open_bucket(
+        &self,
+        name: &str,
+        value: Value,
+        operation: OperationId,
+    ) -> Result<()> {
+        let incarnation = value.incarnation;
+        let claim = Request::ClaimClosing { incarnation, by: operation };
+        let mut claimed = Vec::new();
+        for set in self.sets().indexes() {
+            claimed.push((
+                set,
+                self.sets().on_quorum(set, self.sets().all_drives(set), &claim).await?,
+            ));
+        }
+        // Whoever closes the bucket from now on voids the claims.
+        self.held_by(name, operation).await?;
+        let reopen = Request::ReopenBucket { incarnation, by: Some(operation) };
+        for (set, drives) in claimed {
+            self.sets().on_quorum(set, drives, &reopen).await?;
+        }
+        let before = self.held_by(name, operation).await?;
+        let open = Value { state: State::Open, ..value };
+        let write = self.write_bucket(name, &open, before.condition(), &before);
+        write.await.map_err(conflict).map(drop)
+    }
+
+    /// The register of a bucket that `operation` closes or opens, if its record stands there still. Who was
+    /// relieved decides nothing: what it saw or did is nothing to go by, however long it has been waiting.
+    pub(crate) async fn held_by(&self, name: &str, operation: OperationId) -> Result<KeyRead> {
+        let (read, _) = self.bucket_value(name).await?;
+        let is_held = read.live().is_some_and(|record| record.operation() == operation);
+        if is_held { Ok(read) } else { Err(Error::Conflict) }
+    }
+
+    /// Sees to the bucket of `key`, which drives take for one that is closing or gone, for who wants to write to it.
+    /// Whoever closed it may not have come to the end, and some drives may have been away when it was opened
+    /// again. Succeeds where the bucket is open now, on every drive that answers.
+    pub(crate) async fn reopen_bucket(&self, key: &Key) -> Result<()> {
+        let name = self.name_of_bucket(key.bucket()).await?.ok_or(Error::NoSuchBucket)?;
+        let (before, value) = self.bucket_value(&name).await?;
+        let value = value.filter(|value| value.incarnation == key.bucket());
+        let value = value.ok_or(Error::NoSuchBucket)?;
+        let record = before.live().expect("it has a value");
+        if value.state != State::Open && !self.is_stale(value.incarnation, record) {
+            return Err(Error::BucketClosing);
+        }
+        // Nobody closes it meanwhile.
+        let opening = Value { state: State::Opening, ..value };
+        let write = self.write_bucket(&name, &opening, before.condition(), &before);
+        let operation = write.await.map_err(conflict)?;
+        self.open_bucket(&name, opening, operation).await?;
+        tracing::info!(bucket = name, "bucket reopened on drives that had marked it as deleted");
+        Ok(())
+    }
+
+    /// The bucket of an incarnation; `None` where it was deleted.
+    pub(crate) async fn name_of_bucket(&self, incarnation: Incarnation) -> Result<Option<String>> {
+        let buckets = self.read_buckets().await?;
+        let found = buckets.into_iter().find(|bucket| bucket.incarnation == incarnation);
+        Ok(found.map(|bucket| bucket.name))
+    }
+
+    /// Whether a bucket has been closing or opening for long: by the clock of who began it, or, where that may be
+    /// wrong, since this core met it.
+    pub(crate) fn is_stale(&self, bucket: Incarnation, record: &Record) -> bool {
+        let age = self.runtime().wall().0.saturating_sub(record.modified_ms());
+        let now = self.runtime().now();
+        let met = self.unfinished_bucket_ops().borrow_mut().met(bucket, record.operation(), now);
+        now.since(met).max(Duration::from_millis(age)) >= STALE_AFTER
+    }
+
+    pub(crate) async fn bucket_value(&self, name: &str) -> Result<(KeyRead, Option<Value>)> {
+        let read = self.read_key(SYSTEM_SET, &bucket_key(name)).await?;
+        let value = read.live().and_then(Value::of);
+        Ok((read, value))
+    }
+
+    pub(crate) async fn write_bucket(
+        &self,
+        name: &str,
+        value: &Value,
+        condition: Condition,
+        before: &KeyRead,
+    ) -> Result<OperationId> {
+        let class = if value.state == State::Opening { OPENING_CLASS } else { 0 };
+        let record =
+            Record::encode(&Fields { class, ..self.system_record(value.encode()).fields() });
+        let operation = record.operation();
+        let write = Write::staged(bucket_key(name), record, condition, before, None);
+        self.write_key(SYSTEM_SET, write).await.map(|()| operation)
+    }
+
+    /// What a bucket was when this core looked last; it may be gone by now.
+    pub(crate) fn cached_bucket(&self, name: &str) -> Option<CachedBucket> {
+        self.state.buckets.borrow().get(name).copied()
+    }
+
+    pub(crate) fn cache_bucket(&self, name: &str, bucket: Option<&Bucket>) {
+        let mut buckets = self.state.buckets.borrow_mut();
+        match bucket {
+            None => drop(buckets.remove(name)),
+            Some(bucket) => {
+                if buckets.len() >= BUCKETS_REMEMBERED_MAX {
+                    buckets.clear();
+                }
+                buckets.insert(name.to_owned(), CachedBucket::of(bucket));
+            }
+        }
+    }
+
+    pub(crate) fn unfinished_bucket_ops(&self) -> &RefCell<UnfinishedBucketOps> {
+        &self.state.unfinished_bucket_ops
+    }
+}
+
+/// Somebody else changed the bucket in between.
+pub(crate) fn conflict(error: Error) -> Error {
+    match error {
+        Error::PreconditionFailed | Error::NoSuchKey => Error::Conflict,
+        other => other,
+    }
+}
+
+const BUCKETS_REMEMBERED_MAX: usize = 10_000;
+
+/// A core's cached attributes of a bucket.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct CachedBucket {
+    pub incarnation: Incarnation,
+    /// Whether answers tell the names of versions. No write goes by it.
+    pub keeps_versions: bool,
+    /// By which answers tell when objects expire.
+    pub rules: Option<RulesRevision>,
+}
+
+impl CachedBucket {
+    pub(crate) fn of(bucket: &Bucket) -> Self {
+        let keeps_versions = bucket.versioning != Versioning::Unset;
+        Self { incarnation: bucket.incarnation, keeps_versions, rules: bucket.rules }
+    }
+}

@@ -1,0 +1,249 @@
+//! Reads a key's head and derives the state that a writer needs. This is the I/O shell around the
+//! protocol's pure state machines: it only carries their requests and replies.
+
+use std::collections::BTreeMap;
+
+use basalt_engine::generation;
+use basalt_engine::record::Record;
+use basalt_engine::request::{Certificate, Digest, Reply, Request, SmallShard};
+use basalt_engine::seam::{Clock, Moment, Spawn};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, Epoch, Key, SetIndex, Slot};
+use basalt_net::lookup::{FoundHead, Lookup};
+use basalt_net::mailbox::Mailbox;
+use basalt_net::proposer::{ProposalContext, ProposalError};
+use basalt_net::reader::{Head, QuorumRead};
+use bytes::Bytes;
+
+use super::Registers;
+use super::takeover::{Absence, Source};
+use crate::api::Condition;
+use crate::error::{Error, Result};
+use crate::sets::maps::MAPS_MAX;
+use crate::sets::query::{STEP_DEADLINE, Waiter};
+
+/// A key's head as it was read.
+#[derive(Clone, Debug)]
+pub(crate) struct KeyRead {
+    pub(crate) found: FoundHead,
+    /// The drives that answered.
+    pub answered: DriveSet,
+    /// The payload, where it was asked for, travels with the record and came along.
+    pub copy: Option<Bytes>,
+    /// It was found on another set, from where nobody has taken the log over yet.
+    pub(crate) is_elsewhere: bool,
+    /// The map of the set on which it was read, where that is the key's own.
+    pub(crate) epoch: Option<Epoch>,
+    /// When the read ended, if it was one of its own.
+    pub(crate) at: Option<Moment>,
+}
+
+impl KeyRead {
+    /// A head that was read with others.
+    pub(crate) fn of_head(head: Head) -> Self {
+        // Under no generation that a write could go by.
+        Self::of_found(FoundHead { head: Some(head), generation: 0, answered: DriveSet::EMPTY })
+    }
+
+    pub(super) fn of_found(found: FoundHead) -> Self {
+        let answered = found.answered;
+        Self { found, answered, copy: None, is_elsewhere: false, epoch: None, at: None }
+    }
+
+    /// What was read of an absent key, with the head that its log had on another set.
+    pub(crate) fn with_head(self, head: Head) -> Self {
+        Self { found: FoundHead { head: Some(head), ..self.found }, ..self }
+    }
+
+    pub(crate) fn head(&self) -> Option<&Head> {
+        self.found.head.as_ref()
+    }
+
+    pub(crate) fn found(&self) -> &FoundHead {
+        &self.found
+    }
+
+    /// The record, unless the key is absent or deleted.
+    pub(crate) fn live(&self) -> Option<&Record> {
+        live(self.found.head.as_ref())
+    }
+
+    /// The head's slot; 0.0 if there is none.
+    pub(crate) fn slot(&self) -> Slot {
+        self.found.head.as_ref().map_or(Slot::default(), |(slot, _)| *slot)
+    }
+
+    /// Proof of the head's slot.
+    pub(crate) fn certificate(&self) -> Option<Certificate> {
+        self.found.head.as_ref().map(certificate_of)
+    }
+
+    /// The slot in which the log of `key` goes on.
+    pub(crate) fn next_slot(&self, key: &Key) -> Slot {
+        generation::next(key, self.head(), self.found.generation).slot
+    }
+
+    /// The condition that nobody has written since.
+    pub(crate) fn condition(&self) -> Condition {
+        match self.live() {
+            Some(record) => Condition::Matches(record.etag().to_string()),
+            None => Condition::Absent,
+        }
+    }
+}
+
+pub(crate) fn certificate_of((slot, record): &Head) -> Certificate {
+    Certificate { slot: *slot, operation: record.operation() }
+}
+
+pub(crate) fn live(head: Option<&Head>) -> Option<&Record> {
+    head.map(|(_, record)| record).filter(|record| record.kind().is_live())
+}
+
+impl Registers {
+    /// Reads a key's head, deciding what may be pending. A log that is on its way here is taken over.
+    pub(crate) async fn read_key(&self, set: SetIndex, key: &Key) -> Result<KeyRead> {
+        let here = async || self.read_key_here(set, key).await;
+        match self.read_certainly(set, key, here).await? {
+            (read, None) => Ok(read),
+            (read, Some(source)) => Box::pin(self.take_over(&source, key, read)).await,
+        }
+    }
+
+    /// Reads a key until it is certain where its log is: here, or, if it is absent, perhaps at a source.
+    async fn read_certainly(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        here: impl AsyncFn() -> Result<KeyRead>,
+    ) -> Result<(KeyRead, Option<Source>)> {
+        loop {
+            let then = self.assignment_cache().known();
+            let read = here().await?;
+            match self.absence(set, key, &read, &then).await? {
+                Absence::Certain => return Ok((read, None)),
+                Absence::Elsewhere(source) => return Ok((read, Some(source))),
+                Absence::Unsure => {}
+            }
+        }
+    }
+
+    /// As [`Self::read_key`], of the log that this set has.
+    pub(crate) async fn read_key_here(&self, set: SetIndex, key: &Key) -> Result<KeyRead> {
+        self.look_up((set, key), Waiter::Client, |ground| Lookup::of_all(ground, key.clone())).await
+    }
+
+    /// As [`Self::read_key`], for who does not care which drives are there: R of them are asked first, and
+    /// with `copy` one of those for a payload that travels with its record, from `start` on.
+    /// A log that is on its way here is read where it still is.
+    pub(crate) async fn read_head(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        start: DriveIndex,
+        copy: bool,
+    ) -> Result<KeyRead> {
+        let here = async || self.read_head_here(set, key, start, copy).await;
+        match self.read_certainly(set, key, here).await? {
+            (read, None) => Ok(read),
+            (read, Some(source)) => Box::pin(self.look_elsewhere(&source, key, read, copy)).await,
+        }
+    }
+
+    /// As [`Self::read_head`], of the log that this set has.
+    pub(crate) async fn read_head_here(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        start: DriveIndex,
+        copy: bool,
+    ) -> Result<KeyRead> {
+        self.look_up((set, key), Waiter::Client, |ground| {
+            let (first, _) = self.sets().drives_to_ask(set, start, ground.quorums.read);
+            let copies_from =
+                if copy { self.sets().drive_with_copy(set, start, first) } else { DriveSet::EMPTY };
+            Lookup::of_head(ground, key.clone(), first, copies_from)
+        })
+        .await
+    }
+
+    async fn look_up(
+        &self,
+        (set, key): (SetIndex, &Key),
+        mut waiter: Waiter,
+        lookup: impl Fn(ProposalContext) -> Lookup,
+    ) -> Result<KeyRead> {
+        // Drives that were asked for so long are not waited for once more.
+        let patience = self.runtime().now().plus(STEP_DEADLINE);
+        let (mut told, mut told_of) = (DriveSet::EMPTY, None);
+        for _ in 0..MAPS_MAX {
+            let ground = self.proposal_context(set, key).await?;
+            let epoch = Some(ground.epoch);
+            if std::mem::replace(&mut told_of, epoch) != epoch {
+                told = DriveSet::EMPTY;
+            }
+            let mut lookup = lookup(ground);
+            let (outcome, _) = self.sets().run(set, waiter, &mut lookup).await;
+            // A drive that gets a map a moment after the others is not worse than these.
+            self.sets().note_useless(set, lookup.failed() - (lookup.behind() - told));
+            if let Some(certificate) = lookup.certificate() {
+                self.sets().certify_in_background(set, lookup.key().clone(), certificate);
+            }
+            let falls_short = match &outcome {
+                Ok(_) => lookup.has_too_few_replies(),
+                Err(ended) => matches!(ended, ProposalError::Short(_)),
+            };
+            let untold = lookup.behind() - told;
+            if falls_short && !untold.is_empty() {
+                self.sets().send_map(set, untold).await;
+                told |= untold;
+                continue;
+            }
+            if falls_short && waiter != Waiter::Insistent && self.runtime().now() < patience {
+                waiter = Waiter::Insistent;
+                continue;
+            }
+            match outcome {
+                Ok(mut found) => {
+                    if let Some(requests) = lookup.abandonment() {
+                        drop(self.sets().mailbox().send(set, requests));
+                    }
+                    let copy = copy_in(lookup.reading(), found.head.as_ref());
+                    found.answered = self.sets().to_write_to(set, found.answered);
+                    let at = Some(self.runtime().now());
+                    return Ok(KeyRead { copy, epoch, at, ..KeyRead::of_found(found) });
+                }
+                Err(ended) => {
+                    let (key, answered) = (lookup.key(), lookup.reading().answered());
+                    tracing::debug!(
+                        set = set.0,
+                        ?key,
+                        ?answered,
+                        ?ended,
+                        "could not read the key's head"
+                    );
+                    self.sets().take_newer_map(set, ended, "read").await?;
+                }
+            }
+        }
+        Err(Error::Busy)
+    }
+
+    /// The head and its slot.
+    pub(crate) async fn decide_head(
+        &self,
+        set: SetIndex,
+        key: &Key,
+    ) -> Result<Option<(Slot, Record)>> {
+        let lookup = |ground| Lookup::of_all(ground, key.clone());
+        Ok(self.look_up((set, key), Waiter::Upkeep, lookup).await?.found.head)
+    }
+}
+
+/// The head's payload, where a digest brought it along and it is sound.
+fn copy_in(reading: &QuorumRead, head: Option<&Head>) -> Option<Bytes> {
+    let layout = head?.1.payloads().next()?;
+    let copies = reading.digests().values().filter_map(|digest| digest.copy.as_ref());
+    let sound = |copy: &&SmallShard| copy.is_copy_of(&layout);
+    copies.filter(|_| layout.is_co_staged()).find(sound).map(|copy| copy.bytes.clone())
+}

@@ -1,0 +1,563 @@
+//! Stores, finds and deletes noncurrent versions, each under its own archive key. See
+//! `docs/internals/protocol.md`, "Versions".
+//!
+//! Invariant: before a proposal in the slot after a head, the head is archived if it must be kept,
+//! and any deletion that it records is carried out. Recovery of that slot therefore needs no
+//! further work. Every lookup reads the head first, because a version moves from the head to its
+//! archive key and never back.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::rc::Rc;
+
+use basalt_engine::record::{Kind, Lineage, PayloadForm, Record};
+use basalt_engine::seam::Random;
+use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex, Slot};
+use basalt_net::mailbox::Mailbox;
+use basalt_net::reader::Head;
+use basalt_net::update::WriteIntent;
+use bytes::Bytes;
+
+use super::Registers;
+use super::head::KeyRead;
+use super::range::Range;
+use super::write::Write;
+use crate::api::{Condition, Versioning};
+use crate::error::{Error, Result};
+use crate::format::tier_stub::tier_of;
+use crate::version::{
+    Removal, VersionName, VersionSelector, archive_slot, archived_in, archives_of, generation_of,
+    has_external_ids, is_null, must_be_kept,
+};
+
+/// A version of a key as it was read.
+#[derive(Clone, Debug)]
+pub(crate) struct Version {
+    pub which: VersionSelector,
+    /// Of its slot in the object's key.
+    pub generation: u32,
+    pub record: Record,
+    /// Its archive as it was read; `None`: the version is the head of its key.
+    pub archived: Option<KeyRead>,
+    /// The payload, where it travels with the record and came along.
+    pub copy: Option<Bytes>,
+}
+
+impl Version {
+    /// The version that is the head of its key, if that is one.
+    pub(crate) fn of_head(read: &KeyRead) -> Option<Self> {
+        let (slot, record) = read.head()?;
+        record.kind().is_version().then(|| Self {
+            which: VersionSelector::of(*slot, record),
+            generation: slot.generation,
+            record: record.clone(),
+            archived: None,
+            copy: read.copy.clone(),
+        })
+    }
+
+    /// Where its record stands, for the object's key `object`.
+    pub(crate) fn key(&self, object: Key) -> Key {
+        match self.archived {
+            Some(_) => self.which.archive(&object, self.generation),
+            None => object,
+        }
+    }
+
+    pub(crate) fn name(&self) -> VersionName {
+        self.which.name(&self.record)
+    }
+}
+
+/// What a new version says of those before it; `None` where no versions are kept.
+pub(crate) fn lineage_after(versioning: Versioning, head: Option<&Head>) -> Option<Lineage> {
+    let is_null = versioning != Versioning::Enabled;
+    let keeps = head.is_some_and(|(_, record)| must_be_kept(record, is_null));
+    keeps_versions(versioning, head).then_some(Lineage {
+        is_null,
+        keeps_predecessor: keeps,
+        origin: None,
+        has_external_ids: head.is_some_and(|(_, record)| has_external_ids(record)),
+    })
+}
+
+/// Whether a write behind `head` has to mind versions: a key that has some does not lose them, whatever
+/// its writer knows of the bucket.
+pub(crate) fn keeps_versions(versioning: Versioning, head: Option<&Head>) -> bool {
+    versioning != Versioning::Unset || head.is_some_and(|(_, record)| record.lineage().is_some())
+}
+
+impl Registers {
+    /// The key's current version: its head, or the one that the head names. It may be a delete marker.
+    pub(crate) async fn current_version(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        read: &KeyRead,
+        copy: bool,
+    ) -> Result<Option<Version>> {
+        let removal = read.head().and_then(|(_, record)| Removal::of(record));
+        let Some(removal) = removal else { return Ok(Version::of_head(read)) };
+        let Some(current) = removal.current else { return Ok(None) };
+        let generation = read.slot().generation;
+        if let Some(version) = self.noncurrent_version(set, key, generation, current, copy).await? {
+            return Ok(Some(version));
+        }
+        if let Some(now) = self.head_since(set, key, read).await? {
+            return Box::pin(self.current_version(set, key, &now, copy)).await;
+        }
+        // It was removed as the record that names it was being decided.
+        match self.newest_noncurrent(set, key, generation, removal.which).await? {
+            Some(which) => self.noncurrent_version(set, key, generation, which, copy).await,
+            None => Ok(None),
+        }
+    }
+
+    /// The archived version, if it is alive in its archive.
+    pub(crate) async fn noncurrent_version(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        generation: u32,
+        which: VersionSelector,
+        copy: bool,
+    ) -> Result<Option<Version>> {
+        let archive = which.archive(key, generation);
+        if generation_of(&archive) != generation {
+            return Ok(None);
+        }
+        let drives = self.sets().mailbox().drive_count(set) as u64;
+        let start = DriveIndex((self.runtime().random_u64() % drives) as u8);
+        let read = self.read_head(set, &archive, start, copy).await?;
+        let Some((_, record)) = read.head().filter(|(_, record)| record.kind().is_version()) else {
+            return Ok(None);
+        };
+        let (record, copy) = (record.clone(), read.copy.clone());
+        Ok(Some(Version { which, generation, record, archived: Some(read), copy }))
+    }
+
+    /// The version of that name, wherever it is, given the head of its key.
+    pub(crate) async fn version_named(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        read: &KeyRead,
+        name: VersionName,
+        copy: bool,
+    ) -> Result<Option<Version>> {
+        let Some((slot, head)) = read.head() else { return Ok(None) };
+        if let Some(version) = Version::of_head(read)
+            && version.name() == name
+        {
+            return Ok(Some(version));
+        }
+        // Without a lineage there never was another one, and behind a tombstone none is left.
+        if head.lineage().is_none() || head.kind() == Kind::Tombstone {
+            return Ok(None);
+        }
+        let which = match name {
+            VersionName::Null => Some(VersionSelector::Null),
+            _ if has_external_ids(head) => {
+                Box::pin(self.noncurrent_named(set, key, &(*slot, head.clone()), name)).await?
+            }
+            VersionName::Id { slot: of, .. } => Some(VersionSelector::Of(of)),
+            VersionName::Foreign(_) => None,
+        };
+        // What came after the head that was read is not there yet.
+        let is_older =
+            |which: &VersionSelector| !matches!(which, VersionSelector::Of(of) if of >= slot);
+        let Some(which) = which.filter(is_older) else { return Ok(None) };
+        let is_removed = Removal::of(head).is_some_and(|removal| removal.which == which);
+        let is_replaced =
+            which == VersionSelector::Null && head.kind().is_version() && is_null(head);
+        if is_removed || is_replaced {
+            return Ok(None);
+        }
+        let version = self.noncurrent_version(set, key, slot.generation, which, copy).await?;
+        match version.filter(|version| version.name() == name) {
+            Some(version) => Ok(Some(version)),
+            None => match self.head_since(set, key, read).await? {
+                Some(now) => Box::pin(self.version_named(set, key, &now, name, copy)).await,
+                None => Ok(None),
+            },
+        }
+    }
+
+    /// Which archive of a key with given ids has the version of that name. An id that was made here tells it; for
+    /// any other is looked for among all that are older than `head`.
+    pub(crate) async fn noncurrent_named(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        head: &Head,
+        name: VersionName,
+    ) -> Result<Option<VersionSelector>> {
+        if let VersionName::Id { slot, version } = name
+            && let Some(there) = self
+                .noncurrent_version(set, key, slot.generation, VersionSelector::Of(slot), false)
+                .await?
+            && there.record.version() == version
+        {
+            return Ok(Some(there.which));
+        }
+        if let Some(cached) = self.cached_noncurrent(set, key, head).await? {
+            let slots = cached.borrow().named(name);
+            for which in slots.into_iter().map(VersionSelector::Of) {
+                let there =
+                    self.noncurrent_version(set, key, head.0.generation, which, false).await?;
+                if there.is_some_and(|there| there.name() == name) {
+                    return Ok(Some(which));
+                }
+            }
+            return Ok(None);
+        }
+        self.take_over_all(set, &archives_of(key)).await?;
+        let mut archives = Range::all(set, archives_of(key)).with_markers().with_seals();
+        while let Some((archive, _, record)) = archives.next_slot(self).await? {
+            if let Some((_, which)) = archived_in(&archive)
+                && which.name(&record) == name
+            {
+                return Ok(Some(which));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The head of the key, if it is another one than when it was `read`: what was not found in an archive
+    /// may have gone there, or ended there, since.
+    async fn head_since(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        read: &KeyRead,
+    ) -> Result<Option<KeyRead>> {
+        let now = self.read_key(set, key).await?;
+        Ok((now.certificate() != read.certificate()).then_some(now))
+    }
+
+    /// Ends in the archives what a head that was decided in `slot` says is gone: a version that was
+    /// removed, or a null version that was replaced.
+    pub(crate) async fn end_what_is_gone(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        slot: Slot,
+        record: &Record,
+    ) -> Result<()> {
+        if let Some(removal) = Removal::of(record) {
+            return self.finish_removal(set, key, slot.generation, removal).await;
+        }
+        match record.lineage() {
+            Some(_) if record.kind().is_version() && is_null(record) => {
+                self.end_replaced_null(set, key, slot).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The newest version that is alive in its archive, `except` this one.
+    pub(crate) async fn newest_noncurrent(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        generation: u32,
+        except: VersionSelector,
+    ) -> Result<Option<VersionSelector>> {
+        self.take_over_all(set, &archives_of(key)).await?;
+        let archives = Range::all(set, archives_of(key)).with_markers().with_seals();
+        let mut archives = archives.in_pages_of(4);
+        let mut null: Option<Slot> = None;
+        // A listing may look for what is current, and this is a listing.
+        while let Some((archive, slot, _)) = Box::pin(archives.next_slot(self)).await? {
+            match archived_in(&archive) {
+                Some((_, which)) if which == except || generation_of(&archive) != generation => {}
+                Some((_, VersionSelector::Null)) => null = Some(slot),
+                Some((_, VersionSelector::Of(of))) => {
+                    let null_is_newer = null.is_some_and(|null| null > archive_slot(of));
+                    return Ok(Some(if null_is_newer {
+                        VersionSelector::Null
+                    } else {
+                        VersionSelector::Of(of)
+                    }));
+                }
+                None => {}
+            }
+        }
+        Ok(null.map(|_| VersionSelector::Null))
+    }
+
+    /// The `wanted` payloads that the archives of `key` list, and whether that is all: one that is lost may have
+    /// listed what nobody can tell any more. For who has read the key's head before.
+    pub(crate) async fn noncurrent_payloads(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        wanted: &dyn Fn(&PayloadId) -> bool,
+    ) -> Result<(BTreeSet<PayloadId>, bool)> {
+        self.walk_payloads(set, key, wanted, &|_| true).await
+    }
+
+    /// As [`Self::noncurrent_payloads`]. A manifest that is known to list none of the `wanted` is not read again.
+    pub(crate) async fn noncurrent_payloads_among(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        wanted: &BTreeSet<PayloadId>,
+    ) -> Result<(BTreeSet<PayloadId>, bool)> {
+        let has_wanted = |ids| wanted.range::<PayloadId, _>(ids).next().is_some();
+        self.walk_payloads(set, key, &|payload| wanted.contains(payload), &has_wanted).await
+    }
+
+    async fn walk_payloads(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        wanted: &dyn Fn(&PayloadId) -> bool,
+        has_wanted: &dyn Fn(RangeInclusive<PayloadId>) -> bool,
+    ) -> Result<(BTreeSet<PayloadId>, bool)> {
+        self.take_over_all(set, &archives_of(key)).await?;
+        let (mut listed, mut is_all) = (BTreeSet::new(), true);
+        // Seals have the payloads of what they seal.
+        let mut archives = Range::all(set, archives_of(key)).with_markers().with_seals();
+        while let Some((archive, record)) = archives.next_here(self).await? {
+            is_all &= record.kind() != Kind::Lost;
+            let manifest = record.payloads().next().map(|layout| layout.payload);
+            let manifest = manifest.filter(|_| record.form() == PayloadForm::Manifest);
+            let known = manifest.and_then(|id| self.state.version_cache.ids_listed_by(id));
+            if known.is_some_and(|ids| !has_wanted(ids)) {
+                continue;
+            }
+            let payloads = self.payload_io().payloads_of(&archive, &record).await?;
+            let ids = || payloads.iter().map(|layout| layout.payload);
+            if let (Some(manifest), Some(least), Some(greatest)) =
+                (manifest, ids().min(), ids().max())
+            {
+                self.state.version_cache.note_manifest(manifest, least..=greatest);
+            }
+            listed.extend(ids().filter(wanted));
+        }
+        Ok((listed, is_all))
+    }
+
+    /// Whether the object that `record` describes, first decided in `slot` of `key`, is there, whatever was
+    /// said of it anew since: as the head or in its archive, and not on a tier.
+    pub(crate) async fn version_exists(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        slot: Slot,
+        record: &Record,
+    ) -> Result<bool> {
+        let read = self.read_key(set, key).await?;
+        let is_it =
+            |now: &Record| now.version() == record.version() && tier_of(&now.extension()).is_none();
+        if read.live().is_some_and(is_it) {
+            return Ok(true);
+        }
+        let name = VersionSelector::of(slot, record).name(record);
+        let named = self.version_named(set, key, &read, name, false).await?;
+        Ok(named.is_some_and(|named| is_it(&named.record)))
+    }
+
+    /// Whatever has to be before a version may be proposed after the head that was `read`, with the lineage
+    /// that [`lineage_after`] gives it.
+    pub(crate) async fn preserve_head(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        read: &KeyRead,
+        own_is_null: bool,
+    ) -> Result<()> {
+        let Some((slot, record)) = read.head() else { return Ok(()) };
+        if let Some(removal) = Removal::of(record) {
+            self.finish_removal(set, key, slot.generation, removal).await?;
+        }
+        if must_be_kept(record, own_is_null) {
+            self.store_noncurrent(set, key, *slot, record, read.found.generation).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails unless a write may follow what is current now.
+    pub(crate) async fn check_condition(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        read: &KeyRead,
+        condition: &Condition,
+    ) -> Result<()> {
+        let current = self.current_version(set, key, read, false).await?;
+        let current = current.as_ref().map(|version| &version.record);
+        condition.check(current.filter(|record| record.kind().is_live()))
+    }
+
+    /// Archives what was decided in `slot` of `key`, and was its head under the generation `seen`, on W drives at least.
+    pub(crate) async fn store_noncurrent(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        slot: Slot,
+        record: &Record,
+        seen: u32,
+    ) -> Result<()> {
+        let is_one = record.kind().is_version() || record.kind() == Kind::Tombstone;
+        assert!(is_one, "{:?} in {slot:?} of {key:?} is no version to be archived", record.kind());
+        // Shards and copies are where the head's record put them, and stay there.
+        let archive = VersionSelector::of(slot, record).archive(key, slot.generation);
+        let head = (archive_slot(slot), record.clone());
+        self.sets().copy_record(set, archive, &head, seen, "store the noncurrent version").await
+    }
+
+    /// Has a tombstone decided in the archive of a removed version: what a late writer archives stays
+    /// below it.
+    pub(crate) async fn finish_removal(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        generation: u32,
+        removal: Removal,
+    ) -> Result<()> {
+        let archive = removal.which.archive(key, generation);
+        let read = self.read_key(set, &archive).await?;
+        self.end(set, &archive, &read, removal.at.slot).await
+    }
+
+    /// Has a tombstone decided in the archive where the version is alive there that was decided in
+    /// the same slot of the object's key as `at`, or an older one. A null version that came later is
+    /// another one.
+    async fn end(&self, set: SetIndex, archive: &Key, read: &KeyRead, at: Slot) -> Result<()> {
+        self.end_if(set, archive, read, at, |_| true).await
+    }
+
+    /// As [`Self::end`], where the version `may_end` as it is described last.
+    async fn end_if(
+        &self,
+        set: SetIndex,
+        archive: &Key,
+        read: &KeyRead,
+        at: Slot,
+        may_end: impl Fn(&Record) -> bool + 'static,
+    ) -> Result<()> {
+        let taken_over;
+        let read = match read.is_elsewhere {
+            true => {
+                taken_over = self.read_key(set, archive).await?;
+                &taken_over
+            }
+            false => read,
+        };
+        let ends = at.generation;
+        let is_it =
+            move |(slot, record): &Head| slot.generation <= ends && record.kind().is_version();
+        if !read.head().is_some_and(is_it) {
+            return Ok(());
+        }
+        let wish = move |head: Option<&Head>| match head
+            .is_some_and(|head| is_it(head) && may_end(&head.1))
+        {
+            true => WriteIntent::Write,
+            false => WriteIntent::Nothing,
+        };
+        self.schedule_part_release(read.head());
+        self.write_after(set, archive, self.tombstone(), read.found().clone(), wish).await
+    }
+
+    /// Ends the archived null version if a newer null version is the head of the key, decided in `slot`.
+    pub(crate) async fn end_replaced_null(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        slot: Slot,
+    ) -> Result<()> {
+        let archive = VersionSelector::Null.archive(key, slot.generation);
+        let read = self.read_key(set, &archive).await?;
+        let older = |(at, record): &&Head| *at < archive_slot(slot) && record.kind().is_version();
+        if read.head().filter(older).is_none() {
+            return Ok(());
+        }
+        let wish = move |head: Option<&Head>| match head {
+            Some((at, record)) if *at < archive_slot(slot) && record.kind().is_version() => {
+                WriteIntent::Write
+            }
+            _ => WriteIntent::Nothing,
+        };
+        self.schedule_part_release(read.head());
+        self.write_after(set, &archive, self.tombstone(), read.found().clone(), wish).await
+    }
+
+    /// Ends a version in its archive, if it is alive there as it was read. Fails where `check` does by then.
+    pub(crate) async fn delete_noncurrent(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        version: &Version,
+        check: impl Fn(&Record) -> Result<()> + 'static,
+    ) -> Result<()> {
+        let read = version.archived.as_ref().expect("the version is archived");
+        let (at, _) = read.head().expect("it was read there");
+        // The record that the tombstone would follow counts, not the one that was read.
+        let refusal = Rc::new(RefCell::new(Ok(())));
+        let refused = Rc::clone(&refusal);
+        let may_end = move |record: &Record| {
+            *refused.borrow_mut() = check(record);
+            refused.borrow().is_ok()
+        };
+        self.end_if(set, &version.key(key.clone()), read, *at, may_end).await?;
+        refusal.replace(Ok(()))
+    }
+
+    /// Where the head of the key says that nothing is current and no version is left, it becomes a
+    /// tombstone, which costs listings nothing. `read` is the head that says so.
+    pub(crate) async fn tombstone_if_empty(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        read: &KeyRead,
+    ) -> Result<()> {
+        let Some((slot, record)) = read.head() else { return Ok(()) };
+        let Some(removal) = Removal::of(record) else { return Ok(()) };
+        if self.newest_noncurrent(set, key, slot.generation, removal.which).await?.is_some() {
+            return Ok(());
+        }
+        self.finish_removal(set, key, slot.generation, removal).await?;
+        let record = self.tombstone().with_lineage(Some(Lineage::default()));
+        match self.write_key(set, Write::shared(key.clone(), record, read)).await {
+            Err(Error::Busy) => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    /// Before an archive is settled: ends what is removed or replaced, and lets an archive of what is
+    /// still the head know how that was described last.
+    pub(crate) async fn reconcile_noncurrent(&self, set: SetIndex, archive: &Key) -> Result<()> {
+        let Some((key, which)) = archived_in(archive) else { return Ok(()) };
+        let seen = self.sets().generation(set);
+        let Some((slot, record)) = self.decide_head(set, &key).await? else { return Ok(()) };
+        if generation_of(archive) != slot.generation {
+            // A log goes on in a later generation only when no version is left. A seal does not say where it is.
+            if generation_of(archive) > slot.generation || record.kind() == Kind::Moved {
+                return Ok(());
+            }
+            let read = self.read_key(set, archive).await?;
+            return self.end(set, archive, &read, read.slot()).await;
+        }
+        if let Some(removal) = Removal::of(&record) {
+            return match removal.which == which {
+                true => self.finish_removal(set, &key, slot.generation, removal).await,
+                false => Ok(()),
+            };
+        }
+        if record.kind() == Kind::Tombstone {
+            let read = self.read_key(set, archive).await?;
+            return self.end(set, archive, &read, archive_slot(slot)).await;
+        }
+        if !record.kind().is_version() || VersionSelector::of(slot, &record) != which {
+            return Ok(());
+        }
+        match which {
+            VersionSelector::Null => self.end_replaced_null(set, &key, slot).await,
+            VersionSelector::Of(_) => self.store_noncurrent(set, &key, slot, &record, seen).await,
+        }
+    }
+}

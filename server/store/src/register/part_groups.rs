@@ -1,0 +1,97 @@
+//! Groups the payloads of one upload (parts and manifest) under a common id prefix, so they are
+//! adjacent on drives. When a record with a manifest ends, its parts can thus be found and checked
+//! promptly, however many other payloads exist.
+//!
+//! This is only an optimisation. [`super::part_release`] decides what is freed, and its scan finds
+//! parts that were missed here or have other ids.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use basalt_engine::checksum::crc64;
+use basalt_engine::record::{Layout, PayloadForm};
+use basalt_engine::seam::{Clock, Spawn};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{Key, PayloadId, SetIndex};
+use basalt_net::mailbox::Mailbox;
+use basalt_net::reader::Head;
+
+use super::Registers;
+
+/// Bits of an id that are chance; those above tell the family.
+const CHANCE: u128 = (1 << 80) - 1;
+/// Before a look: the write that ends the record is over by then.
+const LOOK_AFTER: Duration = Duration::from_secs(20);
+/// Looks at a family whose parts drives still keep for a reader.
+const LOOKS: u8 = 30;
+/// Families that a core remembers.
+const WAITING_MAX: usize = 16_384;
+
+/// The layout, with an id of the family of the upload that has this key.
+pub(crate) fn adopt(upload: &Key, layout: Layout) -> Layout {
+    let family = u128::from(crc64(upload.as_bytes())) << 64 & !CHANCE;
+    Layout { payload: PayloadId(family | layout.payload.0 & CHANCE), ..layout }
+}
+
+/// Families whose objects may be gone.
+#[derive(Default)]
+pub(crate) struct FamiliesToCheck {
+    /// By their first id, with the looks that are left.
+    waiting: BTreeMap<(SetIndex, u128), u8>,
+    is_worked_on: bool,
+}
+
+impl FamiliesToCheck {
+    fn add(&mut self, family: (SetIndex, u128), looks: u8) {
+        if looks > 0 && self.waiting.len() < WAITING_MAX {
+            self.waiting.insert(family, looks);
+        }
+    }
+}
+
+impl Registers {
+    /// Another record is about to follow `head`.
+    pub(crate) fn schedule_part_release(&self, head: Option<&Head>) {
+        let Some((_, record)) = head.filter(|head| head.1.form() == PayloadForm::Manifest) else {
+            return;
+        };
+        let Some(manifest) = record.payloads().next() else { return };
+        self.state
+            .part_groups
+            .borrow_mut()
+            .add((SetIndex(manifest.set), manifest.payload.0 & !CHANCE), LOOKS);
+        let is_worked_on =
+            std::mem::replace(&mut self.state.part_groups.borrow_mut().is_worked_on, true);
+        if !is_worked_on {
+            self.runtime().spawn(self.for_records().release_ended());
+        }
+    }
+
+    async fn release_ended(self) {
+        while !self.state.part_groups.borrow().waiting.is_empty() {
+            let waiting = std::mem::take(&mut self.state.part_groups.borrow_mut().waiting);
+            self.runtime().sleep(LOOK_AFTER).await;
+            for ((set, first), looks) in waiting {
+                if !self.release_family(set, first).await {
+                    self.state.part_groups.borrow_mut().add((set, first), looks - 1);
+                }
+            }
+        }
+        self.state.part_groups.borrow_mut().is_worked_on = false;
+    }
+
+    /// Answers whether another look would free nothing.
+    async fn release_family(&self, set: SetIndex, first: u128) -> bool {
+        let drives = DriveSet::all(self.sets().mailbox().drive_count(set));
+        let (mut after, last) = (first.checked_sub(1).map(PayloadId), PayloadId(first | CHANCE));
+        let mut is_done = true;
+        loop {
+            let released = self.release_up_to(set, drives, after, last).await;
+            after = released.next.filter(|next| *next < last);
+            is_done &= !released.is_put_off;
+            if after.is_none() {
+                return is_done;
+            }
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Fetches the next page of a key range from a set: one page if R drives agree, otherwise the pages
+//! of R drives.
+
+use std::time::Duration;
+
+use basalt_engine::request::{ListAfter, ListPage, ListRequest, PageFingerprint, Reply, Request};
+use basalt_engine::seam::{Clock, Random};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, Keyspace};
+use basalt_net::mailbox::Mailbox;
+
+use super::{Range, ShowForwarded};
+use crate::error::{Error, Result};
+use crate::register::Registers;
+use crate::sets::maps::MAPS_MAX;
+
+/// How long drives may take to say that they agree, and to answer a page.
+const AGREEMENT_DEADLINE: Duration = Duration::from_secs(1);
+const PAGE_DEADLINE: Duration = Duration::from_secs(5);
+
+impl Range {
+    /// What drives are asked that have the present map of the set.
+    pub(crate) async fn request(
+        &mut self,
+        registers: &Registers,
+        after: Option<ListAfter>,
+    ) -> Result<ListRequest> {
+        let seals = match &mut self.seals {
+            ShowForwarded::Always => true,
+            ShowForwarded::Since(_) if self.prefix.space() == Keyspace::System => false,
+            ShowForwarded::Since(since) => {
+                let now = registers.assignment().await?;
+                let since = *since.get_or_insert(now.number);
+                since != now.number || !now.moves().is_empty()
+            }
+        };
+        let (prefix, delimiter) = (self.prefix.clone(), self.delimiter.clone());
+        let (markers, limit) = (self.markers, self.page_keys.min(self.narrowed_to));
+        Ok(ListRequest { prefix, after, delimiter, markers, forwarded: seals, limit })
+    }
+
+    /// A page that R voting drives would answer alike; `None` where they do not, or not all answer.
+    pub(crate) async fn agreed_page(
+        &mut self,
+        registers: &Registers,
+        after: Option<ListAfter>,
+    ) -> Result<Option<ListPage>> {
+        let request = self.request(registers, after).await?;
+        let needed = registers.sets().quorums(self.set).read;
+        // Of the map by which the drives are chosen, whatever is learned meanwhile.
+        let epoch = registers.sets().map(self.set).epoch;
+        let start =
+            registers.runtime().random_u64() % registers.sets().quorums(self.set).drives as u64;
+        let (drives, leader) =
+            registers.sets().drives_to_ask(self.set, DriveIndex(start as u8), needed);
+        if drives.len() != needed {
+            return Ok(None);
+        }
+        let requests = drives.iter().map(|drive| {
+            let request = request.clone();
+            let whole = leader == Some(drive);
+            (drive, if whole { Request::List(request) } else { Request::Fingerprint(request) })
+        });
+        let mut replies = registers.sets().mailbox().send(self.set, requests.collect());
+        let mut page: Option<ListPage> = None;
+        let mut fingerprints: Vec<PageFingerprint> = Vec::with_capacity(needed);
+        let deadline = registers.runtime().now().plus(AGREEMENT_DEADLINE);
+        while let Some((_, reply)) = registers.sets().next_before(&mut replies, deadline).await {
+            match reply {
+                Reply::Listed(listed) => {
+                    fingerprints.push(listed.fingerprint.clone());
+                    page = Some(listed);
+                }
+                Reply::Fingerprint(fingerprint) => fingerprints.push(fingerprint),
+                _ => return Ok(None),
+            }
+        }
+        let alike = fingerprints.windows(2).all(|two| two[0] == two[1]);
+        let current = fingerprints.iter().all(|one| one.epoch == epoch);
+        Ok(page.filter(|_| fingerprints.len() == needed && alike && current))
+    }
+
+    /// A page from at least R voting drives.
+    pub(crate) async fn pages(
+        &mut self,
+        registers: &Registers,
+        after: Option<ListAfter>,
+    ) -> Result<Vec<ListPage>> {
+        for _ in 0..MAPS_MAX {
+            if let Some(pages) = self.pages_on_map(registers, after.clone()).await? {
+                return Ok(pages);
+            }
+        }
+        Err(Error::Busy)
+    }
+
+    /// As [`Self::pages`]; `None` where a drive had a newer map of the set, for which it was asked.
+    async fn pages_on_map(
+        &mut self,
+        registers: &Registers,
+        after: Option<ListAfter>,
+    ) -> Result<Option<Vec<ListPage>>> {
+        let asked = self.request(registers, after).await?;
+        let needed = registers.sets().quorums(self.set).read;
+        let ours = registers.sets().map(self.set).epoch;
+        let request = || Request::List(asked.clone());
+        let mut pages = Vec::with_capacity(needed);
+        let mut lacking = registers.sets().voting_drives(self.set);
+        let (mut untried, mut insists) = (lacking, false);
+        let (mut behind, mut told) = (DriveSet::EMPTY, DriveSet::EMPTY);
+        while pages.len() < needed {
+            if untried.is_empty() && !behind.is_empty() {
+                registers.sets().send_map(self.set, behind).await;
+                (untried, told, behind) = (behind, told | behind, DriveSet::EMPTY);
+            }
+            if untried.is_empty() && !insists {
+                // Without those that failed there is no listing: they may be back in a moment.
+                (untried, insists) = (lacking, true);
+            }
+            // R drives first; the others only where one of those fails.
+            let most = if insists { usize::MAX } else { needed - pages.len() };
+            let ask: Vec<DriveIndex> = untried.iter().take(most).collect();
+            if ask.is_empty() {
+                let short_by = u32::try_from(needed - pages.len()).expect("at most sixteen");
+                return Err(Error::Unavailable { set: self.set, action: "list", short_by });
+            }
+            ask.iter().for_each(|drive| untried.remove(*drive));
+            let requests = ask.into_iter().map(|drive| (drive, request())).collect();
+            let mut replies = match insists {
+                true => registers.sets().mailbox().send_required(self.set, requests),
+                false => registers.sets().mailbox().send(self.set, requests),
+            };
+            let deadline = registers.runtime().now().plus(PAGE_DEADLINE);
+            while pages.len() < needed
+                && let Some((drive, reply)) =
+                    registers.sets().next_before(&mut replies, deadline).await
+            {
+                let Reply::Listed(page) = reply else { continue };
+                let epoch = page.fingerprint.epoch;
+                if epoch > ours {
+                    // Who votes may have changed.
+                    registers.sets().fetch_map(self.set, drive).await;
+                    return Ok(None);
+                }
+                // A drive with an older map may not be the member that votes in its place.
+                if epoch < ours {
+                    if !told.contains(drive) {
+                        behind.insert(drive);
+                    }
+                    continue;
+                }
+                lacking.remove(drive);
+                pages.push(page);
+            }
+        }
+        Ok(Some(pages))
+    }
+}

@@ -1,0 +1,139 @@
+//! Builds the records that writes propose: system records, tombstones and the next version of a key.
+
+use basalt_engine::record::{
+    Etag, ExternalVersionId, Fields, Kind, ObjectLockState, PayloadForm, Record,
+};
+use basalt_engine::seam::{Clock, Random, Spawn};
+use basalt_engine::units::{Incarnation, Key, OperationId, SetIndex, VersionId};
+use basalt_net::reader::Head;
+use bytes::Bytes;
+
+use super::Registers;
+use super::head::KeyRead;
+use super::noncurrent::lineage_after;
+use crate::api::Versioning;
+use crate::error::{Error, Result};
+use crate::format::replication_status::VersionReplication;
+use crate::rules::replication::uuid;
+use crate::version::{VersionName, is_null};
+
+impl Registers {
+    /// A record that is nothing but a system value. Its ETag tells one write from the next, so that
+    /// conditions work on system values as they do on objects.
+    pub(crate) fn system_record(&self, value: Bytes) -> Record {
+        let operation = OperationId(self.runtime().random_u128());
+        Record::encode(&Fields {
+            operation,
+            version: VersionId(operation.0),
+            kind: Kind::Data,
+            class: 0,
+            incarnation: Incarnation::default(),
+            lineage: None,
+            modified_ms: self.runtime().wall().0,
+            size: 0,
+            etag: Etag { md5: operation.0.to_le_bytes(), parts: 0 },
+            form: PayloadForm::None,
+            payloads: Vec::new(),
+            checksums: Bytes::new(),
+            metadata: value,
+            extension: Default::default(),
+        })
+    }
+
+    /// A record that says: deleted.
+    pub(crate) fn tombstone(&self) -> Record {
+        let operation = OperationId(self.runtime().random_u128());
+        blank(Kind::Tombstone, operation, self.runtime().wall().0)
+    }
+
+    /// The record of a new version as it is proposed after the head that was `read`. An id that a version of the key
+    /// has already fails it as a condition does.
+    pub(crate) async fn next_version_fields(
+        &self,
+        (set, key): (SetIndex, &Key),
+        read: &KeyRead,
+        versioning: Versioning,
+        record: &Record,
+    ) -> Result<Fields> {
+        let mut lineage = lineage_after(versioning, read.head());
+        if let (Some(id), Some(lineage)) = (record.extension().external_id, &mut lineage) {
+            if id != own_id(record.version()) {
+                Box::pin(self.check_unused(set, key, read, id)).await?;
+            }
+            lineage.has_external_ids = true;
+        }
+        Ok(Fields { lineage, modified_ms: time_after(record, read.head()), ..record.fields() })
+    }
+
+    /// Fails if the key whose head was `read` has a version of that id.
+    pub(crate) async fn check_unused(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        read: &KeyRead,
+        id: ExternalVersionId,
+    ) -> Result<()> {
+        match self.version_named(set, key, read, name_of(id)?, false).await? {
+            Some(_) => Err(Error::PreconditionFailed),
+            None => Ok(()),
+        }
+    }
+
+    /// The versioning for a write after the head that was `read`, by a writer that read the bucket earlier. The bucket
+    /// may have got object lock since, and the null version that this write would replace may be protected.
+    pub(crate) async fn versioning_after(
+        &self,
+        key: &Key,
+        read: &KeyRead,
+        versioning: Versioning,
+    ) -> Result<Versioning> {
+        let may_replace_protected = |head: &Record| match head.kind() {
+            Kind::Removed => true,
+            kind if !kind.is_version() => false,
+            _ => !is_null(head) || head.extension().protection != ObjectLockState::default(),
+        };
+        let is_locked = versioning != Versioning::Enabled
+            && read.head().is_some_and(|(_, head)| may_replace_protected(head))
+            && Box::pin(self.bucket_of(key)).await?.lock.is_some();
+        Ok(if is_locked { Versioning::Enabled } else { versioning })
+    }
+}
+
+/// A record of nothing but its kind.
+pub(crate) fn blank(kind: Kind, operation: OperationId, modified_ms: u64) -> Record {
+    Record::encode(&Fields {
+        operation,
+        version: VersionId(operation.0),
+        kind,
+        class: 0,
+        incarnation: Incarnation::default(),
+        lineage: None,
+        modified_ms,
+        size: 0,
+        etag: Etag::default(),
+        form: PayloadForm::None,
+        payloads: Vec::new(),
+        checksums: Bytes::new(),
+        metadata: Bytes::new(),
+        extension: Default::default(),
+    })
+}
+
+/// The id that a version gets where it is owed from the start: MinIO takes none but UUIDs.
+pub(crate) fn own_id(version: VersionId) -> ExternalVersionId {
+    ExternalVersionId::new(uuid(version.0).as_bytes()).expect("a UUID is short, and ASCII")
+}
+
+/// The time of a version that follows `head`. Targets tell by times which version is current, so one that is owed is
+/// later than its predecessor, whatever the clocks of their writers say.
+fn time_after(record: &Record, head: Option<&Head>) -> u64 {
+    let before = head.filter(|_| {
+        record.is_pending() && !VersionReplication::of(record.metadata()).owed.is_empty()
+    });
+    record.modified_ms().max(before.map_or(0, |(_, head)| head.modified_ms() + 1))
+}
+
+pub(crate) fn name_of(id: ExternalVersionId) -> Result<VersionName> {
+    let name = VersionName::parse(id.as_str()).filter(|name| *name != VersionName::Null);
+    name.ok_or(Error::InvalidAnnex("the version id is not a UUID, a ULID or an S3 version id"))
+}

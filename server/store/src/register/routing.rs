@@ -1,0 +1,227 @@
+//! Routes keys to erasure sets, using this core's cached partition assignment
+//! (`docs/operating/pools.md`).
+//!
+//! Rebalancing relies on one rule: a core that has learned a newer map of any set rereads the
+//! assignment before it serves another request or treats a key as absent. Once a set's map is
+//! renewed after an assignment change, every core that serves requests there knows of the change.
+//! [`Registers::proposal_context`], which precedes every protocol step, enforces this: a request holds the key's
+//! [`RoutedKey`] and is rejected once the partition has moved.
+
+use std::cell::{Cell, RefCell};
+use std::ops::Deref;
+use std::rc::Rc;
+use std::time::Duration;
+
+use ahash::AHashMap;
+use basalt_engine::seam::{Clock, Random};
+use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
+use basalt_net::mailbox::Mailbox;
+use basalt_net::proposer::ProposalContext;
+
+use super::Registers;
+use super::head::KeyRead;
+use crate::error::{Error, Result};
+use crate::format::upload::object_key;
+use crate::handle::KeyScope;
+use crate::placement::assignment::Assignment;
+use crate::placement::{self, KeyLocation, Partition, SYSTEM_SET};
+use crate::sets::maps::{MAPS, proposer_of_map};
+use crate::version::archived_in;
+
+/// Times that the assignment is read again because maps changed meanwhile.
+const READS_MAX: usize = 16;
+/// How long a write waits for a move to open, and how often it looks.
+const OPENING_MAX: Duration = Duration::from_secs(5);
+const OPENING_LOOK: Duration = Duration::from_millis(10);
+
+const BUCKETS_REMEMBERED_MAX: usize = 10_000;
+
+/// A core's cached partition assignment.
+pub(crate) struct AssignmentCache {
+    assignment: RefCell<Rc<Assignment>>,
+    /// How many newer maps the core had learned when it read the assignment.
+    maps_then: Cell<Option<u64>>,
+    /// The names of the buckets whose keys were placed by what drives call them; `None`: gone for good.
+    buckets: RefCell<AHashMap<Incarnation, Option<String>>>,
+}
+
+impl AssignmentCache {
+    pub(crate) fn new(founded_sets: u16) -> Self {
+        let assignment = RefCell::new(Rc::new(Assignment::founded(founded_sets)));
+        Self { assignment, maps_then: Cell::new(None), buckets: RefCell::default() }
+    }
+
+    /// What was read last.
+    pub(crate) fn known(&self) -> Rc<Assignment> {
+        self.assignment.borrow().clone()
+    }
+
+    pub(crate) fn learn(&self, assignment: Assignment) {
+        let mut known = self.assignment.borrow_mut();
+        if assignment.number > known.number {
+            *known = Rc::new(assignment);
+        }
+    }
+
+    fn remember(&self, incarnation: Incarnation, name: Option<String>) {
+        let mut buckets = self.buckets.borrow_mut();
+        if buckets.len() >= BUCKETS_REMEMBERED_MAX {
+            buckets.clear();
+        }
+        buckets.insert(incarnation, name);
+    }
+
+    fn is_due(&self, maps_learned: u64) -> bool {
+        self.maps_then.get() != Some(maps_learned)
+    }
+}
+
+/// The register that holds the assignment.
+pub(crate) fn assignment_key() -> Key {
+    Key::new(Keyspace::System, Incarnation::default(), b"assignment")
+}
+
+impl Registers {
+    /// The key's location according to the cached assignment.
+    pub fn place(&self, bucket: &str, key: &[u8]) -> KeyLocation {
+        self.place_on(self.assignment_cache().known().set(self.partition(bucket, key)), bucket, key)
+    }
+
+    pub(crate) fn partition(&self, bucket: &str, key: &[u8]) -> Partition {
+        placement::partition(self.sets().deployment(), bucket, key)
+    }
+
+    pub(crate) fn place_on(&self, set: SetIndex, bucket: &str, key: &[u8]) -> KeyLocation {
+        let drives = self.sets().drive_count(set);
+        let first_drive = placement::first_drive(self.sets().deployment(), bucket, key, drives);
+        KeyLocation { set, first_drive }
+    }
+
+    /// Waits while a move to `set` is being opened. Answers whether there was one: it may have been taken
+    /// back.
+    pub(crate) async fn wait_for_opening(&self, set: SetIndex) -> Result<bool> {
+        let give_up = self.runtime().now().plus(OPENING_MAX);
+        let mut has_waited = false;
+        while self.assignment_cache().known().move_to(set).is_some_and(|one| !one.is_open) {
+            if self.runtime().now() >= give_up {
+                return Err(Error::Moved);
+            }
+            has_waited = true;
+            self.runtime().clone().sleep(OPENING_LOOK).await;
+            self.read_assignment().await?;
+        }
+        Ok(has_waited)
+    }
+
+    /// The set where a key lives that is known by what drives call it; `None` where its bucket is gone.
+    pub(crate) async fn set_of(&self, key: &Key) -> Result<Option<SetIndex>> {
+        let Some(partition) = self.partition_of_key(key).await? else { return Ok(None) };
+        Ok(Some(self.assignment().await?.set(partition)))
+    }
+
+    /// As [`Self::partition_of`], for who does not know the bucket's name; `None` where that is gone.
+    pub(crate) async fn partition_of_key(&self, key: &Key) -> Result<Option<Partition>> {
+        let bucket = self.cached_bucket_name(key.bucket()).await?;
+        Ok(bucket.and_then(|bucket| self.partition_of(&bucket, key)))
+    }
+
+    /// The name of a bucket; `None` where it is gone.
+    pub(crate) async fn cached_bucket_name(&self, bucket: Incarnation) -> Result<Option<String>> {
+        if let Some(known) = self.assignment_cache().buckets.borrow().get(&bucket) {
+            return Ok(known.clone());
+        }
+        let found = self.name_of_bucket(bucket).await?;
+        self.assignment_cache().remember(bucket, found.clone());
+        Ok(found)
+    }
+
+    /// The partition of a key by what drives call it, or of the object that it belongs to.
+    pub(crate) fn partition_of(&self, bucket: &str, key: &Key) -> Option<Partition> {
+        let object = match key.space() {
+            Keyspace::System => None,
+            Keyspace::Objects => Some(key.clone()),
+            Keyspace::Versions => archived_in(key).map(|(object, _)| object),
+            Keyspace::Uploads | Keyspace::Parts => object_key(key),
+        };
+        object.map(|object| self.partition(bucket, object.name()))
+    }
+
+    /// The set where a key lives that `set` has records of, if that is another one. What belongs to the system
+    /// stays where it is; each set has its own map.
+    pub(crate) async fn moved_to(&self, set: SetIndex, key: &Key) -> Result<Option<SetIndex>> {
+        if key.space() == Keyspace::System || self.assignment().await?.number == 0 {
+            return Ok(None);
+        }
+        Ok(self.set_of(key).await?.filter(|home| *home != set))
+    }
+
+    /// The assignment, no older than the maps that this core goes by.
+    pub(crate) async fn assignment(&self) -> Result<Rc<Assignment>> {
+        if self.sets().has_grown() && self.assignment_cache().is_due(self.sets().maps_learned()) {
+            self.read_assignment().await?;
+        }
+        Ok(self.assignment_cache().known())
+    }
+
+    /// Reads the register. Maps may be learned with it.
+    pub(crate) async fn read_assignment(&self) -> Result<()> {
+        for _ in 0..READS_MAX {
+            let homes = self.assignment_cache();
+            let maps = self.sets().maps_learned();
+            let (reader, key) = (self.for_records(), assignment_key());
+            // Every read of a key may come here.
+            let read = Box::pin(reader.read_key(SYSTEM_SET, &key)).await?;
+            self.learn_assignment(&read)?;
+            homes.maps_then.set(homes.maps_then.get().max(Some(maps)));
+            if !homes.is_due(self.sets().maps_learned()) {
+                return Ok(());
+            }
+        }
+        Err(Error::Busy)
+    }
+
+    /// Takes note of what the register held when it was `read`.
+    pub(crate) fn learn_assignment(&self, read: &KeyRead) -> Result<()> {
+        let Some(record) = read.live() else { return Ok(()) };
+        let assignment = Assignment::decode(record.metadata());
+        let unreadable = Error::Unreadable { set: SYSTEM_SET, short_by: 1 };
+        self.assignment_cache().learn(assignment.ok_or(unreadable)?);
+        Ok(())
+    }
+
+    /// What a step of the protocol on a key stands on, if whoever takes it still has to do with the set.
+    pub(crate) async fn proposal_context(
+        &self,
+        set: SetIndex,
+        key: &Key,
+    ) -> Result<ProposalContext> {
+        match self.scope() {
+            KeyScope::System => {
+                let is_systems = key.space() == Keyspace::System;
+                assert!(is_systems, "a step on {key:?} needs a request's right, or that of upkeep");
+            }
+            KeyScope::Request { partition, home } => {
+                if self.assignment().await?.set(partition) != home {
+                    return Err(Error::Moved);
+                }
+            }
+            KeyScope::Records => {}
+        }
+        let (voting, random) = (self.sets().voting_drives(set), self.runtime().random_u64());
+        let is_map = key.space() == Keyspace::System && key.name().starts_with(MAPS.as_bytes());
+        Ok(ProposalContext {
+            set,
+            quorums: self.sets().quorums(set),
+            voting,
+            epoch: self.sets().epoch(set),
+            generation: self.sets().generation(set).max(1),
+            proposer: if is_map { proposer_of_map(random, voting) } else { random },
+        })
+    }
+
+    /// Reads the current assignment, bypassing the cache.
+    pub async fn current_assignment(&self) -> Result<std::rc::Rc<Assignment>> {
+        self.read_assignment().await?;
+        Ok(self.assignment_cache().known())
+    }
+}

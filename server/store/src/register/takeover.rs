@@ -1,0 +1,267 @@
+//! Takes over the log of a key whose partition has moved to this set (`docs/operating/pools.md`).
+//!
+//! During a move, a key that is absent on the new set may still be on the source. A reader looks
+//! there. A writer first decides a forwarding record on the source, then copies the last head to W
+//! drives of the new set. All callers see the same forwarding record, so concurrent takeovers
+//! agree.
+//!
+//! Forwarding records are eventually deleted and purged. The source's answer is therefore valid
+//! only if the key is still absent on the new set afterwards.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+use basalt_engine::seam::Random;
+use basalt_engine::units::{DriveIndex, Key, Keyspace, OperationId, SetIndex};
+use basalt_net::lookup::FoundHead;
+use basalt_net::mailbox::Mailbox;
+use basalt_net::reader::Head;
+use futures_util::future::join_all;
+
+use super::Registers;
+use super::head::KeyRead;
+use super::range::Range;
+use super::write::Write;
+use crate::error::{Error, Result};
+use crate::format::forwarding::{ForwardingRecord, seal, sealed};
+use crate::placement::assignment::{Assignment, Move};
+use crate::version::archived_in;
+
+/// Times that a log is looked at anew because somebody wrote or sealed it.
+const ATTEMPTS: u32 = 16;
+/// Logs of one object that are taken over at the same time.
+const IN_FLIGHT: usize = 32;
+
+/// Objects of which a core remembers that all archives are taken over.
+const TAKEN_OVER_MAX: usize = 1024;
+
+/// The objects whose archives have all been taken over, each with the number of the assignment. The source of an open move
+/// gets no further archive that counts: a writer archives at the key's new set.
+#[derive(Default)]
+pub(crate) struct TakenOver(RefCell<BTreeSet<(u32, SetIndex, Key)>>);
+
+/// The source that may still hold the log of a key that is absent on its new set.
+pub(crate) struct Source {
+    from: SetIndex,
+    home: SetIndex,
+    is_open: bool,
+}
+
+/// Whether a key that was not found is certainly absent.
+pub(crate) enum Absence {
+    Certain,
+    /// Unless its log is there.
+    Elsewhere(Source),
+    /// A move may have come and gone since it was read.
+    Unsure,
+}
+
+impl Registers {
+    /// What follows from `read`, where that found nothing on `set`; `then` was known when it began.
+    pub(crate) async fn absence(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        read: &KeyRead,
+        then: &Assignment,
+    ) -> Result<Absence> {
+        if read.head().is_some() || key.space() == Keyspace::System {
+            return Ok(Absence::Certain);
+        }
+        let now = self.assignment().await?;
+        let mut moving = now.move_to(set);
+        if moving.is_some() && self.sets().generation(set) > 1 {
+            // What came by an earlier move may be purged here, and still sealed over there.
+            let partition = Box::pin(self.partition_of_key(key)).await?;
+            moving =
+                moving.filter(|one| partition.is_some_and(|of| one.partitions.contains(&of.0)));
+        }
+        Ok(match moving {
+            Some(one) => {
+                Absence::Elsewhere(Source { from: one.from, home: set, is_open: one.is_open })
+            }
+            None if now.number == then.number => Absence::Certain,
+            None => Absence::Unsure,
+        })
+    }
+
+    /// The head of a key that was `read` as absent at home, for who does not write: it may be told of
+    /// from where it still is.
+    pub(crate) async fn look_elsewhere(
+        &self,
+        source: &Source,
+        key: &Key,
+        read: KeyRead,
+        copy: bool,
+    ) -> Result<KeyRead> {
+        let over_there = self.for_records();
+        let start = |set| {
+            DriveIndex((self.runtime().random_u64() % self.sets().drive_count(set) as u64) as u8)
+        };
+        let from = source.from;
+        let there = over_there.read_head_here(from, key, start(from), copy).await?;
+        let home = source.home;
+        let now = self.read_head_here(home, key, start(home), copy).await?;
+        if now.head().is_some() {
+            return Ok(now);
+        }
+        let Some((_, record)) = there.head() else { return Ok(read) };
+        let Some(ForwardingRecord { head, .. }) = sealed(record) else {
+            let found = FoundHead { generation: read.found.generation, ..there.found };
+            return Ok(KeyRead { found, is_elsewhere: true, epoch: None, ..there });
+        };
+        self.bring_over(home, key, &head, &read).await?;
+        Ok(read.with_head(head))
+    }
+
+    /// The head of a key that was `read` as absent at home, which has its log from now on. Where `read` has a head,
+    /// the log at the source is only sealed.
+    pub(crate) async fn take_over(
+        &self,
+        source: &Source,
+        key: &Key,
+        read: KeyRead,
+    ) -> Result<KeyRead> {
+        if !source.is_open {
+            // Who writes has waited for that.
+            return self.look_elsewhere(source, key, read, false).await;
+        }
+        if let Some((object, _)) = archived_in(key).filter(|_| key.space() == Keyspace::Versions) {
+            // Archives follow their object: where its log is not sealed, they are all there.
+            Box::pin(self.read_key(source.home, &object)).await?;
+        }
+        let over_there = self.for_records();
+        for _ in 0..ATTEMPTS {
+            let there = over_there.read_key_here(source.from, key).await?;
+            if read.head().is_none() {
+                // If it is absent again, it may be purged: what is brought over expires with the first read.
+                let now = self.read_key_here(source.home, key).await?;
+                if now.head().is_some() {
+                    return Ok(now);
+                }
+            }
+            let Some(found) = there.head() else { return Ok(read) };
+            let head = match sealed(&found.1) {
+                Some(ForwardingRecord { head, .. }) => head,
+                None => match over_there.end_log(source, key, &there).await {
+                    Ok(()) => found.clone(),
+                    // Somebody wrote there, or sealed it.
+                    Err(Error::Busy | Error::Moved) => continue,
+                    Err(error) => return Err(error),
+                },
+            };
+            if read.head().is_some() {
+                return Ok(read);
+            }
+            self.bring_over(source.home, key, &head, &read).await?;
+            return Ok(read.with_head(head));
+        }
+        Err(Error::Busy)
+    }
+
+    /// Before a key is settled on `set`: where its partition is moving away and its log has not gone, it goes
+    /// now. Once the move has ended nothing is left to go (`Rebalancer::move_logs`).
+    pub(crate) async fn hand_over(&self, set: SetIndex, key: &Key) -> Result<()> {
+        let Some(home) = self.moved_to(set, key).await? else { return Ok(()) };
+        let Some(partition) = self.partition_of_key(key).await? else { return Ok(()) };
+        // What left by an earlier move may be purged since, and still sealed here.
+        let is_its = |one: &Move| one.from == set && one.partitions.contains(&partition.0);
+        if !self
+            .assignment_cache()
+            .known()
+            .move_to(home)
+            .is_some_and(|one| one.is_open && is_its(one))
+        {
+            return Ok(());
+        }
+        let source = Source { from: set, home, is_open: true };
+        let mut read = self.read_key_here(home, key).await?;
+        if read.head().is_none() {
+            read = self.take_over(&source, key, read).await?;
+        }
+        // The log here ends whoever has given the key its head at home.
+        if read.head().is_some() {
+            self.take_over(&source, key, read).await?;
+        }
+        Ok(())
+    }
+
+    /// Has the seal decided that follows what was `read`.
+    async fn end_log(&self, source: &Source, key: &Key, read: &KeyRead) -> Result<()> {
+        let head = read.head().expect("there is a log to end");
+        let seal = seal(head, source.home, OperationId(self.runtime().random_u128()));
+        // Every step of a write may come here.
+        Box::pin(self.write_key(source.from, Write::seal(key.clone(), seal, read))).await
+    }
+
+    /// What a key comes to that drives of `set` know, wherever its log goes on.
+    pub(crate) async fn read_following_moves(
+        &self,
+        set: SetIndex,
+        key: &Key,
+    ) -> Result<(SetIndex, KeyRead)> {
+        let (mut set, mut read) = (set, self.read_key(set, key).await?);
+        while let Some(ForwardingRecord { to, .. }) =
+            read.head().and_then(|(_, record)| sealed(record))
+        {
+            (set, read) = (to, self.read_key(to, key).await?);
+        }
+        Ok((set, read))
+    }
+
+    /// Takes over every log whose key begins with `prefix`, for who is about to list them at home. It is
+    /// for those of one object.
+    pub(crate) async fn take_over_all(&self, home: SetIndex, prefix: &Key) -> Result<()> {
+        self.assignment().await?;
+        self.wait_for_opening(home).await?;
+        let assignment = self.assignment_cache().known();
+        let Some(from) = assignment.move_to(home).map(|one| one.from) else { return Ok(()) };
+        let object = (assignment.number, home, prefix.clone());
+        if self.state.taken_over.0.borrow().contains(&object) {
+            return Ok(());
+        }
+        let mut count = 0;
+        let over_there = self.for_records();
+        let mut range = Range::all(from, prefix.clone()).with_markers().with_seals();
+        loop {
+            // A listing may look for what is current, and this is a listing.
+            let page = Box::pin(range.next_page(&over_there)).await?;
+            let keys: Vec<Key> = page.iter().map(|found| found.key().clone()).collect();
+            if keys.is_empty() {
+                break;
+            }
+            count += keys.len();
+            for keys in keys.chunks(IN_FLIGHT) {
+                let taken = join_all(keys.iter().map(|key| self.read_key(home, key))).await;
+                taken.into_iter().collect::<Result<Vec<KeyRead>>>()?;
+            }
+        }
+        if prefix.space() == Keyspace::Versions && count > 1 {
+            let mut taken_over = self.state.taken_over.0.borrow_mut();
+            if taken_over.len() >= TAKEN_OVER_MAX {
+                taken_over.clear();
+            }
+            taken_over.insert(object);
+        }
+        Ok(())
+    }
+
+    /// Has W drives of the key's new set know what its log ended with.
+    async fn bring_over(
+        &self,
+        home: SetIndex,
+        key: &Key,
+        head: &Head,
+        absent: &KeyRead,
+    ) -> Result<()> {
+        self.sets()
+            .copy_record(
+                home,
+                key.clone(),
+                head,
+                absent.found.generation,
+                "receive a rebalanced key",
+            )
+            .await
+    }
+}

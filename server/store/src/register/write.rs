@@ -1,0 +1,544 @@
+//! Decides a key's next slot. This is the I/O shell around the protocol's pure state machines: it
+//! only carries their requests and replies.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::generation::{is_bridge, is_end};
+use basalt_engine::record::{Fields, Kind, Layout, PayloadForm, Record};
+use basalt_engine::request::SmallShard;
+use basalt_engine::seam::{Clock, Spawn};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex, Slot};
+use basalt_net::exchange::Exchange;
+use basalt_net::lookup::FoundHead;
+use basalt_net::mailbox::Mailbox;
+use basalt_net::proposer::{ProposalError, Value};
+use basalt_net::reader::Head;
+use basalt_net::update::{Outcome, RereadOutcome, Update, WriteIntent};
+use futures_channel::oneshot;
+
+use super::Registers;
+use super::expired_write::{CountedMachine, PossibleAccepts};
+use super::head::{KeyRead, certificate_of, live};
+use super::noncurrent::keeps_versions;
+use crate::api::{Condition, Versioning};
+use crate::error::{Error, Result};
+use crate::sets::maps::MAPS_MAX;
+use crate::sets::query::{DriveQuery, PATIENCE_MAX, STEP_DEADLINE, Waiter};
+use crate::sets::uncommitted::UncommittedPayloads;
+
+/// Races that a write loses, where each costs it more than a look at the winner.
+const RACES_MAX: u32 = 64;
+/// A write reads its key again after so long: the generation may have turned without this core hearing of it. It is
+/// well below the shortest time between two turns. Nothing that is safe depends on it.
+const READ_LASTS: Duration = Duration::from_secs(2);
+
+/// One write of one key.
+pub(crate) struct Write {
+    key: Key,
+    record: Record,
+    copy: Option<SmallShard>,
+    condition: Condition,
+    before: KeyRead,
+    /// Nothing is written where nothing is live.
+    removes: bool,
+    next_slot_only: bool,
+    /// Its payloads are named by a record that is decided: nothing is left behind.
+    restates: bool,
+    /// It may follow a seal.
+    unseals: bool,
+    /// The versioning of the key's bucket, where the record is a version of its own.
+    versioning: Option<Versioning>,
+    /// What the record names without listing it, and no other record does.
+    tells_of: Vec<Layout>,
+}
+
+impl Write {
+    /// A record whose payload was staged after `before` was read, or travels with it as `copy`.
+    pub(crate) fn staged(
+        key: Key,
+        record: Record,
+        condition: Condition,
+        before: &KeyRead,
+        copy: Option<SmallShard>,
+    ) -> Self {
+        let before = before.clone();
+        Self {
+            key,
+            record,
+            copy,
+            condition,
+            before,
+            removes: false,
+            next_slot_only: false,
+            restates: false,
+            unseals: false,
+            versioning: None,
+            tells_of: Vec::new(),
+        }
+    }
+
+    /// The record is a new version of an object in a bucket of that versioning.
+    pub(crate) fn in_bucket(self, versioning: Versioning) -> Self {
+        Self { versioning: Some(versioning), ..self }
+    }
+
+    /// The record is the first to tell of these payloads, which were staged like those that records list.
+    pub(crate) fn telling_of(self, payloads: Vec<Layout>) -> Self {
+        Self { tells_of: payloads, ..self }
+    }
+
+    /// A record that others may propose as well: it may stand in the slot after `before` and in no
+    /// other. Where that slot is taken the write ends as [`Error::Busy`].
+    pub(crate) fn shared(key: Key, record: Record, before: &KeyRead) -> Self {
+        let condition = Condition::None;
+        Self { next_slot_only: true, ..Self::staged(key, record, condition, before, None) }
+    }
+
+    /// The version that `former` describes, described anew: the payloads are those of `former`, which are
+    /// there for as long as nothing follows it.
+    pub(crate) fn restated(
+        key: Key,
+        former: &Record,
+        record: Record,
+        before: &KeyRead,
+        copy: Option<SmallShard>,
+    ) -> Self {
+        let condition = Condition::Record(former.operation());
+        Self { restates: true, ..Self::staged(key, record, condition, before, copy) }
+    }
+
+    /// A record that seals the key's log after `before`: the payloads are those of the record there.
+    pub(crate) fn seal(key: Key, record: Record, before: &KeyRead) -> Self {
+        Self { restates: true, ..Self::shared(key, record, before) }
+    }
+
+    /// The end of a seal whose payloads nothing needs any more.
+    pub(crate) fn unsealing(key: Key, tombstone: Record, before: &KeyRead) -> Self {
+        Self { unseals: true, ..Self::shared(key, tombstone, before) }
+    }
+
+    /// A record that ends the key's life.
+    pub(crate) fn tombstone(
+        key: Key,
+        record: Record,
+        condition: Condition,
+        before: &KeyRead,
+    ) -> Self {
+        Self { removes: true, ..Self::staged(key, record, condition, before, None) }
+    }
+
+    /// The payloads that may have no name but the one that the record gives them.
+    fn unnamed(&self) -> UncommittedPayloads {
+        let listed = self.record.payloads().filter(|layout| !layout.is_co_staged());
+        let staged = listed.filter(|_| !self.restates).chain(self.tells_of.iter().cloned());
+        UncommittedPayloads::new(staged.collect(), self.before.epoch)
+    }
+}
+
+impl Registers {
+    /// Gets over what ended a write, once also over a lack of drives: what comes next waits for those that
+    /// may be back in a moment.
+    async fn recover_from(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        ended: ProposalError,
+        has_waited: &mut bool,
+    ) -> Result<()> {
+        match ended {
+            ProposalError::Short(_) | ProposalError::Unknown
+                if !std::mem::replace(has_waited, true) =>
+            {
+                Ok(())
+            }
+            ProposalError::BucketClosing => Box::pin(self.reopen_bucket(key)).await,
+            ended => self.sets().take_newer_map(set, ended, "write new versions").await,
+        }
+    }
+
+    /// Writes a key. It runs to its end even if nobody waits for it any more.
+    pub(crate) async fn write_key(&self, set: SetIndex, write: Write) -> Result<()> {
+        self.write_key_at(set, write).await.map(|_| ())
+    }
+
+    /// As [`Self::write_key`]. Answers the slot, and the record as it was decided there; `None` where there
+    /// was nothing to do.
+    pub(crate) async fn write_key_at(&self, set: SetIndex, write: Write) -> Result<Option<Head>> {
+        self.spawn_write(set, write).await.unwrap_or(Err(Error::unknown(set)))
+    }
+
+    /// Runs the write in its own task, so that it finishes even if the caller is dropped.
+    fn spawn_write(&self, set: SetIndex, write: Write) -> oneshot::Receiver<Result<Option<Head>>> {
+        self.schedule_part_release(write.before.head());
+        let (sender, receiver) = oneshot::channel();
+        let this = self.clone();
+        self.runtime().spawn(async move {
+            let payloads: Vec<(PayloadId, Vec<DriveIndex>)> = staged_payloads(&write);
+            let result = this.write_to_end(set, write).await;
+            if let Err(error) = &result
+                && is_certain(error)
+            {
+                for (payload, drives) in payloads {
+                    this.sets().discard(set, payload, &drives);
+                }
+            }
+            // The caller may have been dropped.
+            let _ = sender.send(result);
+        });
+        receiver
+    }
+
+    async fn write_to_end(&self, set: SetIndex, write: Write) -> Result<Option<Head>> {
+        let mut unnamed = write.unnamed();
+        let Write { key, record, copy, condition, mut before, removes, next_slot_only, .. } = write;
+        let slot = before.next_slot(&key);
+        let is_old = before.at.is_some_and(|at| self.runtime().now().since(at) > READ_LASTS);
+        if before.is_elsewhere || is_old {
+            before = self.read_key(set, &key).await?;
+            if next_slot_only && before.next_slot(&key) != slot {
+                return Err(Error::Busy);
+            }
+        }
+        let own = Value { record, copy };
+        if let Some(versioning) = write.versioning
+            && keeps_versions(versioning, before.found.head.as_ref())
+        {
+            let found = before.found;
+            return self.write_version(set, &key, own, condition, found, versioning, unnamed).await;
+        }
+        let (may_meet_versions, unseals) = (write.versioning.is_some(), write.unseals);
+
+        let mut found = before.found;
+        let mut has_waited = false;
+        for _ in 0..MAPS_MAX {
+            let wanted = condition.clone();
+            let wish = move |head: Option<&Head>| match live(head) {
+                _ if is_sealed(head) && !unseals => WriteIntent::Refuse,
+                _ if may_meet_versions && keeps_versions(Versioning::Unset, head) => {
+                    WriteIntent::Refuse
+                }
+                head if !wanted.holds(head) => WriteIntent::Refuse,
+                None if removes => WriteIntent::Nothing,
+                _ => WriteIntent::Write,
+            };
+            self.confirm_bucket(set, &key, &own.record).await?;
+            let ground = self.proposal_context(set, &key).await?;
+            self.sets().claim(set, &mut unnamed, ground.epoch).await?;
+            let mut update = Update::new(ground, key.clone(), own.clone(), &found, wish);
+            if next_slot_only {
+                update = update.in_next_slot_only();
+            }
+            let (outcome, asked) = self.run_write(set, &key, &mut update, &mut unnamed).await?;
+            match outcome {
+                Outcome::Written(slot) => {
+                    self.spread_certificate(set, key, own.record.clone(), update, asked);
+                    return Ok(Some((slot, own.record)));
+                }
+                Outcome::Refused(head) => {
+                    if let Some(certificate) = update.certificate() {
+                        self.sets().certify_in_background(set, key.clone(), certificate);
+                    }
+                    if is_sealed(head.as_ref()) {
+                        return Err(Error::Moved);
+                    }
+                    if may_meet_versions && keeps_versions(Versioning::Unset, head.as_ref()) {
+                        // The bucket began to keep versions meanwhile.
+                        let found = FoundHead { head, answered: DriveSet::EMPTY, ..found };
+                        let versioning = Versioning::Unset;
+                        return self
+                            .write_version(set, &key, own, condition, found, versioning, unnamed)
+                            .await;
+                    }
+                    return condition.check(live(head.as_ref())).map(|()| None);
+                }
+                Outcome::Nothing => return Ok(None),
+                Outcome::Busy => return Err(Error::Busy),
+                Outcome::Ended(ended) => {
+                    self.recover_from(set, &key, ended, &mut has_waited).await?;
+                    let read = self.read_key(set, &key).await?;
+                    if next_slot_only && read.next_slot(&key) != slot {
+                        return Err(Error::Busy);
+                    }
+                    found = read.found;
+                }
+            }
+        }
+        Err(Error::Busy)
+    }
+
+    /// Writes a new version after `found`, where versions are kept. The record is made for one slot at
+    /// a time: what it says of the versions before depends on the head that it follows.
+    #[expect(clippy::too_many_arguments, reason = "what is left of a write")]
+    async fn write_version(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        own: Value,
+        condition: Condition,
+        found: FoundHead,
+        versioning: Versioning,
+        mut unnamed: UncommittedPayloads,
+    ) -> Result<Option<Head>> {
+        // The versions that were met may be gone by now, and the bucket keeps versions all the same.
+        let versioning =
+            if versioning == Versioning::Unset { Versioning::Suspended } else { versioning };
+        let Value { record, copy } = own;
+        let mut read = KeyRead::of_found(found);
+        let (mut races, mut maps, mut has_waited) = (0, 0, false);
+        while races < RACES_MAX && maps < MAPS_MAX {
+            // Its body may have taken long.
+            if read.found.generation < self.sets().generation(set) {
+                read = self.read_key(set, key).await?;
+            }
+            if is_sealed(read.head()) {
+                return Err(Error::Moved);
+            }
+            self.check_condition(set, key, &read, &condition).await?;
+            let versioning = self.versioning_after(key, &read, versioning).await?;
+            let is_null = versioning != Versioning::Enabled;
+            let fields = self.next_version_fields((set, key), &read, versioning, &record).await?;
+            self.preserve_head(set, key, &read, is_null).await?;
+            let kind = match record.kind() {
+                Kind::Tombstone => Kind::Marker,
+                kind => kind,
+            };
+            let fields = Fields { kind, ..fields };
+            let own = Value { record: Record::encode(&fields), copy: copy.clone() };
+            let base = read.certificate();
+            let has_ended = read.head().is_none_or(|(_, record)| is_end(record));
+            let wish = move |head: Option<&Head>| match head {
+                Some((_, record)) if has_ended && is_bridge(record) => WriteIntent::Write,
+                head if head.map(certificate_of) == base => WriteIntent::Write,
+                _ => WriteIntent::Refuse,
+            };
+            self.confirm_bucket(set, key, &own.record).await?;
+            let (ground, found) = (self.proposal_context(set, key).await?, read.found.clone());
+            self.sets().claim(set, &mut unnamed, ground.epoch).await?;
+            let mut update = Update::new(ground, key.clone(), own.clone(), &found, wish);
+            let (outcome, asked) = self.run_write(set, key, &mut update, &mut unnamed).await?;
+            match outcome {
+                Outcome::Written(slot) => {
+                    self.spread_certificate(set, key.clone(), own.record.clone(), update, asked);
+                    if is_null {
+                        self.end_replaced_null_in_background(set, key.clone(), slot);
+                    }
+                    return Ok(Some((slot, own.record)));
+                }
+                Outcome::Refused(head) => {
+                    if let Some(certificate) = update.certificate() {
+                        self.sets().certify_in_background(set, key.clone(), certificate);
+                    }
+                    // Whoever lost a race expects company: no drive counts for the fast way.
+                    let found = FoundHead { head, answered: DriveSet::EMPTY, ..found };
+                    read = KeyRead::of_found(found);
+                    races += 1;
+                }
+                Outcome::Nothing | Outcome::Busy => return Err(Error::Busy),
+                Outcome::Ended(ended) => {
+                    self.recover_from(set, key, ended, &mut has_waited).await?;
+                    read = self.read_key(set, key).await?;
+                    maps += 1;
+                }
+            }
+        }
+        Err(Error::Busy)
+    }
+
+    /// Runs a write until its outcome is known. Where drives may have its record and it ends all the same,
+    /// it goes on in its slot: on a newer map, and once with those drives that may be back in a moment.
+    async fn run_write<J>(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        update: &mut Update<J>,
+        unnamed: &mut UncommittedPayloads,
+    ) -> Result<(Outcome, DriveQuery)>
+    where
+        J: Fn(Option<&Head>) -> WriteIntent,
+    {
+        // Whatever fails meanwhile: the write may have happened.
+        let unknown = |_| Error::unknown(set);
+        let (mut waiter, mut has_waited) = (Waiter::Client, false);
+        let mut exposure = PossibleAccepts::new(
+            update.operation(),
+            self.sets().epoch(set),
+            self.sets().generation(set),
+        );
+        for _ in 0..MAPS_MAX {
+            let epoch = self.sets().epoch(set);
+            match self.sets().run(set, waiter, &mut CountedMachine(update, &mut exposure)).await {
+                (Outcome::Ended(ended), asked) if update.may_be_accepted() => {
+                    exposure.keep(asked);
+                    if update.met_full() {
+                        return Err(Error::Unknown { set, is_full: true });
+                    }
+                    // Drives that went over to a newer map meanwhile are not lacking.
+                    has_waited &= self.sets().epoch(set) == epoch;
+                    let opened = match update.met_closed() {
+                        true => Box::pin(self.reopen_bucket(key)).await,
+                        false => Err(Error::BucketClosing),
+                    };
+                    match opened {
+                        Ok(()) => {}
+                        // Nothing is decided there any more that was not when it was deleted.
+                        Err(Error::NoSuchBucket) => return Err(Error::NoSuchBucket),
+                        Err(error) => {
+                            tracing::debug!(set = set.0, ?key, ?ended, %error, "write not decided yet");
+                            self.recover_from(set, key, ended, &mut has_waited)
+                                .await
+                                .map_err(unknown)?;
+                        }
+                    }
+                    if let Some(record) = update.short_of_shards() {
+                        Box::pin(self.payload_io().rebuild_missing_shards(set, key, record)).await;
+                    }
+                    let mut ground = self.proposal_context(set, key).await.map_err(unknown)?;
+                    if update.has_expired(&ground) {
+                        let fate =
+                            Box::pin(self.resolve_expired_write(set, key, update, &mut exposure))
+                                .await;
+                        let nothing = self.sets().ask(set, Vec::new());
+                        match fate.map_err(unknown)? {
+                            RereadOutcome::GoesOn => {}
+                            RereadOutcome::NotWritten => {
+                                return Ok((
+                                    Outcome::Ended(ProposalError::OtherGeneration),
+                                    nothing,
+                                ));
+                            }
+                            RereadOutcome::NothingToDo => return Ok((Outcome::Nothing, nothing)),
+                            RereadOutcome::Unknown => return Err(Error::unknown(set)),
+                        }
+                        ground = self.proposal_context(set, key).await.map_err(unknown)?;
+                    }
+                    self.sets().claim(set, unnamed, ground.epoch).await.map_err(unknown)?;
+                    update.resume(ground);
+                    waiter = Waiter::Insistent;
+                }
+                ended => return Ok(ended),
+            }
+        }
+        Err(Error::unknown(set))
+    }
+
+    pub(crate) fn end_replaced_null_in_background(&self, set: SetIndex, key: Key, slot: Slot) {
+        let this = self.clone();
+        self.runtime().spawn(async move {
+            // Nobody finds it any more; whoever settles it ends it as well.
+            if let Err(error) = this.end_replaced_null(set, &key, slot).await {
+                tracing::debug!(set = set.0, ?key, %error, "could not remove a replaced null version");
+            }
+        });
+    }
+
+    /// Writes a record without a payload after `found`, if `wish` wants it there, whatever else may
+    /// come of it.
+    pub(crate) async fn write_after(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        record: Record,
+        mut found: FoundHead,
+        wish: impl Fn(Option<&Head>) -> WriteIntent + 'static,
+    ) -> Result<()> {
+        let (own, wish) = (Value { record, copy: None }, Rc::new(wish));
+        let mut has_waited = false;
+        for _ in 0..MAPS_MAX {
+            let (ground, wish) = (self.proposal_context(set, key).await?, Rc::clone(&wish));
+            let wish = move |head: Option<&Head>| wish(head);
+            let mut update = Update::new(ground, key.clone(), own.clone(), &found, wish);
+            let (outcome, asked) =
+                self.run_write(set, key, &mut update, &mut UncommittedPayloads::nothing()).await?;
+            match outcome {
+                Outcome::Written(_) => {
+                    self.spread_certificate(set, key.clone(), own.record, update, asked);
+                    return Ok(());
+                }
+                Outcome::Nothing | Outcome::Refused(_) => return Ok(()),
+                Outcome::Busy => break,
+                // The read waits for drives that may be back in a moment.
+                Outcome::Ended(ProposalError::Short(_)) if !has_waited => has_waited = true,
+                Outcome::Ended(ended) => {
+                    self.sets().take_newer_map(set, ended, "write new versions").await?
+                }
+            }
+            found = self.read_key_here(set, key).await?.found;
+            if is_sealed(found.head.as_ref()) {
+                return Err(Error::Moved);
+            }
+        }
+        Err(Error::Busy)
+    }
+
+    /// Waits for the drives that have not answered yet, then tells all of them what was decided. Where only
+    /// drives that rest are late, the others are not left waiting for them: until they know, whoever reads
+    /// the key has to ask all of them.
+    fn spread_certificate<J>(
+        &self,
+        set: SetIndex,
+        key: Key,
+        record: Record,
+        mut update: Update<J>,
+        mut asked: DriveQuery,
+    ) where
+        J: Fn(Option<&Head>) -> WriteIntent + 'static,
+    {
+        let this = self.clone();
+        self.runtime().spawn(async move {
+            let certificate = update.certificate().expect("it was written");
+            let start = this.runtime().now();
+            for wait in [PATIENCE_MAX, STEP_DEADLINE] {
+                while !update.everywhere() {
+                    let next = this.sets().next_answer(&mut asked, start.plus(wait)).await;
+                    let Some((drive, reply)) = next else { break };
+                    update.on_reply(drive, reply);
+                }
+                let only_who_rests =
+                    !asked.open.is_empty() && asked.open.is_subset(this.sets().backed_off(set));
+                if wait == PATIENCE_MAX && only_who_rests {
+                    this.sets().certify_in_background(set, key.clone(), certificate);
+                }
+            }
+            this.sets()
+                .certify_written(set, &key, certificate, &record, update.complete_on())
+                .await;
+            if update.met_closed()
+                && let Err(error) = this.reopen_bucket(&key).await
+            {
+                tracing::debug!(set = set.0, ?key, %error, "drives still refuse the bucket");
+            }
+        });
+    }
+}
+
+/// Whether the key's log goes on in another set.
+fn is_sealed(head: Option<&Head>) -> bool {
+    head.is_some_and(|(_, record)| record.kind() == Kind::Moved)
+}
+
+/// Whether the error means that the write did not happen and never will.
+fn is_certain(error: &Error) -> bool {
+    !matches!(error, Error::Unknown { .. })
+}
+
+/// The staged payloads that a write would leave behind if it did not happen: a fresh PUT's. Parts that
+/// a completion names belong to their parts' records, and what others may propose as well to all of them.
+fn staged_payloads(write: &Write) -> Vec<(PayloadId, Vec<DriveIndex>)> {
+    let record = &write.record;
+    let is_of_parts = record.etag().parts > 0
+        || record.form() == PayloadForm::Manifest
+        || record.payloads().nth(1).is_some();
+    if is_of_parts || write.restates || write.next_slot_only {
+        return Vec::new();
+    }
+    record
+        .payloads()
+        .filter(|layout| !layout.is_co_staged())
+        .map(|layout| {
+            let drives = layout.order[..layout.shards()].iter().map(|&d| DriveIndex(d)).collect();
+            (layout.payload, drives)
+        })
+        .collect()
+}

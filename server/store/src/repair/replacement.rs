@@ -1,0 +1,256 @@
+//! Heals a replacement drive so that it can vote ([`crate::membership`]). A full comparison copies
+//! every key known to R voting drives.
+//!
+//! Most keys are settled on all of those drives. Such a key is copied from one of them, at the cost
+//! of three single-drive messages and the shard rebuild. Any other key goes through settling, which
+//! takes several rounds to all drives.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use basalt_engine::generation::has_expired;
+use basalt_engine::record::{Layout, Record};
+use basalt_engine::request::{Certificate, Reply, Request};
+use basalt_engine::seam::Clock;
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
+use basalt_net::mailbox::Mailbox;
+use basalt_net::proposer::copy_for;
+use futures_util::stream::{self, StreamExt};
+
+use super::Repair;
+use super::differences::{Differences, DriveKeyStates, rest_of};
+use super::settle::{LARGE_BYTES, LARGE_IN_FLIGHT_MAX, SettleOutcome};
+use crate::error::Result;
+use crate::payload::admission::Admission;
+use crate::sets::query::STEP_DEADLINE;
+
+/// Records that are handed on at the same time, at least: they are small, and share the flushes of the new drive.
+const RECORDS_IN_FLIGHT: usize = 64;
+/// So many keys that the newcomer lacks are tried again at the end of a compare, for this long and at this interval.
+const LACKING_MAX: usize = 1_000;
+const LOOK_AGAIN_FOR: Duration = Duration::from_secs(20);
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
+
+/// The progress of a full comparison.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct CompareProgress {
+    /// Keys that were not at rest on the newcomer and all others, and are now, but for those lacking.
+    pub brought: u64,
+    /// Keys that the newcomer still lacks something of: it must not vote yet.
+    pub lacking: u64,
+}
+
+/// A head that all others have settled, and the generation under which one of them said so.
+struct SettledHead {
+    slot: Slot,
+    record: Record,
+    seen: u32,
+}
+
+/// The progress of copying one key to the learner.
+enum KeyCopyState {
+    /// It has everything.
+    Entirely,
+    /// Its shards are to be rebuilt before it learns the record, as in any write.
+    NeedsShards(Key, SettledHead),
+    /// It has to be settled.
+    Not(Key),
+}
+
+impl Repair {
+    /// Scans every key known to R voting drives. Keys that are not settled on all of those and the
+    /// learner are healed on every responding drive.
+    ///
+    /// A key that stays incomplete on the learner, because it is being written or a drive did not
+    /// reply, is retried before the end. Under load such keys always exist, so restarting the scan
+    /// for them would never finish.
+    pub async fn compare(&self, set: SetIndex, newcomer: DriveIndex) -> Result<CompareProgress> {
+        let mut compared = CompareProgress::default();
+        let mut lacking = Vec::new();
+        let mut differences = Differences::new(set, Some(newcomer));
+        while let Some(keys) = differences.next(self).await? {
+            compared.brought += keys.len() as u64;
+            let unsettled = self.copy_settled(set, newcomer, keys).await;
+            lacking.extend(self.bring(set, newcomer, unsettled).await);
+            // Keys that cannot be brought now do not keep the drive from getting those behind them.
+            compared.lacking += lacking.len().saturating_sub(LACKING_MAX) as u64;
+            lacking.truncate(LACKING_MAX);
+        }
+        let give_up = self.runtime().now().plus(LOOK_AGAIN_FOR);
+        while !lacking.is_empty() && self.runtime().now() < give_up {
+            self.runtime().clone().sleep(LOOK_AGAIN).await;
+            lacking = self.bring(set, newcomer, lacking).await;
+        }
+        compared.lacking += lacking.len() as u64;
+        Ok(compared)
+    }
+
+    /// Gives the newcomer the keys that are at rest on all others. Answers the keys for which that was not
+    /// enough.
+    async fn copy_settled(
+        &self,
+        set: SetIndex,
+        newcomer: DriveIndex,
+        keys: BTreeMap<Key, DriveKeyStates>,
+    ) -> Vec<Key> {
+        let handing = keys.into_iter().map(|(key, told)| self.copy_head(set, newcomer, key, told));
+        let concurrency = self.healing_concurrency(set);
+        let handed = stream::iter(handing).buffer_unordered(concurrency.max(RECORDS_IN_FLIGHT));
+        let large = &Admission::new(LARGE_IN_FLIGHT_MAX as u64);
+        let completed = handed.map(|handed| async move {
+            match handed {
+                KeyCopyState::Entirely => None,
+                KeyCopyState::Not(key) => Some(key),
+                KeyCopyState::NeedsShards(key, head) => {
+                    let _turn = match head.record.size() > LARGE_BYTES {
+                        true => Some(large.admit_at_last(1).await),
+                        false => None,
+                    };
+                    let is_there = self.copy_payload(set, newcomer, &key, &head).await;
+                    (!is_there).then_some(key)
+                }
+            }
+        });
+        let completed = completed.buffer_unordered(concurrency);
+        completed.filter_map(std::future::ready).collect().await
+    }
+
+    /// Gives the newcomer a record, and the copy that travels with it, if that is all there is of it.
+    async fn copy_head(
+        &self,
+        set: SetIndex,
+        newcomer: DriveIndex,
+        key: Key,
+        told: DriveKeyStates,
+    ) -> KeyCopyState {
+        let Some(head) = self.record_at_rest(set, newcomer, &key, &told).await else {
+            return KeyCopyState::Not(key);
+        };
+        if head.record.payloads().any(|layout| !layout.is_co_staged()) {
+            return KeyCopyState::NeedsShards(key, head);
+        }
+        match self.copy_to_learner(set, newcomer, &key, &head, &[]).await {
+            true => KeyCopyState::Entirely,
+            false => KeyCopyState::Not(key),
+        }
+    }
+
+    /// The record that all others have settled, from one of them.
+    async fn record_at_rest(
+        &self,
+        set: SetIndex,
+        newcomer: DriveIndex,
+        key: &Key,
+        told: &DriveKeyStates,
+    ) -> Option<SettledHead> {
+        let slot = rest_of(told, newcomer)?;
+        let others = told.keys().copied().filter(|drive| *drive != newcomer);
+        let source = others.min_by_key(|drive| self.sets().mailbox().remote_node(set, *drive))?;
+        let digest = Request::Digest { key: key.clone(), payload: false };
+        let Some(Reply::Digest(digest)) = self.ask_one(set, source, digest).await else {
+            return None;
+        };
+        // Whatever came since has to be settled.
+        let [held] = &digest.slots[..] else { return None };
+        let (_, record) = held.accepted.clone()?;
+        (held.slot == slot && held.settled).then_some(SettledHead {
+            slot,
+            record,
+            seen: digest.generation,
+        })
+    }
+
+    /// Has the newcomer's shards rebuilt, and then gives it the record. Answers whether it has everything now.
+    async fn copy_payload(
+        &self,
+        set: SetIndex,
+        newcomer: DriveIndex,
+        key: &Key,
+        head: &SettledHead,
+    ) -> bool {
+        let record = &head.record;
+        let Ok(payloads) = self.payload_io().payloads_of(key, record).await else { return false };
+        let drives = BTreeSet::from([newcomer]);
+        let completed =
+            self.payload_io().complete_shards(set, key, record, &payloads, &drives).await;
+        let listed = payloads.get(record.payload_count()..).unwrap_or_default();
+        completed.drives.contains(newcomer)
+            && self.copy_to_learner(set, newcomer, key, head, listed).await
+    }
+
+    /// Has the newcomer learn a record that all others have settled, and call it settled as well. Answers whether
+    /// it has everything of it.
+    async fn copy_to_learner(
+        &self,
+        set: SetIndex,
+        newcomer: DriveIndex,
+        key: &Key,
+        head: &SettledHead,
+        listed: &[Layout],
+    ) -> bool {
+        let (slot, record) = (head.slot, &head.record);
+        let is_copied = record
+            .payloads()
+            .next()
+            .is_some_and(|layout| layout.is_co_staged() && layout.shard_of(newcomer.0).is_some());
+        let copy = if is_copied { self.copy_in_hand(set, record).await } else { None };
+        let copy = copy_for(record, newcomer, copy.as_ref());
+        if has_expired(head.seen, self.sets().generation(set)) {
+            return false;
+        }
+        let epoch = self.sets().map(set).epoch;
+        let learn = Request::Learn { epoch, key: key.clone(), slot, record: record.clone(), copy };
+        let learned = self.ask_one(set, newcomer, learn).await;
+        if !matches!(learned, Some(Reply::Accepted { has_shards: true })) {
+            return false;
+        }
+        let certificate = Certificate { slot, operation: record.operation() };
+        // What it does not hear of now, the next compare finds.
+        let newcomer = DriveSet::one(newcomer);
+        let _ = self.sets().certify_settled(set, newcomer, key, certificate, listed).await;
+        self.note_settled();
+        true
+    }
+
+    async fn ask_one(&self, set: SetIndex, drive: DriveIndex, request: Request) -> Option<Reply> {
+        let mut replies = self.sets().mailbox().send(set, vec![(drive, request)]);
+        let deadline = self.runtime().now().plus(STEP_DEADLINE);
+        self.sets().next_before(&mut replies, deadline).await.map(|(_, reply)| reply)
+    }
+
+    /// Brings keys to every drive that answers, some at a time. Those come back of which the newcomer
+    /// still lacks something, or may.
+    async fn bring(&self, set: SetIndex, newcomer: DriveIndex, keys: Vec<Key>) -> Vec<Key> {
+        let bringing = keys.into_iter().map(|key| async move {
+            let brought = match self.settle_key(set, &key).await {
+                Ok(SettleOutcome::Absent) => Ok(true),
+                Ok(_) => self.is_complete_on(set, &key, newcomer).await,
+                Err(error) => Err(error),
+            };
+            // Unreadable, or drives do not answer: it keeps the newcomer waiting.
+            let is_there = brought.unwrap_or_else(|error| {
+                tracing::debug!(set = set.0, %error, "a key is not healed onto the new drive yet");
+                false
+            });
+            (!is_there).then_some(key)
+        });
+        // The sizes of these objects are not known: all count as large.
+        let concurrency = self.healing_concurrency(set).min(LARGE_IN_FLIGHT_MAX);
+        let brought = stream::iter(bringing).buffer_unordered(concurrency);
+        brought.filter_map(std::future::ready).collect().await
+    }
+
+    async fn is_complete_on(&self, set: SetIndex, key: &Key, drive: DriveIndex) -> Result<bool> {
+        let Some((slot, record)) = self.registers().decide_head(set, key).await? else {
+            return Ok(true);
+        };
+        let digests = self.sets().digests(set, key).await;
+        let held = digests.get(&drive).and_then(|digest| {
+            digest.slots.iter().find(|held| held.slot >= slot && held.certified)
+        });
+        // What nobody has cannot be brought to anybody, and keeps no drive from voting.
+        let is_whole = |has_shards| has_shards || self.is_gone(set, key, &(slot, record.clone()));
+        Ok(held.is_some_and(|held| held.slot > slot || is_whole(held.has_shards)))
+    }
+}

@@ -1,0 +1,211 @@
+//! Runs queued replication tasks: deletions of versions, and the scan of existing objects after a
+//! change of rules.
+
+use basalt_engine::seam::{Clock, Random};
+use basalt_engine::units::{Key, Keyspace};
+use bytes::Bytes;
+use futures_util::future::join_all;
+
+use super::Replication;
+use crate::api::bucket_config::RulesRevision;
+use crate::api::{Bucket, Deletion, ListVersions, ListedVersion, Tags, Versioning, VersionsFrom};
+use crate::error::{Error, Result};
+use crate::format::replication_status::VersionReplication;
+use crate::object::routed::RoutedKey;
+use crate::placement::SYSTEM_SET;
+use crate::register::noncurrent::Version;
+use crate::register::records::own_id;
+use crate::register::skipped::SkippedItems;
+use crate::replication_queue::QUICK_WRITE;
+use crate::replication_queue::tasks::{
+    Bookmark, CATCHING_UP, KEYS_IN_FLIGHT, NAMING_TAKES_MS, PAGE, PendingRemoval, REPEAT_AFTER_MS,
+    chore_key,
+};
+use crate::rules::replication::{ReplicatedChange, Rules, Targets};
+use crate::version::VersionName;
+
+/// The bookmark of a walk that has skipped versions, and is repeated after its end. An empty key stands for the pause
+/// before that. Earlier releases cannot parse it, and start again.
+type AfterSkipping = (String, String, bool);
+
+impl Replication {
+    /// Whether the version is deleted. If the deletion `is_for_sites` and a site has replicated the
+    /// version here again, it is deleted again unless it is now under retention or legal hold. With
+    /// other targets it may have been restored on purpose.
+    pub async fn has_removed(
+        &self,
+        bucket: &Bucket,
+        removal: &PendingRemoval,
+        is_for_sites: bool,
+    ) -> Result<bool> {
+        let Some(name) = VersionName::parse(&removal.name) else { return Ok(false) };
+        let key = Bytes::from(removal.key.clone());
+        let object = Key::new(Keyspace::Objects, bucket.incarnation, &key);
+        let find = async |home: RoutedKey| {
+            let read = home.registers().read_key(home.place.set, &object).await?;
+            home.registers().version_named(home.place.set, &object, &read, name, false).await
+        };
+        let Some(Version { record, .. }) =
+            self.objects().read_routed(&bucket.name, &key, find).await?
+        else {
+            return Ok(true);
+        };
+        let has_returned = VersionReplication::of(record.metadata()).is_replica
+            && own_id(record.version()).as_str() != removal.alias;
+        if !has_returned || !is_for_sites {
+            return Ok(false);
+        }
+        let deletion = Deletion { version: Some(name), ..Deletion::of(key) };
+        match self.objects().remove_replica(&bucket.name, &deletion).await {
+            Err(Error::Protected { .. }) => return Ok(false),
+            removed => removed?,
+        };
+        tracing::info!(
+            bucket = bucket.name,
+            key = removal.key,
+            version = removal.name,
+            "a site replicated a version that a client had deleted; deleting it again"
+        );
+        Ok(true)
+    }
+
+    /// Stores what is `left` of a deletion task. The task ends when no target is pending.
+    pub async fn note_removal(
+        &self,
+        bucket: &Bucket,
+        chore: &str,
+        left: &PendingRemoval,
+    ) -> Result<()> {
+        let left = Some(left).filter(|left| !left.owed.is_empty());
+        self.replication_queue().set_task(chore_key(bucket.incarnation, chore), left).await
+    }
+
+    /// Marks the next page of existing versions as pending under rules that are newer than they
+    /// are. Returns whether the scan can continue.
+    pub async fn catch_up_with_rules(&self, bucket: &Bucket) -> Result<bool> {
+        let key = chore_key(bucket.incarnation, CATCHING_UP);
+        let before = self.registers().read_key(SYSTEM_SET, &key).await?;
+        let Some(chore) = before.live() else { return Ok(false) };
+        let (bookmark, has_skipped) =
+            match serde_json::from_slice::<AfterSkipping>(&chore.metadata()) {
+                Ok((key, name, _)) if !key.is_empty() => (Some((key, name)), true),
+                Ok(_) if self.runtime().wall().0 < chore.modified_ms() + REPEAT_AFTER_MS => {
+                    return Ok(false);
+                }
+                _ => (
+                    serde_json::from_slice::<Bookmark>(&chore.metadata()).unwrap_or_default(),
+                    false,
+                ),
+            };
+        // In this order: rules are named before their chore is written.
+        let bucket = self.registers().read_bucket(&bucket.name).await?;
+        if let Ok(awaited) = serde_json::from_slice(&chore.metadata())
+            && bucket.replication != Some(RulesRevision(awaited))
+            && self.runtime().wall().0 < chore.modified_ms() + NAMING_TAKES_MS
+        {
+            return Ok(false);
+        }
+        if bookmark.is_none() {
+            self.runtime().sleep(2 * QUICK_WRITE).await;
+        }
+        let aside = SkippedItems::new("replication of existing versions");
+        let next = match self
+            .replication_queue()
+            .rules(&bucket)
+            .await?
+            .filter(|rules| rules.send_existing())
+        {
+            Some(rules) => self.catch_up_behind(&bucket, &rules, bookmark, &aside).await?,
+            None => None,
+        };
+        let after = (&before, before.condition());
+        let written = if has_skipped || aside.count() > 0 {
+            let (behind, name) = next.clone().unwrap_or_default();
+            self.replication_queue().write_task(key, after, Some(&(behind, name, true))).await
+        } else {
+            self.replication_queue().write_task(key, after, next.is_some().then_some(&next)).await
+        };
+        match written {
+            // It has begun anew.
+            Err(Error::PreconditionFailed | Error::NoSuchKey) => Ok(true),
+            written => written.map(|()| next.is_some()),
+        }
+    }
+
+    pub(crate) async fn catch_up_behind(
+        &self,
+        bucket: &Bucket,
+        rules: &Rules,
+        bookmark: Bookmark,
+        aside: &SkippedItems,
+    ) -> Result<Bookmark> {
+        let after = bookmark.and_then(|(key, name)| {
+            Some(VersionsFrom::Version(key.into(), VersionName::parse(&name)?))
+        });
+        let (name, prefix) = (bucket.name.clone(), Bytes::new());
+        let list = ListVersions { bucket: name, prefix, delimiter: None, after, limit: PAGE };
+        let listing = self.lister().list_versions_for(list, Some(aside)).await?;
+        let lacking = lacking(bucket, rules, listing.entries);
+        let keys: Vec<_> = lacking.chunk_by(|one, next| one.0 == next.0).collect();
+        let named = rules.targets();
+        let owe = async |versions: &[(Bytes, VersionName, Targets)]| {
+            for (key, name, owed) in versions {
+                let noted = self.change_status(bucket, key, *name, |tab, _| {
+                    tab.arrived.retain(|target| named.contains(target));
+                    tab.owed.extend(owed);
+                });
+                match noted.await {
+                    Err(Error::InvalidAnnex(why)) => {
+                        tracing::warn!(
+                            bucket = bucket.name,
+                            ?key,
+                            why,
+                            "a version is not replicated; write it again"
+                        );
+                    }
+                    Err(error) => {
+                        let key = Key::new(Keyspace::Objects, bucket.incarnation, key);
+                        aside.add(&self.registers(), &key, &error).await;
+                    }
+                    Ok(()) => {}
+                }
+            }
+        };
+        for keys in keys.chunks(KEYS_IN_FLIGHT) {
+            join_all(keys.iter().map(|versions| owe(versions))).await;
+        }
+        Ok(match listing.next {
+            Some(VersionsFrom::Version(key, name)) => {
+                Some((String::from_utf8_lossy(&key).into_owned(), name.to_string()))
+            }
+            _ => None,
+        })
+    }
+}
+
+/// Which targets lack which of these versions, and are not owed them yet. The oldest of a key comes first.
+fn lacking(
+    bucket: &Bucket,
+    rules: &Rules,
+    entries: Vec<ListedVersion>,
+) -> Vec<(Bytes, VersionName, Targets)> {
+    let mut lacking = Vec::new();
+    // A delete marker goes by the tags of what it covers.
+    let mut covered = (Bytes::new(), Tags::new());
+    for entry in entries.into_iter().rev() {
+        let ListedVersion::Version { object, name, is_marker, .. } = entry else { continue };
+        if !is_marker || covered.0 != object.key {
+            covered = (object.key.clone(), object.attributes().1);
+        }
+        let tab = VersionReplication::of(object.kept);
+        let mut owed =
+            rules.owed(ReplicatedChange::Existing { is_marker }, &object.key, Some(&covered.1));
+        owed.retain(|target| !tab.owed.contains(target) && !tab.arrived.contains(target));
+        owed.retain(|target| !tab.is_replica || rules.hand_on(*target, object.modified_ms));
+        let is_versioned = bucket.versioning_of(&object.key) == Versioning::Enabled;
+        if is_versioned && !object.is_lost && !owed.is_empty() {
+            lacking.push((object.key, name, owed));
+        }
+    }
+    lacking
+}

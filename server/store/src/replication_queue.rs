@@ -1,0 +1,290 @@
+//! The stored state of bucket replication: the rules, and the pending replication that writes
+//! record under them. This module never contacts a target. See `docs/operating/replication.md` for
+//! the guarantees.
+//!
+//! Invariants: a version's pending replication is stored in its record and so committed with it. A
+//! bucket with rules is versioned. A bucket without rules costs no extra read.
+
+pub(crate) mod tasks;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::record::{ExternalVersionId, Fields, Kind, Record};
+use basalt_engine::seam::{Clock, Moment, Random, Spawn};
+use basalt_engine::units::{Key, SetIndex, VersionId};
+use basalt_net::reader::Head;
+use bytes::Bytes;
+
+use crate::api::bucket_config::RulesRevision;
+use crate::api::{Bucket, Tags, Versioning};
+use crate::bucket::{Buckets, BucketsState};
+use crate::error::{Error, Result};
+use crate::format::metadata::decode_metadata;
+use crate::format::replication_status::VersionReplication;
+use crate::handle::Handle;
+use crate::register::head::KeyRead;
+use crate::register::records::own_id;
+use crate::register::{RegisterState, Registers};
+use crate::rules::replication::{ReplicatedChange, Rules};
+use crate::sets::ErasureSets;
+
+pub use tasks::PendingRemoval;
+
+/// Editions that a core has at hand.
+const EDITIONS_MAX: usize = 1000;
+/// Times that rules are looked for which others replace meanwhile.
+const ATTEMPTS: u32 = 16;
+/// What is written within this time is taken to be there when a listing for later rules begins.
+pub(crate) const QUICK_WRITE: Duration = Duration::from_millis(500);
+
+/// A core's cache of replication rules. Revisions are immutable.
+#[derive(Default)]
+pub(crate) struct ReplicationRulesCache(RefCell<BTreeMap<RulesRevision, Rc<Rules>>>);
+
+fn setting_of(edition: RulesRevision) -> String {
+    format!("replication/{:016x}", edition.0)
+}
+
+fn tags_of(record: &Record) -> Tags {
+    decode_metadata(record.metadata()).unwrap_or_default().1
+}
+
+/// Notes what a new version owes. A delete marker goes by the `tags` of what it covers.
+pub(crate) fn owe_new(fields: &mut Fields, rules: &Rules, key: &[u8], tags: &Tags) {
+    let news = if fields.kind == Kind::Marker {
+        ReplicatedChange::Marker
+    } else {
+        ReplicatedChange::Version
+    };
+    let owed = rules.owed(news, key, Some(tags));
+    if !owed.is_empty() {
+        fields.extension.external_id.get_or_insert(own_id(fields.version));
+        VersionReplication { owed, ..VersionReplication::default() }.write(fields);
+    }
+}
+
+/// Notes what a version owes whose tags or protection a client has changed, and that had this `tab`.
+pub(crate) fn owe_change(
+    fields: &mut Fields,
+    mut tab: VersionReplication,
+    rules: Option<&Rules>,
+    key: &[u8],
+) {
+    if let Some(rules) = rules {
+        let (_, tags) = decode_metadata(fields.metadata.clone()).unwrap_or_default();
+        let news = if tab.is_replica {
+            ReplicatedChange::ChangeOfReplica
+        } else {
+            ReplicatedChange::Version
+        };
+        tab.owed.extend(rules.owed(news, key, Some(&tags)));
+        // Who has the version is told even of tags by which it would not have got it.
+        tab.owed.extend(tab.arrived.intersection(&rules.owed(news, key, None)));
+    }
+    if tab != VersionReplication::default() {
+        tab.write(fields);
+    }
+}
+
+/// What an upload keeps of the object to be, which may be the replica of an `original`.
+pub(crate) fn upload_attributes(attributes: Bytes, original: Option<ExternalVersionId>) -> Bytes {
+    match original {
+        Some(_) => VersionReplication { id_to_be: original, ..VersionReplication::replica() }
+            .among(attributes),
+        None => attributes,
+    }
+}
+
+/// Makes the object of an upload the replica that it was begun as, or notes what it owes.
+pub(crate) fn note_completed(
+    fields: &mut Fields,
+    original_ms: Option<u64>,
+    rules: Option<&Rules>,
+    key: &[u8],
+) -> Result<()> {
+    match (VersionReplication::of(fields.metadata.clone()).id_to_be, original_ms, rules) {
+        (Some(id), Some(modified_ms), _) => ReplicaOrigin { id, modified_ms }.stamp(fields),
+        (None, None, Some(rules)) => {
+            let (_, tags) = decode_metadata(fields.metadata.clone()).unwrap_or_default();
+            owe_new(fields, rules, key, &tags);
+        }
+        (None, None, None) => {}
+        _ => {
+            return Err(Error::InvalidAnnex(
+                "a multipart upload must be both created and completed as a replica, or neither",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Stores replication rules and queues replication tasks.
+pub type ReplicationQueue = Handle<QueueState>;
+
+/// The layers that [`ReplicationQueue`] uses, and its state on one core.
+pub struct QueueState {
+    sets: ErasureSets,
+    registers: Rc<RegisterState>,
+    buckets: Rc<BucketsState>,
+
+    rules_cache: ReplicationRulesCache,
+}
+
+impl QueueState {
+    pub(crate) fn new(
+        sets: &ErasureSets,
+        registers: &Rc<RegisterState>,
+        buckets: &Rc<BucketsState>,
+    ) -> Rc<Self> {
+        Rc::new(Self {
+            sets: sets.clone(),
+            registers: registers.clone(),
+            buckets: buckets.clone(),
+            rules_cache: ReplicationRulesCache::default(),
+        })
+    }
+}
+
+impl ReplicationQueue {
+    fn runtime(&self) -> &RuntimeHandle {
+        self.state.sets.runtime()
+    }
+
+    fn sets(&self) -> &ErasureSets {
+        &self.state.sets
+    }
+
+    fn registers(&self) -> Registers {
+        self.layer(&self.state.registers)
+    }
+
+    fn buckets(&self) -> Buckets {
+        self.layer(&self.state.buckets)
+    }
+
+    /// Sets the replication rules for every write that starts after this returns.
+    pub async fn set_rules(&self, bucket: &str, rules: Option<&Rules>) -> Result<()> {
+        let new = rules.map(|_| RulesRevision(self.runtime().random_u64()));
+        if let Some((edition, rules)) = new.zip(rules) {
+            self.sets().require_sets_upgraded("replication").await?;
+            let stored = serde_json::to_vec(rules).expect("texts, numbers and lists");
+            self.buckets().set_setting(bucket, &setting_of(edition), Some(stored.into())).await?;
+        }
+        let sending_existing = new.filter(|_| rules.is_some_and(Rules::send_existing));
+        if let Some(edition) = sending_existing {
+            self.begin_catching_up(
+                self.registers().read_bucket(bucket).await?.incarnation,
+                Some(edition),
+            )
+            .await?;
+        }
+        let before = self.buckets().name_replication(bucket, new).await?;
+        // Other rules may have been set in between, and caught up with.
+        if sending_existing.is_some() {
+            self.begin_catching_up(before.incarnation, None).await?;
+        }
+        if let Some(former) = before.replication.filter(|former| Some(*former) != new)
+            && let Err(error) = self.buckets().set_setting(bucket, &setting_of(former), None).await
+        {
+            tracing::debug!(bucket, %error, "could not remove the previous replication rules; they have no effect");
+        }
+        Ok(())
+    }
+
+    /// The replication rules of the bucket as read, or newer rules that have replaced them.
+    pub async fn rules(&self, bucket: &Bucket) -> Result<Option<Rc<Rules>>> {
+        let mut named = bucket.replication;
+        for _ in 0..ATTEMPTS {
+            let Some(edition) = named else { return Ok(None) };
+            if let Some(rules) = self.state.rules_cache.0.borrow().get(&edition) {
+                return Ok(Some(Rc::clone(rules)));
+            }
+            let setting = setting_of(edition);
+            let Some(stored) = self.buckets().setting(&bucket.name, &setting).await? else {
+                named = Box::pin(self.registers().read_bucket(&bucket.name)).await?.replication;
+                continue;
+            };
+            let Ok(rules) = serde_json::from_slice(&stored) else { break };
+            let mut known = self.state.rules_cache.0.borrow_mut();
+            if known.len() >= EDITIONS_MAX {
+                known.clear();
+            }
+            return Ok(Some(Rc::clone(known.entry(edition).or_insert(Rc::new(rules)))));
+        }
+        Err(Error::ReplicationUnreadable)
+    }
+
+    /// Those that a write of this key goes by: a key that keeps no versions is not replicated.
+    pub(crate) async fn rules_for_key(
+        &self,
+        bucket: &Bucket,
+        key: &[u8],
+    ) -> Result<Option<Rc<Rules>>> {
+        match bucket.replication.is_some() && bucket.versioning_of(key) == Versioning::Enabled {
+            true => self.rules(bucket).await,
+            false => Ok(None),
+        }
+    }
+
+    /// To be called after versions were written to a bucket that was read, with that `edition`, after they had `begun`. The
+    /// listing for existing versions waits for quick writes only; behind a slow one it begins anew.
+    pub(crate) fn catch_up_behind_write(
+        &self,
+        bucket: &str,
+        edition: Option<RulesRevision>,
+        begun: Moment,
+    ) {
+        if self.runtime().now().since(begun) < QUICK_WRITE {
+            return;
+        }
+        let (this, name) = (self.clone(), bucket.to_owned());
+        self.runtime().spawn(async move {
+            let look = async {
+                let now = this.registers().read_bucket(&name).await?;
+                if now.replication != edition
+                    && this.rules(&now).await?.is_some_and(|rules| rules.send_existing())
+                {
+                    this.begin_catching_up(now.incarnation, None).await?;
+                }
+                Ok::<(), Error>(())
+            };
+            if let Err(error) = Box::pin(look).await {
+                tracing::debug!(bucket = name, %error, "a slow write may have missed new rules");
+            }
+        });
+    }
+
+    /// Notes what a delete marker owes that follows the head that was `read`.
+    pub(crate) async fn mark_marker_pending(
+        &self,
+        (set, key): (SetIndex, &Key),
+        read: &KeyRead,
+        rules: &Rules,
+        marker: Record,
+    ) -> Result<Record> {
+        let covered = self.registers().current_version(set, key, read, false).await?;
+        let tags = covered.map(|version| tags_of(&version.record)).unwrap_or_default();
+        let mut fields = marker.fields();
+        owe_new(&mut fields, rules, key.name(), &tags);
+        Ok(Record::encode(&fields))
+    }
+}
+
+/// The attributes that a replica keeps from its source version.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ReplicaOrigin {
+    pub id: ExternalVersionId,
+    pub modified_ms: u64,
+}
+
+impl ReplicaOrigin {
+    pub(crate) fn stamp(self, fields: &mut Fields) {
+        fields.modified_ms = self.modified_ms;
+        fields.extension.external_id = Some(self.id);
+        VersionReplication::replica().write(fields);
+    }
+}

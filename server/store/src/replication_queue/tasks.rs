@@ -1,0 +1,175 @@
+//! Replication tasks that no version's record can hold: replicating a version's deletion, and
+//! scanning versions that predate the rules. Each task is a system key that includes the bucket's
+//! incarnation and is marked as pending replication, so drives list it like a pending version.
+//!
+//! Invariant: a deletion's task is durable before the version is deleted. It records that the
+//! deletion was requested, not that it happened. A site that may have sent a version to another
+//! site also sends it the deletion, whatever its origin.
+
+use basalt_engine::record::{Fields, Kind, PendingFlags, Record, RecordExtension};
+use basalt_engine::seam::{Clock, Random};
+use basalt_engine::units::{Incarnation, Key, Keyspace};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use super::{ReplicationQueue, tags_of};
+use crate::api::bucket_config::RulesRevision;
+use crate::api::{Bucket, Condition};
+use crate::error::Result;
+use crate::format::replication_status::VersionReplication;
+use crate::lifecycle::Lifecycle;
+use crate::placement::SYSTEM_SET;
+use crate::register::head::KeyRead;
+use crate::register::noncurrent::Version;
+use crate::register::range::Range;
+use crate::register::records::own_id;
+use crate::register::write::Write;
+use crate::rules::lifecycle::succession::VersionPosition;
+use crate::rules::replication::{ReplicatedChange, Rules, TargetId, Targets};
+
+pub(crate) const REMOVALS: &str = "replication-removal/";
+pub(crate) const CATCHING_UP: &str = "replication-existing";
+pub(crate) const PAGE: u32 = 500;
+pub(crate) const KEYS_IN_FLIGHT: usize = 16;
+/// Rules that their bucket does not name after this have failed to be set.
+pub(crate) const NAMING_TAKES_MS: u64 = 10 * 60 * 1000;
+/// Between a walk that has skipped versions and the next one.
+pub(crate) const REPEAT_AFTER_MS: u64 = 60 * 1000;
+
+/// A version deletion that is pending replication.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PendingRemoval {
+    pub key: String,
+    pub name: String,
+    /// What the version is called at a target that does not take its name. Each arrival here has another.
+    pub alias: String,
+    pub owed: Targets,
+    pub asked_ms: u64,
+}
+
+/// The key and version after which the scan of existing versions resumes.
+pub(crate) type Bookmark = Option<(String, String)>;
+
+pub(crate) fn chore_key(bucket: Incarnation, name: &str) -> Key {
+    Key::new(Keyspace::System, bucket, name.as_bytes())
+}
+
+impl ReplicationQueue {
+    /// `None` ends it.
+    pub(crate) async fn write_task(
+        &self,
+        key: Key,
+        (before, condition): (&KeyRead, Condition),
+        chore: Option<&impl Serialize>,
+    ) -> Result<()> {
+        let Some(chore) = chore else {
+            let write = Write::tombstone(key, self.registers().tombstone(), condition, before);
+            return self.registers().write_key(SYSTEM_SET, write).await;
+        };
+        let value = serde_json::to_vec(chore).expect("texts and numbers");
+        let extension =
+            RecordExtension { pending: PendingFlags::REPLICATION, ..RecordExtension::default() };
+        let record = Record::encode(&Fields {
+            extension,
+            ..self.registers().system_record(value.into()).fields()
+        });
+        self.registers()
+            .write_key(SYSTEM_SET, Write::staged(key, record, condition, before, None))
+            .await
+    }
+
+    pub(crate) async fn set_task(&self, key: Key, chore: Option<&impl Serialize>) -> Result<()> {
+        let this = self.for_records();
+        let before = this.registers().read_key(SYSTEM_SET, &key).await?;
+        this.write_task(key, (&before, Condition::None), chore).await
+    }
+
+    /// To be called before a version of `object` is removed.
+    pub(crate) async fn queue_removal(
+        &self,
+        object: &Key,
+        version: &Version,
+        rules: &Rules,
+        deleter: DeleteOrigin,
+    ) -> Result<()> {
+        let (record, tab) = (&version.record, VersionReplication::of(version.record.metadata()));
+        let owed = match deleter {
+            DeleteOrigin::Client => {
+                let is_filtered = record.kind() != Kind::Marker && tab.arrived.is_empty();
+                let tags = is_filtered.then(|| tags_of(record));
+                rules.owed(ReplicatedChange::Removal, object.name(), tags.as_ref())
+            }
+            // What was sent from here may have reached a site after the removal did.
+            DeleteOrigin::OtherStore => {
+                let is_sent =
+                    |site: &TargetId| !tab.is_replica || rules.hand_on(*site, record.modified_ms());
+                rules.sites().into_iter().filter(is_sent).collect()
+            }
+            DeleteOrigin::Lifecycle(_) => Targets::new(),
+        };
+        let removal = PendingRemoval {
+            key: String::from_utf8_lossy(object.name()).into_owned(),
+            name: version.name().to_string(),
+            alias: own_id(record.version()).as_str().to_owned(),
+            owed,
+            asked_ms: self.runtime().wall().0,
+        };
+        if removal.owed.is_empty() {
+            return Ok(());
+        }
+        let name = format!("{REMOVALS}{:032x}", self.runtime().random_u128());
+        self.set_task(chore_key(object.bucket(), &name), Some(&removal)).await
+    }
+
+    pub async fn pending_removal(
+        &self,
+        bucket: &Bucket,
+        chore: &str,
+    ) -> Result<Option<PendingRemoval>> {
+        let read =
+            self.registers().read_key(SYSTEM_SET, &chore_key(bucket.incarnation, chore)).await?;
+        Ok(read.live().and_then(|record| serde_json::from_slice(&record.metadata()).ok()))
+    }
+
+    pub async fn has_pending_removals(&self, bucket: &Bucket) -> Result<bool> {
+        let mut chores = Range::all(SYSTEM_SET, chore_key(bucket.incarnation, REMOVALS));
+        Ok(chores.next(&self.registers()).await?.is_some())
+    }
+
+    /// It waits for rules that are `awaited`: who names them may be cut off right after that.
+    pub(super) async fn begin_catching_up(
+        &self,
+        bucket: Incarnation,
+        awaited: Option<RulesRevision>,
+    ) -> Result<()> {
+        let awaited = awaited.map(|edition| edition.0);
+        self.set_task(chore_key(bucket, CATCHING_UP), Some(&awaited)).await
+    }
+
+    /// Whether some existing versions may not be marked as pending yet.
+    pub async fn is_catching_up(&self, bucket: &Bucket) -> Result<bool> {
+        let key = chore_key(bucket.incarnation, CATCHING_UP);
+        Ok(bucket.replication.is_some()
+            && self.registers().read_key(SYSTEM_SET, &key).await?.live().is_some())
+    }
+}
+
+/// The origin of a deletion.
+#[derive(Clone, Copy)]
+pub(crate) enum DeleteOrigin {
+    Client,
+    /// A rule, which has judged the version in that standing. In another it fails as a condition does.
+    Lifecycle(VersionPosition),
+    /// Where a client has removed the version.
+    OtherStore,
+}
+
+impl DeleteOrigin {
+    pub(crate) fn standing(self) -> Option<VersionPosition> {
+        match self {
+            Self::Lifecycle(standing) => Some(standing),
+            Self::Client | Self::OtherStore => None,
+        }
+    }
+}

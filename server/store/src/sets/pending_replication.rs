@@ -1,0 +1,42 @@
+//! Asks the drives of a set for the keys that have pending replication.
+
+use std::collections::BTreeMap;
+
+use basalt_engine::request::{Reply, Request};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
+
+use super::ErasureSets;
+
+const PAGE: u32 = 256;
+
+impl ErasureSets {
+    /// As [`Self::pending`], with the drives that have answered.
+    pub(crate) async fn pending_of_drives(
+        &self,
+        set: SetIndex,
+        after: Option<Key>,
+    ) -> (BTreeMap<Key, Slot>, bool, DriveSet) {
+        let (mut keys, mut bound) = (BTreeMap::<Key, Slot>::new(), None::<Key>);
+        let mut heard = DriveSet::EMPTY;
+        if !self.is_upgraded(set).await {
+            return (keys, false, heard);
+        }
+        let request = Request::Pending { after, limit: PAGE };
+        let drives = (0..self.drive_count(set) as u8).map(DriveIndex);
+        let requests = drives.map(|drive| (drive, request.clone())).collect();
+        let mut replies = self.mailbox().send(set, requests);
+        while let Some((drive, reply)) = replies.next().await {
+            let Reply::Scanned { entries, more } = reply else { continue };
+            heard.insert(drive);
+            let last = entries.last().filter(|_| more).map(|entry| entry.key.clone());
+            bound = bound.into_iter().chain(last).min();
+            for entry in entries {
+                let slot = keys.entry(entry.key).or_insert(entry.slot);
+                *slot = entry.slot.max(*slot);
+            }
+        }
+        keys.retain(|key, _| bound.as_ref().is_none_or(|bound| key <= bound));
+        (keys, bound.is_some(), heard)
+    }
+}

@@ -1,0 +1,151 @@
+//! Protects a staged payload until its record is decided. Until then only its writer knows that it
+//! is needed.
+//!
+//! Drives report such a payload as an orphan, and it is eventually freed. But the writer may only
+//! be stalled. It would then decide a record whose payload is gone, hiding the previous version.
+//! Two rules prevent this:
+//!
+//! - Orphan collection first renews the set's map. A record proposed earlier is then either
+//!   rejected or reported by some drive.
+//! - If the map has changed since before staging, the writer proposes only after enough drives
+//!   confirm that they hold the payload and will keep it for now.
+
+use std::time::Duration;
+
+use basalt_engine::drive::READ_GRACE_PERIOD;
+use basalt_engine::record::Layout;
+use basalt_engine::seam::{Clock, Moment};
+use basalt_engine::units::{Epoch, SetIndex};
+
+use super::ErasureSets;
+use crate::error::{Error, Result};
+
+/// The staged payloads of a write whose record is undecided.
+pub(crate) struct UncommittedPayloads {
+    layouts: Vec<Layout>,
+    /// Under this map it is there.
+    epoch: Option<Epoch>,
+}
+
+impl UncommittedPayloads {
+    /// Payload that was staged after the map of `epoch` was seen.
+    pub(crate) fn new(layouts: Vec<Layout>, epoch: Option<Epoch>) -> Self {
+        Self { layouts, epoch }
+    }
+
+    pub(crate) fn nothing() -> Self {
+        Self::new(Vec::new(), None)
+    }
+}
+
+impl ErasureSets {
+    /// To be called before a record is proposed that names the payload, under the map of `epoch`.
+    pub(crate) async fn claim(
+        &self,
+        set: SetIndex,
+        unnamed: &mut UncommittedPayloads,
+        epoch: Epoch,
+    ) -> Result<()> {
+        if unnamed.epoch == Some(epoch) || unnamed.layouts.is_empty() {
+            return Ok(());
+        }
+        if !self.keep_to_acknowledge(unnamed.layouts.iter().cloned()).await {
+            let action = "keep the uploaded data until it is committed (upload it again)";
+            return Err(Error::Unavailable { set, action, short_by: 1 });
+        }
+        unnamed.epoch = Some(epoch);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use basalt_engine::record::{Etag, Fields, Kind, PayloadForm, Record};
+    use basalt_engine::request::Orphan;
+    use basalt_engine::subset::DriveSet;
+    use basalt_engine::units::{Key, Keyspace, OperationId, VersionId};
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::api::{Condition, StorageClass};
+    use crate::membership::MapRenewal;
+    use crate::register::write::Write;
+    use crate::staging::stage::{self, BytesSource};
+    use crate::testing::TestStore;
+
+    const BYTES: usize = 100_000;
+    const OPERATION: OperationId = OperationId(7);
+
+    /// What becomes of a write whose writer was stopped before it proposed, while somebody looked for payload that
+    /// nobody names, and `freed` that of the writer. Then whether the key has a version.
+    fn write_late(freed: bool) -> (Result<()>, bool) {
+        let world = TestStore::new(1, 1_700_000_000_000);
+        let store = world.store.for_records();
+        world.simulation.block_on(&world.runtime, async move {
+            let bucket = store.buckets().create("bucket").await.expect("all is well").incarnation;
+            let place = store.registers().place("bucket", b"key");
+            let (set, key) = (place.set, Key::new(Keyspace::Objects, bucket, b"key"));
+            let before = store.registers().read_key(set, &key).await.expect("all is well");
+            let layout = store.stager().layout(
+                OPERATION,
+                place,
+                StorageClass::Standard,
+                BYTES as u64,
+                0,
+                &before,
+            );
+            let layout = layout.expect("all drives are there").expect("it is not empty");
+            let mut body = BytesSource::new(Bytes::from(vec![1; BYTES]));
+            let staged =
+                stage::stage(&store.stager(), &key, OPERATION, layout.clone(), &mut body).await;
+            let staged = staged.expect("all is well");
+
+            store
+                .membership()
+                .fence_writers(set, &mut MapRenewal::default())
+                .await
+                .expect("all is well");
+            if freed {
+                let orphan = Orphan {
+                    payload: layout.payload,
+                    key: key.clone(),
+                    operation: OPERATION,
+                    predates_restart: false,
+                    idle: Duration::ZERO,
+                    sealed: true,
+                };
+                let drives: Vec<_> = DriveSet::all(4).iter().collect();
+                assert_eq!(store.repair().free_orphan(set, &drives, &orphan).await, Ok(4));
+            }
+
+            let record = Record::encode(&Fields {
+                operation: OPERATION,
+                version: VersionId(OPERATION.0),
+                kind: Kind::Data,
+                class: StorageClass::Standard as u8,
+                incarnation: bucket,
+                lineage: None,
+                modified_ms: 1,
+                size: BYTES as u64,
+                etag: Etag { md5: staged.sums.md5, parts: 0 },
+                form: PayloadForm::Inline,
+                payloads: vec![layout],
+                checksums: Bytes::new(),
+                metadata: Bytes::new(),
+                extension: Default::default(),
+            });
+            let write = Write::staged(key.clone(), record, Condition::None, &before, staged.copy);
+            let written = store.registers().write_key(set, write).await;
+            let read = store.registers().read_key(set, &key).await.expect("it is decided");
+            (written, read.live().is_some())
+        })
+    }
+
+    #[test]
+    fn no_record_is_decided_for_payload_that_was_freed() {
+        assert_eq!(write_late(false), (Ok(()), true));
+        let (written, has_version) = write_late(true);
+        assert!(matches!(written, Err(Error::Unavailable { .. })), "{written:?}");
+        assert!(!has_version);
+    }
+}

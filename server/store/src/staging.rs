@@ -1,0 +1,143 @@
+//! Turns a request body into durable shards: hashing, encryption, erasure coding and the writes to
+//! drives. A staged payload is invisible until a record that lists it is decided.
+
+use std::rc::Rc;
+
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::record::Layout;
+use basalt_engine::seam::{Clock, Random};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::OperationId;
+use basalt_net::quorum;
+
+use crate::api::StorageClass;
+use crate::error::{Error, Result};
+use crate::handle::Handle;
+use crate::payload::admission::Admission;
+use crate::payload::layout::{self, LayoutParams};
+use crate::payload::{PayloadIo, PayloadState};
+use crate::placement::KeyLocation;
+use crate::register::head::KeyRead;
+use crate::register::{RegisterState, Registers};
+use crate::sets::ErasureSets;
+use hashing::Hashing;
+
+mod catch_up;
+mod encrypt;
+pub(crate) mod hashing;
+pub(crate) mod restage;
+mod shards;
+pub(crate) mod stage;
+
+/// Of the room for payload on its way to drives, this part again is for bodies whose size is not known.
+pub(crate) const GATHERED_PART: u64 = 4;
+
+/// Writes payloads to drives.
+pub(crate) type Stager = Handle<StagerState>;
+
+/// The layers that [`Stager`] uses, and its state on one core.
+pub(crate) struct StagerState {
+    sets: ErasureSets,
+    payload_io: Rc<PayloadState>,
+    registers: Rc<RegisterState>,
+
+    write_budget: Admission,
+    /// Half of the budget above: a client that stalls holds its share for a minute.
+    anonymous_writing: Admission,
+    buffer_budget: Admission,
+    hashing: Hashing,
+}
+
+impl StagerState {
+    pub(crate) fn new(
+        sets: &ErasureSets,
+        payload_io: &Rc<PayloadState>,
+        registers: &Rc<RegisterState>,
+        budget_bytes: u64,
+    ) -> Rc<Self> {
+        let write_budget = Admission::new(budget_bytes);
+        Rc::new(Self {
+            sets: sets.clone(),
+            payload_io: payload_io.clone(),
+            registers: registers.clone(),
+            anonymous_writing: write_budget.half(),
+            buffer_budget: Admission::new(budget_bytes / GATHERED_PART),
+            hashing: Hashing::default(),
+            write_budget,
+        })
+    }
+}
+
+impl Stager {
+    fn runtime(&self) -> &RuntimeHandle {
+        self.state.sets.runtime()
+    }
+
+    fn sets(&self) -> &ErasureSets {
+        &self.state.sets
+    }
+
+    fn payload_io(&self) -> PayloadIo {
+        self.layer(&self.state.payload_io)
+    }
+
+    fn registers(&self) -> Registers {
+        self.layer(&self.state.registers)
+    }
+
+    pub(crate) fn admitted_bytes(&self) -> u64 {
+        self.state.write_budget.admitted_bytes() + self.state.buffer_budget.admitted_bytes()
+    }
+
+    /// Room for payload on its way to drives.
+    pub(crate) fn write_budget(&self) -> &Admission {
+        if self.is_anonymous() { &self.state.anonymous_writing } else { &self.state.write_budget }
+    }
+
+    /// Room for what is gathered before it is known how it will be spread.
+    pub(crate) fn buffer_budget(&self) -> &Admission {
+        &self.state.buffer_budget
+    }
+
+    pub(crate) fn hashing(&self) -> &Hashing {
+        &self.state.hashing
+    }
+
+    /// How to spread a payload now, given which drives answered a moment ago.
+    pub(crate) fn layout_params(
+        &self,
+        place: KeyLocation,
+        class: StorageClass,
+        answered: DriveSet,
+    ) -> Result<LayoutParams> {
+        let set = place.set;
+        let drives = u8::try_from(self.sets().drive_count(set)).expect("at most sixteen");
+        let parity = self.sets().parity(set, class);
+        let down = DriveSet::all(usize::from(drives)) - answered;
+        let live = usize::from(drives) - down.len();
+        let data = quorum::data_shards(drives, parity, live).ok_or_else(|| {
+            let needed = self.sets().quorums(set).accept;
+            let short_by = u32::try_from(needed.saturating_sub(live).max(1)).expect("small");
+            Error::Unavailable { set, action: "write new objects", short_by }
+        })?;
+        Ok(LayoutParams { set, drives, parity, data, first_drive: place.first_drive.0, down })
+    }
+
+    /// How the one payload of `operation` will be spread, given which drives answered a moment ago; `None` where there
+    /// is nothing to spread.
+    pub(crate) fn layout(
+        &self,
+        operation: OperationId,
+        place: KeyLocation,
+        class: StorageClass,
+        size: u64,
+        part: u16,
+        seen: &KeyRead,
+    ) -> Result<Option<Layout>> {
+        if size == 0 {
+            return Ok(None);
+        }
+        let spread = self.layout_params(place, class, seen.answered)?;
+        Ok(Some(layout::choose(layout::payload_of(operation), size, part, spread)))
+    }
+}

@@ -1,0 +1,224 @@
+//! Brings drives back into a write whose body is still arriving. A drive drops out when it is too slow or its node is
+//! offline, and a node that restarts forgets its unsealed shards. Without this, a long write would lose one more shard at
+//! each step of a rolling restart.
+//!
+//! A drive that answers again has its shard reopened. It gets all further runs from the writer, and the earlier ones are
+//! rebuilt from the unsealed shards of the other drives. Durability does not depend on the bookkeeping here: a drive seals
+//! only a shard of which it has written every run.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::ops::Range;
+use std::time::Duration;
+
+use basalt_engine::Error as DriveError;
+use basalt_engine::record::Layout;
+use basalt_engine::request::{Reply, Request};
+use basalt_engine::seam::{Clock, Moment};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, Key, OperationId, PayloadId, SetIndex};
+use basalt_net::mailbox::Mailbox;
+
+use super::Stager;
+use crate::error::Error;
+use crate::payload::rebuild::rebuild_run;
+
+/// Between two looks at the drives that have dropped out.
+const INTERVAL: Duration = Duration::from_millis(250);
+/// A writer that sends nothing for so long would not notice a restart, so it asks the other nodes.
+const PROBE_AFTER: Duration = Duration::from_secs(1);
+/// How long drives may take to open a shard, or to answer a probe.
+const DEADLINE: Duration = Duration::from_secs(1);
+/// Between two attempts on a drive that is online. It doubles, so that a slow or full drive costs little.
+const BACKOFF: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(32);
+
+/// The drives that receive the shards of one payload. The writer and the catch-up share it.
+pub(crate) struct Recipients {
+    /// The drives that have done every step that was sent to them, or may still do it.
+    alive: Cell<DriveSet>,
+    runs_sent: Cell<u64>,
+    /// The runs that were sent before a drive came back, and are not rebuilt yet.
+    gaps: RefCell<BTreeMap<DriveIndex, Range<u64>>>,
+}
+
+impl Recipients {
+    pub(crate) fn new(drives: DriveSet) -> Self {
+        Self { alive: Cell::new(drives), runs_sent: Cell::new(0), gaps: RefCell::default() }
+    }
+
+    pub(crate) fn alive(&self) -> DriveSet {
+        self.alive.get()
+    }
+
+    pub(crate) fn add(&self, drives: DriveSet) {
+        self.alive.update(|alive| alive | drives);
+    }
+
+    pub(crate) fn remove(&self, drives: DriveSet) {
+        self.alive.update(|alive| alive - drives);
+    }
+
+    pub(crate) fn note_run_sent(&self) {
+        self.runs_sent.update(|runs| runs + 1);
+    }
+
+    /// Those of `drives` whose shards have no gap.
+    pub(crate) fn complete(&self, drives: DriveSet) -> DriveSet {
+        drives - self.gaps.borrow().keys().copied().collect()
+    }
+
+    /// The run to rebuild next, and the drives that need it: those that are nearest to having a complete shard.
+    fn next_gap(&self) -> Option<(u64, DriveSet)> {
+        let gaps = self.gaps.borrow();
+        let open = || gaps.iter().filter(|(drive, _)| self.alive().contains(**drive));
+        let run = open().map(|(_, gap)| gap.start).max()?;
+        Some((run, open().filter(|(_, gap)| gap.start == run).map(|(drive, _)| *drive).collect()))
+    }
+
+    fn note_rebuilt(&self, drive: DriveIndex, run: u64) {
+        let mut gaps = self.gaps.borrow_mut();
+        gaps.entry(drive).and_modify(|gap| gap.start = run + 1);
+        gaps.retain(|_, gap| !gap.is_empty());
+    }
+}
+
+/// The payload that is being written.
+pub(crate) struct Target<'a> {
+    pub stager: &'a Stager,
+    pub key: &'a Key,
+    pub operation: OperationId,
+    pub layout: &'a Layout,
+    pub recipients: &'a Recipients,
+}
+
+impl Target<'_> {
+    /// Runs beside the writer, and is dropped when the body has ended.
+    pub(crate) async fn catch_up_forever(&self) -> Infallible {
+        let clock = self.stager.runtime();
+        let mut backoff = BTreeMap::<DriveIndex, (Duration, Moment)>::new();
+        let (mut runs_seen, mut seen_at) = (0, clock.now());
+        let mut has_rebuilt = false;
+        loop {
+            if !has_rebuilt {
+                clock.sleep(INTERVAL).await;
+            }
+            let (runs, now) = (self.recipients.runs_sent.get(), clock.now());
+            if runs == 0 {
+                continue;
+            }
+            if runs != runs_seen {
+                (runs_seen, seen_at) = (runs, now);
+            } else if now.since(seen_at) >= PROBE_AFTER {
+                Box::pin(self.probe()).await;
+                seen_at = clock.now();
+            }
+            let is_due = |drive: &DriveIndex| backoff.get(drive).is_none_or(|(_, at)| *at <= now);
+            let due = self.dropped_out().iter().filter(is_due).collect();
+            for drive in Box::pin(self.reopen(due)).await.iter() {
+                let pause = backoff.get(&drive).map_or(BACKOFF.start, |(pause, _)| *pause * 2);
+                let pause = pause.min(BACKOFF.end);
+                backoff.insert(drive, (pause, clock.now().plus(pause)));
+            }
+            has_rebuilt = Box::pin(self.rebuild_next_run()).await;
+        }
+    }
+
+    /// Catches up all drives that answer, for a writer that has too few complete shards at the end of the body.
+    pub(crate) async fn catch_up_now(&self) {
+        self.reopen(self.dropped_out()).await;
+        while self.rebuild_next_run().await {}
+    }
+
+    fn set(&self) -> SetIndex {
+        SetIndex(self.layout.set)
+    }
+
+    fn dropped_out(&self) -> DriveSet {
+        self.layout.drives() - self.recipients.alive() - self.stager.sets().overdue(self.set())
+    }
+
+    /// Reopens the shards of `drives`. Returns those that are not offline.
+    async fn reopen(&self, drives: DriveSet) -> DriveSet {
+        let (payload, length_blocks) = (self.layout.payload, self.layout.shard_blocks().0);
+        let (key, operation) = (self.key, self.operation);
+        let open = Request::StageOpen { payload, key: key.clone(), operation, length_blocks };
+        let mut online = drives;
+        self.ask(drives, open, |drive, reply| match reply {
+            Reply::Done => {
+                let gap = 0..self.recipients.runs_sent.get();
+                self.recipients.gaps.borrow_mut().insert(drive, gap);
+                self.recipients.add(DriveSet::one(drive));
+            }
+            Reply::Failed(DriveError::Unavailable { .. }) => online.remove(drive),
+            _ => {}
+        })
+        .await;
+        online
+    }
+
+    /// Takes out the drives that have forgotten their shards. One drive of each other node is asked first.
+    async fn probe(&self) {
+        let alive = self.recipients.alive();
+        let node_of =
+            |drive| Some((self.stager.sets().mailbox().remote_node(self.set(), drive)?, drive));
+        let of_each_node: BTreeMap<_, _> = alive.iter().filter_map(node_of).collect();
+        if !self.without_shard(of_each_node.into_values().collect()).await.is_empty() {
+            self.recipients.remove(self.without_shard(alive).await);
+        }
+    }
+
+    async fn without_shard(&self, drives: DriveSet) -> DriveSet {
+        let (payload, mut without) = (self.layout.payload, DriveSet::EMPTY);
+        // Drives list unsealed shards among their orphans.
+        let request = Request::Orphans { after: payload.0.checked_sub(1).map(PayloadId), limit: 1 };
+        self.ask(drives, request, |drive, reply| {
+            if let Reply::Orphans { entries, .. } = reply
+                && entries.iter().all(|entry| entry.payload != payload)
+            {
+                without.insert(drive);
+            }
+        })
+        .await;
+        without
+    }
+
+    async fn ask(
+        &self,
+        drives: DriveSet,
+        request: Request,
+        mut take: impl FnMut(DriveIndex, Reply),
+    ) {
+        if drives.is_empty() {
+            return;
+        }
+        let requests = drives.iter().map(|drive| (drive, request.clone())).collect();
+        let mut replies = self.stager.sets().mailbox().send(self.set(), requests);
+        let deadline = self.stager.runtime().now().plus(DEADLINE);
+        while let Some((drive, reply)) =
+            self.stager.sets().next_before(&mut replies, deadline).await
+        {
+            take(drive, reply);
+        }
+    }
+
+    /// Answers whether a gap has become smaller, or its drive has dropped out again.
+    async fn rebuild_next_run(&self) -> bool {
+        let Some((run, drives)) = self.recipients.next_gap() else { return false };
+        let sources = self.recipients.complete(self.recipients.alive());
+        let mut has_progressed = false;
+        for (drive, outcome) in
+            rebuild_run(&self.stager.payload_io(), self.key, self.layout, run, sources, drives)
+                .await
+        {
+            match outcome {
+                Ok(()) => self.recipients.note_rebuilt(drive, run),
+                // The run is still being written, a node is offline, or it is of a release that reads only sealed shards.
+                Err(Error::Unreadable { .. } | Error::Unknown { .. } | Error::Busy) => continue,
+                Err(_) => self.recipients.remove(DriveSet::one(drive)),
+            }
+            has_progressed = true;
+        }
+        has_progressed
+    }
+}

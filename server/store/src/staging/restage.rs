@@ -1,0 +1,95 @@
+//! The last resort of a write that ends with enough shards to read its payload, but too few to acknowledge it. The payload
+//! is read back and written again, coded for the drives that are online now, as the client's retry would be.
+//!
+//! The second copy has an operation id of its own. No record ever names the first one, so it is an ordinary orphan.
+
+use std::time::Duration;
+
+use basalt_engine::record::Layout;
+use basalt_engine::seam::{Clock, Random};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{Key, OperationId, PayloadId, SetIndex};
+use basalt_net::mailbox::Mailbox;
+use basalt_net::quorum;
+use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+
+use super::Stager;
+use super::stage::{Staged, stage};
+use crate::api::{BodyDigests, Checksum, Source};
+use crate::error::{Error, Result, SourceError};
+use crate::payload::layout::{self, LayoutParams};
+use crate::payload::read::{PayloadReader, ReadAdmission};
+use crate::span::Span;
+
+/// A further node may restart during an attempt.
+const ATTEMPTS: u32 = 3;
+const PAUSE: Duration = Duration::from_secs(1);
+/// The bits in which the new ids differ from the old ones. The high ones tell the upload of a part.
+const FRESH_BITS: u128 = (1 << 80) - 2;
+
+/// Writes the payload of `staged` again. Fails with `shortfall` if that does not help.
+pub(crate) fn restage<'a>(
+    stager: &'a Stager,
+    key: &'a Key,
+    staged: Staged,
+    shortfall: Error,
+) -> LocalBoxFuture<'a, Result<Staged>> {
+    Box::pin(async move {
+        let first = staged.layout.as_ref().expect("it has shards");
+        for attempt in 0..ATTEMPTS {
+            stager.runtime().sleep(PAUSE * attempt).await;
+            let Some(spread) = spread_now(stager, key, first).await else { break };
+            let fresh = stager.runtime().random_u128() & FRESH_BITS;
+            let operation = OperationId(staged.operation.0 ^ fresh);
+            let payload = PayloadId(first.payload.0 ^ fresh);
+            let layout = layout::choose(payload, first.bytes, first.part, spread);
+            let mut body = FromDrives::new(stager, key, first);
+            match stage(stager, key, operation, layout, &mut body).await {
+                Ok(again) => return Ok(Staged { operation, layout: again.layout, ..staged }),
+                Err(error @ Error::Full { .. }) => return Err(error),
+                Err(error) => {
+                    tracing::debug!(set = first.set, ?key, %error, "payload not rewritten")
+                }
+            }
+        }
+        Err(shortfall)
+    })
+}
+
+/// The same parity over the drives that answer now; `None` without a write quorum.
+async fn spread_now(stager: &Stager, key: &Key, first: &Layout) -> Option<LayoutParams> {
+    let (set, parity) = (SetIndex(first.set), first.parity_shards);
+    let online = stager.registers().for_records().read_key_here(set, key).await.ok()?.answered;
+    let down = DriveSet::all(stager.sets().drive_count(set)) - online;
+    let drives = u8::try_from(stager.sets().drive_count(set)).expect("at most sixteen");
+    let data = quorum::data_shards(drives, parity, online.len())?;
+    Some(LayoutParams { set, drives, parity, data, first_drive: first.order[0], down })
+}
+
+/// A stored payload as a body to write.
+pub(crate) struct FromDrives(PayloadReader);
+
+impl FromDrives {
+    pub(crate) fn new(stager: &Stager, key: &Key, layout: &Layout) -> Self {
+        let span = Span { start: 0, end: layout.bytes };
+        Self(PayloadReader::new(
+            stager.payload_io(),
+            key.clone(),
+            layout.clone(),
+            span,
+            ReadAdmission::default(),
+        ))
+    }
+}
+
+impl Source for FromDrives {
+    async fn next(&mut self) -> std::result::Result<Option<Bytes>, SourceError> {
+        // What cannot be read is missing at the end, and nothing comes of the write.
+        self.0.next().await.map_err(|_| SourceError::Incomplete)
+    }
+
+    fn finish(&mut self, _sums: &BodyDigests) -> std::result::Result<Vec<Checksum>, SourceError> {
+        Ok(Vec::new())
+    }
+}

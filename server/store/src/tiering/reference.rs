@@ -1,0 +1,49 @@
+//! Tier references, which track tier chunks independently of their version, since that may be
+//! deleted at any time. There is one system value for each record whose transition has started. All
+//! attempts for a record use the same reference and so send identical bytes.
+
+use basalt_engine::units::{Incarnation, OperationId};
+use bytes::{Buf, BufMut, Bytes};
+
+use crate::format::tier_stub::{Stub, put_text, take_text};
+use crate::version::VersionName;
+
+pub(crate) const FOLDER: &str = "tiered/";
+
+pub(crate) struct TierReference {
+    pub stub: Stub,
+    pub incarnation: Incarnation,
+    pub bucket: String,
+    pub version: VersionName,
+    pub key: Bytes,
+}
+
+pub(crate) fn folder_of(tier: &str) -> String {
+    format!("{FOLDER}{tier}/")
+}
+
+pub(crate) fn name_of(tier: &str, id: OperationId) -> String {
+    format!("{}{:032x}", folder_of(tier), id.0)
+}
+
+impl TierReference {
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut out = Vec::new();
+        self.stub.encode_into(&mut out);
+        out.put_u64_le(self.incarnation.0);
+        put_text(&self.bucket, &mut out);
+        put_text(&self.version.to_string(), &mut out);
+        out.put_slice(&self.key);
+        out.into()
+    }
+
+    pub(crate) fn decode(mut bytes: Bytes) -> Option<Self> {
+        Some(Self {
+            stub: Stub::take(&mut bytes)?,
+            incarnation: Incarnation(bytes.try_get_u64_le().ok()?),
+            bucket: take_text(&mut bytes)?,
+            version: VersionName::parse(&take_text(&mut bytes)?)?,
+            key: bytes,
+        })
+    }
+}

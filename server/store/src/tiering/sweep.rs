@@ -1,0 +1,214 @@
+//! Scans tier references page by page, deleting unneeded tier chunks and counting the rest.
+//!
+//! Invariant: chunks are deleted only after a read of the version's key finds neither their stub
+//! nor their source record. A transition can only follow that record, so no version will ever need
+//! them.
+
+use std::collections::BTreeMap;
+
+use basalt_engine::units::{Key, Keyspace};
+use futures_util::future::join_all;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use serde::{Deserialize, Serialize};
+
+use super::Tiering;
+use super::reference::{self, TierReference};
+use crate::error::{Error, Result};
+use crate::format::tier_stub::Stub;
+use crate::object::routed::RoutedKey;
+use crate::payload::tier::TierRequest;
+use crate::payload::tier::outages::Outages;
+use crate::register::bucket_record::CachedBucket;
+use crate::register::skipped::SkippedItems;
+use crate::value::Values;
+
+const JOB: &str = "tier sweep";
+const PAGE: usize = 32;
+const REMOVALS_IN_FLIGHT: usize = 4;
+/// The value with what the last whole sweep has counted.
+const USAGE: &str = "tier-usage/all";
+
+/// The usage of a tier.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct TierUsage {
+    pub bytes: u64,
+    pub versions: u64,
+    /// Those that are the newest of their keys.
+    pub objects: u64,
+}
+
+pub struct Sweep {
+    tiering: Tiering,
+    receipts: Values,
+    usage: BTreeMap<String, TierUsage>,
+    outages: Outages,
+}
+
+enum ReferenceState {
+    /// Of a version of that size, which may be the head of its key.
+    Held {
+        bytes: u64,
+        is_head: bool,
+    },
+    /// The transition has not come to its end.
+    Open,
+    None,
+}
+
+impl Sweep {
+    /// Starts a sweep. Returns `None` if there is nothing to sweep or recount.
+    pub async fn begin(tiering: &Tiering) -> Result<Option<Self>> {
+        let has_receipts = Self::of_all(tiering).receipts.next(&tiering.values()).await?.is_some();
+        let is_due = has_receipts || !tiering.tier_usage().await?.is_empty();
+        Ok(is_due.then(|| Self::of_all(tiering)))
+    }
+
+    fn of_all(tiering: &Tiering) -> Self {
+        let sweep = Self::of(tiering, reference::FOLDER);
+        Self { receipts: sweep.receipts.setting_aside(&SkippedItems::new(JOB)), ..sweep }
+    }
+
+    fn of(tiering: &Tiering, folder: &str) -> Self {
+        let (usage, outages) = Default::default();
+        Self { tiering: tiering.clone(), receipts: tiering.values().scan(folder), usage, outages }
+    }
+
+    /// Processes one page and returns whether it was the last. The sweep must not be used after an
+    /// error.
+    pub async fn step(&mut self) -> Result<bool> {
+        let mut page = Vec::new();
+        while page.len() < PAGE
+            && let Some((_, bytes)) = self.receipts.next(&self.tiering.values()).await?
+        {
+            page.extend(TierReference::decode(bytes));
+        }
+        let outcomes = join_all(page.iter().map(|receipt| self.see_to(receipt))).await;
+        for (TierReference { stub, bucket, key, .. }, outcome) in page.iter().zip(outcomes) {
+            match outcome {
+                Ok(ReferenceState::Held { bytes, is_head }) => {
+                    let usage = self.usage.entry(stub.tier.clone()).or_default();
+                    usage.bytes += bytes;
+                    usage.versions += 1;
+                    usage.objects += u64::from(is_head);
+                }
+                Ok(ReferenceState::Open) => {}
+                Ok(ReferenceState::None) => self.outages.note_success(&stub.tier),
+                Err(error)
+                    if self.outages.is_of_one_item(&self.tiering.payload_io(), &error).await =>
+                {
+                    self.tiering.registers().report_skipped(JOB, (bucket, key), &error);
+                }
+                Err(Error::Tier { tier, reason }) => {
+                    if self.outages.note_down(&tier) {
+                        tracing::warn!(
+                            tier,
+                            reason,
+                            "could not remove deleted data from a tier; the next sweep retries"
+                        );
+                    }
+                }
+                Err(error) => self.tiering.registers().report_skipped(JOB, (bucket, key), &error),
+            }
+        }
+        if page.len() == PAGE {
+            return Ok(false);
+        }
+        let before = self.tiering.values().get_for_update(USAGE).await?;
+        let counted = serde_json::to_vec(&self.usage).expect("texts and numbers");
+        let counted = (!self.usage.is_empty()).then(|| counted.into());
+        if before.bytes != counted {
+            self.tiering.values().update(before, counted).await?;
+        }
+        Ok(true)
+    }
+
+    async fn see_to(&self, receipt: &TierReference) -> Result<ReferenceState> {
+        let (tiering, stub) = (&self.tiering, &receipt.stub);
+        tiering
+            .sets()
+            .require_current(tiering.registers().place(&receipt.bucket, &receipt.key).set)
+            .await?;
+        let mut need = tiering.need_of(receipt).await?;
+        if matches!(need, ReferenceState::Open)
+            && !tiering.is_ruled_to(&receipt.bucket, &stub.tier).await?
+        {
+            tiering.end_transition(receipt).await?;
+            need = tiering.need_of(receipt).await?;
+        }
+        if matches!(need, ReferenceState::None) && !self.outages.is_down(&stub.tier) {
+            // It stays where an attempt writes it anew from now on: that may have sent more.
+            let before =
+                tiering.values().get_for_update(&reference::name_of(&stub.tier, stub.id)).await?;
+            let names = (0..stub.parcels())
+                .map(|number| stub.parcel_name(tiering.sets().deployment(), number));
+            let payload_io = tiering.payload_io();
+            let removals =
+                names.map(|name| payload_io.request_tier(&stub.tier, TierRequest::Remove { name }));
+            let removals = stream::iter(removals).buffer_unordered(REMOVALS_IN_FLIGHT);
+            removals.try_for_each(async |_| Ok(())).await?;
+            tiering.values().update(before, None).await?;
+        }
+        Ok(need)
+    }
+}
+
+impl Tiering {
+    /// The usage of each non-empty tier by name, as of the last sweep.
+    pub async fn tier_usage(&self) -> Result<BTreeMap<String, TierUsage>> {
+        let counted = self.values().get(USAGE).await?;
+        Ok(counted.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default())
+    }
+
+    /// Whether any version is on the tier or in transition to it. Deletes unneeded tier chunks
+    /// first.
+    pub async fn needs_tier(&self, tier: &str) -> Result<bool> {
+        let mut sweep = Sweep::of(self, &reference::folder_of(tier));
+        while let Some((_, bytes)) = sweep.receipts.next(&self.values()).await? {
+            let Some(receipt) = TierReference::decode(bytes) else { return Ok(true) };
+            if !matches!(sweep.see_to(&receipt).await?, ReferenceState::None) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The bucket's register has no say: the key itself is read.
+    async fn need_of(&self, receipt: &TierReference) -> Result<ReferenceState> {
+        let TierReference { stub, incarnation, bucket, version, key } = receipt;
+        let known = CachedBucket { incarnation: *incarnation, keeps_versions: true, rules: None };
+        let object = match self.objects().object_in(bucket, known, key, Some(*version), false).await
+        {
+            Err(Error::NoSuchVersion | Error::IsMarker { .. }) => return Ok(ReferenceState::None),
+            found => found?,
+        };
+        Ok(match Stub::of(&object.record.extension()) {
+            Some((own, _)) if (&own.tier, own.id) == (&stub.tier, stub.id) => {
+                ReferenceState::Held {
+                    bytes: object.record.size(),
+                    is_head: object.key.space() == Keyspace::Objects,
+                }
+            }
+            _ if object.record.operation() == stub.id => ReferenceState::Open,
+            _ => ReferenceState::None,
+        })
+    }
+
+    async fn is_ruled_to(&self, bucket: &str, tier: &str) -> Result<bool> {
+        let rules = self.buckets().rules(bucket).await?;
+        Ok(rules.is_some_and(|(_, rules)| {
+            rules.0.iter().any(|rule| rule.is_enabled && rule.tiers().any(|named| named == tier))
+        }))
+    }
+
+    /// Gives the version another record that says the same, so that no transition that is under way can end.
+    async fn end_transition(&self, receipt: &TierReference) -> Result<()> {
+        let TierReference { stub, incarnation, bucket, version, key } = receipt;
+        let stored = Key::new(Keyspace::Objects, *incarnation, key);
+        let end =
+            async |home: RoutedKey| home.describe_from(&stored, *version, stub.id, |_| {}).await;
+        match self.objects().write_routed(bucket, key, end).await {
+            Err(Error::PreconditionFailed | Error::NoSuchVersion) => Ok(()),
+            ended => ended,
+        }
+    }
+}

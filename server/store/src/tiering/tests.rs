@@ -1,0 +1,374 @@
+//! Tests of transitions and the sweep on simulated drives, with an in-memory tier that fails,
+//! corrupts data and delays.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::drive::READ_GRACE_PERIOD;
+use basalt_engine::seam::Clock;
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::join4;
+use md5::{Digest, Md5};
+
+use super::sweep::{Sweep, TierUsage};
+use crate::api::versioning_exclusions::VersioningExclusions;
+use crate::encryption::{CustomerKey, RequestedEncryption};
+use crate::error::{Error, Result};
+use crate::payload::tier::TierRequest;
+use crate::register::range;
+use crate::rules::lifecycle::{DueTransition, Rule, Rules, Transition, TransitionTime};
+use crate::span::Span;
+use crate::staging::stage::BytesSource;
+use crate::store::Store;
+use crate::testing::{TestStore, free_orphans, settle_all};
+use crate::{
+    Body, CompletionClaims, Condition, Deletion, NewUpload, ObjectInfo, PartName, Put, VersionName,
+    Versioning,
+};
+
+const BUCKET: &str = "bucket";
+const TIER: &str = "COLD";
+static KEY: Bytes = Bytes::from_static(b"key");
+
+#[derive(Default)]
+struct InMemory {
+    parcels: RefCell<BTreeMap<String, Bytes>>,
+    /// So many more trips succeed.
+    trips_left: Cell<usize>,
+}
+
+impl InMemory {
+    fn make(&self, trip: TierRequest) -> Option<Bytes> {
+        self.trips_left.set(self.trips_left.get().checked_sub(1)?);
+        let mut parcels = self.parcels.borrow_mut();
+        match trip {
+            TierRequest::Check => {}
+            TierRequest::Send { name, bytes, md5 } => {
+                assert_eq!(md5, <[u8; 16]>::from(Md5::digest(&bytes)));
+                let former = parcels.insert(name, bytes.clone());
+                assert!(former.is_none_or(|former| former == bytes), "a parcel has changed");
+            }
+            TierRequest::Fetch { name, span } => {
+                return Some(parcels.get(&name)?.slice(span.start as usize..span.end as usize));
+            }
+            TierRequest::Remove { name } => drop(parcels.remove(&name)),
+        }
+        Some(Bytes::new())
+    }
+}
+
+struct Tested {
+    store: Store,
+    tier: Rc<InMemory>,
+}
+
+fn run(seed: u64, story: impl AsyncFnOnce(Tested) + 'static) {
+    let world = TestStore::with_parts(seed, 1_700_000_000_000, 1).upgraded();
+    world.mailbox.way.set(Duration::from_millis(2));
+    let tier = Rc::new(InMemory { trips_left: Cell::new(usize::MAX), ..InMemory::default() });
+    let (there, runtime, store) = (Rc::clone(&tier), world.runtime.clone(), world.store.clone());
+    store.payload_io().set_tier_transport(Rc::new(move |_, trip| {
+        let (there, runtime) = (Rc::clone(&there), runtime.clone());
+        let carry = async move {
+            runtime.sleep(runtime.delay(Duration::ZERO..Duration::from_millis(5))).await;
+            there.make(trip).ok_or_else(|| "it is down".to_owned())
+        };
+        carry.boxed_local()
+    }));
+    world.simulation.block_on(&world.runtime, async move {
+        store.buckets().create(BUCKET).await.unwrap();
+        let transition = Some(Transition { when: TransitionTime::Days(0), tier: TIER.to_owned() });
+        let rules = Rules(vec![Rule { is_enabled: true, transition, ..Rule::default() }]);
+        store.buckets().set_rules(BUCKET, Some(&rules)).await.unwrap();
+        Box::pin(story(Tested { store, tier })).await;
+    });
+}
+
+fn bytes(length: usize) -> Bytes {
+    (0..length as u64).map(|at| (at.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u8).collect()
+}
+
+impl Tested {
+    /// In so many parts, or in none.
+    async fn put(&self, body: &Bytes, parts: usize) {
+        let store = &self.store;
+        if parts == 0 {
+            let (bucket, key, size) = (BUCKET.to_owned(), KEY.clone(), body.len() as u64);
+            let (class, metadata, tags, condition) = Default::default();
+            let put = Put { bucket, key, size, class, metadata, tags, condition };
+            Box::pin(store.objects().put(put, &mut BytesSource::new(body.clone()))).await.unwrap();
+            return;
+        }
+        let id = store.uploads().create(BUCKET, &KEY, NewUpload::default()).await.unwrap();
+        let mut names = Vec::new();
+        for (number, part) in (1..).zip(body.chunks(body.len().div_ceil(parts))) {
+            let (size, mut part) = (part.len() as u64, BytesSource::new(body.slice_ref(part)));
+            let written =
+                Box::pin(store.uploads().put_part(BUCKET, &KEY, &id, number, size, &mut part))
+                    .await;
+            names.push(PartName {
+                number,
+                etag: written.unwrap().etag.to_string(),
+                checksums: Vec::new(),
+            });
+        }
+        let claims = CompletionClaims::default();
+        store
+            .uploads()
+            .complete(BUCKET, &KEY, &id, &names, Condition::None, &claims)
+            .await
+            .unwrap();
+    }
+
+    async fn head(&self, version: Option<VersionName>) -> ObjectInfo {
+        self.store.objects().head(BUCKET, &KEY, version).await.unwrap()
+    }
+
+    /// In parcels of two packages.
+    async fn leave(&self, info: &ObjectInfo) -> Result<()> {
+        let (name, tier) = (info.version.unwrap_or(VersionName::Null), TIER.to_owned());
+        let leaving = DueTransition { key: KEY.clone(), name, operation: info.operation, tier };
+        let bucket = self.store.buckets().get(BUCKET).await?;
+        Box::pin(self.store.tiering().transition_in(2, &bucket, &leaving, async || Ok(()))).await
+    }
+
+    async fn read(
+        &self,
+        version: Option<VersionName>,
+        start: usize,
+        end: usize,
+    ) -> Result<Vec<u8>> {
+        let span = Span { start: start as u64, end: end as u64 };
+        let (_, body) =
+            Box::pin(self.store.objects().get(BUCKET, &KEY, version, |_| Some(span))).await?;
+        let (mut body, mut read) = (body.expect("it was selected"), Vec::new());
+        while let Some(bytes) = body.next().await? {
+            read.extend_from_slice(&bytes);
+        }
+        Ok(read)
+    }
+
+    async fn delete(&self, version: Option<VersionName>) {
+        Box::pin(
+            self.store.objects().delete(BUCKET, &Deletion { version, ..Deletion::of(KEY.clone()) }),
+        )
+        .await
+        .unwrap();
+    }
+
+    async fn tag(&self, version: Option<VersionName>) -> bool {
+        let tags = vec![("a".to_owned(), "b".to_owned())];
+        self.store.objects().set_tags(BUCKET, &KEY, version, &tags).await.is_ok()
+    }
+
+    async fn sweep(&self) {
+        let Some(mut sweep) = Box::pin(Sweep::begin(&self.store.tiering())).await.unwrap() else {
+            return;
+        };
+        while Box::pin(sweep.step()).await == Ok(false) {}
+    }
+
+    fn parcels(&self) -> usize {
+        self.tier.parcels.borrow().len()
+    }
+
+    /// Those that the drives have once all upkeep is done.
+    async fn payloads(&self) -> usize {
+        let (upkeep, set) = (self.store.for_records(), SetIndex(0));
+        Box::pin(upkeep.uploads().sweep(set, Duration::ZERO)).await.unwrap();
+        self.store.runtime().sleep(2 * READ_GRACE_PERIOD).await;
+        Box::pin(settle_all(&upkeep)).await;
+        Box::pin(upkeep.registers().release_relocated(set, DriveSet::all(4), None)).await.unwrap();
+        Box::pin(free_orphans(&upkeep)).await;
+        self.store.test_mailbox().drives.iter().map(|drive| drive.payload_count()).sum()
+    }
+}
+
+#[test]
+fn a_version_of_any_form_leaves_the_drives_and_stays_what_it_is() {
+    let forms =
+        [(1, 0), (20_000, 0), (2 << 16, 0), (400_000, 0), (70_000, 1), (400_000, 3), (400_000, 18)];
+    for ((size, parts), key) in
+        forms.into_iter().flat_map(|form| [(form, None), (form, Some([7; 32]))])
+    {
+        run(1, async move |tested| {
+            let store = tested
+                .store
+                .with_encryption(key.map(CustomerKey).map(RequestedEncryption::Customer));
+            let (tested, keyless) = (Tested { store, tier: Rc::clone(&tested.tier) }, tested);
+            let (body, of_rules) = (bytes(size), tested.payloads().await);
+            tested.put(&body, parts).await;
+            let (before, table) =
+                Box::pin(tested.store.objects().head_with_parts(BUCKET, &KEY, None)).await.unwrap();
+            keyless.leave(&before).await.unwrap();
+            assert_eq!(tested.payloads().await, of_rules, "{size} in {parts}");
+            let uploads = Key::new(
+                Keyspace::Uploads,
+                tested.store.buckets().get(BUCKET).await.unwrap().incarnation,
+                b"",
+            );
+            let mut uploads = range::Range::all(SetIndex(0), uploads);
+            assert!(
+                uploads.next(&tested.store.registers()).await.unwrap().is_none(),
+                "its upload is forgotten"
+            );
+            let (after, same) =
+                Box::pin(tested.store.objects().head_with_parts(BUCKET, &KEY, None)).await.unwrap();
+            let expected =
+                ObjectInfo { operation: after.operation, tier: Some(TIER.to_owned()), ..before };
+            assert_eq!((after, same), (expected, table));
+            assert!(tested.tag(None).await);
+            tested.sweep().await;
+            for (start, end) in [(0, size), (size - 1, size), (size / 3, size - size / 7)] {
+                assert!(
+                    tested.read(None, start, end).await.unwrap() == body[start..end],
+                    "{size} in {parts}"
+                );
+            }
+            let sample = &body[..size.min(16)];
+            let has_it =
+                |parcel: &Bytes| size > 16 && parcel.windows(16).any(|there| there == sample);
+            assert!(!tested.tier.parcels.borrow().values().any(has_it), "the tier sees it");
+            let usage = TierUsage { bytes: size as u64, versions: 1, objects: 1 };
+            assert_eq!(tested.store.tiering().tier_usage().await.unwrap()[TIER], usage);
+            assert_eq!(Box::pin(tested.store.tiering().needs_tier(TIER)).await, Ok(true));
+
+            tested.delete(None).await;
+            tested.sweep().await;
+            assert_eq!(tested.parcels(), 0);
+            assert!(
+                Box::pin(Sweep::begin(&tested.store.tiering())).await.unwrap().is_none(),
+                "nothing is left"
+            );
+        });
+    }
+}
+
+#[test]
+fn a_transition_that_stops_anywhere_loses_nothing_and_leaves_nothing() {
+    // Four parcels, and the look at the last.
+    for trips in 0..5 {
+        run(1, async move |tested| {
+            let body = bytes(400_000);
+            tested.put(&body, 0).await;
+            let info = tested.head(None).await;
+            tested.tier.trips_left.set(trips);
+            assert!(matches!(tested.leave(&info).await, Err(Error::Tier { .. })));
+            tested.payloads().await;
+            assert!(tested.read(None, 0, body.len()).await.unwrap() == body, "without the tier");
+            tested.tier.trips_left.set(usize::MAX);
+            tested.sweep().await;
+            assert_eq!(tested.parcels(), trips, "another attempt may be under way");
+            if trips % 2 == 0 {
+                tested.leave(&info).await.unwrap();
+                assert_eq!(tested.parcels(), 4);
+            } else {
+                tested.store.buckets().set_rules(BUCKET, None).await.unwrap();
+                assert_eq!(Box::pin(tested.store.tiering().needs_tier(TIER)).await, Ok(false));
+                assert_eq!(
+                    (tested.parcels(), tested.leave(&info).await),
+                    (0, Err(Error::PreconditionFailed))
+                );
+            }
+            assert!(tested.read(None, 0, body.len()).await.unwrap() == body);
+        });
+    }
+}
+
+#[test]
+fn what_a_tier_alters_or_loses_is_an_error_and_nothing_is_removed_for_it() {
+    run(1, async |tested| {
+        tested.put(&bytes(400_000), 0).await;
+        tested.leave(&tested.head(None).await).await.unwrap();
+        let sound = tested.tier.parcels.borrow().clone();
+        let (names, parcels): (Vec<_>, Vec<_>) = sound.clone().into_iter().unzip();
+        let mut flipped = parcels[1].to_vec();
+        flipped[70_000] ^= 1;
+        for wrong in [Some(flipped.into()), Some(parcels[0].clone()), None] {
+            let mut altered = sound.clone();
+            altered.remove(&names[1]);
+            altered.extend(wrong.map(|wrong| (names[1].clone(), wrong)));
+            tested.tier.parcels.replace(altered.clone());
+            assert!(matches!(tested.read(None, 0, 400_000).await, Err(Error::Tier { .. })));
+            tested.sweep().await;
+            assert_eq!(*tested.tier.parcels.borrow(), altered);
+        }
+    });
+}
+
+#[test]
+fn no_parcel_goes_while_its_key_cannot_be_read() {
+    run(1, async |tested| {
+        tested.put(&bytes(100), 0).await;
+        tested.leave(&tested.head(None).await).await.unwrap();
+        let mut sweep =
+            Sweep::begin(&tested.store.tiering()).await.unwrap().expect("there is a receipt");
+        tested.store.test_mailbox().off.replace((0..3).map(DriveIndex).collect());
+        assert!(Box::pin(sweep.step()).await.is_err());
+        assert_eq!(tested.parcels(), 1);
+    });
+}
+
+#[test]
+fn whatever_races_with_a_transition_every_version_is_whole_and_no_parcel_is_left() {
+    let mut outcomes = BTreeMap::new();
+    for seed in 0..120 {
+        let left = Rc::new(Cell::new(false));
+        let has_left = Rc::clone(&left);
+        run(seed, async move |tested| {
+            let (store, body) = (&tested.store, bytes(140_000));
+            let keeps_versions = seed % 2 == 0;
+            if keeps_versions {
+                store
+                    .buckets()
+                    .set_versioning(BUCKET, Versioning::Enabled, VersioningExclusions::default())
+                    .await
+                    .unwrap();
+            }
+            tested.put(&body, 0).await;
+            let info = tested.head(None).await;
+            let pause = async || {
+                store
+                    .runtime()
+                    .sleep(store.sim_runtime().delay(Duration::ZERO..Duration::from_millis(60)))
+                    .await
+            };
+            let leave = async || {
+                pause().await;
+                tested.leave(&info).await
+            };
+            let change = async {
+                pause().await;
+                match seed / 2 % 3 {
+                    0 => drop(tested.tag(info.version).await),
+                    1 => tested.put(&body, 0).await,
+                    _ => store.buckets().set_rules(BUCKET, None).await.unwrap(),
+                }
+            };
+            let sweeps = async {
+                for _ in 0..8 {
+                    tested.sweep().await;
+                }
+            };
+            let (one, other, (), ()) = Box::pin(join4(leave(), leave(), change, sweeps)).await;
+            has_left.set(one.is_ok() || other.is_ok());
+            tested.payloads().await;
+            tested.sweep().await;
+            for version in [info.version, None] {
+                assert!(tested.read(version, 0, body.len()).await.unwrap() == body, "seed {seed}");
+            }
+            let is_there = tested.head(info.version).await.tier.is_some();
+            assert!(!is_there || tested.parcels() == 2, "seed {seed}");
+            tested.delete(info.version).await;
+            tested.sweep().await;
+            assert_eq!(tested.parcels(), 0, "seed {seed}");
+        });
+        *outcomes.entry(left.get()).or_insert(0) += 1;
+    }
+    assert!(outcomes.len() == 2 && outcomes.values().all(|count| *count >= 10), "{outcomes:?}");
+}

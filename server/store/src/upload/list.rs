@@ -1,0 +1,188 @@
+//! Lists a bucket's multipart uploads and an upload's parts.
+//!
+//! UploadScan are grouped into common prefixes here rather than on the drives, because the ids in
+//! their keys must not affect grouping. An upload that is being completed is listed until its
+//! object exists. Completed uploads are skipped until they are swept.
+
+use basalt_engine::record::Record;
+use basalt_engine::request::ListAfter;
+use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
+use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+
+use super::{UploadLocation, Uploads, begun_ms, id_text, is_of_store, parse_id};
+use crate::api::{
+    ListUploads, ListedPart, ListedUpload, OpenUpload, PartListing, UploadListing, UploadsFrom,
+};
+use crate::error::Result;
+use crate::format::metadata::decode_checksums;
+use crate::format::upload::{Upload, names_in, uploads_of};
+use crate::register::range::Range;
+use crate::register::skipped::SkippedItems;
+
+impl Uploads {
+    /// UploadScan in the order of their keys, those to one key in the order in which they began.
+    pub fn list(&self, list: ListUploads) -> LocalBoxFuture<'_, Result<UploadListing>> {
+        Box::pin(async move { self.list_for(list, None).await })
+    }
+
+    /// With `aside`, for a background job: uploads that cannot be read are left out, and noted there.
+    pub(crate) async fn list_for(
+        &self,
+        list: ListUploads,
+        aside: Option<&SkippedItems>,
+    ) -> Result<UploadListing> {
+        let bucket = self.registers().read_bucket(&list.bucket).await?;
+        let after = list.after.as_ref().map(|from| position(bucket.incarnation, from));
+        let mut sets: Vec<UploadScan> = self
+            .sets()
+            .indexes()
+            .map(|set| UploadScan::new(set, bucket.incarnation, &list.prefix, after.clone(), aside))
+            .collect();
+        let (mut listing, mut told) = (UploadListing::default(), None);
+        loop {
+            for set in &mut sets {
+                set.fill(self).await?;
+            }
+            let next = sets.iter_mut().filter(|set| set.next.is_some()).min_by(|one, other| {
+                let order = |set: &UploadScan| set.next.as_ref().map(|(key, _)| key.clone());
+                order(one).cmp(&order(other))
+            });
+            let Some((key, upload)) = next.and_then(|set| set.next.take()) else { break };
+            let entry = entry(&list, &key, upload);
+            // One that has moved may be told of by both of its sets.
+            if is_of_last_group(&listing, &entry) || told.replace(key.clone()) == Some(key) {
+                continue;
+            }
+            if listing.entries.len() == list.limit as usize {
+                listing.next = listing.entries.last().map(behind);
+                break;
+            }
+            listing.entries.push(entry);
+        }
+        Ok(listing)
+    }
+
+    /// Parts with numbers above `after`, ascending.
+    pub fn list_parts<'a>(
+        &'a self,
+        bucket: &'a str,
+        key: &'a Bytes,
+        id: &'a str,
+        after: u32,
+        limit: u32,
+    ) -> LocalBoxFuture<'a, Result<PartListing>> {
+        Box::pin(async move {
+            let (routed, names) = self.upload_named(bucket, key, id).await?;
+            let upload = routed.visible_upload(&names).await?;
+            let upload = upload.info(key);
+            let from = (after > 0).then(|| ListAfter::Key(names.part(after)));
+            routed.registers().take_over_all(names.place.set, &names.parts).await?;
+            let mut range = Range::from(names.place.set, names.parts.clone(), from);
+            let mut parts = Vec::new();
+            while let Some((key, record)) = range.next(&routed.registers()).await? {
+                if parts.len() == limit as usize {
+                    return Ok(PartListing { upload, parts, is_truncated: true });
+                }
+                parts.push(listed_part(&names, &key, &record));
+            }
+            Ok(PartListing { upload, parts, is_truncated: false })
+        })
+    }
+}
+
+fn listed_part(names: &UploadLocation, key: &Key, record: &Record) -> ListedPart {
+    ListedPart {
+        number: names.part_number(key),
+        size: record.size(),
+        etag: record.etag(),
+        modified_ms: record.modified_ms(),
+        checksums: decode_checksums(record.checksums()).unwrap_or_default(),
+    }
+}
+
+/// One set's uploads under a prefix.
+struct UploadScan {
+    range: Range,
+    next: Option<(Key, OpenUpload)>,
+}
+
+impl UploadScan {
+    fn new(
+        set: SetIndex,
+        incarnation: Incarnation,
+        prefix: &[u8],
+        after: Option<ListAfter>,
+        aside: Option<&SkippedItems>,
+    ) -> Self {
+        let prefix = Key::new(Keyspace::Uploads, incarnation, prefix);
+        Self { range: Range::from(set, prefix, after).setting_aside(aside), next: None }
+    }
+
+    async fn fill(&mut self, uploads: &Uploads) -> Result<()> {
+        while self.next.is_none() {
+            let Some((key, record)) = self.range.next(&uploads.registers()).await? else {
+                return Ok(());
+            };
+            self.next = listed_upload(&key, &record).map(|upload| (key, upload));
+        }
+        Ok(())
+    }
+}
+
+fn listed_upload(key: &Key, record: &Record) -> Option<OpenUpload> {
+    let (name, id) = names_in(key.name()).filter(|(_, id)| !is_of_store(*id))?;
+    let upload = Upload::of(record).filter(Upload::is_visible)?;
+    Some(OpenUpload {
+        key: Bytes::copy_from_slice(name),
+        id: id_text(id),
+        begun_ms: begun_ms(id),
+        class: upload.class,
+        checksum: upload.checksum,
+    })
+}
+
+fn position(incarnation: Incarnation, from: &UploadsFrom) -> ListAfter {
+    match from {
+        UploadsFrom::Key(key) => ListAfter::Prefix(uploads_of(incarnation, key)),
+        UploadsFrom::Prefix(prefix) => {
+            ListAfter::Prefix(Key::new(Keyspace::Uploads, incarnation, prefix))
+        }
+        UploadsFrom::Upload(key, id) => match parse_id(id) {
+            Ok(id) => {
+                let name = [key, &[0][..], &id.to_be_bytes()].concat();
+                ListAfter::Key(Key::new(Keyspace::Uploads, incarnation, &name))
+            }
+            // Nobody's id: in the order of ids it stands before all of them.
+            Err(_) => ListAfter::Key(uploads_of(incarnation, key)),
+        },
+    }
+}
+
+/// The upload, or the common prefix that it falls under.
+fn entry(list: &ListUploads, key: &Key, upload: OpenUpload) -> ListedUpload {
+    let (name, _) = names_in(key.name()).expect("it was listed by its name");
+    let below = &name[list.prefix.len()..];
+    let group = list.delimiter.as_ref().and_then(|delimiter| {
+        let at = below.windows(delimiter.len()).position(|window| window == delimiter)?;
+        Some(list.prefix.len() + at + delimiter.len())
+    });
+    match group {
+        Some(length) => ListedUpload::CommonPrefix(upload.key.slice(..length)),
+        None => ListedUpload::Upload(upload),
+    }
+}
+
+fn is_of_last_group(listing: &UploadListing, entry: &ListedUpload) -> bool {
+    match (listing.entries.last(), entry) {
+        (Some(ListedUpload::CommonPrefix(last)), ListedUpload::CommonPrefix(this)) => last == this,
+        _ => false,
+    }
+}
+
+fn behind(entry: &ListedUpload) -> UploadsFrom {
+    match entry {
+        ListedUpload::Upload(upload) => UploadsFrom::Upload(upload.key.clone(), upload.id.clone()),
+        ListedUpload::CommonPrefix(prefix) => UploadsFrom::Prefix(prefix.clone()),
+    }
+}

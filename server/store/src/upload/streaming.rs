@@ -1,0 +1,297 @@
+//! PUT of a body of unknown length, such as one read from a pipe.
+//!
+//! A payload's layout depends on its size, so the body is buffered one piece at a time. A body that
+//! fits in one piece is written normally. Otherwise each piece becomes a part of a multipart upload
+//! next to the key. It then stays referenced however slowly the rest arrives, and is cleaned up
+//! like any abandoned upload. The resulting object looks like a single PUT, with the ETag and
+//! checksums of the whole body.
+//!
+//! Each body holds one piece in memory. The memory is reserved when the first bytes arrive and kept
+//! to the end, so a started body never waits for more of it. A body may wait for write admission
+//! while it holds this reservation, but never the reverse.
+
+use basalt_engine::abort_guard::AbortGuard;
+use basalt_engine::record::{ObjectLockState, RecordExtension};
+use basalt_engine::seam::Spawn;
+use bytes::{Bytes, BytesMut};
+use futures_util::future::join;
+
+use super::Uploads;
+use super::assembly::Outcome;
+use crate::api::{BodyDigests, Checksum, NewUpload, PartName, Put, Source, Written};
+use crate::error::{Result, SourceError};
+use crate::format::metadata::stored_checksums;
+use crate::staging::stage::BytesSource;
+
+/// What a body of unknown length holds in memory.
+pub const PIECE_BYTES: usize = 8 << 20;
+
+impl Uploads {
+    /// As [`Self::put`], of a body that may have up to `put.size` bytes.
+    pub async fn put_streaming(
+        &self,
+        put: Put,
+        protection: ObjectLockState,
+        body: &mut impl Source,
+    ) -> Result<Written> {
+        self.put_in_parts_of(PIECE_BYTES, put, protection, body).await
+    }
+
+    /// As [`Self::put_streaming`], for a caller that has reserved [`PIECE_BYTES`] elsewhere. It
+    /// does not use the memory budget of other such bodies.
+    pub async fn put_streaming_reserved(
+        &self,
+        put: Put,
+        protection: ObjectLockState,
+        body: &mut impl Source,
+    ) -> Result<Written> {
+        self.write_pieces(Pieces::of(PIECE_BYTES, put.size, body), put, protection).await
+    }
+
+    async fn put_in_parts_of(
+        &self,
+        piece_bytes: usize,
+        put: Put,
+        protection: ObjectLockState,
+        body: &mut impl Source,
+    ) -> Result<Written> {
+        let mut pieces = Pieces::of(piece_bytes, put.size, body);
+        pieces.wait().await?;
+        let _room = self.stager().buffer_budget().admit(piece_bytes as u64, self.runtime()).await?;
+        self.write_pieces(pieces, put, protection).await
+    }
+
+    async fn write_pieces(
+        &self,
+        mut pieces: Pieces<'_, impl Source>,
+        put: Put,
+        protection: ObjectLockState,
+    ) -> Result<Written> {
+        let mut piece = pieces.next().await?;
+        if pieces.has_ended {
+            let put = Put { size: pieces.taken, ..put };
+            let extension = RecordExtension { protection, ..RecordExtension::default() };
+            return self
+                .objects()
+                .put_extended(
+                    put,
+                    extension,
+                    &mut BufferedSource { bytes: BytesSource::new(piece), body: pieces.body },
+                )
+                .await;
+        }
+
+        let Put { bucket, key, class, metadata, tags, condition, .. } = put;
+        let new = NewUpload { class, metadata, tags, checksum: None, protection, original: None };
+        let (id, envelope) = self.begin(&bucket, &key, new).await?;
+        let unfinished = AbortGuard::new(|| self.abort_in_background(&bucket, &key, &id));
+        let mut hash = self.stager().hashing().begin();
+        let mut parts = Vec::new();
+        loop {
+            hash.push(piece.clone());
+            let (number, size) = (parts.len() as u32 + 1, piece.len() as u64);
+            let mut bytes = BytesSource::new(piece);
+            let putting = self.put_part(&bucket, &key, &id, number, size, &mut bytes);
+            // Both hashes go along with each other.
+            let (part, ()) = join(putting, hash.reach(pieces.taken)).await;
+            parts.push(PartName { number, etag: part?.etag.to_string(), checksums: Vec::new() });
+            if pieces.has_ended {
+                break;
+            }
+            piece = pieces.next().await?;
+        }
+        let sums = hash.finish().await;
+        let checksums = pieces.body.finish(&sums)?;
+        let object_key = match envelope.filter(|envelope| envelope.is_of_customer()) {
+            Some(envelope) => Some(self.keyring().unwrap_key(&envelope).await?),
+            None => None,
+        };
+        let stored = stored_checksums(&checksums, object_key.as_ref());
+        let outcome = Outcome::Whole { md5: sums.md5, checksums: &stored };
+        let written = self.end_in(&bucket, &key, &id, &parts, condition, outcome).await?;
+        unfinished.done();
+        Ok(Written { checksums, ..written })
+    }
+
+    fn abort_in_background(&self, bucket: &str, key: &Bytes, id: &str) {
+        let (this, bucket, key, id) = (self.clone(), bucket.to_owned(), key.clone(), id.to_owned());
+        self.runtime().spawn(async move {
+            if let Err(error) = this.abort(&bucket, &key, &id).await {
+                tracing::debug!(bucket, id, %error, "could not remove the parts of an incomplete PUT yet");
+            }
+        });
+    }
+}
+
+/// A body, cut into pieces.
+struct Pieces<'a, S: Source> {
+    body: &'a mut S,
+    piece_bytes: usize,
+    bytes_max: u64,
+    taken: u64,
+    pending: Bytes,
+    /// Everything was taken.
+    has_ended: bool,
+}
+
+impl<'a, S: Source> Pieces<'a, S> {
+    fn of(piece_bytes: usize, bytes_max: u64, body: &'a mut S) -> Self {
+        let pending = Bytes::new();
+        Self { body, piece_bytes, bytes_max, taken: 0, pending, has_ended: false }
+    }
+
+    /// Waits until the next bytes are there, or it is known that none are.
+    async fn wait(&mut self) -> Result<()> {
+        if self.pending.is_empty() && !self.has_ended {
+            match self.body.next().await? {
+                Some(bytes) => self.pending = bytes,
+                None => self.has_ended = true,
+            }
+        }
+        Ok(())
+    }
+
+    /// The next piece. Only the last is short, and after it the body has ended.
+    async fn next(&mut self) -> Result<Bytes> {
+        let mut piece = BytesMut::new();
+        loop {
+            self.wait().await?;
+            if self.has_ended || piece.len() == self.piece_bytes {
+                return Ok(piece.freeze());
+            }
+            let length = self.pending.len().min(self.piece_bytes - piece.len());
+            piece.extend_from_slice(&self.pending.split_to(length));
+            self.taken += length as u64;
+            if self.taken > self.bytes_max {
+                return Err(SourceError::TooLarge { bytes_max: self.bytes_max }.into());
+            }
+        }
+    }
+}
+
+/// A buffered body that is not verified yet.
+struct BufferedSource<'a, S: Source> {
+    bytes: BytesSource,
+    body: &'a mut S,
+}
+
+impl<S: Source> Source for BufferedSource<'_, S> {
+    async fn next(&mut self) -> std::result::Result<Option<Bytes>, SourceError> {
+        self.bytes.next().await
+    }
+
+    fn finish(&mut self, sums: &BodyDigests) -> std::result::Result<Vec<Checksum>, SourceError> {
+        self.body.finish(sums)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use basalt_engine::drive::READ_GRACE_PERIOD;
+    use basalt_engine::seam::Clock;
+    use basalt_engine::subset::DriveSet;
+    use basalt_engine::units::SetIndex;
+
+    use super::*;
+    use crate::Store;
+    use crate::api::{Body, Condition, Deletion, ObjectInfo, StorageClass};
+    use crate::span::Span;
+    use crate::testing::{TestStore, free_orphans, settle_all};
+
+    /// Longer than what travels with a record.
+    const PIECE: usize = 20_000;
+
+    fn bytes(length: usize) -> Bytes {
+        (0..length).map(|at| (at * 7 / 5) as u8).collect()
+    }
+
+    fn put(bytes_max: usize) -> Put {
+        Put {
+            bucket: "bucket".to_owned(),
+            key: Bytes::from("key"),
+            size: bytes_max as u64,
+            class: StorageClass::Standard,
+            metadata: Vec::new(),
+            tags: Vec::new(),
+            condition: Condition::None,
+        }
+    }
+
+    async fn read(store: &Store) -> Vec<u8> {
+        let whole = |info: &ObjectInfo| Some(Span { start: 0, end: info.size });
+        let found = store.objects().get("bucket", &Bytes::from("key"), None, whole).await;
+        let mut body = found.expect("it is there").1.expect("all of it");
+        let mut read = Vec::new();
+        while let Some(bytes) = body.next().await.expect("it is read") {
+            read.extend_from_slice(&bytes);
+        }
+        read
+    }
+
+    #[test]
+    fn pieces_make_one_object_of_any_length() {
+        // Up to more than a record lists.
+        for length in [0, 1, PIECE - 1, PIECE, PIECE + 1, 3 * PIECE + 9000, 17 * PIECE + 1] {
+            let world = TestStore::with_parts(1, 1_700_000_000_000, 1);
+            let (store, drives) = (world.store.clone(), world.mailbox.drives.clone());
+            let upkeep = store.for_records();
+            let data = bytes(length);
+            world.simulation.block_on(&world.runtime, async move {
+                store.buckets().create("bucket").await.expect("all is well");
+                let mut body = BytesSource::new(data.clone());
+                let written = store
+                    .uploads()
+                    .put_in_parts_of(PIECE, put(length), ObjectLockState::default(), &mut body)
+                    .await;
+                let written = written.expect("all is well");
+                assert_eq!((written.etag.md5, written.etag.parts), (BodyDigests::of(&data).md5, 0));
+                assert_eq!(written.size, length as u64);
+                assert!(read(&store).await == data, "{length}");
+                let tags = vec![("a".to_owned(), "b".to_owned())];
+                let key = Bytes::from("key");
+                store.objects().set_tags("bucket", &key, None, &tags).await.expect("all is well");
+                settle_all(&upkeep).await;
+                free_orphans(&upkeep).await;
+                assert!(read(&store).await == data, "{length}, described anew");
+
+                store.objects().delete("bucket", &Deletion::of(key)).await.expect("all is well");
+                store.runtime().sleep(2 * READ_GRACE_PERIOD).await;
+                settle_all(&upkeep).await;
+                let all = DriveSet::all(drives.len());
+                upkeep
+                    .registers()
+                    .release_relocated(SetIndex(0), all, None)
+                    .await
+                    .expect("all answer");
+                free_orphans(&upkeep).await;
+                let left: usize = drives.iter().map(|drive| drive.payload_count()).sum();
+                assert_eq!(left, 0, "{length}");
+            });
+        }
+    }
+
+    #[test]
+    fn what_is_too_long_leaves_nothing() {
+        let world = TestStore::with_parts(1, 1_700_000_000_000, 1);
+        let store = world.store.clone();
+        world.simulation.block_on(&world.runtime, async move {
+            store.buckets().create("bucket").await.expect("all is well");
+            for (length, bytes_max) in [(PIECE, PIECE - 1), (3 * PIECE, 3 * PIECE - 1)] {
+                let mut body = BytesSource::new(bytes(length));
+                let refused = store
+                    .uploads()
+                    .put_in_parts_of(PIECE, put(bytes_max), ObjectLockState::default(), &mut body)
+                    .await;
+                let bytes_max = bytes_max as u64;
+                assert_eq!(refused, Err(SourceError::TooLarge { bytes_max }.into()));
+                store.runtime().sleep(Duration::from_secs(1)).await;
+                let none = Bytes::from("key");
+                assert!(store.objects().head("bucket", &none, None).await.is_err());
+                let swept = store.uploads().sweep(SetIndex(0), Duration::ZERO).await;
+                assert!(swept.expect("all answer").is_nothing(), "it was aborted");
+            }
+        });
+    }
+}
