@@ -147,7 +147,7 @@ fn a_first_start_waits_for_every_node() {
     assert_eq!(decided(found(), 0), waiting);
     assert_eq!(decided(found(), 2), waiting);
     let Decision::Wait(waiting) = waiting else { unreachable!() };
-    let told = "a first start needs every node; no answer yet from node 2, node 4";
+    let told = "no formatted drives found; asking peers for the cluster's state (a first start needs every node); no answer yet from node 2, node 4";
     assert_eq!(waiting.to_string(), told);
 }
 

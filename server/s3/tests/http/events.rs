@@ -211,7 +211,7 @@ fn nothing_is_taken_that_an_earlier_release_would_pass_over() {
     world.adjust(&TARGET);
     done(&world, "PUT", "/bucket", "");
     assert_eq!(set(&world, "").status, 200);
-    assert!(set(&world, &rule(ARN, CREATED)).text().contains("events is unavailable until"));
+    assert!(set(&world, &rule(ARN, CREATED)).text().contains("rule is unavailable until"));
     let listening = world.ask("GET", "/?events=s3:ObjectCreated:Put", &[], b"");
     assert!(listening.text().contains("events is unavailable until"));
 }
