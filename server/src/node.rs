@@ -145,6 +145,7 @@ pub fn run(
     ready: impl Fn(&Plan) + Send + Sync + 'static,
 ) -> Result<ExitAction, StartFailure> {
     let signals = Arc::new(Signals::block().map_err(StartFailure::Signals)?);
+    basalt_store::set_name::init(&config.pool_sets);
     check_address(config.address)?;
     let Some((config, plan)) = form(&config, &signals)? else { return Ok(ExitAction::ForGood) };
     let ending = ShutdownHandle::default();

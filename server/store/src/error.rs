@@ -6,6 +6,8 @@ use basalt_engine::units::{SetIndex, VersionId};
 
 use crate::version::VersionName;
 
+use crate::set_name;
+
 pub type Result<T> = std::result::Result<T, Error>;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -53,28 +55,28 @@ pub enum Error {
     #[error("a conflicting operation is in progress; try again")]
     Conflict,
     /// Too few drives answer.
-    #[error("erasure set {} cannot {action}: {short_by} more drive(s) needed", u32::from(set.0) + 1)]
+    #[error("erasure {} cannot {action}: {short_by} more drive(s) needed", set_name::of(*set))]
     Unavailable { set: SetIndex, action: &'static str, short_by: u32 },
     #[error("the write would exceed the bucket's quota of {bytes_max} bytes")]
     QuotaExceeded { bytes_max: u64 },
-    #[error("the drives of erasure set {} are full", u32::from(set.0) + 1)]
+    #[error("the drives of erasure {} are full", set_name::of(*set))]
     Full { set: SetIndex },
     /// The outcome could not be learned in time: it may or may not have happened. Where the set `is_full`, too
     /// few of its drives had room for the record, and some may have it.
     #[error(
-        "the outcome is not known: erasure set {} {}",
-        u32::from(set.0) + 1,
+        "the outcome is not known: erasure {} {}",
+        set_name::of(*set),
         if *is_full { "has too few drives with free space" } else { "did not answer in time" }
     )]
     Unknown { set: SetIndex, is_full: bool },
     /// Fewer intact shards than the payload needs can be reached.
-    #[error("data on erasure set {} cannot be read now: {short_by} more intact shard(s) needed", u32::from(set.0) + 1)]
+    #[error("data on erasure {} cannot be read now: {short_by} more intact shard(s) needed", set_name::of(*set))]
     Unreadable { set: SetIndex, short_by: u32 },
     /// The payload is gone for good, with drives that were replaced.
     #[error(
-        "version {version} is lost: the drives that held its data on erasure set {} were replaced; \
+        "version {version} is lost: the drives that held its data on erasure {} were replaced; \
          delete the object, or write it again",
-        u32::from(set.0) + 1
+        set_name::of(*set)
     )]
     Lost { set: SetIndex, version: VersionId },
     #[error("the object is stored {transform}, which this release cannot decode")]

@@ -24,6 +24,7 @@ pub mod repair;
 mod replication;
 mod replication_queue;
 pub mod rules;
+pub mod set_name;
 mod sets;
 mod span;
 mod staging;

@@ -13,6 +13,7 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Key, SetIndex};
 use basalt_store::Store;
 use basalt_store::redundancy::{UNSETTLED_MAX, Unsettled};
+use basalt_store::set_name;
 use futures_util::future::{Either, select};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
@@ -33,13 +34,13 @@ const KEYS_AT_ONCE: usize = 16;
 pub(crate) enum MaintenanceBlocker {
     #[error("this is the only node")]
     OnlyNode,
-    #[error("set {} has no write quorum without this node", .0.0 + 1)]
+    #[error("{} has no write quorum without this node", set_name::of(*.0))]
     Quorum(SetIndex),
-    #[error("objects of set {} are pending heal and need this node's drives", .0.0 + 1)]
+    #[error("objects of {} are pending heal and need this node's drives", set_name::of(*.0))]
     Shards(SetIndex),
-    #[error("set {} has more than {} objects pending heal, too many to check", .0.0 + 1, UNSETTLED_MAX)]
+    #[error("{} has more than {} objects pending heal, too many to check", set_name::of(*.0), UNSETTLED_MAX)]
     TooMany(SetIndex),
-    #[error("the drives of set {} did not answer the check", .0.0 + 1)]
+    #[error("the drives of {} did not answer the check", set_name::of(*.0))]
     NoAnswer(SetIndex),
     #[error("the check did not finish within {} s", DEADLINE.as_secs())]
     Timeout,
