@@ -441,8 +441,8 @@ impl Read for Pipe {
             return Poll::Pending;
         }
         let length = buffer.remaining().min(ends.to_server.len());
-        let bytes: Vec<u8> = ends.to_server.drain(..length).collect();
-        buffer.put_slice(&bytes);
+        buffer.put_slice(&ends.to_server.make_contiguous()[..length]);
+        ends.to_server.drain(..length);
         Poll::Ready(Ok(()))
     }
 }
