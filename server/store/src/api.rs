@@ -22,12 +22,12 @@ pub const DAY_MS: u64 = 24 * 3600 * 1000;
 
 /// The bytes of a PUT as they arrive, already decoded from any transfer encoding.
 pub trait Source {
-    /// The next bytes, never empty; `None` at the end. The caller has told [`Put::size`], and more
-    /// than that is an error.
+    /// The next bytes, never empty; `None` at the end. Yielding more than [`Put::size`] is an
+    /// error.
     fn next(&mut self) -> impl Future<Output = std::result::Result<Option<Bytes>, SourceError>>;
 
-    /// Offers to bring the SHA-256 of all bytes to [`Self::finish`], which costs less beside their MD5
-    /// than by itself. Whether that is wanted; who is told so has to bring it.
+    /// Offers to compute the body's SHA-256, which is cheaper together with its MD5. If the source
+    /// returns `true`, the caller must pass that digest to [`Self::finish`].
     fn delegate_sha256(&mut self) -> bool {
         false
     }
@@ -550,7 +550,8 @@ pub struct ListedPart {
 pub trait Body {
     fn next(&mut self) -> impl Future<Output = Result<Option<Bytes>>>;
 
-    /// What has the bytes that are still to come kept for a while, where they need that. For who pauses.
+    /// A callback that makes drives keep the remaining bytes for a while, if needed. For readers
+    /// that pause.
     fn keeper(&self) -> Option<Box<dyn Fn()>> {
         None
     }

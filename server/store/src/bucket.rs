@@ -17,19 +17,13 @@ pub(crate) mod rules;
 pub(crate) mod setting;
 mod usage;
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::record::{Etag, Fields, Kind, PayloadForm, Record};
-use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::{Clock, Moment, Random};
-use basalt_engine::units::{
-    DriveIndex, Incarnation, Key, Keyspace, OperationId, SetIndex, VersionId,
-};
-use basalt_net::mailbox::Mailbox;
-use bytes::Bytes;
+use basalt_engine::record::Record;
+use basalt_engine::request::Request;
+use basalt_engine::seam::{Clock, Random};
+use basalt_engine::units::{Incarnation, OperationId};
 use futures_util::future::LocalBoxFuture;
 
 use crate::api::bucket_config::{Lock, RulesRevision};
@@ -50,7 +44,7 @@ use crate::value::{SystemValues, ValuesState};
 use quota::QuotaCache;
 use rules::LifecycleRulesCache;
 
-/// Times that a change begins anew because another came in between.
+/// How often a change is retried because another came in between.
 const ATTEMPTS: u32 = 16;
 
 /// The incarnation that a bucket's record gives it.
@@ -148,7 +142,7 @@ impl Buckets {
         self.change_bucket(name, &|value| Value { quota_bytes, ..value }).await.map(drop)
     }
 
-    /// Has these replication rules count. Answers the bucket as it was.
+    /// Has these replication rules count. Returns the bucket as it was.
     pub(crate) async fn name_replication(
         &self,
         name: &str,
@@ -157,7 +151,7 @@ impl Buckets {
         Ok(self.change_bucket(name, &|value| Value { replication, ..value }).await?.bucket(name))
     }
 
-    /// Answers what the change was made to. Tools set several things of one bucket side by side.
+    /// Returns what the change was made to. Tools set several things of one bucket side by side.
     fn change_bucket<'a>(
         &'a self,
         name: &'a str,
@@ -305,7 +299,7 @@ impl Buckets {
         emptied.and(Err(Error::BucketNotEmpty))
     }
 
-    /// Brings to its end what whoever closes or opens the bucket seems to have left.
+    /// Finishes an apparently abandoned closing or opening of the bucket.
     pub(crate) async fn finish(&self, name: &str) -> Result<()> {
         let (before, value) = self.registers().bucket_value(name).await?;
         match value.filter(|value| value.state != State::Open) {
@@ -314,7 +308,7 @@ impl Buckets {
         }
     }
 
-    /// Brings to its end what whoever closes or opens a bucket seems to have left.
+    /// Finishes a closing or opening of the bucket if it is stale.
     async fn finish_stale(&self, name: &str, seen: &KeyRead, left: Value) -> Result<()> {
         let Some(record) =
             seen.live().filter(|record| self.registers().is_stale(left.incarnation, record))
@@ -322,7 +316,7 @@ impl Buckets {
             return Ok(());
         };
         tracing::debug!(bucket = name, operation = %record.operation(), state = ?left.state, "found an unfinished bucket operation");
-        // First it takes that over, so that whoever was at it decides nothing any more.
+        // Take the operation over first, so that its previous owner can decide nothing more.
         let takeover = self.registers().write_bucket(name, &left, seen.condition(), seen).await;
         let operation = match takeover.map_err(conflict) {
             Ok(operation) => operation,

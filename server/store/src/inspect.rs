@@ -10,7 +10,6 @@ use crate::payload::{PayloadIo, PayloadState};
 use crate::register::{RegisterState, Registers};
 use crate::repair::{Repair, RepairState};
 use crate::sets::ErasureSets;
-use crate::value::{SystemValues, ValuesState};
 
 pub mod examine;
 pub mod redundancy;

@@ -8,12 +8,9 @@
 
 mod key_encryption_key;
 
-use std::fmt;
 use std::rc::Rc;
 
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::record::{RecordExtension, Transform};
-use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
 
 use crate::encryption::RequestedEncryption;

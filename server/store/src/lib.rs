@@ -1,7 +1,24 @@
-//! The object layer: bucket and object operations on erasure sets, independent of HTTP.
+//! Buckets, objects, versions and multipart uploads on erasure sets, independent of HTTP.
+//! The code runs on one core, over a runtime and a mailbox that the simulator can replace.
 //!
-//! The code runs on one core and is generic over the runtime and the mailbox, so the simulator runs
-//! the production code.
+//! [`Store`] builds the layers below and returns their [`Handle`]s, as in `store.objects().put(..)`.
+//! Each layer owns its state and uses only layers that are listed before it.
+//!
+//! | Layer | Owns |
+//! |---|---|
+//! | [`ErasureSets`] | set maps, quorums, requests to drives |
+//! | [`PayloadIo`] | reading and rebuilding payloads |
+//! | [`Registers`] | consensus on keys, routing, range scans |
+//! | `Stager` | hashing, encrypting and writing payloads |
+//! | [`SystemValues`], [`Keyring`] | deployment-wide values; encryption keys |
+//! | [`Lister`], [`Buckets`] | listings; buckets and their settings |
+//! | [`SetMembership`], [`Repair`] | changes of a set's drives; healing |
+//! | [`ReplicationQueue`] | replication rules and queued tasks |
+//! | [`Objects`], [`Uploads`] | PUT, GET, DELETE and metadata updates; multipart uploads |
+//! | [`Inspector`], [`Replication`], [`Purger`], [`Rebalancer`], [`Tiering`], [`Lifecycle`] | the steps of background jobs |
+//!
+//! Large entry points return boxed futures, because the body of an `async fn` is compiled again in
+//! every crate that polls it.
 
 pub mod api;
 mod bucket;
@@ -37,37 +54,28 @@ mod value;
 pub mod version;
 pub mod wrapping;
 
-pub use api::bucket_config::DefaultEncryption;
-pub use api::bucket_config::RulesRevision;
-pub use api::bucket_config::{Lock, Period};
+pub use api::bucket_config::{DefaultEncryption, Lock, Period, RulesRevision};
 pub use api::versioning_exclusions::VersioningExclusions;
 pub use api::*;
-pub use bucket::Buckets;
-pub use bucket::incarnation_of;
+pub use bucket::{Buckets, incarnation_of};
 pub use encryption::envelope::{Encryption, Envelope};
 pub use encryption::{CustomerKey, RequestedEncryption};
-pub use error::EncryptionError;
-pub use error::{Error, Result};
+pub use error::{EncryptionError, Error, Result};
 pub use format::metadata::HOLD_OFF;
 pub use handle::Handle;
-pub use inspect::Inspector;
-pub use inspect::{examine, redundancy};
+pub use inspect::{Inspector, examine, redundancy};
 pub use keyring::Keyring;
-pub use lifecycle::Lifecycle;
-pub use lifecycle::{ExpiryCounts, LifecyclePass, LifecycleStep};
+pub use lifecycle::{ExpiryCounts, Lifecycle, LifecyclePass, LifecycleStep};
 pub use list::Lister;
-pub use membership::MapRenewal;
-pub use membership::SetMembership;
+pub use membership::{MapRenewal, SetMembership};
 pub use object::Objects;
 pub use object::replica::ReplicaUpdate;
 pub use payload::PayloadIo;
 pub use payload::body::ObjectBody;
 pub use payload::read::WindowCounts;
 pub use payload::tier::{TierRequest, TierTransport};
-pub use placement::KeyLocation;
-pub use placement::SYSTEM_SET;
-pub use purge::Purger;
-pub use purge::{Purge, Purged};
+pub use placement::{KeyLocation, SYSTEM_SET};
+pub use purge::{Purge, Purged, Purger};
 pub use rebalance::Rebalancer;
 pub use rebalance::partitions::LogMoveProgress;
 pub use rebalance::payloads::PayloadMoveProgress;
@@ -77,13 +85,9 @@ pub use repair::Repair;
 pub use repair::lost::LOST_AFTER;
 pub use replication::Replication;
 pub use replication::backlog::{BacklogScan, PendingItem, PendingSubject, PendingVersion};
-pub use replication_queue::PendingRemoval;
-pub use replication_queue::ReplicaOrigin;
-pub use replication_queue::ReplicationQueue;
-pub use sets::ErasureSets;
+pub use replication_queue::{PendingRemoval, ReplicaOrigin, ReplicationQueue};
 pub use sets::maps::proposer_of_map;
-pub use sets::watermark;
-pub use sets::{ClassParity, Deployment};
+pub use sets::{ClassParity, Deployment, ErasureSets, watermark};
 pub use span::Span;
 #[cfg(any(test, feature = "testing"))]
 pub use staging::stage::BytesSource;
@@ -95,6 +99,5 @@ pub use upload::checksums::Hasher;
 pub use upload::multipart::{PART_BYTES_MIN, PART_NUMBER_MAX};
 pub use upload::streaming::PIECE_BYTES;
 pub use upload::sweep::UploadSweepCounts;
-pub use value::SystemValues;
-pub use value::{Value, Values};
+pub use value::{SystemValues, Value, Values};
 pub use version::VersionName;

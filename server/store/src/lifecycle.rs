@@ -44,8 +44,8 @@ const JOB: &str = "lifecycle";
 const PAGE: u32 = 500;
 const KEYS_IN_FLIGHT: usize = 32;
 const TRANSITIONS_IN_FLIGHT: usize = 8;
-/// The setting with the key that a long pass has come to. Whoever begins next goes on behind it, so that restarts and
-/// new rules do not keep the end of a large bucket waiting for ever.
+/// The setting that holds the position of a long pass. The next pass continues from there, so that
+/// restarts and new rules do not starve the end of a large bucket.
 const BOOKMARK: &str = "lifecycle-bookmark";
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -80,7 +80,7 @@ pub struct LifecycleStep {
 pub struct LifecyclePass {
     lifecycle: Lifecycle,
     bucket: String,
-    edition: RulesRevision,
+    revision: RulesRevision,
     rules: Rc<Rules>,
     page: u32,
     /// Those that are not done yet.
@@ -98,7 +98,7 @@ pub struct LifecyclePass {
 impl LifecyclePass {
     /// Starts a pass. Returns `None` if the bucket has no rules.
     pub async fn begin(lifecycle: &Lifecycle, bucket: &str) -> Result<Option<Self>> {
-        let Some((edition, rules)) = lifecycle.buckets().rules(bucket).await? else {
+        let Some((revision, rules)) = lifecycle.buckets().rules(bucket).await? else {
             return Ok(None);
         };
         // Without it the pass is only longer.
@@ -113,7 +113,7 @@ impl LifecyclePass {
         Ok(Some(Self {
             lifecycle: lifecycle.clone(),
             bucket: bucket.to_owned(),
-            edition,
+            revision,
             rules,
             page: PAGE,
             prefixes,
@@ -170,9 +170,9 @@ impl LifecyclePass {
         let (bucket, after) = (self.bucket.clone(), self.after.clone());
         let list = ListVersions { bucket, prefix, delimiter: None, after, limit: self.page };
         // Versions that are left out make the others look newer, so nothing becomes due by that.
-        let aside = SkippedItems::new(JOB);
-        let listing = self.lifecycle.lister().list_versions_for(list, Some(&aside)).await?;
-        self.lifecycle.count_expiry(|counts| counts.failures += aside.count());
+        let skip_log = SkippedItems::new(JOB);
+        let listing = self.lifecycle.lister().list_versions_for(list, Some(&skip_log)).await?;
+        self.lifecycle.count_expiry(|counts| counts.failures += skip_log.count());
         self.lifecycle.count_expiry(|counts| counts.judged += listing.entries.len() as u64);
         let now_ms = self.lifecycle.runtime().wall().0;
         let versions = listing.entries.into_iter().filter_map(|entry| seen(entry, now_ms));
@@ -221,7 +221,7 @@ impl LifecyclePass {
     }
 
     async fn take_to_tiers(&self, leaving: &[DueTransition]) {
-        // Each version that is begun with leaves a receipt, so a tier that is down is found out before.
+        // Each version that is begun with leaves a tier reference, so a tier that is down is found out before.
         for DueTransition { key, tier, .. } in leaving {
             if self.checked.borrow_mut().insert(tier.clone()) {
                 self.noted(
@@ -258,14 +258,14 @@ impl LifecyclePass {
         taking.await;
     }
 
-    /// Those of the next page. Answers whether it was the last.
+    /// Those of the next page. Returns whether it was the last.
     async fn abort_uploads(&mut self) -> Result<bool> {
         let (bucket, prefix, after) =
             (self.bucket.clone(), Bytes::new(), self.uploads_after.take());
         let list = ListUploads { bucket, prefix, delimiter: None, after, limit: self.page };
-        let aside = SkippedItems::new(JOB);
-        let listing = self.lifecycle.uploads().list_for(list, Some(&aside)).await?;
-        self.lifecycle.count_expiry(|counts| counts.failures += aside.count());
+        let skip_log = SkippedItems::new(JOB);
+        let listing = self.lifecycle.uploads().list_for(list, Some(&skip_log)).await?;
+        self.lifecycle.count_expiry(|counts| counts.failures += skip_log.count());
         let now_ms = self.lifecycle.runtime().wall().0;
         for entry in listing.entries {
             let ListedUpload::Upload(upload) = entry else { continue };
@@ -289,9 +289,9 @@ impl LifecyclePass {
         let bucket = self.lifecycle.registers().read_bucket(&self.bucket).await?;
         // Lock and such rules refuse each other, unless they are set at the same moment.
         let clash = bucket.lock.is_some() && self.rules.take_all_versions();
-        // Until then a version may be owed that does not say so.
+        // Until then a version may need replication without being marked as pending.
         let is_early = self.lifecycle.replication_queue().is_catching_up(&bucket).await?;
-        if bucket.rules == Some(self.edition) && !clash && !is_early {
+        if bucket.rules == Some(self.revision) && !clash && !is_early {
             Ok(bucket)
         } else {
             Err(Error::PreconditionFailed)

@@ -14,14 +14,10 @@
 
 mod versions;
 
-use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
-use basalt_engine::record::{Kind, Record};
-use basalt_engine::request::{ListAfter, ListEntry, ListPage};
-use basalt_engine::seam::SpawnBlocking;
-use basalt_engine::units::{Key, Keyspace, SetIndex, Slot};
-use basalt_net::reader::Head;
+use basalt_engine::request::ListAfter;
+use basalt_engine::units::{Key, Keyspace};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
@@ -29,7 +25,7 @@ use crate::api::{List, ListFrom, Listed, ListedObject, Listing, Metadata, Storag
 use crate::error::Result;
 use crate::format::metadata::decode_metadata;
 use crate::handle::Handle;
-use crate::register::range::{ConfirmedEntry, PAGE_KEYS, Range, same};
+use crate::register::range::{ConfirmedEntry, Range};
 use crate::register::{RegisterState, Registers};
 use crate::sets::ErasureSets;
 
@@ -88,18 +84,18 @@ impl Lister {
                 return Ok(listing);
             }
             let found = sets[least].found.pop_front().expect("it has the least entry");
-            // A key that two sets tell of has moved, and the newer one is right.
-            let is_told_again = |range: &Range| {
+            // A key that two sets report has moved, and the newer one is right.
+            let is_listed_again = |range: &Range| {
                 range
                     .found
                     .front()
                     .is_some_and(|other| other.is_of_key() && other.key() == found.key())
             };
-            if found.is_of_key() && sets[least + 1..].iter().any(is_told_again) {
+            if found.is_of_key() && sets[least + 1..].iter().any(is_listed_again) {
                 continue;
             }
             let found = match found {
-                ConfirmedEntry::Sealed(key) => {
+                ConfirmedEntry::Forwarded(key) => {
                     match sets[least].look_at(&self.registers(), &key).await? {
                         Some((slot, record)) => ConfirmedEntry::Live(key, slot, record),
                         None => continue,

@@ -17,7 +17,7 @@ use basalt_engine::request::{Member, Reply, Request, SetMap};
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{
-    Ballot, DriveId, DriveIndex, Epoch, Incarnation, Key, Keyspace, SET_DRIVES_MAX, SetIndex,
+    Ballot, DriveId, DriveIndex, Epoch, Incarnation, Key, Keyspace, SetIndex,
 };
 use basalt_net::mailbox::Mailbox;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -30,7 +30,6 @@ use crate::register::{RegisterState, Registers};
 use crate::sets::ErasureSets;
 use crate::sets::maps::MAPS;
 use crate::sets::query::STEP_DEADLINE;
-use crate::value::{SystemValues, ValuesState};
 
 /// How many drives of a set are online, and how many are required.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,7 +39,7 @@ pub struct QuorumCount {
     /// Drives that may be missing while every object of class STANDARD is read. One with less parity may need a
     /// drive that was replaced, which finds its place again.
     pub spare: usize,
-    /// Drives that may be missing while what was decided can be told.
+    /// How many drives may be missing while decided values can still be determined.
     pub deciding_without: usize,
     /// Drives that may be missing while the others are a majority.
     pub majority_without: usize,
@@ -81,7 +80,7 @@ impl SetMembership {
                 answered.push((position, status.drive));
             }
         }
-        // A damaged drive tells how it is, and nothing of any key.
+        // A damaged drive reports its status, but no keys.
         let digest = || Request::Digest { key: map_key(set), payload: false };
         let requests = answered.iter().map(|(position, _)| (*position, digest())).collect();
         let (mut replies, mut sound) =

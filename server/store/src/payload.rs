@@ -1,11 +1,10 @@
-//! The data path between request bodies and shards on drives: layout, staging, reading and
-//! rebuilding.
+//! Stored payloads: their layout, reading them from drives and tiers, and rebuilding their shards.
+//! This layer owns the read memory budget. [`crate::staging`] writes new payloads.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::Clock;
 
 use crate::handle::Handle;
 use crate::sets::ErasureSets;
@@ -33,7 +32,7 @@ pub struct PayloadState {
 
     read_budget: Admission,
     /// Half of the budget above: a client that stalls holds its share for a minute.
-    anonymous_reading: Admission,
+    anonymous_budget: Admission,
     windows: RefCell<WindowCounts>,
     tier_transport: RefCell<Option<TierTransport>>,
 }
@@ -43,7 +42,7 @@ impl PayloadState {
         let read_budget = Admission::new(budget_bytes);
         Rc::new(Self {
             sets: sets.clone(),
-            anonymous_reading: read_budget.half(),
+            anonymous_budget: read_budget.half(),
             windows: RefCell::default(),
             tier_transport: RefCell::default(),
             read_budget,
@@ -64,14 +63,14 @@ impl PayloadIo {
         self.state.read_budget.admitted_bytes()
     }
 
-    /// Room for payload on its way from drives.
+    /// The memory budget for payload that is read from drives.
     pub(crate) fn read_budget(&self) -> &Admission {
-        if self.is_anonymous() { &self.state.anonymous_reading } else { &self.state.read_budget }
+        if self.is_anonymous() { &self.state.anonymous_budget } else { &self.state.read_budget }
     }
 
     /// Whether a reader is blocked because the read memory budget is exhausted.
     pub fn is_read_budget_exhausted(&self) -> bool {
-        self.state.read_budget.is_waited_for() || self.state.anonymous_reading.is_waited_for()
+        self.state.read_budget.is_waited_for() || self.state.anonymous_budget.is_waited_for()
     }
 
     /// This core's read window counters.

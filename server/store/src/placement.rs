@@ -8,7 +8,6 @@ pub mod assignment;
 
 use std::hash::Hasher;
 
-use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
 use siphasher::sip::SipHasher24;
 

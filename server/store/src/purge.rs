@@ -16,11 +16,9 @@ use std::rc::Rc;
 
 use basalt_engine::generation::{has_expired, is_turning};
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::request::{Refusal, Reply, Request};
+use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Random;
-use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{DriveIndex, Epoch, Incarnation, Key, Keyspace, SetIndex};
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
 
 use crate::error::Result;
 use crate::handle::Handle;
@@ -72,7 +70,7 @@ struct PurgeCandidates {
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Purged {
     pub keys: usize,
-    /// More may be spent than this round has looked at.
+    /// More may be purgeable than this round has looked at.
     pub has_more: bool,
 }
 
@@ -126,7 +124,7 @@ impl Purge {
         Ok(purged)
     }
 
-    /// Notes what is spent in the next range of a keyspace. Answers whether the next round should come early: there was more
+    /// Notes what is purgeable in the next range of a keyspace. Returns whether the next round should come early: there was more
     /// than one takes, or this was the rest of a walk, behind which more may have been deleted.
     async fn note(&mut self, space: usize, generation: u32) -> Result<bool> {
         let after = self.after[space].clone();
@@ -168,7 +166,7 @@ impl Purge {
         Ok(count >= most || ends_a_walk)
     }
 
-    /// Purges what was noted long enough ago. Answers how many keys that were.
+    /// Purges what was noted long enough ago. Returns how many keys that were.
     async fn purge_expired(&mut self) -> Result<usize> {
         let (set, generation) = (self.set, self.purger.sets().generation(self.set));
         let mut purged = 0;

@@ -1,19 +1,22 @@
-//! A key as a consensus register, decided slot by slot: drive selection, reading the head, deciding
-//! the next slot, and copying decided records without a ballot.
+//! Keys as consensus registers, decided slot by slot: [`head`] reads a key, [`mod@write`] decides its
+//! next slot, and [`range`] scans keys.
+//!
+//! Routing, bucket records and noncurrent versions belong to this layer because they and the
+//! register operations call each other. A read checks the partition assignment, a write confirms
+//! its bucket and preserves the version that it replaces, and all three are stored in registers.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 
 use ahash::AHashMap;
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::Clock;
 
 use crate::handle::Handle;
 use crate::payload::{PayloadIo, PayloadState};
 use crate::sets::ErasureSets;
 use bucket_confirmation::BucketConfirmations;
 use bucket_record::{CachedBucket, UnfinishedBucketOps};
-use part_groups::FamiliesToCheck;
+use part_groups::PartGroupsToCheck;
 use routing::AssignmentCache;
 use skipped::SkipWarnings;
 use takeover::TakenOver;
@@ -50,7 +53,7 @@ pub struct RegisterState {
     bucket_confirmations: RefCell<BucketConfirmations>,
     unfinished_bucket_ops: RefCell<UnfinishedBucketOps>,
     version_cache: VersionCache,
-    part_groups: RefCell<FamiliesToCheck>,
+    part_groups: RefCell<PartGroupsToCheck>,
     skip_warnings: SkipWarnings,
 }
 

@@ -1,5 +1,5 @@
-//! Healing of an erasure set: settling records, comparing drives, healing replacement drives,
-//! changing membership, inspecting versions on demand, and marking unrecoverable versions as lost.
+//! Healing of an erasure set: settling records, comparing drives, healing replacement drives, and
+//! marking unrecoverable versions as lost.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -14,7 +14,6 @@ use crate::membership::{MembershipState, SetMembership};
 use crate::payload::{PayloadIo, PayloadState};
 use crate::register::{RegisterState, Registers};
 use crate::sets::ErasureSets;
-use crate::value::{SystemValues, ValuesState};
 use lost::LossCandidates;
 
 mod closed_bucket;

@@ -15,8 +15,7 @@ use std::time::Duration;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{ExternalVersionId, Fields, Kind, Record};
 use basalt_engine::seam::{Clock, Moment, Random, Spawn};
-use basalt_engine::units::{Key, SetIndex, VersionId};
-use basalt_net::reader::Head;
+use basalt_engine::units::{Key, SetIndex};
 use bytes::Bytes;
 
 use crate::api::bucket_config::RulesRevision;
@@ -34,8 +33,8 @@ use crate::sets::ErasureSets;
 
 pub use tasks::PendingRemoval;
 
-/// Editions that a core has at hand.
-const EDITIONS_MAX: usize = 1000;
+/// How many revisions a core caches.
+const REVISIONS_MAX: usize = 1000;
 /// Times that rules are looked for which others replace meanwhile.
 const ATTEMPTS: u32 = 16;
 /// What is written within this time is taken to be there when a listing for later rules begins.
@@ -45,16 +44,17 @@ pub(crate) const QUICK_WRITE: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(crate) struct ReplicationRulesCache(RefCell<BTreeMap<RulesRevision, Rc<Rules>>>);
 
-fn setting_of(edition: RulesRevision) -> String {
-    format!("replication/{:016x}", edition.0)
+fn setting_of(revision: RulesRevision) -> String {
+    format!("replication/{:016x}", revision.0)
 }
 
 fn tags_of(record: &Record) -> Tags {
     decode_metadata(record.metadata()).unwrap_or_default().1
 }
 
-/// Notes what a new version owes. A delete marker goes by the `tags` of what it covers.
-pub(crate) fn owe_new(fields: &mut Fields, rules: &Rules, key: &[u8], tags: &Tags) {
+/// Marks a new version's pending targets. A delete marker is matched by the `tags` of the version
+/// that it hides.
+pub(crate) fn mark_new_pending(fields: &mut Fields, rules: &Rules, key: &[u8], tags: &Tags) {
     let news = if fields.kind == Kind::Marker {
         ReplicatedChange::Marker
     } else {
@@ -67,26 +67,28 @@ pub(crate) fn owe_new(fields: &mut Fields, rules: &Rules, key: &[u8], tags: &Tag
     }
 }
 
-/// Notes what a version owes whose tags or protection a client has changed, and that had this `tab`.
-pub(crate) fn owe_change(
+/// Marks a version's pending targets after a client has changed its tags or protection.
+pub(crate) fn mark_change_pending(
     fields: &mut Fields,
-    mut tab: VersionReplication,
+    mut replication_state: VersionReplication,
     rules: Option<&Rules>,
     key: &[u8],
 ) {
     if let Some(rules) = rules {
         let (_, tags) = decode_metadata(fields.metadata.clone()).unwrap_or_default();
-        let news = if tab.is_replica {
+        let news = if replication_state.is_replica {
             ReplicatedChange::ChangeOfReplica
         } else {
             ReplicatedChange::Version
         };
-        tab.owed.extend(rules.owed(news, key, Some(&tags)));
-        // Who has the version is told even of tags by which it would not have got it.
-        tab.owed.extend(tab.arrived.intersection(&rules.owed(news, key, None)));
+        replication_state.owed.extend(rules.owed(news, key, Some(&tags)));
+        // Targets that have the version get the new tags even if these no longer match the rules.
+        replication_state
+            .owed
+            .extend(replication_state.arrived.intersection(&rules.owed(news, key, None)));
     }
-    if tab != VersionReplication::default() {
-        tab.write(fields);
+    if replication_state != VersionReplication::default() {
+        replication_state.write(fields);
     }
 }
 
@@ -99,7 +101,8 @@ pub(crate) fn upload_attributes(attributes: Bytes, original: Option<ExternalVers
     }
 }
 
-/// Makes the object of an upload the replica that it was begun as, or notes what it owes.
+/// Marks a completed upload as a replica if it began as one, and otherwise marks its pending
+/// targets.
 pub(crate) fn note_completed(
     fields: &mut Fields,
     original_ms: Option<u64>,
@@ -110,7 +113,7 @@ pub(crate) fn note_completed(
         (Some(id), Some(modified_ms), _) => ReplicaOrigin { id, modified_ms }.stamp(fields),
         (None, None, Some(rules)) => {
             let (_, tags) = decode_metadata(fields.metadata.clone()).unwrap_or_default();
-            owe_new(fields, rules, key, &tags);
+            mark_new_pending(fields, rules, key, &tags);
         }
         (None, None, None) => {}
         _ => {
@@ -169,16 +172,16 @@ impl ReplicationQueue {
     /// Sets the replication rules for every write that starts after this returns.
     pub async fn set_rules(&self, bucket: &str, rules: Option<&Rules>) -> Result<()> {
         let new = rules.map(|_| RulesRevision(self.runtime().random_u64()));
-        if let Some((edition, rules)) = new.zip(rules) {
+        if let Some((revision, rules)) = new.zip(rules) {
             self.sets().require_sets_upgraded("replication").await?;
             let stored = serde_json::to_vec(rules).expect("texts, numbers and lists");
-            self.buckets().set_setting(bucket, &setting_of(edition), Some(stored.into())).await?;
+            self.buckets().set_setting(bucket, &setting_of(revision), Some(stored.into())).await?;
         }
         let sending_existing = new.filter(|_| rules.is_some_and(Rules::send_existing));
-        if let Some(edition) = sending_existing {
+        if let Some(revision) = sending_existing {
             self.begin_catching_up(
                 self.registers().read_bucket(bucket).await?.incarnation,
-                Some(edition),
+                Some(revision),
             )
             .await?;
         }
@@ -199,26 +202,26 @@ impl ReplicationQueue {
     pub async fn rules(&self, bucket: &Bucket) -> Result<Option<Rc<Rules>>> {
         let mut named = bucket.replication;
         for _ in 0..ATTEMPTS {
-            let Some(edition) = named else { return Ok(None) };
-            if let Some(rules) = self.state.rules_cache.0.borrow().get(&edition) {
+            let Some(revision) = named else { return Ok(None) };
+            if let Some(rules) = self.state.rules_cache.0.borrow().get(&revision) {
                 return Ok(Some(Rc::clone(rules)));
             }
-            let setting = setting_of(edition);
+            let setting = setting_of(revision);
             let Some(stored) = self.buckets().setting(&bucket.name, &setting).await? else {
                 named = Box::pin(self.registers().read_bucket(&bucket.name)).await?.replication;
                 continue;
             };
             let Ok(rules) = serde_json::from_slice(&stored) else { break };
             let mut known = self.state.rules_cache.0.borrow_mut();
-            if known.len() >= EDITIONS_MAX {
+            if known.len() >= REVISIONS_MAX {
                 known.clear();
             }
-            return Ok(Some(Rc::clone(known.entry(edition).or_insert(Rc::new(rules)))));
+            return Ok(Some(Rc::clone(known.entry(revision).or_insert(Rc::new(rules)))));
         }
         Err(Error::ReplicationUnreadable)
     }
 
-    /// Those that a write of this key goes by: a key that keeps no versions is not replicated.
+    /// The rules for a write of this key. A key that keeps no versions is not replicated.
     pub(crate) async fn rules_for_key(
         &self,
         bucket: &Bucket,
@@ -230,12 +233,12 @@ impl ReplicationQueue {
         }
     }
 
-    /// To be called after versions were written to a bucket that was read, with that `edition`, after they had `begun`. The
-    /// listing for existing versions waits for quick writes only; behind a slow one it begins anew.
+    /// To be called after versions were written to a bucket that was read, with that `revision`, after they had `begun`. The
+    /// listing for existing versions waits for quick writes only; behind a slow one it begins again.
     pub(crate) fn catch_up_behind_write(
         &self,
         bucket: &str,
-        edition: Option<RulesRevision>,
+        revision: Option<RulesRevision>,
         begun: Moment,
     ) {
         if self.runtime().now().since(begun) < QUICK_WRITE {
@@ -245,7 +248,7 @@ impl ReplicationQueue {
         self.runtime().spawn(async move {
             let look = async {
                 let now = this.registers().read_bucket(&name).await?;
-                if now.replication != edition
+                if now.replication != revision
                     && this.rules(&now).await?.is_some_and(|rules| rules.send_existing())
                 {
                     this.begin_catching_up(now.incarnation, None).await?;
@@ -258,7 +261,7 @@ impl ReplicationQueue {
         });
     }
 
-    /// Notes what a delete marker owes that follows the head that was `read`.
+    /// Marks the pending targets of a delete marker that follows the head that was `read`.
     pub(crate) async fn mark_marker_pending(
         &self,
         (set, key): (SetIndex, &Key),
@@ -269,7 +272,7 @@ impl ReplicationQueue {
         let covered = self.registers().current_version(set, key, read, false).await?;
         let tags = covered.map(|version| tags_of(&version.record)).unwrap_or_default();
         let mut fields = marker.fields();
-        owe_new(&mut fields, rules, key.name(), &tags);
+        mark_new_pending(&mut fields, rules, key.name(), &tags);
         Ok(Record::encode(&fields))
     }
 }

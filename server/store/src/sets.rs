@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{Request, SetMap};
-use basalt_engine::seam::{Clock, Moment};
+use basalt_engine::seam::Moment;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DeploymentId, DriveIndex, Epoch, Key, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;

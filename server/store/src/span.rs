@@ -1,7 +1,5 @@
 //! Byte ranges of objects and payloads.
 
-use md5::Digest;
-
 /// Bytes `start..end` of an object, `end <= size`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Span {

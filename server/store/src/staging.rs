@@ -5,7 +5,6 @@ use std::rc::Rc;
 
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Layout;
-use basalt_engine::seam::{Clock, Random};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::OperationId;
 use basalt_net::quorum;
@@ -29,8 +28,8 @@ pub(crate) mod restage;
 mod shards;
 pub(crate) mod stage;
 
-/// Of the room for payload on its way to drives, this part again is for bodies whose size is not known.
-pub(crate) const GATHERED_PART: u64 = 4;
+/// Bodies of unknown size get an additional budget: the write budget divided by this.
+pub(crate) const BUFFER_BUDGET_DIVISOR: u64 = 4;
 
 /// Writes payloads to drives.
 pub(crate) type Stager = Handle<StagerState>;
@@ -43,7 +42,7 @@ pub(crate) struct StagerState {
 
     write_budget: Admission,
     /// Half of the budget above: a client that stalls holds its share for a minute.
-    anonymous_writing: Admission,
+    anonymous_budget: Admission,
     buffer_budget: Admission,
     hashing: Hashing,
 }
@@ -60,8 +59,8 @@ impl StagerState {
             sets: sets.clone(),
             payload_io: payload_io.clone(),
             registers: registers.clone(),
-            anonymous_writing: write_budget.half(),
-            buffer_budget: Admission::new(budget_bytes / GATHERED_PART),
+            anonymous_budget: write_budget.half(),
+            buffer_budget: Admission::new(budget_bytes / BUFFER_BUDGET_DIVISOR),
             hashing: Hashing::default(),
             write_budget,
         })
@@ -89,12 +88,12 @@ impl Stager {
         self.state.write_budget.admitted_bytes() + self.state.buffer_budget.admitted_bytes()
     }
 
-    /// Room for payload on its way to drives.
+    /// The memory budget for payload that is written to drives.
     pub(crate) fn write_budget(&self) -> &Admission {
-        if self.is_anonymous() { &self.state.anonymous_writing } else { &self.state.write_budget }
+        if self.is_anonymous() { &self.state.anonymous_budget } else { &self.state.write_budget }
     }
 
-    /// Room for what is gathered before it is known how it will be spread.
+    /// The memory budget for bytes that are buffered before their layout is known.
     pub(crate) fn buffer_budget(&self) -> &Admission {
         &self.state.buffer_budget
     }
@@ -103,7 +102,7 @@ impl Stager {
         &self.state.hashing
     }
 
-    /// How to spread a payload now, given which drives answered a moment ago.
+    /// The layout parameters of a new payload, given which drives just answered.
     pub(crate) fn layout_params(
         &self,
         place: KeyLocation,
@@ -123,8 +122,8 @@ impl Stager {
         Ok(LayoutParams { set, drives, parity, data, first_drive: place.first_drive.0, down })
     }
 
-    /// How the one payload of `operation` will be spread, given which drives answered a moment ago; `None` where there
-    /// is nothing to spread.
+    /// The layout of the payload of `operation`, given which drives just answered; `None` for an
+    /// empty body.
     pub(crate) fn layout(
         &self,
         operation: OperationId,

@@ -1,4 +1,11 @@
-//! Transitions versions to remote tiers, and deletes tier chunks that no version needs.
+//! Tiering: versions whose data is in a bucket of another store. The record stays local, with a
+//! stub in place of its payloads. A transition uploads the data as tier chunks, and reads fetch
+//! them. The sweep finds the chunks of deleted versions through tier references and removes them.
+//!
+//! Invariants: only the record with the stub releases the payloads, and it is proposed only after
+//! the tier has acknowledged every chunk by its MD5 and returned one. No chunk is sent before its
+//! tier reference is durable. A tier never sees plaintext, and data that it has altered is never
+//! returned.
 
 use std::rc::Rc;
 

@@ -1,8 +1,5 @@
-//! The stored form of a multipart upload: its keys and its register's value.
-//!
-//! The register is on the same set as the object's key, and each part has its own key. Their names
-//! start with the object name, a zero byte (which no name contains) and the upload id. The id
-//! starts with the creation time, so upload keys sort by name, then by time.
+//! Multipart uploads, and PUTs of unknown length, which are stored as uploads. This file locates an
+//! upload and reads and writes its register; [`crate::format::upload`] has the encoding.
 
 mod assembly;
 mod attributes;
@@ -16,20 +13,17 @@ pub(crate) mod sweep;
 use std::rc::Rc;
 
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::record::{
-    Fields, Kind, ObjectLockState, PayloadForm, Record, RecordExtension, Transform,
-};
+use basalt_engine::record::{Fields, PayloadForm, Record, RecordExtension};
 use basalt_engine::request::Certificate;
-use basalt_engine::seam::Clock;
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, Slot};
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 
 use crate::api::bucket_config::{DefaultEncryption, Lock, Quota, RulesRevision};
 use crate::api::{Condition, Versioning};
 use crate::bucket::{Buckets, BucketsState};
 use crate::encryption::envelope::Envelope;
 use crate::error::{Error, Result};
-use crate::format::upload::{State, Upload, names_in, uploads_of};
+use crate::format::upload::{State, Upload};
 use crate::handle::Handle;
 use crate::keyring::{Keyring, KeyringState};
 use crate::object::{Objects, ObjectsState};
@@ -70,13 +64,13 @@ pub(crate) fn bound_to(base: Option<Certificate>) -> (Slot, Option<Certificate>)
 pub(crate) struct UploadLocation {
     pub place: KeyLocation,
     pub incarnation: Incarnation,
-    /// Of the bucket, where a request named it; who only ends uploads makes no versions.
+    /// The bucket's versioning, if a request named the bucket. Cleanup creates no versions.
     pub versioning: Versioning,
     pub quota: Quota,
     pub lock: Lock,
     pub replication: Option<Rc<Rules>>,
     /// Of its bucket's replication rules.
-    pub edition: Option<RulesRevision>,
+    pub revision: Option<RulesRevision>,
     pub encryption: Option<DefaultEncryption>,
     pub object: Key,
     pub upload: Key,
@@ -94,7 +88,7 @@ impl UploadLocation {
             quota: Quota { bucket: incarnation, bytes_max: None },
             lock: Lock::default(),
             replication: None,
-            edition: None,
+            revision: None,
             encryption: None,
             object: Key::new(Keyspace::Objects, incarnation, key),
             upload: Key::new(Keyspace::Uploads, incarnation, &name),
@@ -218,7 +212,7 @@ impl Uploads {
         let (versioning, quota) = (found.versioning_of(key), found.quota());
         let replication = self.replication_queue().rules_for_key(&found, key).await?;
         let (lock, encryption) = (found.lock.unwrap_or_default(), found.encryption);
-        let names = UploadLocation { edition: found.replication, ..names };
+        let names = UploadLocation { revision: found.replication, ..names };
         let routed = self.with_scope(home.objects().scope());
         Ok((routed, UploadLocation { versioning, quota, lock, replication, encryption, ..names }))
     }
@@ -270,7 +264,7 @@ impl Uploads {
             }
             _ => Vec::new(),
         };
-        let write = write.telling_of(manifest);
+        let write = write.referring_to(manifest);
         self.registers().write_key(names.place.set, write).await.map_err(lost_race)
     }
 
@@ -293,6 +287,7 @@ pub(crate) fn lost_race(error: Error) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::format::upload::{names_in, uploads_of};
 
     #[test]
     fn ids_are_ordered_by_time_and_read_back() {

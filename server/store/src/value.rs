@@ -47,8 +47,8 @@ pub struct Values {
 
 impl Values {
     /// For a background job, which skips values that cannot be listed.
-    pub(crate) fn setting_aside(self, aside: &SkippedItems) -> Self {
-        Self { range: self.range.setting_aside(Some(aside)), ..self }
+    pub(crate) fn skipping_failures(self, skip_log: &SkippedItems) -> Self {
+        Self { range: self.range.skipping_failures(Some(skip_log)), ..self }
     }
 
     /// A name without its folder, and the value; `None` at the end.

@@ -93,7 +93,7 @@ pub enum VersionSelector {
 }
 
 impl VersionSelector {
-    /// The version that `record`, decided in `slot` of its object's key, is or describes anew.
+    /// The version that `record`, decided in `slot` of its object's key, creates or updates.
     pub(crate) fn of(slot: Slot, record: &Record) -> Self {
         match is_null(record) {
             true => Self::Null,
@@ -112,8 +112,8 @@ impl VersionSelector {
         }
     }
 
-    /// The lineage of a record that describes the version anew.
-    pub(crate) fn described_anew(self, lineage: Lineage) -> Lineage {
+    /// The lineage of a record that updates the version.
+    pub(crate) fn after_update(self, lineage: Lineage) -> Lineage {
         let origin = match self {
             Self::Null => None,
             Self::Of(slot) => Some(slot),
@@ -184,7 +184,7 @@ pub(crate) fn is_null(record: &Record) -> bool {
     record.lineage().is_none_or(|lineage| lineage.is_null)
 }
 
-/// Whether the key whose head that is may have versions whose ids do not tell their slots.
+/// Whether the key with this head may have versions whose ids do not encode their slots.
 pub(crate) fn has_external_ids(head: &Record) -> bool {
     head.lineage().is_some_and(|lineage| lineage.has_external_ids)
 }

@@ -1,7 +1,6 @@
 //! The parts of a bucket's configuration that are stored in its record.
 
 use basalt_engine::record::{ObjectLockState, Retention, RetentionMode};
-use basalt_engine::seam::{Clock, Random, Spawn};
 use basalt_engine::units::Incarnation;
 use bytes::{Buf, BufMut, BytesMut};
 
@@ -12,7 +11,8 @@ use crate::encryption::RequestedEncryption;
 pub struct DefaultEncryption {
     /// The master key as it was named, which may be not at all; `None` for S3's `AES256`.
     pub master_key: Option<String>,
-    /// S3's `BucketKeyEnabled`. It is told back and changes nothing: no object takes a request to a key service.
+    /// S3's `BucketKeyEnabled`. It is reported back and has no effect, since no object needs a
+    /// request to a key service.
     pub has_bucket_key: bool,
 }
 
@@ -69,7 +69,7 @@ impl Period {
 }
 
 impl Lock {
-    /// What protects a version that is written at `now_ms` by who has `asked` for that.
+    /// The protection of a version written at `now_ms`, given what the request `asked` for.
     pub(crate) fn protection(self, asked: ObjectLockState, now_ms: u64) -> ObjectLockState {
         let default = self
             .default

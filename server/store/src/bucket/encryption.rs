@@ -1,7 +1,7 @@
 //! A bucket's default encryption. It is stored in the bucket's record, which every write reads
 //! anyway. Whether the bucket blocks SSE-C is a separate setting, which only SSE-C writes read.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 
 use super::Buckets;
 use crate::api::bucket_config::DefaultEncryption;

@@ -4,12 +4,8 @@
 //! Invariants: object lock cannot be disabled, and a bucket with object lock keeps every version of
 //! every key.
 
-use basalt_engine::record::{ObjectLockState, Retention, RetentionMode};
-use bytes::{Buf, BufMut, BytesMut};
-
 use super::Buckets;
-use crate::api::DAY_MS;
-use crate::api::bucket_config::{Lock, Period};
+use crate::api::bucket_config::Lock;
 use crate::error::Result;
 use crate::format::bucket::Value;
 
@@ -24,7 +20,10 @@ impl Buckets {
 
 #[cfg(test)]
 mod tests {
+    use basalt_engine::record::{ObjectLockState, Retention, RetentionMode};
+
     use super::*;
+    use crate::{DAY_MS, Period};
 
     #[test]
     fn the_default_takes_the_place_of_a_retention_that_is_over() {

@@ -19,9 +19,9 @@ use crate::api::bucket_config::Quota;
 use crate::error::{Error, Result};
 use crate::version::is_null;
 
-/// For so long what drives told is taken as it is. Then they are asked again, beside the writes.
+/// How long reported usage is trusted. After that it is refreshed in the background.
 const FRESH: Duration = Duration::from_secs(1);
-/// What is older is nothing to go by: the write waits for an answer.
+/// Usage older than this is not used: the write waits for a refresh.
 const STALE: Duration = Duration::from_secs(5);
 const BUCKETS_REMEMBERED_MAX: usize = 10_000;
 
@@ -31,29 +31,29 @@ pub(crate) struct QuotaCache(Rc<RefCell<AHashMap<Incarnation, QuotaUsage>>>);
 
 #[derive(Clone, Copy, Default)]
 struct QuotaUsage {
-    told_bytes: u64,
+    reported_bytes: u64,
     /// When the last question began, and when the last one ended.
     asked: Option<Moment>,
     answered: Option<Moment>,
     /// Of writes of this core that are under way, and of all that ended.
     under_way: u64,
     ended: u64,
-    /// How much had ended when drives were asked for what they told.
-    told_ended: u64,
+    /// The bytes of finished writes at the time when drives were asked for their usage.
+    ended_at_report: u64,
 }
 
 impl QuotaUsage {
-    /// Drives had `told_bytes` when so much had ended. Of questions that meet the later one counts.
-    fn tell(&mut self, told_bytes: u64, ended: u64) {
-        if ended >= self.told_ended {
-            self.told_bytes = told_bytes;
-            // It may have been forgotten meanwhile, and counts anew.
-            self.told_ended = ended.min(self.ended);
+    /// Drives had `reported_bytes` when so much had ended. Of questions that meet the later one counts.
+    fn tell(&mut self, reported_bytes: u64, ended: u64) {
+        if ended >= self.ended_at_report {
+            self.reported_bytes = reported_bytes;
+            // It may have been forgotten meanwhile, and counts again.
+            self.ended_at_report = ended.min(self.ended);
         }
     }
 
     fn bytes(&self) -> u64 {
-        self.told_bytes + self.under_way + (self.ended - self.told_ended)
+        self.reported_bytes + self.under_way + (self.ended - self.ended_at_report)
     }
 }
 
@@ -132,12 +132,13 @@ impl Buckets {
         if let Ok(claimed) = self.state.quotas.claim(quota, bytes) {
             return Ok(Some(claimed));
         }
-        // Much may have been deleted since: nothing is refused by what was told before.
+        // Objects may have been deleted since, so cached usage never rejects a write.
         self.ask_for_usage(quota.bucket).await;
         self.state.quotas.claim(quota, bytes).map(Some)
     }
 
-    /// Where no drive tells, as while all other nodes are of an earlier release, it stays as it was.
+    /// Refreshes the usage. It stays unchanged if no drive reports it, as when all other nodes run
+    /// an earlier release.
     async fn ask_for_usage(&self, bucket: Incarnation) {
         let known = &self.state.quotas;
         let ended = known.ask(bucket, self.runtime().now());

@@ -18,9 +18,9 @@ use crate::format::bucket::Value;
 use crate::placement::SYSTEM_SET;
 use crate::rules::lifecycle::{Presentation, Rules};
 
-/// For so long answers tell of rules without a look at their bucket.
-const TOLD_FOR: Duration = Duration::from_secs(1);
-/// Of all editions that a core has at hand.
+/// How long responses use cached rules without reading the bucket.
+const CACHED_FOR: Duration = Duration::from_secs(1);
+/// The limit on rules, over all revisions that a core caches.
 const RULES_MAX: usize = 10_000;
 
 /// The revisions that a core has cached, and when each was last seen to be current.
@@ -28,20 +28,20 @@ const RULES_MAX: usize = 10_000;
 pub(crate) struct LifecycleRulesCache(RefCell<BTreeMap<RulesRevision, (Rc<Rules>, Moment)>>);
 
 impl LifecycleRulesCache {
-    fn confirm(&self, edition: RulesRevision, now: Moment) -> Option<Rc<Rules>> {
+    fn confirm(&self, revision: RulesRevision, now: Moment) -> Option<Rc<Rules>> {
         let mut known = self.0.borrow_mut();
-        let (rules, seen) = known.get_mut(&edition)?;
+        let (rules, seen) = known.get_mut(&revision)?;
         *seen = now;
         Some(Rc::clone(rules))
     }
 
-    fn learn(&self, edition: RulesRevision, stored: &[u8], now: Moment) -> Result<Rc<Rules>> {
+    fn learn(&self, revision: RulesRevision, stored: &[u8], now: Moment) -> Result<Rc<Rules>> {
         let rules = Rc::new(serde_json::from_slice(stored).map_err(|_| Error::RulesUnreadable)?);
         let mut known = self.0.borrow_mut();
         if known.values().map(|(rules, _)| rules.0.len()).sum::<usize>() >= RULES_MAX {
             known.clear();
         }
-        known.insert(edition, (Rc::clone(&rules), now));
+        known.insert(revision, (Rc::clone(&rules), now));
         Ok(rules)
     }
 }
@@ -61,13 +61,13 @@ impl Buckets {
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let new = rules.map(|_| RulesRevision(self.runtime().random_u64()));
-            if let Some((edition, rules)) = new.zip(rules) {
+            if let Some((revision, rules)) = new.zip(rules) {
                 self.sets().require_upgraded(SYSTEM_SET, "a lifecycle rule").await?;
                 let stored = serde_json::to_vec(rules).expect("texts, numbers and lists");
-                self.set_setting(bucket, &edition.setting(), Some(stored.into())).await?;
+                self.set_setting(bucket, &revision.setting(), Some(stored.into())).await?;
                 if let Some(presentation) = presentation {
                     let stored = serde_json::to_vec(presentation).expect("texts, flags and lists");
-                    self.set_setting(bucket, &edition.presentation(), Some(stored.into())).await?;
+                    self.set_setting(bucket, &revision.presentation(), Some(stored.into())).await?;
                 }
             }
             let before = self.change_bucket(bucket, &|value| Value { rules: new, ..value }).await?;
@@ -88,10 +88,10 @@ impl Buckets {
     ) -> LocalBoxFuture<'a, Result<Option<(Rc<Rules>, Presentation)>>> {
         Box::pin(async move {
             for _ in 0..ATTEMPTS {
-                let Some((edition, rules)) = self.rules(bucket).await? else { return Ok(None) };
-                let stored = self.setting(bucket, &edition.presentation()).await?;
+                let Some((revision, rules)) = self.rules(bucket).await? else { return Ok(None) };
+                let stored = self.setting(bucket, &revision.presentation()).await?;
                 // It is also missing if other rules have just replaced these.
-                if stored.is_some() || self.get(bucket).await?.rules == Some(edition) {
+                if stored.is_some() || self.get(bucket).await?.rules == Some(revision) {
                     let presentation =
                         stored.and_then(|stored| serde_json::from_slice(&stored).ok());
                     return Ok(Some((rules, presentation.unwrap_or_default())));
@@ -109,17 +109,17 @@ impl Buckets {
         Box::pin(async move {
             for _ in 0..ATTEMPTS {
                 let now = self.runtime().now();
-                let Some(edition) = self.get(bucket).await?.rules else {
+                let Some(revision) = self.get(bucket).await?.rules else {
                     return Ok(None);
                 };
-                if let Some(rules) = self.state.lifecycle_rules.confirm(edition, now) {
-                    return Ok(Some((edition, rules)));
+                if let Some(rules) = self.state.lifecycle_rules.confirm(revision, now) {
+                    return Ok(Some((revision, rules)));
                 }
                 // Where it is not there, another has just taken its place.
-                if let Some(stored) = self.setting(bucket, &edition.setting()).await? {
+                if let Some(stored) = self.setting(bucket, &revision.setting()).await? {
                     return Ok(Some((
-                        edition,
-                        self.state.lifecycle_rules.learn(edition, &stored, now)?,
+                        revision,
+                        self.state.lifecycle_rules.learn(revision, &stored, now)?,
                     )));
                 }
             }
@@ -130,13 +130,13 @@ impl Buckets {
     /// The rules for response headers, never for deletion. Reads nothing if the bucket had no rules
     /// when this core last read it.
     pub async fn rules_for_response(&self, bucket: &str) -> Option<Rc<Rules>> {
-        let edition = self.registers().cached_bucket(bucket)?.rules?;
-        let known = self.state.lifecycle_rules.0.borrow().get(&edition).cloned();
+        let revision = self.registers().cached_bucket(bucket)?.rules?;
+        let known = self.state.lifecycle_rules.0.borrow().get(&revision).cloned();
         match known {
-            Some((rules, seen)) if self.runtime().now().since(seen) < TOLD_FOR => Some(rules),
+            Some((rules, seen)) if self.runtime().now().since(seen) < CACHED_FOR => Some(rules),
             _ => {
                 // One looks, and the others go on meanwhile.
-                self.state.lifecycle_rules.confirm(edition, self.runtime().now());
+                self.state.lifecycle_rules.confirm(revision, self.runtime().now());
                 self.rules(bucket).await.ok()?.map(|(_, rules)| rules)
             }
         }

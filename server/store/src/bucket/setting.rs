@@ -1,10 +1,8 @@
 //! Named per-bucket settings. Each is a system key that includes the bucket's incarnation, so it
 //! does not outlive the bucket. Values are stored as payloads because they may not fit in a record.
 
-use basalt_engine::record::{Etag, Fields, Kind, PayloadForm, Record};
-use basalt_engine::seam::{Clock, Random};
-use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, OperationId, VersionId};
-use bytes::{Bytes, BytesMut};
+use basalt_engine::units::{Incarnation, Key, Keyspace};
+use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::Buckets;

@@ -17,7 +17,7 @@ use crate::api::Bucket;
 use crate::error::{Error, Result};
 use crate::sets::query::STEP_DEADLINE;
 
-/// Buckets that a drive tells of at a time.
+/// Buckets per page of a drive's usage report.
 const PAGE_BUCKETS: u32 = 1000;
 const DRIVES_ASKED: usize = 3;
 

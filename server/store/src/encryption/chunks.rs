@@ -44,21 +44,21 @@ impl EncryptedChunks {
         Self { part: 0, plain_bytes }
     }
 
-    /// Where the packages stand that hold these bytes.
+    /// Where the chunks stand that hold these bytes.
     fn stored(self, span: Span) -> Span {
         let start = span.start / PLAIN_BYTES * PLAIN_BYTES;
         let end = span.end.next_multiple_of(PLAIN_BYTES).min(self.plain_bytes);
         Span { start: stored_bytes(start), end: stored_bytes(end) }
     }
 
-    /// What the package of that number holds.
+    /// What the chunk of that number holds.
     fn span(self, number: u64) -> Span {
         let start = number * PLAIN_BYTES;
         Span { start, end: (start + PLAIN_BYTES).min(self.plain_bytes) }
     }
 
-    /// Before a package is opened it is this long.
-    fn package_bytes(self, number: u64) -> usize {
+    /// Before a chunk is opened it is this long.
+    fn chunk_bytes(self, number: u64) -> usize {
         let Span { start, end } = self.span(number);
         (end - start + FRAME_BYTES) as usize
     }
@@ -73,59 +73,59 @@ impl EncryptedChunks {
     }
 }
 
-/// The nonce of a package from that of the first, and the other way round.
+/// The nonce of a chunk from that of the first, and the other way round.
 fn with_number(mut nonce: [u8; NONCE_LEN], number: u64) -> [u8; NONCE_LEN] {
     nonce.iter_mut().zip(number.to_le_bytes()).for_each(|(byte, added)| *byte ^= added);
     nonce
 }
 
-/// Moves bytes from `pending` to `package` until that has `length`. Answers whether it has.
-fn gather(package: &mut BytesMut, pending: &mut Bytes, length: usize) -> bool {
-    let taken = pending.split_to(pending.len().min(length - package.len()));
-    package.extend_from_slice(&taken);
-    package.len() == length
+/// Moves bytes from `pending` to `chunk` until that has `length`. Returns whether it has.
+fn gather(chunk: &mut BytesMut, pending: &mut Bytes, length: usize) -> bool {
+    let taken = pending.split_to(pending.len().min(length - chunk.len()));
+    chunk.extend_from_slice(&taken);
+    chunk.len() == length
 }
 
 /// Encrypts one payload into chunks.
 pub(crate) struct ChunkEncryptor {
-    packages: EncryptedChunks,
+    chunks: EncryptedChunks,
     first_nonce: [u8; NONCE_LEN],
     number: u64,
-    package: BytesMut,
+    chunk: BytesMut,
 }
 
 impl ChunkEncryptor {
-    pub(crate) fn new(packages: EncryptedChunks) -> Self {
-        Self { packages, first_nonce: random(), number: 0, package: BytesMut::new() }
+    pub(crate) fn new(chunks: EncryptedChunks) -> Self {
+        Self { chunks, first_nonce: random(), number: 0, chunk: BytesMut::new() }
     }
 
-    /// Under a key that is for these bytes alone: whoever packs them again makes the same packages.
-    pub(crate) fn repeatable(packages: EncryptedChunks) -> Self {
-        Self { first_nonce: [0; NONCE_LEN], ..Self::new(packages) }
+    /// For a key that encrypts only these bytes: encrypting them again yields the same chunks.
+    pub(crate) fn repeatable(chunks: EncryptedChunks) -> Self {
+        Self { first_nonce: [0; NONCE_LEN], ..Self::new(chunks) }
     }
 
     pub(crate) fn is_done(&self) -> bool {
-        self.number * PLAIN_BYTES >= self.packages.plain_bytes
+        self.number * PLAIN_BYTES >= self.chunks.plain_bytes
     }
 
-    /// Takes of `pending` what the next package lacks, and answers that if it is whole.
+    /// Takes of `pending` what the next chunk lacks, and answers that if it is whole.
     pub(crate) fn next(&mut self, cipher: &LessSafeKey, pending: &mut Bytes) -> Option<Bytes> {
-        let length = self.packages.package_bytes(self.number);
+        let length = self.chunks.chunk_bytes(self.number);
         let nonce = with_number(self.first_nonce, self.number);
-        if self.package.is_empty() {
-            self.package = BytesMut::with_capacity(length);
-            self.package.put_slice(&nonce);
+        if self.chunk.is_empty() {
+            self.chunk = BytesMut::with_capacity(length);
+            self.chunk.put_slice(&nonce);
         }
-        if !gather(&mut self.package, pending, length - TAG_BYTES) {
+        if !gather(&mut self.chunk, pending, length - TAG_BYTES) {
             return None;
         }
-        let mut package = std::mem::take(&mut self.package);
+        let mut chunk = std::mem::take(&mut self.chunk);
         let (nonce, covered) =
-            (Nonce::assume_unique_for_key(nonce), self.packages.covered(self.number));
-        let tag = cipher.seal_in_place_separate_tag(nonce, covered, &mut package[NONCE_LEN..]);
-        package.put_slice(tag.expect("it is short").as_ref());
+            (Nonce::assume_unique_for_key(nonce), self.chunks.covered(self.number));
+        let tag = cipher.seal_in_place_separate_tag(nonce, covered, &mut chunk[NONCE_LEN..]);
+        chunk.put_slice(tag.expect("it is short").as_ref());
         self.number += 1;
-        Some(package.freeze())
+        Some(chunk.freeze())
     }
 }
 
@@ -134,23 +134,23 @@ pub(crate) struct ChunkDecryptor {
     cipher: LessSafeKey,
     /// What is still to be given out of each payload.
     ahead: VecDeque<(EncryptedChunks, Span)>,
-    /// Of the first of these, once a package of it was seen.
+    /// Of the first of these, once a chunk of it was seen.
     first_nonce: Option<[u8; NONCE_LEN]>,
     pending: Bytes,
-    package: BytesMut,
+    chunk: BytesMut,
 }
 
 impl ChunkDecryptor {
     pub(crate) fn new(cipher: LessSafeKey) -> Self {
-        let (ahead, pending, package) = Default::default();
-        Self { cipher, ahead, first_nonce: None, pending, package }
+        let (ahead, pending, chunk) = Default::default();
+        Self { cipher, ahead, first_nonce: None, pending, chunk }
     }
 
-    /// These bytes of a payload are to follow. Answers which of those that are stored it takes for that.
-    pub(crate) fn expect(&mut self, packages: EncryptedChunks, span: Span) -> Span {
-        assert!(span.start < span.end && span.end <= packages.plain_bytes);
-        self.ahead.push_back((packages, span));
-        packages.stored(span)
+    /// These bytes of a payload are to follow. Returns which of those that are stored it takes for that.
+    pub(crate) fn expect(&mut self, chunks: EncryptedChunks, span: Span) -> Span {
+        assert!(span.start < span.end && span.end <= chunks.plain_bytes);
+        self.ahead.push_back((chunks, span));
+        chunks.stored(span)
     }
 
     /// The next stored bytes, when [`Self::next`] has answered none.
@@ -161,28 +161,28 @@ impl ChunkDecryptor {
 
     /// `None` where more has to be pushed, and at the end.
     pub(crate) fn next(&mut self) -> Result<Option<Bytes>, EncryptionError> {
-        let Some((packages, span)) = self.ahead.front_mut() else { return Ok(None) };
+        let Some((chunks, span)) = self.ahead.front_mut() else { return Ok(None) };
         let number = span.start / PLAIN_BYTES;
-        let length = packages.package_bytes(number);
-        self.package.reserve(length - self.package.len());
-        if !gather(&mut self.package, &mut self.pending, length) {
+        let length = chunks.chunk_bytes(number);
+        self.chunk.reserve(length - self.chunk.len());
+        if !gather(&mut self.chunk, &mut self.pending, length) {
             return Ok(None);
         }
-        let mut package = std::mem::take(&mut self.package);
-        let (nonce, closed) = package.split_first_chunk_mut::<NONCE_LEN>().expect("it is whole");
-        // Another attempt at the same part has left packages whose tags are as good.
+        let mut chunk = std::mem::take(&mut self.chunk);
+        let (nonce, closed) = chunk.split_first_chunk_mut::<NONCE_LEN>().expect("it is whole");
+        // Another attempt at the same part has left chunks whose tags are as good.
         let first_nonce = with_number(*nonce, number);
         if *self.first_nonce.get_or_insert(first_nonce) != first_nonce {
             return Err(EncryptionError::Altered);
         }
         let nonce = Nonce::assume_unique_for_key(*nonce);
         self.cipher
-            .open_in_place(nonce, packages.covered(number), closed)
+            .open_in_place(nonce, chunks.covered(number), closed)
             .map_err(|_| EncryptionError::Altered)?;
-        let held = packages.span(number);
+        let held = chunks.span(number);
         let within = |at: u64| NONCE_LEN + (at - held.start) as usize;
         let end = span.end.min(held.end);
-        let bytes = package.freeze().slice(within(span.start)..within(end));
+        let bytes = chunk.freeze().slice(within(span.start)..within(end));
         span.start = end;
         if span.start == span.end {
             self.ahead.pop_front();
@@ -208,30 +208,30 @@ mod tests {
         EncryptedChunks { part, plain_bytes: length as u64 }
     }
 
-    fn packed(packages: EncryptedChunks) -> Vec<u8> {
-        let (mut packing, mut stored) = (ChunkEncryptor::new(packages), Vec::new());
-        for piece in plain(packages.plain_bytes as usize).chunks(40_001) {
+    fn packed(chunks: EncryptedChunks) -> Vec<u8> {
+        let (mut encryptor, mut stored) = (ChunkEncryptor::new(chunks), Vec::new());
+        for piece in plain(chunks.plain_bytes as usize).chunks(40_001) {
             let mut pending = Bytes::copy_from_slice(piece);
             while !pending.is_empty() {
-                stored.extend(packing.next(&cipher(&[7; 32]), &mut pending).unwrap_or_default());
+                stored.extend(encryptor.next(&cipher(&[7; 32]), &mut pending).unwrap_or_default());
             }
         }
-        assert!(packing.is_done());
+        assert!(encryptor.is_done());
         stored
     }
 
     fn read(
-        packages: EncryptedChunks,
+        chunks: EncryptedChunks,
         stored: &[u8],
         start: usize,
         end: usize,
     ) -> Result<Vec<u8>, EncryptionError> {
-        let mut unpacking = ChunkDecryptor::new(cipher(&[7; 32]));
-        let span = unpacking.expect(packages, Span { start: start as u64, end: end as u64 });
+        let mut decryptor = ChunkDecryptor::new(cipher(&[7; 32]));
+        let span = decryptor.expect(chunks, Span { start: start as u64, end: end as u64 });
         let mut read = Vec::new();
         for piece in stored[span.start as usize..span.end as usize].chunks(100_003) {
-            unpacking.push(Bytes::copy_from_slice(piece));
-            while let Some(bytes) = unpacking.next()? {
+            decryptor.push(Bytes::copy_from_slice(piece));
+            while let Some(bytes) = decryptor.next()? {
                 read.extend_from_slice(&bytes);
             }
         }
@@ -242,12 +242,12 @@ mod tests {
     fn every_range_at_the_edges_of_packages_comes_back() {
         let edges = [0, 1, PLAIN - 1, PLAIN, PLAIN + 1, 2 * PLAIN, 3 * PLAIN - 1, 3 * PLAIN + 5];
         for length in edges.into_iter().skip(1) {
-            let (packages, plain) = (of(3, length), plain(length));
-            let stored = packed(packages);
+            let (chunks, plain) = (of(3, length), plain(length));
+            let stored = packed(chunks);
             assert_eq!(stored.len() as u64, stored_bytes(length as u64));
             for start in edges {
                 for end in edges.into_iter().filter(|end| start < *end && *end <= length) {
-                    let read = read(packages, &stored, start, end).expect("nobody altered it");
+                    let read = read(chunks, &stored, start, end).expect("nobody altered it");
                     assert!(read == plain[start..end], "{start}..{end} of {length}");
                 }
             }
@@ -256,16 +256,16 @@ mod tests {
 
     #[test]
     fn what_is_altered_moved_cut_or_mixed_is_not_given_out() {
-        let packages = of(1, 3 * PLAIN);
-        let stored = packed(packages);
-        let whole = |stored: &[u8]| read(packages, stored, 0, 3 * PLAIN);
+        let chunks = of(1, 3 * PLAIN);
+        let stored = packed(chunks);
+        let whole = |stored: &[u8]| read(chunks, stored, 0, 3 * PLAIN);
         for at in [0, NONCE_LEN, STORED - 1, 3 * STORED - 1] {
             let mut altered = stored.clone();
             altered[at] ^= 1;
             assert_eq!(whole(&altered), Err(EncryptionError::Altered), "byte {at}");
         }
         let moved = [&stored[STORED..2 * STORED], &stored[STORED..]].concat();
-        assert_eq!(read(packages, &moved, 0, 1), Err(EncryptionError::Altered));
+        assert_eq!(read(chunks, &moved, 0, 1), Err(EncryptionError::Altered));
         assert_eq!(
             read(of(2, 3 * PLAIN), &stored, 0, 1),
             Err(EncryptionError::Altered),
@@ -276,7 +276,7 @@ mod tests {
             Err(EncryptionError::Altered),
             "cut"
         );
-        let mixed = [&stored[..STORED], &packed(packages)[STORED..]].concat();
+        let mixed = [&stored[..STORED], &packed(chunks)[STORED..]].concat();
         assert_eq!(whole(&mixed), Err(EncryptionError::Altered));
     }
 }

@@ -65,8 +65,8 @@ impl ObjectKey {
         Self { cipher: cipher(&key), envelope, key }
     }
 
-    /// The ETag of a body with that MD5. Under a customer's key it tells nothing of the body, and is still the same for a part
-    /// that is sent twice.
+    /// The ETag of a body with that MD5. With SSE-C it reveals nothing about the body, and is still
+    /// the same for a part that is sent twice.
     pub(crate) fn etag(&self, md5: [u8; 16]) -> [u8; 16] {
         if !self.envelope.is_of_customer() {
             return md5;

@@ -14,7 +14,8 @@ use crate::api::{Bucket, Versioning};
 pub(crate) enum State {
     Open,
     Closing,
-    /// Drives that were away when a closing was taken back are told that it was. It takes writes.
+    /// Drives that were offline when a closing was cancelled are being updated. The bucket accepts
+    /// writes.
     Opening,
 }
 
@@ -44,8 +45,8 @@ const LOCK: u8 = 4;
 const RULES: u8 = 8;
 const REPLICATION: u8 = 16;
 const ENCRYPTION: u8 = 32;
-/// The class of a record that says "closing" of a bucket that is opening. A node of the first release takes a bucket
-/// in a state that it does not know for deleted; this way it leaves it to whoever is at it.
+/// The class of a "closing" record whose bucket is really opening. Format 1 builds treat a bucket
+/// in an unknown state as deleted; with this encoding they leave it to the operation in progress.
 pub(crate) const OPENING_CLASS: u8 = 1;
 
 impl Value {
@@ -69,8 +70,8 @@ impl Value {
             if let Some(lock) = self.lock {
                 lock.encode_into(&mut out);
             }
-            for edition in [self.rules, self.replication].into_iter().flatten() {
-                out.put_u64_le(edition.0);
+            for revision in [self.rules, self.replication].into_iter().flatten() {
+                out.put_u64_le(revision.0);
             }
             if let Some(encryption) = &self.encryption {
                 encryption.encode_into(&mut out);
@@ -126,11 +127,11 @@ impl Value {
             0 => None,
             _ => Some(Lock::take(&mut rest)?),
         };
-        let mut edition = |flag: u8| match said & flag {
+        let mut revision = |flag: u8| match said & flag {
             0 => Some(None),
             _ => rest.try_get_u64_le().ok().map(RulesRevision).map(Some),
         };
-        let (rules, replication) = (edition(RULES)?, edition(REPLICATION)?);
+        let (rules, replication) = (revision(RULES)?, revision(REPLICATION)?);
         let encryption = match said & ENCRYPTION {
             0 => None,
             _ => Some(DefaultEncryption::take(&mut rest)?),

@@ -18,7 +18,7 @@ use crate::error::{Error, Result};
 
 const TAG_PREFIX: &str = "tag:";
 /// The status follows.
-const TAB_PREFIX: &str = "replication:";
+const TARGETS_PREFIX: &str = "replication:";
 const STATUS: &str = "x-amz-replication-status";
 /// In the place of an algorithm: the part table follows.
 const PARTS_FOLLOW: u8 = 255;
@@ -35,7 +35,7 @@ pub(crate) fn check_length(metadata: &Bytes) -> Result<()> {
     if metadata.len() <= PAIRS_BYTES_MAX {
         return Ok(());
     }
-    match with_tab(metadata.clone(), None).len() {
+    match with_replication(metadata.clone(), None).len() {
         ..=PAIRS_BYTES_MAX => Ok(()),
         bytes => Err(Error::TagsTooLarge { bytes, bytes_max: PAIRS_BYTES_MAX }),
     }
@@ -73,7 +73,7 @@ pub(crate) fn decode_with_hold(bytes: Bytes) -> Option<(Metadata, Tags, bool)> {
         match name.strip_prefix(TAG_PREFIX) {
             Some(key) => tags.push((key.to_owned(), value)),
             None if name == HOLD_OFF.0 => is_hold_off = true,
-            None => metadata.push(match name.strip_prefix(TAB_PREFIX) {
+            None => metadata.push(match name.strip_prefix(TARGETS_PREFIX) {
                 Some(status) => (STATUS.to_owned(), status.to_owned()),
                 None => (name, value),
             }),
@@ -82,16 +82,17 @@ pub(crate) fn decode_with_hold(bytes: Bytes) -> Option<(Metadata, Tags, bool)> {
     Some((metadata, tags, is_hold_off))
 }
 
-/// The status of a version's replication, and the words of its tab.
-pub(crate) fn tab_in(metadata: Bytes) -> Option<(String, String)> {
+/// A version's replication status, and its per-target entries.
+pub(crate) fn replication_in(metadata: Bytes) -> Option<(String, String)> {
     let mut pairs = decode_pairs(metadata)?.into_iter();
-    pairs.find_map(|(name, words)| Some((name.strip_prefix(TAB_PREFIX)?.to_owned(), words)))
+    pairs.find_map(|(name, words)| Some((name.strip_prefix(TARGETS_PREFIX)?.to_owned(), words)))
 }
 
-/// The same metadata with that tab, or with none.
-pub(crate) fn with_tab(metadata: Bytes, tab: Option<(&str, &str)>) -> Bytes {
-    let tab = tab.map(|(status, words)| (TAB_PREFIX, status, words));
-    replaced(metadata, TAB_PREFIX, tab)
+/// The same metadata with that replication status, or with none.
+pub(crate) fn with_replication(metadata: Bytes, replication_state: Option<(&str, &str)>) -> Bytes {
+    let replication_state =
+        replication_state.map(|(status, words)| (TARGETS_PREFIX, status, words));
+    replaced(metadata, TARGETS_PREFIX, replication_state)
 }
 
 /// The same metadata with these tags in place of its own.

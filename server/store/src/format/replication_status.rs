@@ -7,7 +7,7 @@
 use basalt_engine::record::{ExternalVersionId, Fields, PendingFlags};
 use bytes::Bytes;
 
-use super::metadata::{tab_in, with_tab};
+use super::metadata::{replication_in, with_replication};
 use crate::rules::replication::{TargetId, Targets};
 
 const REPLICA: &str = "REPLICA";
@@ -21,7 +21,7 @@ pub(crate) struct VersionReplication {
     pub has_failed: bool,
     /// Its legal hold was lifted here. Unless so, a target keeps one that it has.
     pub is_released: bool,
-    /// Who lacks the version, or its present tags or protection.
+    /// The targets that lack the version, or its current tags or protection.
     pub owed: Targets,
     pub arrived: Targets,
     /// In an upload alone: the id of the replica that it is to become.
@@ -34,7 +34,7 @@ impl VersionReplication {
     }
 
     pub(crate) fn of(metadata: Bytes) -> Self {
-        let Some((status, words)) = tab_in(metadata) else { return Self::default() };
+        let Some((status, words)) = replication_in(metadata) else { return Self::default() };
         let after = |sign| words.split(' ').filter_map(move |word| word.strip_prefix(sign));
         Self {
             is_replica: status == REPLICA,
@@ -46,7 +46,7 @@ impl VersionReplication {
         }
     }
 
-    /// As clients are told.
+    /// The status that clients see.
     fn status(&self) -> Option<&'static str> {
         match (self.is_replica, self.owed.is_empty()) {
             (true, _) => Some(REPLICA),
@@ -55,14 +55,14 @@ impl VersionReplication {
         }
     }
 
-    /// The same metadata with this tab.
+    /// The same metadata with this replication status.
     pub(crate) fn among(&self, metadata: Bytes) -> Bytes {
         let owed = self.owed.iter().map(|target| format!("-{target}"));
         let arrived = self.arrived.iter().map(|target| format!("+{target}"));
         let id = self.id_to_be.map(|id| format!("={}", id.as_str()));
         let released = (self.is_released && !self.owed.is_empty()).then(|| RELEASED.to_owned());
         let words = owed.chain(arrived).chain(released).chain(id).collect::<Vec<_>>().join(" ");
-        with_tab(metadata, self.status().map(|status| (status, words.as_str())))
+        with_replication(metadata, self.status().map(|status| (status, words.as_str())))
     }
 
     pub(crate) fn write(&self, fields: &mut Fields) {

@@ -26,7 +26,7 @@ pub(crate) struct Stub {
     pub manifest_bytes: u32,
     /// Of that one.
     pub part: u16,
-    pub(crate) parcel_packages: u16,
+    pub(crate) chunks_per_tier_chunk: u16,
 }
 
 impl Stub {
@@ -38,7 +38,7 @@ impl Stub {
     }
 
     /// `extension`, of the version once it has this stub.
-    pub(crate) fn in_annex(&self, extension: RecordExtension) -> RecordExtension {
+    pub(crate) fn in_extension(&self, extension: RecordExtension) -> RecordExtension {
         let mut wrapped_key = Vec::new();
         self.encode_into(&mut wrapped_key);
         wrapped_key.put_slice(&extension.wrapped_key);
@@ -57,7 +57,7 @@ impl Stub {
         out.put_u64_le(self.payload_bytes);
         out.put_u32_le(self.manifest_bytes);
         out.put_u16_le(self.part);
-        out.put_u16_le(self.parcel_packages);
+        out.put_u16_le(self.chunks_per_tier_chunk);
     }
 
     pub(crate) fn take(bytes: &mut Bytes) -> Option<Self> {
@@ -72,7 +72,7 @@ impl Stub {
             payload_bytes: bytes.try_get_u64_le().ok()?,
             manifest_bytes: bytes.try_get_u32_le().ok()?,
             part: bytes.try_get_u16_le().ok()?,
-            parcel_packages: bytes.try_get_u16_le().ok().filter(|count| *count > 0)?,
+            chunks_per_tier_chunk: bytes.try_get_u16_le().ok().filter(|count| *count > 0)?,
         })
     }
 
@@ -80,26 +80,26 @@ impl Stub {
         cipher(&self.key)
     }
 
-    pub(crate) fn packages(&self) -> EncryptedChunks {
+    pub(crate) fn chunks(&self) -> EncryptedChunks {
         EncryptedChunks::holding(self.payload_bytes + u64::from(self.manifest_bytes))
     }
 
     /// Of all but the last.
-    pub(crate) fn parcel_bytes(&self) -> u64 {
-        stored_bytes(u64::from(self.parcel_packages) * PLAIN_BYTES)
+    pub(crate) fn tier_chunk_bytes(&self) -> u64 {
+        stored_bytes(u64::from(self.chunks_per_tier_chunk) * PLAIN_BYTES)
     }
 
-    /// Of all parcels together.
+    /// Of all tier chunks together.
     pub(crate) fn stored_bytes(&self) -> u64 {
-        stored_bytes(self.packages().plain_bytes)
+        stored_bytes(self.chunks().plain_bytes)
     }
 
-    pub(crate) fn parcels(&self) -> u64 {
-        self.stored_bytes().div_ceil(self.parcel_bytes())
+    pub(crate) fn tier_chunks(&self) -> u64 {
+        self.stored_bytes().div_ceil(self.tier_chunk_bytes())
     }
 
     /// Deployments and tiers may share a bucket and its prefix.
-    pub(crate) fn parcel_name(&self, deployment: DeploymentId, number: u64) -> String {
+    pub(crate) fn tier_chunk_name(&self, deployment: DeploymentId, number: u64) -> String {
         let (tier, id) = (&self.tier, format!("{:032x}", self.id.0));
         format!("{:032x}/{tier}/{}/{}/{id}.{number}", deployment.0, &id[28..30], &id[30..])
     }

@@ -1,4 +1,8 @@
-//! The keys of a multipart upload and the value of its register.
+//! The stored form of a multipart upload: its keys and its register's value.
+//!
+//! The register is on the same set as the object's key, and each part has its own key. Their names
+//! start with the object name, a zero byte (which no name contains) and the upload id. The id
+//! starts with the creation time, so upload keys sort by name, then by time.
 
 use basalt_engine::record::{Fields, Kind, ObjectLockState, Record, RecordExtension, Transform};
 use basalt_engine::request::Certificate;
@@ -18,9 +22,9 @@ pub(crate) struct Upload {
     pub checksum: Option<UploadChecksum>,
     /// The metadata and tags of the object to be, as its record will hold them.
     pub attributes: Bytes,
-    /// What was asked for the object to be. It stands in the annex of the upload's record, and protects nothing there.
+    /// What was asked for the object to be. It stands in the extension of the upload's record, and protects nothing there.
     pub protection: ObjectLockState,
-    /// Of the object to be, where that is encrypted. It stands in the annex too, and only there: beside the object's record
+    /// Of the object to be, where that is encrypted. It stands in the extension too, and only there: beside the object's record
     /// there is no room for it.
     pub envelope: Option<Envelope>,
 }
@@ -28,16 +32,17 @@ pub(crate) struct Upload {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum State {
     Open,
-    /// The object's record, decided or about to be, and the head that it follows. It may stand in the
-    /// slot after that and in no other, so whoever completes again proposes the very same there, or
-    /// learns who won it. If that is another, a new record takes its place here first.
+    /// The object's record, decided or about to be, and the head that it follows. The record is
+    /// valid only in the slot after that head, so a repeated completion proposes the same record
+    /// there or learns the winner. If another record won, a new one is stored here first.
     Completing(Record, Option<Certificate>),
     /// The object's record, and the slot in which it was decided.
     Completed(Record, Slot),
 }
 
 impl Upload {
-    /// Whether clients see it: until its object is there, so that whoever looks finds one or the other.
+    /// Whether clients see the upload. They do until its object exists, so they always find one of
+    /// the two.
     pub(crate) fn is_visible(&self) -> bool {
         matches!(self.state, State::Open | State::Completing(..))
     }

@@ -12,7 +12,6 @@ use std::collections::VecDeque;
 
 use basalt_engine::record::{Kind, Record};
 use basalt_engine::request::ListAfter;
-use basalt_engine::seam::SpawnBlocking;
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex, Slot};
 use basalt_net::reader::Head;
 use bytes::Bytes;
@@ -24,7 +23,7 @@ use crate::error::Result;
 use crate::register::head::KeyRead;
 use crate::register::noncurrent::Version;
 use crate::register::range::{ConfirmedEntry, Range, listed_object};
-use crate::register::skipped::{SkippedItems, or_aside};
+use crate::register::skipped::{SkippedItems, or_skip};
 use crate::version::{
     Removal, VersionName, VersionSelector, archive_slot, archived_in, archives_of, generation_of,
     has_external_ids, is_null,
@@ -35,17 +34,17 @@ impl Lister {
         Box::pin(async move { self.list_versions_for(list, None).await })
     }
 
-    /// With `aside`, for a background job: keys and versions that cannot be read are left out, and noted there.
+    /// With `skip_log`, for a background job: keys and versions that cannot be read are left out, and noted there.
     pub(crate) async fn list_versions_for(
         &self,
         list: ListVersions,
-        aside: Option<&SkippedItems>,
+        skip_log: Option<&SkippedItems>,
     ) -> Result<VersionListing> {
         let incarnation = self.registers().read_bucket(&list.bucket).await?.incarnation;
         let this = &self.for_records();
         let mut walks = Vec::new();
         for set in self.sets().indexes() {
-            walks.push(Walk::begin(this, set, incarnation, &list, aside).await?);
+            walks.push(Walk::begin(this, set, incarnation, &list, skip_log).await?);
         }
         let mut listing = VersionListing::default();
         loop {
@@ -63,18 +62,18 @@ impl Lister {
                 return Ok(listing);
             }
             let entry = walks[least].ready.pop_front().expect("it has the least entry");
-            // A key that two sets tell of has moved, and the newer one is right.
-            let is_told_again = |walk: &Walk| {
+            // A key that two sets report has moved, and the newer one is right.
+            let is_listed_again = |walk: &Walk| {
                 let next = walk.ready.front();
                 next.is_some_and(|next| next.is_of_key() && next.order() == entry.order())
             };
-            if entry.is_of_key() && walks[least + 1..].iter().any(is_told_again) {
+            if entry.is_of_key() && walks[least + 1..].iter().any(is_listed_again) {
                 continue;
             }
-            if let Entry::Sealed(key) = entry {
+            if let Entry::Forwarded(key) = entry {
                 let walk =
-                    Walk::of_key(this, walks[least].set, key.clone(), list.limit, aside).await;
-                walks.extend(or_aside((&this.registers(), aside), &key, walk).await?);
+                    Walk::of_key(this, walks[least].set, key.clone(), list.limit, skip_log).await;
+                walks.extend(or_skip((&this.registers(), skip_log), &key, walk).await?);
                 continue;
             }
             // Several sets may have keys under one prefix.
@@ -100,7 +99,7 @@ impl Lister {
         loop {
             walk.fill(this).await?;
             let Some(entry) = walk.ready.pop_front() else { return Ok(false) };
-            let Entry::Sealed(key) = entry else { return Ok(true) };
+            let Entry::Forwarded(key) = entry else { return Ok(true) };
             let mut elsewhere = Walk::of_key(this, set, key, 1000, None).await?;
             elsewhere.fill(this).await?;
             if !elsewhere.ready.is_empty() {
@@ -120,14 +119,14 @@ enum Entry {
         is_latest: bool,
     },
     /// A key whose versions another set has.
-    Sealed(Key),
+    Forwarded(Key),
     Group(Key),
 }
 
 impl Entry {
     fn order(&self) -> &Key {
         match self {
-            Self::Version { key, .. } | Self::Sealed(key) | Self::Group(key) => key,
+            Self::Version { key, .. } | Self::Forwarded(key) | Self::Group(key) => key,
         }
     }
 
@@ -139,8 +138,9 @@ impl Entry {
     fn position(&self) -> VersionsFrom {
         match self {
             Self::Group(prefix) => VersionsFrom::Prefix(prefix.name_bytes()),
-            Self::Sealed(_) => unreachable!("it is looked up before"),
-            // Of the null version, too: its slot is told, where it may be gone by then.
+            Self::Forwarded(_) => unreachable!("it is looked up before"),
+            // Also for the null version: the marker carries its slot, since it may be deleted
+            // before the next page.
             Self::Version { key, position, record, .. } => {
                 let name = match record.lineage() {
                     // There is no other one.
@@ -155,7 +155,7 @@ impl Entry {
     fn listed(self) -> ListedVersion {
         match self {
             Self::Group(prefix) => ListedVersion::CommonPrefix(prefix.name_bytes()),
-            Self::Sealed(_) => unreachable!("it is looked up before"),
+            Self::Forwarded(_) => unreachable!("it is looked up before"),
             Self::Version { key, which, record, is_latest, .. } => ListedVersion::Version {
                 object: listed_object(key.name_bytes(), &record),
                 name: which.name(&record),
@@ -182,7 +182,7 @@ struct Walk {
     passed: Option<ListAfter>,
     open: Option<OpenKey>,
     ready: VecDeque<Entry>,
-    aside: Option<SkippedItems>,
+    skip_log: Option<SkippedItems>,
 }
 
 /// A peekable iterator over archive keys.
@@ -198,7 +198,7 @@ struct OpenKey {
     /// The version that is at the head, or removed: its archive says nothing.
     passed_over: VersionSelector,
     latest: Option<VersionSelector>,
-    /// Only what is older is told: than the head as it was listed, or than where the page begins.
+    /// Only older versions are listed: older than the listed head, or than the start of the page.
     below: Slot,
     /// The null version, until its place is reached.
     null: Option<(Slot, Record)>,
@@ -221,7 +221,7 @@ impl Walk {
             }),
             open: None,
             ready: VecDeque::new(),
-            aside: None,
+            skip_log: None,
         }
     }
 
@@ -230,7 +230,7 @@ impl Walk {
         set: SetIndex,
         incarnation: Incarnation,
         list: &ListVersions,
-        aside: Option<&SkippedItems>,
+        skip_log: Option<&SkippedItems>,
     ) -> Result<Self> {
         let key = |name: &[u8]| Key::new(Keyspace::Objects, incarnation, name);
         let after = list.after.as_ref().map(|from| match from {
@@ -239,14 +239,14 @@ impl Walk {
         });
         let mut walk = Self::over(set, key(&list.prefix), after, list.limit);
         walk.delimiter = list.delimiter.clone();
-        walk.heads = walk.heads.grouped_by(list.delimiter.clone()).setting_aside(aside);
-        walk.aside = aside.cloned();
+        walk.heads = walk.heads.grouped_by(list.delimiter.clone()).skipping_failures(skip_log);
+        walk.skip_log = skip_log.cloned();
         if let Some(VersionsFrom::Version(name, version)) = &list.after
             && lister.registers().place(&list.bucket, name).set == set
             && name.starts_with(&list.prefix)
         {
             let begun = walk.go_on_within(lister, key(name), *version).await;
-            if or_aside((&lister.registers(), aside), &key(name), begun).await?.is_none() {
+            if or_skip((&lister.registers(), skip_log), &key(name), begun).await?.is_none() {
                 (walk.open, walk.ready) = (None, VecDeque::new());
             }
         }
@@ -259,7 +259,7 @@ impl Walk {
         set: SetIndex,
         key: Key,
         page_keys: u32,
-        aside: Option<&SkippedItems>,
+        skip_log: Option<&SkippedItems>,
     ) -> Result<Self> {
         let (home, read) = lister.registers().read_following_moves(set, &key).await?;
         let mut walk = Self::over(home, key.clone(), None, page_keys);
@@ -267,18 +267,18 @@ impl Walk {
         if let Some(head) = read.head().filter(|(_, record)| is_entry(record)) {
             walk.open_key(lister, key.clone(), head, None).await?;
             if head.1.kind().is_version() {
-                walk.tell_head(&key, head);
+                walk.emit_head(&key, head);
             }
             lister.registers().take_over_all(home, &archives_of(&key)).await?;
-            let range = Range::all(home, archives_of(&key)).with_markers().with_seals();
-            walk.archives = Some(Archives { range: range.setting_aside(aside), next: None });
+            let range = Range::all(home, archives_of(&key)).with_markers().with_forwarded();
+            walk.archives = Some(Archives { range: range.skipping_failures(skip_log), next: None });
         }
         Ok(walk)
     }
 
-    /// Begins behind a version of `key`. It may be gone by now, with its key: who deletes what is listed
-    /// goes on like that. Where the null version is gone, or one with a foreign id, nobody can tell what stood behind it, so all
-    /// of the key is told.
+    /// Continues after a version of `key`. The version and the key may be gone, as when a client
+    /// deletes what it lists. The position of a deleted null version or foreign id is unknown, so
+    /// then the whole key is listed.
     async fn go_on_within(
         &mut self,
         lister: &Lister,
@@ -330,15 +330,15 @@ impl Walk {
                     open.expect_null(slot, record);
                 }
             }
-            None if head.1.kind().is_version() => self.tell_head(&key, head),
+            None if head.1.kind().is_version() => self.emit_head(&key, head),
             None => {}
         }
         lister.registers().take_over_all(self.set, &archives_of(&key)).await?;
         let after = below.map(|below| {
             ListAfter::Key(VersionSelector::Of(below).archive(&key, below.generation))
         });
-        let range = Range::from(self.set, archives_of(&key), after).with_markers().with_seals();
-        let range = range.in_pages_of(self.page_keys + 2).setting_aside(self.aside.as_ref());
+        let range = Range::from(self.set, archives_of(&key), after).with_markers().with_forwarded();
+        let range = range.in_pages_of(self.page_keys + 2).skipping_failures(self.skip_log.as_ref());
         self.archives = Some(Archives { range, next: None });
         Ok(())
     }
@@ -352,14 +352,15 @@ impl Walk {
             }
             match self.batch.pop_front() {
                 Some(ConfirmedEntry::Group(prefix)) => self.ready.push_back(Entry::Group(prefix)),
-                Some(ConfirmedEntry::Sealed(key)) => self.ready.push_back(Entry::Sealed(key)),
+                Some(ConfirmedEntry::Forwarded(key)) => self.ready.push_back(Entry::Forwarded(key)),
                 Some(ConfirmedEntry::Live(key, slot, record)) => {
                     let head = (slot, record);
                     let opened = self.open_key(lister, key.clone(), &head, None).await;
                     let opened =
-                        or_aside((&lister.registers(), self.aside.as_ref()), &key, opened).await?;
+                        or_skip((&lister.registers(), self.skip_log.as_ref()), &key, opened)
+                            .await?;
                     if opened.is_some() && head.1.kind().is_version() {
-                        self.tell_head(&key, &head);
+                        self.emit_head(&key, &head);
                     }
                 }
                 None if !self.take_batch(lister).await? => return Ok(()),
@@ -374,24 +375,24 @@ impl Walk {
         self.batch = self.heads.next_page(&lister.registers()).await?;
         let Some(last) = self.batch.back() else { return Ok(false) };
         let passed = match last {
-            ConfirmedEntry::Live(key, ..) | ConfirmedEntry::Sealed(key) => archives_of(key),
+            ConfirmedEntry::Live(key, ..) | ConfirmedEntry::Forwarded(key) => archives_of(key),
             ConfirmedEntry::Group(prefix) => in_archives(prefix),
         };
         let after = self.passed.replace(ListAfter::Prefix(passed));
         let has_archives = |found: &ConfirmedEntry| match found {
             ConfirmedEntry::Live(_, _, record) => record.lineage().is_some(),
-            ConfirmedEntry::Sealed(_) | ConfirmedEntry::Group(_) => false,
+            ConfirmedEntry::Forwarded(_) | ConfirmedEntry::Group(_) => false,
         };
         for found in self.batch.iter().filter(|found| has_archives(found)) {
             let taken = lister.registers().take_over_all(self.set, &archives_of(found.key())).await;
-            or_aside((&lister.registers(), self.aside.as_ref()), found.key(), taken).await?;
+            or_skip((&lister.registers(), self.skip_log.as_ref()), found.key(), taken).await?;
         }
         let range = || {
             let range = Range::from(self.set, in_archives(&self.prefix), after);
             // Archives may have moved since their heads were listed.
-            let range = range.with_markers().with_seals_of(&self.heads);
+            let range = range.with_markers().with_forwarded_of(&self.heads);
             let range = range.grouped_by(self.delimiter.clone());
-            range.in_pages_of(self.page_keys + 2).setting_aside(self.aside.as_ref())
+            range.in_pages_of(self.page_keys + 2).skipping_failures(self.skip_log.as_ref())
         };
         let wanted = self.batch.iter().any(has_archives);
         self.archives = wanted.then(|| Archives { range: range(), next: None });
@@ -424,7 +425,7 @@ impl Walk {
         Ok(())
     }
 
-    fn tell_head(&mut self, key: &Key, (slot, record): &Head) {
+    fn emit_head(&mut self, key: &Key, (slot, record): &Head) {
         let which = VersionSelector::of(*slot, record);
         let position = match which {
             VersionSelector::Of(slot) => slot,
@@ -446,14 +447,14 @@ impl Walk {
             Some((VersionSelector::Null, slot, record)) => open.expect_null(slot, record),
             Some((VersionSelector::Of(of), _, record)) => {
                 if open.null.as_ref().is_some_and(|(slot, _)| *slot > archive_slot(of)) {
-                    self.ready.extend(open.tell_null());
+                    self.ready.extend(open.emit_null());
                 }
                 if of < open.below {
                     self.ready.push_back(open.archived(VersionSelector::Of(of), of, record));
                 }
             }
             None => {
-                self.ready.extend(open.tell_null());
+                self.ready.extend(open.emit_null());
                 self.open = None;
             }
         }
@@ -467,14 +468,14 @@ impl OpenKey {
         Entry::Version { key, which, position, record, is_latest }
     }
 
-    /// Tells the archived null version when its turn comes.
+    /// Lists the noncurrent null version at its position.
     fn expect_null(&mut self, slot: Slot, record: Record) {
         if self.passed_over != VersionSelector::Null && slot < archive_slot(self.below) {
             self.null = Some((slot, record));
         }
     }
 
-    fn tell_null(&mut self) -> Option<Entry> {
+    fn emit_null(&mut self) -> Option<Entry> {
         let (slot, record) = self.null.take()?;
         // The archive's slots begin with the slot of the object's key.
         let position = Slot { generation: self.below.generation, sequence: slot.generation };
@@ -514,7 +515,7 @@ impl Archives {
     }
 }
 
-/// Whether a key with that head has versions to tell of.
+/// Whether a key with that head has versions to report.
 fn is_entry(record: &Record) -> bool {
     record.kind().is_version() || record.kind() == Kind::Removed
 }

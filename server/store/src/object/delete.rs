@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use basalt_engine::record::{Etag, Fields, Kind, Lineage, PayloadForm, Record};
+use basalt_engine::record::{Kind, Lineage, Record};
 use basalt_engine::seam::{Clock, Random};
-use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, VersionId};
+use basalt_engine::units::{Key, Keyspace, OperationId};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 
@@ -26,7 +26,7 @@ use crate::version::{Removal, VersionName, VersionSelector, has_external_ids};
 
 /// Keys of one DeleteObjects that are worked on at the same time.
 const DELETES_IN_FLIGHT: usize = 64;
-/// Times that a removal begins anew because another write came in between.
+/// How often a removal is retried because another write came in between.
 const ATTEMPTS: u32 = 64;
 
 /// A callback that runs as soon as each deletion completes.
@@ -90,13 +90,13 @@ impl Objects {
         deletion: &Deletion,
         deleter: DeleteOrigin,
     ) -> Result<Deleted> {
-        let delete = async |home: RoutedKey| home.delete_at_home(bucket, deletion, deleter).await;
+        let delete = async |home: RoutedKey| home.delete(bucket, deletion, deleter).await;
         self.write_routed(&bucket.name, &deletion.key, delete).await
     }
 }
 
 impl RoutedKey {
-    async fn delete_at_home(
+    async fn delete(
         &self,
         bucket: &Bucket,
         deletion: &Deletion,
@@ -363,7 +363,7 @@ impl RoutedKey {
         if let Err(error) =
             self.registers().finish_removal(self.place.set, key, head.0.generation, removal).await
         {
-            // It is removed all the same: whoever writes next does this first.
+            // The version is removed regardless: the next writer finishes this step first.
             tracing::debug!(set = self.place.set.0, ?key, %error, "could not remove the archive key of a deleted version");
         }
         Ok(())

@@ -5,8 +5,8 @@
 //! lock. A version whose protection was acknowledged is neither removed nor replaced while that lasts.
 
 use basalt_engine::record::{
-    ExternalVersionId, Fields, Kind, Lineage, ObjectLockState, PendingFlags, Record,
-    RecordExtension, RetentionMode, WRAPPED_KEY_BYTES_MAX,
+    Fields, Kind, Lineage, ObjectLockState, PendingFlags, Record, RecordExtension, RetentionMode,
+    WRAPPED_KEY_BYTES_MAX,
 };
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex};
@@ -22,8 +22,8 @@ use crate::format::replication_status::VersionReplication;
 use crate::register::noncurrent::Version;
 use crate::register::records::name_of;
 use crate::register::write::Write;
-use crate::replication_queue::owe_change;
-use crate::version::{VersionName, is_null};
+use crate::replication_queue::mark_change_pending;
+use crate::version::VersionName;
 
 const NEEDS_AN_ID: Error = Error::InvalidAnnex(
     "retention, legal hold and explicit version ids require versioning to be enabled",
@@ -31,8 +31,8 @@ const NEEDS_AN_ID: Error = Error::InvalidAnnex(
 const RETAINED: Error = Error::Protected { by: "an unexpired retention period" };
 const HELD: Error = Error::Protected { by: "a legal hold" };
 
-/// Fails unless a version that is written under that versioning may have the annex.
-pub(crate) fn check_annex(extension: &RecordExtension, versioning: Versioning) -> Result<()> {
+/// Fails unless a version that is written under that versioning may have the extension.
+pub(crate) fn check_extension(extension: &RecordExtension, versioning: Versioning) -> Result<()> {
     if extension.wrapped_key.len() > WRAPPED_KEY_BYTES_MAX {
         return Err(Error::InvalidAnnex("the wrapped key is too long"));
     }
@@ -41,7 +41,7 @@ pub(crate) fn check_annex(extension: &RecordExtension, versioning: Versioning) -
     if needs_an_id && versioning != Versioning::Enabled { Err(NEEDS_AN_ID) } else { Ok(()) }
 }
 
-/// Fails while the version is protected. A retention in governance mode is nothing to who `may_govern`.
+/// Fails while the version is protected. `may_govern` bypasses retention in governance mode.
 pub(crate) fn check_removal(
     protection: ObjectLockState,
     may_bypass_governance: bool,
@@ -73,7 +73,7 @@ fn check_change(
 }
 
 impl Objects {
-    /// Fails unless the set may have a version with that annex which is written under that versioning.
+    /// Fails unless the set may have a version with that extension which is written under that versioning.
     pub(crate) async fn admit_extension(
         &self,
         set: SetIndex,
@@ -83,7 +83,7 @@ impl Objects {
         if !extension.is_empty() {
             self.sets().require_upgraded(set, "a version with extended metadata").await?;
         }
-        check_annex(extension, versioning)
+        check_extension(extension, versioning)
     }
 
     /// The record extension of the current object or the given version.
@@ -151,9 +151,10 @@ impl Objects {
                 change(fields);
                 // A writer that still takes the bucket for unversioned notices a lineage.
                 fields.lineage.get_or_insert(Lineage { is_null: true, ..Lineage::default() });
-                let mut tab = VersionReplication::of(fields.metadata.clone());
-                tab.is_released |= from.is_held && !fields.extension.protection.is_held;
-                owe_change(fields, tab, rules.as_deref(), key);
+                let mut replication_state = VersionReplication::of(fields.metadata.clone());
+                replication_state.is_released |=
+                    from.is_held && !fields.extension.protection.is_held;
+                mark_change_pending(fields, replication_state, rules.as_deref(), key);
                 check_change(
                     from,
                     fields.extension.protection,
@@ -161,7 +162,7 @@ impl Objects {
                     self.runtime().wall().0,
                 )
             };
-            home.describe_anew(&object, true, Some(name), change).await?;
+            home.update_version(&object, true, Some(name), change).await?;
             home.objects().fence_removals(home.place.set, &object, name).await
         };
         self.write_routed(bucket, key, protect).await
@@ -185,7 +186,7 @@ impl Objects {
             Ok(())
         };
         let end =
-            async |home: RoutedKey| home.describe_anew(&object, true, Some(name), change).await;
+            async |home: RoutedKey| home.update_version(&object, true, Some(name), change).await;
         self.write_routed(bucket, key, end).await.map(drop)
     }
 
@@ -226,11 +227,13 @@ impl RoutedKey {
         match Version::of_head(&read).map(|head| head.name()) {
             Some(VersionName::Null) => Ok(()),
             None => self.objects().fence_removals(self.place.set, key, VersionName::Null).await,
-            name => match self.describe_any_anew(key, (true, true), name, |_, _| Ok(())).await {
-                // If the head was archived or removed meanwhile, that took the slot.
-                Ok(_) | Err(Error::NoSuchVersion) => Ok(()),
-                Err(error) => Err(error),
-            },
+            name => {
+                match self.update_version_or_marker(key, (true, true), name, |_, _| Ok(())).await {
+                    // If the head was archived or removed meanwhile, that took the slot.
+                    Ok(_) | Err(Error::NoSuchVersion) => Ok(()),
+                    Err(error) => Err(error),
+                }
+            }
         }
     }
 }

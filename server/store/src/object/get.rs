@@ -1,8 +1,8 @@
 //! GET and HEAD: the record from a quorum of drives, the bytes from k of them.
 
-use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
-use basalt_engine::units::{Key, Keyspace, SetIndex};
-use bytes::{Bytes, BytesMut};
+use basalt_engine::record::{Kind, PayloadForm, Record};
+use basalt_engine::units::{Key, Keyspace};
+use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::Objects;
@@ -12,8 +12,8 @@ use crate::encryption::RequestedEncryption;
 use crate::error::{Error, Result};
 use crate::format::envelope::envelope_of;
 use crate::format::metadata::{decode_with_hold, parts_in, read_checksums};
+use crate::format::parts;
 use crate::format::tier_stub::{Stub, tier_of};
-use crate::format::{manifest, parts};
 use crate::payload::body::ObjectBody;
 use crate::register::bucket_record::CachedBucket;
 use crate::span::Span;
@@ -42,7 +42,8 @@ impl Objects {
         let object = self.object(bucket, key, version, true).await?;
         let info = object.info(self.requested_encryption());
         let Some(span) = select(&info) else { return Ok((info, None)) };
-        let body = self.body(&object.key, &object.record, object.copy, span).await?.in_line();
+        let body =
+            self.body(&object.key, &object.record, object.copy, span).await?.with_admission();
         Ok((info, Some(body)))
     }
 
@@ -74,7 +75,8 @@ impl Objects {
             self.parts_of(&object.key, &object.record).await?,
         );
         let Some(span) = select(&info, &parts) else { return Ok((info, parts, None)) };
-        let body = self.body(&object.key, &object.record, object.copy, span).await?.in_line();
+        let body =
+            self.body(&object.key, &object.record, object.copy, span).await?.with_admission();
         Ok((info, parts, Some(body)))
     }
 
@@ -95,13 +97,13 @@ impl Objects {
                 }
             }
         };
-        // A table that is not there was lost by nobody: the record came from elsewhere.
+        // A missing table is no data loss: the record came from elsewhere.
         Ok(table.and_then(parts::decode).unwrap_or_default())
     }
 
-    /// The key's current object, or that version of it. The bucket's register is read only where nothing
-    /// is there in the incarnation that this core remembers: a bucket is deleted only after all that was
-    /// in it, so a version that is there proves that its bucket is.
+    /// Finds the key's current version, or the given one. The bucket's register is read only if
+    /// nothing is found in the cached incarnation: only empty buckets are deleted, so an existing
+    /// version proves that its bucket exists.
     pub(crate) fn object<'a>(
         &'a self,
         bucket: &'a str,
@@ -166,8 +168,8 @@ impl Objects {
         Ok(Object { key, name, record, copy: version.copy })
     }
 
-    /// Bytes `span` of the object that `record` describes; `copy` is its payload, if it came along. Whoever
-    /// wants an object's bytes comes through here.
+    /// Opens `span` of the object that `record` describes. `copy` is its payload, if that was read
+    /// with the record. Every read of an object's bytes starts here.
     pub(crate) async fn body(
         &self,
         key: &Key,
@@ -179,7 +181,7 @@ impl Objects {
         let (mut body, extension) = (ObjectBody::of(&self.payload_io(), key), record.extension());
         match (envelope_of(&extension)?, &copy) {
             (Some(envelope), _) => body.decrypt_with(self.keyring().unwrap_key(&envelope).await?),
-            (None, Some(copy)) => return Ok(body.at_hand(copy, span)),
+            (None, Some(copy)) => return Ok(body.in_memory(copy, span)),
             (None, None) => {}
         }
         match Stub::of(&extension) {
@@ -194,19 +196,19 @@ impl Objects {
     }
 }
 
-/// An object as it was found.
+/// The result of an object lookup.
 pub(crate) struct Object {
-    /// Where its record stands: the object's key, or the archive.
+    /// The key of its record: the object's key, or an archive key.
     pub key: Key,
     /// `None` where no versions are kept.
     name: Option<VersionName>,
     pub record: Record,
-    /// The payload, where it travels with the record and came along.
+    /// The payload, if it is stored with the record and was read with it.
     pub copy: Option<Bytes>,
 }
 
 impl Object {
-    /// What a data record says to a client that has `asked` for that encryption.
+    /// The object's attributes, as seen by a request with these encryption parameters.
     fn info(&self, asked: Option<&RequestedEncryption>) -> ObjectInfo {
         let record = &self.record;
         assert_eq!(record.kind(), Kind::Data);

@@ -3,14 +3,14 @@
 
 use std::rc::Rc;
 
-use basalt_engine::record::{Etag, Fields, Kind, Layout, PayloadForm, Record, RecordExtension};
+use basalt_engine::record::{Etag, Fields, Kind, PayloadForm, Record, RecordExtension};
 use basalt_engine::seam::{Clock, Moment, Random};
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, Slot, VersionId};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join};
 
 use super::Objects;
-use super::extension::check_annex;
+use super::extension::check_extension;
 use super::routed::RoutedKey;
 use crate::api::bucket_config::DefaultEncryption;
 use crate::api::{Bucket, Put, Source, Written};
@@ -19,10 +19,9 @@ use crate::encryption::envelope::ObjectKey;
 use crate::error::Result;
 use crate::format::envelope::enveloped;
 use crate::format::metadata::{check_length, encode_metadata, stored_checksums};
-use crate::payload::layout;
 use crate::register::head::KeyRead;
 use crate::register::write::Write;
-use crate::replication_queue::{ReplicaOrigin, owe_new};
+use crate::replication_queue::{ReplicaOrigin, mark_new_pending};
 use crate::rules::replication::Rules;
 use crate::staging::stage::Staged;
 use crate::version::{VersionName, VersionSelector};
@@ -106,7 +105,7 @@ impl Objects {
                 self.sets()
                     .require_upgraded(home.place.set, "a version with extended metadata")
                     .await?;
-                check_annex(&extension, versioning)?;
+                check_extension(&extension, versioning)?;
             }
             let rules = self.replication_queue().rules_for_key(&bucket, &put.key).await?;
             let replaced = replaced_bytes(versioning, before.live());
@@ -158,7 +157,7 @@ impl Objects {
         }
         match (original, rules) {
             (Some(original), _) => original.stamp(&mut fields),
-            (None, Some(rules)) => owe_new(&mut fields, &rules, &put.key, &put.tags),
+            (None, Some(rules)) => mark_new_pending(&mut fields, &rules, &put.key, &put.tags),
             (None, None) => {}
         }
         let condition = put.condition;
@@ -169,7 +168,7 @@ impl Objects {
         if let Some(quota) = quota {
             quota.written();
         }
-        let name = decided.and_then(|(slot, record)| shown_name(slot, &record));
+        let name = decided.and_then(|(slot, record)| response_version(slot, &record));
         let (etag, version, size) = (fields.etag, fields.version, fields.size);
         let (modified_ms, tags) = (fields.modified_ms, put.tags);
         let (checksums, envelope) = (staged.checksums, object_key.map(|key| key.envelope));
@@ -226,6 +225,6 @@ impl RoutedKey {
 }
 
 /// The version id in the response to a write; `None` if the key keeps no versions.
-pub(crate) fn shown_name(slot: Slot, record: &Record) -> Option<VersionName> {
+pub(crate) fn response_version(slot: Slot, record: &Record) -> Option<VersionName> {
     record.lineage().map(|_| VersionSelector::of(slot, record).name(record))
 }

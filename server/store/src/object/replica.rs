@@ -181,7 +181,7 @@ impl Objects {
             Ok(())
         };
         let amend = async |home: RoutedKey| {
-            home.describe_anew(&object, true, Some(name), change).await?;
+            home.update_version(&object, true, Some(name), change).await?;
             home.objects().fence_removals(home.place.set, &object, name).await
         };
         self.write_routed(bucket, key, amend).await
@@ -263,7 +263,7 @@ impl RoutedKey {
             }
         }
         self.registers().take_over_all(set, &archives_of(key)).await?;
-        let mut archives = Range::all(set, archives_of(key)).with_markers().with_seals();
+        let mut archives = Range::all(set, archives_of(key)).with_markers().with_forwarded();
         while let Some((archive, _, record)) = archives.next_slot(&self.registers()).await? {
             let Some((_, which)) = archived_in(&archive) else { continue };
             if record.modified_ms() > latest_ms

@@ -1,9 +1,6 @@
 //! Runs a request's operation on the erasure set of its key, and retries it if the key moves.
 
-use std::ops::Deref;
-
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::{Clock, Random};
 
 use super::Objects;
 use crate::error::{Error, Result};
@@ -15,19 +12,19 @@ use crate::replication_queue::ReplicationQueue;
 use crate::sets::ErasureSets;
 use crate::staging::Stager;
 
-/// Times that a client's request begins anew because the key's partition has moved.
+/// How often a client's request is retried because the key's partition has moved.
 const MOVES_MAX: usize = 4;
 
-/// A store bound to one key and its set for one request. Every step fails once the key has moved.
-/// Only [`Objects::read_routed`] creates it, from the assignment, so a request's operations on its key
-/// are methods of this type.
+/// [`Objects`] bound to one key and its set for one request. Every step fails once the key has
+/// moved. Only [`Objects::route`] creates it, from the assignment, so a request's operations on its
+/// key are methods of this type.
 pub(crate) struct RoutedKey {
     objects: Objects,
     pub place: KeyLocation,
 }
 
 impl Objects {
-    /// Reads a key on the set where it lives, and again where it moves meanwhile.
+    /// Runs `read` on the key's set, and again if the key moves meanwhile.
     pub(crate) async fn read_routed<T>(
         &self,
         bucket: &str,
@@ -43,7 +40,7 @@ impl Objects {
         Err(Error::Moved)
     }
 
-    /// As [`Self::read_routed`], for who may write. Nothing that cannot be repeated may be in `write`.
+    /// As [`Self::read_routed`], for writers. `write` must be safe to repeat.
     pub(crate) async fn write_routed<T>(
         &self,
         bucket: &str,
@@ -67,7 +64,7 @@ impl Objects {
         Ok(RoutedKey { objects: this, place: self.registers().place_on(home, bucket, key) })
     }
 
-    /// The home of a key that may be written: not before a move of its partition is open.
+    /// Routes a key for writing. Waits until a move of its partition is open.
     pub(crate) async fn route_to_write(&self, bucket: &str, key: &[u8]) -> Result<RoutedKey> {
         loop {
             let home = self.route(bucket, key).await?;

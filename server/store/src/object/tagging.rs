@@ -12,7 +12,7 @@ use crate::api::{Tags, Versioning};
 use crate::error::Result;
 use crate::format::metadata::with_tags;
 use crate::format::replication_status::VersionReplication;
-use crate::replication_queue::owe_change;
+use crate::replication_queue::mark_change_pending;
 use crate::version::VersionName;
 
 impl Objects {
@@ -31,13 +31,13 @@ impl Objects {
             let keeps_versions = found.versioning != Versioning::Unset;
             let rules = self.replication_queue().rules_for_key(&found, key).await?;
             let change = |fields: &mut Fields| {
-                let tab = VersionReplication::of(fields.metadata.clone());
+                let replication_state = VersionReplication::of(fields.metadata.clone());
                 fields.metadata = with_tags(fields.metadata.clone(), tags)?;
-                owe_change(fields, tab, rules.as_deref(), key);
+                mark_change_pending(fields, replication_state, rules.as_deref(), key);
                 Ok(())
             };
             let tag = async |home: RoutedKey| {
-                let tagged = home.describe_anew(&object, keeps_versions, name, change).await?;
+                let tagged = home.update_version(&object, keeps_versions, name, change).await?;
                 // A rule may have judged it by the tags that it had.
                 if let Some(name) = tagged.filter(|_| found.rules.is_some()) {
                     Box::pin(home.objects().fence_removals(home.place.set, &object, name)).await?;

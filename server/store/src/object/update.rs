@@ -19,24 +19,27 @@ use crate::register::write::Write;
 use crate::sets::query::STEP_DEADLINE;
 use crate::version::VersionName;
 
-/// Times that a change begins anew because another write came in between.
+/// How often a change is retried because another write came in between.
 pub(crate) const ATTEMPTS: u32 = 64;
 
 impl RoutedKey {
     /// Changes what is said of the key's object, or of that version of it, whose name it answers where versions
     /// are kept.
-    pub(crate) async fn describe_anew(
+    pub(crate) async fn update_version(
         &self,
         key: &Key,
         keeps_versions: bool,
         name: Option<VersionName>,
         change: impl Fn(&mut Fields) -> Result<()>,
     ) -> Result<Option<VersionName>> {
-        self.describe_any_anew(key, (keeps_versions, false), name, |fields, _| change(fields)).await
+        self.update_version_or_marker(key, (keeps_versions, false), name, |fields, _| {
+            change(fields)
+        })
+        .await
     }
 
-    /// As [`Self::describe_anew`], while the version has the record of that operation. Otherwise it fails as a condition does.
-    pub(crate) async fn describe_from(
+    /// As [`Self::update_version`], while the version has the record of that operation. Otherwise it fails as a condition does.
+    pub(crate) async fn update_version_from(
         &self,
         key: &Key,
         name: VersionName,
@@ -47,12 +50,12 @@ impl RoutedKey {
             change(fields);
             if former.operation() == operation { Ok(()) } else { Err(Error::PreconditionFailed) }
         };
-        self.describe_any_anew(key, (false, false), Some(name), change).await.map(drop)
+        self.update_version_or_marker(key, (false, false), Some(name), change).await.map(drop)
     }
 
-    /// As [`Self::describe_anew`], of a delete marker too for who `takes_markers`. `change` is shown the record that
-    /// it follows.
-    pub(crate) async fn describe_any_anew(
+    /// As [`Self::update_version`], and with `takes_markers` also for a delete marker. `change`
+    /// receives the preceding record.
+    pub(crate) async fn update_version_or_marker(
         &self,
         key: &Key,
         (keeps_versions, takes_markers): (bool, bool),
@@ -91,7 +94,7 @@ impl RoutedKey {
             let record = &version.record;
             let mut fields = Fields {
                 operation: OperationId(self.runtime().random_u128()),
-                lineage: record.lineage().map(|lineage| version.which.described_anew(lineage)),
+                lineage: record.lineage().map(|lineage| version.which.after_update(lineage)),
                 ..record.fields()
             };
             change(&mut fields, record)?;
@@ -102,7 +105,7 @@ impl RoutedKey {
             }
             let copy = version.copy.clone();
             let copy = match self.travelling(&at, copy, &mut fields).await {
-                // Its bytes go soon after it was overwritten or described anew.
+                // Its bytes go soon after it was overwritten or updated.
                 Err(Error::Unreadable { .. }) if unread != Some(record.operation()) => {
                     unread = Some(record.operation());
                     continue;
@@ -115,11 +118,11 @@ impl RoutedKey {
                 false => Write::restated(at, record, Record::encode(&fields), before, copy),
             };
             match self.registers().write_key(place.set, write).await {
-                // It was overwritten or described anew, or the version has moved to its archive.
+                // It was overwritten or updated, or the version has moved to its archive.
                 Err(Error::PreconditionFailed | Error::NoSuchKey) => {}
                 Err(Error::Busy) if is_marker => {}
-                // Others went first, and nobody can tell any more whether this change was there in between. Whoever
-                // asked would only ask again.
+                // Other writes went first, and it is unknown whether this change took effect in
+                // between. The caller would only retry.
                 Err(Error::Unknown { is_full: false, .. }) if self.runtime().now() < patience => {}
                 outcome => return outcome.map(|()| shown),
             }

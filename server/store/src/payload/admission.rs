@@ -19,8 +19,8 @@ use futures_util::future::{Either, select};
 
 use crate::error::{Error, Result};
 
-/// Who has waited for this long is refused: the core has more to do than it can.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// A request that has waited this long is rejected: the core is overloaded.
+const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// One core's memory budget for one direction. Clones share it.
 #[derive(Clone)]
@@ -74,7 +74,7 @@ impl Admission {
             return Ok(permit);
         }
         let turn = std::pin::pin!(self.admit_at_last(bytes));
-        match select(turn, std::pin::pin!(clock.sleep(PATIENCE))).await {
+        match select(turn, std::pin::pin!(clock.sleep(WAIT_MAX))).await {
             Either::Left((permit, _)) => Ok(permit),
             Either::Right(_) => Err(Error::Busy),
         }
@@ -184,7 +184,7 @@ impl Drop for QueuePosition<'_> {
     fn drop(&mut self) {
         let ticket = self.ticket;
         self.admission.state.borrow_mut().line.retain(|(other, _)| Some(*other) != ticket);
-        // There may be room for the next, whom nobody else would tell.
+        // The next waiter may fit now, and nothing else would wake it.
         self.admission.wake_first();
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use basalt_engine::drive::READ_GRACE_PERIOD;
 use basalt_engine::record::{Kind, Layout, Record};
-use basalt_engine::seam::{Clock, Moment, Random, Spawn};
+use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::units::{Key, SetIndex};
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -22,7 +22,7 @@ use crate::error::{EncryptionError, Error, Result};
 use crate::format::tier_stub::Stub;
 use crate::span::Span;
 
-/// Drives that keep payloads for a reader are told so again after this.
+/// The interval at which a reader renews its request that drives keep its payloads.
 const KEEP_AGAIN: Duration = READ_GRACE_PERIOD.checked_div(3).expect("three is not zero");
 
 /// Streams an object: first the bytes already in memory, then each payload. A started read
@@ -34,18 +34,18 @@ pub struct ObjectBody {
     bytes: Option<Bytes>,
     current: Option<PayloadReader>,
     later: VecDeque<(Layout, Span)>,
-    /// When drives were told last to keep what is still to come. `None`: nothing was read yet.
+    /// When drives were last asked to keep the remaining payloads. `None` before the first read.
     kept: Option<Moment>,
     turn: ReadAdmission,
     /// Where what is read is encrypted.
-    unpacking: Option<Box<ChunkDecryptor>>,
+    decryptor: Option<Box<ChunkDecryptor>>,
     /// Where it is on a tier.
     fetching: Option<Box<TierReader>>,
 }
 
 impl ObjectBody {
     /// It takes room in memory as it is read, and waits for it.
-    pub(crate) fn in_line(mut self) -> Self {
+    pub(crate) fn with_admission(mut self) -> Self {
         self.turn.admission = Some(self.payload_io.read_budget().clone());
         self
     }
@@ -71,17 +71,17 @@ impl ObjectBody {
             later: VecDeque::new(),
             kept: None,
             turn: ReadAdmission::default(),
-            unpacking: None,
+            decryptor: None,
             fetching: None,
         }
     }
 
     pub(crate) fn decrypt_with(&mut self, key: ObjectKey) {
-        self.unpacking = Some(Box::new(ChunkDecryptor::new(key.cipher)));
+        self.decryptor = Some(Box::new(ChunkDecryptor::new(key.cipher)));
     }
 
     /// These bytes of a payload that came along with its record.
-    pub(crate) fn at_hand(self, copy: &Bytes, span: Span) -> Self {
+    pub(crate) fn in_memory(self, copy: &Bytes, span: Span) -> Self {
         Self { bytes: Some(copy.slice(span.start as usize..span.end as usize)), ..self }
     }
 
@@ -96,7 +96,7 @@ impl ObjectBody {
         let mut start = 0;
         for layout in payloads {
             match (self.select((layout.part, layout.bytes), &mut start, span)?, &copy) {
-                (Some(stored), Some(copy)) => self = self.at_hand(copy, stored),
+                (Some(stored), Some(copy)) => self = self.in_memory(copy, stored),
                 (Some(stored), None) => self.later.push_back((layout, stored)),
                 (None, _) => {}
             }
@@ -104,10 +104,11 @@ impl ObjectBody {
         self.holding(start, size)
     }
 
-    /// As [`Self::on_drives`], of payloads that follow each other on a tier. Where they begin matters only to who decrypts.
+    /// As [`Self::on_drives`], for consecutive payloads on a tier. Their boundaries matter only for
+    /// decryption.
     pub(crate) async fn on_tier(mut self, stub: Stub, size: u64, span: Span) -> Result<Self> {
         let mut payloads = vec![(stub.part, stub.payload_bytes)];
-        if self.unpacking.is_some()
+        if self.decryptor.is_some()
             && let Some(manifest) = self.payload_io.manifest_on_tier(&stub).await?
         {
             payloads = manifest.payloads.iter().map(|layout| (layout.part, layout.bytes)).collect();
@@ -132,25 +133,25 @@ impl ObjectBody {
         start: &mut u64,
         span: Span,
     ) -> Result<Option<Span>> {
-        let packages = self
-            .unpacking
+        let chunks = self
+            .decryptor
             .as_ref()
             .map(|_| EncryptedChunks::of(part, bytes).ok_or(EncryptionError::Altered));
-        let packages = packages.transpose()?;
+        let chunks = chunks.transpose()?;
         let begins = *start;
-        *start += packages.map_or(bytes, |packages| packages.plain_bytes);
+        *start += chunks.map_or(bytes, |chunks| chunks.plain_bytes);
         let (from, to) = (span.start.max(begins), span.end.min(*start));
         Ok((from < to).then(|| {
             let within = Span { start: from - begins, end: to - begins };
-            match self.unpacking.as_mut().zip(packages) {
-                Some((unpacking, packages)) => unpacking.expect(packages, within),
+            match self.decryptor.as_mut().zip(chunks) {
+                Some((decryptor, chunks)) => decryptor.expect(chunks, within),
                 None => within,
             }
         }))
     }
 
     fn holding(self, bytes: u64, size: u64) -> Result<Self> {
-        if self.unpacking.is_some() && bytes != size {
+        if self.decryptor.is_some() && bytes != size {
             Err(EncryptionError::Altered.into())
         } else {
             Ok(self)
@@ -169,7 +170,7 @@ impl ObjectBody {
         current.chain(self.later.iter().map(|(layout, _)| layout.clone())).collect()
     }
 
-    /// For who reads slowly.
+    /// Renews the hold on the payloads of a slow reader.
     fn keep_again(&mut self) {
         let now = self.payload_io.runtime().now();
         if self.kept.is_some_and(|kept| now.since(kept) >= KEEP_AGAIN) {
@@ -234,7 +235,7 @@ impl PayloadIo {
     ) -> Result<ObjectBody> {
         let body = ObjectBody::of(self, key);
         match copy {
-            Some(copy) => Ok(body.at_hand(&copy, span)),
+            Some(copy) => Ok(body.in_memory(&copy, span)),
             None => {
                 body.on_drives(self.parts_payloads(key, record).await?, None, record.size(), span)
             }
@@ -257,13 +258,13 @@ impl Body for ObjectBody {
 
     async fn next(&mut self) -> Result<Option<Bytes>> {
         loop {
-            if let Some(unpacking) = &mut self.unpacking
-                && let Some(bytes) = unpacking.next()?
+            if let Some(decryptor) = &mut self.decryptor
+                && let Some(bytes) = decryptor.next()?
             {
                 return Ok(Some(bytes));
             }
-            match (self.next_stored().await?, &mut self.unpacking) {
-                (Some(stored), Some(unpacking)) => unpacking.push(stored),
+            match (self.next_stored().await?, &mut self.decryptor) {
+                (Some(stored), Some(decryptor)) => decryptor.push(stored),
                 (bytes, _) => return Ok(bytes),
             }
         }

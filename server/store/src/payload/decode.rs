@@ -123,7 +123,7 @@ mod tests {
     const STRIPES: usize = 3;
 
     /// Reads a payload of 2+1 shards, in which these stripes of these shards have a wrong byte, as far as that goes.
-    /// Answers how many pieces came, and what hindered.
+    /// Returns how many pieces came, and what hindered.
     fn read(damage: &[(usize, usize)]) -> (usize, Vec<DecodeBlocker>) {
         let unit = 8 * BLOCK_BYTES;
         let layout = Layout {

@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use basalt_engine::record::{Layout, Record};
-use basalt_engine::request::{Digest, Reply, Request};
+use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex};
@@ -16,7 +16,7 @@ use super::PayloadIo;
 use super::rebuild::rebuild_shards;
 use crate::error::Error;
 
-/// Keys of a set that are settled at the same time by one who has many.
+/// How many keys of a set a batch job processes concurrently.
 pub(crate) const IN_FLIGHT: usize = 8;
 
 /// The result of healing a record's shards.
@@ -64,37 +64,38 @@ impl PayloadIo {
     }
 
     /// Asks drives which shards of the payloads they have.
-    pub(crate) async fn missing_on(
+    async fn missing_on(
         &self,
         set: SetIndex,
         drives: &BTreeSet<DriveIndex>,
         payloads: &[Layout],
     ) -> MissingShards {
-        let owed_to = |drive: DriveIndex| {
+        let targets_for = |drive: DriveIndex| {
             let here = payloads.iter().enumerate().filter(|(_, layout)| layout.set == set.0);
             here.filter_map(move |(payload, layout)| Some((payload, layout.shard_of(drive.0)?)))
         };
         let (asked, content): (BTreeSet<DriveIndex>, BTreeSet<DriveIndex>) =
-            drives.iter().partition(|drive| owed_to(**drive).next().is_some());
+            drives.iter().partition(|drive| targets_for(**drive).next().is_some());
         let request = |&drive: &DriveIndex| {
-            let owed = owed_to(drive).map(|(payload, _)| payloads[payload].payload).collect();
+            let owed = targets_for(drive).map(|(payload, _)| payloads[payload].payload).collect();
             (drive, Request::Holds { payloads: owed })
         };
         let mut missing = MissingShards { complete: content, shards: BTreeMap::new() };
         let mut replies = self.sets().mailbox().send(set, asked.iter().map(request).collect());
         while let Some((drive, reply)) = replies.next().await {
             let Reply::Holds(holds) = reply else { continue };
-            assert_eq!(holds.len(), owed_to(drive).count(), "one answer for each payload");
+            assert_eq!(holds.len(), targets_for(drive).count(), "one answer for each payload");
             missing.complete.insert(drive);
-            for ((payload, shard), _) in owed_to(drive).zip(holds).filter(|(_, has)| !has) {
+            for ((payload, shard), _) in targets_for(drive).zip(holds).filter(|(_, has)| !has) {
                 missing.shards.entry(payload).or_default().push((drive, shard));
             }
         }
         missing
     }
 
-    /// Rebuilds what the drives that answer lack of a decided record, for a writer who cannot acknowledge it: a drive
-    /// that was left behind while staging stands in for one that has gone since. The writer counts them anew.
+    /// Rebuilds the shards of a decided record that online drives lack, for a writer that cannot
+    /// acknowledge it: a drive that fell behind during staging replaces one that has failed since.
+    /// The writer then counts the shards again.
     pub(crate) async fn rebuild_missing_shards(&self, set: SetIndex, key: &Key, record: &Record) {
         let this = self.for_records();
         let (key, record) = (key.clone(), record.clone());
@@ -102,7 +103,7 @@ impl PayloadIo {
         self.runtime().spawn(async move {
             let drives = this.sets().digests(set, &key).await.into_keys().collect();
             let payloads: Vec<Layout> = record.payloads().collect();
-            // Whoever else is writing the same shard, late or to settle it, may spoil an attempt.
+            // A late write or a heal of the same shard may make an attempt fail.
             for _ in 0..MAKING_UP_ATTEMPTS {
                 let completed = this.complete_shards(set, &key, &record, &payloads, &drives).await;
                 if completed.drives.len() == drives.len()

@@ -49,7 +49,7 @@ pub(crate) fn choose(payload: PayloadId, bytes: u64, part: u16, spread: LayoutPa
 }
 
 /// The rotation that begins at the key's first drive; drives that are down go to its end, so that
-/// as few shards as possible are owed.
+/// as few shards as possible are pending.
 fn order(spread: LayoutParams, shards: u8) -> [u8; SET_DRIVES_MAX] {
     let rotation = (0..spread.drives).map(|i| (spread.first_drive + i) % spread.drives);
     let is_down = |drive: &u8| spread.down.contains(DriveIndex(*drive));

@@ -1,8 +1,6 @@
 //! Lists the payloads of a record, reading its manifest if it has one.
 
 use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
-use basalt_engine::request::Digest;
-use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Key, SetIndex};
 use bytes::{Bytes, BytesMut};
 

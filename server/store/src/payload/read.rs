@@ -69,7 +69,7 @@ pub(crate) struct PayloadReader {
     turn: ReadAdmission,
     /// Shards that turned out missing or wrong: asked for last.
     avoid: ShardSet,
-    /// Those whose drives were told that they are wrong.
+    /// Shards that were reported to their drives as corrupt.
     reported: ShardSet,
 }
 
@@ -322,7 +322,7 @@ impl PayloadReader {
             match answer {
                 Some((drive, reply)) => self.take(reading, drive, reply),
                 None if now >= ends => return Err(unreadable),
-                // Nobody is left who may answer.
+                // No request is outstanding.
                 None if now < until => {
                     coming.iter().for_each(|shard| self.fail(reading, shard, ShardFault::Missing));
                     reading.asked.open = DriveSet::EMPTY;

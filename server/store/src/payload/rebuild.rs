@@ -24,7 +24,7 @@ const STEP_DEADLINE: Duration = Duration::from_secs(20);
 /// When more drives are read than need be, because some of those are late.
 const OTHERS_AFTER: Duration = Duration::from_secs(1);
 
-/// Makes shards of `layout` durable on the drives that lack them. Answers what became of each.
+/// Makes shards of `layout` durable on the drives that lack them. Returns what became of each.
 pub(crate) async fn rebuild_shards(
     payload_io: &PayloadIo,
     key: &Key,
@@ -42,7 +42,7 @@ pub(crate) async fn rebuild_shards(
     rebuild.outcomes()
 }
 
-/// Writes one run of the open, unsealed shards on `lacking`, read from `sources` if they answer. Answers what became of each.
+/// Writes one run of the open, unsealed shards on `lacking`, read from `sources` if they answer. Returns what became of each.
 pub(crate) async fn rebuild_run(
     payload_io: &PayloadIo,
     key: &Key,
@@ -158,7 +158,7 @@ impl Rebuild<'_> {
             }
             return shards;
         }
-        // Who does not answer may have what is needed: it is not lost.
+        // A drive that does not answer may hold a needed shard, so the payload is not lost.
         let set = SetIndex(self.layout.set);
         let short_by = u32::try_from(needed - sound).expect("at most sixteen");
         let error = match unanswered.is_empty() {
@@ -171,7 +171,7 @@ impl Rebuild<'_> {
         shards
     }
 
-    /// Reads shards until k are there. Answers how many came that are sound, and the shards of which nothing was
+    /// Reads shards until k are there. Returns how many came that are sound, and the shards of which nothing was
     /// heard.
     async fn read_sound(
         &mut self,

@@ -1,18 +1,10 @@
-//! Tiering: versions whose data is in a bucket of another store. The record stays local, with a
-//! stub in place of its payloads. A transition uploads the data as tier chunks, and reads fetch
-//! them. The sweep finds the chunks of deleted versions through tier references and removes them.
-//!
-//! Invariants: only the record with the stub releases the payloads, and it is proposed only after
-//! the tier has acknowledged every chunk by its MD5 and returned one. No chunk is sent before its
-//! tier reference is durable. A tier never sees plaintext, and data that it has altered is never
-//! returned.
+//! Requests to remote tiers, through a transport that the server provides.
 
 pub(crate) mod outages;
 pub(crate) mod reader;
 
 use std::rc::Rc;
 
-use basalt_engine::seam::Clock;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
@@ -25,7 +17,7 @@ pub(crate) use outages::Outages;
 /// A request to a tier. Names are relative to the tier's prefix.
 #[derive(Clone, Debug)]
 pub enum TierRequest {
-    /// Whether it takes, gives back and removes a parcel.
+    /// Whether it takes, gives back and removes a tier chunk.
     Check,
     Send {
         name: String,
@@ -50,15 +42,15 @@ pub type TierTransport =
 impl PayloadIo {
     pub(crate) async fn request_tier(&self, tier: &str, trip: TierRequest) -> Result<Bytes> {
         let made = match self.tier_transport() {
-            Some(carrier) => carrier(tier.to_owned(), trip).await,
+            Some(transport) => transport(tier.to_owned(), trip).await,
             None => Err("this core serves no requests".to_owned()),
         };
         made.map_err(|reason| Error::Tier { tier: tier.to_owned(), reason })
     }
 
     /// Sets this core's transport to tiers.
-    pub fn set_tier_transport(&self, carrier: TierTransport) {
-        self.state.tier_transport.replace(Some(carrier));
+    pub fn set_tier_transport(&self, transport: TierTransport) {
+        self.state.tier_transport.replace(Some(transport));
     }
 
     pub(crate) fn tier_transport(&self) -> Option<TierTransport> {

@@ -121,7 +121,8 @@ impl Assignment {
         let lacks = |set: usize| wanted[set].saturating_sub(counts[set]);
         let spares = |set: usize| counts[set].saturating_sub(wanted[set]);
         let free = || (0..wanted.len()).filter(is_free);
-        // Who lacks most gets next, from whom has most to spare; of equals the first.
+        // The set with the largest deficit takes from the one with the largest surplus; ties go to
+        // the first.
         let newer = free().filter(|set| *set >= usize::from(self.founded) && lacks(*set) > 0);
         let to = newer.min_by_key(|set| std::cmp::Reverse(lacks(*set)))?;
         let older = free().filter(|set| *set < to && spares(*set) > 0);

@@ -71,7 +71,7 @@ impl Purge {
         Ok(())
     }
 
-    /// Answers whether the bucket was empty, as one is that was deleted.
+    /// Returns whether the bucket was empty, as one is that was deleted.
     async fn end_what_is_left(&self, bucket: Incarnation) -> Result<bool> {
         let (purger, set) = (&self.purger, self.set);
         if purger.lister().has_versions(set, bucket).await? {
@@ -109,7 +109,7 @@ impl Purge {
         Ok(true)
     }
 
-    /// Takes away the marks that were noted long enough ago. Those of buckets that still have keys are noted anew.
+    /// Takes away the marks that were noted long enough ago. Those of buckets that still have keys are noted again.
     pub(super) async fn forget_buckets(&mut self, generation: u32) -> Result<()> {
         while let Some(&(incarnation, seen)) = self.buckets.first()
             && has_expired(seen, generation)

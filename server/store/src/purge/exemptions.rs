@@ -92,7 +92,7 @@ impl Purger {
     /// The uploads whose parts are listed by a manifest of the object's versions; `None` where that may be any.
     async fn uploads_listed(&self, set: SetIndex, object: &Key) -> Result<Option<BTreeSet<Key>>> {
         let head = self.registers().decide_head(set, object).await?;
-        let mut archives = Range::all(set, archives_of(object)).with_markers().with_seals();
+        let mut archives = Range::all(set, archives_of(object)).with_markers().with_forwarded();
         if !may_have_archives(head.as_ref()) {
             archives = archives.ended();
         }

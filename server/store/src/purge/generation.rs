@@ -29,7 +29,7 @@ impl Purger {
         self.finish_advance(set).await
     }
 
-    /// The second half of a turn, whoever began it.
+    /// The second half of a generation change, which any node may have started.
     pub(crate) async fn finish_advance(&self, set: SetIndex) -> Result<()> {
         let map = self.install_everywhere(set).await?;
         if !is_turning(map.generation) {
@@ -68,14 +68,14 @@ impl Purger {
     async fn bridge(&self, set: SetIndex, key: &Key, turning: u32) -> Result<()> {
         let head = self.registers().decide_head(set, key).await?;
         let next = generation::next(key, head.as_ref(), turning);
-        let ground = self.registers().proposal_context(set, key).await?;
-        if !next.needs_bridge || ground.generation != turning {
+        let context = self.registers().proposal_context(set, key).await?;
+        if !next.needs_bridge || context.generation != turning {
             return Ok(());
         }
         let record =
             generation::bridge(OperationId(self.runtime().random_u128()), next.slot, head.as_ref());
         let (base, own) = (head.as_ref().map(certificate_of), Value { record, copy: None });
-        let mut proposal = Proposal::new(ground, key.clone(), next.slot, base, Some(own), false);
+        let mut proposal = Proposal::new(context, key.clone(), next.slot, base, Some(own), false);
         match self.sets().run(set, Waiter::Upkeep, &mut proposal).await.0 {
             Ok(()) => {
                 self.sets()

@@ -118,7 +118,7 @@ impl Rebalancer {
         if renewed.is_ok() {
             renewed = self.purger().catch_up_generation(one.to, one.from).await;
         }
-        // Only of the assignment that was there before the maps: whoever has these knows it.
+        // Only for the assignment that preceded the maps: every core with these maps knows it.
         let change = |now: &Assignment| {
             (now.number == seen.number).then(|| match renewed {
                 Ok(()) => now.opened(one.to),
@@ -187,12 +187,12 @@ impl Rebalancer {
     /// drives accepted there before the move could else be decided after it, and nobody would take it over.
     async fn end_at_source(&self, one: &Move, key: &Key) -> Result<()> {
         self.registers().read_key(one.to, key).await?;
-        let over_there = self.for_records();
-        let there = over_there.registers().read_key_here(one.from, key).await?;
+        let at_source = self.for_records();
+        let there = at_source.registers().read_key_here(one.from, key).await?;
         if there.head().is_some_and(|(_, record)| sealed(record).is_some()) {
             return Ok(());
         }
-        over_there.repair().end_pending(one.from, key).await?;
+        at_source.repair().end_pending(one.from, key).await?;
         self.registers().hand_over(one.from, key).await
     }
 
@@ -228,7 +228,7 @@ impl Rebalancer {
         Ok(ScanPage { keys, next: bound, unheard: asked - heard })
     }
 
-    /// Decides what `change` makes of the assignment. Answers whether it did: somebody else may have
+    /// Decides what `change` makes of the assignment. Returns whether it did: somebody else may have
     /// changed it.
     async fn change_assignment(
         &self,

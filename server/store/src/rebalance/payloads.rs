@@ -34,7 +34,7 @@ const JOB: &str = "rebalance";
 /// Objects that are worked on at the same time.
 const IN_FLIGHT: usize = 4;
 /// Seals of one object that are in memory together.
-const SEALS_MAX: usize = 8192;
+const FORWARDED_MAX: usize = 8192;
 /// Keyspaces whose logs move, in the order in which their payload does.
 const SPACES: [Keyspace; 4] =
     [Keyspace::Objects, Keyspace::Versions, Keyspace::Uploads, Keyspace::Parts];
@@ -83,11 +83,12 @@ impl Rebalancer {
         set: SetIndex,
         mut progress: impl FnMut(PayloadMoveProgress),
     ) -> Result<PayloadMoveProgress> {
-        let (mut followed, aside) = (PayloadMoveProgress::default(), SkippedItems::new(JOB));
+        let (mut followed, skip_log) = (PayloadMoveProgress::default(), SkippedItems::new(JOB));
         for space in SPACES {
             for incarnation in self.sets().incarnations(set, &[space]).await? {
                 let range = Range::all(set, Key::new(space, incarnation, b""));
-                let range = range.with_markers().with_seals().setting_aside(Some(&aside));
+                let range =
+                    range.with_markers().with_forwarded().skipping_failures(Some(&skip_log));
                 let mut seals = ForwardedKeys { range, ahead: None };
                 loop {
                     let objects = self.next_forwarded(set, &mut seals).await?;
@@ -113,7 +114,7 @@ impl Rebalancer {
             }
         }
         // What could not be listed may be seals, so the set is not at rest.
-        followed.seals += aside.count();
+        followed.seals += skip_log.count();
         Ok(followed)
     }
 
@@ -137,7 +138,7 @@ impl Rebalancer {
             let is_full = objects.len() == IN_FLIGHT;
             let same = objects.last_mut().filter(|last| object_of(&last[0].0) == object_of(&key));
             match same {
-                Some(same) if same.len() < SEALS_MAX => same.push((key, record)),
+                Some(same) if same.len() < FORWARDED_MAX => same.push((key, record)),
                 None if !is_full => objects.push(vec![(key, record)]),
                 _ => {
                     seals.ahead = Some((key, record));
@@ -256,10 +257,10 @@ impl Rebalancer {
         }
         // It goes on saying whether there were versions, whose archives may have seals of their own.
         let tombstone = self.registers().tombstone().with_lineage(seal.lineage());
-        self.registers().write_key(set, Write::unsealing(key.clone(), tombstone, &read)).await
+        self.registers().write_key(set, Write::end_forwarding(key.clone(), tombstone, &read)).await
     }
 
-    /// Writes payloads again that versions of an object have on other sets than the one where it lives. Answers
+    /// Writes payloads again that versions of an object have on other sets than the one where it lives. Returns
     /// whether all of its versions are whole there.
     async fn move_payloads(&self, home: SetIndex, object: &Key) -> Result<bool> {
         let read = self.registers().read_key(home, object).await?;
@@ -267,7 +268,8 @@ impl Rebalancer {
         let mut are_whole = true;
         if record.lineage().is_some() {
             self.registers().take_over_all(home, &archives_of(object)).await?;
-            let mut archives = Range::all(home, archives_of(object)).with_markers().with_seals();
+            let mut archives =
+                Range::all(home, archives_of(object)).with_markers().with_forwarded();
             while let Some((archive, _)) = archives.next(&self.registers()).await? {
                 let archived = self.registers().read_key(home, &archive).await?;
                 let which = archived_in(&archive).map(|(_, which)| which);
@@ -301,12 +303,12 @@ impl Rebalancer {
             return Ok(matches!(self.repair().settle_key(home, key).await?, SettleOutcome::Fully));
         }
         let (fields, copy) = self.rewritten(home, key, record, before).await?;
-        let lineage = record.lineage().map(|lineage| which.described_anew(lineage));
+        let lineage = record.lineage().map(|lineage| which.after_update(lineage));
         let fields = Fields { lineage, ..fields };
         let condition = Condition::Record(record.operation());
         let write = Write::staged(key.clone(), Record::encode(&fields), condition, before, copy);
         match self.registers().write_key(home, write).await {
-            // It was overwritten or described anew, or is an archive by now.
+            // It was overwritten or updated, or is an archive by now.
             Err(Error::PreconditionFailed | Error::NoSuchKey) => Ok(false),
             written => written.map(|()| false),
         }

@@ -6,7 +6,6 @@
 
 use ahash::AHashMap;
 use basalt_engine::record::{Kind, Record};
-use basalt_engine::seam::Clock;
 use basalt_engine::units::{Incarnation, Key, SetIndex};
 
 use super::Registers;

@@ -21,7 +21,7 @@ use crate::placement::SYSTEM_SET;
 
 pub(crate) const NAME_PREFIX: &[u8] = b"bucket/";
 
-/// A closing or opening that is older than this is finished by whoever meets it.
+/// Any request that finds a closing or opening older than this finishes it.
 const STALE_AFTER: Duration = Duration::from_secs(10);
 
 const UNFINISHED_MAX: usize = 10_000;
@@ -89,7 +89,7 @@ impl Registers {
                 self.sets().on_quorum(set, self.sets().all_drives(set), &claim).await?,
             ));
         }
-        // Whoever closes the bucket from now on voids the claims.
+        // Any later closing of the bucket voids the claims.
         self.held_by(name, operation).await?;
         let reopen = Request::ReopenBucket { incarnation, by: Some(operation) };
         for (set, drives) in claimed {
@@ -101,17 +101,18 @@ impl Registers {
         write.await.map_err(conflict).map(drop)
     }
 
-    /// The register of a bucket that `operation` closes or opens, if its record stands there still. Who was
-    /// relieved decides nothing: what it saw or did is nothing to go by, however long it has been waiting.
+    /// Reads the register of a bucket that `operation` closes or opens, if it still holds that
+    /// operation's record. An operation that was taken over must decide nothing, because its
+    /// observations are out of date.
     pub(crate) async fn held_by(&self, name: &str, operation: OperationId) -> Result<KeyRead> {
         let (read, _) = self.bucket_value(name).await?;
         let is_held = read.live().is_some_and(|record| record.operation() == operation);
         if is_held { Ok(read) } else { Err(Error::Conflict) }
     }
 
-    /// Sees to the bucket of `key`, which drives take for one that is closing or gone, for who wants to write to it.
-    /// Whoever closed it may not have come to the end, and some drives may have been away when it was opened
-    /// again. Succeeds where the bucket is open now, on every drive that answers.
+    /// Reopens the bucket of `key` for a writer, after drives rejected it as closing or deleted. A
+    /// deletion may have been abandoned, or drives may have been offline when it was reopened.
+    /// Succeeds if the bucket is now open on every drive that answers.
     pub(crate) async fn reopen_bucket(&self, key: &Key) -> Result<()> {
         let name = self.name_of_bucket(key.bucket()).await?.ok_or(Error::NoSuchBucket)?;
         let (before, value) = self.bucket_value(&name).await?;
@@ -137,8 +138,8 @@ impl Registers {
         Ok(found.map(|bucket| bucket.name))
     }
 
-    /// Whether a bucket has been closing or opening for long: by the clock of who began it, or, where that may be
-    /// wrong, since this core met it.
+    /// Whether a bucket has been closing or opening for long: by the initiator's clock or, since
+    /// that may be wrong, since this core first saw it.
     pub(crate) fn is_stale(&self, bucket: Incarnation, record: &Record) -> bool {
         let age = self.runtime().wall().0.saturating_sub(record.modified_ms());
         let now = self.runtime().now();
@@ -204,9 +205,9 @@ const BUCKETS_REMEMBERED_MAX: usize = 10_000;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct CachedBucket {
     pub incarnation: Incarnation,
-    /// Whether answers tell the names of versions. No write goes by it.
+    /// Whether responses include version ids. No write depends on it.
     pub keeps_versions: bool,
-    /// By which answers tell when objects expire.
+    /// The rules from which responses compute expiry dates.
     pub rules: Option<RulesRevision>,
 }
 

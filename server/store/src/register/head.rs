@@ -1,12 +1,10 @@
 //! Reads a key's head and derives the state that a writer needs. This is the I/O shell around the
 //! protocol's pure state machines: it only carries their requests and replies.
 
-use std::collections::BTreeMap;
-
 use basalt_engine::generation;
 use basalt_engine::record::Record;
-use basalt_engine::request::{Certificate, Digest, Reply, Request, SmallShard};
-use basalt_engine::seam::{Clock, Moment, Spawn};
+use basalt_engine::request::{Certificate, SmallShard};
+use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Epoch, Key, SetIndex, Slot};
 use basalt_net::lookup::{FoundHead, Lookup};
@@ -28,9 +26,9 @@ pub(crate) struct KeyRead {
     pub(crate) found: FoundHead,
     /// The drives that answered.
     pub answered: DriveSet,
-    /// The payload, where it was asked for, travels with the record and came along.
+    /// The payload, if it was requested, is stored with the record and was received.
     pub copy: Option<Bytes>,
-    /// It was found on another set, from where nobody has taken the log over yet.
+    /// The head was found on another set, and its log has not been taken over yet.
     pub(crate) is_elsewhere: bool,
     /// The map of the set on which it was read, where that is the key's own.
     pub(crate) epoch: Option<Epoch>,
@@ -41,7 +39,7 @@ pub(crate) struct KeyRead {
 impl KeyRead {
     /// A head that was read with others.
     pub(crate) fn of_head(head: Head) -> Self {
-        // Under no generation that a write could go by.
+        // Generation 0, so that no write relies on this read.
         Self::of_found(FoundHead { head: Some(head), generation: 0, answered: DriveSet::EMPTY })
     }
 
@@ -101,7 +99,8 @@ pub(crate) fn live(head: Option<&Head>) -> Option<&Record> {
 }
 
 impl Registers {
-    /// Reads a key's head, deciding what may be pending. A log that is on its way here is taken over.
+    /// Reads a key's head and decides any pending proposal. Takes over a log that is moving to this
+    /// set.
     pub(crate) async fn read_key(&self, set: SetIndex, key: &Key) -> Result<KeyRead> {
         let here = async || self.read_key_here(set, key).await;
         match self.read_certainly(set, key, here).await? {
@@ -130,12 +129,13 @@ impl Registers {
 
     /// As [`Self::read_key`], of the log that this set has.
     pub(crate) async fn read_key_here(&self, set: SetIndex, key: &Key) -> Result<KeyRead> {
-        self.look_up((set, key), Waiter::Client, |ground| Lookup::of_all(ground, key.clone())).await
+        self.look_up((set, key), Waiter::Client, |context| Lookup::of_all(context, key.clone()))
+            .await
     }
 
-    /// As [`Self::read_key`], for who does not care which drives are there: R of them are asked first, and
-    /// with `copy` one of those for a payload that travels with its record, from `start` on.
-    /// A log that is on its way here is read where it still is.
+    /// As [`Self::read_key`], for callers that need not know which drives are online. It first asks
+    /// R drives from `start` on and, with `copy`, one of them for a payload stored with the record.
+    /// A log that is moving to this set is read at its source.
     pub(crate) async fn read_head(
         &self,
         set: SetIndex,
@@ -158,11 +158,11 @@ impl Registers {
         start: DriveIndex,
         copy: bool,
     ) -> Result<KeyRead> {
-        self.look_up((set, key), Waiter::Client, |ground| {
-            let (first, _) = self.sets().drives_to_ask(set, start, ground.quorums.read);
+        self.look_up((set, key), Waiter::Client, |context| {
+            let (first, _) = self.sets().drives_to_ask(set, start, context.quorums.read);
             let copies_from =
                 if copy { self.sets().drive_with_copy(set, start, first) } else { DriveSet::EMPTY };
-            Lookup::of_head(ground, key.clone(), first, copies_from)
+            Lookup::of_head(context, key.clone(), first, copies_from)
         })
         .await
     }
@@ -173,16 +173,16 @@ impl Registers {
         mut waiter: Waiter,
         lookup: impl Fn(ProposalContext) -> Lookup,
     ) -> Result<KeyRead> {
-        // Drives that were asked for so long are not waited for once more.
+        // After this deadline, slow drives get no second wait.
         let patience = self.runtime().now().plus(STEP_DEADLINE);
-        let (mut told, mut told_of) = (DriveSet::EMPTY, None);
+        let (mut told, mut sent_epoch) = (DriveSet::EMPTY, None);
         for _ in 0..MAPS_MAX {
-            let ground = self.proposal_context(set, key).await?;
-            let epoch = Some(ground.epoch);
-            if std::mem::replace(&mut told_of, epoch) != epoch {
+            let context = self.proposal_context(set, key).await?;
+            let epoch = Some(context.epoch);
+            if std::mem::replace(&mut sent_epoch, epoch) != epoch {
                 told = DriveSet::EMPTY;
             }
-            let mut lookup = lookup(ground);
+            let mut lookup = lookup(context);
             let (outcome, _) = self.sets().run(set, waiter, &mut lookup).await;
             // A drive that gets a map a moment after the others is not worse than these.
             self.sets().note_useless(set, lookup.failed() - (lookup.behind() - told));
@@ -193,10 +193,10 @@ impl Registers {
                 Ok(_) => lookup.has_too_few_replies(),
                 Err(ended) => matches!(ended, ProposalError::Short(_)),
             };
-            let untold = lookup.behind() - told;
-            if falls_short && !untold.is_empty() {
-                self.sets().send_map(set, untold).await;
-                told |= untold;
+            let without_map = lookup.behind() - told;
+            if falls_short && !without_map.is_empty() {
+                self.sets().send_map(set, without_map).await;
+                told |= without_map;
                 continue;
             }
             if falls_short && waiter != Waiter::Insistent && self.runtime().now() < patience {
@@ -235,7 +235,7 @@ impl Registers {
         set: SetIndex,
         key: &Key,
     ) -> Result<Option<(Slot, Record)>> {
-        let lookup = |ground| Lookup::of_all(ground, key.clone());
+        let lookup = |context| Lookup::of_all(context, key.clone());
         Ok(self.look_up((set, key), Waiter::Upkeep, lookup).await?.found.head)
     }
 }

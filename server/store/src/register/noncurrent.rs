@@ -184,8 +184,8 @@ impl Registers {
         }
     }
 
-    /// Which archive of a key with given ids has the version of that name. An id that was made here tells it; for
-    /// any other is looked for among all that are older than `head`.
+    /// Finds the named noncurrent version of a key with external ids. A local id encodes its slot;
+    /// any other id is searched among all versions older than `head`.
     pub(crate) async fn noncurrent_named(
         &self,
         set: SetIndex,
@@ -213,7 +213,7 @@ impl Registers {
             return Ok(None);
         }
         self.take_over_all(set, &archives_of(key)).await?;
-        let mut archives = Range::all(set, archives_of(key)).with_markers().with_seals();
+        let mut archives = Range::all(set, archives_of(key)).with_markers().with_forwarded();
         while let Some((archive, _, record)) = archives.next_slot(self).await? {
             if let Some((_, which)) = archived_in(&archive)
                 && which.name(&record) == name
@@ -265,7 +265,7 @@ impl Registers {
         except: VersionSelector,
     ) -> Result<Option<VersionSelector>> {
         self.take_over_all(set, &archives_of(key)).await?;
-        let archives = Range::all(set, archives_of(key)).with_markers().with_seals();
+        let archives = Range::all(set, archives_of(key)).with_markers().with_forwarded();
         let mut archives = archives.in_pages_of(4);
         let mut null: Option<Slot> = None;
         // A listing may look for what is current, and this is a listing.
@@ -287,8 +287,9 @@ impl Registers {
         Ok(null.map(|_| VersionSelector::Null))
     }
 
-    /// The `wanted` payloads that the archives of `key` list, and whether that is all: one that is lost may have
-    /// listed what nobody can tell any more. For who has read the key's head before.
+    /// The `wanted` payloads that noncurrent versions of `key` list, and whether the result is
+    /// complete: the payloads of a lost version are unknown. The caller must have read the key's
+    /// head first.
     pub(crate) async fn noncurrent_payloads(
         &self,
         set: SetIndex,
@@ -319,7 +320,7 @@ impl Registers {
         self.take_over_all(set, &archives_of(key)).await?;
         let (mut listed, mut is_all) = (BTreeSet::new(), true);
         // Seals have the payloads of what they seal.
-        let mut archives = Range::all(set, archives_of(key)).with_markers().with_seals();
+        let mut archives = Range::all(set, archives_of(key)).with_markers().with_forwarded();
         while let Some((archive, record)) = archives.next_here(self).await? {
             is_all &= record.kind() != Kind::Lost;
             let manifest = record.payloads().next().map(|layout| layout.payload);
@@ -340,8 +341,8 @@ impl Registers {
         Ok((listed, is_all))
     }
 
-    /// Whether the object that `record` describes, first decided in `slot` of `key`, is there, whatever was
-    /// said of it anew since: as the head or in its archive, and not on a tier.
+    /// Whether the version that `record` describes, first decided in `slot` of `key`, still exists
+    /// locally: current or noncurrent, possibly with updated metadata, and not on a tier.
     pub(crate) async fn version_exists(
         &self,
         set: SetIndex,

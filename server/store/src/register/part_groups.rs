@@ -18,8 +18,8 @@ use basalt_net::reader::Head;
 
 use super::Registers;
 
-/// Bits of an id that are chance; those above tell the family.
-const CHANCE: u128 = (1 << 80) - 1;
+/// The random bits of a payload id; the higher bits identify the upload.
+const RANDOM_BITS: u128 = (1 << 80) - 1;
 /// Before a look: the write that ends the record is over by then.
 const LOOK_AFTER: Duration = Duration::from_secs(20);
 /// Looks at a family whose parts drives still keep for a reader.
@@ -29,19 +29,19 @@ const WAITING_MAX: usize = 16_384;
 
 /// The layout, with an id of the family of the upload that has this key.
 pub(crate) fn adopt(upload: &Key, layout: Layout) -> Layout {
-    let family = u128::from(crc64(upload.as_bytes())) << 64 & !CHANCE;
-    Layout { payload: PayloadId(family | layout.payload.0 & CHANCE), ..layout }
+    let family = u128::from(crc64(upload.as_bytes())) << 64 & !RANDOM_BITS;
+    Layout { payload: PayloadId(family | layout.payload.0 & RANDOM_BITS), ..layout }
 }
 
 /// Families whose objects may be gone.
 #[derive(Default)]
-pub(crate) struct FamiliesToCheck {
+pub(crate) struct PartGroupsToCheck {
     /// By their first id, with the looks that are left.
     waiting: BTreeMap<(SetIndex, u128), u8>,
     is_worked_on: bool,
 }
 
-impl FamiliesToCheck {
+impl PartGroupsToCheck {
     fn add(&mut self, family: (SetIndex, u128), looks: u8) {
         if looks > 0 && self.waiting.len() < WAITING_MAX {
             self.waiting.insert(family, looks);
@@ -59,7 +59,7 @@ impl Registers {
         self.state
             .part_groups
             .borrow_mut()
-            .add((SetIndex(manifest.set), manifest.payload.0 & !CHANCE), LOOKS);
+            .add((SetIndex(manifest.set), manifest.payload.0 & !RANDOM_BITS), LOOKS);
         let is_worked_on =
             std::mem::replace(&mut self.state.part_groups.borrow_mut().is_worked_on, true);
         if !is_worked_on {
@@ -72,7 +72,7 @@ impl Registers {
             let waiting = std::mem::take(&mut self.state.part_groups.borrow_mut().waiting);
             self.runtime().sleep(LOOK_AFTER).await;
             for ((set, first), looks) in waiting {
-                if !self.release_family(set, first).await {
+                if !self.release_group(set, first).await {
                     self.state.part_groups.borrow_mut().add((set, first), looks - 1);
                 }
             }
@@ -80,10 +80,11 @@ impl Registers {
         self.state.part_groups.borrow_mut().is_worked_on = false;
     }
 
-    /// Answers whether another look would free nothing.
-    async fn release_family(&self, set: SetIndex, first: u128) -> bool {
+    /// Returns whether another look would free nothing.
+    async fn release_group(&self, set: SetIndex, first: u128) -> bool {
         let drives = DriveSet::all(self.sets().mailbox().drive_count(set));
-        let (mut after, last) = (first.checked_sub(1).map(PayloadId), PayloadId(first | CHANCE));
+        let (mut after, last) =
+            (first.checked_sub(1).map(PayloadId), PayloadId(first | RANDOM_BITS));
         let mut is_done = true;
         loop {
             let released = self.release_up_to(set, drives, after, last).await;

@@ -86,7 +86,7 @@ impl Registers {
         released
     }
 
-    /// Frees those of an object's relocated payloads that its versions do not list any more. Answers how many
+    /// Frees those of an object's relocated payloads that its versions do not list any more. Returns how many
     /// shards that were, and whether that is all.
     async fn release_parts_of(
         &self,
@@ -143,7 +143,7 @@ impl Registers {
     ) -> Result<Option<Key>> {
         let Some(object) = object_of(staged) else { return Ok(None) };
         let head = self.decide_head(set, &object).await?;
-        let mut archives = Range::all(set, archives_of(&object)).with_markers().with_seals();
+        let mut archives = Range::all(set, archives_of(&object)).with_markers().with_forwarded();
         while let Some((archive, record)) = archives.next(self).await? {
             if self.names_or_lists(&archive, &record, payload).await? {
                 return Ok(Some(archive));
@@ -188,7 +188,7 @@ impl Registers {
         Ok(Some(listed))
     }
 
-    /// Has the drives free shards. Answers how many they freed, and whether that is all.
+    /// Has the drives free shards. Returns how many they freed, and whether that is all.
     async fn release(&self, set: SetIndex, payloads: Holders) -> (usize, bool) {
         let asked: usize = payloads.values().map(Vec::len).sum();
         // What is sent to another node at once has one request for each drive.

@@ -4,13 +4,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 use basalt_engine::record::{Kind, Record};
 use basalt_engine::request::{ListAfter, ListEntry, ListPage};
-use basalt_engine::seam::SpawnBlocking;
 use basalt_engine::units::{Key, Keyspace, SetIndex, Slot};
 use basalt_net::reader::Head;
 use bytes::Bytes;
 
 use super::Registers;
-use super::skipped::{SkippedItems, or_aside};
+use super::skipped::{SkippedItems, or_skip};
 use crate::api::{Listed, ListedObject, StorageClass};
 use crate::error::Result;
 use crate::format::metadata::decode_checksums;
@@ -19,7 +18,7 @@ use crate::format::tier_stub::tier_of;
 mod pages;
 mod skipping;
 
-/// Keys asked of a drive at once: one more than a client takes tells whether its listing goes on.
+/// Keys per request to a drive: one more than a client's page, to detect truncation.
 pub(crate) const PAGE_KEYS: u32 = 1001;
 
 /// A confirmed listing entry.
@@ -27,7 +26,7 @@ pub(crate) enum ConfirmedEntry {
     /// A key and its head, or what is current where the head is not.
     Live(Key, Slot, Record),
     /// A key whose log goes on in another set.
-    Sealed(Key),
+    Forwarded(Key),
     Group(Key),
 }
 
@@ -35,7 +34,7 @@ impl ConfirmedEntry {
     /// The key, or the common prefix.
     pub(crate) fn key(&self) -> &Key {
         match self {
-            Self::Live(key, ..) | Self::Sealed(key) | Self::Group(key) => key,
+            Self::Live(key, ..) | Self::Forwarded(key) | Self::Group(key) => key,
         }
     }
 
@@ -47,7 +46,7 @@ impl ConfirmedEntry {
         match self {
             Self::Group(prefix) => Listed::CommonPrefix(prefix.name_bytes()),
             Self::Live(key, _, record) => Listed::Object(listed_object(key.name_bytes(), &record)),
-            Self::Sealed(_) => unreachable!("it was looked up"),
+            Self::Forwarded(_) => unreachable!("it was looked up"),
         }
     }
 }
@@ -83,13 +82,12 @@ pub(crate) struct Range {
     set: SetIndex,
     prefix: Key,
     delimiter: Option<Bytes>,
-    /// Whether heads are shown that are delete markers, and such as only name what is current: for who
-    /// asks for versions.
+    /// Whether to include delete markers, and heads that only point to the current version.
     markers: bool,
     seals: ShowForwarded,
     page_keys: u32,
     /// Of a background job, which skips keys that cannot be listed or read.
-    aside: Option<SkippedItems>,
+    skip_log: Option<SkippedItems>,
     /// Pages are shorter after one has failed.
     narrowed_to: u32,
     /// Where the next page begins; `None` at the end.
@@ -110,7 +108,7 @@ impl Range {
             markers: false,
             seals: ShowForwarded::Since(None),
             page_keys: PAGE_KEYS,
-            aside: None,
+            skip_log: None,
             narrowed_to: PAGE_KEYS,
             next: Some(after),
             found: VecDeque::new(),
@@ -121,14 +119,14 @@ impl Range {
         Self { markers: true, ..self }
     }
 
-    /// For who wants to know what this set has, and not what became of it; and for what is listed of one key,
-    /// which may move at any moment.
-    pub(crate) fn with_seals(self) -> Self {
+    /// Includes forwarding records: for scans of what this set holds, and for scans within one
+    /// object, which may move at any moment.
+    pub(crate) fn with_forwarded(self) -> Self {
         Self { seals: ShowForwarded::Always, ..self }
     }
 
     /// With the keys that have moved since `earlier` began, for what is listed after it and belongs to it.
-    pub(crate) fn with_seals_of(self, earlier: &Self) -> Self {
+    pub(crate) fn with_forwarded_of(self, earlier: &Self) -> Self {
         Self { seals: earlier.seals, ..self }
     }
 
@@ -136,9 +134,9 @@ impl Range {
         Self { delimiter, ..self }
     }
 
-    /// With `aside`, keys that cannot be listed or read are left out, and noted there.
-    pub(crate) fn setting_aside(self, aside: Option<&SkippedItems>) -> Self {
-        Self { aside: aside.cloned(), ..self }
+    /// With `skip_log`, keys that cannot be listed or read are left out, and noted there.
+    pub(crate) fn skipping_failures(self, skip_log: Option<&SkippedItems>) -> Self {
+        Self { skip_log: skip_log.cloned(), ..self }
     }
 
     /// Nothing more of it.
@@ -175,9 +173,9 @@ impl Range {
                 Some(ConfirmedEntry::Live(key, slot, record)) => {
                     return Ok(Some((key, slot, record)));
                 }
-                Some(ConfirmedEntry::Sealed(key)) => {
+                Some(ConfirmedEntry::Forwarded(key)) => {
                     let head = self.look_at(registers, &key).await;
-                    let head = or_aside((registers, self.aside.as_ref()), &key, head).await?;
+                    let head = or_skip((registers, self.skip_log.as_ref()), &key, head).await?;
                     if let Some((slot, record)) = head.flatten() {
                         return Ok(Some((key, slot, record)));
                     }
@@ -197,9 +195,9 @@ impl Range {
             self.fill(registers).await?;
             match self.found.pop_front() {
                 Some(ConfirmedEntry::Live(key, _, record)) => return Ok(Some((key, record))),
-                Some(ConfirmedEntry::Sealed(key)) => {
+                Some(ConfirmedEntry::Forwarded(key)) => {
                     let read = registers.for_records().read_key_here(self.set, &key).await;
-                    let read = or_aside((registers, self.aside.as_ref()), &key, read).await?;
+                    let read = or_skip((registers, self.skip_log.as_ref()), &key, read).await?;
                     if let Some((_, record)) = read.as_ref().and_then(|read| read.head()) {
                         return Ok(Some((key, record.clone())));
                     }
@@ -236,7 +234,7 @@ impl Range {
                 for entry in page.entries {
                     let key = entry.key.clone();
                     let taken = self.take_agreed(registers, entry).await;
-                    or_aside((registers, self.aside.as_ref()), &key, taken).await?;
+                    or_skip((registers, self.skip_log.as_ref()), &key, taken).await?;
                 }
                 self.narrowed_to = PAGE_KEYS.min(2 * self.narrowed_to);
                 continue;
@@ -255,7 +253,7 @@ impl Range {
             let merged = merge(pages, bound.as_ref());
             for (position, entries) in merged {
                 let settled = self.settle_entry(registers, position.clone(), entries).await;
-                or_aside((registers, self.aside.as_ref()), &position, settled).await?;
+                or_skip((registers, self.skip_log.as_ref()), &position, settled).await?;
             }
             self.next = bound.map(Some);
         }
@@ -276,7 +274,7 @@ impl Range {
             return match is_group {
                 true => self.look_into(registers, position, vec![entry]).await,
                 false => {
-                    self.found.push_back(ConfirmedEntry::Sealed(position));
+                    self.found.push_back(ConfirmedEntry::Forwarded(position));
                     Ok(())
                 }
             };
@@ -322,7 +320,7 @@ impl Range {
         if self.seals == ShowForwarded::Always {
             let read = registers.read_key_here(self.set, &position).await?;
             if read.head().is_some_and(|(_, record)| record.kind() == Kind::Moved) {
-                self.found.push_back(ConfirmedEntry::Sealed(position));
+                self.found.push_back(ConfirmedEntry::Forwarded(position));
                 return Ok(());
             }
         }

@@ -3,7 +3,7 @@
 use basalt_engine::record::{
     Etag, ExternalVersionId, Fields, Kind, ObjectLockState, PayloadForm, Record,
 };
-use basalt_engine::seam::{Clock, Random, Spawn};
+use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Incarnation, Key, OperationId, SetIndex, VersionId};
 use basalt_net::reader::Head;
 use bytes::Bytes;
@@ -18,8 +18,8 @@ use crate::rules::replication::uuid;
 use crate::version::{VersionName, is_null};
 
 impl Registers {
-    /// A record that is nothing but a system value. Its ETag tells one write from the next, so that
-    /// conditions work on system values as they do on objects.
+    /// A record that holds only a system value. Its ETag differs with each write, so that
+    /// conditions work as they do on objects.
     pub(crate) fn system_record(&self, value: Bytes) -> Record {
         let operation = OperationId(self.runtime().random_u128());
         Record::encode(&Fields {
@@ -119,13 +119,13 @@ pub(crate) fn blank(kind: Kind, operation: OperationId, modified_ms: u64) -> Rec
     })
 }
 
-/// The id that a version gets where it is owed from the start: MinIO takes none but UUIDs.
+/// The id of a version that is replicated from the start: MinIO accepts only UUIDs.
 pub(crate) fn own_id(version: VersionId) -> ExternalVersionId {
     ExternalVersionId::new(uuid(version.0).as_bytes()).expect("a UUID is short, and ASCII")
 }
 
-/// The time of a version that follows `head`. Targets tell by times which version is current, so one that is owed is
-/// later than its predecessor, whatever the clocks of their writers say.
+/// The time of a version that follows `head`. Targets choose the current version by time, so a
+/// replicated version is later than its predecessor regardless of the writers' clocks.
 fn time_after(record: &Record, head: Option<&Head>) -> u64 {
     let before = head.filter(|_| {
         record.is_pending() && !VersionReplication::of(record.metadata()).owed.is_empty()

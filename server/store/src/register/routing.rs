@@ -5,10 +5,9 @@
 //! assignment before it serves another request or treats a key as absent. Once a set's map is
 //! renewed after an assignment change, every core that serves requests there knows of the change.
 //! [`Registers::proposal_context`], which precedes every protocol step, enforces this: a request holds the key's
-//! [`RoutedKey`] and is rejected once the partition has moved.
+//! `RoutedKey` and is rejected once the partition has moved.
 
 use std::cell::{Cell, RefCell};
-use std::ops::Deref;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -97,7 +96,7 @@ impl Registers {
         KeyLocation { set, first_drive }
     }
 
-    /// Waits while a move to `set` is being opened. Answers whether there was one: it may have been taken
+    /// Waits while a move to `set` is being opened. Returns whether there was one: it may have been taken
     /// back.
     pub(crate) async fn wait_for_opening(&self, set: SetIndex) -> Result<bool> {
         let give_up = self.runtime().now().plus(OPENING_MAX);
@@ -119,7 +118,7 @@ impl Registers {
         Ok(Some(self.assignment().await?.set(partition)))
     }
 
-    /// As [`Self::partition_of`], for who does not know the bucket's name; `None` where that is gone.
+    /// As [`Self::partition_of`], but looks up the bucket's name; `None` if the bucket is gone.
     pub(crate) async fn partition_of_key(&self, key: &Key) -> Result<Option<Partition>> {
         let bucket = self.cached_bucket_name(key.bucket()).await?;
         Ok(bucket.and_then(|bucket| self.partition_of(&bucket, key)))
@@ -155,7 +154,7 @@ impl Registers {
         Ok(self.set_of(key).await?.filter(|home| *home != set))
     }
 
-    /// The assignment, no older than the maps that this core goes by.
+    /// The assignment, no older than this core's maps.
     pub(crate) async fn assignment(&self) -> Result<Rc<Assignment>> {
         if self.sets().has_grown() && self.assignment_cache().is_due(self.sets().maps_learned()) {
             self.read_assignment().await?;
@@ -189,7 +188,8 @@ impl Registers {
         Ok(())
     }
 
-    /// What a step of the protocol on a key stands on, if whoever takes it still has to do with the set.
+    /// The context for one protocol step on a key. Fails if the request's partition has left the
+    /// set.
     pub(crate) async fn proposal_context(
         &self,
         set: SetIndex,

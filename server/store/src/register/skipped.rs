@@ -63,15 +63,15 @@ impl SkippedItems {
     }
 }
 
-/// The outcome of the work on `key`. A walk that sets items `aside` gets `None` for a failure, any other gets the failure.
-pub(crate) async fn or_aside<T>(
-    (registers, aside): (&Registers, Option<&SkippedItems>),
+/// The outcome of the work on `key`. A walk that sets items `skip_log` gets `None` for a failure, any other gets the failure.
+pub(crate) async fn or_skip<T>(
+    (registers, skip_log): (&Registers, Option<&SkippedItems>),
     key: &Key,
     outcome: Result<T, Error>,
 ) -> Result<Option<T>, Error> {
-    match (outcome, aside) {
-        (Err(error), Some(aside)) => {
-            Box::pin(aside.add(registers, key, &error)).await;
+    match (outcome, skip_log) {
+        (Err(error), Some(skip_log)) => {
+            Box::pin(skip_log.add(registers, key, &error)).await;
             Ok(None)
         }
         (outcome, _) => outcome.map(Some),

@@ -31,7 +31,7 @@ impl Winner {
 }
 
 impl Registers {
-    /// Has the slot decided if anything may have been chosen there. Answers whether it is decided now;
+    /// Has the slot decided if anything may have been chosen there. Returns whether it is decided now;
     /// if not, nothing was chosen in it before this call.
     pub(crate) async fn decide_slot(
         &self,
@@ -40,8 +40,8 @@ impl Registers {
         slot: Slot,
         base: Option<Certificate>,
     ) -> Result<bool> {
-        let (ground, key) = (self.proposal_context(set, key).await?, key.clone());
-        let mut proposal = Proposal::new(ground, key.clone(), slot, base, None, false);
+        let (context, key) = (self.proposal_context(set, key).await?, key.clone());
+        let mut proposal = Proposal::new(context, key.clone(), slot, base, None, false);
         let (outcome, _) = self.sets().run(set, Waiter::Upkeep, &mut proposal).await;
         match outcome {
             Ok(()) => {
@@ -73,8 +73,8 @@ impl Registers {
         base: Option<Certificate>,
         operation: OperationId,
     ) -> Result<()> {
-        let ground = self.proposal_context(set, key).await?;
-        let proposal = Proposal::new(ground, key.clone(), slot, base, None, false);
+        let context = self.proposal_context(set, key).await?;
+        let proposal = Proposal::new(context, key.clone(), slot, base, None, false);
         let mut proposal = proposal.despite_loss(operation);
         let (outcome, _) = self.sets().run(set, Waiter::Upkeep, &mut proposal).await;
         match outcome {
@@ -98,8 +98,8 @@ impl Registers {
     ) -> Result<Winner> {
         let mut waiter = Waiter::Upkeep;
         for _ in 0..MAPS_MAX {
-            let ground = self.proposal_context(set, key).await?;
-            let mut proposal = Proposal::new(ground, key.clone(), slot, base, None, false);
+            let context = self.proposal_context(set, key).await?;
+            let mut proposal = Proposal::new(context, key.clone(), slot, base, None, false);
             match self.sets().run(set, waiter, &mut proposal).await.0 {
                 Ok(()) => {
                     let certificate = proposal.certificate().expect("it is decided");

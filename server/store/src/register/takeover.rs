@@ -27,7 +27,7 @@ use crate::format::forwarding::{ForwardingRecord, seal, sealed};
 use crate::placement::assignment::{Assignment, Move};
 use crate::version::archived_in;
 
-/// Times that a log is looked at anew because somebody wrote or sealed it.
+/// Times that a log is looked at again because somebody wrote or sealed it.
 const ATTEMPTS: u32 = 16;
 /// Logs of one object that are taken over at the same time.
 const IN_FLIGHT: usize = 32;
@@ -85,8 +85,8 @@ impl Registers {
         })
     }
 
-    /// The head of a key that was `read` as absent at home, for who does not write: it may be told of
-    /// from where it still is.
+    /// For readers: finds the head of a key that was `read` as absent on its new set. It may still
+    /// be on the old one.
     pub(crate) async fn look_elsewhere(
         &self,
         source: &Source,
@@ -94,12 +94,12 @@ impl Registers {
         read: KeyRead,
         copy: bool,
     ) -> Result<KeyRead> {
-        let over_there = self.for_records();
+        let at_source = self.for_records();
         let start = |set| {
             DriveIndex((self.runtime().random_u64() % self.sets().drive_count(set) as u64) as u8)
         };
         let from = source.from;
-        let there = over_there.read_head_here(from, key, start(from), copy).await?;
+        let there = at_source.read_head_here(from, key, start(from), copy).await?;
         let home = source.home;
         let now = self.read_head_here(home, key, start(home), copy).await?;
         if now.head().is_some() {
@@ -123,16 +123,16 @@ impl Registers {
         read: KeyRead,
     ) -> Result<KeyRead> {
         if !source.is_open {
-            // Who writes has waited for that.
+            // Writers have already waited for the move to open.
             return self.look_elsewhere(source, key, read, false).await;
         }
         if let Some((object, _)) = archived_in(key).filter(|_| key.space() == Keyspace::Versions) {
             // Archives follow their object: where its log is not sealed, they are all there.
             Box::pin(self.read_key(source.home, &object)).await?;
         }
-        let over_there = self.for_records();
+        let at_source = self.for_records();
         for _ in 0..ATTEMPTS {
-            let there = over_there.read_key_here(source.from, key).await?;
+            let there = at_source.read_key_here(source.from, key).await?;
             if read.head().is_none() {
                 // If it is absent again, it may be purged: what is brought over expires with the first read.
                 let now = self.read_key_here(source.home, key).await?;
@@ -143,7 +143,7 @@ impl Registers {
             let Some(found) = there.head() else { return Ok(read) };
             let head = match sealed(&found.1) {
                 Some(ForwardingRecord { head, .. }) => head,
-                None => match over_there.end_log(source, key, &there).await {
+                None => match at_source.end_log(source, key, &there).await {
                     Ok(()) => found.clone(),
                     // Somebody wrote there, or sealed it.
                     Err(Error::Busy | Error::Moved) => continue,
@@ -179,7 +179,7 @@ impl Registers {
         if read.head().is_none() {
             read = self.take_over(&source, key, read).await?;
         }
-        // The log here ends whoever has given the key its head at home.
+        // End the old log, no matter which writer gave the key its head on the new set.
         if read.head().is_some() {
             self.take_over(&source, key, read).await?;
         }
@@ -209,8 +209,8 @@ impl Registers {
         Ok((set, read))
     }
 
-    /// Takes over every log whose key begins with `prefix`, for who is about to list them at home. It is
-    /// for those of one object.
+    /// Takes over every log whose key begins with `prefix`, before they are listed on the new set.
+    /// The prefix must belong to one object.
     pub(crate) async fn take_over_all(&self, home: SetIndex, prefix: &Key) -> Result<()> {
         self.assignment().await?;
         self.wait_for_opening(home).await?;
@@ -221,11 +221,11 @@ impl Registers {
             return Ok(());
         }
         let mut count = 0;
-        let over_there = self.for_records();
-        let mut range = Range::all(from, prefix.clone()).with_markers().with_seals();
+        let at_source = self.for_records();
+        let mut range = Range::all(from, prefix.clone()).with_markers().with_forwarded();
         loop {
             // A listing may look for what is current, and this is a listing.
-            let page = Box::pin(range.next_page(&over_there)).await?;
+            let page = Box::pin(range.next_page(&at_source)).await?;
             let keys: Vec<Key> = page.iter().map(|found| found.key().clone()).collect();
             if keys.is_empty() {
                 break;

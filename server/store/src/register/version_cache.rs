@@ -139,7 +139,7 @@ impl Registers {
             return Ok(Some(cached));
         }
         self.take_over_all(set, &archives_of(key)).await?;
-        let archives = Range::all(set, archives_of(key)).with_markers().with_seals();
+        let archives = Range::all(set, archives_of(key)).with_markers().with_forwarded();
         let mut archives = archives.in_pages_of(below.sequence - known_below.sequence + 3);
         while let Some((archive, _, record)) = archives.next_slot(self).await? {
             let Some((_, which @ VersionSelector::Of(of))) = archived_in(&archive) else {

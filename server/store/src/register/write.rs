@@ -25,13 +25,13 @@ use super::noncurrent::keeps_versions;
 use crate::api::{Condition, Versioning};
 use crate::error::{Error, Result};
 use crate::sets::maps::MAPS_MAX;
-use crate::sets::query::{DriveQuery, PATIENCE_MAX, STEP_DEADLINE, Waiter};
+use crate::sets::query::{DriveQuery, HEDGE_DELAY_MAX, STEP_DEADLINE, Waiter};
 use crate::sets::uncommitted::UncommittedPayloads;
 
-/// Races that a write loses, where each costs it more than a look at the winner.
+/// How many races a versioned write may lose; each costs more than reading the winner.
 const RACES_MAX: u32 = 64;
-/// A write reads its key again after so long: the generation may have turned without this core hearing of it. It is
-/// well below the shortest time between two turns. Nothing that is safe depends on it.
+/// A write rereads its key after this long, since the generation may have changed unnoticed. It is
+/// well below the shortest interval between two generation changes. Safety does not depend on it.
 const READ_LASTS: Duration = Duration::from_secs(2);
 
 /// One write of one key.
@@ -41,17 +41,17 @@ pub(crate) struct Write {
     copy: Option<SmallShard>,
     condition: Condition,
     before: KeyRead,
-    /// Nothing is written where nothing is live.
+    /// The write is skipped if the key has no live record.
     removes: bool,
     next_slot_only: bool,
-    /// Its payloads are named by a record that is decided: nothing is left behind.
+    /// A decided record already lists its payloads, so a failure leaves no orphans.
     restates: bool,
-    /// It may follow a seal.
-    unseals: bool,
+    /// It may follow a forwarding record.
+    ends_forwarding: bool,
     /// The versioning of the key's bucket, where the record is a version of its own.
     versioning: Option<Versioning>,
-    /// What the record names without listing it, and no other record does.
-    tells_of: Vec<Layout>,
+    /// Payloads that only this record refers to, without listing them.
+    refers_to: Vec<Layout>,
 }
 
 impl Write {
@@ -73,9 +73,9 @@ impl Write {
             removes: false,
             next_slot_only: false,
             restates: false,
-            unseals: false,
+            ends_forwarding: false,
             versioning: None,
-            tells_of: Vec::new(),
+            refers_to: Vec::new(),
         }
     }
 
@@ -84,20 +84,20 @@ impl Write {
         Self { versioning: Some(versioning), ..self }
     }
 
-    /// The record is the first to tell of these payloads, which were staged like those that records list.
-    pub(crate) fn telling_of(self, payloads: Vec<Layout>) -> Self {
-        Self { tells_of: payloads, ..self }
+    /// The record is the first to refer to these payloads, which were staged like listed ones.
+    pub(crate) fn referring_to(self, payloads: Vec<Layout>) -> Self {
+        Self { refers_to: payloads, ..self }
     }
 
-    /// A record that others may propose as well: it may stand in the slot after `before` and in no
-    /// other. Where that slot is taken the write ends as [`Error::Busy`].
+    /// A record that other writers may propose too. It is valid only in the slot after `before`; if
+    /// that is taken, the write fails with [`Error::Busy`].
     pub(crate) fn shared(key: Key, record: Record, before: &KeyRead) -> Self {
         let condition = Condition::None;
         Self { next_slot_only: true, ..Self::staged(key, record, condition, before, None) }
     }
 
-    /// The version that `former` describes, described anew: the payloads are those of `former`, which are
-    /// there for as long as nothing follows it.
+    /// A metadata update of the version `former`. It reuses the payloads of `former`, which exist
+    /// as long as no record follows it.
     pub(crate) fn restated(
         key: Key,
         former: &Record,
@@ -109,17 +109,18 @@ impl Write {
         Self { restates: true, ..Self::staged(key, record, condition, before, copy) }
     }
 
-    /// A record that seals the key's log after `before`: the payloads are those of the record there.
+    /// A forwarding record that ends the key's log after `before`, and keeps that record's
+    /// payloads.
     pub(crate) fn seal(key: Key, record: Record, before: &KeyRead) -> Self {
         Self { restates: true, ..Self::shared(key, record, before) }
     }
 
-    /// The end of a seal whose payloads nothing needs any more.
-    pub(crate) fn unsealing(key: Key, tombstone: Record, before: &KeyRead) -> Self {
-        Self { unseals: true, ..Self::shared(key, tombstone, before) }
+    /// Deletes a forwarding record whose payloads are no longer needed.
+    pub(crate) fn end_forwarding(key: Key, tombstone: Record, before: &KeyRead) -> Self {
+        Self { ends_forwarding: true, ..Self::shared(key, tombstone, before) }
     }
 
-    /// A record that ends the key's life.
+    /// A record that deletes the key.
     pub(crate) fn tombstone(
         key: Key,
         record: Record,
@@ -129,17 +130,17 @@ impl Write {
         Self { removes: true, ..Self::staged(key, record, condition, before, None) }
     }
 
-    /// The payloads that may have no name but the one that the record gives them.
-    fn unnamed(&self) -> UncommittedPayloads {
+    /// The payloads that perhaps no other record refers to.
+    fn uncommitted(&self) -> UncommittedPayloads {
         let listed = self.record.payloads().filter(|layout| !layout.is_co_staged());
-        let staged = listed.filter(|_| !self.restates).chain(self.tells_of.iter().cloned());
+        let staged = listed.filter(|_| !self.restates).chain(self.refers_to.iter().cloned());
         UncommittedPayloads::new(staged.collect(), self.before.epoch)
     }
 }
 
 impl Registers {
-    /// Gets over what ended a write, once also over a lack of drives: what comes next waits for those that
-    /// may be back in a moment.
+    /// Recovers from the error that ended a proposal. A lack of drives is tolerated once: the next
+    /// step waits for drives that may return shortly.
     async fn recover_from(
         &self,
         set: SetIndex,
@@ -158,13 +159,13 @@ impl Registers {
         }
     }
 
-    /// Writes a key. It runs to its end even if nobody waits for it any more.
+    /// Writes a key. The write finishes even if the caller is dropped.
     pub(crate) async fn write_key(&self, set: SetIndex, write: Write) -> Result<()> {
         self.write_key_at(set, write).await.map(|_| ())
     }
 
-    /// As [`Self::write_key`]. Answers the slot, and the record as it was decided there; `None` where there
-    /// was nothing to do.
+    /// As [`Self::write_key`]. Returns the slot and the decided record; `None` if there was nothing
+    /// to do.
     pub(crate) async fn write_key_at(&self, set: SetIndex, write: Write) -> Result<Option<Head>> {
         self.spawn_write(set, write).await.unwrap_or(Err(Error::unknown(set)))
     }
@@ -191,7 +192,7 @@ impl Registers {
     }
 
     async fn write_to_end(&self, set: SetIndex, write: Write) -> Result<Option<Head>> {
-        let mut unnamed = write.unnamed();
+        let mut uncommitted = write.uncommitted();
         let Write { key, record, copy, condition, mut before, removes, next_slot_only, .. } = write;
         let slot = before.next_slot(&key);
         let is_old = before.at.is_some_and(|at| self.runtime().now().since(at) > READ_LASTS);
@@ -206,16 +207,19 @@ impl Registers {
             && keeps_versions(versioning, before.found.head.as_ref())
         {
             let found = before.found;
-            return self.write_version(set, &key, own, condition, found, versioning, unnamed).await;
+            return self
+                .write_version(set, &key, own, condition, found, versioning, uncommitted)
+                .await;
         }
-        let (may_meet_versions, unseals) = (write.versioning.is_some(), write.unseals);
+        let (may_meet_versions, ends_forwarding) =
+            (write.versioning.is_some(), write.ends_forwarding);
 
         let mut found = before.found;
         let mut has_waited = false;
         for _ in 0..MAPS_MAX {
             let wanted = condition.clone();
             let wish = move |head: Option<&Head>| match live(head) {
-                _ if is_sealed(head) && !unseals => WriteIntent::Refuse,
+                _ if is_forwarded(head) && !ends_forwarding => WriteIntent::Refuse,
                 _ if may_meet_versions && keeps_versions(Versioning::Unset, head) => {
                     WriteIntent::Refuse
                 }
@@ -224,13 +228,13 @@ impl Registers {
                 _ => WriteIntent::Write,
             };
             self.confirm_bucket(set, &key, &own.record).await?;
-            let ground = self.proposal_context(set, &key).await?;
-            self.sets().claim(set, &mut unnamed, ground.epoch).await?;
-            let mut update = Update::new(ground, key.clone(), own.clone(), &found, wish);
+            let context = self.proposal_context(set, &key).await?;
+            self.sets().claim(set, &mut uncommitted, context.epoch).await?;
+            let mut update = Update::new(context, key.clone(), own.clone(), &found, wish);
             if next_slot_only {
                 update = update.in_next_slot_only();
             }
-            let (outcome, asked) = self.run_write(set, &key, &mut update, &mut unnamed).await?;
+            let (outcome, asked) = self.run_write(set, &key, &mut update, &mut uncommitted).await?;
             match outcome {
                 Outcome::Written(slot) => {
                     self.spread_certificate(set, key, own.record.clone(), update, asked);
@@ -240,7 +244,7 @@ impl Registers {
                     if let Some(certificate) = update.certificate() {
                         self.sets().certify_in_background(set, key.clone(), certificate);
                     }
-                    if is_sealed(head.as_ref()) {
+                    if is_forwarded(head.as_ref()) {
                         return Err(Error::Moved);
                     }
                     if may_meet_versions && keeps_versions(Versioning::Unset, head.as_ref()) {
@@ -248,7 +252,15 @@ impl Registers {
                         let found = FoundHead { head, answered: DriveSet::EMPTY, ..found };
                         let versioning = Versioning::Unset;
                         return self
-                            .write_version(set, &key, own, condition, found, versioning, unnamed)
+                            .write_version(
+                                set,
+                                &key,
+                                own,
+                                condition,
+                                found,
+                                versioning,
+                                uncommitted,
+                            )
                             .await;
                     }
                     return condition.check(live(head.as_ref())).map(|()| None);
@@ -268,8 +280,8 @@ impl Registers {
         Err(Error::Busy)
     }
 
-    /// Writes a new version after `found`, where versions are kept. The record is made for one slot at
-    /// a time: what it says of the versions before depends on the head that it follows.
+    /// Writes a new version after `found` in a versioned key. The record is rebuilt for each slot,
+    /// because its lineage depends on the head that it follows.
     #[expect(clippy::too_many_arguments, reason = "what is left of a write")]
     async fn write_version(
         &self,
@@ -279,20 +291,20 @@ impl Registers {
         condition: Condition,
         found: FoundHead,
         versioning: Versioning,
-        mut unnamed: UncommittedPayloads,
+        mut uncommitted: UncommittedPayloads,
     ) -> Result<Option<Head>> {
-        // The versions that were met may be gone by now, and the bucket keeps versions all the same.
+        // The bucket keeps versions even if those that were seen have since been deleted.
         let versioning =
             if versioning == Versioning::Unset { Versioning::Suspended } else { versioning };
         let Value { record, copy } = own;
         let mut read = KeyRead::of_found(found);
         let (mut races, mut maps, mut has_waited) = (0, 0, false);
         while races < RACES_MAX && maps < MAPS_MAX {
-            // Its body may have taken long.
+            // The generation may have changed while the body arrived.
             if read.found.generation < self.sets().generation(set) {
                 read = self.read_key(set, key).await?;
             }
-            if is_sealed(read.head()) {
+            if is_forwarded(read.head()) {
                 return Err(Error::Moved);
             }
             self.check_condition(set, key, &read, &condition).await?;
@@ -314,10 +326,10 @@ impl Registers {
                 _ => WriteIntent::Refuse,
             };
             self.confirm_bucket(set, key, &own.record).await?;
-            let (ground, found) = (self.proposal_context(set, key).await?, read.found.clone());
-            self.sets().claim(set, &mut unnamed, ground.epoch).await?;
-            let mut update = Update::new(ground, key.clone(), own.clone(), &found, wish);
-            let (outcome, asked) = self.run_write(set, key, &mut update, &mut unnamed).await?;
+            let (context, found) = (self.proposal_context(set, key).await?, read.found.clone());
+            self.sets().claim(set, &mut uncommitted, context.epoch).await?;
+            let mut update = Update::new(context, key.clone(), own.clone(), &found, wish);
+            let (outcome, asked) = self.run_write(set, key, &mut update, &mut uncommitted).await?;
             match outcome {
                 Outcome::Written(slot) => {
                     self.spread_certificate(set, key.clone(), own.record.clone(), update, asked);
@@ -330,7 +342,7 @@ impl Registers {
                     if let Some(certificate) = update.certificate() {
                         self.sets().certify_in_background(set, key.clone(), certificate);
                     }
-                    // Whoever lost a race expects company: no drive counts for the fast way.
+                    // After a lost race more contention is likely, so skip the fast path.
                     let found = FoundHead { head, answered: DriveSet::EMPTY, ..found };
                     read = KeyRead::of_found(found);
                     races += 1;
@@ -346,19 +358,20 @@ impl Registers {
         Err(Error::Busy)
     }
 
-    /// Runs a write until its outcome is known. Where drives may have its record and it ends all the same,
-    /// it goes on in its slot: on a newer map, and once with those drives that may be back in a moment.
+    /// Runs a write until its outcome is known. If it is interrupted while drives may hold its
+    /// record, it resumes in the same slot: on a newer map, and once with drives that may return
+    /// shortly.
     async fn run_write<J>(
         &self,
         set: SetIndex,
         key: &Key,
         update: &mut Update<J>,
-        unnamed: &mut UncommittedPayloads,
+        uncommitted: &mut UncommittedPayloads,
     ) -> Result<(Outcome, DriveQuery)>
     where
         J: Fn(Option<&Head>) -> WriteIntent,
     {
-        // Whatever fails meanwhile: the write may have happened.
+        // After any failure from here on, the write may have happened.
         let unknown = |_| Error::unknown(set);
         let (mut waiter, mut has_waited) = (Waiter::Client, false);
         let mut exposure = PossibleAccepts::new(
@@ -382,7 +395,7 @@ impl Registers {
                     };
                     match opened {
                         Ok(()) => {}
-                        // Nothing is decided there any more that was not when it was deleted.
+                        // Nothing can be decided in a bucket after its deletion.
                         Err(Error::NoSuchBucket) => return Err(Error::NoSuchBucket),
                         Err(error) => {
                             tracing::debug!(set = set.0, ?key, ?ended, %error, "write not decided yet");
@@ -394,8 +407,8 @@ impl Registers {
                     if let Some(record) = update.short_of_shards() {
                         Box::pin(self.payload_io().rebuild_missing_shards(set, key, record)).await;
                     }
-                    let mut ground = self.proposal_context(set, key).await.map_err(unknown)?;
-                    if update.has_expired(&ground) {
+                    let mut context = self.proposal_context(set, key).await.map_err(unknown)?;
+                    if update.has_expired(&context) {
                         let fate =
                             Box::pin(self.resolve_expired_write(set, key, update, &mut exposure))
                                 .await;
@@ -411,10 +424,10 @@ impl Registers {
                             RereadOutcome::NothingToDo => return Ok((Outcome::Nothing, nothing)),
                             RereadOutcome::Unknown => return Err(Error::unknown(set)),
                         }
-                        ground = self.proposal_context(set, key).await.map_err(unknown)?;
+                        context = self.proposal_context(set, key).await.map_err(unknown)?;
                     }
-                    self.sets().claim(set, unnamed, ground.epoch).await.map_err(unknown)?;
-                    update.resume(ground);
+                    self.sets().claim(set, uncommitted, context.epoch).await.map_err(unknown)?;
+                    update.resume(context);
                     waiter = Waiter::Insistent;
                 }
                 ended => return Ok(ended),
@@ -426,7 +439,7 @@ impl Registers {
     pub(crate) fn end_replaced_null_in_background(&self, set: SetIndex, key: Key, slot: Slot) {
         let this = self.clone();
         self.runtime().spawn(async move {
-            // Nobody finds it any more; whoever settles it ends it as well.
+            // Readers no longer find that version, and healing deletes it too.
             if let Err(error) = this.end_replaced_null(set, &key, slot).await {
                 tracing::debug!(set = set.0, ?key, %error, "could not remove a replaced null version");
             }
@@ -446,9 +459,9 @@ impl Registers {
         let (own, wish) = (Value { record, copy: None }, Rc::new(wish));
         let mut has_waited = false;
         for _ in 0..MAPS_MAX {
-            let (ground, wish) = (self.proposal_context(set, key).await?, Rc::clone(&wish));
+            let (context, wish) = (self.proposal_context(set, key).await?, Rc::clone(&wish));
             let wish = move |head: Option<&Head>| wish(head);
-            let mut update = Update::new(ground, key.clone(), own.clone(), &found, wish);
+            let mut update = Update::new(context, key.clone(), own.clone(), &found, wish);
             let (outcome, asked) =
                 self.run_write(set, key, &mut update, &mut UncommittedPayloads::nothing()).await?;
             match outcome {
@@ -465,16 +478,16 @@ impl Registers {
                 }
             }
             found = self.read_key_here(set, key).await?.found;
-            if is_sealed(found.head.as_ref()) {
+            if is_forwarded(found.head.as_ref()) {
                 return Err(Error::Moved);
             }
         }
         Err(Error::Busy)
     }
 
-    /// Waits for the drives that have not answered yet, then tells all of them what was decided. Where only
-    /// drives that rest are late, the others are not left waiting for them: until they know, whoever reads
-    /// the key has to ask all of them.
+    /// Waits for the remaining drives, then sends the certificate to all. If only backed-off drives
+    /// are late, the others get it early: until they have it, every read of the key must ask all
+    /// drives.
     fn spread_certificate<J>(
         &self,
         set: SetIndex,
@@ -489,15 +502,15 @@ impl Registers {
         self.runtime().spawn(async move {
             let certificate = update.certificate().expect("it was written");
             let start = this.runtime().now();
-            for wait in [PATIENCE_MAX, STEP_DEADLINE] {
+            for wait in [HEDGE_DELAY_MAX, STEP_DEADLINE] {
                 while !update.everywhere() {
                     let next = this.sets().next_answer(&mut asked, start.plus(wait)).await;
                     let Some((drive, reply)) = next else { break };
                     update.on_reply(drive, reply);
                 }
-                let only_who_rests =
+                let only_backed_off =
                     !asked.open.is_empty() && asked.open.is_subset(this.sets().backed_off(set));
-                if wait == PATIENCE_MAX && only_who_rests {
+                if wait == HEDGE_DELAY_MAX && only_backed_off {
                     this.sets().certify_in_background(set, key.clone(), certificate);
                 }
             }
@@ -514,7 +527,7 @@ impl Registers {
 }
 
 /// Whether the key's log goes on in another set.
-fn is_sealed(head: Option<&Head>) -> bool {
+fn is_forwarded(head: Option<&Head>) -> bool {
     head.is_some_and(|(_, record)| record.kind() == Kind::Moved)
 }
 
@@ -523,8 +536,8 @@ fn is_certain(error: &Error) -> bool {
     !matches!(error, Error::Unknown { .. })
 }
 
-/// The staged payloads that a write would leave behind if it did not happen: a fresh PUT's. Parts that
-/// a completion names belong to their parts' records, and what others may propose as well to all of them.
+/// The staged payloads that a failed write would orphan: those of a new PUT. The parts of a
+/// completion belong to their own records, and a shared proposal's payloads to all its proposers.
 fn staged_payloads(write: &Write) -> Vec<(PayloadId, Vec<DriveIndex>)> {
     let record = &write.record;
     let is_of_parts = record.etag().parts > 0

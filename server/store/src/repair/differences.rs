@@ -24,7 +24,8 @@ use crate::payload::heal::IN_FLIGHT;
 /// Keys of a range where nothing differed lately, and of one where something did.
 const RANGE_KEYS: u32 = 512;
 const SHORT_RANGE_KEYS: u32 = 32;
-/// A key of which drives tell different things may be just being written: it is looked at again after this.
+/// A key on which drives differ may be in the middle of a write, so it is checked again after this
+/// delay.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 /// After a range there is a rest so many times as long as it took: whatever clients want comes first.
 const MAKE_WAY: u32 = 3;
@@ -35,10 +36,10 @@ const COMPARE_FOR: Duration = Duration::from_secs(60);
 /// shards. `None` if the drive does not have the key.
 pub(crate) type DriveKeyStates = BTreeMap<DriveIndex, Option<(Slot, bool)>>;
 
-/// The slot in which a key is at rest on all drives but the newcomer, as these say; `None` where it has to be
+/// The slot in which a key is at rest on all drives but the learner, as these say; `None` where it has to be
 /// settled.
-pub(crate) fn rest_of(told: &DriveKeyStates, newcomer: DriveIndex) -> Option<Slot> {
-    let mut others = told.iter().filter(|(drive, _)| **drive != newcomer).map(|(_, said)| *said);
+pub(crate) fn rest_of(told: &DriveKeyStates, learner: DriveIndex) -> Option<Slot> {
+    let mut others = told.iter().filter(|(drive, _)| **drive != learner).map(|(_, said)| *said);
     let (slot, is_settled) = others.next()??;
     (is_settled && others.all(|said| said == Some((slot, true)))).then_some(slot)
 }
@@ -47,7 +48,7 @@ pub(crate) fn rest_of(told: &DriveKeyStates, newcomer: DriveIndex) -> Option<Slo
 pub(crate) struct Differences {
     set: SetIndex,
     /// A drive that does not vote yet. It has to hold everything that the others know, settled or not.
-    newcomer: Option<DriveIndex>,
+    learner: Option<DriveIndex>,
     after: Option<Key>,
     /// Keys of the next range.
     limit: u32,
@@ -57,12 +58,12 @@ pub(crate) struct Differences {
 }
 
 impl Differences {
-    /// Between the drives that vote, and the newcomer, if there is one.
-    pub(crate) fn new(set: SetIndex, newcomer: Option<DriveIndex>) -> Self {
-        Self { set, newcomer, after: None, limit: RANGE_KEYS, is_dense: false, is_over: false }
+    /// Between the drives that vote, and the learner, if there is one.
+    pub(crate) fn new(set: SetIndex, learner: Option<DriveIndex>) -> Self {
+        Self { set, learner, after: None, limit: RANGE_KEYS, is_dense: false, is_over: false }
     }
 
-    /// Looks at the next range. Answers the keys of it that are held differently; `None` at the end.
+    /// Looks at the next range. Returns the keys of it that are held differently; `None` at the end.
     pub(crate) async fn next(
         &mut self,
         repair: &Repair,
@@ -100,15 +101,15 @@ impl Differences {
         let first = said.values().next();
         let same = said.values().all(|hash| Some(hash.hash) == first.map(|first| first.hash));
         let ends = said.values().all(|hash| Some(&hash.next) == first.map(|first| &first.next));
-        // The newcomer has to have what is not settled as well: that is told key by key.
-        let is_all = self.newcomer.is_none() || said.values().all(|hash| hash.is_settled);
+        // The learner has to have what is not settled as well: that is told key by key.
+        let is_all = self.learner.is_none() || said.values().all(|hash| hash.is_settled);
         same && ends && is_all
     }
 
     fn is_different(&self, told: &DriveKeyStates) -> bool {
         let first = told.values().next().copied().flatten();
         let same = told.values().all(|one| *one == first);
-        !same || (self.newcomer.is_some() && first.is_none_or(|(_, is_settled)| !is_settled))
+        !same || (self.learner.is_some() && first.is_none_or(|(_, is_settled)| !is_settled))
     }
 
     async fn hashes(&self, repair: &Repair) -> Result<BTreeMap<DriveIndex, RangeHash>> {
@@ -120,7 +121,7 @@ impl Differences {
         .await
     }
 
-    /// What drives tell of the keys of the range, and the last key of which all do; `None` where there are
+    /// What drives report the keys of the range, and the last key of which all do; `None` where there are
     /// no more.
     async fn keys(&self, repair: &Repair) -> Result<(BTreeMap<Key, DriveKeyStates>, Option<Key>)> {
         let request = || Request::Scan { after: self.after.clone(), limit: self.limit };
@@ -146,7 +147,7 @@ impl Differences {
         Ok((keys, end))
     }
 
-    /// Asks the drives that are compared. R that vote have to answer, and the newcomer.
+    /// Asks the drives that are compared. R that vote have to answer, and the learner.
     async fn ask<T>(
         &self,
         repair: &Repair,
@@ -154,15 +155,15 @@ impl Differences {
         take: impl Fn(Reply) -> Option<T>,
     ) -> Result<BTreeMap<DriveIndex, T>> {
         let voting = repair.sets().voting_drives(self.set).iter();
-        let voting = voting.filter(|drive| Some(*drive) != self.newcomer);
-        let asked = voting.chain(self.newcomer).map(|drive| (drive, request())).collect();
+        let voting = voting.filter(|drive| Some(*drive) != self.learner);
+        let asked = voting.chain(self.learner).map(|drive| (drive, request())).collect();
         let mut replies = repair.sets().mailbox().send(self.set, asked);
         let mut answers = BTreeMap::new();
         while let Some((drive, reply)) = replies.next().await {
             answers.extend(take(reply).map(|answer| (drive, answer)));
         }
-        let is_there = self.newcomer.is_none_or(|newcomer| answers.contains_key(&newcomer));
-        let needed = repair.sets().quorums(self.set).read + usize::from(self.newcomer.is_some());
+        let is_there = self.learner.is_none_or(|learner| answers.contains_key(&learner));
+        let needed = repair.sets().quorums(self.set).read + usize::from(self.learner.is_some());
         let lacking = needed.saturating_sub(answers.len()).max(usize::from(!is_there));
         match u32::try_from(lacking).expect("at most sixteen") {
             0 => Ok(answers),
@@ -231,10 +232,10 @@ mod tests {
 
     #[test]
     fn a_key_is_at_rest_where_all_others_say_the_same() {
-        let (slot, newcomer) = (Slot::first(1), DriveIndex(2));
+        let (slot, learner) = (Slot::first(1), DriveIndex(2));
         let rest = |told: [Option<(Slot, bool)>; 4]| {
             let told = told.into_iter().zip(0..).map(|(said, drive)| (DriveIndex(drive), said));
-            rest_of(&told.collect(), newcomer)
+            rest_of(&told.collect(), learner)
         };
         let settled = Some((slot, true));
         assert_eq!(rest([settled, settled, None, settled]), Some(slot));

@@ -96,7 +96,7 @@ impl LossCandidates {
 }
 
 impl Repair {
-    /// Finds out whether the newest record of the key is lost, and does what follows from it. Answers whether
+    /// Finds out whether the newest record of the key is lost, and does what follows from it. Returns whether
     /// another record is the newest one now, or this one is decided.
     pub(crate) async fn consider_loss(&self, set: SetIndex, key: &Key) -> Result<bool> {
         let epoch = self.sets().map(set).epoch;
@@ -237,13 +237,13 @@ impl Repair {
              those drives is put back"
         );
         let lost = lost_record(&record, OperationId(self.runtime().random_u128()));
-        let lost = described_anew(key, slot, lost);
+        let lost = after_update(key, slot, lost);
         let wish =
             move |head: Option<&Head>| loss::loss_write_intent(record.operation(), slot, head);
         self.registers().write_after(set, key, lost, newest.found(), wish).await
     }
 
-    /// Rebuilds what was lost, if enough of it has turned up, and has it decided that it is there. Answers
+    /// Rebuilds what was lost, if enough of it has turned up, and has it decided that it is there. Returns
     /// whether it is.
     pub(crate) async fn take_back(&self, set: SetIndex, key: &Key, head: &Head) -> Result<bool> {
         let (slot, lost) = head;
@@ -263,7 +263,7 @@ impl Repair {
         let (operation, slot) = (lost.operation(), *slot);
         let wish = move |head: Option<&Head>| loss::loss_write_intent(operation, slot, head);
         let version = found.version();
-        let found = described_anew(key, slot, found);
+        let found = after_update(key, slot, found);
         self.registers().write_after(set, key, found, read.found().clone(), wish).await?;
         tracing::warn!(set = set.0, ?key, %version, "a lost version is readable again");
         Ok(true)
@@ -303,10 +303,10 @@ impl Repair {
 }
 
 /// The same version, described by another record than the one in `slot`.
-fn described_anew(key: &Key, slot: Slot, record: Record) -> Record {
+fn after_update(key: &Key, slot: Slot, record: Record) -> Record {
     let archived = archived_in(key).map(|(_, which)| which);
     let which = archived.unwrap_or_else(|| VersionSelector::of(slot, &record));
-    let lineage = record.lineage().map(|lineage| which.described_anew(lineage));
+    let lineage = record.lineage().map(|lineage| which.after_update(lineage));
     record.with_lineage(lineage)
 }
 

@@ -27,7 +27,7 @@ use crate::sets::query::STEP_DEADLINE;
 
 /// Records that are handed on at the same time, at least: they are small, and share the flushes of the new drive.
 const RECORDS_IN_FLIGHT: usize = 64;
-/// So many keys that the newcomer lacks are tried again at the end of a compare, for this long and at this interval.
+/// So many keys that the learner lacks are tried again at the end of a compare, for this long and at this interval.
 const LACKING_MAX: usize = 1_000;
 const LOOK_AGAIN_FOR: Duration = Duration::from_secs(20);
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
@@ -35,9 +35,9 @@ const LOOK_AGAIN: Duration = Duration::from_millis(100);
 /// The progress of a full comparison.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct CompareProgress {
-    /// Keys that were not at rest on the newcomer and all others, and are now, but for those lacking.
+    /// Keys that were not at rest on the learner and all others, and are now, but for those lacking.
     pub brought: u64,
-    /// Keys that the newcomer still lacks something of: it must not vote yet.
+    /// Keys that the learner still lacks something of: it must not vote yet.
     pub lacking: u64,
 }
 
@@ -65,14 +65,14 @@ impl Repair {
     /// A key that stays incomplete on the learner, because it is being written or a drive did not
     /// reply, is retried before the end. Under load such keys always exist, so restarting the scan
     /// for them would never finish.
-    pub async fn compare(&self, set: SetIndex, newcomer: DriveIndex) -> Result<CompareProgress> {
+    pub async fn compare(&self, set: SetIndex, learner: DriveIndex) -> Result<CompareProgress> {
         let mut compared = CompareProgress::default();
         let mut lacking = Vec::new();
-        let mut differences = Differences::new(set, Some(newcomer));
+        let mut differences = Differences::new(set, Some(learner));
         while let Some(keys) = differences.next(self).await? {
             compared.brought += keys.len() as u64;
-            let unsettled = self.copy_settled(set, newcomer, keys).await;
-            lacking.extend(self.bring(set, newcomer, unsettled).await);
+            let unsettled = self.copy_settled(set, learner, keys).await;
+            lacking.extend(self.bring(set, learner, unsettled).await);
             // Keys that cannot be brought now do not keep the drive from getting those behind them.
             compared.lacking += lacking.len().saturating_sub(LACKING_MAX) as u64;
             lacking.truncate(LACKING_MAX);
@@ -80,21 +80,21 @@ impl Repair {
         let give_up = self.runtime().now().plus(LOOK_AGAIN_FOR);
         while !lacking.is_empty() && self.runtime().now() < give_up {
             self.runtime().clone().sleep(LOOK_AGAIN).await;
-            lacking = self.bring(set, newcomer, lacking).await;
+            lacking = self.bring(set, learner, lacking).await;
         }
         compared.lacking += lacking.len() as u64;
         Ok(compared)
     }
 
-    /// Gives the newcomer the keys that are at rest on all others. Answers the keys for which that was not
+    /// Gives the learner the keys that are at rest on all others. Returns the keys for which that was not
     /// enough.
     async fn copy_settled(
         &self,
         set: SetIndex,
-        newcomer: DriveIndex,
+        learner: DriveIndex,
         keys: BTreeMap<Key, DriveKeyStates>,
     ) -> Vec<Key> {
-        let handing = keys.into_iter().map(|(key, told)| self.copy_head(set, newcomer, key, told));
+        let handing = keys.into_iter().map(|(key, told)| self.copy_head(set, learner, key, told));
         let concurrency = self.healing_concurrency(set);
         let handed = stream::iter(handing).buffer_unordered(concurrency.max(RECORDS_IN_FLIGHT));
         let large = &Admission::new(LARGE_IN_FLIGHT_MAX as u64);
@@ -107,7 +107,7 @@ impl Repair {
                         true => Some(large.admit_at_last(1).await),
                         false => None,
                     };
-                    let is_there = self.copy_payload(set, newcomer, &key, &head).await;
+                    let is_there = self.copy_payload(set, learner, &key, &head).await;
                     (!is_there).then_some(key)
                 }
             }
@@ -116,21 +116,21 @@ impl Repair {
         completed.filter_map(std::future::ready).collect().await
     }
 
-    /// Gives the newcomer a record, and the copy that travels with it, if that is all there is of it.
+    /// Gives the learner a record, and the copy that travels with it, if that is all there is of it.
     async fn copy_head(
         &self,
         set: SetIndex,
-        newcomer: DriveIndex,
+        learner: DriveIndex,
         key: Key,
         told: DriveKeyStates,
     ) -> KeyCopyState {
-        let Some(head) = self.record_at_rest(set, newcomer, &key, &told).await else {
+        let Some(head) = self.record_at_rest(set, learner, &key, &told).await else {
             return KeyCopyState::Not(key);
         };
         if head.record.payloads().any(|layout| !layout.is_co_staged()) {
             return KeyCopyState::NeedsShards(key, head);
         }
-        match self.copy_to_learner(set, newcomer, &key, &head, &[]).await {
+        match self.copy_to_learner(set, learner, &key, &head, &[]).await {
             true => KeyCopyState::Entirely,
             false => KeyCopyState::Not(key),
         }
@@ -140,12 +140,12 @@ impl Repair {
     async fn record_at_rest(
         &self,
         set: SetIndex,
-        newcomer: DriveIndex,
+        learner: DriveIndex,
         key: &Key,
         told: &DriveKeyStates,
     ) -> Option<SettledHead> {
-        let slot = rest_of(told, newcomer)?;
-        let others = told.keys().copied().filter(|drive| *drive != newcomer);
+        let slot = rest_of(told, learner)?;
+        let others = told.keys().copied().filter(|drive| *drive != learner);
         let source = others.min_by_key(|drive| self.sets().mailbox().remote_node(set, *drive))?;
         let digest = Request::Digest { key: key.clone(), payload: false };
         let Some(Reply::Digest(digest)) = self.ask_one(set, source, digest).await else {
@@ -161,30 +161,30 @@ impl Repair {
         })
     }
 
-    /// Has the newcomer's shards rebuilt, and then gives it the record. Answers whether it has everything now.
+    /// Has the learner's shards rebuilt, and then gives it the record. Returns whether it has everything now.
     async fn copy_payload(
         &self,
         set: SetIndex,
-        newcomer: DriveIndex,
+        learner: DriveIndex,
         key: &Key,
         head: &SettledHead,
     ) -> bool {
         let record = &head.record;
         let Ok(payloads) = self.payload_io().payloads_of(key, record).await else { return false };
-        let drives = BTreeSet::from([newcomer]);
+        let drives = BTreeSet::from([learner]);
         let completed =
             self.payload_io().complete_shards(set, key, record, &payloads, &drives).await;
         let listed = payloads.get(record.payload_count()..).unwrap_or_default();
-        completed.drives.contains(newcomer)
-            && self.copy_to_learner(set, newcomer, key, head, listed).await
+        completed.drives.contains(learner)
+            && self.copy_to_learner(set, learner, key, head, listed).await
     }
 
-    /// Has the newcomer learn a record that all others have settled, and call it settled as well. Answers whether
+    /// Has the learner learn a record that all others have settled, and call it settled as well. Returns whether
     /// it has everything of it.
     async fn copy_to_learner(
         &self,
         set: SetIndex,
-        newcomer: DriveIndex,
+        learner: DriveIndex,
         key: &Key,
         head: &SettledHead,
         listed: &[Layout],
@@ -193,22 +193,22 @@ impl Repair {
         let is_copied = record
             .payloads()
             .next()
-            .is_some_and(|layout| layout.is_co_staged() && layout.shard_of(newcomer.0).is_some());
+            .is_some_and(|layout| layout.is_co_staged() && layout.shard_of(learner.0).is_some());
         let copy = if is_copied { self.copy_in_hand(set, record).await } else { None };
-        let copy = copy_for(record, newcomer, copy.as_ref());
+        let copy = copy_for(record, learner, copy.as_ref());
         if has_expired(head.seen, self.sets().generation(set)) {
             return false;
         }
         let epoch = self.sets().map(set).epoch;
         let learn = Request::Learn { epoch, key: key.clone(), slot, record: record.clone(), copy };
-        let learned = self.ask_one(set, newcomer, learn).await;
+        let learned = self.ask_one(set, learner, learn).await;
         if !matches!(learned, Some(Reply::Accepted { has_shards: true })) {
             return false;
         }
         let certificate = Certificate { slot, operation: record.operation() };
         // What it does not hear of now, the next compare finds.
-        let newcomer = DriveSet::one(newcomer);
-        let _ = self.sets().certify_settled(set, newcomer, key, certificate, listed).await;
+        let learner = DriveSet::one(learner);
+        let _ = self.sets().certify_settled(set, learner, key, certificate, listed).await;
         self.note_settled();
         true
     }
@@ -219,16 +219,16 @@ impl Repair {
         self.sets().next_before(&mut replies, deadline).await.map(|(_, reply)| reply)
     }
 
-    /// Brings keys to every drive that answers, some at a time. Those come back of which the newcomer
+    /// Brings keys to every drive that answers, some at a time. Those come back of which the learner
     /// still lacks something, or may.
-    async fn bring(&self, set: SetIndex, newcomer: DriveIndex, keys: Vec<Key>) -> Vec<Key> {
+    async fn bring(&self, set: SetIndex, learner: DriveIndex, keys: Vec<Key>) -> Vec<Key> {
         let bringing = keys.into_iter().map(|key| async move {
             let brought = match self.settle_key(set, &key).await {
                 Ok(SettleOutcome::Absent) => Ok(true),
-                Ok(_) => self.is_complete_on(set, &key, newcomer).await,
+                Ok(_) => self.is_complete_on(set, &key, learner).await,
                 Err(error) => Err(error),
             };
-            // Unreadable, or drives do not answer: it keeps the newcomer waiting.
+            // Unreadable, or drives do not answer: it keeps the learner waiting.
             let is_there = brought.unwrap_or_else(|error| {
                 tracing::debug!(set = set.0, %error, "a key is not healed onto the new drive yet");
                 false

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use basalt_engine::generation::has_expired;
-use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
+use basalt_engine::record::{Kind, Layout, Record};
 use basalt_engine::request::{Certificate, Digest, Orphan, Refusal, Reply, Request, SmallShard};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex, Slot};
@@ -32,7 +32,7 @@ const ATTEMPTS: u32 = 16;
 pub enum SettleOutcome {
     /// Every drive of the set has its record and its shards.
     Fully,
-    /// Every drive that answers has; others are still owed theirs.
+    /// Complete on every drive that answers; the others are pending heal.
     OnLiveDrives,
     /// There is nothing there.
     Absent,
@@ -156,7 +156,7 @@ impl Repair {
         Err(Error::Busy)
     }
 
-    /// Decides or abandons what was accepted above the head by too few. Answers whether there was anything.
+    /// Decides or abandons what was accepted above the head by too few. Returns whether there was anything.
     async fn end_stale_proposals(
         &self,
         set: SetIndex,
@@ -290,7 +290,7 @@ impl Repair {
         if self.needs_orphan(set, orphan).await? {
             return Ok(true);
         }
-        // Where the key has moved, what became of it is told there.
+        // If the key has moved, its new set knows its state.
         match self.registers().moved_to(set, &orphan.key).await? {
             Some(home) => self.needs_orphan(home, orphan).await,
             None => Ok(false),

@@ -6,10 +6,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use basalt_engine::record::{Fields, Kind, Record};
-use basalt_engine::request::{ListAfter, Reply, Request};
-use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, OperationId, SetIndex, Slot};
-use basalt_net::mailbox::Mailbox;
+use basalt_engine::request::ListAfter;
+use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, SetIndex, Slot};
 use bytes::Bytes;
 
 use super::Replication;
@@ -28,8 +26,8 @@ use crate::version::{
 
 /// The archives of a key with no more slots than this are all listed, without asking which are pending.
 const FEW_SLOTS: u32 = 32;
-/// Of one key, the oldest so many are told at once.
-const DEBTS_MAX: usize = 1000;
+/// How many pending versions of one key are returned at once, oldest first.
+const PENDING_VERSIONS_MAX: usize = 1000;
 
 /// A version that is pending replication.
 #[derive(Clone, Debug)]
@@ -51,19 +49,20 @@ pub struct PendingVersion {
 
 impl PendingVersion {
     fn of(which: VersionSelector, record: &Record) -> Option<Self> {
-        let tab = record.is_pending().then(|| VersionReplication::of(record.metadata()))?;
-        (!tab.owed.is_empty()).then(|| Self {
+        let replication_state =
+            record.is_pending().then(|| VersionReplication::of(record.metadata()))?;
+        (!replication_state.owed.is_empty()).then(|| Self {
             name: which.name(record),
             alias: own_id(record.version()).as_str().to_owned(),
             is_marker: record.kind() == Kind::Marker,
-            is_replica: tab.is_replica,
-            is_released: tab.is_released,
+            is_replica: replication_state.is_replica,
+            is_released: replication_state.is_released,
             size: record.size(),
             modified_ms: record.modified_ms(),
-            owed: tab.owed,
-            arrived: tab.arrived,
+            owed: replication_state.owed,
+            arrived: replication_state.arrived,
             operation: record.operation(),
-            has_failed: tab.has_failed,
+            has_failed: replication_state.has_failed,
         })
     }
 }
@@ -72,7 +71,7 @@ impl PendingVersion {
 pub enum PendingSubject {
     /// Versions of this key.
     Versions(Bytes),
-    /// The removal that this chore tells of.
+    /// The deletion that the named task holds.
     Removal(String),
     CatchingUp,
 }
@@ -180,7 +179,7 @@ impl Replication {
         key: &Bytes,
     ) -> Result<Vec<PendingVersion>> {
         let object = Key::new(Keyspace::Objects, bucket.incarnation, key);
-        let find = async |home: RoutedKey| home.debts_at_home(&object).await;
+        let find = async |home: RoutedKey| home.pending_versions(&object).await;
         self.objects().write_routed(&bucket.name, key, find).await
     }
 
@@ -188,27 +187,29 @@ impl Replication {
     pub async fn record_replication(
         &self,
         (bucket, key): (&Bucket, &Bytes),
-        debt: &PendingVersion,
+        pending_version: &PendingVersion,
         (arrived, void): (&Targets, &Targets),
         has_failed: bool,
     ) -> Result<()> {
         if arrived.is_empty()
             && void.is_empty()
-            && (debt.has_failed || debt.is_replica || !has_failed)
+            && (pending_version.has_failed || pending_version.is_replica || !has_failed)
         {
             return Ok(());
         }
-        let note = |tab: &mut VersionReplication, operation| {
-            if !tab.is_replica {
-                tab.arrived.retain(|target| !void.contains(target));
-                tab.arrived.extend(arrived);
+        let note = |replication_state: &mut VersionReplication, operation| {
+            if !replication_state.is_replica {
+                replication_state.arrived.retain(|target| !void.contains(target));
+                replication_state.arrived.extend(arrived);
             }
-            if operation == debt.operation {
-                tab.owed.retain(|target| !arrived.contains(target) && !void.contains(target));
+            if operation == pending_version.operation {
+                replication_state
+                    .owed
+                    .retain(|target| !arrived.contains(target) && !void.contains(target));
             }
-            tab.has_failed = has_failed;
+            replication_state.has_failed = has_failed;
         };
-        self.change_status(bucket, key, debt.name, note).await
+        self.change_status(bucket, key, pending_version.name, note).await
     }
 
     /// `change` is told the operation of the record that it follows. Succeeds as well where the version is gone.
@@ -221,13 +222,13 @@ impl Replication {
     ) -> Result<()> {
         let object = Key::new(Keyspace::Objects, bucket.incarnation, key);
         let change = |fields: &mut Fields, former: &Record| {
-            let mut tab = VersionReplication::of(fields.metadata.clone());
-            change(&mut tab, former.operation());
-            tab.write(fields);
+            let mut replication_state = VersionReplication::of(fields.metadata.clone());
+            change(&mut replication_state, former.operation());
+            replication_state.write(fields);
             Ok(())
         };
         let write = async |home: RoutedKey| {
-            home.describe_any_anew(&object, (true, true), Some(name), change).await
+            home.update_version_or_marker(&object, (true, true), Some(name), change).await
         };
         match self.objects().write_routed(&bucket.name, key, write).await {
             Err(Error::NoSuchVersion) => Ok(()),
@@ -238,13 +239,13 @@ impl Replication {
 
 impl RoutedKey {
     /// The archives of `key` among which all pending ones are, and the last of those if it is known.
-    async fn archives_with_debts(&self, key: &Key, head: Slot) -> (Range, Option<Key>) {
+    async fn pending_noncurrent(&self, key: &Key, head: Slot) -> (Range, Option<Key>) {
         let (set, prefix) = (self.place.set, archives_of(key));
-        let from = |after| Range::from(set, prefix.clone(), after).with_markers().with_seals();
+        let from = |after| Range::from(set, prefix.clone(), after).with_markers().with_forwarded();
         if head.sequence <= FEW_SLOTS {
             return (from(None), None);
         }
-        // An archive is certified on W drives from the start, so one of R voting drives tells of it.
+        // An archive is certified on W drives from the start, so one of R voting drives reports it.
         let (mut first, mut last, mut after) = (None, None, Some(prefix.clone()));
         while after.is_some() {
             let (page, has_more, heard) = self.sets().pending_of_drives(set, after).await;
@@ -270,24 +271,26 @@ impl RoutedKey {
         (range, Some(last.clone()))
     }
 
-    async fn debts_at_home(&self, key: &Key) -> Result<Vec<PendingVersion>> {
+    async fn pending_versions(&self, key: &Key) -> Result<Vec<PendingVersion>> {
         let set = self.place.set;
         let read = self.registers().read_key(set, key).await?;
         let (head, slot) = (Version::of_head(&read), read.slot());
         let of_head = head.as_ref().and_then(|head| PendingVersion::of(head.which, &head.record));
-        let is_head_owed = of_head.is_some();
-        let mut debts: VecDeque<(Slot, PendingVersion)> =
-            of_head.map(|debt| (archive_slot(slot), debt)).into_iter().collect();
+        let is_head_pending = of_head.is_some();
+        let mut pending_versions: VecDeque<(Slot, PendingVersion)> = of_head
+            .map(|pending_version| (archive_slot(slot), pending_version))
+            .into_iter()
+            .collect();
         if slot.sequence > 1 {
             self.registers().take_over_all(set, &archives_of(key)).await?;
-            let (mut archives, last) = self.archives_with_debts(key, slot).await;
+            let (mut archives, last) = self.pending_noncurrent(key, slot).await;
             while let Some((archive, at, record)) = archives.next_slot(&self.registers()).await?
                 && last.as_ref().is_none_or(|last| archive <= *last)
             {
                 let Some((_, which)) = archived_in(&archive) else { continue };
-                let Some(debt) = PendingVersion::of(which, &record) else { continue };
+                let Some(pending_version) = PendingVersion::of(which, &record) else { continue };
                 if head.as_ref().is_some_and(|head| head.which == which) {
-                    if !is_head_owed {
+                    if !is_head_pending {
                         // A write that came to nothing has left it, as it was then.
                         self.registers().reconcile_noncurrent(set, &archive).await?;
                     }
@@ -299,14 +302,14 @@ impl RoutedKey {
                 };
                 // What came after the head that was read would overtake it.
                 if generation_of(&archive) == slot.generation && place < archive_slot(slot) {
-                    debts.push_back((place, debt));
+                    pending_versions.push_back((place, pending_version));
                 }
-                if debts.len() > DEBTS_MAX {
-                    debts.pop_front();
+                if pending_versions.len() > PENDING_VERSIONS_MAX {
+                    pending_versions.pop_front();
                 }
             }
         }
-        debts.make_contiguous().sort_by_key(|(place, _)| *place);
-        Ok(debts.into_iter().map(|(_, debt)| debt).collect())
+        pending_versions.make_contiguous().sort_by_key(|(place, _)| *place);
+        Ok(pending_versions.into_iter().map(|(_, pending_version)| pending_version).collect())
     }
 }

@@ -1,7 +1,7 @@
 //! Runs queued replication tasks: deletions of versions, and the scan of existing objects after a
 //! change of rules.
 
-use basalt_engine::seam::{Clock, Random};
+use basalt_engine::seam::Clock;
 use basalt_engine::units::{Key, Keyspace};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -19,7 +19,7 @@ use crate::register::skipped::SkippedItems;
 use crate::replication_queue::QUICK_WRITE;
 use crate::replication_queue::tasks::{
     Bookmark, CATCHING_UP, KEYS_IN_FLIGHT, NAMING_TAKES_MS, PAGE, PendingRemoval, REPEAT_AFTER_MS,
-    chore_key,
+    task_key,
 };
 use crate::rules::replication::{ReplicatedChange, Rules, Targets};
 use crate::version::VersionName;
@@ -73,60 +73,60 @@ impl Replication {
     pub async fn note_removal(
         &self,
         bucket: &Bucket,
-        chore: &str,
+        task: &str,
         left: &PendingRemoval,
     ) -> Result<()> {
         let left = Some(left).filter(|left| !left.owed.is_empty());
-        self.replication_queue().set_task(chore_key(bucket.incarnation, chore), left).await
+        self.replication_queue().set_task(task_key(bucket.incarnation, task), left).await
     }
 
     /// Marks the next page of existing versions as pending under rules that are newer than they
     /// are. Returns whether the scan can continue.
     pub async fn catch_up_with_rules(&self, bucket: &Bucket) -> Result<bool> {
-        let key = chore_key(bucket.incarnation, CATCHING_UP);
+        let key = task_key(bucket.incarnation, CATCHING_UP);
         let before = self.registers().read_key(SYSTEM_SET, &key).await?;
-        let Some(chore) = before.live() else { return Ok(false) };
+        let Some(task) = before.live() else { return Ok(false) };
         let (bookmark, has_skipped) =
-            match serde_json::from_slice::<AfterSkipping>(&chore.metadata()) {
+            match serde_json::from_slice::<AfterSkipping>(&task.metadata()) {
                 Ok((key, name, _)) if !key.is_empty() => (Some((key, name)), true),
-                Ok(_) if self.runtime().wall().0 < chore.modified_ms() + REPEAT_AFTER_MS => {
+                Ok(_) if self.runtime().wall().0 < task.modified_ms() + REPEAT_AFTER_MS => {
                     return Ok(false);
                 }
                 _ => (
-                    serde_json::from_slice::<Bookmark>(&chore.metadata()).unwrap_or_default(),
+                    serde_json::from_slice::<Bookmark>(&task.metadata()).unwrap_or_default(),
                     false,
                 ),
             };
-        // In this order: rules are named before their chore is written.
+        // In this order: rules are named before their task is written.
         let bucket = self.registers().read_bucket(&bucket.name).await?;
-        if let Ok(awaited) = serde_json::from_slice(&chore.metadata())
+        if let Ok(awaited) = serde_json::from_slice(&task.metadata())
             && bucket.replication != Some(RulesRevision(awaited))
-            && self.runtime().wall().0 < chore.modified_ms() + NAMING_TAKES_MS
+            && self.runtime().wall().0 < task.modified_ms() + NAMING_TAKES_MS
         {
             return Ok(false);
         }
         if bookmark.is_none() {
             self.runtime().sleep(2 * QUICK_WRITE).await;
         }
-        let aside = SkippedItems::new("replication of existing versions");
+        let skip_log = SkippedItems::new("replication of existing versions");
         let next = match self
             .replication_queue()
             .rules(&bucket)
             .await?
             .filter(|rules| rules.send_existing())
         {
-            Some(rules) => self.catch_up_behind(&bucket, &rules, bookmark, &aside).await?,
+            Some(rules) => self.catch_up_behind(&bucket, &rules, bookmark, &skip_log).await?,
             None => None,
         };
         let after = (&before, before.condition());
-        let written = if has_skipped || aside.count() > 0 {
+        let written = if has_skipped || skip_log.count() > 0 {
             let (behind, name) = next.clone().unwrap_or_default();
             self.replication_queue().write_task(key, after, Some(&(behind, name, true))).await
         } else {
             self.replication_queue().write_task(key, after, next.is_some().then_some(&next)).await
         };
         match written {
-            // It has begun anew.
+            // It has begun again.
             Err(Error::PreconditionFailed | Error::NoSuchKey) => Ok(true),
             written => written.map(|()| next.is_some()),
         }
@@ -137,22 +137,22 @@ impl Replication {
         bucket: &Bucket,
         rules: &Rules,
         bookmark: Bookmark,
-        aside: &SkippedItems,
+        skip_log: &SkippedItems,
     ) -> Result<Bookmark> {
         let after = bookmark.and_then(|(key, name)| {
             Some(VersionsFrom::Version(key.into(), VersionName::parse(&name)?))
         });
         let (name, prefix) = (bucket.name.clone(), Bytes::new());
         let list = ListVersions { bucket: name, prefix, delimiter: None, after, limit: PAGE };
-        let listing = self.lister().list_versions_for(list, Some(aside)).await?;
+        let listing = self.lister().list_versions_for(list, Some(skip_log)).await?;
         let lacking = lacking(bucket, rules, listing.entries);
         let keys: Vec<_> = lacking.chunk_by(|one, next| one.0 == next.0).collect();
         let named = rules.targets();
-        let owe = async |versions: &[(Bytes, VersionName, Targets)]| {
+        let mark_pending = async |versions: &[(Bytes, VersionName, Targets)]| {
             for (key, name, owed) in versions {
-                let noted = self.change_status(bucket, key, *name, |tab, _| {
-                    tab.arrived.retain(|target| named.contains(target));
-                    tab.owed.extend(owed);
+                let noted = self.change_status(bucket, key, *name, |replication_state, _| {
+                    replication_state.arrived.retain(|target| named.contains(target));
+                    replication_state.owed.extend(owed);
                 });
                 match noted.await {
                     Err(Error::InvalidAnnex(why)) => {
@@ -165,14 +165,14 @@ impl Replication {
                     }
                     Err(error) => {
                         let key = Key::new(Keyspace::Objects, bucket.incarnation, key);
-                        aside.add(&self.registers(), &key, &error).await;
+                        skip_log.add(&self.registers(), &key, &error).await;
                     }
                     Ok(()) => {}
                 }
             }
         };
         for keys in keys.chunks(KEYS_IN_FLIGHT) {
-            join_all(keys.iter().map(|versions| owe(versions))).await;
+            join_all(keys.iter().map(|versions| mark_pending(versions))).await;
         }
         Ok(match listing.next {
             Some(VersionsFrom::Version(key, name)) => {
@@ -183,25 +183,30 @@ impl Replication {
     }
 }
 
-/// Which targets lack which of these versions, and are not owed them yet. The oldest of a key comes first.
+/// The targets that lack each of these versions and are not pending yet. A key's oldest version
+/// comes first.
 fn lacking(
     bucket: &Bucket,
     rules: &Rules,
     entries: Vec<ListedVersion>,
 ) -> Vec<(Bytes, VersionName, Targets)> {
     let mut lacking = Vec::new();
-    // A delete marker goes by the tags of what it covers.
+    // A delete marker is matched by the tags of the version that it hides.
     let mut covered = (Bytes::new(), Tags::new());
     for entry in entries.into_iter().rev() {
         let ListedVersion::Version { object, name, is_marker, .. } = entry else { continue };
         if !is_marker || covered.0 != object.key {
             covered = (object.key.clone(), object.attributes().1);
         }
-        let tab = VersionReplication::of(object.kept);
+        let replication_state = VersionReplication::of(object.kept);
         let mut owed =
             rules.owed(ReplicatedChange::Existing { is_marker }, &object.key, Some(&covered.1));
-        owed.retain(|target| !tab.owed.contains(target) && !tab.arrived.contains(target));
-        owed.retain(|target| !tab.is_replica || rules.hand_on(*target, object.modified_ms));
+        owed.retain(|target| {
+            !replication_state.owed.contains(target) && !replication_state.arrived.contains(target)
+        });
+        owed.retain(|target| {
+            !replication_state.is_replica || rules.hand_on(*target, object.modified_ms)
+        });
         let is_versioned = bucket.versioning_of(&object.key) == Versioning::Enabled;
         if is_versioned && !object.is_lost && !owed.is_empty() {
             lacking.push((object.key, name, owed));

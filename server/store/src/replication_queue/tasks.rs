@@ -9,8 +9,6 @@
 use basalt_engine::record::{Fields, Kind, PendingFlags, Record, RecordExtension};
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Incarnation, Key, Keyspace};
-use bytes::Bytes;
-use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use super::{ReplicationQueue, tags_of};
@@ -18,7 +16,6 @@ use crate::api::bucket_config::RulesRevision;
 use crate::api::{Bucket, Condition};
 use crate::error::Result;
 use crate::format::replication_status::VersionReplication;
-use crate::lifecycle::Lifecycle;
 use crate::placement::SYSTEM_SET;
 use crate::register::head::KeyRead;
 use crate::register::noncurrent::Version;
@@ -51,7 +48,7 @@ pub struct PendingRemoval {
 /// The key and version after which the scan of existing versions resumes.
 pub(crate) type Bookmark = Option<(String, String)>;
 
-pub(crate) fn chore_key(bucket: Incarnation, name: &str) -> Key {
+pub(crate) fn task_key(bucket: Incarnation, name: &str) -> Key {
     Key::new(Keyspace::System, bucket, name.as_bytes())
 }
 
@@ -61,13 +58,13 @@ impl ReplicationQueue {
         &self,
         key: Key,
         (before, condition): (&KeyRead, Condition),
-        chore: Option<&impl Serialize>,
+        task: Option<&impl Serialize>,
     ) -> Result<()> {
-        let Some(chore) = chore else {
+        let Some(task) = task else {
             let write = Write::tombstone(key, self.registers().tombstone(), condition, before);
             return self.registers().write_key(SYSTEM_SET, write).await;
         };
-        let value = serde_json::to_vec(chore).expect("texts and numbers");
+        let value = serde_json::to_vec(task).expect("texts and numbers");
         let extension =
             RecordExtension { pending: PendingFlags::REPLICATION, ..RecordExtension::default() };
         let record = Record::encode(&Fields {
@@ -79,10 +76,10 @@ impl ReplicationQueue {
             .await
     }
 
-    pub(crate) async fn set_task(&self, key: Key, chore: Option<&impl Serialize>) -> Result<()> {
+    pub(crate) async fn set_task(&self, key: Key, task: Option<&impl Serialize>) -> Result<()> {
         let this = self.for_records();
         let before = this.registers().read_key(SYSTEM_SET, &key).await?;
-        this.write_task(key, (&before, Condition::None), chore).await
+        this.write_task(key, (&before, Condition::None), task).await
     }
 
     /// To be called before a version of `object` is removed.
@@ -93,17 +90,20 @@ impl ReplicationQueue {
         rules: &Rules,
         deleter: DeleteOrigin,
     ) -> Result<()> {
-        let (record, tab) = (&version.record, VersionReplication::of(version.record.metadata()));
+        let (record, replication_state) =
+            (&version.record, VersionReplication::of(version.record.metadata()));
         let owed = match deleter {
             DeleteOrigin::Client => {
-                let is_filtered = record.kind() != Kind::Marker && tab.arrived.is_empty();
+                let is_filtered =
+                    record.kind() != Kind::Marker && replication_state.arrived.is_empty();
                 let tags = is_filtered.then(|| tags_of(record));
                 rules.owed(ReplicatedChange::Removal, object.name(), tags.as_ref())
             }
             // What was sent from here may have reached a site after the removal did.
             DeleteOrigin::OtherStore => {
-                let is_sent =
-                    |site: &TargetId| !tab.is_replica || rules.hand_on(*site, record.modified_ms());
+                let is_sent = |site: &TargetId| {
+                    !replication_state.is_replica || rules.hand_on(*site, record.modified_ms())
+                };
                 rules.sites().into_iter().filter(is_sent).collect()
             }
             DeleteOrigin::Lifecycle(_) => Targets::new(),
@@ -119,37 +119,38 @@ impl ReplicationQueue {
             return Ok(());
         }
         let name = format!("{REMOVALS}{:032x}", self.runtime().random_u128());
-        self.set_task(chore_key(object.bucket(), &name), Some(&removal)).await
+        self.set_task(task_key(object.bucket(), &name), Some(&removal)).await
     }
 
     pub async fn pending_removal(
         &self,
         bucket: &Bucket,
-        chore: &str,
+        task: &str,
     ) -> Result<Option<PendingRemoval>> {
         let read =
-            self.registers().read_key(SYSTEM_SET, &chore_key(bucket.incarnation, chore)).await?;
+            self.registers().read_key(SYSTEM_SET, &task_key(bucket.incarnation, task)).await?;
         Ok(read.live().and_then(|record| serde_json::from_slice(&record.metadata()).ok()))
     }
 
     pub async fn has_pending_removals(&self, bucket: &Bucket) -> Result<bool> {
-        let mut chores = Range::all(SYSTEM_SET, chore_key(bucket.incarnation, REMOVALS));
-        Ok(chores.next(&self.registers()).await?.is_some())
+        let mut tasks = Range::all(SYSTEM_SET, task_key(bucket.incarnation, REMOVALS));
+        Ok(tasks.next(&self.registers()).await?.is_some())
     }
 
-    /// It waits for rules that are `awaited`: who names them may be cut off right after that.
+    /// The task waits for the `awaited` rules, since their writer may be cut off right after
+    /// storing them.
     pub(super) async fn begin_catching_up(
         &self,
         bucket: Incarnation,
         awaited: Option<RulesRevision>,
     ) -> Result<()> {
-        let awaited = awaited.map(|edition| edition.0);
-        self.set_task(chore_key(bucket, CATCHING_UP), Some(&awaited)).await
+        let awaited = awaited.map(|revision| revision.0);
+        self.set_task(task_key(bucket, CATCHING_UP), Some(&awaited)).await
     }
 
     /// Whether some existing versions may not be marked as pending yet.
     pub async fn is_catching_up(&self, bucket: &Bucket) -> Result<bool> {
-        let key = chore_key(bucket.incarnation, CATCHING_UP);
+        let key = task_key(bucket.incarnation, CATCHING_UP);
         Ok(bucket.replication.is_some()
             && self.registers().read_key(SYSTEM_SET, &key).await?.live().is_some())
     }

@@ -124,10 +124,10 @@ impl Rules {
     }
 
     pub fn owed(&self, news: ReplicatedChange, key: &[u8], tags: Option<&Tags>) -> Targets {
-        let is_owed = |target: &TargetId| {
+        let is_pending = |target: &TargetId| {
             self.deciding(*target, key, tags).is_some_and(|rule| rule.sends(news))
         };
-        self.targets().into_iter().filter(is_owed).collect()
+        self.targets().into_iter().filter(is_pending).collect()
     }
 
     /// Whether replication to the target is paused because all of its rules are disabled.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use basalt_engine::request::{Digest, Refusal, Reply, Request};
-use basalt_engine::seam::{Clock, Random, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Epoch, Key, SetIndex};
 
@@ -35,7 +35,7 @@ impl ErasureSets {
         answers
     }
 
-    /// What each drive tells of a key, from all drives that answer.
+    /// What each drive reports a key, from all drives that answer.
     pub(crate) async fn digests(&self, set: SetIndex, key: &Key) -> BTreeMap<DriveIndex, Digest> {
         let drives = self.mailbox().drive_count(set) as u8;
         let request = || Request::Digest { key: key.clone(), payload: false };

@@ -3,8 +3,8 @@
 
 use basalt_engine::generation::is_end;
 use basalt_engine::record::{Layout, PayloadForm, Record};
-use basalt_engine::request::{Certificate, Digest, Reply, Request};
-use basalt_engine::seam::{Clock, Spawn};
+use basalt_engine::request::{Certificate, Reply, Request};
+use basalt_engine::seam::Spawn;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex};
 use basalt_net::mailbox::Mailbox;

@@ -18,7 +18,7 @@ use crate::error::{Error, Result};
 
 /// How long drives may take to learn a record.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// Times that it begins anew because the map of the set changed.
+/// How often it is retried because the map of the set changed.
 const MAPS_MAX: usize = 16;
 
 impl ErasureSets {

@@ -1,7 +1,7 @@
 //! Exchanges the map of an erasure set with its drives.
 
-use basalt_engine::request::{Digest, Reply, Request, SetMap};
-use basalt_engine::seam::{Clock, Spawn};
+use basalt_engine::request::{Reply, Request, SetMap};
+use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, SET_DRIVES_MAX, SetIndex};
 use basalt_net::proposer::ProposalError;
@@ -111,5 +111,5 @@ pub fn proposer_of_map(random: u64, voting: DriveSet) -> u64 {
     voting.iter().fold(all, |id, drive| id & !(1 << drive.0))
 }
 
-/// Times that one read, listing or write begins anew because the map of its set changed.
+/// How often one read, listing or write is retried because the map of its set changed.
 pub(crate) const MAPS_MAX: u32 = 16;

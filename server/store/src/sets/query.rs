@@ -37,16 +37,16 @@ const LATE_FACTOR: u32 = 2;
 pub(crate) const LAST_RESORT: Duration = Duration::from_secs(1);
 /// Runs of shards that a drive which rests may have been sent and not written: others would only lie in memory.
 /// It is left out of new payloads then.
-const RUNS_OWED_MAX: u32 = 32;
+const RUNS_MISSED_MAX: u32 = 32;
 /// Longest pause after meeting a higher ballot, for each round met so far.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// The longest wait for an answer that could be done without, of a drive that writes.
-pub(crate) const PATIENCE_MAX: Duration = Duration::from_millis(50);
+pub(crate) const HEDGE_DELAY_MAX: Duration = Duration::from_millis(50);
 
-/// The least wait for late answers. What is cut off too soon costs: shards have to be rebuilt, objects are spread over
-/// fewer drives, others are asked in vain.
-fn patience_min(work: LatencyClass) -> Duration {
+/// The minimum wait for late replies. Giving up too early causes shard rebuilds, objects on fewer
+/// drives, and needless requests.
+fn hedge_delay_min(work: LatencyClass) -> Duration {
     Duration::from_millis(match work {
         LatencyClass::Look | LatencyClass::ReadSmall | LatencyClass::ReadLarge => 2,
         LatencyClass::Step | LatencyClass::WriteSmall | LatencyClass::WriteLarge => 5,
@@ -98,7 +98,7 @@ impl DriveLatencies {
         self.with(set, |pace, now| {
             (
                 LatencyBaseline {
-                    usual: pace.usual(work).unwrap_or(PATIENCE_MAX),
+                    usual: pace.usual(work).unwrap_or(HEDGE_DELAY_MAX),
                     backed_off: pace.backed_off(now),
                 },
                 now,
@@ -188,7 +188,7 @@ impl ErasureSets {
         self.ask_by(<dyn Mailbox>::send, set, requests)
     }
 
-    /// As [`Self::ask`], for who fails without the answers ([`Mailbox::send_required`]).
+    /// As [`Self::ask`], for callers that fail without the replies ([`Mailbox::send_required`]).
     pub(crate) fn send_required(
         &self,
         set: SetIndex,
@@ -197,7 +197,8 @@ impl ErasureSets {
         self.ask_by(<dyn Mailbox>::send_required, set, requests)
     }
 
-    /// The tries of who fails where too few drives answer: the second insists. Drives that were waited for in vain get none.
+    /// The attempts of a caller that fails if too few drives answer; the second is sent as
+    /// required. There is no second attempt after drives have timed out.
     pub(crate) fn tries(&self) -> impl Iterator<Item = SendFn> {
         let patience = self.runtime().now().plus(STEP_DEADLINE);
         let again = std::iter::once(<dyn Mailbox>::send_required as SendFn);
@@ -254,8 +255,8 @@ impl ErasureSets {
     /// How long an answer is waited for that others could do without.
     pub(crate) fn hedge_delay(&self, set: SetIndex, work: LatencyClass) -> Duration {
         let usual = self.state.latencies.with(set, |pace, _| pace.usual(work));
-        usual.map_or(PATIENCE_MAX, |usual| {
-            (usual * LATE_FACTOR).clamp(patience_min(work), PATIENCE_MAX)
+        usual.map_or(HEDGE_DELAY_MAX, |usual| {
+            (usual * LATE_FACTOR).clamp(hedge_delay_min(work), HEDGE_DELAY_MAX)
         })
     }
 
@@ -264,7 +265,7 @@ impl ErasureSets {
         self.state.latencies.with(set, |pace, _| pace.slowest(LatencyClass::Look))
     }
 
-    /// Takes note that the drives which are still open were waited for in vain.
+    /// Records that the outstanding drives timed out.
     pub(crate) fn note_late(&self, asked: &DriveQuery) {
         self.state.latencies.with(asked.set, |pace, now| {
             pace.late(asked.open, asked.work, now.since(asked.sent), now);
@@ -282,7 +283,7 @@ impl ErasureSets {
         self.state.latencies.lag(asked.set).limit(repute, now)
     }
 
-    /// Takes note that the shards which are still open were waited for in vain, from `since` on.
+    /// Records that the outstanding shards have been awaited without result, from `since` on.
     pub(crate) fn note_waited(&self, asked: &DriveQuery, since: Moment) {
         let (repute, now) = self.state.latencies.repute(asked.set, asked.work);
         self.state.latencies.lag(asked.set).waited(asked.open, since, repute, now);
@@ -303,7 +304,7 @@ impl ErasureSets {
     /// The drives that are too slow to be given more payload.
     pub(crate) fn overdue(&self, set: SetIndex) -> DriveSet {
         let writing = &self.state.latencies.writing.borrow()[usize::from(set.0)];
-        let overdue = |drive: &DriveIndex| writing[usize::from(drive.0)] >= RUNS_OWED_MAX;
+        let overdue = |drive: &DriveIndex| writing[usize::from(drive.0)] >= RUNS_MISSED_MAX;
         self.backed_off(set).iter().filter(overdue).collect()
     }
 
@@ -361,8 +362,8 @@ impl ErasureSets {
         asked.iter().min_by_key(preference).into_iter().collect()
     }
 
-    /// Of drives that answered, those that a write counts on: who rests is left out where
-    /// the others are enough to write.
+    /// The drives that a write relies on: those that answered, without backed-off ones if the rest
+    /// suffice.
     pub(crate) fn to_write_to(&self, set: SetIndex, answered: DriveSet) -> DriveSet {
         let prompt = answered - self.backed_off(set);
         let is_enough = prompt.len() >= self.quorums(set).accept;
@@ -404,7 +405,7 @@ impl ErasureSets {
                     if let WaitUntil::Answered(limit) = until {
                         let patience = match waiter {
                             Waiter::Client => self.hedge_delay(set, LatencyClass::Step),
-                            Waiter::Upkeep | Waiter::Insistent => PATIENCE_MAX,
+                            Waiter::Upkeep | Waiter::Insistent => HEDGE_DELAY_MAX,
                         };
                         let late = limit.min(self.runtime().now().plus(patience));
                         until = WaitUntil::Late { late, limit };
@@ -453,12 +454,12 @@ impl ErasureSets {
         until: &mut WaitUntil,
         waiter: Waiter,
     ) -> Option<(DriveIndex, Reply)> {
-        let only_who_rests =
+        let only_backed_off =
             waiter == Waiter::Client && asked.open.is_subset(self.backed_off(asked.set));
         let deadline = match *until {
             WaitUntil::Answered(limit) => limit,
             // What has come is taken, and nothing waited for.
-            WaitUntil::Late { .. } | WaitUntil::OthersAreAsked(..) if only_who_rests => {
+            WaitUntil::Late { .. } | WaitUntil::OthersAreAsked(..) if only_backed_off => {
                 self.runtime().now()
             }
             WaitUntil::Late { late, .. } | WaitUntil::OthersAreAsked(late, _) => late,
@@ -468,7 +469,7 @@ impl ErasureSets {
             WaitUntil::OthersAreAsked(_, others)
                 if answer.is_none()
                     && others > 0
-                    && !only_who_rests
+                    && !only_backed_off
                     && !self.may_ask_extra(others) =>
             {
                 let late = asked.sent.plus(LAST_RESORT);

@@ -1,18 +1,15 @@
 //! Checks that the shards of payloads are reachable, on any set, and asks drives to keep them.
 
 use std::collections::BTreeMap;
-use std::pin::pin;
 use std::time::Duration;
 
 use basalt_engine::record::{Layout, Record};
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::{Clock, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex};
+use basalt_engine::units::{DriveIndex, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use basalt_net::quorum::shards_to_acknowledge_degraded;
-use futures_channel::oneshot;
-use futures_util::future::select;
 
 use super::ErasureSets;
 

@@ -10,11 +10,7 @@
 //! - If the map has changed since before staging, the writer proposes only after enough drives
 //!   confirm that they hold the payload and will keep it for now.
 
-use std::time::Duration;
-
-use basalt_engine::drive::READ_GRACE_PERIOD;
 use basalt_engine::record::Layout;
-use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{Epoch, SetIndex};
 
 use super::ErasureSets;
@@ -43,23 +39,25 @@ impl ErasureSets {
     pub(crate) async fn claim(
         &self,
         set: SetIndex,
-        unnamed: &mut UncommittedPayloads,
+        uncommitted: &mut UncommittedPayloads,
         epoch: Epoch,
     ) -> Result<()> {
-        if unnamed.epoch == Some(epoch) || unnamed.layouts.is_empty() {
+        if uncommitted.epoch == Some(epoch) || uncommitted.layouts.is_empty() {
             return Ok(());
         }
-        if !self.keep_to_acknowledge(unnamed.layouts.iter().cloned()).await {
+        if !self.keep_to_acknowledge(uncommitted.layouts.iter().cloned()).await {
             let action = "keep the uploaded data until it is committed (upload it again)";
             return Err(Error::Unavailable { set, action, short_by: 1 });
         }
-        unnamed.epoch = Some(epoch);
+        uncommitted.epoch = Some(epoch);
         Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use basalt_engine::record::{Etag, Fields, Kind, PayloadForm, Record};
     use basalt_engine::request::Orphan;
     use basalt_engine::subset::DriveSet;

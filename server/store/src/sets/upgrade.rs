@@ -19,7 +19,7 @@ use crate::error::{Error, Result};
 use crate::placement::SYSTEM_SET;
 
 /// For a set to get its first generation, when nothing stands in the way.
-const PATIENCE: Duration = Duration::from_secs(5);
+const WAIT_MAX: Duration = Duration::from_secs(5);
 /// Between two looks: at first, and at the most.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
 
@@ -45,10 +45,10 @@ impl ErasureSets {
         self.require_upgraded(SYSTEM_SET, what).await
     }
 
-    /// Whether the set has a generation, or gets one within a moment. Where that was once waited for in vain, an upgrade is
-    /// under way, which may take days: requests would only pile up.
+    /// Whether the set has a generation, or gets one shortly. After one timeout it no longer waits:
+    /// an upgrade may take days, and requests would pile up.
     pub(crate) async fn await_upgrade(&self, set: SetIndex) -> bool {
-        let (end, mut pause) = (self.runtime().now().plus(PATIENCE), PAUSES.0);
+        let (end, mut pause) = (self.runtime().now().plus(WAIT_MAX), PAUSES.0);
         while !self.is_upgraded(set).await {
             if self.state.upgrade_wait_timed_out.get() || self.runtime().now() >= end {
                 self.state.upgrade_wait_timed_out.set(true);
@@ -105,8 +105,8 @@ mod tests {
     #[test]
     fn a_generation_that_is_about_to_begin_is_waited_for() {
         asked_before(Duration::ZERO).unwrap();
-        asked_before(PATIENCE - PAUSES.1).unwrap();
-        assert!(matches!(asked_before(PATIENCE * 2), Err(Error::NotUpgraded { .. })));
+        asked_before(WAIT_MAX - PAUSES.1).unwrap();
+        assert!(matches!(asked_before(WAIT_MAX * 2), Err(Error::NotUpgraded { .. })));
     }
 
     #[test]

@@ -202,7 +202,7 @@ impl Target<'_> {
         }
     }
 
-    /// Answers whether a gap has become smaller, or its drive has dropped out again.
+    /// Returns whether a gap has become smaller, or its drive has dropped out again.
     async fn rebuild_next_run(&self) -> bool {
         let Some((run, drives)) = self.recipients.next_gap() else { return false };
         let sources = self.recipients.complete(self.recipients.alive());

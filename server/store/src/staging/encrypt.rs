@@ -39,7 +39,7 @@ impl Stager {
         let Some(object_key) = object_key else {
             return stage::stage_for_client(self, key, operation, layout, body).await;
         };
-        let packing = ChunkEncryptor::new(
+        let encryptor = ChunkEncryptor::new(
             EncryptedChunks::of(layout.part, layout.bytes).expect("it was laid out for them"),
         );
         let hash = Some(self.hashing().begin_for(body));
@@ -47,7 +47,7 @@ impl Stager {
         let mut encrypted = Box::new(Encrypted {
             body,
             object_key,
-            packing,
+            encryptor,
             pending,
             hash,
             taken: 0,
@@ -65,7 +65,7 @@ impl Stager {
 struct Encrypted<'a, S> {
     body: &'a mut S,
     object_key: &'a ObjectKey,
-    packing: ChunkEncryptor,
+    encryptor: ChunkEncryptor,
     pending: Bytes,
     /// Of the body as it came, until its end; its sums from then on.
     hash: Option<BodyHash>,
@@ -78,12 +78,12 @@ impl<S: Source> Source for Encrypted<'_, S> {
     async fn next(&mut self) -> std::result::Result<Option<Bytes>, SourceError> {
         while let Some(hash) = &mut self.hash {
             if !self.pending.is_empty() {
-                if self.packing.is_done() {
+                if self.encryptor.is_done() {
                     return Err(SourceError::TooLong);
                 }
-                if let Some(package) = self.packing.next(&self.object_key.cipher, &mut self.pending)
+                if let Some(chunk) = self.encryptor.next(&self.object_key.cipher, &mut self.pending)
                 {
-                    return Ok(Some(package));
+                    return Ok(Some(chunk));
                 }
             }
             if self.taken - self.hashed > UNHASHED_BYTES_MAX {

@@ -94,7 +94,7 @@ impl BodyHash {
         }
     }
 
-    /// As [`Self::go_ahead_if_alone`], for who has more of the body to take meanwhile.
+    /// As [`Self::go_ahead_if_alone`], for callers that read more of the body meanwhile.
     pub(crate) async fn go_elsewhere_if_alone(&mut self, runtime: &impl Runtime) {
         self.come_back().await;
         if !self.streams.borrow().is_alone() {

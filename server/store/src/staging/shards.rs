@@ -143,7 +143,8 @@ impl<'a> Shards<'a> {
         self.require(self.alive())
     }
 
-    /// Room for a window. Who waits for it gives back what its own windows hold first.
+    /// Reserves memory for a window. Before waiting, it releases the memory of this write's own
+    /// windows.
     pub(crate) async fn room_for(&mut self, bytes: u64, hash: &mut BodyHash) -> Result<Permit> {
         if let Some(room) = self.stager.write_budget().try_admit(bytes) {
             return Ok(room);
@@ -232,8 +233,8 @@ impl<'a> Shards<'a> {
         self.gather_durable(sent, late).await.map(|durable| (durable, room))
     }
 
-    /// Takes what has come meanwhile of the drives that were behind, and waits for more where the others are too
-    /// few. Answers who still is.
+    /// Collects the replies of lagging drives, and waits for more if the others are too few.
+    /// Returns those that still lag.
     async fn await_behind(&mut self) -> DriveSet {
         let start = self.stager.runtime().now();
         for _ in 0..self.behind.len() {
@@ -322,8 +323,8 @@ impl<'a> Shards<'a> {
         })
     }
 
-    /// Waits for the drives that were asked, as long as shards depend on them. Answers who has done it and is alive, one
-    /// bit each; who failed is left behind, and who is late stays open.
+    /// Waits for the drives while shards depend on them. Returns the live drives that succeeded.
+    /// Failed drives drop out, and late ones stay outstanding.
     async fn gather(&mut self, sent: &mut SentStep) -> DriveSet {
         self.gather_more(sent, DriveSet::EMPTY, STEP_DEADLINE).await
     }
@@ -393,8 +394,8 @@ impl<'a> Shards<'a> {
 
     /// How much longer the others are waited for when these drives have done a step.
     fn patience(&self, done: DriveSet, asked: &DriveQuery) -> Duration {
-        let only_who_rests = asked.open.is_subset(self.stager.sets().backed_off(self.set));
-        match self.is_plenty(done) && !only_who_rests {
+        let only_backed_off = asked.open.is_subset(self.stager.sets().backed_off(self.set));
+        match self.is_plenty(done) && !only_backed_off {
             true => self.stager.sets().hedge_delay(self.set, asked.work),
             false => self.grace(done),
         }
@@ -469,7 +470,7 @@ impl<'a> Shards<'a> {
 }
 
 /// Seals the shards on `drives` once these have written what they were behind. What does not
-/// get there is repaired like any other shard that is owed.
+/// get there is repaired like any other shard that is pending.
 async fn seal_late(
     stager: Stager,
     set: SetIndex,

@@ -39,7 +39,7 @@ pub struct TierUsage {
 
 pub struct Sweep {
     tiering: Tiering,
-    receipts: Values,
+    references: Values,
     usage: BTreeMap<String, TierUsage>,
     outages: Outages,
 }
@@ -58,19 +58,20 @@ enum ReferenceState {
 impl Sweep {
     /// Starts a sweep. Returns `None` if there is nothing to sweep or recount.
     pub async fn begin(tiering: &Tiering) -> Result<Option<Self>> {
-        let has_receipts = Self::of_all(tiering).receipts.next(&tiering.values()).await?.is_some();
-        let is_due = has_receipts || !tiering.tier_usage().await?.is_empty();
+        let has_references =
+            Self::of_all(tiering).references.next(&tiering.values()).await?.is_some();
+        let is_due = has_references || !tiering.tier_usage().await?.is_empty();
         Ok(is_due.then(|| Self::of_all(tiering)))
     }
 
     fn of_all(tiering: &Tiering) -> Self {
         let sweep = Self::of(tiering, reference::FOLDER);
-        Self { receipts: sweep.receipts.setting_aside(&SkippedItems::new(JOB)), ..sweep }
+        Self { references: sweep.references.skipping_failures(&SkippedItems::new(JOB)), ..sweep }
     }
 
     fn of(tiering: &Tiering, folder: &str) -> Self {
         let (usage, outages) = Default::default();
-        Self { tiering: tiering.clone(), receipts: tiering.values().scan(folder), usage, outages }
+        Self { tiering: tiering.clone(), references: tiering.values().scan(folder), usage, outages }
     }
 
     /// Processes one page and returns whether it was the last. The sweep must not be used after an
@@ -78,11 +79,12 @@ impl Sweep {
     pub async fn step(&mut self) -> Result<bool> {
         let mut page = Vec::new();
         while page.len() < PAGE
-            && let Some((_, bytes)) = self.receipts.next(&self.tiering.values()).await?
+            && let Some((_, bytes)) = self.references.next(&self.tiering.values()).await?
         {
             page.extend(TierReference::decode(bytes));
         }
-        let outcomes = join_all(page.iter().map(|receipt| self.see_to(receipt))).await;
+        let outcomes =
+            join_all(page.iter().map(|tier_reference| self.see_to(tier_reference))).await;
         for (TierReference { stub, bucket, key, .. }, outcome) in page.iter().zip(outcomes) {
             match outcome {
                 Ok(ReferenceState::Held { bytes, is_head }) => {
@@ -122,25 +124,27 @@ impl Sweep {
         Ok(true)
     }
 
-    async fn see_to(&self, receipt: &TierReference) -> Result<ReferenceState> {
-        let (tiering, stub) = (&self.tiering, &receipt.stub);
+    async fn see_to(&self, tier_reference: &TierReference) -> Result<ReferenceState> {
+        let (tiering, stub) = (&self.tiering, &tier_reference.stub);
         tiering
             .sets()
-            .require_current(tiering.registers().place(&receipt.bucket, &receipt.key).set)
+            .require_current(
+                tiering.registers().place(&tier_reference.bucket, &tier_reference.key).set,
+            )
             .await?;
-        let mut need = tiering.need_of(receipt).await?;
+        let mut need = tiering.need_of(tier_reference).await?;
         if matches!(need, ReferenceState::Open)
-            && !tiering.is_ruled_to(&receipt.bucket, &stub.tier).await?
+            && !tiering.is_ruled_to(&tier_reference.bucket, &stub.tier).await?
         {
-            tiering.end_transition(receipt).await?;
-            need = tiering.need_of(receipt).await?;
+            tiering.end_transition(tier_reference).await?;
+            need = tiering.need_of(tier_reference).await?;
         }
         if matches!(need, ReferenceState::None) && !self.outages.is_down(&stub.tier) {
-            // It stays where an attempt writes it anew from now on: that may have sent more.
+            // It stays where an attempt writes it again from now on: that may have sent more.
             let before =
                 tiering.values().get_for_update(&reference::name_of(&stub.tier, stub.id)).await?;
-            let names = (0..stub.parcels())
-                .map(|number| stub.parcel_name(tiering.sets().deployment(), number));
+            let names = (0..stub.tier_chunks())
+                .map(|number| stub.tier_chunk_name(tiering.sets().deployment(), number));
             let payload_io = tiering.payload_io();
             let removals =
                 names.map(|name| payload_io.request_tier(&stub.tier, TierRequest::Remove { name }));
@@ -163,9 +167,9 @@ impl Tiering {
     /// first.
     pub async fn needs_tier(&self, tier: &str) -> Result<bool> {
         let mut sweep = Sweep::of(self, &reference::folder_of(tier));
-        while let Some((_, bytes)) = sweep.receipts.next(&self.values()).await? {
-            let Some(receipt) = TierReference::decode(bytes) else { return Ok(true) };
-            if !matches!(sweep.see_to(&receipt).await?, ReferenceState::None) {
+        while let Some((_, bytes)) = sweep.references.next(&self.values()).await? {
+            let Some(tier_reference) = TierReference::decode(bytes) else { return Ok(true) };
+            if !matches!(sweep.see_to(&tier_reference).await?, ReferenceState::None) {
                 return Ok(true);
             }
         }
@@ -173,8 +177,8 @@ impl Tiering {
     }
 
     /// The bucket's register has no say: the key itself is read.
-    async fn need_of(&self, receipt: &TierReference) -> Result<ReferenceState> {
-        let TierReference { stub, incarnation, bucket, version, key } = receipt;
+    async fn need_of(&self, tier_reference: &TierReference) -> Result<ReferenceState> {
+        let TierReference { stub, incarnation, bucket, version, key } = tier_reference;
         let known = CachedBucket { incarnation: *incarnation, keeps_versions: true, rules: None };
         let object = match self.objects().object_in(bucket, known, key, Some(*version), false).await
         {
@@ -201,11 +205,12 @@ impl Tiering {
     }
 
     /// Gives the version another record that says the same, so that no transition that is under way can end.
-    async fn end_transition(&self, receipt: &TierReference) -> Result<()> {
-        let TierReference { stub, incarnation, bucket, version, key } = receipt;
+    async fn end_transition(&self, tier_reference: &TierReference) -> Result<()> {
+        let TierReference { stub, incarnation, bucket, version, key } = tier_reference;
         let stored = Key::new(Keyspace::Objects, *incarnation, key);
-        let end =
-            async |home: RoutedKey| home.describe_from(&stored, *version, stub.id, |_| {}).await;
+        let end = async |home: RoutedKey| {
+            home.update_version_from(&stored, *version, stub.id, |_| {}).await
+        };
         match self.objects().write_routed(bucket, key, end).await {
             Err(Error::PreconditionFailed | Error::NoSuchVersion) => Ok(()),
             ended => ended,

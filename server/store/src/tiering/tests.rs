@@ -37,7 +37,7 @@ static KEY: Bytes = Bytes::from_static(b"key");
 
 #[derive(Default)]
 struct InMemory {
-    parcels: RefCell<BTreeMap<String, Bytes>>,
+    tier_chunks: RefCell<BTreeMap<String, Bytes>>,
     /// So many more trips succeed.
     trips_left: Cell<usize>,
 }
@@ -45,18 +45,18 @@ struct InMemory {
 impl InMemory {
     fn make(&self, trip: TierRequest) -> Option<Bytes> {
         self.trips_left.set(self.trips_left.get().checked_sub(1)?);
-        let mut parcels = self.parcels.borrow_mut();
+        let mut tier_chunks = self.tier_chunks.borrow_mut();
         match trip {
             TierRequest::Check => {}
             TierRequest::Send { name, bytes, md5 } => {
                 assert_eq!(md5, <[u8; 16]>::from(Md5::digest(&bytes)));
-                let former = parcels.insert(name, bytes.clone());
+                let former = tier_chunks.insert(name, bytes.clone());
                 assert!(former.is_none_or(|former| former == bytes), "a parcel has changed");
             }
             TierRequest::Fetch { name, span } => {
-                return Some(parcels.get(&name)?.slice(span.start as usize..span.end as usize));
+                return Some(tier_chunks.get(&name)?.slice(span.start as usize..span.end as usize));
             }
-            TierRequest::Remove { name } => drop(parcels.remove(&name)),
+            TierRequest::Remove { name } => drop(tier_chunks.remove(&name)),
         }
         Some(Bytes::new())
     }
@@ -129,7 +129,7 @@ impl Tested {
         self.store.objects().head(BUCKET, &KEY, version).await.unwrap()
     }
 
-    /// In parcels of two packages.
+    /// In tier chunks of two chunks.
     async fn leave(&self, info: &ObjectInfo) -> Result<()> {
         let (name, tier) = (info.version.unwrap_or(VersionName::Null), TIER.to_owned());
         let leaving = DueTransition { key: KEY.clone(), name, operation: info.operation, tier };
@@ -173,8 +173,8 @@ impl Tested {
         while Box::pin(sweep.step()).await == Ok(false) {}
     }
 
-    fn parcels(&self) -> usize {
-        self.tier.parcels.borrow().len()
+    fn tier_chunks(&self) -> usize {
+        self.tier.tier_chunks.borrow().len()
     }
 
     /// Those that the drives have once all upkeep is done.
@@ -231,16 +231,17 @@ fn a_version_of_any_form_leaves_the_drives_and_stays_what_it_is() {
                 );
             }
             let sample = &body[..size.min(16)];
-            let has_it =
-                |parcel: &Bytes| size > 16 && parcel.windows(16).any(|there| there == sample);
-            assert!(!tested.tier.parcels.borrow().values().any(has_it), "the tier sees it");
+            let has_it = |tier_chunk: &Bytes| {
+                size > 16 && tier_chunk.windows(16).any(|there| there == sample)
+            };
+            assert!(!tested.tier.tier_chunks.borrow().values().any(has_it), "the tier sees it");
             let usage = TierUsage { bytes: size as u64, versions: 1, objects: 1 };
             assert_eq!(tested.store.tiering().tier_usage().await.unwrap()[TIER], usage);
             assert_eq!(Box::pin(tested.store.tiering().needs_tier(TIER)).await, Ok(true));
 
             tested.delete(None).await;
             tested.sweep().await;
-            assert_eq!(tested.parcels(), 0);
+            assert_eq!(tested.tier_chunks(), 0);
             assert!(
                 Box::pin(Sweep::begin(&tested.store.tiering())).await.unwrap().is_none(),
                 "nothing is left"
@@ -251,7 +252,7 @@ fn a_version_of_any_form_leaves_the_drives_and_stays_what_it_is() {
 
 #[test]
 fn a_transition_that_stops_anywhere_loses_nothing_and_leaves_nothing() {
-    // Four parcels, and the look at the last.
+    // Four tier chunks, and the look at the last.
     for trips in 0..5 {
         run(1, async move |tested| {
             let body = bytes(400_000);
@@ -263,15 +264,15 @@ fn a_transition_that_stops_anywhere_loses_nothing_and_leaves_nothing() {
             assert!(tested.read(None, 0, body.len()).await.unwrap() == body, "without the tier");
             tested.tier.trips_left.set(usize::MAX);
             tested.sweep().await;
-            assert_eq!(tested.parcels(), trips, "another attempt may be under way");
+            assert_eq!(tested.tier_chunks(), trips, "another attempt may be under way");
             if trips % 2 == 0 {
                 tested.leave(&info).await.unwrap();
-                assert_eq!(tested.parcels(), 4);
+                assert_eq!(tested.tier_chunks(), 4);
             } else {
                 tested.store.buckets().set_rules(BUCKET, None).await.unwrap();
                 assert_eq!(Box::pin(tested.store.tiering().needs_tier(TIER)).await, Ok(false));
                 assert_eq!(
-                    (tested.parcels(), tested.leave(&info).await),
+                    (tested.tier_chunks(), tested.leave(&info).await),
                     (0, Err(Error::PreconditionFailed))
                 );
             }
@@ -285,18 +286,18 @@ fn what_a_tier_alters_or_loses_is_an_error_and_nothing_is_removed_for_it() {
     run(1, async |tested| {
         tested.put(&bytes(400_000), 0).await;
         tested.leave(&tested.head(None).await).await.unwrap();
-        let sound = tested.tier.parcels.borrow().clone();
-        let (names, parcels): (Vec<_>, Vec<_>) = sound.clone().into_iter().unzip();
-        let mut flipped = parcels[1].to_vec();
+        let sound = tested.tier.tier_chunks.borrow().clone();
+        let (names, tier_chunks): (Vec<_>, Vec<_>) = sound.clone().into_iter().unzip();
+        let mut flipped = tier_chunks[1].to_vec();
         flipped[70_000] ^= 1;
-        for wrong in [Some(flipped.into()), Some(parcels[0].clone()), None] {
+        for wrong in [Some(flipped.into()), Some(tier_chunks[0].clone()), None] {
             let mut altered = sound.clone();
             altered.remove(&names[1]);
             altered.extend(wrong.map(|wrong| (names[1].clone(), wrong)));
-            tested.tier.parcels.replace(altered.clone());
+            tested.tier.tier_chunks.replace(altered.clone());
             assert!(matches!(tested.read(None, 0, 400_000).await, Err(Error::Tier { .. })));
             tested.sweep().await;
-            assert_eq!(*tested.tier.parcels.borrow(), altered);
+            assert_eq!(*tested.tier.tier_chunks.borrow(), altered);
         }
     });
 }
@@ -310,7 +311,7 @@ fn no_parcel_goes_while_its_key_cannot_be_read() {
             Sweep::begin(&tested.store.tiering()).await.unwrap().expect("there is a receipt");
         tested.store.test_mailbox().off.replace((0..3).map(DriveIndex).collect());
         assert!(Box::pin(sweep.step()).await.is_err());
-        assert_eq!(tested.parcels(), 1);
+        assert_eq!(tested.tier_chunks(), 1);
     });
 }
 
@@ -363,10 +364,10 @@ fn whatever_races_with_a_transition_every_version_is_whole_and_no_parcel_is_left
                 assert!(tested.read(version, 0, body.len()).await.unwrap() == body, "seed {seed}");
             }
             let is_there = tested.head(info.version).await.tier.is_some();
-            assert!(!is_there || tested.parcels() == 2, "seed {seed}");
+            assert!(!is_there || tested.tier_chunks() == 2, "seed {seed}");
             tested.delete(info.version).await;
             tested.sweep().await;
-            assert_eq!(tested.parcels(), 0, "seed {seed}");
+            assert_eq!(tested.tier_chunks(), 0, "seed {seed}");
         });
         *outcomes.entry(left.get()).or_insert(0) += 1;
     }

@@ -27,8 +27,8 @@ use crate::span::Span;
 use crate::wrapping::random;
 
 /// 8 MiB: one is in memory, so that the tier can check its MD5.
-const PARCEL_PACKAGES: u16 = 128;
-/// Times that a receipt is written again because another write came in between.
+const CHUNKS_PER_TIER_CHUNK: u16 = 128;
+/// Times that a tier reference is written again because another write came in between.
 const RACES_MAX: usize = 16;
 
 impl Tiering {
@@ -40,12 +40,12 @@ impl Tiering {
         leaving: &DueTransition,
         is_wanted: impl AsyncFnOnce() -> Result<()>,
     ) -> Result<()> {
-        self.transition_in(PARCEL_PACKAGES, bucket, leaving, is_wanted).await
+        self.transition_in(CHUNKS_PER_TIER_CHUNK, bucket, leaving, is_wanted).await
     }
 
     pub(crate) async fn transition_in(
         &self,
-        parcel_packages: u16,
+        chunks_per_tier_chunk: u16,
         bucket: &Bucket,
         leaving: &DueTransition,
         is_wanted: impl AsyncFnOnce() -> Result<()>,
@@ -78,25 +78,25 @@ impl Tiering {
             payload_bytes: payloads.iter().map(|layout| layout.bytes).sum(),
             manifest_bytes: u32::try_from(manifest.len()).expect("at most ten thousand parts"),
             part: payloads[0].part,
-            parcel_packages,
+            chunks_per_tier_chunk,
         };
         let (incarnation, name) = (bucket.incarnation, bucket.name.clone());
-        let receipt =
+        let tier_reference =
             TierReference { stub, incarnation, bucket: name, version: *version, key: key.clone() };
-        let stub = self.store_reference(&receipt).await?;
+        let stub = self.store_reference(&tier_reference).await?;
 
         let stored = Key::new(Keyspace::Objects, incarnation, key);
         let leave = async |home: RoutedKey| {
             home.sets().require_upgraded(home.place.set, "a transition").await?;
-            home.describe_from(&stored, *version, *operation, |fields: &mut Fields| {
+            home.update_version_from(&stored, *version, *operation, |fields: &mut Fields| {
                 (fields.form, fields.payloads) = (PayloadForm::None, Vec::new());
-                fields.extension = stub.in_annex(fields.extension.clone());
+                fields.extension = stub.in_extension(fields.extension.clone());
             })
             .await
         };
         let attempt = async {
             self.send(&stub, &object.key, payloads, manifest).await?;
-            let end = stub.packages().plain_bytes;
+            let end = stub.chunks().plain_bytes;
             let mut last = TierReader::new(stub.clone(), Span { start: end - 1, end });
             last.next(&self.payload_io(), &ReadAdmission::default()).await?;
             is_wanted().await?;
@@ -104,18 +104,19 @@ impl Tiering {
         };
         let outcome = attempt.await;
         if outcome.is_err() {
-            // A sweep may have gone by it while parcels were still on their way.
-            self.store_reference(&receipt).await?;
+            // A sweep may have gone by it while tier chunks were still on their way.
+            self.store_reference(&tier_reference).await?;
         }
         outcome
     }
 
-    /// Writes the one that is there anew, or this one where there is none. Answers the stub of that.
-    async fn store_reference(&self, receipt: &TierReference) -> Result<Stub> {
-        let name = reference::name_of(&receipt.stub.tier, receipt.stub.id);
+    /// Rewrites the existing tier reference, or stores this one if there is none. Returns the
+    /// stored reference's stub.
+    async fn store_reference(&self, tier_reference: &TierReference) -> Result<Stub> {
+        let name = reference::name_of(&tier_reference.stub.tier, tier_reference.stub.id);
         for _ in 0..RACES_MAX {
             let before = self.values().get_for_update(&name).await?;
-            let bytes = before.bytes.clone().unwrap_or_else(|| receipt.encode());
+            let bytes = before.bytes.clone().unwrap_or_else(|| tier_reference.encode());
             let Some(TierReference { stub, .. }) = TierReference::decode(bytes.clone()) else {
                 break;
             };
@@ -134,8 +135,9 @@ impl Tiering {
         payloads: Vec<Layout>,
         manifest: Bytes,
     ) -> Result<()> {
-        let packing = ChunkEncryptor::repeatable(stub.packages());
-        let mut parcels = TierChunkWriter { tiering: self, stub, packing, number: 0, parcel: None };
+        let encryptor = ChunkEncryptor::repeatable(stub.chunks());
+        let mut tier_chunks =
+            TierChunkWriter { tiering: self, stub, encryptor, number: 0, tier_chunk: None };
         for layout in payloads {
             let span = Span { start: 0, end: layout.bytes };
             let mut reader = PayloadReader::new(
@@ -146,11 +148,11 @@ impl Tiering {
                 ReadAdmission::default(),
             );
             while let Some(bytes) = reader.next().await? {
-                parcels.add(bytes).await?;
+                tier_chunks.add(bytes).await?;
             }
         }
-        parcels.add(manifest).await?;
-        assert_eq!(parcels.number, stub.parcels(), "the tier has all of them");
+        tier_chunks.add(manifest).await?;
+        assert_eq!(tier_chunks.number, stub.tier_chunks(), "the tier has all of them");
         Ok(())
     }
 }
@@ -159,34 +161,35 @@ impl Tiering {
 struct TierChunkWriter<'a> {
     tiering: &'a Tiering,
     stub: &'a Stub,
-    packing: ChunkEncryptor,
+    encryptor: ChunkEncryptor,
     number: u64,
-    parcel: Option<(BytesMut, Md5, Permit)>,
+    tier_chunk: Option<(BytesMut, Md5, Permit)>,
 }
 
 impl TierChunkWriter<'_> {
     async fn add(&mut self, mut bytes: Bytes) -> Result<()> {
         let (tiering, stub, cipher) = (self.tiering, self.stub, self.stub.cipher());
         while !bytes.is_empty() {
-            let Some(package) = self.packing.next(&cipher, &mut bytes) else { break };
-            let length =
-                stub.parcel_bytes().min(stub.stored_bytes() - self.number * stub.parcel_bytes());
-            let (mut parcel, mut md5, room) = match self.parcel.take() {
+            let Some(chunk) = self.encryptor.next(&cipher, &mut bytes) else { break };
+            let length = stub
+                .tier_chunk_bytes()
+                .min(stub.stored_bytes() - self.number * stub.tier_chunk_bytes());
+            let (mut tier_chunk, mut md5, room) = match self.tier_chunk.take() {
                 Some(begun) => begun,
                 None => {
                     let room = tiering.stager().buffer_budget().admit_at_last(length).await;
                     (BytesMut::with_capacity(length as usize), Md5::new(), room)
                 }
             };
-            md5.update(&package);
-            parcel.extend_from_slice(&package);
-            if (parcel.len() as u64) < length {
-                self.parcel = Some((parcel, md5, room));
+            md5.update(&chunk);
+            tier_chunk.extend_from_slice(&chunk);
+            if (tier_chunk.len() as u64) < length {
+                self.tier_chunk = Some((tier_chunk, md5, room));
                 continue;
             }
-            let name = stub.parcel_name(tiering.sets().deployment(), self.number);
+            let name = stub.tier_chunk_name(tiering.sets().deployment(), self.number);
             let send =
-                TierRequest::Send { name, bytes: parcel.freeze(), md5: md5.finalize().into() };
+                TierRequest::Send { name, bytes: tier_chunk.freeze(), md5: md5.finalize().into() };
             tiering.payload_io().request_tier(&stub.tier, send).await?;
             self.number += 1;
         }

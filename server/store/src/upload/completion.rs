@@ -19,7 +19,7 @@ use crate::error::{Error, Result};
 use crate::format::envelope::envelope_of;
 use crate::format::metadata::{decode_checksums, decode_metadata};
 use crate::format::upload::{State, Upload};
-use crate::object::put::shown_name;
+use crate::object::put::response_version;
 use crate::register::head::KeyRead;
 use crate::register::slot::Winner;
 use crate::register::write::Write;
@@ -61,7 +61,7 @@ impl Uploads {
             match routed.complete_as_it_is(&names, parts, &condition, outcome).await {
                 Err(Error::Conflict) => {}
                 outcome => {
-                    self.replication_queue().catch_up_behind_write(bucket, names.edition, begun);
+                    self.replication_queue().catch_up_behind_write(bucket, names.revision, begun);
                     return outcome;
                 }
             }
@@ -86,7 +86,7 @@ impl Uploads {
                 let chosen = match self.chosen_parts(names, &upload, parts).await {
                     Ok(chosen) => chosen,
                     Err(error) => {
-                        // Who completes or aborts an upload removes its parts.
+                        // Completing or aborting an upload removes its parts.
                         let (now, _) = self.upload_value(names).await?;
                         let is_same = now.certificate() == before.certificate();
                         return Err(if is_same { error } else { Error::Conflict });
@@ -152,7 +152,7 @@ impl Uploads {
             let (slot, proof) = bound_to(base);
             // By version: tags may have been set on it since.
             if head.live().is_some_and(|live| live.version() == record.version()) {
-                // Whoever had it decided may not have lived to count its shards.
+                // The writer that decided it may have crashed before counting its shards.
                 if !self.sets().may_be_acknowledged(&record).await {
                     let action = "acknowledge the completed upload";
                     return Err(Error::Unavailable { set, action, short_by: 1 });
@@ -281,8 +281,8 @@ impl Uploads {
         Ok((upload, record))
     }
 
-    /// The upload ends, whatever became of the completion that `seen` tells of. One that took its place
-    /// meanwhile goes on.
+    /// Ends the upload regardless of the outcome of the completion in `seen`. A newer completion
+    /// continues.
     async fn give_up_completion(&self, names: &UploadLocation, seen: &Upload) -> Result<()> {
         let (before, present) = self.upload_value(names).await?;
         if present.state != seen.state {
@@ -297,7 +297,7 @@ fn written(record: &Record, slot: Slot) -> Written {
     Written {
         etag: record.etag(),
         version: record.version(),
-        name: shown_name(slot, record),
+        name: response_version(slot, record),
         checksums: decode_checksums(record.checksums()).unwrap_or_default(),
         size: record.size(),
         modified_ms: record.modified_ms(),

@@ -26,18 +26,20 @@ impl Uploads {
         Box::pin(async move { self.list_for(list, None).await })
     }
 
-    /// With `aside`, for a background job: uploads that cannot be read are left out, and noted there.
+    /// With `skip_log`, for a background job: uploads that cannot be read are left out, and noted there.
     pub(crate) async fn list_for(
         &self,
         list: ListUploads,
-        aside: Option<&SkippedItems>,
+        skip_log: Option<&SkippedItems>,
     ) -> Result<UploadListing> {
         let bucket = self.registers().read_bucket(&list.bucket).await?;
         let after = list.after.as_ref().map(|from| position(bucket.incarnation, from));
         let mut sets: Vec<UploadScan> = self
             .sets()
             .indexes()
-            .map(|set| UploadScan::new(set, bucket.incarnation, &list.prefix, after.clone(), aside))
+            .map(|set| {
+                UploadScan::new(set, bucket.incarnation, &list.prefix, after.clone(), skip_log)
+            })
             .collect();
         let (mut listing, mut told) = (UploadListing::default(), None);
         loop {
@@ -50,7 +52,7 @@ impl Uploads {
             });
             let Some((key, upload)) = next.and_then(|set| set.next.take()) else { break };
             let entry = entry(&list, &key, upload);
-            // One that has moved may be told of by both of its sets.
+            // One that has moved may be reported by both of its sets.
             if is_of_last_group(&listing, &entry) || told.replace(key.clone()) == Some(key) {
                 continue;
             }
@@ -113,10 +115,10 @@ impl UploadScan {
         incarnation: Incarnation,
         prefix: &[u8],
         after: Option<ListAfter>,
-        aside: Option<&SkippedItems>,
+        skip_log: Option<&SkippedItems>,
     ) -> Self {
         let prefix = Key::new(Keyspace::Uploads, incarnation, prefix);
-        Self { range: Range::from(set, prefix, after).setting_aside(aside), next: None }
+        Self { range: Range::from(set, prefix, after).skipping_failures(skip_log), next: None }
     }
 
     async fn fill(&mut self, uploads: &Uploads) -> Result<()> {

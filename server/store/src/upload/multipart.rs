@@ -197,7 +197,7 @@ impl Uploads {
             let record = Record::encode(&fields);
             let write = Write::staged(part.clone(), record, Condition::None, &before, staged.copy);
             self.registers().write_key(names.place.set, write).await?;
-            // A part that arrives after the end is swept by whoever brought it.
+            // A part that arrives after the upload has ended is removed by its own request.
             if let Err(gone) = self.open_upload(&names).await {
                 self.remove_part(&names, &part, Kind::Tombstone).await?;
                 return Err(gone);

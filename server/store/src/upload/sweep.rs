@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use basalt_engine::record::Record;
 use basalt_engine::request::ListAfter;
-use basalt_engine::seam::{Clock, SpawnBlocking};
+use basalt_engine::seam::Clock;
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, SetIndex, Slot};
 
 use super::{UploadLocation, Uploads, is_of_store};
@@ -50,12 +50,13 @@ impl Uploads {
             .into_iter()
             .map(|bucket| (bucket.incarnation, bucket.name))
             .collect();
-        let (mut swept, aside) = (UploadSweepCounts::default(), &SkippedItems::new("upload sweep"));
+        let (mut swept, skip_log) =
+            (UploadSweepCounts::default(), &SkippedItems::new("upload sweep"));
         for incarnation in found {
             let bucket = buckets.get(&incarnation).map(String::as_str);
             // Of a bucket that is gone nothing has to rest.
             let age = if bucket.is_some() { age } else { Duration::ZERO };
-            let sweep = Sweep { uploads: self, set, bucket, incarnation, age, aside };
+            let sweep = Sweep { uploads: self, set, bucket, incarnation, age, skip_log };
             sweep.registers(&mut swept).await?;
             sweep.parts_without_register(&mut swept).await?;
         }
@@ -70,13 +71,13 @@ struct Sweep<'a> {
     bucket: Option<&'a str>,
     incarnation: Incarnation,
     age: Duration,
-    aside: &'a SkippedItems,
+    skip_log: &'a SkippedItems,
 }
 
 impl Sweep<'_> {
     async fn registers(&self, swept: &mut UploadSweepCounts) -> Result<()> {
         let prefix = Key::new(Keyspace::Uploads, self.incarnation, b"");
-        let mut range = Range::all(self.set, prefix).setting_aside(Some(self.aside));
+        let mut range = Range::all(self.set, prefix).skipping_failures(Some(self.skip_log));
         while let Some((key, record)) = range.next(&self.uploads.registers()).await? {
             let is_at_work = |(_, id)| is_of_store(id) && self.bucket.is_some();
             if !self.has_rested(&record) || names_in(key.name()).is_some_and(is_at_work) {
@@ -92,7 +93,7 @@ impl Sweep<'_> {
                 Ok(ended) => ended.count(swept),
                 // Somebody else is at it.
                 Err(Error::Conflict | Error::NoSuchUpload) => {}
-                Err(error) => self.aside.add(&self.uploads.registers(), &key, &error).await,
+                Err(error) => self.skip_log.add(&self.uploads.registers(), &key, &error).await,
             }
         }
         Ok(())
@@ -180,14 +181,14 @@ impl Sweep<'_> {
         self.uploads.end_upload(names, before).await
     }
 
-    /// Parts whose upload is gone: they arrived late, and whoever brought them did not live to
-    /// remove them, or an abort did not come to its end.
+    /// Parts whose upload is gone: they arrived late and their writer crashed before removing them,
+    /// or an abort was interrupted.
     async fn parts_without_register(&self, swept: &mut UploadSweepCounts) -> Result<()> {
         let prefix = Key::new(Keyspace::Parts, self.incarnation, b"");
         let mut after = None;
         loop {
             let mut range =
-                Range::from(self.set, prefix.clone(), after).setting_aside(Some(self.aside));
+                Range::from(self.set, prefix.clone(), after).skipping_failures(Some(self.skip_log));
             let Some((key, _)) = range.next(&self.uploads.registers()).await? else {
                 return Ok(());
             };
@@ -211,7 +212,7 @@ impl Sweep<'_> {
                 Ok::<(), Error>(())
             };
             if let Err(error) = removing.await {
-                self.aside.add(&self.uploads.registers(), &key, &error).await;
+                self.skip_log.add(&self.uploads.registers(), &key, &error).await;
             }
         }
     }

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use basalt_engine::record::{Retention, Transform};
+use basalt_engine::record::{ExternalVersionId, Retention, Transform};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::Slot;
 use basalt_net::loss::{found_record, lost_record};

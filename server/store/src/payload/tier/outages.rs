@@ -30,7 +30,7 @@ impl Outages {
         self.with(tier, |seen| seen.is_down)
     }
 
-    /// Answers whether that is news.
+    /// Returns whether that is news.
     pub(crate) fn note_down(&self, tier: &str) -> bool {
         self.with(tier, |seen| !std::mem::replace(&mut seen.is_down, true))
     }

@@ -15,8 +15,8 @@ use crate::span::Span;
 /// Reads bytes of a version's payloads, as they were stored.
 pub(crate) struct TierReader {
     stub: Stub,
-    unpacking: ChunkDecryptor,
-    /// What is still to be asked for, in bytes of all parcels.
+    decryptor: ChunkDecryptor,
+    /// What is still to be asked for, in bytes of all tier chunks.
     ahead: Span,
     /// Of what came last.
     room: Option<Permit>,
@@ -24,9 +24,9 @@ pub(crate) struct TierReader {
 
 impl TierReader {
     pub(crate) fn new(stub: Stub, span: Span) -> Self {
-        let mut unpacking = ChunkDecryptor::new(stub.cipher());
-        let ahead = unpacking.expect(stub.packages(), span);
-        Self { stub, unpacking, ahead, room: None }
+        let mut decryptor = ChunkDecryptor::new(stub.cipher());
+        let ahead = decryptor.expect(stub.chunks(), span);
+        Self { stub, decryptor, ahead, room: None }
     }
 
     /// The next bytes; `None` at the end.
@@ -35,9 +35,9 @@ impl TierReader {
         payload_io: &PayloadIo,
         turn: &ReadAdmission,
     ) -> Result<Option<Bytes>> {
-        let (stub, parcel_bytes) = (&self.stub, self.stub.parcel_bytes());
+        let (stub, tier_chunk_bytes) = (&self.stub, self.stub.tier_chunk_bytes());
         loop {
-            if let Some(bytes) = self.unpacking.next().map_err(|_| altered(stub))? {
+            if let Some(bytes) = self.decryptor.next().map_err(|_| altered(stub))? {
                 return Ok(Some(bytes));
             }
             self.room = None;
@@ -45,17 +45,17 @@ impl TierReader {
                 return Ok(None);
             }
             let (number, start) =
-                (self.ahead.start / parcel_bytes, self.ahead.start % parcel_bytes);
-            let length = (self.ahead.end - self.ahead.start).min(parcel_bytes - start);
+                (self.ahead.start / tier_chunk_bytes, self.ahead.start % tier_chunk_bytes);
+            let length = (self.ahead.end - self.ahead.start).min(tier_chunk_bytes - start);
             self.room = turn.wait(length, payload_io.runtime()).await?;
-            let name = stub.parcel_name(payload_io.sets().deployment(), number);
+            let name = stub.tier_chunk_name(payload_io.sets().deployment(), number);
             let span = Span { start, end: start + length };
             let bytes =
                 payload_io.request_tier(&stub.tier, TierRequest::Fetch { name, span }).await?;
             if bytes.len() as u64 != length {
                 return Err(altered(stub));
             }
-            self.unpacking.push(bytes);
+            self.decryptor.push(bytes);
             self.ahead.start += length;
         }
     }
@@ -72,7 +72,7 @@ impl PayloadIo {
         if stub.manifest_bytes == 0 {
             return Ok(None);
         }
-        let span = Span { start: stub.payload_bytes, end: stub.packages().plain_bytes };
+        let span = Span { start: stub.payload_bytes, end: stub.chunks().plain_bytes };
         let (mut fetching, mut whole) = (TierReader::new(stub.clone(), span), BytesMut::new());
         while let Some(bytes) = fetching.next(self, &ReadAdmission::default()).await? {
             whole.extend_from_slice(&bytes);

@@ -138,7 +138,7 @@ impl Range {
                 let Reply::Listed(page) = reply else { continue };
                 let epoch = page.fingerprint.epoch;
                 if epoch > ours {
-                    // Who votes may have changed.
+                    // The voting drives may have changed.
                     registers.sets().fetch_map(self.set, drive).await;
                     return Ok(None);
                 }

@@ -3,7 +3,6 @@
 //! end is found by bisection.
 
 use basalt_engine::request::ListAfter;
-use basalt_engine::seam::SpawnBlocking;
 use basalt_engine::units::{KEY_BYTES_MAX, Key};
 
 use super::Range;
@@ -22,8 +21,8 @@ impl Range {
         after: Option<ListAfter>,
         error: Error,
     ) -> Result<()> {
-        let aside = self.aside.clone().filter(|_| matches!(error, Error::Unavailable { .. }));
-        let Some(aside) = aside else { return Err(error) };
+        let skip_log = self.skip_log.clone().filter(|_| matches!(error, Error::Unavailable { .. }));
+        let Some(skip_log) = skip_log else { return Err(error) };
         let failed_keys = self.page_keys.min(self.narrowed_to);
         if failed_keys > 1 {
             (self.narrowed_to, self.next) = (failed_keys.div_ceil(8), Some(after));
@@ -48,7 +47,7 @@ impl Range {
             }
         }
         self.next = Some(Some(position(&lists)));
-        aside
+        skip_log
             .add(registers, &last, &format!("the keys after this one cannot be listed: {error}"))
             .await;
         Ok(())

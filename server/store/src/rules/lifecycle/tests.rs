@@ -19,7 +19,7 @@ fn noncurrent(days: u32, newer: u32) -> Rule {
 }
 
 /// Versions of one key, each an object, a marker, protected, lost or on a tier, in capitals if current, with its age in days.
-/// Answers the first letter of the standing in which each is due, or L where it is leaving.
+/// Returns the first letter of the standing in which each is due, or L where it is leaving.
 fn judged(rule: Rule, versions: &str) -> String {
     let (rules, mut succession, mut dues) =
         (Rules(vec![rule]), VersionEvaluator::default(), Vec::new());
