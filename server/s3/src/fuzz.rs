@@ -472,7 +472,7 @@ fn form_policies() {
         let mut fields =
             vec![field("bucket", "b"), field("key", "user/x"), field("acl", "private")];
         drop(policy.check(&fields, NOW_MS));
-        drop(policy.check_length(chance.next()));
+        drop(policy.check_length(chance.next_u64()));
         fields.push(field("nobody-names-this", ""));
         let named = String::from_utf8_lossy(&text).contains("nobody");
         assert!(named || policy.check(&fields, NOW_MS).is_err());

@@ -1,6 +1,7 @@
 //! A small mutation fuzzer. A target is a test that asserts a property of every input. It sees a
 //! few thousand inputs in a normal test run, and as many as time allows under `cargo xtask fuzz`.
 //! Each input is determined by the seed and its number, which a failure prints.
+#![allow(clippy::print_stdout, reason = "only tests use it, and they print their seeds")]
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,7 @@ const INPUTS_AT_ONCE: u64 = 256;
 pub struct FuzzRng(u64);
 
 impl FuzzRng {
-    pub fn next(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut bits = self.0;
         bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -23,7 +24,7 @@ impl FuzzRng {
 
     /// Below `bound`, which is not 0.
     pub fn below(&mut self, bound: usize) -> usize {
-        (self.next() % bound as u64) as usize
+        (self.next_u64() % bound as u64) as usize
     }
 
     pub fn one_of<'a, T: ?Sized>(&mut self, choices: &[&'a T]) -> &'a T {
@@ -47,7 +48,7 @@ impl FuzzRng {
         let end = (at + 1 + self.below(16)).min(bytes.len());
         match self.below(8) {
             0 if at < bytes.len() => bytes[at] ^= 1 << self.below(8),
-            1 if at < bytes.len() => bytes[at] = self.next() as u8,
+            1 if at < bytes.len() => bytes[at] = self.next_u64() as u8,
             2 => drop(bytes.drain(at..end)),
             3 => {
                 let copy = bytes[at..end].to_vec();

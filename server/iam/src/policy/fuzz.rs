@@ -70,8 +70,8 @@ fn facts(chance: &mut FuzzRng) -> ConditionValues {
     text(Name::UserId, &["alice", ""]);
     text(Name::Prefix, &["a", "", "home/"]);
     text(Name::PrincipalArn, &["arn:aws:iam:::user/alice", ":::::", "x"]);
-    facts.set(Key::Named(Name::MaxKeys), ConditionValue::Number(chance.next() as i64));
-    facts.set(Key::Named(Name::CurrentTime), ConditionValue::Moment(chance.next() as i64));
+    facts.set(Key::Named(Name::MaxKeys), ConditionValue::Number(chance.next_u64() as i64));
+    facts.set(Key::Named(Name::CurrentTime), ConditionValue::Moment(chance.next_u64() as i64));
     facts.set(Key::Named(Name::SecureTransport), ConditionValue::Flag(chance.below(2) == 0));
     let addresses = ["10.0.0.1", "::1", "::ffff:10.0.0.1", "2001:db8::1"];
     let address = chance.one_of(&addresses).parse().expect("an address");

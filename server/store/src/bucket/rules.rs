@@ -46,6 +46,9 @@ impl LifecycleRulesCache {
     }
 }
 
+/// Resolves to `None` if the bucket has no rules.
+type Lookup<'a, T> = LocalBoxFuture<'a, Result<Option<T>>>;
+
 impl Buckets {
     /// Replaces the lifecycle rules. No deletion under the old rules starts after this returns.
     pub async fn set_rules(&self, bucket: &str, rules: Option<&Rules>) -> Result<()> {
@@ -82,10 +85,7 @@ impl Buckets {
     }
 
     /// The current rules, and how they were written. Rules that an earlier release stored get the default presentation.
-    pub fn presented_rules<'a>(
-        &'a self,
-        bucket: &'a str,
-    ) -> LocalBoxFuture<'a, Result<Option<(Rc<Rules>, Presentation)>>> {
+    pub fn presented_rules<'a>(&'a self, bucket: &'a str) -> Lookup<'a, (Rc<Rules>, Presentation)> {
         Box::pin(async move {
             for _ in 0..ATTEMPTS {
                 let Some((revision, rules)) = self.rules(bucket).await? else { return Ok(None) };
@@ -102,10 +102,7 @@ impl Buckets {
     }
 
     /// The current lifecycle rules.
-    pub fn rules<'a>(
-        &'a self,
-        bucket: &'a str,
-    ) -> LocalBoxFuture<'a, Result<Option<(RulesRevision, Rc<Rules>)>>> {
+    pub fn rules<'a>(&'a self, bucket: &'a str) -> Lookup<'a, (RulesRevision, Rc<Rules>)> {
         Box::pin(async move {
             for _ in 0..ATTEMPTS {
                 let now = self.runtime().now();
