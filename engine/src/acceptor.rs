@@ -21,7 +21,8 @@ mod compact;
 use bytes::{BufMut, BytesMut};
 use smallvec::SmallVec;
 
-use crate::record::{Kind, Record, read_u32, read_u64};
+use crate::encoding::{read_u32, read_u64};
+use crate::record::{Kind, Record};
 use crate::request::{Certificate, Digest, Refusal, SlotDigest};
 use crate::units::{Ballot, Epoch, Slot};
 

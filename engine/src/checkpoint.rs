@@ -7,10 +7,10 @@
 pub mod format1;
 
 use crate::buffer::Buffer;
+use crate::encoding::{Fields, MalformedEntry};
 use crate::error::{Class, Error, Result};
 use crate::format::{
-    Extent, FRAME_BLOCKS_MAX, Fields, FrameHeader, FrameKind, FrameOwner, MalformedEntry,
-    decode_frame_header, frame_body,
+    Extent, FRAME_BLOCKS_MAX, FrameHeader, FrameKind, FrameOwner, decode_frame_header, frame_body,
 };
 use crate::seam::Storage;
 use crate::superblock::ManifestLocation;

@@ -33,11 +33,12 @@ use std::ops::Range;
 
 use crc_fast::CrcAlgorithm;
 
-pub use crc64::Crc64;
-
 use crate::buffer::Buffer;
-use crate::record::{SMALL_SHARD_BYTES_MAX, read_u16, read_u32, read_u64, read_u128};
+use crate::encoding::{read_u16, read_u32, read_u64, read_u128};
+use crate::record::SMALL_SHARD_BYTES_MAX;
 use crate::units::{BLOCK_BYTES, BlockCount, PayloadId, SET_DRIVES_MAX};
+
+pub use crc64::Crc64;
 
 /// Most data blocks in a run.
 pub const RUN_BLOCKS: u64 = 256;

@@ -19,7 +19,7 @@ use std::fmt;
 
 use aws_lc_rs::aead::{AES_256_GCM_SIV, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
-use crate::format::MalformedEntry;
+use crate::encoding::MalformedEntry;
 use crate::units::{Incarnation, Key, Keyspace};
 
 /// The system keys that hold the deployment's wrapped encryption keys. The drive key covers only

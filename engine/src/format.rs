@@ -9,14 +9,12 @@
 //! **Entry**: an element of a body. Entries hold state rather than deltas, so applying one twice,
 //! or an old one before a newer one, is harmless.
 
-mod compact;
 mod entry;
 mod frame;
 
-pub use compact::{put_id, put_length_prefixed, put_number};
 pub use entry::{
-    ENTRY_FIXED_BYTES_MAX, Entry, Extent, Fields, MalformedEntry, Origin, Span, StoredLocation,
-    byte_position, map_bytes, put_map,
+    ENTRY_FIXED_BYTES_MAX, Entry, Extent, Origin, Span, StoredLocation, byte_position, map_bytes,
+    put_map,
 };
 pub use frame::{
     FRAME_BLOCKS_MAX, FRAME_HEADER_BYTES, FrameHeader, FrameKind, FrameOwner, body_crc,
@@ -25,8 +23,7 @@ pub use frame::{
 
 /// The format in which drives are made.
 pub const FORMAT: u16 = 3;
-/// That of a drive with several data files, and the newest that is underwas. It differs in nothing
-/// else.
+/// The newest supported format. It differs only in having several data files.
 pub const SEVERAL_FILES_FORMAT: u16 = 4;
 /// The format that differs only in having no drive key.
 pub const FORMAT_WITHOUT_DRIVE_KEY: u16 = 2;

@@ -17,6 +17,7 @@ pub mod codec;
 mod documented;
 pub mod drive;
 pub mod drive_key;
+pub mod encoding;
 pub mod error;
 pub mod flush;
 pub mod format;

@@ -11,6 +11,7 @@ mod layout;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use crate::encoding::{read_u16, read_u32, read_u64, read_u128};
 use crate::units::{Incarnation, OperationId, Slot, VersionId};
 
 pub use self::layout::Layout;
@@ -435,19 +436,6 @@ impl std::fmt::Debug for Record {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{:?}({}, {} bytes)", self.kind(), self.operation(), self.size())
     }
-}
-
-pub(crate) fn read_u16(bytes: &[u8], at: usize) -> u16 {
-    u16::from_le_bytes(bytes[at..at + 2].try_into().expect("two bytes"))
-}
-pub(crate) fn read_u32(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
-}
-pub(crate) fn read_u64(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
-}
-pub(crate) fn read_u128(bytes: &[u8], at: usize) -> u128 {
-    u128::from_le_bytes(bytes[at..at + 16].try_into().expect("sixteen bytes"))
 }
 
 #[cfg(test)]

@@ -8,12 +8,12 @@
 use crate::buffer::Buffer;
 use crate::checksum::{RUN_BLOCKS, crc64, extent_blocks};
 use crate::drive_key::{DRIVE_KEY_BYTES, DriveKey, DriveKeys};
+use crate::encoding::{Fields, read_u16, read_u32, read_u64, read_u128};
 use crate::error::{Error, Result};
 use crate::format::{
-    Extent, FORMAT, Fields, FrameOwner, LEGACY_FORMAT, SEVERAL_FILES_FORMAT, Span, StoredLocation,
+    Extent, FORMAT, FrameOwner, LEGACY_FORMAT, SEVERAL_FILES_FORMAT, Span, StoredLocation,
     map_bytes, put_map,
 };
-use crate::record::{read_u16, read_u32, read_u64, read_u128};
 use crate::request::SetMap;
 use crate::seam::{Storage, WriteSync};
 use crate::units::{

@@ -36,7 +36,8 @@ use std::rc::Rc;
 
 use smallvec::SmallVec;
 
-use crate::format::{Extent, MalformedEntry};
+use crate::encoding::MalformedEntry;
+use crate::format::Extent;
 use crate::units::{BlockCount, BlockIndex};
 use cache::{Cache, PinnedPages};
 use gaps::Gaps;

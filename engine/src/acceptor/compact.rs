@@ -2,7 +2,7 @@
 //! ballots.
 
 use super::{KeyState, SlotState};
-use crate::format::{Fields, MalformedEntry, put_number};
+use crate::encoding::{Fields, MalformedEntry, put_number};
 use crate::record::{Kind, Record};
 use crate::request::Certificate;
 use crate::units::{Ballot, Incarnation, Slot};

@@ -6,10 +6,10 @@
 use bytes::BufMut;
 
 use super::read_frame;
+use crate::encoding::{Fields, MalformedEntry};
 use crate::error::{Error, Result};
 use crate::format::{
-    Entry, Extent, FRAME_BLOCKS_MAX, Fields, FrameHeader, FrameKind, FrameOwner, MalformedEntry,
-    frame_blocks,
+    Entry, Extent, FRAME_BLOCKS_MAX, FrameHeader, FrameKind, FrameOwner, frame_blocks,
 };
 use crate::seam::Storage;
 use crate::superblock::ManifestLocation;

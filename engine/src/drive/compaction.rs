@@ -125,13 +125,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     async fn drain(self: &Rc<Self>, draining: &[Extent]) -> Result<usize> {
         let mut set_aside = 0;
         for segment in draining {
-            let payloads = self.move_payloads(*segment).await?;
+            let drain = SegmentDrain { drive: self, segment: *segment };
+            let payloads = drain.move_payloads().await?;
             // It is the room for what the next one has.
             self.durable(self.journal.last()).await?;
-            match self.move_pieces(*segment).await? && payloads {
+            match drain.move_pieces().await? && payloads {
                 true => self.state.borrow_mut().scrub.set_aside.remove(*segment),
                 false => {
-                    self.set_aside(*segment);
+                    drain.defer();
                     set_aside += 1;
                 }
             }
@@ -146,64 +147,69 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
         Ok(set_aside)
     }
+}
 
-    fn set_aside(&self, segment: Extent) {
-        let mut state = self.state.borrow_mut();
-        let delay = state.scrub.set_aside.add(segment, self.runtime.now());
+/// Moves the live data out of one segment.
+struct SegmentDrain<'a, R: Runtime, S: Storage> {
+    drive: &'a Rc<Drive<R, S>>,
+    segment: Extent,
+}
+
+impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
+    fn defer(&self) {
+        let mut state = self.drive.state.borrow_mut();
+        let delay = state.scrub.set_aside.add(self.segment, self.drive.runtime.now());
         tracing::warn!(
             set = state.superblock.set.0,
             position = state.superblock.position,
-            first_block = segment.start.0,
+            first_block = self.segment.start.0,
             retry_s = delay.as_secs(),
             "compaction skips a segment that holds unreadable data, and retries it later"
         );
     }
 
-    /// Returns whether all pieces of the index in `segment` could be read.
-    async fn move_pieces(self: &Rc<Self>, segment: Extent) -> Result<bool> {
-        let (mut pieces, mut all) = (self.state.borrow().pieces(), true);
-        pieces.retain(|piece| segment.contains(piece.extent().start));
+    /// Returns whether all pieces of the index in the segment could be read.
+    async fn move_pieces(&self) -> Result<bool> {
+        let (mut pieces, mut all) = (self.drive.state.borrow().pieces(), true);
+        pieces.retain(|piece| self.segment.contains(piece.extent().start));
         for piece in &pieces {
-            all &= self.move_piece(piece).await?;
+            all &= self.drive.move_piece(piece).await?;
         }
         Ok(all)
     }
 
-    /// Returns whether all payloads in `segment`, and their rows, could be read.
-    async fn move_payloads(self: &Rc<Self>, segment: Extent) -> Result<bool> {
-        let number = self.state.borrow().superblock.regions.segment_of(segment.span());
+    /// Returns whether all payloads in the segment, and their rows, could be read.
+    async fn move_payloads(&self) -> Result<bool> {
+        let number = self.drive.state.borrow().superblock.regions.segment_of(self.segment.span());
         let name = segment_name(number.expect("it is a segment"));
         let mut places =
             Scan::of(&[Table::Places], &name).within(&name).skipping_deleted().lenient();
         let mut all = true;
         loop {
-            self.check_sound()?;
-            let payloads = self.reader().next(&mut places, MOVED_AT_ONCE, payload_of).await?;
+            self.drive.check_sound()?;
+            let payloads = self.drive.reader().next(&mut places, MOVED_AT_ONCE, payload_of).await?;
             if payloads.is_empty() {
                 return Ok(all && places.lost_until().is_none());
             }
             // Side by side first. Where a page is lost, that costs only the payloads in it.
-            let are_recalled = self.reader().try_recall(&RequiredRows::payloads(&payloads)).await?;
+            let are_recalled =
+                self.drive.reader().try_recall(&RequiredRows::payloads(&payloads)).await?;
             let mut lengths = Vec::new();
             for payload in payloads {
                 if are_recalled
-                    || self.reader().try_recall(&RequiredRows::payload(&payload)).await?
+                    || self.drive.reader().try_recall(&RequiredRows::payload(&payload)).await?
                 {
-                    let stored = self.state.borrow().stored(payload);
-                    lengths.extend(stored.map(|stored| (payload, bytes_in(&stored, segment))));
+                    let stored = self.drive.state.borrow().stored(payload);
+                    lengths.extend(stored.map(|stored| (payload, bytes_in(&stored, self.segment))));
                 } else {
                     all = false;
                 }
             }
-            all &= self.move_all(&lengths, segment).await?;
+            all &= self.move_all(&lengths).await?;
         }
     }
 
-    async fn move_all(
-        self: &Rc<Self>,
-        payloads: &[(PayloadId, u64)],
-        segment: Extent,
-    ) -> Result<bool> {
+    async fn move_all(&self, payloads: &[(PayloadId, u64)]) -> Result<bool> {
         let (mut rest, mut all) = (payloads, true);
         while !rest.is_empty() {
             let mut bytes = 0;
@@ -214,26 +220,22 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             });
             let (group, after) = rest.split_at(group.count());
             rest = after;
-            all &= self.move_group(group, segment).await?;
+            all &= self.move_group(group).await?;
         }
         Ok(all)
     }
 
-    async fn move_group(
-        self: &Rc<Self>,
-        group: &[(PayloadId, u64)],
-        segment: Extent,
-    ) -> Result<bool> {
+    async fn move_group(&self, group: &[(PayloadId, u64)]) -> Result<bool> {
         let mut copied = Vec::new();
-        let all = self.copy_group(group, segment, &mut copied).await.inspect_err(|_| {
-            let mut state = self.state.borrow_mut();
+        let all = self.copy_group(group, &mut copied).await.inspect_err(|_| {
+            let mut state = self.drive.state.borrow_mut();
             copied.iter().for_each(|copy| state.release_beyond(&copy.to, &copy.from, 0));
         })?;
-        let (mut copies, mut turns) = (copied.into_iter(), yielding::on(&self.runtime));
+        let (mut copies, mut turns) = (copied.into_iter(), yielding::on(&self.drive.runtime));
         while let Some(copy) = copies.next() {
             turns.tick().await;
             if let Err(error) = self.switch_place(copy).await {
-                let mut state = self.state.borrow_mut();
+                let mut state = self.drive.state.borrow_mut();
                 copies.for_each(|copy| state.release_beyond(&copy.to, &copy.from, 0));
                 return Err(error);
             }
@@ -243,24 +245,23 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Returns whether every payload of the group could be read.
     async fn copy_group(
-        self: &Rc<Self>,
+        &self,
         group: &[(PayloadId, u64)],
-        segment: Extent,
         copied: &mut Vec<PayloadCopy>,
     ) -> Result<bool> {
         let (mut small, mut packing, mut corrupt) = (Vec::new(), Vec::new(), Vec::new());
         let mut all = true;
         for (payload, _) in group {
-            if !self.reader().try_recall(&RequiredRows::payload(payload)).await? {
+            if !self.drive.reader().try_recall(&RequiredRows::payload(payload)).await? {
                 all = false;
                 continue;
             }
-            let Some(from) = self.state.borrow().stored(*payload) else { continue };
+            let Some(from) = self.drive.state.borrow().stored(*payload) else { continue };
             let StoredLocation::Runs { data_blocks, extents } = &from else {
                 small.push((*payload, from));
                 continue;
             };
-            let Some(number) = extents.iter().position(|it| segment.contains(it.start)) else {
+            let Some(number) = extents.iter().position(|it| self.segment.contains(it.start)) else {
                 continue;
             };
             let runs_before = extents[..number].iter().map(runs_in).sum();
@@ -287,21 +288,21 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
         all &= corrupt.is_empty();
         for (payload, from, error) in corrupt {
-            self.recall_payload(payload).await?;
-            let mut state = self.state.borrow_mut();
+            self.drive.recall_payload(payload).await?;
+            let mut state = self.drive.state.borrow_mut();
             // Healing may have replaced it meanwhile.
             if state.stored(payload) == Some(from) {
                 state.report_unsound(payload, error);
             }
         }
-        for (payload, from, to) in self.write_packs(packing, State::room_to_grow).await? {
+        for (payload, from, to) in self.drive.write_packs(packing, State::room_to_grow).await? {
             copied.push(PayloadCopy { payload, from, to });
         }
-        self.flush().await.map(|()| all)
+        self.drive.flush().await.map(|()| all)
     }
 
-    async fn sound_small(self: &Rc<Self>, payload: PayloadId) -> Result<SmallShard> {
-        read_twice(async || match self.read_small(payload).await? {
+    async fn sound_small(&self, payload: PayloadId) -> Result<SmallShard> {
+        read_twice(async || match self.drive.read_small(payload).await? {
             shard if small_is_sound(payload, &shard) => Ok(shard),
             _ => Err(Error::Corrupt { what: "small payload", at: BlockIndex(0) }),
         })
@@ -310,14 +311,15 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Copies one extent of a shard, and says where the copy is. The inner error says why the extent is corrupt.
     async fn copy_runs(
-        self: &Rc<Self>,
+        &self,
         payload: PayloadId,
         runs_before: u64,
         from: Extent,
     ) -> Result<Result<Box<[Extent]>>> {
-        let _pin = self.pin(&mut self.state.borrow_mut(), from.start);
+        let _pin = self.drive.pin(&mut self.drive.state.borrow_mut(), from.start);
         let data_blocks = from.length.0 - runs_in(&from);
         let to = self
+            .drive
             .room(|state, durable| {
                 let reserve = state.room_to_grow();
                 state.segments.allocate_runs(data_blocks, reserve, durable)
@@ -326,8 +328,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         for run in 0..data_blocks.div_ceil(RUN_BLOCKS) {
             let blocks = (data_blocks - run * RUN_BLOCKS).min(RUN_BLOCKS);
             let at = block_of(&[from], checksum_block(run));
-            let read =
-                async || verified_run(&*self.storage, payload, runs_before + run, at, blocks).await;
+            let read = async || {
+                verified_run(&*self.drive.storage, payload, runs_before + run, at, blocks).await
+            };
             let failed = match read_twice(read).await {
                 Ok(buffer) => match self.write_run(&to, run, buffer).await {
                     Ok(()) => continue,
@@ -336,7 +339,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 Err(error) if error.class() == Class::Drive => Ok(Err(error)),
                 Err(error) => Err(error),
             };
-            let mut state = self.state.borrow_mut();
+            let mut state = self.drive.state.borrow_mut();
             to.iter().for_each(|extent| state.segments.release_extent(*extent, 0));
             return failed;
         }
@@ -345,25 +348,25 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     async fn write_run(&self, to: &[Extent], run: u64, buffer: Buffer) -> Result<()> {
         let at = place_of_run(to, run, buffer.length_blocks());
-        let written = self.storage.write(at, buffer, WriteSync::Cached).await;
-        written.inspect_err(|_| self.state.borrow_mut().segments.spoil(at))
+        let written = self.drive.storage.write(at, buffer, WriteSync::Cached).await;
+        written.inspect_err(|_| self.drive.state.borrow_mut().segments.spoil(at))
     }
 
     /// Points to the copy, if the payload is still what was copied.
-    async fn switch_place(self: &Rc<Self>, copy: PayloadCopy) -> Result<()> {
+    async fn switch_place(&self, copy: PayloadCopy) -> Result<()> {
         let PayloadCopy { payload, from, to } = copy;
         let bound = |state: &State| state.placed_bound(payload, &to);
-        let reservation = match self.reserve(&RequiredRows::payload(&payload), bound).await {
+        let reservation = match self.drive.reserve(&RequiredRows::payload(&payload), bound).await {
             Ok(reservation) => reservation,
             Err(error) => {
-                self.state.borrow_mut().release_beyond(&to, &from, 0);
+                self.drive.state.borrow_mut().release_beyond(&to, &from, 0);
                 return Err(error);
             }
         };
-        let number = self.journal.last() + 1;
+        let number = self.drive.journal.last() + 1;
         let mut mutation = Mutation::default();
         {
-            let mut state = self.state.borrow_mut();
+            let mut state = self.drive.state.borrow_mut();
             match state.index.move_to(payload, &from, to.clone()) {
                 false => state.release_beyond(&to, &from, 0),
                 true => {
@@ -374,7 +377,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             }
         }
         if !mutation.is_empty() {
-            let appended = self.append(reservation, mutation, false);
+            let appended = self.drive.append(reservation, mutation, false);
             assert_eq!(appended, number, "nothing came between");
         }
         Ok(())

@@ -12,8 +12,9 @@ use bytes::BytesMut;
 
 use super::{Drive, State};
 use crate::checkpoint::format1::{Manifest, Run};
+use crate::encoding::MalformedEntry;
 use crate::error::Result;
-use crate::format::{Entry, Extent, FrameKind, MalformedEntry};
+use crate::format::{Entry, Extent, FrameKind};
 use crate::index::counts::CounterKey;
 use crate::index::rows::payload_of;
 use crate::index::{Index, PayloadLocation};

@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::record::{read_u16, read_u32, read_u64, read_u128};
+use crate::encoding::{Fields, MalformedEntry, read_u32};
 use crate::request::{Certificate, Member, SetMap};
 use crate::units::{
     BLOCK_BYTES, BlockCount, BlockIndex, DriveId, Epoch, Incarnation, KEY_BYTES_MAX, Key,
@@ -133,11 +133,6 @@ pub enum Entry {
     Mark,
 }
 
-/// The bytes are not an entry.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("malformed entry: {0}")]
-pub struct MalformedEntry(pub &'static str);
-
 const RUNS: u8 = 0;
 const PACKED: u8 = 1;
 
@@ -215,8 +210,7 @@ impl Entry {
 
     /// The entry at the front of `bytes`, which are advanced past it.
     pub fn decode(bytes: &mut &[u8]) -> Result<Self, MalformedEntry> {
-        let mut fields = Fields::open(bytes)?;
-        let kind = fields.kind;
+        let (kind, mut fields) = Fields::open(bytes)?;
         let entry = match kind {
             1 => Self::Start { life: fields.u64()? },
             2 => Self::KeySet { key: fields.key()?, state: Bytes::copy_from_slice(fields.rest()) },
@@ -244,7 +238,7 @@ impl Entry {
             8 => Self::BucketReopened { incarnation: Incarnation(fields.u64()?) },
             9 => {
                 let map = fields.map()?;
-                let generation = if fields.rest.is_empty() { 0 } else { fields.u32()? };
+                let generation = if fields.is_empty() { 0 } else { fields.u32()? };
                 Self::Map(SetMap { generation, ..map })
             }
             10 => Self::Mark,
@@ -309,19 +303,9 @@ pub fn put_map(out: &mut impl BufMut, map: &SetMap) {
     }
 }
 
-/// The fields of stored bytes, taken from the front. Never reads past the end.
-pub struct Fields<'a> {
-    kind: u8,
-    rest: &'a [u8],
-}
-
 impl<'a> Fields<'a> {
-    /// The fields of bytes that are not an entry.
-    pub fn of(rest: &'a [u8]) -> Self {
-        Self { kind: 0, rest }
-    }
-
-    fn open(bytes: &mut &'a [u8]) -> Result<Self, MalformedEntry> {
+    /// Splits the next entry off `bytes`, and returns its kind and fields.
+    fn open(bytes: &mut &'a [u8]) -> Result<(u8, Self), MalformedEntry> {
         if bytes.len() < ENTRY_HEADER_BYTES {
             return Err(MalformedEntry("header"));
         }
@@ -331,36 +315,7 @@ impl<'a> Fields<'a> {
         }
         let (entry, rest) = bytes.split_at(length);
         *bytes = rest;
-        Ok(Self { kind: entry[4], rest: &entry[ENTRY_HEADER_BYTES..] })
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.rest.is_empty()
-    }
-    #[inline]
-    pub fn take(&mut self, count: usize) -> Result<&'a [u8], MalformedEntry> {
-        let (taken, rest) = self.rest.split_at_checked(count).ok_or(MalformedEntry("length"))?;
-        self.rest = rest;
-        Ok(taken)
-    }
-    pub fn rest(&mut self) -> &'a [u8] {
-        std::mem::take(&mut self.rest)
-    }
-    #[inline]
-    pub fn u8(&mut self) -> Result<u8, MalformedEntry> {
-        Ok(self.take(1)?[0])
-    }
-    pub fn u16(&mut self) -> Result<u16, MalformedEntry> {
-        Ok(read_u16(self.take(2)?, 0))
-    }
-    pub fn u32(&mut self) -> Result<u32, MalformedEntry> {
-        Ok(read_u32(self.take(4)?, 0))
-    }
-    pub fn u64(&mut self) -> Result<u64, MalformedEntry> {
-        Ok(read_u64(self.take(8)?, 0))
-    }
-    pub fn u128(&mut self) -> Result<u128, MalformedEntry> {
-        Ok(read_u128(self.take(16)?, 0))
+        Ok((entry[4], Self::of(&entry[ENTRY_HEADER_BYTES..])))
     }
 
     fn key(&mut self) -> Result<Key, MalformedEntry> {
@@ -387,7 +342,7 @@ impl<'a> Fields<'a> {
             RUNS => {
                 let data_blocks = self.u64()?;
                 let count = self.u32()? as usize;
-                if count > self.rest.len() / 16 {
+                if count > self.remaining() / 16 {
                     return Err(MalformedEntry("extent count"));
                 }
                 let extents = (0..count).map(|_| self.extent()).collect::<Result<_, _>>()?;

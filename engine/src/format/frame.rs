@@ -2,7 +2,7 @@
 
 use crate::buffer::Buffer;
 use crate::checksum::crc64;
-use crate::record::{read_u16, read_u32, read_u64, read_u128};
+use crate::encoding::{read_u16, read_u32, read_u64, read_u128};
 use crate::units::{BlockCount, BlockIndex, DriveId};
 
 /// Of the header, which is the same in all formats.

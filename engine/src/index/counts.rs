@@ -7,10 +7,12 @@ use std::ops::Bound;
 
 use super::rows::{Payload, segment_name};
 use crate::acceptor::KeyState;
-use crate::format::{Fields, MalformedEntry, StoredLocation, put_number};
+use crate::encoding::{Fields, MalformedEntry, put_number};
+use crate::format::StoredLocation;
+use crate::record::Kind;
 use crate::superblock::Regions;
 use crate::tree::{Row, Subject, Table, Tree};
-use crate::units::{BlockCount, Incarnation, Key};
+use crate::units::{BlockCount, Incarnation, Key, Keyspace};
 use crate::usage::Usage;
 
 /// Memory of one thing that is counted.
@@ -76,7 +78,7 @@ impl Counts {
         let all = |state: &KeyState| [!state.is_empty(), !state.is_settled(), false, false];
         self.exchange(CounterKey::All, all(before).map(u64::from), all(now).map(u64::from));
         let usage = |state| {
-            let Usage { objects, versions, markers, bytes } = Usage::of(key, state);
+            let Usage { objects, versions, markers, bytes } = usage_of(key, state);
             [objects, versions, markers, bytes]
         };
         self.exchange(CounterKey::Bucket(key.bucket()), usage(before), usage(now));
@@ -193,5 +195,22 @@ impl CounterKey {
             _ => None,
         };
         counted.ok_or(MalformedEntry("counter kind"))
+    }
+}
+
+/// What one key adds to its bucket.
+fn usage_of(key: &Key, state: &KeyState) -> Usage {
+    let is_object = match key.space() {
+        Keyspace::Objects => true,
+        Keyspace::Versions => false,
+        Keyspace::System | Keyspace::Uploads | Keyspace::Parts => return Usage::default(),
+    };
+    let Some((_, record)) = state.head() else { return Usage::default() };
+    let is_live = record.kind().is_live();
+    Usage {
+        objects: u64::from(is_object && (is_live || record.kind() == Kind::Removed)),
+        versions: u64::from(is_live),
+        markers: u64::from(record.kind() == Kind::Marker),
+        bytes: if is_live { record.size() } else { 0 },
     }
 }

@@ -10,7 +10,7 @@ use siphasher::sip::SipHasher13;
 use super::Index;
 use super::rows::key_of;
 use crate::acceptor::KeyState;
-use crate::format::MalformedEntry;
+use crate::encoding::MalformedEntry;
 use crate::record::Record;
 use crate::request::{ListAfter, ListEntry, ListPage, ListRequest, ListedSlot, PageFingerprint};
 use crate::tree::scan::{Scan, Step, successor_name};

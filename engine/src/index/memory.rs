@@ -11,7 +11,7 @@ use super::counts::Totals;
 use super::rows::{payload_name, payload_of};
 use super::{Index, KeyEntry, Payload, PayloadLocation, StoredPayload, payloads_here};
 use crate::acceptor::KeyState;
-use crate::format::MalformedEntry;
+use crate::encoding::MalformedEntry;
 use crate::record::Record;
 use crate::tree::cache::PinnedPages;
 use crate::tree::memtable::Memtable;

@@ -7,7 +7,7 @@ use std::hash::Hasher;
 use siphasher::sip::SipHasher13;
 
 use super::Index;
-use crate::format::MalformedEntry;
+use crate::encoding::MalformedEntry;
 use crate::request::RangeHash;
 use crate::tree::Row;
 use crate::tree::scan::Step;

@@ -6,10 +6,8 @@ use smallvec::SmallVec;
 
 use crate::acceptor::KeyState;
 use crate::checksum::RUN_BLOCKS;
-use crate::format::{
-    Entry, Extent, Fields, MalformedEntry, Origin, StoredLocation, put_id, put_length_prefixed,
-    put_number,
-};
+use crate::encoding::{Fields, MalformedEntry, put_id, put_length_prefixed, put_number};
+use crate::format::{Entry, Extent, Origin, StoredLocation};
 use crate::superblock::Regions;
 use crate::tree::{Row, Subject, Table};
 use crate::units::{BlockCount, KEY_PREFIX_BYTES, Key, OperationId, PayloadId};

@@ -7,7 +7,8 @@ use super::Index;
 use super::rows::{key_of, table_of};
 use crate::acceptor::KeyState;
 use crate::drive_key::{DriveKeys, encrypted_keys};
-use crate::format::{Entry, MalformedEntry};
+use crate::encoding::MalformedEntry;
+use crate::format::Entry;
 use crate::tree::Row;
 use crate::units::Key;
 

@@ -3,8 +3,10 @@
 //! ([`crate::tree::leaf`]).
 
 use super::{HEADER_BYTES, Kind, PAYLOAD_BYTES, Record, payloads_start};
-use super::{read_u16, read_u32, read_u64, read_u128};
-use crate::format::{Fields, MalformedEntry, put_id, put_length_prefixed, put_number};
+use crate::encoding::{
+    Fields, MalformedEntry, put_id, put_length_prefixed, put_number, read_u16, read_u32, read_u64,
+    read_u128,
+};
 use crate::units::{Incarnation, OperationId};
 
 /// Numbers of four bytes in the header: version, kind, class and form; lineage and annex; parts; length of the metadata.

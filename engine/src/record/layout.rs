@@ -4,10 +4,8 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::{
-    COPY_BYTES_MAX, Malformed, PAYLOAD_BYTES, SMALL_SHARD_BYTES_MAX, read_u16, read_u32, read_u64,
-    read_u128,
-};
+use super::{COPY_BYTES_MAX, Malformed, PAYLOAD_BYTES, SMALL_SHARD_BYTES_MAX};
+use crate::encoding::{read_u16, read_u32, read_u64, read_u128};
 use crate::subset::{DriveSet, ShardSet};
 use crate::units::{BlockCount, DriveIndex, PayloadId, SET_DRIVES_MAX};
 

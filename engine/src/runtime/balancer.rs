@@ -17,9 +17,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::GlommioRuntime;
+use super::affinity::CoreId;
 use super::core_queue::{CoreReceiver, Outbox, outbox};
-use super::cores::CoreId;
-use super::net::{Listener, ListenerHandle, TcpStream};
+use super::net::{ConnectionCountGuard, Listener, ListenerHandle, TcpStream};
 
 /// A core keeps what it accepts while it has at most one in this many more than the core with the fewest.
 const SLACK: u32 = 8;
@@ -40,25 +40,6 @@ pub struct ConnectionBalancer {
 pub struct ConnectionHandoff {
     socket: OwnedFd,
     place: ConnectionCountGuard,
-}
-
-/// Counts a connection for its core, for as long as it is held.
-pub(super) struct ConnectionCountGuard {
-    open: Arc<[AtomicU32]>,
-    core: usize,
-}
-
-impl ConnectionCountGuard {
-    fn take(open: &Arc<[AtomicU32]>, core: usize) -> Self {
-        open[core].fetch_add(1, Ordering::Relaxed);
-        Self { open: Arc::clone(open), core }
-    }
-}
-
-impl Drop for ConnectionCountGuard {
-    fn drop(&mut self) {
-        self.open[self.core].fetch_sub(1, Ordering::Relaxed);
-    }
 }
 
 impl ConnectionBalancer {

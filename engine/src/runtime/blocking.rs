@@ -7,44 +7,43 @@ use std::sync::mpsc::{SyncSender, TryRecvError, sync_channel};
 use std::task::Poll;
 use std::{io, thread};
 
-use super::GlommioRuntime;
-use super::cores::keep_off;
-use super::doorbell::{Core, Signal};
-use crate::seam::SpawnBlocking;
+use super::affinity::keep_off;
+use super::doorbell::Doorbell;
+use super::doorbell::DoorbellWaiters;
 
-/// Each time on a thread of its own, which is begun and ended for it.
-impl SpawnBlocking for GlommioRuntime {
-    async fn spawn_blocking<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> io::Result<T> {
-        on_thread(&self.core, "aside".to_owned(), |report| {
-            // Who does not wait any more needs no answer.
-            let _ = report.send(work());
-        })
-        .await
-    }
+/// Runs `work` on a new thread, on the calling core's CPU.
+pub(super) async fn run<T: Send + 'static>(
+    waiters: &DoorbellWaiters,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    on_thread(waiters, "blocking".to_owned(), |report| {
+        // The caller may have stopped waiting.
+        let _ = report.send(work());
+    })
+    .await
+}
 
-    async fn spawn_compute<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> io::Result<T> {
-        let (go, is_moved) = sync_channel::<()>(0);
-        let (thread, answer) = begin(&self.core, "elsewhere".to_owned(), move |report| {
-            let _ = is_moved.recv();
-            drop(report.send(work()));
-        })?;
-        keep_off(&thread, self.core.cpu);
-        drop((go, thread));
-        answer.await
-    }
+/// Runs `work` on a new thread, on any CPU but `cpu` if there is another.
+pub(super) async fn run_on_other_cpu<T: Send + 'static>(
+    waiters: &DoorbellWaiters,
+    cpu: usize,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    let (go, is_moved) = sync_channel::<()>(0);
+    let (thread, answer) = begin(waiters, "compute".to_owned(), move |report| {
+        let _ = is_moved.recv();
+        drop(report.send(work()));
+    })?;
+    keep_off(&thread, cpu);
+    drop((go, thread));
+    answer.await
 }
 
 /// The channel that returns a thread's result to the waiting core.
 pub(super) struct ResultSender<T> {
     /// `None` once it was used.
     sender: Option<SyncSender<T>>,
-    home: Arc<Signal>,
+    home: Arc<Doorbell>,
 }
 
 impl<T> ResultSender<T> {
@@ -67,26 +66,26 @@ impl<T> Drop for ResultSender<T> {
 
 /// Begins a thread and waits for what it reports; the thread may go on after that.
 pub(super) async fn on_thread<T: Send + 'static>(
-    core: &Core,
+    waiters: &DoorbellWaiters,
     name: String,
     body: impl FnOnce(ResultSender<T>) + Send + 'static,
 ) -> io::Result<T> {
     // It stays on the processor of its core: to wake it costs least there.
-    let (_, answer) = begin(core, name, body)?;
+    let (_, answer) = begin(waiters, name, body)?;
     answer.await
 }
 
 fn begin<T: Send + 'static>(
-    core: &Core,
+    waiters: &DoorbellWaiters,
     name: String,
     body: impl FnOnce(ResultSender<T>) + Send + 'static,
 ) -> io::Result<(thread::JoinHandle<()>, impl Future<Output = io::Result<T>>)> {
     let (sender, receiver) = sync_channel(1);
-    let report = ResultSender { sender: Some(sender), home: Arc::clone(&core.signal) };
+    let report = ResultSender { sender: Some(sender), home: waiters.doorbell() };
     let thread = thread::Builder::new().name(name).spawn(move || body(report))?;
     let answer = poll_fn(move |context| {
         // First say that we wait, then look: an answer that comes in between is not missed.
-        core.wake_at_bell(context.waker());
+        waiters.register(context.waker());
         match receiver.try_recv() {
             Ok(answer) => Poll::Ready(Ok(answer)),
             Err(TryRecvError::Empty) => Poll::Pending,

@@ -13,8 +13,9 @@ use std::task::Poll;
 use crossbeam_queue::ArrayQueue;
 
 use super::GlommioRuntime;
-use super::cores::CoreId;
-use super::doorbell::{Inbox, Signal};
+use super::affinity::CoreId;
+use super::doorbell::Doorbell;
+use super::event_loop::Inbox;
 
 /// Cores that can wait for room in one queue at a time without asking again by themselves.
 const STARVED_MAX: usize = 1024;
@@ -41,9 +42,9 @@ pub struct CoreReceiver<T> {
 struct Queue<T> {
     messages: ArrayQueue<T>,
     /// Set when the receiving core is attached.
-    receiver: OnceLock<Arc<Signal>>,
+    receiver: OnceLock<Arc<Doorbell>>,
     /// Cores that wait for room.
-    starved: ArrayQueue<Arc<Signal>>,
+    starved: ArrayQueue<Arc<Doorbell>>,
 }
 
 /// Queues for `cores` cores that hold `capacity` messages each.
@@ -79,9 +80,9 @@ impl<T: Send + 'static> Outbox<T> {
             let taken = message.take().expect("polled after its end");
             let Err(back) = self.post(core, taken) else { return Poll::Ready(()) };
             // First say that we wait, then try again: room made in between is not missed.
-            runtime.core.wake_at_bell(context.waker());
-            if queue.starved.push(Arc::clone(&runtime.core.signal)).is_err() {
-                runtime.core.signal.ring(); // Too many wait: look again at our next turn.
+            runtime.core.waiters.register(context.waker());
+            if queue.starved.push(Arc::clone(&runtime.core.doorbell)).is_err() {
+                runtime.core.doorbell.ring(); // Too many wait: look again at our next turn.
             }
             match self.post(core, back) {
                 Ok(()) => Poll::Ready(()),
@@ -105,7 +106,7 @@ impl<T: Send + 'static> CoreReceiver<T> {
     pub fn attach(self, runtime: &GlommioRuntime, consume: impl FnMut(T) + 'static) {
         assert_eq!(self.core, runtime.core(), "an inlet is attached on its own core");
         let queue = &self.queues[usize::from(self.core.0)];
-        let first = queue.receiver.set(Arc::clone(&runtime.core.signal)).is_ok();
+        let first = queue.receiver.set(Arc::clone(&runtime.core.doorbell)).is_ok();
         assert!(first, "an inlet is attached once");
         runtime
             .core

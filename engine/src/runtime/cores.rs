@@ -8,26 +8,23 @@
 //! lost wake-up (see [`super::watchdog`]) more likely.
 
 use std::future::{Future, poll_fn};
-use std::io;
 use std::os::unix::thread::JoinHandleExt;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::{Arc, mpsc};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use futures_util::FutureExt;
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 
-use super::doorbell::{Core, DoorbellReader, Signal};
+use super::affinity::{CoreId, allowed_processors, pin_to};
+use super::doorbell::Doorbell;
+use super::event_loop::{Core, DoorbellReader};
 use super::limits::{self, Refusal};
 use super::tasks::panic_text;
-use super::{GlommioRuntime, shrinking, tasks, watchdog};
-
-/// Number of a core in this process, from 0.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct CoreId(pub u16);
+use super::{GlommioRuntime, shrinking, watchdog};
 
 /// glommio's own memory for file I/O, which we do not use; its least.
 const IO_MEMORY_BYTES: usize = 64 << 10;
@@ -105,15 +102,15 @@ where
         .map_err(|error| start_error(CoreId(0), "reading the CPU affinity", error))?;
     let (report_end, ended) = mpsc::channel();
     let mut starting = Vec::new();
-    let mut signals = Vec::new();
+    let mut doorbells = Vec::new();
     for index in 0..options.cores {
         let core = CoreId(index);
         let cpu = processors[usize::from(index) % processors.len()];
-        let signal =
-            Signal::new().map_err(|error| start_error(core, "creating its eventfd", error))?;
-        let signal = Arc::new(signal);
-        signals.push((core, Arc::clone(&signal)));
-        let place = CorePlacement { core, cpu, signal, report_end: report_end.clone() };
+        let doorbell =
+            Doorbell::new().map_err(|error| start_error(core, "creating its eventfd", error))?;
+        let doorbell = Arc::new(doorbell);
+        doorbells.push((core, Arc::clone(&doorbell)));
+        let place = CorePlacement { core, cpu, doorbell, report_end: report_end.clone() };
         starting.push(StartingCore::spawn(place, options.clone(), main.clone())?);
     }
     // All must be ready before one may go; dropping the others' `go` makes them end.
@@ -121,7 +118,7 @@ where
         core.wait_ready()?;
     }
     if options.watchdog {
-        let started = watchdog::watch(signals);
+        let started = watchdog::watch(doorbells);
         started.map_err(|error| start_error(CoreId(0), "starting the watchdog", error))?;
     }
     for core in starting {
@@ -134,7 +131,7 @@ where
 struct CorePlacement {
     core: CoreId,
     cpu: usize,
-    signal: Arc<Signal>,
+    doorbell: Arc<Doorbell>,
     report_end: mpsc::Sender<(CoreId, Result<(), String>)>,
 }
 
@@ -185,10 +182,10 @@ impl CorePlacement {
         F: Fn(GlommioRuntime) -> Fut + 'static,
         Fut: Future<Output = ()> + 'static,
     {
-        self.signal.begin();
+        self.doorbell.begin();
         let life = AssertUnwindSafe(|| executor.run(run(own, main)));
         let ended = std::panic::catch_unwind(life);
-        self.signal.end();
+        self.doorbell.end();
         drop(executor); // Its rings are given back before anybody hears of the end.
         let ended = ended.unwrap_or_else(|panic| Err(panic_text(&*panic).to_owned()));
         if let Err(reason) = &ended {
@@ -200,7 +197,7 @@ impl CorePlacement {
 
 /// Everything of a core that can fail, on its own thread.
 fn make(place: &CorePlacement, options: &Options) -> Result<(LocalExecutor, Core), StartError> {
-    let (core, cpu, signal) = (place.core, place.cpu, Arc::clone(&place.signal));
+    let (core, cpu, doorbell) = (place.core, place.cpu, Arc::clone(&place.doorbell));
     let failed = |what: &'static str| move |error: io::Error| start_error(core, what, error);
     pin_to(cpu).map_err(failed("pinning its thread"))?;
     let mut builder = LocalExecutorBuilder::new(Placement::Unbound).io_memory(IO_MEMORY_BYTES);
@@ -209,7 +206,7 @@ fn make(place: &CorePlacement, options: &Options) -> Result<(LocalExecutor, Core
     }
     let executor =
         builder.make().map_err(io::Error::from).map_err(failed("creating its executor"))?;
-    let own = Core::new(core, cpu, signal, options.arena_bytes)
+    let own = Core::new(core, cpu, doorbell, options.arena_bytes)
         .map_err(failed("allocating its memory"))?;
     Ok((executor, own))
 }
@@ -228,7 +225,7 @@ where
     let door = DoorbellReader::open(&core)
         .map_err(|error| format!("its eventfd cannot be read: {error}"))?;
     let runtime = GlommioRuntime::new(Rc::clone(&core));
-    tasks::spawn(&core, shrinking::shrink(core.arena.clone()));
+    core.spawn(shrinking::shrink(core.arena.clone()));
     let main = beating(&core, AssertUnwindSafe(async { main(runtime).await }).catch_unwind());
     let ended = main.await.map_err(|panic| panic_text(&*panic).to_owned());
     door.close().await;
@@ -239,46 +236,8 @@ where
 async fn beating<T>(core: &Core, task: impl Future<Output = T>) -> T {
     let mut task = pin!(task);
     poll_fn(|context| {
-        core.signal.beat();
+        core.doorbell.beat();
         task.as_mut().poll(context)
     })
     .await
-}
-
-/// The processors that this process may run on, ascending.
-pub fn allowed_processors() -> io::Result<Vec<usize>> {
-    // SAFETY: an all-zero set is a valid, empty one.
-    let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
-    // SAFETY: `set` is valid for its size.
-    let code = unsafe { libc::sched_getaffinity(0, size_of_val(&set), &raw mut set) };
-    if code != 0 {
-        return Err(io::Error::last_os_error());
-    }
-    let limit = usize::try_from(libc::CPU_SETSIZE).expect("a small constant");
-    // SAFETY: the index is below the size of the set.
-    Ok((0..limit).filter(|&cpu| unsafe { libc::CPU_ISSET(cpu, &set) }).collect())
-}
-
-/// Lets a thread run on all processors of this process but one. A wish: where there is no other, it stays. The thread
-/// must not have ended, or it is the caller who is moved.
-pub(super) fn keep_off(thread: &std::thread::JoinHandle<()>, cpu: usize) {
-    // SAFETY: an all-zero set is a valid, empty one, and valid for its size; `cpu` came from a set of this size; the
-    // thread is neither joined nor detached while its handle is borrowed.
-    unsafe {
-        let mut set: libc::cpu_set_t = std::mem::zeroed();
-        libc::sched_getaffinity(libc::getpid(), size_of_val(&set), &raw mut set);
-        libc::CPU_CLR(cpu, &mut set);
-        libc::pthread_setaffinity_np(thread.as_pthread_t(), size_of_val(&set), &raw const set);
-    }
-}
-
-/// Pins the calling thread.
-fn pin_to(cpu: usize) -> io::Result<()> {
-    // SAFETY: an all-zero set is a valid, empty one.
-    let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
-    // SAFETY: `cpu` came from a set of this size.
-    unsafe { libc::CPU_SET(cpu, &mut set) };
-    // SAFETY: `set` is valid for its size.
-    let code = unsafe { libc::sched_setaffinity(0, size_of_val(&set), &raw const set) };
-    if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

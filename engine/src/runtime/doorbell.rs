@@ -1,8 +1,8 @@
-//! Wakes a core from other threads and dispatches its pending events.
+//! Wakes a core from other threads.
 //!
 //! Each core has an eventfd, its doorbell, on which the executor keeps one read pending. The
 //! watchdog writes to it, as does any thread that queues work for the core: a drive completion, a
-//! message, a returned buffer or a signal. The reading task calls [`Core::answer`], which polls
+//! message, a returned buffer or a signal. The reading task ([`super::event_loop`]) then polls
 //! every source.
 //!
 //! A thread sets `rung` first and writes only if it was clear, so a burst costs one write. The core
@@ -20,12 +20,7 @@ use std::task::Waker;
 use futures_util::future::{join, select};
 use glommio::io::BufferedFile;
 
-use super::Generator;
-use super::cores::CoreId;
-use super::idle_point::IdlePoints;
-use super::ring::Rings;
-use super::tasks::{Tasks, panic_text};
-use crate::buffer::Arena;
+use super::event_loop::Inbox;
 
 /// In the place of a thread's number.
 const NOT_YET: libc::pid_t = 0;
@@ -36,7 +31,7 @@ const ENDED: libc::pid_t = -1;
 struct PollCounter(AtomicU64);
 
 /// The part of a core that other threads may touch.
-pub(super) struct Signal {
+pub(super) struct Doorbell {
     bell: OwnedFd,
     rung: AtomicBool,
     /// Moves when a task of the core is polled.
@@ -47,7 +42,7 @@ pub(super) struct Signal {
     thread: AtomicI32,
 }
 
-impl Signal {
+impl Doorbell {
     pub(super) fn new() -> io::Result<Self> {
         Ok(Self {
             bell: eventfd()?,
@@ -65,14 +60,22 @@ impl Signal {
         }
     }
 
-    /// Sleeps until somebody rings, in the place of a core.
-    #[cfg(test)]
-    pub(super) fn wait(&self) {
-        let mut count = 0_u64;
-        // SAFETY: `count` is valid for eight bytes of writing.
-        let read = unsafe { libc::read(self.bell.as_raw_fd(), (&raw mut count).cast(), 8) };
-        assert_eq!(read, 8, "an eventfd is read: {}", io::Error::last_os_error());
-        self.rung.store(false, Ordering::SeqCst);
+    /// Called by the core before it polls its event sources.
+    pub(super) fn acknowledge(&self) {
+        self.rung.swap(false, Ordering::SeqCst);
+        self.asked.store(false, Ordering::SeqCst);
+    }
+
+    /// Completes the core's pending read, even if the doorbell was already rung.
+    pub(super) fn force_ring(&self) {
+        add_to_eventfd(&self.bell, 1);
+    }
+
+    /// A duplicate of the eventfd, for the core's executor to read.
+    pub(super) fn open_reader(&self) -> io::Result<BufferedFile> {
+        let own = self.bell.try_clone()?;
+        // SAFETY: the descriptor was just duplicated; the file becomes its only owner.
+        Ok(unsafe { BufferedFile::from_raw_fd(own.into_raw_fd()) })
     }
 
     /// One store: the core is the only writer.
@@ -117,6 +120,36 @@ impl Signal {
     }
 }
 
+/// The tasks of a core that wait for its doorbell.
+pub(super) struct DoorbellWaiters {
+    doorbell: Arc<Doorbell>,
+    wakers: RefCell<Vec<Waker>>,
+}
+
+impl DoorbellWaiters {
+    pub(super) fn new(doorbell: Arc<Doorbell>) -> Self {
+        Self { doorbell, wakers: RefCell::default() }
+    }
+
+    /// The doorbell that another thread rings to wake these tasks.
+    pub(super) fn doorbell(&self) -> Arc<Doorbell> {
+        Arc::clone(&self.doorbell)
+    }
+
+    /// Wakes the task once, at the next ring.
+    pub(super) fn register(&self, waker: &Waker) {
+        let mut wakers = self.wakers.borrow_mut();
+        // A task that is polled often while it waits must not fill the list.
+        if !wakers.iter().any(|known| known.will_wake(waker)) {
+            wakers.push(waker.clone());
+        }
+    }
+
+    pub(super) fn wake_all(&self) {
+        self.wakers.take().into_iter().for_each(Waker::wake);
+    }
+}
+
 pub(super) fn eventfd() -> io::Result<OwnedFd> {
     // SAFETY: plain system call.
     let fd = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC) };
@@ -137,158 +170,4 @@ pub(super) fn add_to_eventfd(fd: &OwnedFd, count: u64) {
         let error = io::Error::last_os_error();
         assert_eq!(error.kind(), io::ErrorKind::Interrupted, "an eventfd takes a write: {error}");
     }
-}
-
-/// A source of work that the core drains when its doorbell rings.
-pub(super) trait Inbox {
-    /// Takes what is there, up to a bound; true if there may be more.
-    fn drain(&self) -> bool;
-}
-
-/// All that belongs to one core and never leaves it.
-pub(super) struct Core {
-    pub(super) id: CoreId,
-    pub(super) cpu: usize,
-    pub(super) signal: Arc<Signal>,
-    pub(super) rings: Rings,
-    pub(super) idle_points: IdlePoints,
-    pub(super) arena: Arena,
-    pub(super) random: Generator,
-    pub(super) tasks: Tasks,
-    inboxes: RefCell<Vec<Rc<dyn Inbox>>>,
-    /// Tasks that look again whenever the bell was rung.
-    listening: RefCell<Vec<Waker>>,
-    stopping: Cell<bool>,
-}
-
-impl Core {
-    /// Makes the core's own things on the thread that will run it.
-    pub(super) fn new(
-        id: CoreId,
-        cpu: usize,
-        signal: Arc<Signal>,
-        arena_bytes: u64,
-    ) -> io::Result<Self> {
-        let home = Arc::clone(&signal);
-        let arena = Arena::map(arena_bytes, move || home.ring())?;
-        arena.serve_this_thread();
-        Ok(Self {
-            id,
-            cpu,
-            signal,
-            rings: Rings::default(),
-            idle_points: IdlePoints::default(),
-            arena,
-            random: Generator::from_kernel()?,
-            tasks: Tasks::default(),
-            inboxes: RefCell::default(),
-            listening: RefCell::default(),
-            stopping: Cell::new(false),
-        })
-    }
-
-    pub(super) fn add_inbox(&self, inbox: Rc<dyn Inbox>) {
-        self.inboxes.borrow_mut().push(inbox);
-        // Something may already be in it.
-        self.signal.ring();
-    }
-
-    /// Wakes the task once, when the bell is rung the next time.
-    pub(super) fn wake_at_bell(&self, waker: &Waker) {
-        let mut listening = self.listening.borrow_mut();
-        // A task that is polled often while it waits must not fill the list.
-        if !listening.iter().any(|known| known.will_wake(waker)) {
-            listening.push(waker.clone());
-        }
-    }
-
-    /// Looks at everything that may have rung the bell.
-    fn answer(&self) {
-        self.idle_points.note_answer();
-        self.signal.rung.swap(false, Ordering::SeqCst);
-        self.signal.asked.store(false, Ordering::SeqCst);
-        self.rings.turn();
-        self.arena.wake_waiting();
-        self.listening.take().into_iter().for_each(Waker::wake);
-        let mut index = 0;
-        // The list may grow while an inbox is drained.
-        while let Some(inbox) = { self.inboxes.borrow().get(index).cloned() } {
-            if self.drain(&*inbox) {
-                self.signal.ring();
-            }
-            index += 1;
-        }
-    }
-
-    /// A panic in the consumer of a message ends neither the core nor the messages after it.
-    fn drain(&self, inbox: &dyn Inbox) -> bool {
-        let drained = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| inbox.drain()));
-        drained.unwrap_or_else(|panic| {
-            let reason = panic_text(&*panic);
-            tracing::error!(
-                core = self.id.0,
-                reason,
-                "the handler of a cross-core message panicked"
-            );
-            true
-        })
-    }
-}
-
-/// The task that waits for the bell.
-pub(super) struct DoorbellReader {
-    core: Rc<Core>,
-    bell: glommio::task::JoinHandle<()>,
-}
-
-impl DoorbellReader {
-    /// Must be called on the executor of `core`.
-    pub(super) fn open(core: &Rc<Core>) -> io::Result<Self> {
-        let file = file_of(&core.signal.bell)?;
-        let at_bell = Rc::clone(core);
-        let bell = glommio::spawn_local(async move {
-            select(
-                pin!(answer_until_stopped(&at_bell, &file)),
-                pin!(join(
-                    at_bell.rings.keep_submitting(),
-                    at_bell.idle_points.keep_watching(&at_bell.signal)
-                )),
-            )
-            .await;
-            if let Err(error) = file.close().await {
-                tracing::warn!(%error, "closing a worker thread's eventfd failed");
-            }
-        });
-        Ok(Self { core: Rc::clone(core), bell: bell.detach() })
-    }
-
-    /// Drops the tasks of the core, waits for its operations in flight, and leaves the door.
-    pub(super) async fn close(self) {
-        self.core.tasks.close(&self.core);
-        // What posts left here must go now: it may hold the core itself.
-        self.core.inboxes.take();
-        self.core.rings.close().await;
-        self.core.stopping.set(true);
-        add_to_eventfd(&self.core.signal.bell, 1);
-        self.bell.await;
-    }
-}
-
-async fn answer_until_stopped(core: &Core, bell: &BufferedFile) {
-    while !core.stopping.get() {
-        match bell.read_at(0, 8).await {
-            Ok(_) => core.answer(),
-            Err(error) => {
-                let error = io::Error::from(error);
-                let transient = matches!(error.raw_os_error(), Some(libc::EINTR | libc::EAGAIN));
-                assert!(transient, "a core cannot read its doorbell: {error}");
-            }
-        }
-    }
-}
-
-fn file_of(eventfd: &OwnedFd) -> io::Result<BufferedFile> {
-    let own = eventfd.try_clone()?;
-    // SAFETY: the descriptor was just duplicated; the file becomes its only owner.
-    Ok(unsafe { BufferedFile::from_raw_fd(own.into_raw_fd()) })
 }

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use futures_util::task::AtomicWaker;
 
-use super::doorbell::Signal;
-use super::leave_a_turn;
+use super::doorbell::Doorbell;
+use super::timer::leave_a_turn;
 use crate::progress::Progress;
 
 /// A core that is never without work has its lulls all the same.
@@ -40,14 +40,14 @@ impl IdlePoints {
 
     /// A task of its own, which never ends and does not beat.
     #[expect(clippy::disallowed_methods, reason = "this is behind the seam")]
-    pub(super) async fn keep_watching(&self, signal: &Signal) {
+    pub(super) async fn keep_watching(&self, doorbell: &Doorbell) {
         loop {
             poll_fn(|context| {
                 self.watching.register(context.waker());
                 if self.is_awaited.get() { Poll::Ready(()) } else { Poll::Pending }
             })
             .await;
-            let (began, work) = (Instant::now(), || (signal.beats(), self.answers.get()));
+            let (began, work) = (Instant::now(), || (doorbell.beats(), self.answers.get()));
             loop {
                 let before = work();
                 leave_a_turn().await;

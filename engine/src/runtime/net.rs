@@ -15,6 +15,8 @@ use std::net::{IpAddr, Shutdown, SocketAddr, ToSocketAddrs};
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, IntoRawFd, OwnedFd};
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -24,7 +26,6 @@ use glommio::net::TcpStream as GlommioStream;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 use super::GlommioRuntime;
-use super::balancer::ConnectionCountGuard;
 use crate::seam::{Clock, Spawn};
 
 /// Connections that may wait to be accepted, per core. The kernel lowers it to its own limit.
@@ -338,6 +339,25 @@ fn send(descriptor: libc::c_int, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         if error.kind() != io::ErrorKind::Interrupted {
             return Err(error);
         }
+    }
+}
+
+/// Counts a connection for its core, for as long as it is held.
+pub(super) struct ConnectionCountGuard {
+    open: Arc<[AtomicU32]>,
+    core: usize,
+}
+
+impl ConnectionCountGuard {
+    pub(super) fn take(open: &Arc<[AtomicU32]>, core: usize) -> Self {
+        open[core].fetch_add(1, Ordering::Relaxed);
+        Self { open: Arc::clone(open), core }
+    }
+}
+
+impl Drop for ConnectionCountGuard {
+    fn drop(&mut self) {
+        self.open[self.core].fetch_sub(1, Ordering::Relaxed);
     }
 }
 

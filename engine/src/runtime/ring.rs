@@ -30,7 +30,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use super::blocking::on_thread;
-use super::doorbell::Core;
+use super::doorbell::DoorbellWaiters;
 use operation::{Slot, Step, length_u32};
 use submitter::{PendingWakeups, Submitter};
 
@@ -76,7 +76,8 @@ impl Ring {
     /// Opens a file by `open`, on the thread that will do all with it; `facts` is what else the caller
     /// wants to know from there.
     pub(super) async fn open<T, E>(
-        core: &Core,
+        rings: &Rings,
+        waiters: &DoorbellWaiters,
         name: String,
         open: impl FnOnce() -> Result<(File, T), E> + Send + 'static,
     ) -> io::Result<Result<(Rc<Self>, T), E>>
@@ -84,8 +85,8 @@ impl Ring {
         T: Send + 'static,
         E: Send + 'static,
     {
-        let home = Arc::clone(&core.signal);
-        let opened = on_thread(core, name, move |report| {
+        let home = waiters.doorbell();
+        let opened = on_thread(waiters, name, move |report| {
             let (file, facts) = match open() {
                 Ok(opened) => opened,
                 Err(error) => return drop(report.send(Ok(Err(error)))),
@@ -101,9 +102,9 @@ impl Ring {
         Ok(opened.await??.map(|(submitter, file, facts)| {
             let ring = Rc::new(Self {
                 file,
-                table: RefCell::new(Table::new(submitter, Rc::clone(&core.rings.sleepers))),
+                table: RefCell::new(Table::new(submitter, Rc::clone(&rings.sleepers))),
             });
-            core.rings.all.borrow_mut().push(Rc::downgrade(&ring));
+            rings.all.borrow_mut().push(Rc::downgrade(&ring));
             (ring, facts)
         }))
     }

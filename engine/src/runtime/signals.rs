@@ -5,14 +5,13 @@
 //! other thread is started: threads inherit what is blocked.
 
 use std::future::poll_fn;
-use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
-use std::thread;
+use std::{io, thread};
 
 use super::GlommioRuntime;
-use super::doorbell::Signal as Doorbell;
+use super::doorbell::Doorbell;
 
 /// The signals that ask this process to end.
 pub struct Signals {
@@ -55,10 +54,10 @@ impl Signals {
     /// Ends when one of the signals has arrived, also before the call. Each call takes one signal,
     /// so a second one can be told from the first. One core waits at a time: the one that began last.
     pub async fn arrived(&self, runtime: &GlommioRuntime) {
-        let doorbell = Arc::clone(&runtime.core.signal);
+        let doorbell = Arc::clone(&runtime.core.doorbell);
         *self.shared.listener.lock().expect("nobody panics with it") = Some(doorbell);
         poll_fn(|context| {
-            runtime.core.wake_at_bell(context.waker());
+            runtime.core.waiters.register(context.waker());
             let arrived = &self.shared.arrived;
             let taken = arrived
                 .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |count| count.checked_sub(1));

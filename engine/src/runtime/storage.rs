@@ -88,7 +88,11 @@ impl DirectStorage {
         open: fn(&Path) -> Result<(File, FileProperties)>,
     ) -> Result<Self> {
         let at = path.to_path_buf();
-        let opened = Ring::open(&runtime.core, thread_name(path), move || open(&at)).await;
+        let opened =
+            Ring::open(&runtime.core.rings, &runtime.core.waiters, thread_name(path), move || {
+                open(&at)
+            })
+            .await;
         let (ring, facts) = opened.map_err(|error| {
             let known = super::limits::explain(&error);
             let remedy = known.map_or("Check the limits of this process", |known| known.remedy);

@@ -15,7 +15,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use super::doorbell::Core;
+use super::affinity::CoreId;
 
 #[derive(Default)]
 pub(super) struct Tasks {
@@ -24,38 +24,28 @@ pub(super) struct Tasks {
     closed: Cell<bool>,
 }
 
-struct Task {
+pub(super) struct Task {
     /// `None` once it ended or was dropped.
     future: RefCell<Option<Pin<Box<dyn Future<Output = ()>>>>>,
     /// Set at the first poll; glommio uses one waker for all the life of a task.
     waker: OnceCell<Waker>,
 }
 
-/// Runs `future` as a task of its own. On a core that is about to end it is dropped.
-pub(super) fn spawn(core: &Rc<Core>, future: impl Future<Output = ()> + 'static) {
-    if core.tasks.closed.get() {
-        return;
-    }
-    let task =
-        Rc::new(Task { future: RefCell::new(Some(Box::pin(future))), waker: OnceCell::new() });
-    let slot = core.tasks.insert(Rc::clone(&task));
-    let core = Rc::clone(core);
-    let shell = poll_fn(move |context| {
-        if task.waker.set(context.waker().clone()).is_ok() {
-            context.waker().wake_by_ref(); // The first poll is inside `spawn`.
-            return Poll::Pending;
-        }
-        core.signal.beat();
-        if task.poll(&core, context).is_pending() {
-            return Poll::Pending;
-        }
-        core.tasks.remove(slot);
-        Poll::Ready(())
-    });
-    glommio::spawn_local(shell).detach();
-}
-
 impl Tasks {
+    /// Returns the new task and its slot, or `None` after [`Self::close`].
+    pub(super) fn add(
+        &self,
+        future: impl Future<Output = ()> + 'static,
+    ) -> Option<(Rc<Task>, usize)> {
+        if self.closed.get() {
+            return None;
+        }
+        let task =
+            Rc::new(Task { future: RefCell::new(Some(Box::pin(future))), waker: OnceCell::new() });
+        let slot = self.insert(Rc::clone(&task));
+        Some((task, slot))
+    }
+
     fn insert(&self, task: Rc<Task>) -> usize {
         let mut slots = self.slots.borrow_mut();
         if let Some(slot) = self.free.borrow_mut().pop() {
@@ -66,7 +56,7 @@ impl Tasks {
         slots.len() - 1
     }
 
-    fn remove(&self, slot: usize) {
+    pub(super) fn remove(&self, slot: usize) {
         // After `close` the list is empty and numbers mean nothing.
         if let Some(place) = self.slots.borrow_mut().get_mut(slot) {
             *place = None;
@@ -75,7 +65,7 @@ impl Tasks {
     }
 
     /// Drops every task, and lets in no more.
-    pub(super) fn close(&self, core: &Core) {
+    pub(super) fn close(&self, core: CoreId) {
         self.closed.set(true);
         let tasks = self.slots.take();
         for task in tasks.into_iter().flatten() {
@@ -88,7 +78,12 @@ impl Tasks {
 }
 
 impl Task {
-    fn poll(&self, core: &Core, context: &mut Context<'_>) -> Poll<()> {
+    /// Stores the waker, and returns whether this is the first poll.
+    pub(super) fn set_waker(&self, waker: &Waker) -> bool {
+        self.waker.set(waker.clone()).is_ok()
+    }
+
+    pub(super) fn poll(&self, core: CoreId, context: &mut Context<'_>) -> Poll<()> {
         let polled = {
             let mut place = self.future.borrow_mut();
             let Some(future) = place.as_mut() else { return Poll::Ready(()) };
@@ -103,7 +98,7 @@ impl Task {
         Poll::Ready(())
     }
 
-    fn end(&self, core: &Core) {
+    fn end(&self, core: CoreId) {
         let future = self.future.borrow_mut().take();
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| drop(future))) {
             report(core, &*panic);
@@ -111,9 +106,9 @@ impl Task {
     }
 }
 
-fn report(core: &Core, panic: &(dyn Any + Send)) {
+fn report(core: CoreId, panic: &(dyn Any + Send)) {
     let reason = panic_text(panic);
-    tracing::error!(core = core.id.0, reason, "a task panicked and was ended");
+    tracing::error!(core = core.0, reason, "a task panicked and was ended");
 }
 
 /// What a panic said, as far as it was text.

@@ -1,9 +1,11 @@
 //! The seams on a running core: clock, random, spawn; and what start and join report.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, mpsc};
+use std::task::Poll;
 
+use super::affinity;
 use super::*;
 
 /// Runs `main` on a core of its own and hands out its result.
@@ -88,7 +90,7 @@ fn cores_run_on_their_own_processors() {
     let running = start(&options, move |runtime| {
         let seen = Arc::clone(&counted);
         async move {
-            let allowed = cores::allowed_processors().expect("a mask");
+            let allowed = affinity::allowed_processors().expect("a mask");
             assert_eq!(allowed, [runtime.core.cpu]);
             seen.fetch_add(1, Ordering::Relaxed);
         }

@@ -21,13 +21,12 @@
 //! defect can strand a task on a previously idle core before any beat. Stranded work waits at most
 //! 40 ms on an active core and 200 ms on an idle one, plus 20 ms for each recurrence.
 
-use std::io;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
-use super::cores::CoreId;
-use super::doorbell::Signal;
+use super::affinity::CoreId;
+use super::doorbell::Doorbell;
 
 const TICK: Duration = Duration::from_millis(20);
 /// Also the silence after which a core counts as idle.
@@ -38,12 +37,12 @@ const STUCK_AFTER_LOOKS: u32 = 50;
 const INTERRUPT: libc::c_int = libc::SIGURG;
 
 /// Starts the watching thread. It ends when all cores have.
-pub(super) fn watch(signals: Vec<(CoreId, Arc<Signal>)>) -> io::Result<()> {
+pub(super) fn watch(doorbells: Vec<(CoreId, Arc<Doorbell>)>) -> io::Result<()> {
     install_interrupt()?;
-    let mut watched: Vec<WatchedCore> = signals.into_iter().map(WatchedCore::new).collect();
+    let mut watched: Vec<WatchedCore> = doorbells.into_iter().map(WatchedCore::new).collect();
     let body = move || {
         let mut pause = TICK;
-        while watched.iter().any(|core| !core.signal.has_ended()) {
+        while watched.iter().any(|core| !core.doorbell.has_ended()) {
             thread::sleep(pause);
             let mut in_use = false;
             for core in &mut watched {
@@ -58,7 +57,7 @@ pub(super) fn watch(signals: Vec<(CoreId, Arc<Signal>)>) -> io::Result<()> {
 
 struct WatchedCore {
     core: CoreId,
-    signal: Arc<Signal>,
+    doorbell: Arc<Doorbell>,
     beats: u64,
     silent: Duration,
     since_asked: Duration,
@@ -66,15 +65,15 @@ struct WatchedCore {
 }
 
 impl WatchedCore {
-    fn new((core, signal): (CoreId, Arc<Signal>)) -> Self {
+    fn new((core, doorbell): (CoreId, Arc<Doorbell>)) -> Self {
         let zero = Duration::ZERO;
-        Self { core, signal, beats: 0, silent: zero, since_asked: zero, looks_unanswered: 0 }
+        Self { core, doorbell, beats: 0, silent: zero, since_asked: zero, looks_unanswered: 0 }
     }
 
     /// One look, `paused` after the last; true while the core is in use or does not answer.
     fn look(&mut self, paused: Duration) -> bool {
-        let Some(thread) = self.signal.thread() else { return false };
-        let beats = self.signal.beats();
+        let Some(thread) = self.doorbell.thread() else { return false };
+        let beats = self.doorbell.beats();
         if beats != self.beats {
             self.beats = beats;
             self.silent = Duration::ZERO;
@@ -84,20 +83,20 @@ impl WatchedCore {
         let fell_silent = self.silent.is_zero();
         self.silent += paused;
         self.since_asked += paused;
-        if self.signal.is_asked() {
+        if self.doorbell.is_asked() {
             self.insist(thread);
             return true;
         }
         self.looks_unanswered = 0;
         if fell_silent || self.since_asked >= IDLE_TICK {
-            self.signal.ask();
+            self.doorbell.ask();
             self.since_asked = Duration::ZERO;
         }
         self.silent < IDLE_TICK
     }
 
     fn insist(&mut self, thread: libc::pid_t) {
-        self.signal.ring();
+        self.doorbell.ring();
         interrupt(thread);
         self.looks_unanswered = self.looks_unanswered.saturating_add(1);
         if self.looks_unanswered == STUCK_AFTER_LOOKS {

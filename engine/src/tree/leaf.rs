@@ -6,8 +6,9 @@ use std::rc::Rc;
 
 use super::page::Page;
 use super::{Row, Table};
-use crate::format::{Fields, MalformedEntry, put_length_prefixed, put_number};
-use crate::record::{read_u32, read_u64};
+use crate::encoding::{
+    Fields, MalformedEntry, put_length_prefixed, put_number, read_u32, read_u64,
+};
 
 /// From one row that is whole to the next.
 const ROWS_APART: usize = 16;

@@ -8,7 +8,7 @@
 use std::cell::Cell;
 
 use crate::checksum::crc64;
-use crate::record::{read_u32, read_u64};
+use crate::encoding::{read_u32, read_u64};
 use crate::units::{BLOCK_BYTES, BlockCount};
 
 const HEADER_BYTES: usize = 12;

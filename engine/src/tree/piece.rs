@@ -11,7 +11,8 @@ use super::filter::{self, Probe};
 use super::page::{self, Page};
 use super::{Row, Subject, TreeLookupError, is_sought, leaf};
 use crate::buffer::Buffer;
-use crate::format::{Extent, Fields, MalformedEntry, put_length_prefixed, put_number};
+use crate::encoding::{Fields, MalformedEntry, put_length_prefixed, put_number};
+use crate::format::Extent;
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex};
 
 /// Blocks per sequential read or write.

@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use super::Subject;
 use super::piece::Piece;
-use crate::format::{Fields, MalformedEntry, put_length_prefixed, put_number};
+use crate::encoding::{Fields, MalformedEntry, put_length_prefixed, put_number};
 use crate::units::BlockCount;
 
 /// Runs of about the same length that are merged into one: a row is written anew each time the tree grows by this.

@@ -10,7 +10,7 @@ use super::piece::{self, BLOCKS_AT_ONCE, MissingPage};
 use super::run::Run;
 use super::skip::SkipState;
 use super::{Row, Subject, Table, Tree, TreeLookupError};
-use crate::format::MalformedEntry;
+use crate::encoding::MalformedEntry;
 
 /// Rows per batch, which take a few hundred microseconds.
 pub const ROWS_AT_ONCE: usize = 512;

@@ -13,21 +13,19 @@
 use std::cell::RefCell;
 use std::fs::File;
 use std::future::poll_fn;
-use std::io;
-use std::os::fd::AsRawFd;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use crossbeam_queue::ArrayQueue;
 use futures_util::task::AtomicWaker;
 use io_uring::types::Fd;
 use io_uring::{IoUring, cqueue, opcode, squeue};
 
-use super::super::doorbell::{Signal, add_to_eventfd, eventfd};
+use super::super::doorbell::{Doorbell, add_to_eventfd, eventfd};
 
 /// Operations of a drive that its thread and the kernel have at a time.
 pub(super) const AT_ONCE_MAX: usize = 256;
@@ -48,7 +46,7 @@ struct Shared {
     /// The thread is about to sleep, or does.
     asleep: AtomicBool,
     ending: AtomicBool,
-    home: Arc<Signal>,
+    home: Arc<Doorbell>,
 }
 
 /// The core's end. When it is dropped, the thread closes the file and ends.
@@ -96,7 +94,7 @@ pub(super) struct PendingWakeups {
 }
 
 impl PendingWakeups {
-    pub(super) fn wake(&self) {
+    fn wake(&self) {
         self.threads.borrow_mut().drain(..).for_each(|thread| add_to_eventfd(&thread.bell, 1));
     }
 
@@ -120,7 +118,7 @@ pub(super) struct SubmitterThread {
 }
 
 /// Must be called on the thread that is to serve.
-pub(super) fn make(home: Arc<Signal>) -> io::Result<(Submitter, SubmitterThread)> {
+pub(super) fn make(home: Arc<Doorbell>) -> io::Result<(Submitter, SubmitterThread)> {
     let shared = Arc::new(Shared {
         entries: ArrayQueue::new(AT_ONCE_MAX),
         answers: ArrayQueue::new(AT_ONCE_MAX),
@@ -212,6 +210,3 @@ impl SubmitterThread {
         }
     }
 }
-
-#[cfg(test)]
-mod cost;

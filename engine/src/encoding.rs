@@ -1,6 +1,6 @@
-//! Variable-length encodings of integers and byte strings, for index rows.
+//! Encodings of integers and byte strings that all stored structures share: fixed-width
+//! little-endian, and variable-length for index rows.
 
-use super::{Fields, MalformedEntry};
 use crate::units::BlockIndex;
 
 /// Appends a number: seven bits in each byte, the lowest first; the eighth says that another byte follows.
@@ -23,7 +23,53 @@ pub fn put_id(out: &mut Vec<u8>, id: u128) {
     put_length_prefixed(out, &id.to_le_bytes()[..16 - id.leading_zeros() as usize / 8]);
 }
 
+/// The bytes are not an entry.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("malformed entry: {0}")]
+pub struct MalformedEntry(pub &'static str);
+
+/// A cursor over encoded fields.
+pub struct Fields<'a> {
+    rest: &'a [u8],
+}
+
 impl<'a> Fields<'a> {
+    pub fn of(rest: &'a [u8]) -> Self {
+        Self { rest }
+    }
+
+    pub fn remaining(&self) -> usize {
+        self.rest.len()
+    }
+    pub fn is_empty(&self) -> bool {
+        self.rest.is_empty()
+    }
+    #[inline]
+    pub fn take(&mut self, count: usize) -> Result<&'a [u8], MalformedEntry> {
+        let (taken, rest) = self.rest.split_at_checked(count).ok_or(MalformedEntry("length"))?;
+        self.rest = rest;
+        Ok(taken)
+    }
+    pub fn rest(&mut self) -> &'a [u8] {
+        std::mem::take(&mut self.rest)
+    }
+    #[inline]
+    pub fn u8(&mut self) -> Result<u8, MalformedEntry> {
+        Ok(self.take(1)?[0])
+    }
+    pub fn u16(&mut self) -> Result<u16, MalformedEntry> {
+        Ok(read_u16(self.take(2)?, 0))
+    }
+    pub fn u32(&mut self) -> Result<u32, MalformedEntry> {
+        Ok(read_u32(self.take(4)?, 0))
+    }
+    pub fn u64(&mut self) -> Result<u64, MalformedEntry> {
+        Ok(read_u64(self.take(8)?, 0))
+    }
+    pub fn u128(&mut self) -> Result<u128, MalformedEntry> {
+        Ok(read_u128(self.take(16)?, 0))
+    }
+
     /// See [`put_number`].
     #[inline(always)]
     pub fn number<T: TryFrom<u64>>(&mut self) -> Result<T, MalformedEntry> {
@@ -70,4 +116,20 @@ impl<'a> Fields<'a> {
             Err(_) => Ok(stored.iter().rfold(0, |id, byte| id << 8 | u128::from(*byte))),
         }
     }
+}
+
+pub(crate) fn read_u16(bytes: &[u8], at: usize) -> u16 {
+    u16::from_le_bytes(bytes[at..at + 2].try_into().expect("two bytes"))
+}
+
+pub(crate) fn read_u32(bytes: &[u8], at: usize) -> u32 {
+    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
+}
+
+pub(crate) fn read_u64(bytes: &[u8], at: usize) -> u64 {
+    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
+}
+
+pub(crate) fn read_u128(bytes: &[u8], at: usize) -> u128 {
+    u128::from_le_bytes(bytes[at..at + 16].try_into().expect("sixteen bytes"))
 }

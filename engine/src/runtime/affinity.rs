@@ -1,0 +1,48 @@
+//! Core numbers, and the CPU affinity of threads.
+
+use std::io;
+use std::os::unix::thread::JoinHandleExt;
+
+use futures_util::FutureExt;
+
+/// Number of a core in this process, from 0.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct CoreId(pub u16);
+
+/// The processors that this process may run on, ascending.
+pub fn allowed_processors() -> io::Result<Vec<usize>> {
+    // SAFETY: an all-zero set is a valid, empty one.
+    let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
+    // SAFETY: `set` is valid for its size.
+    let code = unsafe { libc::sched_getaffinity(0, size_of_val(&set), &raw mut set) };
+    if code != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    let limit = usize::try_from(libc::CPU_SETSIZE).expect("a small constant");
+    // SAFETY: the index is below the size of the set.
+    Ok((0..limit).filter(|&cpu| unsafe { libc::CPU_ISSET(cpu, &set) }).collect())
+}
+
+/// Lets a thread run on all processors of this process but one. A wish: where there is no other, it stays. The thread
+/// must not have ended, or it is the caller who is moved.
+pub(super) fn keep_off(thread: &std::thread::JoinHandle<()>, cpu: usize) {
+    // SAFETY: an all-zero set is a valid, empty one, and valid for its size; `cpu` came from a set of this size; the
+    // thread is neither joined nor detached while its handle is borrowed.
+    unsafe {
+        let mut set: libc::cpu_set_t = std::mem::zeroed();
+        libc::sched_getaffinity(libc::getpid(), size_of_val(&set), &raw mut set);
+        libc::CPU_CLR(cpu, &mut set);
+        libc::pthread_setaffinity_np(thread.as_pthread_t(), size_of_val(&set), &raw const set);
+    }
+}
+
+/// Pins the calling thread.
+pub(super) fn pin_to(cpu: usize) -> io::Result<()> {
+    // SAFETY: an all-zero set is a valid, empty one.
+    let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
+    // SAFETY: `cpu` came from a set of this size.
+    unsafe { libc::CPU_SET(cpu, &mut set) };
+    // SAFETY: `set` is valid for its size.
+    let code = unsafe { libc::sched_setaffinity(0, size_of_val(&set), &raw const set) };
+    if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
