@@ -124,6 +124,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::runtime::tests::{HANG_TIMEOUT, reserve_port};
     use crate::runtime::{Options, start};
     use crate::seam::Clock;
 
@@ -175,9 +176,7 @@ mod tests {
         let inlets: Vec<_> = inlets.into_iter().map(Some).collect();
         let inlets = Arc::new(Mutex::new(inlets));
         // Every core binds the same port, so it has to be known before.
-        let free = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let address = free.local_addr().expect("its address");
-        drop(free);
+        let (_reserved, address) = reserve_port();
         let seen = spread.clone();
         let counted = Arc::new(AtomicU32::new(0));
         let running = start(&Options::new(CORES, 1 << 20), move |runtime| {
@@ -193,16 +192,19 @@ mod tests {
                 while spread.open().count() < usize::from(CORES) {
                     runtime.sleep(Duration::from_millis(1)).await;
                 }
+                let all = || spread.open().map(|(_, open)| open as usize).sum::<usize>();
                 let mut clients = Vec::new();
                 if core == 0 {
                     for _ in 0..CONNECTIONS {
-                        let limit = Duration::from_secs(5);
-                        let client = TcpStream::connect(address, limit).await;
+                        let client = TcpStream::connect(address, HANG_TIMEOUT).await;
                         clients.push(client.expect("connected"));
+                        // One at a time: cores that accept concurrently may choose the same target.
+                        while all() < clients.len() {
+                            runtime.sleep(Duration::from_millis(1)).await;
+                        }
                     }
                 }
                 // Until every connection has arrived where it is served.
-                let all = || spread.open().map(|(_, open)| open as usize).sum::<usize>();
                 let own = || spread.open().nth(core).map(|(_, open)| open as usize);
                 while all() < CONNECTIONS || own() != Some(served.borrow().len()) {
                     runtime.sleep(Duration::from_millis(1)).await;

@@ -366,10 +366,8 @@ mod tests {
     use futures_util::FutureExt;
     use futures_util::future::{Either, join, join_all, select};
 
-    use super::super::tests::on_one_core;
+    use super::super::tests::{HANG_TIMEOUT, on_one_core, reserve_port};
     use super::*;
-
-    const LIMIT: Duration = Duration::from_secs(5);
 
     fn any_port() -> SocketAddr {
         "127.0.0.1:0".parse().expect("an address")
@@ -384,7 +382,7 @@ mod tests {
         listener.serve(runtime, move |stream| {
             let _ = sender.take().expect("one connection").send(stream);
         });
-        let connected = TcpStream::connect(address, LIMIT).await.expect("connected");
+        let connected = TcpStream::connect(address, HANG_TIMEOUT).await.expect("connected");
         (accepted.await.expect("accepted"), connected)
     }
 
@@ -499,21 +497,23 @@ mod tests {
         on_one_core(|runtime| async move {
             let waits = Rc::new(Cell::new(0));
             for _ in 0..20 {
-                let listener = Listener::bind(&runtime, any_port()).expect("bound");
-                let address = listener.local_address();
+                let (_reserved, address) = reserve_port();
+                let listener = Listener::bind(&runtime, address).expect("bound");
                 let listening = listener.serve(&runtime, drop);
                 let clients = (0..40).map(|_| async {
-                    let Ok(stream) = TcpStream::connect(address, LIMIT).await else { return };
+                    let Ok(stream) = TcpStream::connect(address, HANG_TIMEOUT).await else {
+                        return;
+                    };
                     let mut byte = [0];
                     let reading = std::pin::pin!(stream.read(&mut byte));
-                    let limit = std::pin::pin!(runtime.sleep(LIMIT));
+                    let limit = std::pin::pin!(runtime.sleep(HANG_TIMEOUT));
                     if matches!(select(reading, limit).await, Either::Right(_)) {
                         waits.set(waits.get() + 1);
                     }
                 });
                 let (_, ended) = join(join_all(clients), listening.end()).await;
                 ended.expect("it listened");
-                let refused = TcpStream::connect(address, LIMIT).await.map(drop);
+                let refused = TcpStream::connect(address, HANG_TIMEOUT).await.map(drop);
                 assert_eq!(refused.expect_err("refused").kind(), io::ErrorKind::ConnectionRefused);
             }
             assert_eq!(waits.get(), 0, "connections were accepted and never closed");
@@ -522,12 +522,9 @@ mod tests {
 
     #[test]
     fn nobody_listening_is_refused() {
-        on_one_core(|runtime| async move {
-            let address = {
-                let listener = Listener::bind(&runtime, any_port()).expect("bound");
-                listener.local_address()
-            };
-            let refused = TcpStream::connect(address, LIMIT).await.map(drop);
+        on_one_core(|_| async move {
+            let (_reserved, address) = reserve_port();
+            let refused = TcpStream::connect(address, HANG_TIMEOUT).await.map(drop);
             assert_eq!(refused.expect_err("refused").kind(), io::ErrorKind::ConnectionRefused);
         });
     }

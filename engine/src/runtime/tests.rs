@@ -1,23 +1,53 @@
 //! The seams on a running core: clock, random, spawn; and what start and join report.
 
 use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, mpsc};
 use std::task::Poll;
 
+use futures_channel::oneshot;
+use socket2::{Domain, Socket, Type};
+
 use super::affinity;
 use super::*;
 
-/// Runs `main` on a core of its own and hands out its result.
+/// Turns a hang into a failure. No passing test waits this long, even on a loaded machine.
+pub(super) const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Reserves a loopback port for as long as the returned socket lives. The port refuses connections
+/// unless a [`net::Listener`] binds it too.
+///
+/// Closing a listener would not do: another test may take its port, and a child process that
+/// another test has just forked keeps it listening until the exec.
+pub(super) fn reserve_port() -> (Socket, SocketAddr) {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+    socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).expect("a free port");
+    socket.set_reuse_port(true).expect("the port can be shared");
+    let address = socket.local_addr().expect("bound").as_socket().expect("a TCP address");
+    (socket, address)
+}
+
+/// Runs `main` on a new core and returns its result.
 pub(super) fn on_one_core<T, F, Fut>(main: F) -> T
 where
     T: Send + 'static,
     F: Fn(GlommioRuntime) -> Fut + Clone + Send + 'static,
     Fut: Future<Output = T> + 'static,
 {
+    on_one_core_with(&Options::new(1, 8 << 20), main)
+}
+
+fn on_one_core_with<T, F, Fut>(options: &Options, main: F) -> T
+where
+    T: Send + 'static,
+    F: Fn(GlommioRuntime) -> Fut + Clone + Send + 'static,
+    Fut: Future<Output = T> + 'static,
+{
     let (sender, receiver) = mpsc::channel();
-    let options = Options::new(1, 8 << 20);
-    let running = start(&options, move |runtime| {
+    let running = start(options, move |runtime| {
         let (main, sender) = (main.clone(), sender.clone());
         async move {
             let result = main(runtime).await;
@@ -47,8 +77,12 @@ fn time_passes_and_random_numbers_differ() {
 #[test]
 fn a_panicking_task_ends_alone() {
     let survived = on_one_core(|runtime| async move {
-        runtime.spawn(async { panic!("on purpose") });
-        runtime.sleep(Duration::from_millis(5)).await;
+        let (sender, unwound) = oneshot::channel::<()>();
+        runtime.spawn(async move {
+            let _sender = sender;
+            panic!("on purpose")
+        });
+        unwound.await.expect_err("the panic drops the sender");
         true
     });
     assert!(survived);
@@ -72,12 +106,18 @@ fn a_waiting_buffer_is_woken_from_another_thread() {
         while let Some(buffer) = runtime.arena().take(Arena::BUFFER_MAX) {
             taken.push(buffer);
         }
-        #[expect(clippy::disallowed_methods, reason = "a thread that is no core")]
-        std::thread::spawn(move || {
-            std::thread::sleep(Duration::from_millis(20));
-            drop(taken);
+        let mut waiting = pin!(runtime.arena().take_or_wait(Arena::BUFFER_MAX));
+        let mut taken = Some(taken);
+        let buffer = poll_fn(|context| {
+            let polled = waiting.as_mut().poll(context);
+            if let Some(taken) = taken.take() {
+                assert!(polled.is_pending(), "the arena is exhausted");
+                #[expect(clippy::disallowed_methods, reason = "a thread that is no core")]
+                std::thread::spawn(move || drop(taken));
+            }
+            polled
         });
-        runtime.arena().take_or_wait(Arena::BUFFER_MAX).await.length_blocks()
+        buffer.await.length_blocks()
     });
     assert_eq!(blocks, Arena::BUFFER_MAX);
 }
@@ -124,7 +164,12 @@ fn thread_time() -> Duration {
 /// Two tasks that never wait for anything else share the core with a third that waits for I/O.
 #[test]
 fn a_sleep_of_nothing_lets_io_in() {
-    let waited = on_one_core(|runtime| async move {
+    // Starved I/O would leave the tasks spinning until this timer fires. That shows in CPU time,
+    // which unlike wall time does not depend on the machine's load.
+    let options =
+        Options { preempt_timer: Some(Duration::from_secs(2)), ..Options::new(1, 8 << 20) };
+    let (_reserved, address) = reserve_port();
+    let (used, yields) = on_one_core_with(&options, move |runtime| async move {
         let stop = Rc::new(Cell::new(false));
         let yields = Rc::new(Cell::new(0));
         for _ in 0..2 {
@@ -136,20 +181,25 @@ fn a_sleep_of_nothing_lets_io_in() {
                 }
             });
         }
-        let listener = net::Listener::bind(&runtime, "127.0.0.1:0".parse().expect("an address"));
-        let address = listener.expect("bound").local_address();
-        let before = runtime.now();
+        let before = thread_time();
         for _ in 0..10 {
-            let refused = net::TcpStream::connect(address, Duration::from_secs(5)).await;
-            assert!(refused.is_err(), "the listener is gone");
+            let refused = net::TcpStream::connect(address, HANG_TIMEOUT).await;
+            assert!(refused.is_err(), "nothing listens");
         }
         runtime.sleep(Duration::from_millis(20)).await;
+        let used = thread_time() - before;
+        // A yield must be quick. Other processes may take all of an interval, so the best one counts.
+        for _ in 0..100 {
+            yields.set(0);
+            runtime.sleep(Duration::from_millis(20)).await;
+            if yields.get() > 100 {
+                break;
+            }
+        }
         stop.set(true);
-        (runtime.now().since(before), yields.get())
+        (used, yields.get())
     });
-    let (waited, yields) = waited;
-    println!("{yields} yields in {waited:?}");
-    assert!(waited < Duration::from_millis(500), "{waited:?}");
+    assert!(used < Duration::from_millis(500), "{used:?}");
     assert!(yields > 100, "{yields}");
 }
 
@@ -185,8 +235,10 @@ fn tasks_that_wait_are_dropped_with_their_core() {
         async move {
             for kind in 0..3 {
                 let (guard, clock) = (Dropped(Arc::clone(&dropped)), runtime.clone());
+                let (report_start, started) = oneshot::channel();
                 runtime.spawn(async move {
                     let _guard = guard;
+                    report_start.send(()).expect("the test waits");
                     match kind {
                         0 => std::future::pending::<()>().await,
                         1 => clock.sleep(Duration::from_secs(1000)).await,
@@ -199,8 +251,8 @@ fn tasks_that_wait_are_dropped_with_their_core() {
                         }
                     }
                 });
+                started.await.expect("the task starts");
             }
-            runtime.sleep(Duration::from_millis(5)).await;
         }
     });
     assert_eq!(dropped.load(Ordering::Relaxed), 3);
@@ -226,7 +278,7 @@ fn starting_and_ending_cores_leaves_no_descriptors_of_ours() {
         round();
     }
     // The watching threads hold the bells until they notice the end.
-    for _ in 0..200 {
+    for _ in 0..HANG_TIMEOUT.as_millis() / 20 {
         if open() <= before + 40 {
             return;
         }

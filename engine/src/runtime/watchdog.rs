@@ -133,17 +133,19 @@ mod tests {
 
     use super::super::{Options, start};
     use super::*;
+    use crate::runtime::tests::HANG_TIMEOUT;
     use crate::seam::{Clock, Spawn};
 
     /// In the environment of a child: `with` or `without` the watchdog.
     const ROLE: &str = "BASALT_TEST_WATCHDOG";
     const NAME: &str = "runtime::watchdog::tests::lost_wakeups_happen_and_the_kick_cures_them";
-    /// A child that runs longer hangs. Undisturbed, 60 rounds take a tenth of a second; those with
-    /// the watchdog get more time, since each cure costs up to 60 ms.
+    /// A child without the watchdog that runs longer counts as hung. Its work takes 0.1 s.
     const HANGS_AFTER: Duration = Duration::from_secs(4);
-    const HANGS_AFTER_WITH: Duration = Duration::from_secs(20);
-    const CHILDREN: usize = 20;
-    const AT_ONCE: usize = 10;
+    /// Children that run concurrently.
+    const BATCH: usize = 10;
+    const BATCHES_WITH: usize = 2;
+    /// The defect is a race, so batches run until it has occurred.
+    const BATCHES_WITHOUT_MAX: usize = 30;
 
     /// Children with a preempt timer that fires about as soon as it is armed, each doing short
     /// bursts of work. Without the kick some sleep for ever; with it none does.
@@ -154,11 +156,11 @@ mod tests {
             Ok("without") => return short_bursts(false),
             _ => {}
         }
-        let hung_with = count_hung("with", HANGS_AFTER_WITH);
-        let hung_without = count_hung("without", HANGS_AFTER);
-        println!("hung: {hung_without} of {CHILDREN} without the kick, {hung_with} with it");
-        assert_eq!(hung_with, 0, "the kick did not cure every lost wake-up");
-        assert!(hung_without > 0, "the defect was not provoked: this test shows nothing");
+        for _ in 0..BATCHES_WITH {
+            assert_eq!(count_hung("with", HANG_TIMEOUT), 0, "the watchdog missed a lost wake-up");
+        }
+        let is_provoked = (0..BATCHES_WITHOUT_MAX).any(|_| count_hung("without", HANGS_AFTER) > 0);
+        assert!(is_provoked, "the defect was not provoked: this test shows nothing");
     }
 
     fn short_bursts(watchdog: bool) {
@@ -178,15 +180,12 @@ mod tests {
 
     #[expect(clippy::disallowed_methods, reason = "a time-out for other processes")]
     fn count_hung(role: &str, limit: Duration) -> usize {
-        let mut hung = 0;
-        for _ in 0..CHILDREN / AT_ONCE {
-            let started = Instant::now();
-            let children: Vec<Child> = (0..AT_ONCE).map(|_| child(role)).collect();
-            for child in children {
-                hung += usize::from(hangs(child, || started.elapsed() > limit));
-            }
-        }
-        hung
+        let children: Vec<Child> = (0..BATCH).map(|_| child(role)).collect();
+        let started = Instant::now();
+        children
+            .into_iter()
+            .map(|child| usize::from(hangs(child, || started.elapsed() > limit)))
+            .sum()
     }
 
     fn child(role: &str) -> Child {
@@ -201,10 +200,13 @@ mod tests {
 
     /// Whether the child had to be ended.
     fn hangs(mut child: Child, too_late: impl Fn() -> bool) -> bool {
-        while !too_late() {
+        loop {
             if let Some(status) = child.try_wait().expect("a child") {
                 assert!(status.success(), "a child failed: {status}");
                 return false;
+            }
+            if too_late() {
+                break;
             }
             thread::sleep(Duration::from_millis(5));
         }

@@ -99,12 +99,16 @@ fn dropped_futures_keep_their_buffers_until_the_kernel_is_done() {
             let arena = runtime.arena().clone();
             for round in 0..50 {
                 let mut kept = Vec::new();
-                for lane in 0..4 {
-                    let buffer = arena.take_or_wait(BlockCount(257)).await;
+                // All buffers first: while the test waits for one, earlier reads could complete.
+                let mut buffers = Vec::new();
+                for _ in 0..4 {
+                    buffers.push(arena.take_or_wait(BlockCount(257)).await);
+                }
+                for (index, buffer) in buffers.into_iter().enumerate() {
                     let at = BlockIndex(runtime.random_u64() % 3000);
                     let mut read = Box::pin(storage.read(at, buffer));
                     assert!(read.as_mut().now_or_never().is_none(), "a read takes time");
-                    if lane == 3 {
+                    if index == 3 {
                         kept.push(read);
                     }
                 }
