@@ -227,7 +227,7 @@ impl KeyState {
     }
 
     /// Whether a listing must look at the key: anything but a certified tombstone with no record
-    /// above. Delete markers count where `markers` says so, forwarding records where `seals` does.
+    /// above. Delete markers count where `markers` says so, forwarding records where `forwarded` does.
     pub fn may_be_live(&self, markers: bool, forwarded: bool) -> bool {
         let last = self.slots.iter().rev().find_map(|state| {
             state.accepted.as_ref().map(|(_, record)| (state.certified, record.kind()))

@@ -188,7 +188,7 @@ impl Region {
         if start == libc::MAP_FAILED {
             return Err(io::Error::last_os_error());
         }
-        // SAFETY: the range was mapped above. Huge pages are a wish; the answer does not matter.
+        // SAFETY: the range was mapped above. Huge pages are only a hint, so the result is ignored.
         unsafe { libc::madvise(start, length_bytes, libc::MADV_HUGEPAGE) };
         Ok(Box::leak(Box::new(Self {
             start: NonNull::new(start.cast()).expect("a mapping is not at address zero"),

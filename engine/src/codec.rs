@@ -25,7 +25,7 @@ pub const REED_SOLOMON: u8 = 1;
 /// the prefix of the parity, so that any aligned byte range of the pieces can be rebuilt alone.
 pub const PIECE_ALIGN_BYTES: usize = 64;
 
-/// Fewer than `data_shards` pieces are at hand.
+/// Fewer than `data_shards` pieces are available.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("too few shards to decode: {present} available, {needed} needed")]
 pub struct TooFewPieces {

@@ -129,7 +129,7 @@ fn record() -> Record {
 
 fn veiled_entry() -> Entry {
     let ([key, _], mut covered) = (encrypted_keys(), Vec::new());
-    DriveKey([0x7e; 32]).cover(&key, b"state", &mut covered);
+    DriveKey([0x7e; 32]).encrypt(&key, b"state", &mut covered);
     Entry::KeyVeiled { key, covered: covered.into() }
 }
 
@@ -169,7 +169,7 @@ fn the_superblock() {
     let shown = check("superblock", &superblock.encode(1));
     assert_eq!(Superblock::decode(&shown, 1), Some(superblock.clone()));
     let drive_keys =
-        DriveKeys { present: Some(DriveKey([1; 32])), former: Some(DriveKey([2; 32])) };
+        DriveKeys { present: Some(DriveKey([1; 32])), previous: Some(DriveKey([2; 32])) };
     let veiled = Superblock { format: 3, drive_keys, ..superblock }.encode(1);
     assert_eq!((&veiled[464..496], &veiled[496..528]), (&[1; 32][..], &[2; 32][..]));
     assert!(page().contains("| 464..496, 496..528 |"));

@@ -79,12 +79,14 @@ pub use scan::Selection;
 pub use scrub::{CorruptShard, ScrubOutcome, ScrubRate};
 
 /// Looks at the superblock until it is taken for overwritten.
-const SUPERBLOCK_LOOKS: usize = 3;
+const SUPERBLOCK_READ_ATTEMPTS: usize = 3;
 /// How often a drive that closes looks whether all is over.
 const CLOSE_POLL: Duration = Duration::from_millis(5);
-/// A step that failed for want of space is not tried again before this.
+/// The delay before retrying a step that ran out of space.
 const RETRY: Duration = Duration::from_secs(1);
 
+/// An open drive. Its submodules each implement one group of requests or one background job. They
+/// share one type because each changes the index, the segments and the journal in a single step.
 pub struct Drive<R: Runtime, S: Storage> {
     runtime: R,
     storage: Rc<S>,
@@ -98,12 +100,12 @@ pub struct Drive<R: Runtime, S: Storage> {
     measured_at: Cell<Moment>,
     checkpoints: JobAttempts,
     /// Held while the superblock is replaced.
-    superblock_turn: futures_util::lock::Mutex<()>,
+    superblock_lock: futures_util::lock::Mutex<()>,
     /// A checkpoint will come, if none does by itself.
     will_tidy: Cell<bool>,
     merges: JobAttempts,
     merge_steps: Progress,
-    /// By which changes are ahead of the merge that has to make room for them.
+    /// How far changes are ahead of the merge that must free space for them.
     ahead_bytes: Cell<u64>,
     discards: JobAttempts,
     compactions: JobAttempts,
@@ -121,8 +123,8 @@ pub(crate) struct State {
     /// The number that the last checkpoint was given.
     checkpoints: u64,
     /// While the drive is of format 1.
-    former: Option<Format1State>,
-    /// Where something is missing that the drive once held; and the page, if it is one.
+    format1: Option<Format1State>,
+    /// The error for data that the drive has lost, and the index page if that is what it lost.
     damage: Option<Error>,
     lost_page: Option<MissingPage>,
     /// Damaged, but every key that it can read is current ([`read_only`]).
@@ -132,7 +134,7 @@ pub(crate) struct State {
     stagings: u64,
     superseded: Superseded,
     closing: bool,
-    /// Who may open a closed bucket again. A drive that was opened anew knows of nobody.
+    /// The operation that may reopen each closed bucket. Empty after the drive is reopened.
     claims: BTreeMap<Incarnation, OperationId>,
     scrub: Scrub,
     readers: Readers,
@@ -157,7 +159,7 @@ impl State {
         });
     }
 
-    /// What the drive says of `key`, and the mutation that has to be durable before it does.
+    /// The digest of `key`, and the mutation that must be durable before it is sent.
     fn digest(&self, key: &Key) -> (Digest, u64) {
         let (digest, wait_for) = self.index.digest(key);
         let SetMap { epoch, generation, .. } = self.superblock.map;
@@ -216,7 +218,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// its copies may look as if they had nothing to do with each other: what is gone is gone at the next look, too.
     async fn check_superblock(&self, of: DriveId) -> Result<()> {
         let mut error = Error::Corrupt { what: "the superblock", at: BlockIndex(0) };
-        for _ in 0..SUPERBLOCK_LOOKS {
+        for _ in 0..SUPERBLOCK_READ_ATTEMPTS {
             let written = self.state.borrow().superblock.sequence;
             let copies = Copies::read(&*self.storage).await?;
             match copies.chosen().filter(|_| copies.are_of(of)) {
@@ -245,7 +247,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let before = last();
         let copies = Copies::read(&*self.storage).await?;
         // The next one may be on its way.
-        let newest = last() + u64::from(self.superblock_turn.try_lock().is_none());
+        let newest = last() + u64::from(self.superblock_lock.try_lock().is_none());
         let is_last = |chosen: &Superblock| {
             chosen.drive == self.id() && (before..=newest).contains(&chosen.sequence)
         };
@@ -267,7 +269,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         superblock.map.drives[usize::from(position.0)].drive == superblock.drive
     }
 
-    /// What is missing, if the whole drive is damaged. [`Self::unreadable_pages`] tells of damage to a part of its keys.
+    /// The error, if the whole drive is damaged. [`Self::unreadable_pages`] reports partial damage.
     pub fn damaged(&self) -> Option<Error> {
         self.state.borrow().damage.clone()
     }
@@ -290,8 +292,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Whether a local record references the payload and the payload is missing or not yet durable.
     pub fn lacks(&self, payload: PayloadId) -> bool {
         let mut state = self.state.borrow_mut();
-        if !state.index.recall_cached(&RequiredRows::payload(&payload)) {
-            // What stands in runs alone is durable.
+        if !state.index.load_cached_rows(&RequiredRows::payload(&payload)) {
+            // A row that exists only in runs is durable.
             return false;
         }
         let held = state.index.sound(payload).map(|held| held.mutation);
@@ -301,7 +303,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Whether this drive's shard of the payload was found corrupt.
     pub fn is_marked_corrupt(&self, payload: PayloadId) -> bool {
-        self.state.borrow().index.is_doubted(payload)
+        self.state.borrow().index.is_marked_corrupt(payload)
     }
 
     /// Why the drive is fenced, if it is.
@@ -330,23 +332,23 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Fails where nothing may change any more.
-    fn check_sound(&self) -> Result<()> {
+    fn check_writable(&self) -> Result<()> {
         self.check_open()?;
         self.damaged().map_or(Ok(()), Err)
     }
 
     fn reader(&self) -> Reader<'_, S, impl AsyncFn()> {
-        let (durable, turn) = (self.journal.durable_reached(), async || self.leave_a_turn().await);
+        let (durable, turn) = (self.journal.durable_reached(), async || self.yield_now().await);
         Reader { storage: &*self.storage, state: &self.state, durable, turn }
     }
 
-    /// Sees to it that everything is at hand that `needs` names, until the caller waits for something else.
-    async fn recall(&self, needs: &RequiredRows<'_>) -> Result<()> {
-        self.reader().recall(needs).await
+    /// Loads the rows in `needs`. They stay cached until the caller's next `await`.
+    async fn load_rows(&self, needs: &RequiredRows<'_>) -> Result<()> {
+        self.reader().load_rows(needs).await
     }
 
-    async fn recall_payload(&self, payload: PayloadId) -> Result<()> {
-        self.recall(&RequiredRows::payload(&payload)).await
+    async fn load_payload_row(&self, payload: PayloadId) -> Result<()> {
+        self.load_rows(&RequiredRows::payload(&payload)).await
     }
 
     /// Whether it was formatted and not yet marked as formed.
@@ -410,7 +412,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     ) -> Result<Reservation<R, S>> {
         let mut in_line = None;
         loop {
-            self.recall(needs).await?;
+            self.load_rows(needs).await?;
             let seen = self.journal.room_seen();
             let (entries, bytes) = bound(&self.state.borrow());
             if let Some(reservation) = self.try_reserve(needs, entries, bytes)? {
@@ -422,7 +424,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             if let Some(error) = self.checkpoints.recent_failure(self.runtime.now()) {
                 return Err(error);
             }
-            if !self.holds_back(needs) {
+            if !self.is_throttled(needs) {
                 self.start_checkpoint();
             }
             self.journal.room_after(seen).await?;
@@ -437,7 +439,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         entries: usize,
         bytes: usize,
     ) -> Result<Option<Reservation<R, S>>> {
-        let waits = self.state.borrow().index.is_overfull() || self.holds_back(needs);
+        let waits = self.state.borrow().index.is_overfull() || self.is_throttled(needs);
         match waits && self.checkpoints.failure().is_none() {
             true => Ok(None),
             false => self.journal.try_reserve(entries, bytes),
@@ -445,7 +447,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Lets others have their turn in the middle of long work.
-    async fn leave_a_turn(&self) {
+    async fn yield_now(&self) {
         self.runtime.sleep(Duration::ZERO).await;
     }
 
@@ -481,8 +483,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 attempts(&drive).running.set(false);
                 drive.fence(Error::Unavailable { reason: "a task of the drive failed" });
             });
-            // Whoever began it may be in the middle of a step, and have things at hand.
-            drive.leave_a_turn().await;
+            // The caller may be in the middle of a step that relies on cached rows.
+            drive.yield_now().await;
             let result = work.await;
             unfinished.done();
             attempts(&drive).finish(result, drive.runtime.now());

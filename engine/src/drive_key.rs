@@ -46,14 +46,14 @@ pub struct DriveKey(pub [u8; DRIVE_KEY_BYTES]);
 
 impl DriveKey {
     /// Appends `plain`, encrypted and bound to `key`.
-    pub fn cover(&self, key: &Key, plain: &[u8], out: &mut Vec<u8>) {
+    pub fn encrypt(&self, key: &Key, plain: &[u8], out: &mut Vec<u8>) {
         let mut covered = plain.to_vec();
         let bound = Aad::from(key.as_bytes());
         self.cipher().seal_in_place_append_tag(nonce(), bound, &mut covered).expect("it is short");
         out.extend(covered);
     }
 
-    pub fn lift(&self, key: &Key, covered: &[u8]) -> Option<Vec<u8>> {
+    pub fn decrypt(&self, key: &Key, covered: &[u8]) -> Option<Vec<u8>> {
         let (mut bytes, bound) = (covered.to_vec(), Aad::from(key.as_bytes()));
         Some(self.cipher().open_in_place(nonce(), bound, &mut bytes).ok()?.to_vec())
     }
@@ -79,13 +79,13 @@ impl fmt::Debug for DriveKey {
 pub struct DriveKeys {
     pub present: Option<DriveKey>,
     /// In the middle of an exchange.
-    pub former: Option<DriveKey>,
+    pub previous: Option<DriveKey>,
 }
 
 impl DriveKeys {
     /// The drive keys after a rotation to `new`.
-    pub fn exchanged(self, new: [u8; DRIVE_KEY_BYTES]) -> Self {
-        Self { present: Some(DriveKey(new)), former: self.present }
+    pub fn rotated(self, new: [u8; DRIVE_KEY_BYTES]) -> Self {
+        Self { present: Some(DriveKey(new)), previous: self.present }
     }
 
     /// The drive key that encrypts the state of `key`, if any.
@@ -94,8 +94,10 @@ impl DriveKeys {
         self.present.as_ref().filter(|_| is_encrypted(key))
     }
 
-    pub fn lift(&self, key: &Key, covered: &[u8]) -> Result<Vec<u8>, MalformedEntry> {
-        let mut drive_keys = self.present.iter().chain(&self.former);
-        drive_keys.find_map(|veil| veil.lift(key, covered)).ok_or(MalformedEntry("veil"))
+    pub fn decrypt(&self, key: &Key, covered: &[u8]) -> Result<Vec<u8>, MalformedEntry> {
+        let mut drive_keys = self.present.iter().chain(&self.previous);
+        drive_keys
+            .find_map(|drive_key| drive_key.decrypt(key, covered))
+            .ok_or(MalformedEntry("veil"))
     }
 }

@@ -18,7 +18,7 @@ pub fn put_length_prefixed(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// Appends an id without the zeros at its upper end. Whoever knows a similar one stores how they differ.
+/// Appends an id without its leading zeros. Callers that know a similar id store the difference.
 pub fn put_id(out: &mut Vec<u8>, id: u128) {
     put_length_prefixed(out, &id.to_le_bytes()[..16 - id.leading_zeros() as usize / 8]);
 }

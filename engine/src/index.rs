@@ -81,7 +81,7 @@ pub struct Index {
     /// Rows are set here alone; others write and merge its runs, and read its pages.
     pub tree: Tree,
     pub counts: Counts,
-    pub veiling: StateEncryption,
+    pub encryption: StateEncryption,
     keys: RowCache<Key, KeyEntry>,
     payloads: RowCache<PayloadId, Payload>,
     /// Payloads whose only place is the journal, with the mutations that put them there; and their bytes.
@@ -89,7 +89,7 @@ pub struct Index {
     in_journal_bytes: u64,
     /// Payloads that are here and were found to be wrong: kept, but as good as missing. A restart
     /// forgets them.
-    doubted: BTreeSet<PayloadId>,
+    marked_corrupt: BTreeSet<PayloadId>,
     memory_limit: u64,
     /// Whether nothing was beyond that when room was last made, and nothing was kept since.
     is_within_limit: bool,
@@ -111,13 +111,13 @@ impl Index {
             position,
             regions,
             counts: Counts::default(),
-            veiling: StateEncryption::default(),
+            encryption: StateEncryption::default(),
             keys: RowCache::new(tree.salt()),
             payloads: RowCache::new(tree.salt()),
             tree,
             in_journal: BTreeMap::new(),
             in_journal_bytes: 0,
-            doubted: BTreeSet::new(),
+            marked_corrupt: BTreeSet::new(),
             memory_limit,
             is_within_limit: false,
             value: Vec::new(),
@@ -168,7 +168,7 @@ impl Index {
             self.set_key(key, state);
             return FreedPayloads::new();
         }
-        self.veiling.note_other_records(key);
+        self.encryption.note_other_records(key);
         let before = names(old, self.set, self.position);
         let after = names(&state, self.set, self.position);
         // A completion may have chosen a part that is overwritten after that: whether anything needs
@@ -203,7 +203,7 @@ impl Index {
         }
         if let Some(table) = to {
             self.value.clear();
-            self.veiling.encode(key, &state, &mut self.value);
+            self.encryption.encode(key, &state, &mut self.value);
             self.tree.set(&table.subject(key.as_bytes()), from == to, Some(&self.value));
         }
         for ((table, was), (_, is)) in marks_of_key(old).into_iter().zip(marks_of_key(&state)) {
@@ -229,7 +229,8 @@ impl Index {
 
     fn set_payload(&mut self, payload: PayloadId, mut entry: Payload) {
         let unnamed = entry.held.as_ref().filter(|_| entry.names.is_empty());
-        entry.is_relocated = unnamed.is_some_and(|held| entry.is_relocated || self.is_told(held));
+        entry.is_relocated =
+            unnamed.is_some_and(|held| entry.is_relocated || self.is_marked_relocated(held));
         let old = self.payloads.recalled(&payload);
         self.value.clear();
         entry.encode(payload, &mut self.value);
@@ -255,7 +256,7 @@ impl Index {
                 self.in_journal.insert(payload, (*mutation, shard));
             }
             Some(_) => {}
-            None => drop(self.doubted.remove(&payload)),
+            None => drop(self.marked_corrupt.remove(&payload)),
         }
         self.keep_payload(payload, entry);
     }
@@ -272,10 +273,10 @@ impl Index {
     /// Whether the key under which `payload` was staged is cached and shows that the payload
     /// belongs to another key or may be in a manifest. Its noncurrent versions may show this too.
     pub fn is_relocated(&self, payload: PayloadId) -> bool {
-        self.held(payload).is_some_and(|held| self.is_told(held))
+        self.held(payload).is_some_and(|held| self.is_marked_relocated(held))
     }
 
-    fn is_told(&self, StoredPayload { origin, .. }: &StoredPayload) -> bool {
+    fn is_marked_relocated(&self, StoredPayload { origin, .. }: &StoredPayload) -> bool {
         self.keys
             .get(&origin.key)
             .is_some_and(|entry| marks_relocated(&entry.state, origin.operation))
@@ -304,14 +305,14 @@ impl Index {
     }
     /// The payload, if stored and not marked corrupt.
     pub fn sound(&self, payload: PayloadId) -> Option<&StoredPayload> {
-        self.held(payload).filter(|_| !self.is_doubted(payload))
+        self.held(payload).filter(|_| !self.is_marked_corrupt(payload))
     }
-    pub fn is_doubted(&self, payload: PayloadId) -> bool {
-        self.doubted.contains(&payload)
+    pub fn is_marked_corrupt(&self, payload: PayloadId) -> bool {
+        self.marked_corrupt.contains(&payload)
     }
     /// Marks the payload corrupt. Returns whether it is stored and was not marked before.
-    pub fn doubt(&mut self, payload: PayloadId) -> bool {
-        self.held(payload).is_some() && self.doubted.insert(payload)
+    pub fn mark_corrupt(&mut self, payload: PayloadId) -> bool {
+        self.held(payload).is_some() && self.marked_corrupt.insert(payload)
     }
     pub fn is_named(&self, payload: PayloadId) -> bool {
         !self.payload(payload).names.is_empty()
@@ -319,7 +320,7 @@ impl Index {
 
     /// Records `payload` as stored and returns the entry it replaces.
     pub fn hold(&mut self, payload: PayloadId, held: StoredPayload) -> Option<StoredPayload> {
-        self.doubted.remove(&payload);
+        self.marked_corrupt.remove(&payload);
         self.change_payload(payload, |entry| entry.held.replace(held))
     }
 
@@ -392,11 +393,12 @@ impl Index {
         self.wanted_by(record).all(|payload| self.has_shard(payload, wait_for))
     }
 
-    /// As [`Self::has_shards`], of a record that is settled: what is not at hand is as it was then.
+    /// Like [`Self::has_shards`] for a settled record, whose uncached payloads are unchanged since
+    /// it settled.
     fn still_has_shards(&self, record: &Record, wait_for: &Cell<u64>) -> bool {
         self.wanted_by(record).all(|payload| match self.payloads.get(&payload) {
             Some(_) => self.has_shard(payload, wait_for),
-            None => !self.is_doubted(payload),
+            None => !self.is_marked_corrupt(payload),
         })
     }
 

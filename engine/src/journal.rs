@@ -122,7 +122,7 @@ struct Ring {
     head: BlockIndex,
     sequence: u64,
     tail: BlockIndex,
-    /// Blocks promised to mutations that stand in no batch yet.
+    /// Blocks reserved for mutations that are not in a batch yet.
     reserved: BlockCount,
     waiting: VecDeque<QueuedMutation>,
     /// Number of the last mutation appended.
@@ -142,13 +142,13 @@ pub struct Journal<R: Runtime, S: Storage> {
     durable: Progress,
     /// Times that room became free.
     room: Progress,
-    /// What those would append who wait for room.
+    /// The total size of the mutations that are waiting for space.
     waiting_bytes: Cell<u64>,
     idle_timer: Cell<bool>,
 }
 
 impl<R: Runtime, S: Storage> Journal<R, S> {
-    /// A journal that goes on at `head`, with everything from `tail` on still needed.
+    /// Resumes a journal at `head`. Everything from `tail` on is still needed.
     pub fn resume(
         runtime: R,
         storage: Rc<S>,
@@ -373,7 +373,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
         self.start_idle_timer();
     }
 
-    /// What the core still has in hand goes into the same write.
+    /// Mutations from the core's remaining runnable work join the same write.
     async fn next_batch(&self) -> Option<(BlockIndex, Buffer, u64)> {
         if !self.ring.borrow().waiting.is_empty() {
             self.runtime.idle_point().await;
@@ -417,8 +417,8 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
         Some((at, buffer, last))
     }
 
-    /// Sees to it that certificates become durable, and that the last batch is followed by a mark,
-    /// although nobody waits for either.
+    /// Ensures that certificates become durable and that a mark follows the last batch, although no
+    /// request waits for either.
     fn start_idle_timer(self: &Rc<Self>) {
         let ring = self.ring.borrow();
         let idle = ring.waiting.is_empty() && ring.marked;

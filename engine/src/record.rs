@@ -24,8 +24,8 @@ const HEADER_BYTES: usize = 96;
 const PAYLOAD_BYTES: usize = 56;
 /// Payloads that are stored in a record itself; more are stored in a manifest.
 pub const PAYLOADS_INLINE_MAX: usize = 16;
-/// Longest encoded record: header, payloads, checksums, and S3's metadata with room to spare. An annex comes on
-/// top, so that every record can be given one.
+/// The longest encoded record: header, payloads, checksums and S3 metadata, with a margin. The
+/// extension is not counted, so one can be added to any record.
 pub const RECORD_BYTES_MAX: usize = 16 * 1024;
 /// Extra bytes allowed for a [`Kind::Moved`] record, which describes another record.
 pub const FORWARDING_BYTES_MAX: usize = 64;
@@ -45,8 +45,8 @@ pub enum Kind {
     Tombstone = 2,
     /// The payload of this key now belongs to another key's record (a part that was completed).
     Relocated = 3,
-    /// The payload of the version before is gone: everything else of it is told here. What is left of the
-    /// payload is named, and kept in case the rest turns up.
+    /// The previous version's payload is lost, and this record holds its other attributes. The
+    /// remaining shards stay referenced in case the others reappear.
     Lost = 4,
     /// A delete marker: a version that says that the key is deleted.
     Marker = 5,
@@ -89,7 +89,7 @@ pub struct Lineage {
     pub is_null: bool,
     /// The record of the slot before is a version that is kept, in a key of its own.
     pub keeps_predecessor: bool,
-    /// The slot in which the version was first decided, where the record describes it anew.
+    /// The slot in which the version was first decided, if this record revises it.
     pub origin: Option<Slot>,
     /// This version or one before it has a [`ExternalVersionId`], which does not tell its slot.
     pub has_external_ids: bool,

@@ -71,8 +71,9 @@ pub enum Request {
         record: Record,
         /// The copy for this drive, where the record is co-staged and names this drive.
         copy: Option<SmallShard>,
-        /// Nobody can have accepted the record in this slot before: it may still be refused, because
-        /// its bucket is closing or the drive is full. What may have been chosen never is.
+        /// No drive can have accepted this record in this slot yet, so it may still be refused for
+        /// a closing bucket or a full drive. A record that may have been chosen is never refused
+        /// for those reasons.
         fresh: bool,
     },
     /// A decided record, for a drive that may have missed it.
@@ -83,15 +84,15 @@ pub enum Request {
         record: Record,
         copy: Option<SmallShard>,
     },
-    /// The record of `certificate` was decided; with `settled`, every drive has its record and
-    /// its shards, as far as drives have told: one that has lost a shard since, of the record's own
-    /// payloads or of those that a manifest has `listed`, does not call it settled. Answered at once,
-    /// durable with the next batch.
+    /// The record of `certificate` was decided. `settled` means that every drive has reported
+    /// having the record and its shards. A drive that has since lost a shard, of the record's own
+    /// payloads or of `listed` ones, does not mark it settled. The reply is immediate, and the
+    /// change becomes durable with the next batch.
     Certify {
         key: Key,
         certificate: Certificate,
         settled: bool,
-        /// Of which this drive has a shard, and which the record does not name.
+        /// Payloads with a shard on this drive that only a manifest references.
         listed: Vec<PayloadId>,
     },
     /// The record of `certificate` was decided and has enough durable shards to be acknowledged, but
@@ -159,8 +160,8 @@ pub enum Request {
     Holds {
         payloads: Vec<PayloadId>,
     },
-    /// Somebody is about to read these payloads, one after the other: those that are here stay for a while, even if
-    /// their records are superseded meanwhile. Answered like `Holds`.
+    /// These payloads are about to be read in sequence. The drive retains them for a while, even if
+    /// their records are superseded. Answered like `Holds`.
     Keep {
         payloads: Vec<PayloadId>,
     },
@@ -173,7 +174,7 @@ pub enum Request {
         key: Key,
     },
 
-    // Scans. Each looks at a bounded number of keys and says where to go on.
+    // Scans. Each examines a bounded number of keys and returns a continuation point.
     List(ListRequest),
     /// Only the fingerprint of what `List` would answer, for drives that probably say the same as
     /// another one.
@@ -183,7 +184,7 @@ pub enum Request {
         after: Option<Key>,
         limit: u32,
     },
-    /// What the drive holds of the next `limit` settled keys, in short.
+    /// A hash of the next `limit` settled keys.
     HashRange {
         after: Option<Key>,
         limit: u32,
@@ -210,14 +211,14 @@ pub enum Request {
     CloseBucket {
         incarnation: Incarnation,
     },
-    /// `by` is about to open the bucket again: where it is closed here, only `by` may from now on, until somebody
-    /// closes it anew.
+    /// `by` is about to reopen the bucket. If it is closed on this drive, only `by` may reopen it,
+    /// until it is closed again.
     ClaimClosing {
         incarnation: Incarnation,
         by: OperationId,
     },
-    /// Fails where the closing is not claimed by `by`: it was relieved, however late this comes. Nodes of earlier
-    /// releases do not say who they are.
+    /// Fails unless `by` holds the claim, so a late request from a superseded operation has no
+    /// effect. Nodes of earlier releases do not send `by`.
     ReopenBucket {
         incarnation: Incarnation,
         by: Option<OperationId>,
@@ -233,8 +234,7 @@ pub enum Request {
         limit: u32,
     },
 
-    // Of sets that have a generation.
-    /// Keys whose head has work pending. Answered like `Unsettled`.
+    // Keys whose head has pending work, in sets that have a generation. Answered like `Unsettled`.
     Pending {
         after: Option<Key>,
         limit: u32,
@@ -267,7 +267,7 @@ pub struct ListRequest {
     pub delimiter: Option<Bytes>,
     /// Whether keys are listed whose head is a delete marker.
     pub markers: bool,
-    /// Whether keys are listed whose log is sealed, because it goes on in another set.
+    /// Whether to list keys whose head is a forwarding record to another erasure set.
     pub forwarded: bool,
     pub limit: u32,
 }
@@ -279,7 +279,7 @@ pub enum ListAfter {
     Prefix(Key),
 }
 
-/// What one drive knows of one slot.
+/// One drive's state of one slot.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct SlotDigest {
     pub slot: Slot,
@@ -292,8 +292,8 @@ pub struct SlotDigest {
     pub has_shards: bool,
 }
 
-/// What one drive knows of one key: its highest certified slot (if any) and all slots above it,
-/// ascending.
+/// One drive's state of one key: its highest certified slot, if any, and all later slots in
+/// ascending order.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Digest {
     pub slots: SmallVec<[SlotDigest; 1]>,
@@ -301,7 +301,7 @@ pub struct Digest {
     pub copy: Option<SmallShard>,
     /// The set's generation as this drive knows it: where an absent key's slots begin.
     pub generation: u32,
-    /// The epoch of the drive's map: whoever reads with an older map must get the newer one first,
+    /// The epoch of the drive's map. A reader with an older map must fetch the newer one first,
     /// because a drive that voted then may be blank now.
     pub epoch: Epoch,
 }
@@ -375,8 +375,8 @@ pub struct RunRead {
     pub data_start_blocks: u64,
     /// One for each data block.
     pub checksums: Box<[u64]>,
-    /// The plain CRC of each data block as it stands in the buffer, where that was computed when it came from another
-    /// node. Never sent.
+    /// The plain CRC of each data block in the buffer, if computed on receipt from another node.
+    /// Never sent.
     pub crcs: Option<Box<[u64]>>,
 }
 
@@ -394,15 +394,15 @@ pub struct PageFingerprint {
     /// SipHash-1-3 (key 0) of the entries: key, group, and of each slot its number, whether it is
     /// certified, and the operation.
     pub hash: u64,
-    /// Where the next page begins; `None` when everything was looked at.
+    /// The start of the next page, or `None` after the last.
     pub next: Option<ListAfter>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListEntry {
     pub key: Key,
-    /// The length of the common prefix (in stored bytes), where the entry stands for a group; the
-    /// key is then the first of the group that this drive takes for live.
+    /// The length of the common prefix in stored bytes, if the entry represents a group. The key is
+    /// then the group's first that this drive considers live.
     pub group_bytes: Option<u32>,
     /// The newest slots; almost always one.
     pub slots: SmallVec<[ListedSlot; 1]>,
@@ -416,7 +416,7 @@ pub struct ListedSlot {
 }
 
 impl ListEntry {
-    /// Where the entry stands in the listing: its key, or the common prefix that it stands for.
+    /// The entry's position in the listing: its key or its common prefix.
     pub fn position(&self) -> Key {
         let Some(length) = self.group_bytes else { return self.key.clone() };
         let length = length as usize;
@@ -520,9 +520,9 @@ pub struct DriveStatus {
     pub keys: u64,
     pub unsettled: u64,
     pub journal_used_bytes: u64,
-    /// Of the shards that stand here.
+    /// The total size of the stored shards.
     pub payload_bytes: u64,
-    /// Of these, what the present pass of the scrub has read.
+    /// The part of `payload_bytes` that the current scrub pass has read.
     pub scrubbed_bytes: u64,
     /// Shards that the scrub found to be wrong since the drive was opened.
     pub corrupt: u64,

@@ -45,8 +45,6 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use glommio::timer::Timer;
-
 use crate::buffer::Arena;
 use crate::seam::{Clock, Moment, Random, Spawn, SpawnBlocking, WallMs};
 use event_loop::Core;

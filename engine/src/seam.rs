@@ -50,7 +50,7 @@ pub trait Random {
     fn random_u128(&self) -> u128 {
         u128::from(self.random_u64()) << 64 | u128::from(self.random_u64())
     }
-    /// Bytes that cannot be told from anything else that was drawn.
+    /// Cryptographically secure bytes, which no other output predicts.
     fn random_secret(&self) -> [u8; 32];
 }
 
@@ -65,14 +65,14 @@ pub trait Spawn {
 }
 
 pub trait SpawnBlocking {
-    /// Runs what would hold up a core, by waiting or by computing, where it does not. For what is seldom.
+    /// Runs blocking or CPU-heavy `work` off the core. Each call starts a thread, so use it rarely.
     fn spawn_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = io::Result<T>>;
 
-    /// As [`Self::spawn_blocking`], on another processor where there is one: for milliseconds of computing beside which this
-    /// core has work of its own.
+    /// Like [`Self::spawn_blocking`], but on another CPU if there is one. For milliseconds of
+    /// computation while this core has other work.
     fn spawn_compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -81,7 +81,7 @@ pub trait SpawnBlocking {
     }
 }
 
-/// A core as everything above sees it.
+/// A core's services, as the layers above use them.
 pub trait Runtime: Clock + Random + Spawn + SpawnBlocking + Clone + 'static {}
 impl<T: Clock + Random + Spawn + SpawnBlocking + Clone + 'static> Runtime for T {}
 
@@ -130,16 +130,16 @@ pub trait Storage: 'static {
     /// Extends the storage to `length` blocks, reserved and durable before it resolves.
     fn grow(&self, length: BlockCount) -> impl Future<Output = Result<()>>;
 
-    /// Tells the device that these blocks are not needed: their content is undefined from the call on, also
-    /// after an error. It is a write in that nothing else may be written there until it has resolved.
+    /// Discards the blocks. Their content is undefined from the call on, even after an error. They
+    /// must not be written until the future resolves.
     fn discard(&self, at: BlockIndex, length: BlockCount) -> impl Future<Output = Result<()>>;
 
     /// Whether what the operator sees at the drive's place is still this storage: fails when the
     /// directory was renamed, deleted or replaced.
     fn probe(&self) -> impl Future<Output = Result<()>>;
 
-    /// Nobody relies on it any more: whatever is begun from now on fails, and so does what the device was
-    /// not given yet, whose buffers are free again. What it was given may still land.
+    /// Abandons the storage: new and queued operations fail and release their buffers. Operations
+    /// already submitted to the device may still complete.
     fn give_up(&self) {}
 
     /// Blocks that are free for growth below `length_max`, as the machine sees it now.

@@ -91,7 +91,7 @@ pub struct Segments {
     partial: BTreeSet<usize>,
     /// Segments in which nothing is live, but which may not be reused yet.
     dying: BTreeSet<usize>,
-    /// Segments that became empty, of which the device was not told; and the one of which it is being told.
+    /// Empty segments that are not discarded yet, and the one being discarded.
     emptied: BTreeSet<usize>,
     discarding: Option<usize>,
     open: [Option<usize>; STREAMS],

@@ -33,7 +33,7 @@ const LENGTH: usize = MAP_AT + map_bytes(SET_DRIVES_MAX);
 /// Of the map. Zeros stand there on drives of releases that know no generations.
 const GENERATION_AT: usize = LENGTH.next_multiple_of(4);
 /// The present one and the former one; zeros where there is none.
-const VEILS_AT: [usize; 2] = [GENERATION_AT + 4, GENERATION_AT + 4 + DRIVE_KEY_BYTES];
+const DRIVE_KEYS_AT: [usize; 2] = [GENERATION_AT + 4, GENERATION_AT + 4 + DRIVE_KEY_BYTES];
 /// Of [`Files`]. Releases that do not know these fields ignore them, and write zeros.
 const LENGTH_AT: usize = 1024;
 const TRUNCATED_AT: usize = LENGTH_AT + 8;
@@ -46,7 +46,7 @@ const BLOCKS_MAX: u64 = 1 << 50;
 const CRC_AT: usize = BLOCK_BYTES - 8;
 const FORMING: u8 = 1;
 
-const _: () = assert!(VEILS_AT[1] + DRIVE_KEY_BYTES <= LENGTH_AT);
+const _: () = assert!(DRIVE_KEYS_AT[1] + DRIVE_KEY_BYTES <= LENGTH_AT);
 const _: () = assert!(COPIES[3].0 < REGION_END.0);
 
 /// Where the regions of a drive are stored; fixed when it is formatted.
@@ -211,10 +211,10 @@ impl Superblock {
         put_map(&mut map, &self.map);
         put(MAP_AT, &map);
         put(GENERATION_AT, &self.map.generation.to_le_bytes());
-        for (at, veil) in
-            VEILS_AT.into_iter().zip([self.drive_keys.present, self.drive_keys.former])
+        for (at, drive_key) in
+            DRIVE_KEYS_AT.into_iter().zip([self.drive_keys.present, self.drive_keys.previous])
         {
-            put(at, &veil.map_or([0; DRIVE_KEY_BYTES], |veil| veil.0));
+            put(at, &drive_key.map_or([0; DRIVE_KEY_BYTES], |drive_key| drive_key.0));
         }
         put(LENGTH_AT, &self.files.length.0.to_le_bytes());
         put(TRUNCATED_AT, &self.files.truncated_at.map_or(0, |at| at.0).to_le_bytes());
@@ -252,11 +252,11 @@ impl Superblock {
         let segment_length = BlockCount(read_u64(block, 104));
         let journal = extent(80)?;
         let journal_at = BlockIndex(read_u64(block, 152));
-        let [present, former] = VEILS_AT.map(|at| {
+        let [present, previous] = DRIVE_KEYS_AT.map(|at| {
             block[at..]
                 .first_chunk()
                 .copied()
-                .filter(|veil| *veil != [0; DRIVE_KEY_BYTES])
+                .filter(|drive_key| *drive_key != [0; DRIVE_KEY_BYTES])
                 .map(DriveKey)
         });
         let superblock = Self {
@@ -269,7 +269,7 @@ impl Superblock {
             sets: SetCount { founded: read_u16(block, 68), formed: read_u16(block, 70) },
             forming: block[11] & FORMING != 0,
             salt: read_u64(block, 72),
-            drive_keys: DriveKeys { present, former },
+            drive_keys: DriveKeys { present, previous },
             regions: Regions {
                 journal,
                 segments_start: BlockIndex(read_u64(block, 96)),
@@ -441,8 +441,8 @@ mod tests {
             forming: true,
             salt: 5,
             drive_keys: DriveKeys::default()
-                .exchanged([1; DRIVE_KEY_BYTES])
-                .exchanged([2; DRIVE_KEY_BYTES]),
+                .rotated([1; DRIVE_KEY_BYTES])
+                .rotated([2; DRIVE_KEY_BYTES]),
             regions: Regions {
                 journal: Extent { start: REGION_END, length: BlockCount(64) },
                 segments_start: BlockIndex(320),

@@ -359,7 +359,7 @@ impl PendingBatches {
     fn answer(&mut self, ticket: u32, drive: DriveIndex, reply: Reply) {
         let place = &mut self.waiting[ticket as usize];
         let waiting = place.as_mut().expect("answers come for open tickets only");
-        // Whoever asked may have gone; the ticket stays open until the last answer.
+        // The caller may be gone. The batch stays pending until its last reply.
         waiting.answers.send(drive, reply);
         waiting.outstanding -= 1;
         if waiting.outstanding == 0 {

@@ -49,7 +49,7 @@ pub struct Lag {
 #[derive(Clone, Copy, Default, Debug)]
 struct Reads {
     /// Those that are not answered.
-    owed: u32,
+    outstanding: u32,
     asked: Moment,
     /// Since when it owes answers and gives none.
     silent_since: Moment,
@@ -70,10 +70,10 @@ impl Lag {
     pub fn asked(&mut self, drives: DriveSet, now: Moment) {
         for drive in drives.iter() {
             let reads = self.of(drive);
-            if reads.owed == 0 {
+            if reads.outstanding == 0 {
                 reads.silent_since = now;
             }
-            reads.owed += 1;
+            reads.outstanding += 1;
             reads.asked = now;
         }
     }
@@ -86,8 +86,13 @@ impl Lag {
         now: Moment,
     ) {
         let (reads, took) = (self.of(drive), now.since(sent));
-        *reads =
-            Reads { owed: reads.owed - 1, silent_since: now, took, has_failed: false, ..*reads };
+        *reads = Reads {
+            outstanding: reads.outstanding - 1,
+            silent_since: now,
+            took,
+            has_failed: false,
+            ..*reads
+        };
         if now.since(reads.forgot) >= FORGETTING {
             (reads.longest, reads.forgot) = (reads.longest - reads.longest / REMEMBERED, now);
         }
@@ -102,7 +107,7 @@ impl Lag {
     /// In the place of an answer: the drive cannot be used now.
     pub fn failed(&mut self, drive: DriveIndex) {
         let reads = self.of(drive);
-        reads.owed -= 1;
+        reads.outstanding -= 1;
         reads.has_failed = true;
     }
 
@@ -131,7 +136,7 @@ impl Lag {
     pub fn limit(&self, repute: LatencyBaseline, now: Moment) -> Duration {
         let allows = |reads: &Reads| {
             let silent =
-                if reads.owed > 0 { now.since(reads.silent_since) } else { Duration::ZERO };
+                if reads.outstanding > 0 { now.since(reads.silent_since) } else { Duration::ZERO };
             (reads.took.max(silent) * LATE_FACTOR).max(reads.longest)
         };
         let mut allowed: SmallVec<[Duration; SET_DRIVES_MAX]> =
@@ -151,7 +156,7 @@ impl Lag {
 
     /// The drives that are given a read now, whether or not they lag.
     pub fn to_try(&self, now: Moment) -> DriveSet {
-        self.those(|reads| reads.owed < TRIED_AT_ONCE || now.since(reads.asked) >= TRY_AGAIN)
+        self.those(|reads| reads.outstanding < TRIED_AT_ONCE || now.since(reads.asked) >= TRY_AGAIN)
     }
 
     fn those(&self, are: impl Fn(&Reads) -> bool) -> DriveSet {

@@ -30,7 +30,7 @@ pub struct FoundHead {
 
 #[derive(Clone)]
 pub struct Lookup {
-    ground: ProposalContext,
+    context: ProposalContext,
     key: Key,
     /// The drives that are asked for a payload that travels with its record.
     copies_from: DriveSet,
@@ -39,12 +39,12 @@ pub struct Lookup {
     first: Option<DriveSet>,
     /// The drives that were asked.
     asked: DriveSet,
-    /// What the drives said; the copies that they sent along are in it.
+    /// The drives' digests, including any attached copies.
     reading: QuorumRead,
     failed: DriveSet,
-    /// Of these, the drives that have an older map than this.
+    /// The subset whose map is older than this lookup's.
     behind: DriveSet,
-    /// Of a slot above the head.
+    /// The proposal that decides a slot above the head.
     deciding: Option<Proposal>,
 }
 
@@ -61,13 +61,13 @@ impl Exchange for Lookup {
     fn on_reply(&mut self, drive: DriveIndex, reply: Reply) -> Step {
         if let Some(deciding) = &mut self.deciding {
             let step = deciding.on_reply(drive, reply);
-            return self.go_on(step);
+            return self.on_proposal_step(step);
         }
         match reply {
-            Reply::Digest(digest) if digest.epoch > self.ground.epoch => {
+            Reply::Digest(digest) if digest.epoch > self.context.epoch => {
                 return Step::Done(Err(ProposalError::NewerMapAt(drive)));
             }
-            Reply::Digest(digest) if digest.epoch == self.ground.epoch => {
+            Reply::Digest(digest) if digest.epoch == self.context.epoch => {
                 self.reading.add(drive, digest);
             }
             // A drive with an older map than this may not be the member that votes in its place.
@@ -88,7 +88,7 @@ impl Exchange for Lookup {
     fn on_deadline(&mut self) -> Step {
         if let Some(deciding) = &mut self.deciding {
             let step = deciding.on_deadline();
-            return self.go_on(step);
+            return self.on_proposal_step(step);
         }
         if self.asked == self.all() { self.judge(true) } else { self.ask_others() }
     }
@@ -96,26 +96,27 @@ impl Exchange for Lookup {
     fn on_payload(&mut self, within_reach: bool) -> Step {
         let deciding = self.deciding.as_mut().expect("only a proposal asks");
         let step = deciding.on_payload(within_reach);
-        self.go_on(step)
+        self.on_proposal_step(step)
     }
 
     fn retry(&mut self) -> Step {
         let step = self.deciding.as_mut().expect("only a proposal pauses").retry();
-        self.go_on(step)
+        self.on_proposal_step(step)
     }
 }
 
 impl Parts for Lookup {
     fn hash_part(&self, drive: Option<DriveIndex>, into: &mut impl Hasher) {
-        // Who is behind has failed; which of the two matters to whoever may tell it a map.
-        let Self { ground, key, copies_from, first, asked, reading, failed, behind: _, deciding } =
+        // A drive that is behind also counts as failed. The difference matters only to a caller
+        // that can send it a map.
+        let Self { context, key, copies_from, first, asked, reading, failed, behind: _, deciding } =
             self;
-        ground.hash_part(drive, into);
+        context.hash_part(drive, into);
         reading.hash_part(drive, into);
         if let Some(proposal) = deciding {
             proposal.hash_part(drive, into);
         }
-        // Who is asked first matters until somebody is asked.
+        // The initial targets matter only until a request is sent.
         let next = first.filter(|_| asked.is_empty()).unwrap_or(DriveSet::EMPTY);
         match drive {
             Some(drive) => [*copies_from, next, *asked, *failed]
@@ -128,39 +129,39 @@ impl Parts for Lookup {
 
 impl Lookup {
     /// A lookup that queries all drives, to learn both the head and which drives are online.
-    pub fn of_all(ground: ProposalContext, key: Key) -> Self {
-        Self::new(ground, key, None, DriveSet::EMPTY)
+    pub fn of_all(context: ProposalContext, key: Key) -> Self {
+        Self::new(context, key, None, DriveSet::EMPTY)
     }
 
     /// A lookup of the head only. It starts with the drives `first`, and requests a co-staged copy
     /// from `copies_from`.
     pub fn of_head(
-        ground: ProposalContext,
+        context: ProposalContext,
         key: Key,
         first: DriveSet,
         copies_from: DriveSet,
     ) -> Self {
         assert!(copies_from.is_subset(first), "a copy is asked of a drive that is asked");
-        Self::new(ground, key, Some(first), copies_from)
+        Self::new(context, key, Some(first), copies_from)
     }
 
     fn new(
-        ground: ProposalContext,
+        context: ProposalContext,
         key: Key,
         first: Option<DriveSet>,
         copies_from: DriveSet,
     ) -> Self {
-        let reading = QuorumRead::new(ground.quorums, ground.voting);
+        let reading = QuorumRead::new(context.quorums, context.voting);
         let none = DriveSet::EMPTY;
         let (asked, failed, behind) = (none, none, none);
-        Self { ground, key, copies_from, first, asked, reading, failed, behind, deciding: None }
+        Self { context, key, copies_from, first, asked, reading, failed, behind, deciding: None }
     }
 
     pub fn key(&self) -> &Key {
         &self.key
     }
 
-    /// What the drives said.
+    /// The drives' replies.
     pub fn reading(&self) -> &QuorumRead {
         &self.reading
     }
@@ -196,7 +197,7 @@ impl Lookup {
     }
 
     fn all(&self) -> DriveSet {
-        DriveSet::all(self.ground.quorums.drives)
+        DriveSet::all(self.context.quorums.drives)
     }
 
     fn ask(&mut self, drives: DriveSet) -> Vec<(DriveIndex, Request)> {
@@ -215,8 +216,9 @@ impl Lookup {
     fn judge(&mut self, last: bool) -> Step {
         let only_head = self.first.is_some();
         if !only_head && !last {
-            // Who is about to write needs as many drives as a write does: one that is slow, because all
-            // of them are busy, must not pass for one that is down. What they said is looked at then.
+            // A caller that is about to write needs a write quorum, so a drive that is slow under
+            // general load must not be taken for offline. The replies are evaluated once that
+            // quorum has answered.
             let enough = self.reading.short_by() == 0 && self.can_write();
             return if enough { Step::Linger } else { Step::Wait };
         }
@@ -233,11 +235,11 @@ impl Lookup {
                     slot: *slot,
                     operation: record.operation(),
                 });
-                let (ground, key) = (self.ground.clone(), self.key.clone());
-                let mut proposal = Proposal::new(ground, key, slot, certificate, None, false);
+                let (context, key) = (self.context.clone(), self.key.clone());
+                let mut proposal = Proposal::new(context, key, slot, certificate, None, false);
                 let step = proposal.start();
                 self.deciding = Some(proposal);
-                self.go_on(step)
+                self.on_proposal_step(step)
             }
             Verdict::Undecided { .. } if self.asked != self.all() => self.ask_others(),
             Verdict::NeedMore | Verdict::Head(_) | Verdict::Undecided { .. } => Step::Linger,
@@ -245,11 +247,11 @@ impl Lookup {
     }
 
     fn can_write(&self) -> bool {
-        self.reading.answered().len() >= self.ground.quorums.accept
+        self.reading.answered().len() >= self.context.quorums.accept
     }
 
-    /// Goes on where the proposal ended.
-    fn go_on(&mut self, step: exchange::Step<Result<(), ProposalError>>) -> Step {
+    /// Continues from the proposal's step.
+    fn on_proposal_step(&mut self, step: exchange::Step<Result<(), ProposalError>>) -> Step {
         step.or_else(|outcome| {
             let deciding = self.deciding.as_ref().expect("its step");
             match outcome {
@@ -287,7 +289,7 @@ mod tests {
 
     const EPOCH: Epoch = Epoch(1);
 
-    fn ground() -> ProposalContext {
+    fn context() -> ProposalContext {
         let quorums = Quorums::of(4);
         ProposalContext {
             set: SetIndex(0),
@@ -323,7 +325,7 @@ mod tests {
 
     #[test]
     fn a_writer_waits_for_as_many_drives_as_a_write_needs() {
-        let mut lookup = Lookup::of_all(ground(), key());
+        let mut lookup = Lookup::of_all(context(), key());
         assert_eq!(asked(&lookup.start()), DriveSet::all(4));
         assert!(matches!(after_digest(&mut lookup, 0), Step::Wait));
         assert!(matches!(after_digest(&mut lookup, 1), Step::Wait));
@@ -333,7 +335,7 @@ mod tests {
 
     #[test]
     fn a_reader_is_content_with_the_drives_that_it_asked_first() {
-        let mut lookup = Lookup::of_head(ground(), key(), drives([1, 2]), drives([1]));
+        let mut lookup = Lookup::of_head(context(), key(), drives([1, 2]), drives([1]));
         let step = lookup.start();
         assert!(matches!(step, Step::SendSome(_)) && asked(&step) == drives([1, 2]));
         assert!(matches!(after_digest(&mut lookup, 2), Step::Linger));
@@ -342,7 +344,7 @@ mod tests {
 
     #[test]
     fn a_drive_with_an_older_map_does_not_count_and_is_told() {
-        let mut lookup = Lookup::of_all(ground(), key());
+        let mut lookup = Lookup::of_all(context(), key());
         lookup.start();
         let old = Digest { epoch: Epoch(0), ..Digest::default() };
         lookup.on_reply(DriveIndex(3), Reply::Digest(old));
@@ -353,7 +355,7 @@ mod tests {
 
     #[test]
     fn a_reader_asks_the_others_when_one_fails_or_is_late() {
-        let mut lookup = Lookup::of_head(ground(), key(), drives([0, 1]), DriveSet::EMPTY);
+        let mut lookup = Lookup::of_head(context(), key(), drives([0, 1]), DriveSet::EMPTY);
         lookup.start();
         let failed = Reply::Failed(basalt_engine::Error::Unavailable { reason: "test" });
         let step = lookup.on_reply(DriveIndex(0), failed);
@@ -362,7 +364,7 @@ mod tests {
         assert!(matches!(after_digest(&mut lookup, 1), Step::Done(Ok(_))));
         assert_eq!(lookup.silent(), drives([0, 2]));
 
-        let mut lookup = Lookup::of_head(ground(), key(), drives([0, 1]), DriveSet::EMPTY);
+        let mut lookup = Lookup::of_head(context(), key(), drives([0, 1]), DriveSet::EMPTY);
         lookup.start();
         let step = lookup.on_deadline();
         assert!(matches!(step, Step::SendMore(_)) && asked(&step) == drives([2, 3]));

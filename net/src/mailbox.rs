@@ -30,11 +30,11 @@ pub trait Mailbox: Any {
     /// [`Reply::Failed`]. Dropping the replies abandons them; the requests still run.
     fn send(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies;
 
-    /// As [`Self::send`], for who fails without the replies. A drive whose node is silent or not
-    /// connected, but was there a moment ago, is waited for some seconds instead of being given up.
+    /// Like [`Self::send`], for a caller that fails without the replies. Waits a few seconds for a
+    /// node that has only just become silent or disconnected.
     fn send_required(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies;
 
-    /// What cores add to the time of some drives of a set, and not of others.
+    /// The delay that busy cores add to only some drives of a set.
     fn queueing_delay(&self) -> Rc<QueueingDelay> {
         Rc::default()
     }
@@ -63,23 +63,23 @@ pub struct Replies {
     arrivals: SmallVec<[Rc<ReplyChannel>; 1]>,
 }
 
-/// Where the replies to one question come in, all on the core that asked.
+/// Collects the replies to one batch, on the requesting core.
 struct ReplyChannel(RefCell<ReplyChannelState>);
 
 struct ReplyChannelState {
     replies: VecDeque<(DriveIndex, Reply)>,
-    /// Those who may still bring some.
+    /// The number of live senders.
     answerers: usize,
     waiting: Option<Waker>,
-    /// Whoever asked cannot do without them.
+    /// The caller fails without the replies.
     needed: bool,
-    /// Nobody will look at them.
+    /// The receiver was dropped.
     abandoned: bool,
     watched: Option<(Rc<dyn ReplyObserver>, BatchInfo)>,
 }
 
 impl ReplyChannelState {
-    fn tell_watch(&mut self, drive: DriveIndex, reply: &Reply) {
+    fn notify_observer(&mut self, drive: DriveIndex, reply: &Reply) {
         if let Some((watch, question)) = &mut self.watched
             && question.open.contains(drive)
         {
@@ -88,8 +88,8 @@ impl ReplyChannelState {
         }
     }
 
-    /// Nobody is left who may answer.
-    fn tell_watch_the_end(&mut self) {
+    /// Notifies the observer that no more replies can arrive.
+    fn notify_observer_of_end(&mut self) {
         if let Some((watch, question)) = self.watched.take() {
             question.open.iter().for_each(|drive| watch.unanswered(&question, drive));
         }
@@ -103,7 +103,7 @@ impl ReplySender {
     /// Delivers a reply, unless the receiver was dropped.
     pub fn send(&self, drive: DriveIndex, reply: Reply) {
         let mut arrived = self.0.0.borrow_mut();
-        arrived.tell_watch(drive, &reply);
+        arrived.notify_observer(drive, &reply);
         if arrived.abandoned {
             return;
         }
@@ -134,7 +134,7 @@ impl Drop for ReplySender {
         if arrived.answerers > 0 {
             return;
         }
-        arrived.tell_watch_the_end();
+        arrived.notify_observer_of_end();
         let waiting = arrived.waiting.take();
         drop(arrived);
         waiting.into_iter().for_each(Waker::wake);
@@ -178,10 +178,10 @@ impl Replies {
         let mut arrived = self.arrivals[0].0.borrow_mut();
         arrived.watched = Some((watch, question));
         let came = std::mem::take(&mut arrived.replies);
-        came.iter().for_each(|(drive, reply)| arrived.tell_watch(*drive, reply));
+        came.iter().for_each(|(drive, reply)| arrived.notify_observer(*drive, reply));
         arrived.replies = came;
         if arrived.answerers == 0 {
-            arrived.tell_watch_the_end();
+            arrived.notify_observer_of_end();
         }
         drop(arrived);
         self
@@ -199,7 +199,7 @@ impl Replies {
         self.arrivals.iter().find_map(|arrivals| arrivals.0.borrow_mut().replies.pop_front())
     }
 
-    /// The next reply; `None` once all who may answer are gone.
+    /// The next reply, or `None` once all senders are dropped.
     pub async fn next(&mut self) -> Option<(DriveIndex, Reply)> {
         poll_fn(|task| self.poll_next(task)).await
     }

@@ -46,14 +46,14 @@ const SUSPECT_AFTER: Duration = Duration::from_millis(1000);
 /// A node that was away for so long is not held anything for: it is dead, until it is connected again.
 const RECONNECT_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Between two looks at who is silent.
-const SUSPICION_LOOK: Duration = Duration::from_millis(100);
+const SUSPICION_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Asks that wait for credit on one lane, and as many that are held for a node that is away.
 const WAITING_MAX: usize = 1024;
 /// Between two attempts to connect: doubled from one to the other.
 const PAUSE: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Nodes that restart are away for a moment; longer is told.
-const TELL_AFTER: Duration = Duration::from_secs(1);
+/// A disconnection is logged only after this long, because restarts cause brief ones.
+const LOG_AFTER: Duration = Duration::from_secs(1);
 
 /// Makes connections to nodes.
 pub trait Dial: 'static {
@@ -80,9 +80,9 @@ struct Shared<R: Runtime, D> {
     identity: Identity,
     reach: Reachability,
     /// By node; that of this node is never used.
-    ways: Vec<PeerChannels<R>>,
-    /// Whether changes are told in the log: one core of a node is enough.
-    tells: bool,
+    channels: Vec<PeerChannels<R>>,
+    /// Whether this core logs connection changes. One core per node does.
+    logs_changes: bool,
 }
 
 /// The channels to one node.
@@ -93,8 +93,8 @@ struct PeerChannels<R: Runtime> {
     connect_error: RefCell<Option<String>>,
     /// When the lane of steps was lost, or first looked for.
     lost: Cell<Moment>,
-    /// Whether the operator was told of it.
-    told: Cell<bool>,
+    /// Whether the disconnection was logged.
+    is_logged: Cell<bool>,
 }
 
 /// One channel, across reconnections.
@@ -104,7 +104,7 @@ struct PeerChannel<R: Runtime> {
     held: RefCell<VecDeque<QueuedBatch>>,
     /// Looks at the lane since the node could be asked, or came back for another lane. A time in which this
     /// core did not run is none.
-    looks_away: Cell<u32>,
+    checks_unreachable: Cell<u32>,
     reach: Reachability,
     node: NodeIndex,
     /// Of the node, that this lane has taken note of.
@@ -123,7 +123,7 @@ struct ConnectedChannel<R: Runtime> {
     is_starting: bool,
     credit_bytes: u64,
     /// Of what was sent and not answered.
-    owed_bytes: u64,
+    outstanding_bytes: u64,
     tickets: BTreeMap<u32, InFlightBatch>,
     next_ticket: u32,
     waiting: VecDeque<QueuedBatch>,
@@ -148,24 +148,30 @@ struct QueuedBatch {
 impl<R: Runtime, D: Dial> Peers<R, D> {
     /// To all nodes of a deployment, which the cores of this node reach together. Nothing is connected before
     /// [`Self::connect_all`].
-    pub fn new(runtime: R, dial: D, identity: Identity, reach: Reachability, tells: bool) -> Self {
-        let way = |node| PeerChannels {
+    pub fn new(
+        runtime: R,
+        dial: D,
+        identity: Identity,
+        reach: Reachability,
+        logs_changes: bool,
+    ) -> Self {
+        let peer = |node| PeerChannels {
             steps: PeerChannel::new(&reach, node),
             payload: PeerChannel::new(&reach, node),
             connect_error: RefCell::new(None),
             lost: Cell::new(runtime.now()),
-            told: Cell::new(false),
+            is_logged: Cell::new(false),
         };
-        let ways = reach.nodes().map(way).collect();
-        Self { shared: Rc::new(Shared { runtime, dial, identity, reach, ways, tells }) }
+        let channels = reach.nodes().map(peer).collect();
+        Self { shared: Rc::new(Shared { runtime, dial, identity, reach, channels, logs_changes }) }
     }
 
     /// Maintains channels to every other node while the core runs.
     pub fn connect_all(&self, lanes: &[ChannelKind]) {
         for node in self.others() {
-            for &lane in lanes {
-                self.shared.runtime.spawn(self.clone().keep_connected(node, lane));
-                self.shared.runtime.spawn(self.clone().watch(node, lane));
+            for &channel in lanes {
+                self.shared.runtime.spawn(self.clone().keep_connected(node, channel));
+                self.shared.runtime.spawn(self.clone().watch(node, channel));
             }
         }
     }
@@ -182,8 +188,8 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
 
     /// Whether requests to the node can be sent now.
     pub fn is_connected(&self, node: NodeIndex) -> bool {
-        let way = &self.shared.ways[usize::from(node.0)];
-        matches!(*way.steps.state.borrow(), State::Up(_))
+        let peer = &self.shared.channels[usize::from(node.0)];
+        matches!(*peer.steps.state.borrow(), State::Up(_))
     }
 
     /// Whether every other node is connected, in `version` of the messages or a later one.
@@ -196,7 +202,7 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
 
     /// Why the node is not connected, as far as it is known.
     pub fn connect_error(&self, node: NodeIndex) -> Option<String> {
-        self.shared.ways[usize::from(node.0)].connect_error.borrow().clone()
+        self.shared.channels[usize::from(node.0)].connect_error.borrow().clone()
     }
 
     /// Sends requests to the drives that a node has of a set. Each is answered at most once. While the node
@@ -208,11 +214,11 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         requests: Vec<(DriveIndex, Request)>,
         answers: ReplySender,
     ) {
-        let lane = match requests.iter().any(|(_, request)| carries_payload(request)) {
+        let channel = match requests.iter().any(|(_, request)| carries_payload(request)) {
             true => ChannelKind::Payload,
             false => ChannelKind::Steps,
         };
-        self.line(node, lane).ask(QueuedBatch { set, requests, answers });
+        self.line(node, channel).ask(QueuedBatch { set, requests, answers });
     }
 
     /// Asks the node itself. `None` where it is not connected, or the connection ended.
@@ -226,15 +232,15 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         answer.await.ok()
     }
 
-    async fn keep_connected(self, node: NodeIndex, lane: ChannelKind) {
+    async fn keep_connected(self, node: NodeIndex, channel: ChannelKind) {
         let mut pause = PAUSE;
         loop {
             let returns = self.shared.reach.returns(node);
-            let looking = std::pin::pin!(self.look_for(node, lane, pause));
+            let looking = std::pin::pin!(self.look_for(node, channel, pause));
             let found_by_another = std::pin::pin!(self.another_return(node, returns));
             pause = match select(looking, found_by_another).await {
                 Either::Left((Some((stream, agreed)), _)) => {
-                    self.run(node, lane, stream, agreed).await;
+                    self.run(node, channel, stream, agreed).await;
                     self.shared.runtime.sleep(PAUSE).await;
                     PAUSE
                 }
@@ -249,13 +255,13 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
     async fn look_for(
         &self,
         node: NodeIndex,
-        lane: ChannelKind,
+        channel: ChannelKind,
         pause: Duration,
     ) -> Option<(D::Stream, Negotiated)> {
-        match self.connect(node, lane).await {
+        match self.connect(node, channel).await {
             Ok(connected) => Some(connected),
             Err(connect_error) => {
-                self.tell_trouble(node, lane, connect_error);
+                self.log_connect_error(node, channel, connect_error);
                 self.shared.runtime.sleep(pause).await;
                 None
             }
@@ -265,16 +271,16 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
     /// Until a lane has found the node that had returned so often.
     async fn another_return(&self, node: NodeIndex, returns: u32) {
         while self.shared.reach.returns(node) == returns {
-            self.shared.runtime.sleep(SUSPICION_LOOK).await;
+            self.shared.runtime.sleep(SUSPICION_CHECK_INTERVAL).await;
         }
     }
 
     async fn connect(
         &self,
         node: NodeIndex,
-        lane: ChannelKind,
+        channel: ChannelKind,
     ) -> Result<(D::Stream, Negotiated), String> {
-        let connecting = std::pin::pin!(self.dial_and_shake(node, lane));
+        let connecting = std::pin::pin!(self.dial_and_handshake(node, channel));
         let limit = std::pin::pin!(self.shared.runtime.sleep(HANDSHAKE));
         match select(connecting, limit).await {
             Either::Left((connected, _)) => connected,
@@ -284,16 +290,16 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         }
     }
 
-    async fn dial_and_shake(
+    async fn dial_and_handshake(
         &self,
         node: NodeIndex,
-        lane: ChannelKind,
+        channel: ChannelKind,
     ) -> Result<(D::Stream, Negotiated), String> {
         let runtime = &self.shared.runtime;
         let stream = self.shared.dial.dial(node).await.map_err(|error| error.to_string())?;
         let identity = self.shared.reach.narrow(self.shared.identity.clone());
         let (wall_ms, nonce) = (runtime.wall().0, draw_nonce(runtime));
-        let connecting = Connecting::new(identity, node, lane, wall_ms, nonce);
+        let connecting = Connecting::new(identity, node, channel, wall_ms, nonce);
         let io = |error: io::Error| format!("the handshake failed: {error}");
         let refused = |refusal: Refusal| refusal.to_string();
         write_all(&stream, connecting.hello()).await.map_err(io)?;
@@ -307,67 +313,73 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         Ok((stream, proving.welcomed(&welcome).map_err(refused)?))
     }
 
-    async fn run(&self, node: NodeIndex, lane: ChannelKind, stream: D::Stream, agreed: Negotiated) {
+    async fn run(
+        &self,
+        node: NodeIndex,
+        channel: ChannelKind,
+        stream: D::Stream,
+        agreed: Negotiated,
+    ) {
         let link = Link::new(self.shared.runtime.clone(), agreed.version);
         let _connected = self.shared.reach.connected(node);
-        let line = self.line(node, lane);
+        let line = self.line(node, channel);
         *line.state.borrow_mut() = State::Up(ConnectedChannel::new(link.clone(), agreed));
         line.look();
-        self.tell_connected(node, lane);
+        self.log_connected(node, channel);
         let take = |frame| match &mut *line.state.borrow_mut() {
             State::Up(up) => up.take(frame),
             State::Down => unreachable!("it is up while its link runs"),
         };
         let end = link.run(&stream, take).await;
-        // Whoever waits for an answer learns that none will come.
+        // Dropping the old state fails every request that awaits a reply.
         let former = std::mem::replace(&mut *line.state.borrow_mut(), State::Down);
         if let State::Up(up) = former {
-            up.waiting.into_iter().for_each(|ask| line.put_off(ask, "its node is not connected"));
+            up.waiting.into_iter().for_each(|ask| line.defer(ask, "its node is not connected"));
         }
-        self.tell_trouble(node, lane, end.to_string());
+        self.log_connect_error(node, channel, end.to_string());
     }
 
     /// Stops waiting for a node that hangs, and for one that stays away.
-    async fn watch(self, node: NodeIndex, lane: ChannelKind) {
+    async fn watch(self, node: NodeIndex, channel: ChannelKind) {
         loop {
-            self.shared.runtime.sleep(SUSPICION_LOOK).await;
-            self.line(node, lane).look();
+            self.shared.runtime.sleep(SUSPICION_CHECK_INTERVAL).await;
+            self.line(node, channel).look();
         }
     }
 
-    fn line(&self, node: NodeIndex, lane: ChannelKind) -> &PeerChannel<R> {
-        let way = &self.shared.ways[usize::from(node.0)];
-        match lane {
-            ChannelKind::Steps => &way.steps,
-            ChannelKind::Payload => &way.payload,
+    fn line(&self, node: NodeIndex, channel: ChannelKind) -> &PeerChannel<R> {
+        let peer = &self.shared.channels[usize::from(node.0)];
+        match channel {
+            ChannelKind::Steps => &peer.steps,
+            ChannelKind::Payload => &peer.payload,
         }
     }
 
-    fn tell_connected(&self, node: NodeIndex, lane: ChannelKind) {
-        let way = &self.shared.ways[usize::from(node.0)];
-        if lane != ChannelKind::Steps {
+    fn log_connected(&self, node: NodeIndex, channel: ChannelKind) {
+        let peer = &self.shared.channels[usize::from(node.0)];
+        if channel != ChannelKind::Steps {
             return;
         }
-        *way.connect_error.borrow_mut() = None;
-        if way.told.replace(false) {
+        *peer.connect_error.borrow_mut() = None;
+        if peer.is_logged.replace(false) {
             tracing::info!(node = self.name(node), "node is connected again");
         }
     }
 
     /// Takes note why a node is not connected, and says it once when it has been so for a while.
-    fn tell_trouble(&self, node: NodeIndex, lane: ChannelKind, connect_error: String) {
-        if lane != ChannelKind::Steps {
+    fn log_connect_error(&self, node: NodeIndex, channel: ChannelKind, connect_error: String) {
+        if channel != ChannelKind::Steps {
             return;
         }
-        let way = &self.shared.ways[usize::from(node.0)];
+        let peer = &self.shared.channels[usize::from(node.0)];
         let now = self.shared.runtime.now();
-        let known = way.connect_error.replace(Some(connect_error.clone()));
+        let known = peer.connect_error.replace(Some(connect_error.clone()));
         if known.is_none() {
-            way.lost.set(now);
+            peer.lost.set(now);
         }
-        let is_news = !way.told.get() || known.as_ref() != Some(&connect_error);
-        if self.shared.tells && is_news && now.since(way.lost.get()) >= TELL_AFTER {
-            way.told.set(true);
+        let is_news = !peer.is_logged.get() || known.as_ref() != Some(&connect_error);
+        if self.shared.logs_changes && is_news && now.since(peer.lost.get()) >= LOG_AFTER {
+            peer.is_logged.set(true);
             let name = self.name(node);
             tracing::warn!(
                 node = name,
@@ -383,7 +395,7 @@ impl<R: Runtime> PeerChannel<R> {
         Self {
             state: RefCell::new(State::Down),
             held: RefCell::default(),
-            looks_away: Cell::new(0),
+            checks_unreachable: Cell::new(0),
             reach: reach.clone(),
             node,
             returns: Cell::new(reach.returns(node)),
@@ -397,11 +409,11 @@ impl<R: Runtime> PeerChannel<R> {
             State::Up(_) => "its node is not responding",
             State::Down => "its node is not connected",
         };
-        self.put_off(ask, reason);
+        self.defer(ask, reason);
     }
 
     /// What cannot be sent now is held for who needs it, while the node may be back in a moment.
-    fn put_off(&self, ask: QueuedBatch, reason: &'static str) {
+    fn defer(&self, ask: QueuedBatch, reason: &'static str) {
         let mut held = self.held.borrow_mut();
         match ask.answers.are_required() && !self.is_given_up() && held.len() < WAITING_MAX {
             true => held.push_back(ask),
@@ -411,14 +423,14 @@ impl<R: Runtime> PeerChannel<R> {
 
     fn is_given_up(&self) -> bool {
         self.note_return();
-        SUSPICION_LOOK * self.looks_away.get() >= RECONNECT_WAIT_MAX
+        SUSPICION_CHECK_INTERVAL * self.checks_unreachable.get() >= RECONNECT_WAIT_MAX
     }
 
     /// A node that came back for another lane will be here in a moment.
     fn note_return(&self) {
         let returns = self.reach.returns(self.node);
         if self.returns.replace(returns) != returns {
-            self.looks_away.set(0);
+            self.checks_unreachable.set(0);
         }
     }
 
@@ -428,19 +440,19 @@ impl<R: Runtime> PeerChannel<R> {
         let unsent = match &mut *self.state.borrow_mut() {
             State::Up(up) if up.is_starting && !up.is_suspect() => VecDeque::new(),
             State::Up(up) if !up.is_suspect() => {
-                self.looks_away.set(0);
+                self.checks_unreachable.set(0);
                 self.held.take().into_iter().for_each(|ask| up.ask(ask));
                 return;
             }
             State::Up(up) => up.stop_waiting(),
             State::Down => VecDeque::new(),
         };
-        self.looks_away.set(self.looks_away.get().saturating_add(1));
-        // Once more for all: whoever asked may have gone, and the node is given up some time.
+        self.checks_unreachable.set(self.checks_unreachable.get().saturating_add(1));
+        // Recheck every held batch: its caller may be gone, or the node may have timed out.
         let held = self.held.take();
         held.into_iter()
             .chain(unsent)
-            .for_each(|ask| self.put_off(ask, "its node is not responding"));
+            .for_each(|ask| self.defer(ask, "its node is not responding"));
     }
 }
 
@@ -450,7 +462,7 @@ impl<R: Runtime> ConnectedChannel<R> {
             link,
             is_starting: agreed.is_starting,
             credit_bytes: u64::from(agreed.credit_bytes),
-            owed_bytes: 0,
+            outstanding_bytes: 0,
             tickets: BTreeMap::new(),
             next_ticket: 0,
             waiting: VecDeque::new(),
@@ -484,12 +496,12 @@ impl<R: Runtime> ConnectedChannel<R> {
 
     /// An ask beyond all credit goes alone.
     fn has_credit_for(&self, ask: &QueuedBatch) -> bool {
-        self.owed_bytes == 0 || self.owed_bytes + ask.cost() <= self.credit_bytes
+        self.outstanding_bytes == 0 || self.outstanding_bytes + ask.cost() <= self.credit_bytes
     }
 
     fn send(&mut self, ask: QueuedBatch) {
         let open: Vec<_> = ask.requests.iter().map(|(drive, of)| (*drive, cost(of))).collect();
-        self.owed_bytes += ask.cost();
+        self.outstanding_bytes += ask.cost();
         let ticket = self.take_number();
         self.link
             .send(Kind::Ask, pack_requests(self.link.version(), ticket, ask.set, ask.requests));
@@ -505,7 +517,7 @@ impl<R: Runtime> ConnectedChannel<R> {
         let (sender, answer) = oneshot::channel();
         if self.link.version() < call.since() {
             let reason = "its node runs an older release that does not support this request";
-            // Whoever called waits for it.
+            // The caller is waiting for a reply.
             let _ = sender.send(CallAnswer::Refused(reason.to_owned()));
             return answer;
         }
@@ -529,7 +541,7 @@ impl<R: Runtime> ConnectedChannel<R> {
             }
             Frame::CallAnswer(number, answer) => {
                 if let Some(asked) = self.calls.remove(&number) {
-                    // Whoever called may have gone.
+                    // The caller may be gone.
                     let _ = asked.send(answer);
                 }
                 Ok(())
@@ -545,7 +557,7 @@ impl<R: Runtime> ConnectedChannel<R> {
         let ticket = self.tickets.get_mut(&number).ok_or(UNASKED)?;
         let at = ticket.open.iter().position(|(asked, _)| *asked == drive).ok_or(UNASKED)?;
         let (_, cost) = ticket.open.swap_remove(at);
-        self.owed_bytes -= cost;
+        self.outstanding_bytes -= cost;
         if let Some(answers) = &ticket.answers {
             answers.send(drive, reply);
         }

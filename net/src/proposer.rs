@@ -41,7 +41,7 @@ pub struct ProposalContext {
     /// The drives that vote.
     pub voting: DriveSet,
     pub epoch: Epoch,
-    /// Of the map of that epoch, and at least 1.
+    /// The generation of that epoch's map, at least 1.
     pub generation: u32,
     /// Owner of the classic ballots: drawn at random for each proposal, never for a core or a node.
     /// Two proposals with one owner could propose two records at one ballot.
@@ -66,7 +66,8 @@ pub enum ProposalError {
     Unknown,
     /// Nothing can have been chosen here, and there was nothing to propose.
     Nothing,
-    /// What may have been chosen cannot be proposed again now: its payload is out of reach.
+    /// A record that may have been chosen cannot be proposed again, because its payload is
+    /// unreachable.
     PayloadOutOfReach,
     BucketClosing,
     Full,
@@ -94,22 +95,22 @@ enum Phase {
 
 #[derive(Clone)]
 pub struct Proposal {
-    ground: ProposalContext,
+    context: ProposalContext,
     key: Key,
     slot: Slot,
     base: Option<Certificate>,
     own: Option<Value>,
     /// Proposed in place of `own`, unless that may have been chosen: the slot takes nothing new any more.
     bridge: Option<Record>,
-    /// What is being proposed now: `own`, or what had to be taken over.
+    /// The value being proposed: `own`, or one adopted from an earlier ballot.
     value: Option<Value>,
     phase: Phase,
     ballot: Ballot,
-    /// Whom the value is proposed to once its copies are durable.
+    /// The drives to which the value is proposed once its copies are durable.
     then: DriveSet,
     /// The payload of this operation is gone for good: it is proposed again all the same.
     lost: Option<OperationId>,
-    /// Nobody can have accepted `value` in this slot before.
+    /// No drive can have accepted `value` in this slot yet.
     fresh: bool,
     /// Highest round met so far.
     round_met: u32,
@@ -119,12 +120,12 @@ pub struct Proposal {
     answers: BTreeMap<DriveIndex, Answer>,
     /// Some drive accepted `own` in an earlier phase, or may have.
     accepted_once: bool,
-    /// What was decided here instead, or in a later slot.
+    /// The record decided instead, in this slot or a later one.
     passed: Option<(Slot, Record)>,
     decided: bool,
 }
 
-/// What a drive answered in the present phase.
+/// A drive's reply in the current phase.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 enum Answer {
     Promised(Option<(Ballot, Record)>, Option<SmallShard>),
@@ -178,14 +179,14 @@ impl Exchange for Proposal {
     fn retry(&mut self) -> Step {
         self.accepted_once = self.may_be_accepted();
         if self.rounds == ROUNDS_MAX {
-            return self.give_up(self.ground.quorums.accept);
+            return self.give_up(self.context.quorums.accept);
         }
         self.rounds += 1;
-        self.ballot = Ballot { round: self.round_met + 1, proposer: self.ground.proposer };
+        self.ballot = Ballot { round: self.round_met + 1, proposer: self.context.proposer };
         self.round_met = self.ballot.round;
         self.phase = Phase::Prepare;
         self.value = None;
-        let (epoch, slot, ballot, base) = (self.ground.epoch, self.slot, self.ballot, self.base);
+        let (epoch, slot, ballot, base) = (self.context.epoch, self.slot, self.ballot, self.base);
         let key = self.key.clone();
         self.send(self.all(), |_| Request::Prepare { epoch, key: key.clone(), slot, ballot, base })
     }
@@ -205,10 +206,10 @@ impl Parts for Proposal {
     fn hash_part(&self, drive: Option<DriveIndex>, into: &mut impl Hasher) {
         #[rustfmt::skip]
         let Self {
-            ground, key, slot, base, own, value, phase, ballot, fresh, round_met, rounds, asked,
+            context, key, slot, base, own, value, phase, ballot, fresh, round_met, rounds, asked,
             answers, accepted_once, passed, decided, then, lost, bridge,
         } = self;
-        ground.hash_part(drive, into);
+        context.hash_part(drive, into);
         match drive {
             Some(drive) => {
                 let to = [asked, then].map(|drives| drives.contains(drive));
@@ -227,7 +228,7 @@ impl Proposal {
     /// ballot 0 only if `fast` (F voting drives are expected to answer) and there is something to
     /// propose.
     pub fn new(
-        ground: ProposalContext,
+        context: ProposalContext,
         key: Key,
         slot: Slot,
         base: Option<Certificate>,
@@ -235,7 +236,7 @@ impl Proposal {
         fast: bool,
     ) -> Self {
         Self {
-            ground,
+            context,
             key,
             slot,
             base,
@@ -264,8 +265,8 @@ impl Proposal {
         Self { lost: Some(operation), ..self }
     }
 
-    /// Makes ready to start once more, with a classic round on `ground`.
-    pub(crate) fn resume(&mut self, ground: ProposalContext, bridge: Option<Record>) {
+    /// Makes ready to start once more, with a classic round on `context`.
+    pub(crate) fn resume(&mut self, context: ProposalContext, bridge: Option<Record>) {
         self.bridge = bridge;
         self.accepted_once = self.may_be_accepted();
         self.answers.clear();
@@ -273,7 +274,7 @@ impl Proposal {
         self.rounds = 0;
         self.passed = None;
         self.decided = false;
-        self.ground = ground;
+        self.context = context;
     }
 
     pub fn slot(&self) -> Slot {
@@ -318,21 +319,21 @@ impl Proposal {
     /// Whether too few drives have room for the record.
     pub fn met_full(&self) -> bool {
         let full = self.count(|answer| *answer == Answer::Refused(Refused::Full));
-        self.ground.quorums.drives - full < self.ground.quorums.accept
+        self.context.quorums.drives - full < self.context.quorums.accept
     }
 
     /// The requests that make every drive forget what was accepted in vain: after [`ProposalError::Nothing`],
     /// and only if every drive of the set promised.
     pub fn abandonment(&self) -> Option<Vec<(DriveIndex, Request)>> {
         let all =
-            self.phase == Phase::Prepare && self.count(promised) == self.ground.quorums.drives;
-        let (epoch, slot, ballot) = (self.ground.epoch, self.slot, self.ballot);
+            self.phase == Phase::Prepare && self.count(promised) == self.context.quorums.drives;
+        let (epoch, slot, ballot) = (self.context.epoch, self.slot, self.ballot);
         let request = |_| Request::Abandon { epoch, key: self.key.clone(), slot, ballot };
         all.then(|| self.all().iter().map(|drive| (drive, request(drive))).collect())
     }
 
     fn all(&self) -> DriveSet {
-        DriveSet::all(self.ground.quorums.drives)
+        DriveSet::all(self.context.quorums.drives)
     }
 
     fn send(&mut self, asked: DriveSet, request: impl Fn(DriveIndex) -> Request) -> Step {
@@ -343,7 +344,7 @@ impl Proposal {
 
     fn send_accepts(&mut self, asked: DriveSet) -> Step {
         let value = self.value.clone().expect("there is something to propose");
-        let (epoch, slot, ballot, base) = (self.ground.epoch, self.slot, self.ballot, self.base);
+        let (epoch, slot, ballot, base) = (self.context.epoch, self.slot, self.ballot, self.base);
         let (key, fresh) = (self.key.clone(), self.fresh);
         self.send(asked, |drive| Request::Accept {
             epoch,
@@ -376,8 +377,8 @@ impl Proposal {
         let own = self.own.clone().expect("the caller has something to propose");
         self.value = Some(own.clone());
         let needed = match self.phase {
-            Phase::Fast => self.ground.quorums.fast,
-            _ => self.ground.quorums.accept,
+            Phase::Fast => self.context.quorums.fast,
+            _ => self.context.quorums.accept,
         };
         let layout = own.record.payloads().next().filter(Layout::is_co_staged);
         let (Some(layout), Some(copy)) = (layout, own.copy) else {
@@ -392,7 +393,7 @@ impl Proposal {
             Phase::Fast => named,
             _ => named & self.who(promised),
         };
-        if !quorum::payload_rule(&own.record, self.ground.set, at, true) {
+        if !quorum::payload_rule(&own.record, self.context.set, at, true) {
             return if last { self.give_up(needed) } else { Step::Linger };
         }
         self.then = to;
@@ -416,10 +417,10 @@ impl Proposal {
         let record = &self.own.as_ref().expect("its copies were staged").record;
         let durable = self.who(|answer| *answer == Answer::Staged);
         match () {
-            () if quorum::payload_rule(record, self.ground.set, durable, last) => {
+            () if quorum::payload_rule(record, self.context.set, durable, last) => {
                 self.propose_to(self.then)
             }
-            () if last => self.give_up(self.ground.quorums.accept),
+            () if last => self.give_up(self.context.quorums.accept),
             () => Step::Wait,
         }
     }

@@ -33,15 +33,15 @@ impl Quorums {
         Self::with_recovery_quorum(drives, accept.min(read.max(drives.saturating_sub(LOSSES))))
     }
 
-    /// Where `telling` voting drives, no fewer than R, are enough to tell which of two records was chosen at
+    /// Where `recovery` voting drives, no fewer than R, are enough to tell which of two records was chosen at
     /// ballot 0.
-    pub fn with_recovery_quorum(drives: usize, telling: usize) -> Self {
+    pub fn with_recovery_quorum(drives: usize, recovery: usize) -> Self {
         let read = drives.div_ceil(2);
         let accept = drives - read + 1;
-        let fast = accept.max((2 * drives - telling) / 2 + 1);
+        let fast = accept.max((2 * drives - recovery) / 2 + 1);
         // A read meets every classic decision; of two values only one can look chosen at ballot 0.
-        assert!(read + accept > drives && (read..=accept).contains(&telling));
-        assert!(2 * fast + telling > 2 * drives);
+        assert!(read + accept > drives && (read..=accept).contains(&recovery));
+        assert!(2 * fast + recovery > 2 * drives);
         Self { drives, read, accept, fast, chosen: accept, chosen_fast: fast }
     }
 }

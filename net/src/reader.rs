@@ -26,7 +26,7 @@ pub struct QuorumRead {
     /// A slot that was found to be decided meanwhile.
     known: Option<Head>,
     /// A generation in which nothing was chosen above the head, as a classic round has shown.
-    vain: Option<u32>,
+    ruled_out: Option<u32>,
 }
 
 /// A decided slot and its record.
@@ -37,8 +37,8 @@ pub enum Verdict {
     /// Fewer than R voting drives have answered.
     NeedMore,
     Head(Option<Head>),
-    /// `slot`, which follows `base`, may have been decided. More answers may tell; a classic round
-    /// will.
+    /// `slot`, which follows `base`, may have been decided. More replies may resolve that, and a
+    /// classic round always does.
     Undecided {
         slot: Slot,
         base: Option<Head>,
@@ -47,10 +47,10 @@ pub enum Verdict {
 
 impl Parts for QuorumRead {
     fn hash_part(&self, drive: Option<DriveIndex>, into: &mut impl Hasher) {
-        let Self { quorums, voting, digests, answered: _, known, vain } = self;
+        let Self { quorums, voting, digests, answered: _, known, ruled_out } = self;
         match drive {
             Some(drive) => (voting.contains(drive), digests.get(&drive)).hash(into),
-            None => (quorums, known, vain).hash(into),
+            None => (quorums, known, ruled_out).hash(into),
         }
     }
 }
@@ -63,7 +63,7 @@ impl QuorumRead {
             digests: BTreeMap::new(),
             answered: DriveSet::EMPTY,
             known: None,
-            vain: None,
+            ruled_out: None,
         }
     }
 
@@ -79,9 +79,9 @@ impl QuorumRead {
         }
     }
 
-    /// Takes into account that nothing was chosen in `slot`. The log may go on in a later generation all the same.
+    /// Notes that nothing was chosen in `slot`. The log may still continue in a later generation.
     pub fn rule_out(&mut self, slot: Slot) {
-        self.vain = Some(slot.generation);
+        self.ruled_out = Some(slot.generation);
     }
 
     pub fn digests(&self) -> &BTreeMap<DriveIndex, Digest> {
@@ -122,7 +122,7 @@ impl QuorumRead {
         }
     }
 
-    /// What may have been chosen in `slot`, as far as the drives that answered tell.
+    /// The record that may have been chosen in `slot`, according to the replies so far.
     pub fn possibly_chosen(&self, slot: Slot) -> Option<Candidate<'_>> {
         self.holders(slot).possibly_chosen()
     }
@@ -147,7 +147,7 @@ impl QuorumRead {
             .slots()
             .filter(|(_, state)| head.is_none_or(|head| state.slot > head))
             .map(|(_, state)| state.slot)
-            .filter(|slot| Some(slot.generation) > self.vain)
+            .filter(|slot| Some(slot.generation) > self.ruled_out)
             .collect();
         slots.sort_unstable();
         slots.dedup();

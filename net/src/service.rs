@@ -49,7 +49,7 @@ pub async fn serve<R: Runtime, S: Stream>(
     service: Rc<impl Service>,
     untrusted: impl Sized,
 ) -> (Option<NodeIndex>, PeerServeError) {
-    let shaking = std::pin::pin!(shake(&runtime, &stream, identity, credit_bytes));
+    let shaking = std::pin::pin!(run_handshake(&runtime, &stream, identity, credit_bytes));
     let limit = std::pin::pin!(runtime.sleep(HANDSHAKE));
     let shaken = match select(shaking, limit).await {
         Either::Left((shaken, _)) => shaken,
@@ -65,7 +65,7 @@ pub async fn serve<R: Runtime, S: Stream>(
     }
 }
 
-async fn shake<R: Runtime, S: Stream>(
+async fn run_handshake<R: Runtime, S: Stream>(
     runtime: &R,
     stream: &S,
     identity: Identity,

@@ -28,7 +28,7 @@ use crate::reader::Head;
 /// Slots that one write tries before it gives the race up.
 pub const SLOTS_MAX: u32 = 64;
 
-/// What a write wants to do after a given head.
+/// A write's decision for a given head.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WriteIntent {
     Write,
@@ -40,8 +40,8 @@ pub enum WriteIntent {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// Decided in this slot, and the payload rule is met. Replies may go on being fed in until
-    /// [`Update::everywhere`].
+    /// Decided in this slot, and the payload rule is met. The caller may keep supplying replies
+    /// until [`Update::everywhere`].
     Written(Slot),
     /// [`WriteIntent::Refuse`] or [`WriteIntent::Nothing`], after this head.
     Refused(Option<Head>),
@@ -58,9 +58,9 @@ pub enum RereadOutcome {
     GoesOn,
     /// The record was not decided and never will be. It may be given to another machine.
     NotWritten,
-    /// The slot is past, and with the present head the write has nothing to do, whoever won it.
+    /// The slot is past, and the write is a no-op on the current head, whichever record won.
     NothingToDo,
-    /// The slot is past, and the head does not tell who won it.
+    /// The slot is past, and the head does not show which record won it.
     Unknown,
 }
 
@@ -68,14 +68,14 @@ type Step = exchange::Step<Outcome>;
 
 #[derive(Clone)]
 pub struct Update<J> {
-    ground: ProposalContext,
+    context: ProposalContext,
     key: Key,
     own: Value,
     judge: J,
     head: Option<Head>,
     /// Under which the key was read.
     generation: u32,
-    /// What is being proposed is a bridge, and the own record is nowhere.
+    /// A bridge is being proposed, and no drive has this write's record.
     is_bridging: bool,
     /// Whether F voting drives are expected to answer.
     fast: bool,
@@ -108,12 +108,12 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Exchange for Update<J> {
         match &mut self.stage {
             Stage::Idle => self.try_next(),
             // The key may have been deleted and purged since.
-            _ if generation::has_expired(self.generation, self.ground.generation) => {
+            _ if generation::has_expired(self.generation, self.context.generation) => {
                 Step::Done(Outcome::Ended(ProposalError::Unknown))
             }
             Stage::Proposing(proposal) => {
                 let step = proposal.start();
-                self.go_on(step)
+                self.on_proposal_step(step)
             }
             Stage::Confirming(Confirming { slot, .. }) => {
                 let slot = *slot;
@@ -126,7 +126,7 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Exchange for Update<J> {
         match &mut self.stage {
             Stage::Proposing(proposal) => {
                 let step = proposal.on_reply(drive, reply);
-                self.go_on(step)
+                self.on_proposal_step(step)
             }
             Stage::Confirming(confirming) => {
                 confirming.answered.insert(drive);
@@ -150,7 +150,7 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Exchange for Update<J> {
         match &mut self.stage {
             Stage::Proposing(proposal) => {
                 let step = proposal.on_deadline();
-                self.go_on(step)
+                self.on_proposal_step(step)
             }
             Stage::Confirming(_) => self.judge_confirmed(true),
             Stage::Idle => unreachable!("nothing was sent"),
@@ -159,12 +159,12 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Exchange for Update<J> {
 
     fn on_payload(&mut self, within_reach: bool) -> Step {
         let step = self.proposal().on_payload(within_reach);
-        self.go_on(step)
+        self.on_proposal_step(step)
     }
 
     fn retry(&mut self) -> Step {
         let step = self.proposal().retry();
-        self.go_on(step)
+        self.on_proposal_step(step)
     }
 }
 
@@ -173,10 +173,10 @@ impl<J> Parts for Update<J> {
     fn hash_part(&self, drive: Option<DriveIndex>, into: &mut impl Hasher) {
         #[rustfmt::skip]
         let Self {
-            ground, key, own, judge: _, head, generation, fast, slots_tried, slots_max, stage,
+            context, key, own, judge: _, head, generation, fast, slots_tried, slots_max, stage,
             is_bridging,
         } = self;
-        ground.hash_part(drive, into);
+        context.hash_part(drive, into);
         std::mem::discriminant(stage).hash(into);
         match stage {
             Stage::Idle => {}
@@ -195,11 +195,11 @@ impl<J> Parts for Update<J> {
 impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
     /// Writes `own` after what `seen` found, or after whatever comes in between, as long as `judge`
     /// wants it there. `judge` is asked about decided heads only.
-    pub fn new(ground: ProposalContext, key: Key, own: Value, seen: &FoundHead, judge: J) -> Self {
-        let votes = (seen.answered & ground.voting).len();
+    pub fn new(context: ProposalContext, key: Key, own: Value, seen: &FoundHead, judge: J) -> Self {
+        let votes = (seen.answered & context.voting).len();
         Self {
-            fast: votes >= ground.quorums.fast,
-            ground,
+            fast: votes >= context.quorums.fast,
+            context,
             key,
             own,
             judge,
@@ -221,25 +221,25 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
 
     /// Makes ready to start once more, after an end with [`Self::may_be_accepted`]: in the same slot, on the
     /// map in force now.
-    pub fn resume(&mut self, ground: ProposalContext) {
+    pub fn resume(&mut self, context: ProposalContext) {
         if let Stage::Proposing(proposal) = &mut self.stage {
             let slot = proposal.slot();
-            let next = generation::next(&self.key, self.head.as_ref(), ground.generation);
+            let next = generation::next(&self.key, self.head.as_ref(), context.generation);
             let is_open = next == NextSlot { slot, needs_bridge: false };
             let bridge = (!is_open)
                 .then(|| generation::bridge(self.own.record.operation(), slot, self.head.as_ref()));
-            proposal.resume(ground.clone(), bridge);
+            proposal.resume(context.clone(), bridge);
         }
-        self.ground = ground;
+        self.context = context;
     }
 
-    /// Whether the write's read of the key has expired under `ground`.
-    pub fn has_expired(&self, ground: &ProposalContext) -> bool {
-        generation::has_expired(self.generation, ground.generation)
+    /// Whether the write's read of the key has expired under `context`.
+    pub fn has_expired(&self, context: &ProposalContext) -> bool {
+        generation::has_expired(self.generation, context.generation)
     }
 
-    /// Takes a new read of the key, after an end with [`Self::may_be_accepted`]. `may_be_chosen` is false if the drives'
-    /// answers have shown that nobody can have had the record decided.
+    /// Applies a fresh read of the key after an outcome with [`Self::may_be_accepted`].
+    /// `may_be_chosen` is false if the replies proved that the record cannot have been decided.
     pub fn reread(&mut self, found: &FoundHead, may_be_chosen: bool) -> RereadOutcome {
         let slot = match &self.stage {
             Stage::Idle => unreachable!("nothing was proposed"),
@@ -263,7 +263,8 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
             self.generation = found.generation;
             RereadOutcome::GoesOn
         } else if !is_decided && (is_unchanged || is_taken || !may_be_chosen) {
-            // If the log goes on elsewhere after the same head, a turn has closed the slot.
+            // If the log continues in another slot after the same head, a generation change has
+            // closed this one.
             RereadOutcome::NotWritten
         } else if (self.judge)(found.head.as_ref()) == WriteIntent::Nothing {
             RereadOutcome::NothingToDo
@@ -330,7 +331,7 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
     }
 
     fn all(&self) -> DriveSet {
-        DriveSet::all(self.ground.quorums.drives)
+        DriveSet::all(self.context.quorums.drives)
     }
 
     fn proposal(&mut self) -> &mut Proposal {
@@ -350,11 +351,11 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
         if self.slots_tried == self.slots_max {
             return Step::Done(Outcome::Busy);
         }
-        if self.generation != self.ground.generation {
+        if self.generation != self.context.generation {
             self.stage = Stage::Idle;
             return Step::Done(Outcome::Ended(ProposalError::OtherGeneration));
         }
-        // Whoever lost a race expects company: it asks for promises, instead of colliding again.
+        // After a lost race, contention is likely, so a classic round avoids another collision.
         let fast = self.fast && self.slots_tried == u32::from(self.is_bridging);
         self.slots_tried += 1;
         let base = self
@@ -371,15 +372,15 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
             },
             false => self.own.clone(),
         };
-        let (ground, key) = (self.ground.clone(), self.key.clone());
-        let mut proposal = Proposal::new(ground, key, slot, base, Some(own), fast);
+        let (context, key) = (self.context.clone(), self.key.clone());
+        let mut proposal = Proposal::new(context, key, slot, base, Some(own), fast);
         let step = proposal.start();
         self.stage = Stage::Proposing(proposal);
-        self.go_on(step)
+        self.on_proposal_step(step)
     }
 
-    /// Goes on where the proposal ended.
-    fn go_on(&mut self, step: exchange::Step<Result<(), ProposalError>>) -> Step {
+    /// Continues from the proposal's step.
+    fn on_proposal_step(&mut self, step: exchange::Step<Result<(), ProposalError>>) -> Step {
         step.or_else(|outcome| {
             let is_bridging = self.is_bridging;
             let proposal = self.proposal();
@@ -392,7 +393,8 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
                 Err(ended) => return Step::Done(Outcome::Ended(ended)),
             };
             if slot > proposal.slot() && self.may_be_accepted() {
-                // Nobody says any more who won the slot: this record, or another that is superseded.
+                // No drive remembers whether this record or another, since superseded, won the
+                // slot.
                 return Step::Done(Outcome::Ended(ProposalError::Unknown));
             }
             if record.operation() == self.own.record.operation() {
@@ -415,7 +417,7 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
         }
         let learn = |drive| {
             let copy = copy_for(record, drive, self.own.copy.as_ref());
-            let (epoch, key, record) = (self.ground.epoch, self.key.clone(), record.clone());
+            let (epoch, key, record) = (self.context.epoch, self.key.clone(), record.clone());
             (drive, Request::Learn { epoch, key, slot, record, copy })
         };
         Step::Send(self.all().iter().map(learn).collect())
@@ -426,7 +428,7 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
             unreachable!("called while confirming");
         };
         let last = last || answered == self.all();
-        match payload_rule(&self.own.record, self.ground.set, holders, last) {
+        match payload_rule(&self.own.record, self.context.set, holders, last) {
             true => Step::Done(Outcome::Written(slot)),
             false if last => Step::Done(Outcome::Ended(ProposalError::Unknown)),
             false => Step::Wait,

@@ -88,7 +88,9 @@ fn lifted(bytes: &[u8], key: &Key) -> Vec<Vec<u8>> {
     });
     let covered = places.filter_map(|place| bytes.get(place));
     covered
-        .flat_map(|covered| drive_keys.iter().filter_map(|veil| DriveKey(*veil).lift(key, covered)))
+        .flat_map(|covered| {
+            drive_keys.iter().filter_map(|veil| DriveKey(*veil).decrypt(key, covered))
+        })
         .collect()
 }
 

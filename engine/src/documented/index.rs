@@ -25,7 +25,7 @@ fn index_in(runs: Runs) -> Index {
 pub(super) fn index() -> Index {
     let (mut index, mut encoded) = (index_in(Runs::default()), BytesMut::new());
     assert!(
-        index.recall_cached(&RequiredRows { keys: &[key()], ..RequiredRows::payload(&PAYLOAD) })
+        index.load_cached_rows(&RequiredRows { keys: &[key()], ..RequiredRows::payload(&PAYLOAD) })
     );
     state().encode(&mut encoded);
     let origin = Origin { key: key(), operation: OPERATION, life: 4 };
@@ -65,7 +65,7 @@ fn a_piece_and_its_manifest() {
         (index_in(Runs::decode(runs).expect("runs")), PinnedPages::default());
     let piece = read.tree.runs().pieces().next().expect("a piece");
     lent.add(piece, piece.decode_pages(OWNER.salt, 0, &blocks));
-    assert!(next.is_none() && read.recall(&RequiredRows::key(&key()), &lent).is_empty());
+    assert!(next.is_none() && read.load_rows(&RequiredRows::key(&key()), &lent).is_empty());
     assert_eq!(read.key(&key()), Some(&state()));
     assert_eq!(read.payload(PAYLOAD), index.payload(PAYLOAD));
 }

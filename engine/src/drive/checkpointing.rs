@@ -36,7 +36,7 @@ const COPY_FRAME_BYTES_MIN: usize = 4000;
 /// With so many segments free for objects, one for the copy of the manifest does not matter.
 const AMPLE_SEGMENTS: u64 = 32;
 /// Garbage that is worth a checkpoint where none came for a while: rows, and blocks.
-const LITTER: (u64, u64) = (256, 64);
+const GARBAGE_MIN: (u64, u64) = (256, 64);
 /// So is this much memory of rows: in pages they are listed faster, and a start need not replay them.
 const LOOSE_BYTES: u64 = 2 << 20;
 const TIDY_AFTER: Duration = Duration::from_secs(10);
@@ -62,12 +62,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.run_once(|drive| &drive.checkpoints, async move {
             drive.damaged().map_or(Ok(()), Err)?;
             let mut result = drive.write_checkpoint(drive.id()).await;
-            while result.is_ok() && drive.state.borrow().index.veiling.wants_checkpoint() {
+            while result.is_ok() && drive.state.borrow().index.encryption.wants_checkpoint() {
                 result = drive.write_checkpoint(drive.id()).await;
             }
             if let Err(error) = &result {
                 tracing::warn!(%error, "a checkpoint failed");
-                if drive.state.borrow().index.veiling.wants_checkpoint() {
+                if drive.state.borrow().index.encryption.wants_checkpoint() {
                     drive.tidy_later();
                 }
             }
@@ -84,22 +84,22 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
     }
 
-    /// Sees to a checkpoint where it gives room back: at once for much, else if none comes by itself. And at once where
-    /// it exchanges the veil.
+    /// Schedules a checkpoint that reclaims space: immediately for much garbage or a drive key
+    /// rotation, otherwise only if no other checkpoint happens soon.
     pub(super) fn tidy_up(self: &Rc<Self>) {
         let state = self.state.borrow();
         let tree = &state.index.tree;
         let retired = tree.retired_blocks().0;
         let is_much = retired >= state.segments.segment_length().0;
-        let is_littered = tree.memtable().shadowing() >= LITTER.0
-            || retired >= LITTER.1
+        let is_littered = tree.memtable().shadowing() >= GARBAGE_MIN.0
+            || retired >= GARBAGE_MIN.1
             || tree.memtable().memory_bytes() >= LOOSE_BYTES;
-        let owes_exchange = state.index.veiling.wants_checkpoint();
+        let needs_rotation = state.index.encryption.wants_checkpoint();
         drop(state);
-        if is_much || owes_exchange {
+        if is_much || needs_rotation {
             self.try_checkpoint();
         }
-        if is_littered || (owes_exchange && self.checkpoints.failure().is_some()) {
+        if is_littered || (needs_rotation && self.checkpoints.failure().is_some()) {
             self.tidy_later();
         }
     }
@@ -114,7 +114,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             let Some(drive) = drive.upgrade() else { return };
             drive.will_tidy.set(false);
             match drive.checkpoints.since(runtime.now()) >= TIDY_AFTER {
-                _ if drive.check_sound().is_err() => {}
+                _ if drive.check_writable().is_err() => {}
                 true => drive.try_checkpoint(),
                 false => drive.tidy_up(),
             }
@@ -123,7 +123,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// The superblock that stands is that `of` this drive.
     pub(super) async fn write_checkpoint(self: &Rc<Self>, of: DriveId) -> Result<()> {
-        self.leave_former_veil().await?;
+        self.retire_previous_key().await?;
         let boundary = self.journal.boundary();
         self.write_changes().await?;
         let mut superblock = self.state.borrow().superblock.clone();
@@ -141,12 +141,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             };
         // One flush for both: nothing points to the manifest before the superblock does.
         self.flush().await?;
-        let turn = self.superblock_turn.lock().await;
+        let turn = self.superblock_lock.lock().await;
         self.journal.check()?;
         // Growth may have written a superblock since this one was copied.
         superblock.sequence = self.state.borrow().superblock.sequence + 1;
         superblock.files = self.state.borrow().superblock.files;
-        superblock.drive_keys = self.next_veils(superblock.format);
+        superblock.drive_keys = self.next_drive_keys(superblock.format);
         superblock.files.length = self.storage.geometry().length;
         superblock.files.truncated_at = self.state.borrow_mut().truncated_at();
         superblock.root = Root {
@@ -168,13 +168,13 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(())
     }
 
-    /// Sees to it that a checkpoint which begins now does without the former veil.
-    async fn leave_former_veil(&self) -> Result<()> {
-        if self.state.borrow().superblock.drive_keys.former.is_some() {
+    /// Ensures that a checkpoint starting now does not need the previous drive key.
+    async fn retire_previous_key(&self) -> Result<()> {
+        if self.state.borrow().superblock.drive_keys.previous.is_some() {
             // Entries that wait for their batch would stand behind the boundary.
             self.journal.durable(self.journal.last()).await?;
             let read = self
-                .recall(&RequiredRows { digests: &encrypted_keys(), ..RequiredRows::default() })
+                .load_rows(&RequiredRows { digests: &encrypted_keys(), ..RequiredRows::default() })
                 .await;
             read.map_err(|error| self.state.borrow_mut().note_checkpoint_blocked(error))?;
             self.state.borrow_mut().index.reencrypt_states();
@@ -183,12 +183,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Of a checkpoint in `format` whose rows are written.
-    fn next_veils(&self, format: u16) -> DriveKeys {
+    fn next_drive_keys(&self, format: u16) -> DriveKeys {
         let state = self.state.borrow();
-        let drive_keys = DriveKeys { former: None, ..state.superblock.drive_keys };
+        let drive_keys = DriveKeys { previous: None, ..state.superblock.drive_keys };
         let lacks_one = format == FORMAT && drive_keys.present.is_none();
-        match lacks_one || state.index.veiling.is_worn() {
-            true => drive_keys.exchanged(self.runtime.random_secret()),
+        match lacks_one || state.index.encryption.needs_rotation() {
+            true => drive_keys.rotated(self.runtime.random_secret()),
             false => drive_keys,
         }
     }
@@ -198,7 +198,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.write_frozen().await?;
         self.pack().await?;
         let frozen = self.state.borrow_mut().index.freeze();
-        self.note_for_former(&frozen).await;
+        self.note_for_format1(&frozen).await;
         drop(frozen);
         self.write_frozen().await
     }
@@ -210,8 +210,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         frames: &mut Vec<Extent>,
     ) -> Result<(ManifestLocation, Option<ManifestLocation>)> {
         let checkpoint = self.state.borrow_mut().next_checkpoint();
-        if self.stays_former() {
-            return Ok((self.write_former(checkpoint, frames).await?, None));
+        if self.stays_in_format1() {
+            return Ok((self.write_format1(checkpoint, frames).await?, None));
         }
         superblock.format = FORMAT;
         let runs = self.state.borrow().index.tree.runs().encode();
@@ -311,8 +311,8 @@ impl State {
         self.release_frames(before);
         self.manifest_fault = None;
         self.release_retired(retired);
-        if let Some(former) = self.former.take_if(|_| written.format == FORMAT) {
-            self.release_frames(former.manifest.pages());
+        if let Some(format1) = self.format1.take_if(|_| written.format == FORMAT) {
+            self.release_frames(format1.manifest.pages());
             tracing::info!(
                 set = written.set.0,
                 position = written.position,
@@ -324,7 +324,7 @@ impl State {
         self.superblock.root = written.root;
         self.superblock.drive_keys = written.drive_keys;
         self.superblock.files = written.files;
-        self.index.veiling.switch_to(written.drive_keys);
+        self.index.encryption.switch_to(written.drive_keys);
     }
 
     pub(super) fn release_retired(&mut self, count: usize) {
@@ -345,7 +345,7 @@ impl State {
     /// Where the index stands, and its manifest.
     pub(super) fn index_extents(&self) -> impl Iterator<Item = Extent> {
         let pieces = self.index.tree.runs().pieces().map(|piece| piece.extent());
-        let former = self.former.iter().flat_map(|former| former.manifest.pages());
-        pieces.chain(former).chain(self.manifest.iter().copied())
+        let format1 = self.format1.iter().flat_map(|format1| format1.manifest.pages());
+        pieces.chain(format1).chain(self.manifest.iter().copied())
     }
 }

@@ -15,7 +15,7 @@ use std::rc::Rc;
 use futures_util::future::join_all;
 
 use super::payload::{block_of, place_of_run};
-use super::verify::{small_is_sound, verified_run};
+use super::verify::{small_is_intact, verified_run};
 use super::{Drive, RETRY, State};
 use crate::buffer::Buffer;
 use crate::checksum::{RUN_BLOCKS, checksum_block};
@@ -35,7 +35,7 @@ use crate::yielding;
 const SEGMENTS_AT_ONCE: usize = 4;
 /// Payloads that are moved before others are looked for, and small ones that are read side by side.
 const MOVED_AT_ONCE: usize = 512;
-const SIDE_BY_SIDE: usize = 16;
+const CONCURRENT_READS: usize = 16;
 /// Where there are more segments, sparse ones are not looked for with every allocation.
 const SOON_LOOKED_AT: usize = 1024;
 /// Bytes copied between two flushes, about.
@@ -65,7 +65,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Begins to compact where segments run short and there is something to gain.
     pub(super) fn compact_if_short(self: &Rc<Self>) {
         let is_due = self.compactions.since(self.runtime.now()) >= RETRY;
-        if is_due && self.check_sound().is_ok() && self.is_short() {
+        if is_due && self.check_writable().is_ok() && self.is_short() {
             self.start_compaction();
         } else if is_due && self.state.borrow().segments.count() > SOON_LOOKED_AT {
             self.compactions.finished_at.set(self.runtime.now());
@@ -74,7 +74,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Compacts until segments are not short any more, or nothing is to be gained.
     pub async fn compact(self: &Rc<Self>) -> Result<()> {
-        self.check_sound()?;
+        self.check_writable()?;
         let finished = self.compactions.finished.reached();
         self.start_compaction();
         self.compactions.finished.wait(finished + 1).await?;
@@ -85,7 +85,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let drive = Rc::clone(self);
         self.run_once(|drive| &drive.compactions, async move {
             let mut result = drive.compact_round().await;
-            while result.is_ok() && drive.is_short() && drive.check_sound().is_ok() {
+            while result.is_ok() && drive.is_short() && drive.check_writable().is_ok() {
                 let before = drive.state.borrow().segments.empty_count();
                 result = drive.compact_round().await;
                 if result == Ok(0) && drive.state.borrow().segments.empty_count() <= before {
@@ -110,9 +110,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     async fn compact_round(self: &Rc<Self>) -> Result<usize> {
         let draining = {
             let dead = self.state.borrow().dead_enough();
-            let State { segments, former, scrub, .. } = &mut *self.state.borrow_mut();
-            let former = former.iter().flat_map(|former| former.manifest.pages());
-            let skipped = former.chain(scrub.set_aside.skipped(self.runtime.now()));
+            let State { segments, format1, scrub, .. } = &mut *self.state.borrow_mut();
+            let format1 = format1.iter().flat_map(|format1| format1.manifest.pages());
+            let skipped = format1.chain(scrub.deferred.skipped(self.runtime.now()));
             segments.drain_sparse(dead, SEGMENTS_AT_ONCE, skipped)
         };
         let result = self.drain(&draining).await;
@@ -123,17 +123,17 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Moves what stands in `draining`, durably. Returns how many segments keep something that cannot be read.
     async fn drain(self: &Rc<Self>, draining: &[Extent]) -> Result<usize> {
-        let mut set_aside = 0;
+        let mut deferred = 0;
         for segment in draining {
             let drain = SegmentDrain { drive: self, segment: *segment };
             let payloads = drain.move_payloads().await?;
             // It is the room for what the next one has.
             self.durable(self.journal.last()).await?;
             match drain.move_pieces().await? && payloads {
-                true => self.state.borrow_mut().scrub.set_aside.remove(*segment),
+                true => self.state.borrow_mut().scrub.deferred.remove(*segment),
                 false => {
                     drain.defer();
-                    set_aside += 1;
+                    deferred += 1;
                 }
             }
         }
@@ -145,7 +145,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         if is_named {
             self.checkpoint().await?;
         }
-        Ok(set_aside)
+        Ok(deferred)
     }
 }
 
@@ -158,7 +158,7 @@ struct SegmentDrain<'a, R: Runtime, S: Storage> {
 impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
     fn defer(&self) {
         let mut state = self.drive.state.borrow_mut();
-        let delay = state.scrub.set_aside.add(self.segment, self.drive.runtime.now());
+        let delay = state.scrub.deferred.add(self.segment, self.drive.runtime.now());
         tracing::warn!(
             set = state.superblock.set.0,
             position = state.superblock.position,
@@ -186,18 +186,18 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
             Scan::of(&[Table::Places], &name).within(&name).skipping_deleted().lenient();
         let mut all = true;
         loop {
-            self.drive.check_sound()?;
+            self.drive.check_writable()?;
             let payloads = self.drive.reader().next(&mut places, MOVED_AT_ONCE, payload_of).await?;
             if payloads.is_empty() {
                 return Ok(all && places.lost_until().is_none());
             }
             // Side by side first. Where a page is lost, that costs only the payloads in it.
             let are_recalled =
-                self.drive.reader().try_recall(&RequiredRows::payloads(&payloads)).await?;
+                self.drive.reader().try_load_rows(&RequiredRows::payloads(&payloads)).await?;
             let mut lengths = Vec::new();
             for payload in payloads {
                 if are_recalled
-                    || self.drive.reader().try_recall(&RequiredRows::payload(&payload)).await?
+                    || self.drive.reader().try_load_rows(&RequiredRows::payload(&payload)).await?
                 {
                     let stored = self.drive.state.borrow().stored(payload);
                     lengths.extend(stored.map(|stored| (payload, bytes_in(&stored, self.segment))));
@@ -252,7 +252,7 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
         let (mut small, mut packing, mut corrupt) = (Vec::new(), Vec::new(), Vec::new());
         let mut all = true;
         for (payload, _) in group {
-            if !self.drive.reader().try_recall(&RequiredRows::payload(payload)).await? {
+            if !self.drive.reader().try_load_rows(&RequiredRows::payload(payload)).await? {
                 all = false;
                 continue;
             }
@@ -275,8 +275,9 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
                 Err(error) => corrupt.push((*payload, from, error)),
             }
         }
-        for some in small.chunks(SIDE_BY_SIDE) {
-            let shards = join_all(some.iter().map(|(payload, _)| self.sound_small(*payload))).await;
+        for some in small.chunks(CONCURRENT_READS) {
+            let shards =
+                join_all(some.iter().map(|(payload, _)| self.read_verified_small(*payload))).await;
             for ((payload, from), shard) in some.iter().zip(shards) {
                 match shard {
                     Ok(shard) => packing.push((*payload, from.clone(), shard)),
@@ -288,11 +289,11 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
         }
         all &= corrupt.is_empty();
         for (payload, from, error) in corrupt {
-            self.drive.recall_payload(payload).await?;
+            self.drive.load_payload_row(payload).await?;
             let mut state = self.drive.state.borrow_mut();
             // Healing may have replaced it meanwhile.
             if state.stored(payload) == Some(from) {
-                state.report_unsound(payload, error);
+                state.report_corrupt(payload, error);
             }
         }
         for (payload, from, to) in self.drive.write_packs(packing, State::room_to_grow).await? {
@@ -301,9 +302,9 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
         self.drive.flush().await.map(|()| all)
     }
 
-    async fn sound_small(&self, payload: PayloadId) -> Result<SmallShard> {
+    async fn read_verified_small(&self, payload: PayloadId) -> Result<SmallShard> {
         read_twice(async || match self.drive.read_small(payload).await? {
-            shard if small_is_sound(payload, &shard) => Ok(shard),
+            shard if small_is_intact(payload, &shard) => Ok(shard),
             _ => Err(Error::Corrupt { what: "small payload", at: BlockIndex(0) }),
         })
         .await

@@ -20,7 +20,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Answers a request that [`Self::begin`] gave back.
     pub(super) async fn handle_later_uncontained(self: &Rc<Self>, request: Request) -> Reply {
-        if let Err(error) = self.check_fit_for(&request) {
+        if let Err(error) = self.check_can_serve(&request) {
             return Reply::Failed(error);
         }
         let reply = match request {
@@ -29,11 +29,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             // Their futures are long, and every read would be moved about with room for them.
             request => Box::pin(self.dispatch(request)).await,
         };
-        // What was fenced meanwhile answers nothing.
+        // A drive that was fenced in the meantime must not return the reply.
         reply.and_then(|reply| self.journal.check().map(|()| reply)).unwrap_or_else(Reply::Failed)
     }
 
-    fn check_fit_for(&self, request: &Request) -> Result<()> {
+    fn check_can_serve(&self, request: &Request) -> Result<()> {
         let is_served_if_damaged = match request {
             Request::ReadRun { .. }
             | Request::ReadSmall { .. }
@@ -45,7 +45,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             }
             _ => false,
         };
-        if is_served_if_damaged { self.check_open() } else { self.check_sound() }
+        if is_served_if_damaged { self.check_open() } else { self.check_writable() }
     }
 
     async fn dispatch(self: &Rc<Self>, request: Request) -> Result<Reply> {
@@ -55,7 +55,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 self.prepare(epoch, key, slot, ballot, base).await
             }
             Request::Accept { .. } | Request::Certify { .. } | Request::StageSmall { .. } => {
-                self.do_with_room(request).await
+                self.reserve_and_apply(request).await
             }
             Request::Learn { epoch, key, slot, record, copy } => {
                 self.learn(epoch, key, slot, record, copy).await
@@ -78,7 +78,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             Request::ReadRun { payload, first_block, blocks } => {
                 self.read_run(payload, first_block, blocks).await
             }
-            Request::DoubtShard { payload, key } => self.doubt_shard(payload, key).await,
+            Request::DoubtShard { payload, key } => self.mark_shard_corrupt(payload, key).await,
             Request::List(request) => self.list(&request).await,
             Request::Fingerprint(request) => self.fingerprint(&request).await,
             Request::Scan { after, limit } => self.scan(Selection::All, after, limit).await,
@@ -101,7 +101,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 self.install_map(map).await
             }
             Request::Pending { after, limit } => self.scan(Selection::Pending, after, limit).await,
-            Request::Spent { epoch, after, limit } => self.spent(epoch, after, limit).await,
+            Request::Spent { epoch, after, limit } => self.purgeable(epoch, after, limit).await,
             Request::Purge { epoch, keys } => self.purge(epoch, &keys).await,
             Request::Closed { after, limit } => Ok(self.closed(after, limit)),
             Request::Status => Ok(Reply::Status(Box::new(self.status()))),

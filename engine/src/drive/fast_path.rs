@@ -46,17 +46,17 @@ impl PendingReply {
 impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Does as much of a request as needs no waiting.
     pub(super) fn begin_uncontained(self: &Rc<Self>, request: Request) -> FastPathResult {
-        if self.check_sound().is_err() {
+        if self.check_writable().is_err() {
             return FastPathResult::Later(request);
         }
         let pending = match request {
-            Request::Digest { ref key, payload } => match self.digest_at_once(key, payload) {
+            Request::Digest { ref key, payload } => match self.try_digest(key, payload) {
                 Some(pending) => pending,
                 None => return FastPathResult::Later(request),
             },
             Request::Accept { .. } | Request::StageSmall { .. } | Request::Certify { .. } => {
-                match self.reserve_at_once(&request) {
-                    Some(room) => self.do_in(room, request),
+                match self.try_reserve_for(&request) {
+                    Some(room) => self.apply_reserved(room, request),
                     None => return FastPathResult::Later(request),
                 }
             }
@@ -69,11 +69,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Unless something has to be read for it.
-    fn digest_at_once(&self, key: &Key, with_copy: bool) -> Option<PendingReply> {
-        self.recall_cached(&RequiredRows::digest(key)).then_some(())?;
+    fn try_digest(&self, key: &Key, with_copy: bool) -> Option<PendingReply> {
+        self.load_cached_rows(&RequiredRows::digest(key)).then_some(())?;
         let (mut digest, mut wait_for) = self.state.borrow().digest(key);
         if with_copy && let Some(payload) = newest(&digest).and_then(co_staged) {
-            self.recall_cached(&RequiredRows::payload(&payload)).then_some(())?;
+            self.load_cached_rows(&RequiredRows::payload(&payload)).then_some(())?;
             if let Some(held) = self.state.borrow().index.held(payload) {
                 let PayloadLocation::Journal { checksum, bytes } = &held.place else { return None };
                 digest.copy = Some(SmallShard { checksum: *checksum, bytes: bytes.clone() });
@@ -93,7 +93,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Does what `request` asks, in memory and at once. There is `room` for what it appends.
-    fn do_in(self: &Rc<Self>, room: Reservation<R, S>, request: Request) -> PendingReply {
+    fn apply_reserved(self: &Rc<Self>, room: Reservation<R, S>, request: Request) -> PendingReply {
         match request {
             Request::Accept { epoch, key, slot, ballot, base, record, copy, fresh } => {
                 self.accept(room, epoch, key, slot, ballot, base, record, copy, fresh)
@@ -113,11 +113,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
     }
 
-    /// As [`Self::begin`] does it, once there is room.
-    pub(super) async fn do_with_room(self: &Rc<Self>, request: Request) -> Result<Reply> {
+    /// Like [`Self::begin`], but waits for journal space.
+    pub(super) async fn reserve_and_apply(self: &Rc<Self>, request: Request) -> Result<Reply> {
         let request = self.without_doubt(request).await?;
         let room = self.reserve(&needs_of(&request), |state| state.bound_of(&request)).await?;
-        let pending = self.do_in(room, request);
+        let pending = self.apply_reserved(room, request);
         Ok(self.finish_uncontained(pending).await)
     }
 
@@ -125,7 +125,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// together.
     async fn without_doubt(self: &Rc<Self>, mut request: Request) -> Result<Request> {
         if let Request::Certify { settled, listed, .. } = &mut request {
-            let (here, _) = self.which_are_here(&std::mem::take(listed)).await?;
+            let (here, _) = self.stored_payloads(&std::mem::take(listed)).await?;
             *settled &= !here.contains(&false);
         }
         Ok(request)
@@ -133,23 +133,23 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Room for what `request` appends, where that is there now, with all that the request needs in memory, and the
     /// request is within its limits.
-    fn reserve_at_once(self: &Rc<Self>, request: &Request) -> Option<Reservation<R, S>> {
+    fn try_reserve_for(self: &Rc<Self>, request: &Request) -> Option<Reservation<R, S>> {
         let needs = needs_of(request);
-        if needs.payloads.len() > ITEMS_PER_YIELD || !self.recall_cached(&needs) {
+        if needs.payloads.len() > ITEMS_PER_YIELD || !self.load_cached_rows(&needs) {
             return None;
         }
         let (entries, bytes) = self.state.borrow().bound_of(request);
         self.try_reserve(&needs, entries, bytes).ok().flatten()
     }
 
-    fn recall_cached(&self, needs: &RequiredRows<'_>) -> bool {
+    fn load_cached_rows(&self, needs: &RequiredRows<'_>) -> bool {
         let index = &mut self.state.borrow_mut().index;
         index.make_room(self.journal.durable_reached());
-        index.recall_cached(needs)
+        index.load_cached_rows(needs)
     }
 }
 
-/// What has to be in memory before `request` is done.
+/// The rows that must be cached before `request` is applied.
 fn needs_of(request: &Request) -> RequiredRows<'_> {
     match request {
         Request::Accept { key, record, .. } => {

@@ -20,7 +20,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Rewrites the superblock that stands on the drive. No checkpoint can do this: it may be waiting for the growth.
     async fn allow_several_files(&self) -> Result<()> {
-        let _turn = self.superblock_turn.lock().await;
+        let _turn = self.superblock_lock.lock().await;
         self.journal.check()?;
         let sequence = self.state.borrow().superblock.sequence;
         let salt = self.state.borrow().superblock.salt;

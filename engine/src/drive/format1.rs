@@ -40,8 +40,8 @@ pub(super) struct Format1State {
 impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Upgrades the drive to the current format, irreversibly.
     pub async fn upgrade_legacy_format(self: &Rc<Self>) -> Result<()> {
-        match &mut self.state.borrow_mut().former {
-            Some(former) => former.is_left = true,
+        match &mut self.state.borrow_mut().format1 {
+            Some(format1) => format1.is_left = true,
             None => return Ok(()),
         }
         self.checkpoint().await
@@ -49,26 +49,26 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Whether the next checkpoint is of format 1. Two indexes are not kept at the cost of refusing objects; but growth
     /// that has just failed may work in a moment.
-    pub(super) fn stays_former(&self) -> bool {
+    pub(super) fn stays_in_format1(&self) -> bool {
         let state = self.state.borrow();
         let may_have_room = state.segments.free() >= state.put_reserve()
             || self.growth.recent_failure(self.runtime.now()).is_some();
-        state.former.as_ref().is_some_and(|former| {
-            !former.is_left && former.manifest.pages().count() < PAGES_MAX && may_have_room
+        state.format1.as_ref().is_some_and(|format1| {
+            !format1.is_left && format1.manifest.pages().count() < PAGES_MAX && may_have_room
         })
     }
 
     /// Notes what a run of format 1 has to say of the rows that were frozen.
-    pub(super) async fn note_for_former(&self, frozen: &Memtable) {
+    pub(super) async fn note_for_format1(&self, frozen: &Memtable) {
         let mut turns = yielding::on(&self.runtime);
         for row in frozen.rows() {
             {
-                let State { former: Some(former), index, .. } = &mut *self.state.borrow_mut()
+                let State { format1: Some(format1), index, .. } = &mut *self.state.borrow_mut()
                 else {
                     return;
                 };
                 let said = entry_of(index, row).expect("the index has made this row");
-                former
+                format1
                     .unwritten
                     .extend(said.map(|(rank, entry)| ((rank, row.name().into()), entry)));
             }
@@ -77,23 +77,23 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Writes a run and the manifest, and adds the frame of that to `frames`.
-    pub(super) async fn write_former(
+    pub(super) async fn write_format1(
         self: &Rc<Self>,
         checkpoint: u64,
         frames: &mut Vec<Extent>,
     ) -> Result<ManifestLocation> {
-        let bodies = self.state.borrow_mut().former_pages();
+        let bodies = self.state.borrow_mut().format1_pages();
         for (body, page) in bodies.iter().zip(0..) {
             frames.push(self.write_body(FrameKind::RunPage, checkpoint, page, body).await?.extent);
         }
         let body = {
             let mut state = self.state.borrow_mut();
-            let former = state.former.as_mut().expect("only a checkpoint ends it");
+            let format1 = state.format1.as_mut().expect("only a checkpoint ends it");
             let run = Run { checkpoint, pages: std::mem::take(frames) };
-            former.manifest.runs.extend(Some(run).filter(|run| !run.pages.is_empty()));
-            former.manifest.checkpoint = checkpoint;
-            former.unwritten.clear();
-            former.manifest.encode()?
+            format1.manifest.runs.extend(Some(run).filter(|run| !run.pages.is_empty()));
+            format1.manifest.checkpoint = checkpoint;
+            format1.unwritten.clear();
+            format1.manifest.encode()?
         };
         let place = self.write_body(FrameKind::Manifest, checkpoint, 0, &body).await?;
         frames.push(place.extent);
@@ -102,10 +102,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 }
 
 impl State {
-    fn former_pages(&self) -> Vec<BytesMut> {
+    fn format1_pages(&self) -> Vec<BytesMut> {
         let most = PAGE_BYTES.min(self.segments.segment_length().bytes() / 4) as usize;
         let mut pages: Vec<BytesMut> = Vec::new();
-        for entry in self.former.iter().flat_map(|former| former.unwritten.values()) {
+        for entry in self.format1.iter().flat_map(|format1| format1.unwritten.values()) {
             let mut page = pages.pop_if(|page| page.len() < most).unwrap_or_default();
             entry.encode_into(&mut page);
             pages.push(page);

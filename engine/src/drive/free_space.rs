@@ -84,7 +84,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
         let drive = Rc::clone(self);
         self.run_once(|drive| &drive.discards, async move {
-            while drive.check_sound().is_ok() {
+            while drive.check_writable().is_ok() {
                 let durable = drive.journal.durable_reached();
                 let emptied = drive.state.borrow_mut().segments.begin_discard(durable);
                 let Some(segment) = emptied else { break };
@@ -126,7 +126,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         });
     }
 
-    /// Something was refused for want of room, by whoever cannot wait until it is measured again.
+    /// Refreshes the capacity in the background, for a caller that ran out of space and cannot
+    /// wait.
     pub(super) fn measure_soon(self: &Rc<Self>) {
         self.compact_if_short();
         if self.may_measure_again() {
@@ -138,11 +139,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Whether the index needs what room there is to get shorter.
     fn is_making_room(&self) -> bool {
-        self.is_writing_index() && self.state.borrow().is_cramped()
+        self.is_writing_index() && self.state.borrow().lacks_merge_space()
     }
 
     /// Whether a change has to wait for the next step of a merge.
-    pub(super) fn holds_back(&self, change: &RequiredRows<'_>) -> bool {
+    pub(super) fn is_throttled(&self, change: &RequiredRows<'_>) -> bool {
         let steps = match change.keys {
             // A map, or the closing of a bucket.
             [] if change.payloads.is_empty() => return false,
@@ -242,7 +243,7 @@ impl State {
     pub(super) fn is_full_with_index(&self) -> bool {
         self.index_is_short_of(self.put_reserve())
     }
-    pub(super) fn is_cramped(&self) -> bool {
+    pub(super) fn lacks_merge_space(&self) -> bool {
         self.index_is_short_of(self.room_to_merge())
     }
 

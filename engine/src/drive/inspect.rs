@@ -97,10 +97,10 @@ impl<'a, S: Storage> Inspection<'a, S> {
     }
     pub fn checkpoint(&self) -> Checkpoint {
         let state = self.loaded.state.borrow();
-        let former = state.former.as_ref().map(|former| former.manifest.runs.len());
+        let format1 = state.format1.as_ref().map(|format1| format1.manifest.runs.len());
         Checkpoint {
             number: state.checkpoints,
-            runs: former.unwrap_or(state.index.tree.runs().count()),
+            runs: format1.unwrap_or(state.index.tree.runs().count()),
             bytes: state.index_extents().map(|extent| extent.length.bytes()).sum(),
         }
     }
@@ -168,14 +168,16 @@ impl<'a, S: Storage> Inspection<'a, S> {
     /// Up to `limit` keys that follow `after`.
     pub async fn keys(&self, after: Option<&Key>, limit: usize) -> Result<Vec<(Key, Digest)>> {
         let keys = self.reader().next(&mut Selection::All.after(after), limit, key_of).await?;
-        self.reader().recall(&RequiredRows { digests: &keys, ..RequiredRows::default() }).await?;
+        self.reader()
+            .load_rows(&RequiredRows { digests: &keys, ..RequiredRows::default() })
+            .await?;
         let index = &self.loaded.state.borrow().index;
         Ok(keys.into_iter().map(|key| (key.clone(), index.digest(&key).0)).collect())
     }
 
     /// What the drive knows of one key.
     pub async fn key(&self, key: &Key) -> Result<Option<Digest>> {
-        self.reader().recall(&RequiredRows::key(key)).await?;
+        self.reader().load_rows(&RequiredRows::key(key)).await?;
         let index = &self.loaded.state.borrow().index;
         Ok(index.key(key).map(|_| index.digest(key).0))
     }
@@ -197,7 +199,7 @@ impl<'a, S: Storage> Inspection<'a, S> {
 
     /// Where a payload is stored, if it is here.
     pub async fn payload(&self, payload: PayloadId) -> Result<Option<StoredPayload>> {
-        self.reader().recall(&RequiredRows::payload(&payload)).await?;
+        self.reader().load_rows(&RequiredRows::payload(&payload)).await?;
         Ok(self.loaded.state.borrow().index.held(payload).cloned())
     }
 

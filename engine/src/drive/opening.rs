@@ -86,7 +86,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             sets: format.sets,
             forming: true,
             salt: runtime.random_u64(),
-            drive_keys: DriveKeys::default().exchanged(runtime.random_secret()),
+            drive_keys: DriveKeys::default().rotated(runtime.random_secret()),
             regions,
             life: 0,
             root: Root {
@@ -137,7 +137,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
         if found.format == FORMAT_WITHOUT_DRIVE_KEY {
             superblock.format = FORMAT;
-            superblock.drive_keys = found.drive_keys.exchanged(runtime.random_secret());
+            superblock.drive_keys = found.drive_keys.rotated(runtime.random_secret());
         }
         superblock.files.are_several |= storage.geometry().length > storage.first_file_max();
         if superblock != found {
@@ -183,7 +183,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             growth: JobAttempts::default(),
             measured_at: Cell::default(),
             checkpoints: JobAttempts::default(),
-            superblock_turn: Default::default(),
+            superblock_lock: Default::default(),
             will_tidy: Cell::default(),
             merges: JobAttempts::default(),
             merge_steps: Progress::default(),
@@ -202,9 +202,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         assert!(self.damaged().is_some(), "a sound drive goes on writing");
         let lost_page = self.state.borrow().lost_page.clone();
         if let Some(page) = lost_page {
-            // In format 1 the tree is made anew when the drive opens.
-            let is_former = self.state.borrow().former.is_some();
-            return is_former || self.reader().read(&page).await.is_ok();
+            // In format 1 the tree is rebuilt when the drive opens.
+            let is_format1 = self.state.borrow().format1.is_some();
+            return is_format1 || self.reader().read(&page).await.is_ok();
         }
         let Ok(Some(superblock)) = superblock::open(&*self.storage).await else { return false };
         let memory_bytes = self.state.borrow().index.memory_limit();
@@ -277,10 +277,10 @@ impl LoadedDrive {
     ) -> Result<Self> {
         let (manifest, format) = (superblock.root.manifest, superblock.format);
         let state = RefCell::new(State::new(superblock, memory_bytes));
-        state.borrow_mut().former = (format == LEGACY_FORMAT).then(Format1State::default);
+        state.borrow_mut().format1 = (format == LEGACY_FORMAT).then(Format1State::default);
         let reader = Reader { storage, state: &state, durable: 0, turn };
         reader.note(match manifest {
-            Some(place) if format == LEGACY_FORMAT => reader.read_former(place).await,
+            Some(place) if format == LEGACY_FORMAT => reader.read_format1(place).await,
             Some(place) => reader.read_checkpoint(place).await,
             None => Ok(()),
         })?;
@@ -316,7 +316,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
 
     /// Takes all of a checkpoint of format 1 into memory, where the release that wrote it had it too. It is frozen:
     /// the first checkpoint makes a run of it.
-    async fn read_former(&self, place: ManifestLocation) -> Result<()> {
+    async fn read_format1(&self, place: ManifestLocation) -> Result<()> {
         let owner = self.state.borrow().superblock.owner();
         let manifest = Manifest::read(self.storage, owner, place).await?;
         for run in &manifest.runs {
@@ -335,7 +335,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         let mut state = self.state.borrow_mut();
         state.index.freeze();
         state.manifest = vec![place.extent];
-        state.former.get_or_insert_default().manifest = manifest;
+        state.format1.get_or_insert_default().manifest = manifest;
         Ok(())
     }
 
@@ -374,7 +374,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
 pub(super) fn index_of(superblock: &Superblock, runs: Runs, memory_bytes: u64) -> Index {
     let Superblock { set, position, regions, salt, .. } = *superblock;
     let mut index = Index::new(set, position, regions, Tree::new(salt, runs), memory_bytes);
-    index.veiling.switch_to(superblock.drive_keys);
+    index.encryption.switch_to(superblock.drive_keys);
     index.make_room(0);
     index
 }
@@ -389,7 +389,7 @@ impl State {
             manifest: Vec::new(),
             manifest_fault: None,
             checkpoints: root.manifest.map_or(0, |manifest| manifest.checkpoint),
-            former: None,
+            format1: None,
             damage: None,
             lost_page: None,
             is_read_only: false,

@@ -42,7 +42,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 self.write_packs(items, |_| BlockCount(0)).await?.chunks(2 * ITEMS_PER_YIELD)
             {
                 result = result.and(self.note_packed(some).await);
-                self.leave_a_turn().await;
+                self.yield_now().await;
             }
             result?;
         }
@@ -50,7 +50,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     async fn note_packed(&self, packed: &[(PayloadId, u64, StoredLocation)]) -> Result<()> {
         let payloads: Vec<PayloadId> = packed.iter().map(|(payload, ..)| *payload).collect();
-        let recalled = self.recall(&RequiredRows::payloads(&payloads)).await;
+        let recalled = self.load_rows(&RequiredRows::payloads(&payloads)).await;
         let mut state = self.state.borrow_mut();
         for (payload, mutation, stored) in packed {
             // It may have been freed meanwhile, or have come again.

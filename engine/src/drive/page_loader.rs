@@ -1,6 +1,6 @@
 //! Loads index pages from the drive until a lookup can be answered.
 //!
-//! Loaded rows stay cached only until the caller's next `await`, so a step calls [`Reader::recall`]
+//! Loaded rows stay cached only until the caller's next `await`, so a step calls [`Reader::load_rows`]
 //! immediately before it starts. Pages are read without pinning: if a piece was freed or moved
 //! meanwhile, the new content fails the checksum and the lookup is retried.
 //!
@@ -29,7 +29,7 @@ use crate::tree::{Row, TreeLookupError};
 use crate::units::{BlockCount, BlockIndex};
 
 /// Pages that are read side by side for one question.
-const SIDE_BY_SIDE: usize = 64;
+const CONCURRENT_READS: usize = 64;
 
 /// With more lost pages than these the whole drive is damaged.
 const LOST_PAGES_MAX: usize = 1024;
@@ -46,12 +46,12 @@ pub(super) struct Reader<'a, S, T> {
 }
 
 impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
-    /// Sees to it that everything is at hand that `needs` names.
-    pub(super) async fn recall(&self, needs: &RequiredRows<'_>) -> Result<()> {
+    /// Loads the rows in `needs` into the cache.
+    pub(super) async fn load_rows(&self, needs: &RequiredRows<'_>) -> Result<()> {
         self.state.borrow_mut().index.make_room(self.durable);
         let mut lent = PinnedPages::default();
         loop {
-            let lacks = self.state.borrow_mut().index.recall(needs, &lent);
+            let lacks = self.state.borrow_mut().index.load_rows(needs, &lent);
             if lacks.is_empty() {
                 return Ok(());
             }
@@ -109,9 +109,9 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         }
     }
 
-    /// As [`Self::recall`]. Returns `false` where a page cannot be read.
-    pub(super) async fn try_recall(&self, needs: &RequiredRows<'_>) -> Result<bool> {
-        match self.recall(needs).await {
+    /// As [`Self::load_rows`]. Returns `false` where a page cannot be read.
+    pub(super) async fn try_load_rows(&self, needs: &RequiredRows<'_>) -> Result<bool> {
+        match self.load_rows(needs).await {
             Ok(()) => Ok(true),
             Err(error) if error.class() == Class::Drive => Ok(false),
             Err(error) => Err(error),
@@ -151,7 +151,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
     /// Applies entries that were read back from `at`, up to the first that makes no sense.
     pub(super) async fn replay(&self, entries: Vec<Entry>, at: BlockIndex) -> Result<()> {
         let (keys, payloads) = self.state.borrow().index.needed_by(&entries);
-        self.recall(&RequiredRows { keys: &keys, ..RequiredRows::payloads(&payloads) }).await?;
+        self.load_rows(&RequiredRows { keys: &keys, ..RequiredRows::payloads(&payloads) }).await?;
         let mut state = self.state.borrow_mut();
         let is_sound = entries.into_iter().all(|entry| state.replay(entry));
         is_sound.then_some(()).ok_or(Error::Corrupt { what: "entry", at })
@@ -181,7 +181,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         });
         let reads =
             wanted.iter().map(async |missing| (missing, self.read_or_derive(missing).await));
-        let mut reads = futures_util::stream::iter(reads).buffer_unordered(SIDE_BY_SIDE);
+        let mut reads = futures_util::stream::iter(reads).buffer_unordered(CONCURRENT_READS);
         while let Some((missing, read)) = reads.next().await {
             let mut state = self.state.borrow_mut();
             let pages = read.map_err(|error| state.note_unreadable(error, missing, lent))?;
@@ -208,7 +208,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         }
     }
 
-    /// A correct substitute for a page of a filter, or for a guide whose leaves can all be read.
+    /// A correct substitute for a filter page, or for an index block whose leaves are all readable.
     pub(super) async fn derive(&self, missing: &MissingPage) -> Result<Option<Pages>> {
         if let Some(filter) = missing.open_filter() {
             return Ok(Some(filter));
@@ -268,7 +268,7 @@ impl State {
             return error;
         }
         self.index.tree.note_lost(page, error.clone(), lent);
-        match self.former.is_some() || self.index.tree.losses.count() > LOST_PAGES_MAX {
+        match self.format1.is_some() || self.index.tree.losses.count() > LOST_PAGES_MAX {
             true => self.note_damage(error, Some(page)),
             false => error,
         }

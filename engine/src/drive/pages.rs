@@ -15,15 +15,15 @@ use crate::tree::piece::{MissingPage, Pages, Piece};
 struct PiecePages {
     pages: Pages,
     /// Some came from memory: they are wrong where they stand.
-    is_unsound: bool,
+    is_corrupt: bool,
 }
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Reads all pages of the index. Fails with the first error, after all pieces were tried.
     pub async fn verify_index(self: &Rc<Self>) -> Result<()> {
-        let (pieces, mut result) = (self.state.borrow().pieces(), self.check_sound());
+        let (pieces, mut result) = (self.state.borrow().pieces(), self.check_writable());
         for piece in pieces {
-            self.check_sound()?;
+            self.check_writable()?;
             result = result.and(self.verify_piece(&piece).await);
         }
         result
@@ -43,7 +43,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Returns why the first of those that stay lost cannot be read.
     pub async fn reread_index(self: &Rc<Self>) -> Option<Error> {
         let pieces = self.state.borrow_mut().index.tree.losses.take_rewrites();
-        for piece in pieces.iter().take_while(|_| self.check_sound().is_ok()) {
+        for piece in pieces.iter().take_while(|_| self.check_writable().is_ok()) {
             if let Err(error) = self.verify_piece(piece).await {
                 tracing::debug!(%error, "rewriting an index piece failed");
             }
@@ -57,13 +57,13 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.state.borrow().index.tree.losses.iter().next().map(|lost| lost.error.clone())
     }
 
-    /// Reads one piece. Where it is wrong and is written anew, all is well.
+    /// Verifies one piece. A corrupt piece that is rewritten successfully counts as intact.
     pub(super) async fn verify_piece(self: &Rc<Self>, piece: &Rc<Piece>) -> Result<()> {
-        let Some(PiecePages { pages, is_unsound }) = self.gather(piece).await? else {
+        let Some(PiecePages { pages, is_corrupt }) = self.gather(piece).await? else {
             return Ok(());
         };
         self.state.borrow_mut().index.tree.cache_mut().offer(piece, &pages);
-        if is_unsound {
+        if is_corrupt {
             self.copy_piece(piece, &pages).await?;
             self.checkpoint().await?;
         }
@@ -96,12 +96,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 Err(lack) => reader.fetch(vec![lack], &mut lent, true).await?,
             }
         };
-        let mut all = PiecePages { pages: Pages::new(), is_unsound: false };
+        let mut all = PiecePages { pages: Pages::new(), is_corrupt: false };
         let (mut at, mut failure) = (0, None);
         while let Some(next) = wanted.get(at) {
             let pages = match reader.read(next).await {
                 Err(error) if error.class() == Class::Drive => {
-                    all.is_unsound = true;
+                    all.is_corrupt = true;
                     let in_memory = piece.page(next, &lent).ok();
                     let substitute = match in_memory {
                         Some(page) => Some(vec![(next.blocks.start, page)]),

@@ -81,11 +81,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         storage: S,
         id: DriveId,
         memory_bytes: u64,
-        tell: &dyn Fn(SalvageProgress),
+        on_progress: &dyn Fn(SalvageProgress),
         can_be_spared: impl AsyncFnOnce() -> bool,
     ) -> Result<SalvageProgress> {
         let own = runtime.clone();
-        let work = Self::salvage_uncontained(own, storage, id, memory_bytes, tell, can_be_spared);
+        let work =
+            Self::salvage_uncontained(own, storage, id, memory_bytes, on_progress, can_be_spared);
         contained(&runtime, work).await
     }
 

@@ -38,11 +38,11 @@ impl<R: Runtime, S: Storage> Drop for Pin<R, S> {
 }
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
-    /// Frees a payload that no record names, that was not relocated to one that this drive may not know, and
-    /// that nobody reads.
+    /// Frees a payload unless a record references it, it was relocated to a record that this drive
+    /// may not know, or it is being read.
     pub(super) async fn discard(self: &Rc<Self>, payload: PayloadId) -> Result<Reply> {
         let was_relocated = self.is_relocated(payload).await?;
-        self.recall_payload(payload).await?;
+        self.load_payload_row(payload).await?;
         {
             let mut state = self.state.borrow_mut();
             state.discard_staging(payload);
@@ -60,24 +60,28 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Whether the key under which `payload` was staged, or one of its archives, says that it was relocated.
     pub(super) async fn is_relocated(&self, payload: PayloadId) -> Result<bool> {
-        self.recall_payload(payload).await?;
+        self.load_payload_row(payload).await?;
         let held = self.state.borrow().index.held(payload).map(|held| held.origin.clone());
         let Some(origin) = held else { return Ok(false) };
-        self.recall(&RequiredRows::digest(&origin.key)).await?;
-        let tells = |state: &KeyState| marks_relocated(state, origin.operation);
-        let mut is_told = self.state.borrow().index.key(&origin.key).is_some_and(tells);
+        self.load_rows(&RequiredRows::digest(&origin.key)).await?;
+        let is_relocation = |state: &KeyState| marks_relocated(state, origin.operation);
+        let mut is_marked_relocated =
+            self.state.borrow().index.key(&origin.key).is_some_and(is_relocation);
         let prefix = self.state.borrow().index.noncurrent_key_prefix(&origin.key);
-        let Some(prefix) = prefix.filter(|_| !is_told) else { return Ok(is_told) };
+        let Some(prefix) = prefix.filter(|_| !is_marked_relocated) else {
+            return Ok(is_marked_relocated);
+        };
         let archives = Scan::of(Selection::All.tables(), prefix.as_bytes());
         let mut visit = |index: &Index, row: Row<'_>| {
-            is_told = index.state_in(row)?.is_some_and(|(_, state)| tells(&state));
-            Ok(if is_told { Step::Stop } else { Step::Next })
+            is_marked_relocated =
+                index.state_in(row)?.is_some_and(|(_, state)| is_relocation(&state));
+            Ok(if is_marked_relocated { Step::Stop } else { Step::Next })
         };
         self.reader().walk(&mut archives.within(prefix.as_bytes()), &mut visit).await?;
-        Ok(is_told)
+        Ok(is_marked_relocated)
     }
 
-    /// Frees a payload that was relocated, and that nothing needs any more, unless somebody reads it.
+    /// Frees a relocated payload that is no longer needed, unless it is being read.
     pub(super) async fn release(self: &Rc<Self>, payload: PayloadId) -> Result<Reply> {
         self.free(payload, |_| true).await
     }
@@ -87,7 +91,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         payload: PayloadId,
         allowed: impl FnOnce(&State) -> bool,
     ) -> Result<Reply> {
-        self.recall_payload(payload).await?;
+        self.load_payload_row(payload).await?;
         {
             let mut state = self.state.borrow_mut();
             let is_here = state.index.held(payload).is_some();
@@ -103,9 +107,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.change(&RequiredRows::payload(&payload), |_| (1, 0), free).await
     }
 
-    /// Which of `payloads` are here and sound, and the mutation that has to be durable before that is told. Looked up
-    /// in their order, so that hardly any page of the index is read twice, however many they are.
-    pub(super) async fn which_are_here(&self, payloads: &[PayloadId]) -> Result<(Vec<bool>, u64)> {
+    /// Which of `payloads` are stored and intact, and the mutation that must be durable before
+    /// replying. Lookups are sorted, so that an index page is rarely read twice.
+    pub(super) async fn stored_payloads(&self, payloads: &[PayloadId]) -> Result<(Vec<bool>, u64)> {
         let mut order: Vec<usize> = (0..payloads.len()).collect();
         order.sort_unstable_by_key(|at| payloads[*at]);
         let (mut here, mut wait_for) = (vec![false; payloads.len()], 0);
@@ -113,7 +117,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         for some in order.chunks(4 * ITEMS_PER_YIELD) {
             turns.more(some.len()).await;
             let asked: Vec<PayloadId> = some.iter().map(|at| payloads[*at]).collect();
-            self.recall(&RequiredRows::payloads(&asked)).await?;
+            self.load_rows(&RequiredRows::payloads(&asked)).await?;
             let index = &self.state.borrow().index;
             for (at, held) in some.iter().filter_map(|at| Some(at).zip(index.sound(payloads[*at])))
             {
@@ -123,7 +127,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok((here, wait_for))
     }
 
-    /// Keeps payloads that somebody is about to read, and says which are here.
+    /// Retains payloads that are about to be read, and reports which are stored.
     pub(super) async fn keep(self: &Rc<Self>, payloads: &[PayloadId]) -> Result<Reply> {
         let now = self.runtime.now();
         {
@@ -133,24 +137,26 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.holds(payloads).await
     }
 
-    /// Lets a payload count as missing, whoever names it, so that repair replaces it.
-    pub(super) async fn doubt_shard(
+    /// Treats a payload as missing for every record that references it, so that healing replaces
+    /// it.
+    pub(super) async fn mark_shard_corrupt(
         self: &Rc<Self>,
         payload: PayloadId,
         key: Key,
     ) -> Result<Reply> {
-        self.recall_payload(payload).await?;
+        self.load_payload_row(payload).await?;
         let named_by = {
             let state = self.state.borrow();
             let names = state.index.payload(payload).names.iter();
             names.chain([&key]).cloned().collect::<Vec<Key>>()
         };
         let needs = RequiredRows { keys: &named_by, ..RequiredRows::payload(&payload) };
-        let bound = |state: &State| state.doubt_bound(&named_by);
-        self.change(&needs, bound, |state, number| state.doubt(payload, &named_by, number)).await
+        let bound = |state: &State| state.mark_corrupt_bound(&named_by);
+        self.change(&needs, bound, |state, number| state.mark_corrupt(payload, &named_by, number))
+            .await
     }
 
-    /// Makes a change that nobody may refuse, and answers when it is durable.
+    /// Applies a change that cannot be refused, and replies when it is durable.
     async fn change(
         self: &Rc<Self>,
         needs: &RequiredRows<'_>,
@@ -169,7 +175,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     pub(super) async fn read_small(self: &Rc<Self>, payload: PayloadId) -> Result<SmallShard> {
-        self.recall_payload(payload).await?;
+        self.load_payload_row(payload).await?;
         let (place, mutation, _pin) = {
             let mut state = self.state.borrow_mut();
             let held = state.index.held(payload).ok_or(Error::PayloadMissing { payload })?;
@@ -207,7 +213,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         first_block: u64,
         blocks: u64,
     ) -> Result<Reply> {
-        self.recall_payload(payload).await?;
+        self.load_payload_row(payload).await?;
         let run = first_block / RUN_BLOCKS;
         let (start, run_blocks, wait_for, _pin) = {
             let mut state = self.state.borrow_mut();
@@ -296,7 +302,7 @@ impl RunLocation {
     }
 }
 
-/// Block `block` of a shard that stands in `extents`, checksum blocks counted.
+/// The address of `block` of a shard stored in `extents`, counting checksum blocks.
 pub(super) fn block_of(extents: &[Extent], mut block: u64) -> BlockIndex {
     for extent in extents {
         if block < extent.length.0 {
@@ -307,7 +313,8 @@ pub(super) fn block_of(extents: &[Extent], mut block: u64) -> BlockIndex {
     unreachable!("the block lies within the shard");
 }
 
-/// Where run `run` of a shard is written, `length` blocks with its checksum block: within one of its extents.
+/// The address of a shard's `run`, whose `length` includes its checksum block. A run never spans
+/// extents.
 pub(super) fn place_of_run(extents: &[Extent], run: u64, length: BlockCount) -> BlockIndex {
     let at = block_of(extents, checksum_block(run));
     let fits = |extent: &Extent| extent.contains(at) && at.plus(length) <= extent.end();
@@ -326,7 +333,7 @@ impl State {
         mutation
     }
 
-    fn doubt_bound(&self, needed_by: &[Key]) -> (usize, usize) {
+    fn mark_corrupt_bound(&self, needed_by: &[Key]) -> (usize, usize) {
         let keys = needed_by.iter().map(|key| {
             key.as_bytes().len() + self.index.key(key).map_or(0, |state| state.encoded_bytes())
         });
@@ -335,9 +342,9 @@ impl State {
 
     /// The payload counts as missing: the keys by which it is needed are no longer settled.
     /// Said a second time, or of what is not here, it changes nothing.
-    fn doubt(&mut self, payload: PayloadId, needed_by: &[Key], number: u64) -> Mutation {
+    fn mark_corrupt(&mut self, payload: PayloadId, needed_by: &[Key], number: u64) -> Mutation {
         let mut mutation = Mutation::default();
-        if !self.index.doubt(payload) {
+        if !self.index.mark_corrupt(payload) {
             return mutation;
         }
         let (set, position) = (self.superblock.set.0, self.superblock.position);

@@ -22,7 +22,7 @@ use crate::units::{Ballot, Epoch, Key, Keyspace, PayloadId, Slot};
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
     pub(super) async fn digest(self: &Rc<Self>, key: &Key, payload: bool) -> Result<Reply> {
-        self.recall(&RequiredRows::digest(key)).await?;
+        self.load_rows(&RequiredRows::digest(key)).await?;
         let (mut digest, wait_for) = self.state.borrow().digest(key);
         self.durable(wait_for).await?;
         if payload {
@@ -122,7 +122,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(abandoned.map_or_else(Refused::reply, |()| Reply::Done))
     }
 
-    /// Takes note that a record was decided. Nobody waits until that is durable.
+    /// Notes that a record was decided. The reply does not wait for durability.
     pub(super) fn certify(
         self: &Rc<Self>,
         room: Reservation<R, S>,
@@ -147,13 +147,13 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             state.release(updated.freed, number);
             row_bytes
         };
-        // The entry is short, but the whole row is written anew.
+        // The entry is short, but the whole row is rewritten.
         self.note_change(row_bytes);
         let appended = self.append(room, mutation, false);
         assert_eq!(appended, number, "nothing came between");
     }
 
-    /// Drops the records that a decided one supersedes. Nobody waits until that is durable.
+    /// Drops the records that a decided one supersedes. The reply does not wait for durability.
     pub(super) async fn trim(self: &Rc<Self>, key: Key, certificate: Certificate) -> Result<Reply> {
         let bound = |state: &State| state.step_bound(&key, None, None);
         let room = self.reserve(&RequiredRows::key(&key), bound).await?;
@@ -181,7 +181,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// The answer for a record that is durable here.
     pub(super) async fn accepted(&self, record: &Record) -> Result<Reply> {
-        self.recall(&RequiredRows::record(record)).await?;
+        self.load_rows(&RequiredRows::record(record)).await?;
         let wait_for = Cell::new(0);
         let has_shards = self.state.borrow().index.has_shards(record, &wait_for);
         self.durable(wait_for.get()).await?;
@@ -202,7 +202,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let key = step.key;
         let result = self.step_in(room, step, admit, change);
         let (found, wait_for) = match result {
-            // What the answer tells of the key is all of it.
+            // The reply reports the key's whole state.
             Ok(done) => (Ok(done), self.state.borrow().digest(key).1),
             Err(refusal) => {
                 let (refused, wait_for) = self.refused(refusal, key);
@@ -288,8 +288,8 @@ pub(super) fn newest(digest: &Digest) -> Option<&Record> {
 }
 
 impl State {
-    /// Changes what is known of `key`, and remembers decided records that went with it. Their payloads go as
-    /// well, but for those that somebody reads.
+    /// Updates the state of `key`, and remembers the decided records that this removes. Their
+    /// payloads are freed unless they are being read.
     fn update<T>(
         &mut self,
         key: &Key,
@@ -371,7 +371,7 @@ impl State {
         let missing =
             is_wanted && self.index.sound(payload).is_none() && self.index.is_named(payload);
         if missing && !copy.is_copy_of(&record.payload(0)) {
-            // What stands here may be sound, and nothing takes its place that is not.
+            // The stored copy may be intact, so a corrupt one must not replace it.
             tracing::warn!(%payload, key = ?step.key, "rejected an object copy that failed its checksum");
         } else if missing {
             let place =

@@ -28,7 +28,7 @@ use crate::yielding::ITEMS_PER_YIELD;
 const PURGED_AT_ONCE: usize = 32;
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
-    pub(super) async fn spent(
+    pub(super) async fn purgeable(
         self: &Rc<Self>,
         epoch: Epoch,
         after: Option<Key>,
@@ -37,19 +37,19 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         if let Some(refused) = self.refuse_epoch(epoch) {
             return Ok(refused);
         }
-        let spent = self.scan_spent(after, limit).await?;
-        Ok(self.refuse_epoch(epoch).unwrap_or(spent))
+        let purgeable = self.scan_purgeable(after, limit).await?;
+        Ok(self.refuse_epoch(epoch).unwrap_or(purgeable))
     }
 
     /// Unlike other scans, it leaves out what has changed between being found and being looked at.
-    async fn scan_spent(self: &Rc<Self>, mut after: Option<Key>, limit: u32) -> Result<Reply> {
+    async fn scan_purgeable(self: &Rc<Self>, mut after: Option<Key>, limit: u32) -> Result<Reply> {
         let limit = page_limit(limit);
         let (mut entries, mut more) = (Vec::new(), true);
         while more && entries.len() < limit {
             let count = ITEMS_PER_YIELD.min(limit - entries.len());
             let keys = self.keys_of(Selection::Spent, after.as_ref(), count).await?;
             (more, after) = (keys.len() == count, keys.last().cloned());
-            self.recall(&RequiredRows { keys: &keys, ..RequiredRows::default() }).await?;
+            self.load_rows(&RequiredRows { keys: &keys, ..RequiredRows::default() }).await?;
             entries.extend(keys.into_iter().filter_map(|key| {
                 let state = self.state.borrow();
                 state.index.key(&key).filter(|known| known.is_purgeable())?;
@@ -62,7 +62,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                     has_shards: newest.has_shards,
                 })
             }));
-            self.leave_a_turn().await;
+            self.yield_now().await;
         }
         // No other answer waits for certificates.
         self.durable(self.journal.last()).await?;
@@ -72,12 +72,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     pub(super) async fn purge(
         self: &Rc<Self>,
         epoch: Epoch,
-        spent: &[(Key, Slot)],
+        purgeable: &[(Key, Slot)],
     ) -> Result<Reply> {
-        for spent in spent.chunks(PURGED_AT_ONCE) {
-            let keys: Vec<Key> = spent.iter().map(|(key, _)| key.clone()).collect();
+        for purgeable in purgeable.chunks(PURGED_AT_ONCE) {
+            let keys: Vec<Key> = purgeable.iter().map(|(key, _)| key.clone()).collect();
             let may_go = |map: &SetMap, at: usize, known: &KeyState| {
-                map.epoch == epoch && known.may_be_purged(spent[at].1)
+                map.epoch == epoch && known.may_be_purged(purgeable[at].1)
             };
             self.forget(&keys, may_go).await?;
         }
@@ -85,7 +85,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(self.refuse_epoch(epoch).unwrap_or(Reply::Done))
     }
 
-    /// Forgets those of `keys` that `may_go`, which is told their place among them.
+    /// Removes the `keys` for which `may_go`, given the key's index, returns true.
     async fn forget(
         self: &Rc<Self>,
         keys: &[Key],
@@ -108,7 +108,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             }
         }
         self.append_if_any(room, mutation, number);
-        self.leave_a_turn().await;
+        self.yield_now().await;
         Ok(())
     }
 
@@ -123,7 +123,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Some(Reply::Refused { refusal, digest: Digest::default() })
     }
 
-    /// A drive that turns out to be left behind says nothing more, until it is opened anew and rejoins.
+    /// Fences a drive that `map` shows to be stale. It stays fenced until it is reopened and
+    /// rejoins.
     pub(super) fn fence_if_left_behind(&self, map: &SetMap) -> Result<()> {
         if !is_left_behind(self.id(), self.map().generation, map) {
             return Ok(());

@@ -32,7 +32,7 @@ impl LoadedDrive {
         superblock: Superblock,
     ) -> Result<()> {
         let first = self.state.get_mut();
-        if first.damage.is_none() || first.former.is_some() || superblock.map.drive_count() > 1 {
+        if first.damage.is_none() || first.format1.is_some() || superblock.map.drive_count() > 1 {
             return Ok(());
         }
         let (root, memory_bytes) = (superblock.root, first.index.memory_limit());
@@ -54,7 +54,7 @@ impl LoadedDrive {
 impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
     async fn overlay(&self, journaled: JournalOverlay) -> Result<()> {
         for key in journaled.certified_keys() {
-            if self.try_recall(&RequiredRows::digest(key)).await? {
+            if self.try_load_rows(&RequiredRows::digest(key)).await? {
                 let index = &mut self.state.borrow_mut().index;
                 let state = index.key(key).cloned();
                 if let Some((key, state)) = state.and_then(|it| journaled.update(key.clone(), it)) {

@@ -336,12 +336,12 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
         let mut lost = Vec::new();
         for (payload, data_shards) in payloads {
             let needs = RequiredRows::payload(&payload);
-            self.drive.recall(&needs).await?;
+            self.drive.load_rows(&needs).await?;
             let is_here = self.drive.state.borrow().index.held(payload).is_some();
             if is_here || self.journaled.payloads.contains_key(&payload) {
                 continue;
             }
-            let was_absent = self.old.reader.try_recall(&needs).await?
+            let was_absent = self.old.reader.try_load_rows(&needs).await?
                 && self.old.reader.state.borrow().index.held(payload).is_none();
             lost.extend((!was_absent).then_some((payload, data_shards)));
         }
@@ -422,13 +422,13 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
     /// Whether the new index lacks `key`, and neither the journal nor the old index proves that it was absent.
     async fn is_lost(&self, key: &Key) -> Result<bool> {
         let needs = RequiredRows::digest(key);
-        self.drive.recall(&needs).await?;
+        self.drive.load_rows(&needs).await?;
         if self.drive.state.borrow().index.key(key).is_some()
             || self.journaled.keys.contains_key(key)
         {
             return Ok(false);
         }
-        let is_known = self.old.reader.try_recall(&needs).await?;
+        let is_known = self.old.reader.try_load_rows(&needs).await?;
         Ok(!is_known || self.old.reader.state.borrow().index.key(key).is_some())
     }
 }

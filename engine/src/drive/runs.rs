@@ -38,7 +38,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.state.borrow_mut().index.tree.thaw(pieces);
         let mut written = Rc::into_inner(frozen).expect("the tree has let go of it");
         while written.forget(8 * ROWS_AT_ONCE) {
-            self.leave_a_turn().await;
+            self.yield_now().await;
         }
         Ok(())
     }
@@ -53,7 +53,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             let mut builder = self.builder();
             while let Some((_, count)) = rows.next_if(|(row, _)| builder.push(*row)) {
                 if count % (4 * ROWS_AT_ONCE) == 0 {
-                    self.leave_a_turn().await;
+                    self.yield_now().await;
                 }
             }
             pieces.extend(self.place(builder.end(), Stream::Index, |_| BlockCount(0)).await?);
@@ -63,25 +63,27 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Begins to merge runs, where that is due.
     pub(super) fn merge_runs(self: &Rc<Self>) {
-        if self.merges.recent_failure(self.runtime.now()).is_some() || self.check_sound().is_err() {
+        if self.merges.recent_failure(self.runtime.now()).is_some()
+            || self.check_writable().is_err()
+        {
             return;
         }
         let drive = Rc::clone(self);
         self.run_once(|drive| &drive.merges, async move {
             let mut more = Ok(true);
-            while more == Ok(true) && drive.check_sound().is_ok() {
+            while more == Ok(true) && drive.check_writable().is_ok() {
                 more = drive.merge_a_piece().await;
                 drive.note_merge_step(more == Ok(true));
                 drive.tidy_up();
             }
             drive.merge_steps.advance(drive.merge_steps.reached() + 1);
             let state = drive.state.borrow();
-            let frees_room = state.is_cramped() && !state.index.tree.retired().is_empty();
+            let frees_room = state.lacks_merge_space() && !state.index.tree.retired().is_empty();
             drop(state);
             match more {
                 // The checkpoint gives back what was merged, and has the merge go on.
                 Ok(false) | Err(Error::Full { .. })
-                    if frees_room && drive.check_sound().is_ok() =>
+                    if frees_room && drive.check_writable().is_ok() =>
                 {
                     drive.try_checkpoint();
                     Ok(())

@@ -44,7 +44,7 @@ pub struct SalvageProgress {
 type Decode<V> = fn(&Index, Row<'_>) -> std::result::Result<Option<V>, MalformedEntry>;
 
 /// Payloads that are verified side by side.
-const SIDE_BY_SIDE: usize = 8;
+const CONCURRENT_READS: usize = 8;
 
 /// The damaged drive.
 pub(super) struct DamagedIndex<'a, S, T> {
@@ -70,7 +70,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         storage: S,
         id: DriveId,
         memory_bytes: u64,
-        tell: &dyn Fn(SalvageProgress),
+        on_progress: &dyn Fn(SalvageProgress),
         can_be_spared: impl AsyncFnOnce() -> bool,
     ) -> Result<SalvageProgress> {
         let found = superblock::open(&storage).await?;
@@ -98,7 +98,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         };
         let salvaged =
             || SalvageProgress { kept: count(&drive.state), of: count(old.reader.state) };
-        drive.take_over(&old, &|| tell(salvaged())).await?;
+        drive.take_over(&old, &|| on_progress(salvaged())).await?;
         let salvaged = salvaged();
         old.check_still_lost().await?;
         old.reader.state.borrow_mut().forget_index(&runtime);
@@ -146,7 +146,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     async fn take_over(
         self: &Rc<Self>,
         old: &DamagedIndex<'_, S, impl AsyncFn()>,
-        tell: &dyn Fn(),
+        on_progress: &dyn Fn(),
     ) -> Result<()> {
         for bucket in old.reader.state.borrow().index.counts.closed() {
             self.state.borrow_mut().index.set_closed(bucket, true);
@@ -156,14 +156,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             && !next.is_empty()
         {
             self.reader().replay(old.entries_of(next).await?, Default::default()).await?;
-            self.write_what_is_due(tell).await?;
+            self.write_what_is_due(on_progress).await?;
         }
         for mut keys in [Table::Keys, Table::Spent].map(|table| Scan::of(&[table], &[]).lenient()) {
             while let next = old.readable(&mut keys, Index::state_in).await?
                 && !next.is_empty()
             {
                 self.take_keys(next, true).await?;
-                self.write_what_is_due(tell).await?;
+                self.write_what_is_due(on_progress).await?;
             }
         }
         Ok(())
@@ -180,7 +180,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             let index = &self.state.borrow().index;
             states.iter().flat_map(|(_, state)| index.named_by(state)).collect()
         };
-        self.recall(&RequiredRows { keys: &keys, ..RequiredRows::payloads(&named) }).await?;
+        self.load_rows(&RequiredRows { keys: &keys, ..RequiredRows::payloads(&named) }).await?;
         let index = &mut self.state.borrow_mut().index;
         states
             .into_iter()
@@ -189,8 +189,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// As checkpoints and merges do, without a manifest.
-    pub(super) async fn write_what_is_due(self: &Rc<Self>, tell: &dyn Fn()) -> Result<()> {
-        self.leave_a_turn().await;
+    pub(super) async fn write_what_is_due(self: &Rc<Self>, on_progress: &dyn Fn()) -> Result<()> {
+        self.yield_now().await;
         if self.state.borrow().index.wants_checkpoint() {
             self.write_changes().await?;
             while self.merge_a_piece().await? {
@@ -198,7 +198,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 let retired = state.index.tree.retired().len();
                 state.release_retired(retired);
             }
-            tell();
+            on_progress();
         }
         Ok(())
     }
@@ -239,7 +239,7 @@ impl<'a, S: Storage, T: AsyncFn()> DamagedIndex<'a, S, T> {
             Some(Ok(held.place.entry(*payload, held.origin.clone())))
         };
         let mut entries = Vec::new();
-        for some in payloads.chunks(SIDE_BY_SIDE) {
+        for some in payloads.chunks(CONCURRENT_READS) {
             entries.extend(join_all(some.iter().map(entry_of)).await.into_iter().flatten());
         }
         entries.into_iter().collect()

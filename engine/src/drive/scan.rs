@@ -101,10 +101,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             let mut keys;
             (keys, read) = self.keys_until_failure(selection, after.as_ref(), count).await;
             let recalled =
-                self.recall(&RequiredRows { digests: &keys, ..RequiredRows::default() }).await;
+                self.load_rows(&RequiredRows { digests: &keys, ..RequiredRows::default() }).await;
             for key in &keys {
                 if recalled.is_err()
-                    && let Err(error) = self.recall(&RequiredRows::digest(key)).await
+                    && let Err(error) = self.load_rows(&RequiredRows::digest(key)).await
                 {
                     read = Err(error);
                     break;
@@ -124,7 +124,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 break;
             }
             after = keys.pop();
-            self.leave_a_turn().await;
+            self.yield_now().await;
         }
         if entries.is_empty() {
             read.clone()?;
@@ -147,7 +147,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(Reply::RangeHash(range))
     }
 
-    /// Tells of payloads that no record names: the relocated ones, or the orphans. Among these are those that are still
+    /// Lists payloads that no record references: the relocated ones, or the orphans. Among these are those that are still
     /// being staged, and not those that came before the record that says whose they are.
     pub(super) async fn unnamed(
         self: &Rc<Self>,
@@ -170,11 +170,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 payloads.truncate(count);
             }
             // Side by side, what would else be read one by one.
-            self.reader().try_recall(&RequiredRows::payloads(&payloads)).await?;
+            self.reader().try_load_rows(&RequiredRows::payloads(&payloads)).await?;
             for payload in &payloads {
                 let looked_up = async {
                     let is_relocated = sifted && self.is_relocated(*payload).await?;
-                    self.recall_payload(*payload).await.map(|()| is_relocated)
+                    self.load_payload_row(*payload).await.map(|()| is_relocated)
                 };
                 let is_relocated = match looked_up.await {
                     // Its row or its key is in a lost page. It is kept, and the others are still listed.
@@ -194,7 +194,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             if payloads.len() < count || entries.len() == limit {
                 break;
             }
-            self.leave_a_turn().await;
+            self.yield_now().await;
         }
         self.durable(wait_for).await?;
         let more = entries.len() == limit;
@@ -202,7 +202,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     pub(super) async fn holds(self: &Rc<Self>, payloads: &[PayloadId]) -> Result<Reply> {
-        let (holds, wait_for) = self.which_are_here(payloads).await?;
+        let (holds, wait_for) = self.stored_payloads(payloads).await?;
         self.durable(wait_for).await?;
         Ok(Reply::Holds(holds))
     }
@@ -275,8 +275,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
         let number = self.append(reservation, mutation, true);
         self.durable(number).await?;
-        // Before a drive is opened only its superblock is looked at, to tell who belongs to the set.
-        // A map that is only renewed gets there by and by: writers may be waiting for this answer.
+        // Before a drive is opened, set membership is read from its superblock alone. A map with
+        // unchanged members is checkpointed in the background, because writers may be waiting for
+        // this reply.
         let is_renewed = self.installed.borrow().drives == map.drives;
         match is_renewed {
             true => self.start_checkpoint(),
@@ -323,7 +324,8 @@ impl State {
             .map(|(payload, _)| *payload)
     }
 
-    /// What is told of a payload that is held or staged, and the mutation that has to be durable before it is.
+    /// The entry for a stored or staged payload, and the mutation that must be durable before it is
+    /// sent.
     fn orphan_entry(&self, payload: PayloadId, now: Moment) -> (Option<Orphan>, u64) {
         let held = self.index.held(payload);
         let staging = self.staging.get(&payload);

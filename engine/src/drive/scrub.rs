@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use super::deferred_segments::DeferredSegments;
 use super::payload::{Pin, block_of};
-use super::verify::{small_is_sound, verified_run};
+use super::verify::{small_is_intact, verified_run};
 use super::{Drive, State};
 use crate::checksum::{RUN_BLOCKS, checksum_block};
 use crate::error::{Error, Result};
@@ -91,7 +91,7 @@ pub(super) struct Scrub {
     pieces: Option<Vec<Rc<Piece>>>,
     /// Corrupt shards that were not handed to healing yet.
     unreported: BTreeMap<PayloadId, CorruptShard>,
-    pub(super) set_aside: DeferredSegments,
+    pub(super) deferred: DeferredSegments,
 }
 
 /// The state of a scrub pass, with its start time. The current rate determines when the next
@@ -141,7 +141,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             Pass::Begun(began) => began,
         };
         self.state.borrow_mut().scrub.pass = Pass::Begun(began);
-        let Some(look) = self.next_look().await? else {
+        let Some(look) = self.next_read().await? else {
             if let Some(bytes) = self.verify_next_piece().await? {
                 let took = self.runtime.now().since(now);
                 let rest = self.state.borrow().rest(bytes, took, pace);
@@ -152,7 +152,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let read = self.verify(&look.next).await;
         let took = self.runtime.now().since(now);
         let rest = self.state.borrow().rest(look.next.bytes, took, pace);
-        self.recall_payload(look.next.payload).await?;
+        self.load_payload_row(look.next.payload).await?;
         let corrupt = self.state.borrow_mut().note_verified(&look.next, read)?;
         self.keep_place();
         Ok(ScrubOutcome { rest, corrupt, is_end: false })
@@ -187,12 +187,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.verify_piece(&next).await.map(|()| Some(next.extent().length.bytes()))
     }
 
-    async fn next_look(self: &Rc<Self>) -> Result<Option<ScrubRead<R, S>>> {
+    async fn next_read(self: &Rc<Self>) -> Result<Option<ScrubRead<R, S>>> {
         let mut turns = crate::yielding::on(&self.runtime);
         loop {
             turns.tick().await;
             let Some(payload) = self.next_payload().await? else { return Ok(None) };
-            let is_known = self.reader().try_recall(&RequiredRows::payload(&payload)).await?;
+            let is_known = self.reader().try_load_rows(&RequiredRows::payload(&payload)).await?;
             let mut state = self.state.borrow_mut();
             let Some(next) = is_known.then(|| state.to_verify(payload)).flatten() else {
                 // It is gone, known to be wrong, or in a lost page.
@@ -228,7 +228,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             return verified_run(&*self.storage, payload, number, at, blocks).await.map(drop);
         }
         match self.read_small(payload).await {
-            Ok(shard) if small_is_sound(payload, &shard) => Ok(()),
+            Ok(shard) if small_is_intact(payload, &shard) => Ok(()),
             Ok(_) => Err(Error::Corrupt { what: "small payload", at: BlockIndex(0) }),
             Err(Error::PayloadMissing { .. }) => Ok(()),
             Err(error) => Err(error),
@@ -266,7 +266,7 @@ impl Scrub {
             ahead: VecDeque::new(),
             pieces: None,
             unreported: BTreeMap::new(),
-            set_aside: DeferredSegments::default(),
+            deferred: DeferredSegments::default(),
         }
     }
 
@@ -317,7 +317,7 @@ impl State {
         evenly.max(within).max(took * MAKE_WAY)
     }
 
-    /// Goes on behind what was read, if it was sound, or was wrong twice: then that is told.
+    /// Advances past a read that was intact or failed twice, and reports the latter.
     fn note_verified(
         &mut self,
         read: &ScrubTarget,
@@ -341,11 +341,11 @@ impl State {
             return Ok(None);
         }
         self.go_on_with(behind, 0);
-        Ok(self.count_unsound(payload, error))
+        Ok(self.count_corrupt(payload, error))
     }
 
     /// Counts a recalled payload as corrupt, unless it is gone or already known to be corrupt.
-    fn count_unsound(&mut self, payload: PayloadId, error: Error) -> Option<CorruptShard> {
+    fn count_corrupt(&mut self, payload: PayloadId, error: Error) -> Option<CorruptShard> {
         let key = self.index.sound(payload)?.origin.key.clone();
         let is_named = self.index.is_named(payload);
         self.scrub.corrupt += 1;
@@ -353,11 +353,11 @@ impl State {
     }
 
     /// Queues a recalled payload that failed verification for [`Drive::take_corrupt_shards`].
-    pub(super) fn report_unsound(&mut self, payload: PayloadId, error: Error) {
+    pub(super) fn report_corrupt(&mut self, payload: PayloadId, error: Error) {
         let queue = &self.scrub.unreported;
         if queue.len() < UNREPORTED_MAX
             && !queue.contains_key(&payload)
-            && let Some(corrupt) = self.count_unsound(payload, error)
+            && let Some(corrupt) = self.count_corrupt(payload, error)
         {
             let CorruptShard { key, error, .. } = &corrupt;
             let (set, position) = (self.superblock.set.0, self.superblock.position);

@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::payload::place_of_run;
-use super::verify::small_is_sound;
+use super::verify::small_is_intact;
 use super::{Drive, State};
 use crate::buffer::SharedBuffer;
 use crate::checksum::RUN_BLOCKS;
@@ -37,7 +37,7 @@ const SHARD_BLOCKS_MAX: u64 = (5 << 30) / BLOCK_BYTES as u64 + 1;
 /// often they are looked at.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
 const DRAIN_IDLE: Duration = Duration::from_secs(3);
-const DRAIN_LOOK: Duration = Duration::from_millis(20);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A shard that is being staged.
 pub(super) struct Staging {
@@ -49,7 +49,7 @@ pub(super) struct Staging {
     pub(super) in_flight: u32,
     /// A seal began: nothing is written any more.
     sealing: bool,
-    /// Tells it from another one under the same id.
+    /// Distinguishes stagings with the same payload id.
     number: u64,
     failure: Option<Error>,
     /// When it was opened, or last written.
@@ -85,7 +85,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             if is_drained || now.since(began) >= DRAIN_MAX {
                 return;
             }
-            self.runtime.sleep(DRAIN_LOOK).await;
+            self.runtime.sleep(DRAIN_POLL_INTERVAL).await;
         }
     }
 
@@ -99,7 +99,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         if !(1..=SHARD_BLOCKS_MAX).contains(&length_blocks) {
             return Err(Error::Limit { what: "blocks of a shard", limit: SHARD_BLOCKS_MAX });
         }
-        self.recall(&RequiredRows { payloads: &[payload], ..RequiredRows::key(&key) }).await?;
+        self.load_rows(&RequiredRows { payloads: &[payload], ..RequiredRows::key(&key) }).await?;
         if self.state.borrow().index.sound(payload).is_some() {
             return Ok(Reply::Done);
         }
@@ -107,7 +107,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let extents = self
             .room(|state, durable| state.segments.allocate_runs(length_blocks, reserve, durable))
             .await?;
-        let recalled = self.recall_payload(payload).await;
+        let recalled = self.load_payload_row(payload).await;
         let mut state = self.state.borrow_mut();
         if let Err(error) = recalled {
             state.release_frames(extents);
@@ -143,7 +143,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         run: u64,
         buffer: SharedBuffer,
     ) -> Result<Reply> {
-        self.recall_payload(payload).await?;
+        self.load_payload_row(payload).await?;
         let (at, over, number) = {
             let mut state = self.state.borrow_mut();
             if state.index.sound(payload).is_some() {
@@ -181,7 +181,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     pub(super) async fn stage_seal(self: &Rc<Self>, payload: PayloadId) -> Result<Reply> {
         loop {
-            self.recall_payload(payload).await?;
+            self.load_payload_row(payload).await?;
             let before = self.state.borrow_mut().before_seal(payload)?;
             match before {
                 StagingStatus::Sealed(mutation) => {
@@ -230,7 +230,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 limit: SMALL_SHARD_BYTES_MAX,
             });
         }
-        if !small_is_sound(payload, &shard) {
+        if !small_is_intact(payload, &shard) {
             return Err(Error::Unavailable { reason: "the received shard failed its checksum" });
         }
         let number = self.journal.last() + 1;
@@ -262,7 +262,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 }
 
 impl Staging {
-    /// Where run `run` goes, if `buffer` can be it.
+    /// The address for `run`, if `buffer` is valid for it.
     fn place_of(&self, run: u64, buffer: &SharedBuffer) -> Result<BlockIndex> {
         let runs = self.written.len() as u64;
         if run >= runs {
@@ -368,7 +368,7 @@ impl State {
         }
     }
 
-    /// Ends the writing of a shard, if it is whole. Returns what tells it from another.
+    /// Stops accepting writes to a complete shard, and returns its staging number.
     fn begin_seal(&mut self, payload: PayloadId) -> Result<u64> {
         let staging = self.staged(payload)?;
         assert_eq!(staging.in_flight, 0, "a seal waits for the writes before it");

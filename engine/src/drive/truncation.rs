@@ -91,7 +91,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     async fn check_segments(drive: Weak<Self>, mut segments: VecDeque<u32>) {
-        let in_use = || drive.upgrade().filter(|drive| drive.check_sound().is_ok());
+        let in_use = || drive.upgrade().filter(|drive| drive.check_writable().is_ok());
         if let Some(drive) = in_use()
             && let Err(error) = drive.verify_index().await
         {
@@ -137,14 +137,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     async fn check_shard(self: &Rc<Self>, payload: PayloadId) -> Result<()> {
-        self.check_sound()?;
-        self.recall_payload(payload).await?;
+        self.check_writable()?;
+        self.load_payload_row(payload).await?;
         let Some(held) = self.state.borrow().index.sound(payload).cloned() else { return Ok(()) };
         let error = match verify_payload(&*self.storage, payload, &held.place).await {
             Err(error) if error.class() == Class::Drive => error,
             other => return other.map(drop),
         };
-        self.recall_payload(payload).await?;
+        self.load_payload_row(payload).await?;
         let key = held.origin.key;
         {
             let State { index, truncation, .. } = &mut *self.state.borrow_mut();
@@ -165,7 +165,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 return Ok(());
             }
         }
-        self.doubt_shard(payload, key).await.map(drop)
+        self.mark_shard_corrupt(payload, key).await.map(drop)
     }
 
     /// The next lost shard that no record names, as a finding of the scrub.
@@ -182,7 +182,7 @@ impl State {
         if !*is_checked || !parts.is_empty() {
             return self.superblock.files.truncated_at;
         }
-        while corrupt.pop_if(|payload| !self.index.is_doubted(*payload)).is_some() {}
+        while corrupt.pop_if(|payload| !self.index.is_marked_corrupt(*payload)).is_some() {}
         self.superblock.files.truncated_at.filter(|_| !corrupt.is_empty())
     }
 }

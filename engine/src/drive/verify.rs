@@ -42,14 +42,14 @@ pub(super) async fn verify_payload<S: Storage>(
 }
 
 fn verify_small(payload: PayloadId, shard: &SmallShard, at: BlockIndex) -> Result<u64> {
-    match small_is_sound(payload, shard) {
+    match small_is_intact(payload, shard) {
         true => Ok(shard.bytes.len() as u64),
         false => Err(Error::Corrupt { what: "small payload", at }),
     }
 }
 
 /// Which shard it is stands in no place of the drive: it has to be one of them.
-pub(super) fn small_is_sound(payload: PayloadId, shard: &SmallShard) -> bool {
+pub(super) fn small_is_intact(payload: PayloadId, shard: &SmallShard) -> bool {
     is_small_shard(payload, &shard.bytes, shard.checksum)
 }
 

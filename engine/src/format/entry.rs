@@ -128,8 +128,8 @@ pub enum Entry {
         incarnation: Incarnation,
     },
     Map(SetMap),
-    /// Nothing. Written after the last batch, so that a torn or lost batch can be told from one
-    /// that was durable and rotted.
+    /// An empty entry after the last batch. It distinguishes a torn or lost batch from one that was
+    /// durable and later corrupted.
     Mark,
 }
 

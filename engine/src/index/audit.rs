@@ -14,7 +14,7 @@ use crate::units::{Key, PayloadId};
 #[derive(Default)]
 pub struct Audit {
     /// For each table what should be in it, less what is; for that of payloads, of their names.
-    owed: [u64; Table::ALL.len()],
+    missing: [u64; Table::ALL.len()],
     counts: Counts,
     taken: Vec<Span>,
 }
@@ -53,18 +53,18 @@ impl Audit {
     }
 
     fn expect(&mut self, subject: &[u8]) {
-        let owed = &mut self.owed[usize::from(subject[0])];
-        *owed = owed.wrapping_add(hash(0, subject));
+        let missing = &mut self.missing[usize::from(subject[0])];
+        *missing = missing.wrapping_add(hash(0, subject));
     }
     fn find(&mut self, subject: &[u8]) {
-        let owed = &mut self.owed[usize::from(subject[0])];
-        *owed = owed.wrapping_sub(hash(0, subject));
+        let missing = &mut self.missing[usize::from(subject[0])];
+        *missing = missing.wrapping_sub(hash(0, subject));
     }
 
     /// The inconsistency found, if any, after all rows were visited. `own` is the space of the
     /// index itself.
     pub fn end(mut self, index: &Index, own: impl Iterator<Item = Extent>) -> Option<String> {
-        if let Some(table) = Table::ALL.iter().find(|table| self.owed[**table as usize] != 0) {
+        if let Some(table) = Table::ALL.iter().find(|table| self.missing[**table as usize] != 0) {
             return Some(format!("index table {table:?} does not match the key and payload rows"));
         }
         if let Some(counted) = index.counts.differs_from(&self.counts) {

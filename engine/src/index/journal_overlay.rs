@@ -34,7 +34,7 @@ impl JournalOverlay {
                     all.keys.insert(key, KeyState::decode(&state).ok()?);
                 }
                 Entry::KeyVeiled { key, covered } => {
-                    let state = index.veiling.lift(&key, &covered)?;
+                    let state = index.encryption.decrypt(&key, &covered)?;
                     all.keys.insert(key, state);
                 }
                 Entry::Certified { key, certificate, settled } => match all.keys.get_mut(&key) {

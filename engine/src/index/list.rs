@@ -97,7 +97,7 @@ impl<'a> ListPageBuilder<'a> {
             self.count(row.name(), group, [(head.slot, true, Some(head.operation))].into_iter());
         } else {
             let key = key_of(row)?;
-            let state = index.veiling.decode(&key, value)?;
+            let state = index.encryption.decode(&key, value)?;
             // What is settled is durable on all drives.
             if !state.is_settled() {
                 self.wait_for = self.wait_for.max(index.mutation_of(&key));

@@ -68,31 +68,39 @@ impl<'a> RequiredRows<'a> {
 impl Index {
     /// Caches the rows in `needs` until the next eviction, or reports the page that must be read
     /// first.
-    pub fn recall(&mut self, needs: &RequiredRows<'_>, lent: &PinnedPages) -> Vec<TreeLookupError> {
+    pub fn load_rows(
+        &mut self,
+        needs: &RequiredRows<'_>,
+        lent: &PinnedPages,
+    ) -> Vec<TreeLookupError> {
         let (set, position, mut lacks) = (self.set, self.position, Vec::new());
         let named = |record: &Record| payloads_here(record, set, position);
         let mut payloads = needs.record.map(named).unwrap_or_default();
         for (number, key) in needs.keys.iter().chain(needs.digests).enumerate() {
-            match self.recall_key(key, lent) {
+            match self.load_key_row(key, lent) {
                 Ok(state) if number >= needs.keys.len() && state.is_settled() => {}
                 Ok(state) => state.records().for_each(|it| payloads.extend_from_slice(&named(it))),
                 Err(lack) => lacks.push(lack),
             }
         }
         for payload in payloads.iter().chain(needs.payloads) {
-            lacks.extend(self.recall_payload(*payload, lent).err());
+            lacks.extend(self.load_payload_row(*payload, lent).err());
         }
         lacks
     }
 
-    /// As [`Self::recall`], where nothing has to be read for it. Returns whether that is so.
-    pub fn recall_cached(&mut self, needs: &RequiredRows<'_>) -> bool {
-        self.recall(needs, &PinnedPages::default()).is_empty()
+    /// As [`Self::load_rows`], where nothing has to be read for it. Returns whether that is so.
+    pub fn load_cached_rows(&mut self, needs: &RequiredRows<'_>) -> bool {
+        self.load_rows(needs, &PinnedPages::default()).is_empty()
     }
 
-    fn recall_key(&mut self, key: &Key, lent: &PinnedPages) -> Result<&KeyState, TreeLookupError> {
+    fn load_key_row(
+        &mut self,
+        key: &Key,
+        lent: &PinnedPages,
+    ) -> Result<&KeyState, TreeLookupError> {
         if !self.keys.renew(key) {
-            let decode = |value: &[u8]| self.veiling.decode(key, value);
+            let decode = |value: &[u8]| self.encryption.decode(key, value);
             let get = |table: Table| self.tree.get(&table.subject(key.as_bytes()), lent, decode);
             let state = match get(Table::Keys)? {
                 Some(state) => state,
@@ -103,7 +111,7 @@ impl Index {
         Ok(&self.keys.recalled(key).state)
     }
 
-    fn recall_payload(
+    fn load_payload_row(
         &mut self,
         payload: PayloadId,
         lent: &PinnedPages,

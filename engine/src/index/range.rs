@@ -66,7 +66,7 @@ impl RangeHasher {
         Ok(Step::Next)
     }
 
-    /// The hash, and the mutation that has to be durable before it is told.
+    /// The hash, and the mutation that must be durable before it is sent.
     pub fn end(self) -> (RangeHash, u64) {
         let next = self.last.filter(|_| self.is_more);
         let hash = self.hash.finish();

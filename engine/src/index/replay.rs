@@ -25,7 +25,7 @@ impl Index {
                 Entry::KeyVeiled { key, covered } => {
                     keys.push(key.clone());
                     payloads.extend(
-                        self.named_by(&self.veiling.lift(key, covered).unwrap_or_default()),
+                        self.named_by(&self.encryption.decrypt(key, covered).unwrap_or_default()),
                     );
                 }
                 Entry::Certified { key, .. } => keys.push(key.clone()),
@@ -50,7 +50,7 @@ impl Index {
                 self.replay(&key, state);
             }
             Entry::KeyVeiled { key, covered } => {
-                let Some(state) = self.veiling.lift(&key, &covered) else { return false };
+                let Some(state) = self.encryption.decrypt(&key, &covered) else { return false };
                 self.replay(&key, state);
             }
             Entry::Certified { key, certificate, settled } => {

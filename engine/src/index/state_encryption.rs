@@ -12,61 +12,61 @@ use crate::format::Entry;
 use crate::tree::Row;
 use crate::units::Key;
 
-/// What the value of a row begins with that is veiled. No flags of a slot are that.
-const VEILED: u8 = 0x80;
+/// The first byte of an encrypted row value. No slot's flags have this value.
+const ENCRYPTED: u8 = 0x80;
 
 #[derive(Default)]
 pub struct StateEncryption {
     /// Those that are durable.
     drive_keys: DriveKeys,
     /// Records have come or gone under the present one.
-    is_worn: bool,
+    needs_rotation: bool,
 }
 
 impl StateEncryption {
-    pub fn is_worn(&self) -> bool {
-        self.is_worn
+    pub fn needs_rotation(&self) -> bool {
+        self.needs_rotation
     }
 
     /// Whether a drive key rotation needs to start or finish.
     pub fn wants_checkpoint(&self) -> bool {
-        self.is_worn || self.drive_keys.former.is_some()
+        self.needs_rotation || self.drive_keys.previous.is_some()
     }
 
-    /// The superblock has `veils` now.
+    /// Notes that the superblock now holds `drive_keys`.
     pub fn switch_to(&mut self, drive_keys: DriveKeys) {
-        self.is_worn &= drive_keys.present == self.drive_keys.present;
+        self.needs_rotation &= drive_keys.present == self.drive_keys.present;
         self.drive_keys = drive_keys;
     }
 
     /// A record that comes counts as well: one before it may have been written, and lost with a cut.
     pub(super) fn note_other_records(&mut self, key: &Key) {
-        self.is_worn |= self.drive_keys.of(key).is_some();
+        self.needs_rotation |= self.drive_keys.of(key).is_some();
     }
 
     /// Appends the value of the row of `key`.
     pub(super) fn encode(&self, key: &Key, state: &KeyState, out: &mut Vec<u8>) {
-        let Some(veil) = self.drive_keys.of(key) else {
+        let Some(drive_key) = self.drive_keys.of(key) else {
             return state.encode_compact(key.bucket(), out);
         };
         let mut plain = Vec::new();
         state.encode_compact(key.bucket(), &mut plain);
-        out.push(VEILED);
-        veil.cover(key, &plain, out);
+        out.push(ENCRYPTED);
+        drive_key.encrypt(key, &plain, out);
     }
 
     pub(super) fn decode(&self, key: &Key, value: &[u8]) -> Result<KeyState, MalformedEntry> {
         match value {
-            [VEILED, covered @ ..] => {
-                KeyState::decode_compact(key.bucket(), &self.drive_keys.lift(key, covered)?)
+            [ENCRYPTED, covered @ ..] => {
+                KeyState::decode_compact(key.bucket(), &self.drive_keys.decrypt(key, covered)?)
             }
             plain => KeyState::decode_compact(key.bucket(), plain),
         }
     }
 
     /// The state that an [`Entry::KeyVeiled`] has.
-    pub(super) fn lift(&self, key: &Key, covered: &[u8]) -> Option<KeyState> {
-        KeyState::decode(&self.drive_keys.lift(key, covered).ok()?).ok()
+    pub(super) fn decrypt(&self, key: &Key, covered: &[u8]) -> Option<KeyState> {
+        KeyState::decode(&self.drive_keys.decrypt(key, covered).ok()?).ok()
     }
 }
 
@@ -75,7 +75,7 @@ impl Index {
     pub fn state_in(&self, row: Row<'_>) -> Result<Option<(Key, KeyState)>, MalformedEntry> {
         let Some(value) = row.value else { return Ok(None) };
         let key = key_of(row)?;
-        Ok(Some(self.veiling.decode(&key, value)?).map(|state| (key, state)))
+        Ok(Some(self.encryption.decode(&key, value)?).map(|state| (key, state)))
     }
 
     /// The entry that says what is known of `key`.
@@ -83,11 +83,11 @@ impl Index {
         let state = self.key(key).expect("the key is in the index");
         let mut encoded = BytesMut::with_capacity(state.encoded_bytes());
         state.encode(&mut encoded);
-        let Some(veil) = self.veiling.drive_keys.of(key) else {
+        let Some(drive_key) = self.encryption.drive_keys.of(key) else {
             return Entry::KeySet { key: key.clone(), state: encoded.freeze() };
         };
         let mut covered = Vec::new();
-        veil.cover(key, &encoded, &mut covered);
+        drive_key.encrypt(key, &encoded, &mut covered);
         Entry::KeyVeiled { key: key.clone(), covered: covered.into() }
     }
 
@@ -97,7 +97,7 @@ impl Index {
             let state = &self.keys.recalled(&key).state;
             let Some(table) = table_of(state) else { continue };
             self.value.clear();
-            self.veiling.encode(&key, state, &mut self.value);
+            self.encryption.encode(&key, state, &mut self.value);
             self.tree.set(&table.subject(key.as_bytes()), true, Some(&self.value));
         }
     }

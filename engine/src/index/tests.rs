@@ -21,7 +21,7 @@ fn index() -> Index {
     let mut index = Index::new(SetIndex(0), 0, regions, Tree::new(1, Runs::default()), u64::MAX);
     let (keys, payloads) = ([key("k")], [7, 8, 9].map(PayloadId));
     assert!(
-        index.recall_cached(&RequiredRows { keys: &keys, ..RequiredRows::payloads(&payloads) })
+        index.load_cached_rows(&RequiredRows { keys: &keys, ..RequiredRows::payloads(&payloads) })
     );
     index
 }
@@ -79,7 +79,7 @@ fn hold(index: &mut Index, payload: u128, key: &Key) {
 }
 
 fn learn(index: &mut Index, key: &Key, slot: Slot, record: &Record) -> Vec<u128> {
-    assert!(index.recall_cached(&RequiredRows::key(key)));
+    assert!(index.load_cached_rows(&RequiredRows::key(key)));
     let updated = index.update(key, |state| state.learn(slot, record));
     updated.freed.iter().map(|(payload, _)| payload.0).collect()
 }

@@ -9,7 +9,8 @@ use crate::encoding::{
 };
 use crate::units::{Incarnation, OperationId};
 
-/// Numbers of four bytes in the header: version, kind, class and form; lineage and annex; parts; length of the metadata.
+/// Offsets of the header's four-byte words: version, kind, class and form; lineage and extension;
+/// parts; metadata length.
 const WORDS: [usize; 4] = [0, 92, 72, 88];
 /// And in a layout: codec and shards; unit; set and part; what is reserved.
 const LAYOUT_WORDS: [usize; 4] = [24, 28, 32, 36];

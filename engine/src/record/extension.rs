@@ -107,7 +107,7 @@ pub struct Retention {
 /// In order of strictness.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum RetentionMode {
-    /// Whoever has the right to may shorten it.
+    /// A user with the bypass permission may shorten it.
     Governance,
     /// Nobody shortens it.
     Compliance,

@@ -3,14 +3,12 @@
 use std::io;
 use std::os::unix::thread::JoinHandleExt;
 
-use futures_util::FutureExt;
-
 /// Number of a core in this process, from 0.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct CoreId(pub u16);
 
 /// The processors that this process may run on, ascending.
-pub fn allowed_processors() -> io::Result<Vec<usize>> {
+pub(super) fn allowed_processors() -> io::Result<Vec<usize>> {
     // SAFETY: an all-zero set is a valid, empty one.
     let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
     // SAFETY: `set` is valid for its size.
@@ -23,9 +21,9 @@ pub fn allowed_processors() -> io::Result<Vec<usize>> {
     Ok((0..limit).filter(|&cpu| unsafe { libc::CPU_ISSET(cpu, &set) }).collect())
 }
 
-/// Lets a thread run on all processors of this process but one. A wish: where there is no other, it stays. The thread
-/// must not have ended, or it is the caller who is moved.
-pub(super) fn keep_off(thread: &std::thread::JoinHandle<()>, cpu: usize) {
+/// Allows `thread` on every CPU of this process except `cpu`. Best effort: it stays if there is no
+/// other. The thread must still be running, or the calling thread is moved instead.
+pub(super) fn exclude_cpu(thread: &std::thread::JoinHandle<()>, cpu: usize) {
     // SAFETY: an all-zero set is a valid, empty one, and valid for its size; `cpu` came from a set of this size; the
     // thread is neither joined nor detached while its handle is borrowed.
     unsafe {

@@ -33,7 +33,7 @@ const ABSENT: u32 = u32::MAX;
 pub struct ConnectionBalancer {
     open: Arc<[AtomicU32]>,
     is_spared: Arc<[bool]>,
-    ways: Outbox<ConnectionHandoff>,
+    handoffs: Outbox<ConnectionHandoff>,
 }
 
 /// A connection on its way to another core.
@@ -45,10 +45,10 @@ pub struct ConnectionHandoff {
 impl ConnectionBalancer {
     /// Creates the balancer and each core's receiver.
     pub fn new(cores: u16, spared: &[CoreId]) -> (Self, Vec<CoreReceiver<ConnectionHandoff>>) {
-        let (ways, inlets) = outbox(cores, QUEUE);
+        let (handoffs, receivers) = outbox(cores, QUEUE);
         let open = (0..cores).map(|_| AtomicU32::new(ABSENT)).collect();
         let is_spared = (0..cores).map(|core| spared.contains(&CoreId(core))).collect();
-        (Self { open, is_spared, ways }, inlets)
+        (Self { open, is_spared, handoffs }, receivers)
     }
 
     /// Connections of each core that serves.
@@ -58,21 +58,21 @@ impl ConnectionBalancer {
         loads.filter(|(_, open)| *open != ABSENT)
     }
 
-    /// Calls `serve` with each connection that is this core's, whoever accepted it. `serve` must not
-    /// wait; it spawns.
+    /// Calls `serve` with each connection assigned to this core, whichever core accepted it.
+    /// `serve` must spawn rather than block.
     pub fn listen(
         &self,
         runtime: &GlommioRuntime,
         address: SocketAddr,
-        inlet: CoreReceiver<ConnectionHandoff>,
+        receiver: CoreReceiver<ConnectionHandoff>,
         serve: impl Fn(TcpStream) + 'static,
     ) -> io::Result<ListenerHandle> {
         let listener = Listener::bind(runtime, address)?;
         let serve = Rc::new(serve);
-        let serve_guest = Rc::clone(&serve);
-        inlet.attach(runtime, move |guest: ConnectionHandoff| {
-            match TcpStream::arrive(guest.socket, guest.place) {
-                Ok(stream) => serve_guest(stream),
+        let serve_handoff = Rc::clone(&serve);
+        receiver.attach(runtime, move |handoff: ConnectionHandoff| {
+            match TcpStream::from_handoff(handoff.socket, handoff.place) {
+                Ok(stream) => serve_handoff(stream),
                 Err(error) => {
                     tracing::debug!(%error, "a connection closed during hand-off to another core")
                 }
@@ -80,9 +80,9 @@ impl ConnectionBalancer {
         });
         let own = usize::from(runtime.core().0);
         self.open[own].store(0, Ordering::Relaxed);
-        let spread = self.clone();
+        let balancer = self.clone();
         Ok(listener.serve(runtime, move |stream| {
-            if let Some(stream) = spread.hand_over(own, stream) {
+            if let Some(stream) = balancer.hand_over(own, stream) {
                 serve(stream);
             }
         }))
@@ -98,10 +98,10 @@ impl ConnectionBalancer {
         if core != own
             && let Ok(socket) = stream.socket()
         {
-            let guest =
+            let handoff =
                 ConnectionHandoff { socket, place: ConnectionCountGuard::take(&self.open, core) };
             let core = CoreId(u16::try_from(core).expect("the number of a core"));
-            if self.ways.post(core, guest).is_ok() {
+            if self.handoffs.post(core, handoff).is_ok() {
                 return None;
             }
         }
@@ -159,11 +159,11 @@ mod tests {
 
     #[test]
     fn a_spared_core_serves_only_while_no_other_does() {
-        let (spread, _) = ConnectionBalancer::new(3, &[CoreId(0)]);
-        let chosen = |own| choose(own, |core| spread.load(core), 3);
-        spread.open[0].store(0, Ordering::Relaxed);
+        let (balancer, _) = ConnectionBalancer::new(3, &[CoreId(0)]);
+        let chosen = |own| choose(own, |core| balancer.load(core), 3);
+        balancer.open[0].store(0, Ordering::Relaxed);
         assert_eq!(chosen(0), 0);
-        spread.open[2].store(500, Ordering::Relaxed);
+        balancer.open[2].store(500, Ordering::Relaxed);
         assert_eq!([chosen(0), chosen(2)], [2, 2]);
     }
 
@@ -172,27 +172,28 @@ mod tests {
     fn connections_whose_packets_one_processor_handles_are_spread() {
         const CORES: u16 = 4;
         const CONNECTIONS: usize = 32;
-        let (spread, inlets) = ConnectionBalancer::new(CORES, &[]);
-        let inlets: Vec<_> = inlets.into_iter().map(Some).collect();
-        let inlets = Arc::new(Mutex::new(inlets));
+        let (balancer, receivers) = ConnectionBalancer::new(CORES, &[]);
+        let receivers: Vec<_> = receivers.into_iter().map(Some).collect();
+        let receivers = Arc::new(Mutex::new(receivers));
         // Every core binds the same port, so it has to be known before.
         let (_reserved, address) = reserve_port();
-        let seen = spread.clone();
+        let seen = balancer.clone();
         let counted = Arc::new(AtomicU32::new(0));
         let running = start(&Options::new(CORES, 1 << 20), move |runtime| {
-            let (spread, inlets) = (spread.clone(), Arc::clone(&inlets));
+            let (balancer, receivers) = (balancer.clone(), Arc::clone(&receivers));
             let counted = Arc::clone(&counted);
             async move {
                 let core = usize::from(runtime.core().0);
-                let inlet = inlets.lock().expect("no panic")[core].take().expect("one for each");
+                let receiver =
+                    receivers.lock().expect("no panic")[core].take().expect("one for each");
                 let served = Rc::new(std::cell::RefCell::new(Vec::new()));
                 let kept = Rc::clone(&served);
                 let serve = move |stream| kept.borrow_mut().push(stream);
-                spread.listen(&runtime, address, inlet, serve).expect("listening");
-                while spread.open().count() < usize::from(CORES) {
+                balancer.listen(&runtime, address, receiver, serve).expect("listening");
+                while balancer.open().count() < usize::from(CORES) {
                     runtime.sleep(Duration::from_millis(1)).await;
                 }
-                let all = || spread.open().map(|(_, open)| open as usize).sum::<usize>();
+                let all = || balancer.open().map(|(_, open)| open as usize).sum::<usize>();
                 let mut clients = Vec::new();
                 if core == 0 {
                     for _ in 0..CONNECTIONS {
@@ -205,11 +206,11 @@ mod tests {
                     }
                 }
                 // Until every connection has arrived where it is served.
-                let own = || spread.open().nth(core).map(|(_, open)| open as usize);
+                let own = || balancer.open().nth(core).map(|(_, open)| open as usize);
                 while all() < CONNECTIONS || own() != Some(served.borrow().len()) {
                     runtime.sleep(Duration::from_millis(1)).await;
                 }
-                let open: Vec<u32> = spread.open().map(|(_, open)| open).collect();
+                let open: Vec<u32> = balancer.open().map(|(_, open)| open).collect();
                 let most = *open.iter().max().expect("cores");
                 let average = CONNECTIONS as f64 / f64::from(CORES);
                 assert!(f64::from(most) <= 1.3 * average, "{open:?}");

@@ -7,7 +7,7 @@ use std::sync::mpsc::{SyncSender, TryRecvError, sync_channel};
 use std::task::Poll;
 use std::{io, thread};
 
-use super::affinity::keep_off;
+use super::affinity::exclude_cpu;
 use super::doorbell::Doorbell;
 use super::doorbell::DoorbellWaiters;
 
@@ -34,7 +34,7 @@ pub(super) async fn run_on_other_cpu<T: Send + 'static>(
         let _ = is_moved.recv();
         drop(report.send(work()));
     })?;
-    keep_off(&thread, cpu);
+    exclude_cpu(&thread, cpu);
     drop((go, thread));
     answer.await
 }
@@ -47,7 +47,7 @@ pub(super) struct ResultSender<T> {
 }
 
 impl<T> ResultSender<T> {
-    /// Gives the answer back if nobody waits for it.
+    /// Returns the result as an error if the caller has stopped waiting.
     pub(super) fn send(mut self, answer: T) -> Result<(), T> {
         let sender = self.sender.take().expect("used once");
         let sent = sender.send(answer).map_err(|refused| refused.0);
@@ -64,7 +64,7 @@ impl<T> Drop for ResultSender<T> {
     }
 }
 
-/// Begins a thread and waits for what it reports; the thread may go on after that.
+/// Starts a thread and waits for its result. The thread may keep running afterwards.
 pub(super) async fn on_thread<T: Send + 'static>(
     waiters: &DoorbellWaiters,
     name: String,

@@ -56,9 +56,9 @@ pub fn outbox<T: Send + 'static>(cores: u16, capacity: usize) -> (Outbox<T>, Vec
             starved: ArrayQueue::new(STARVED_MAX),
         })
         .collect();
-    let inlets =
+    let receivers =
         (0..cores).map(|core| CoreReceiver { queues: Arc::clone(&queues), core: CoreId(core) });
-    (Outbox { queues: Arc::clone(&queues) }, inlets.collect())
+    (Outbox { queues: Arc::clone(&queues) }, receivers.collect())
 }
 
 impl<T: Send + 'static> Outbox<T> {
@@ -104,24 +104,25 @@ impl<T: Send + 'static> CoreReceiver<T> {
     /// From now on `consume` is called on this core for every message. It must not wait; it may
     /// post and spawn. A panic in it is logged and costs that message.
     pub fn attach(self, runtime: &GlommioRuntime, consume: impl FnMut(T) + 'static) {
-        assert_eq!(self.core, runtime.core(), "an inlet is attached on its own core");
+        assert_eq!(self.core, runtime.core(), "a receiver is attached on its own core");
         let queue = &self.queues[usize::from(self.core.0)];
         let first = queue.receiver.set(Arc::clone(&runtime.core.doorbell)).is_ok();
-        assert!(first, "an inlet is attached once");
-        runtime
-            .core
-            .add_inbox(Rc::new(AttachedReceiver { inlet: self, consume: RefCell::new(consume) }));
+        assert!(first, "a receiver is attached once");
+        runtime.core.add_inbox(Rc::new(AttachedReceiver {
+            receiver: self,
+            consume: RefCell::new(consume),
+        }));
     }
 }
 
 struct AttachedReceiver<T, F> {
-    inlet: CoreReceiver<T>,
+    receiver: CoreReceiver<T>,
     consume: RefCell<F>,
 }
 
 impl<T: Send, F: FnMut(T)> Inbox for AttachedReceiver<T, F> {
     fn drain(&self) -> bool {
-        let queue = &self.inlet.queues[usize::from(self.inlet.core.0)];
+        let queue = &self.receiver.queues[usize::from(self.receiver.core.0)];
         let mut consume = self.consume.borrow_mut();
         for _ in 0..AT_ONCE {
             let Some(message) = queue.messages.pop() else { break };
@@ -144,29 +145,29 @@ mod tests {
     use crate::runtime::{Options, start};
     use crate::seam::{Clock, Spawn};
 
-    /// The main future of a core can take its inlet out of here.
-    fn one_for_each_core<T>(inlets: Vec<CoreReceiver<T>>) -> Arc<[ArrayQueue<CoreReceiver<T>>]> {
-        let place = |inlet| {
+    /// The main future of a core can take its receiver out of here.
+    fn one_for_each_core<T>(receivers: Vec<CoreReceiver<T>>) -> Arc<[ArrayQueue<CoreReceiver<T>>]> {
+        let place = |receiver| {
             let queue = ArrayQueue::new(1);
-            assert!(queue.push(inlet).is_ok());
+            assert!(queue.push(receiver).is_ok());
             queue
         };
-        inlets.into_iter().map(place).collect()
+        receivers.into_iter().map(place).collect()
     }
 
     #[test]
     fn requests_cross_over_and_replies_come_back_in_order() {
         const COUNT: u64 = 20_000;
-        let (outbox, inlets) = outbox::<u64>(2, 64);
-        let inlets = one_for_each_core(inlets);
+        let (outbox, receivers) = outbox::<u64>(2, 64);
+        let receivers = one_for_each_core(receivers);
         let running = start(&Options::new(2, 1 << 20), move |runtime| {
-            let (outbox, inlets) = (outbox.clone(), Arc::clone(&inlets));
+            let (outbox, receivers) = (outbox.clone(), Arc::clone(&receivers));
             async move {
-                let mine = inlets[usize::from(runtime.core().0)].pop();
+                let mine = receivers[usize::from(runtime.core().0)].pop();
                 let received = Rc::new(Cell::new(0));
                 let counter = Rc::clone(&received);
                 let other = CoreId(1 - runtime.core().0);
-                mine.expect("an inlet").attach(&runtime, move |number: u64| {
+                mine.expect("a receiver").attach(&runtime, move |number: u64| {
                     assert_eq!(number, counter.get(), "in order");
                     counter.set(number + 1);
                 });
@@ -183,7 +184,7 @@ mod tests {
 
     #[test]
     fn a_full_queue_gives_the_message_back() {
-        let (outbox, _inlets) = outbox::<String>(1, 2);
+        let (outbox, _receivers) = outbox::<String>(1, 2);
         assert!(outbox.post(CoreId(0), "a".into()).is_ok());
         assert!(outbox.post(CoreId(0), "b".into()).is_ok());
         assert_eq!(outbox.post(CoreId(0), "c".into()), Err("c".to_owned()));
@@ -191,16 +192,16 @@ mod tests {
 
     #[test]
     fn threads_that_are_no_cores_post_and_panics_cost_one_message() {
-        let (outbox, inlets) = outbox::<u64>(1, 16);
-        let inlets = one_for_each_core(inlets);
+        let (outbox, receivers) = outbox::<u64>(1, 16);
+        let receivers = one_for_each_core(receivers);
         let sum = Arc::new(AtomicU64::new(0));
         let seen = Arc::clone(&sum);
         let running = start(&Options::new(1, 1 << 20), move |runtime| {
-            let (inlets, seen) = (Arc::clone(&inlets), Arc::clone(&seen));
+            let (receivers, seen) = (Arc::clone(&receivers), Arc::clone(&seen));
             async move {
                 let (done, finished) = futures_channel::oneshot::channel();
                 let mut done = Some(done);
-                inlets[0].pop().expect("the inlet").attach(&runtime, move |number| {
+                receivers[0].pop().expect("the receiver").attach(&runtime, move |number| {
                     assert_ne!(number, 13, "on purpose");
                     seen.fetch_add(number, Ordering::Relaxed);
                     if number == 100 {

@@ -222,13 +222,13 @@ where
     Fut: Future<Output = ()>,
 {
     let core = Rc::new(own);
-    let door = DoorbellReader::open(&core)
+    let reader = DoorbellReader::open(&core)
         .map_err(|error| format!("its eventfd cannot be read: {error}"))?;
     let runtime = GlommioRuntime::new(Rc::clone(&core));
     core.spawn(shrinking::shrink(core.arena.clone()));
     let main = beating(&core, AssertUnwindSafe(async { main(runtime).await }).catch_unwind());
     let ended = main.await.map_err(|panic| panic_text(&*panic).to_owned());
-    door.close().await;
+    reader.close().await;
     ended
 }
 

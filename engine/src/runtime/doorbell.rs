@@ -8,19 +8,14 @@
 //! A thread sets `rung` first and writes only if it was clear, so a burst costs one write. The core
 //! clears `rung` *before* polling, so work queued after the poll wakes it again.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd, OwnedFd};
-use std::pin::pin;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::task::Waker;
 
-use futures_util::future::{join, select};
 use glommio::io::BufferedFile;
-
-use super::event_loop::Inbox;
 
 /// In the place of a thread's number.
 const NOT_YET: libc::pid_t = 0;
@@ -105,7 +100,7 @@ impl Doorbell {
         self.thread.store(unsafe { libc::gettid() }, Ordering::SeqCst);
     }
 
-    /// Nobody answers from now on.
+    /// Marks the core as stopped.
     pub(super) fn end(&self) {
         self.thread.store(ENDED, Ordering::SeqCst);
     }

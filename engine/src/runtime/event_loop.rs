@@ -6,8 +6,7 @@ use std::io;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::task::{Poll, Waker};
+use std::task::Poll;
 
 use futures_util::future::{join, select};
 use glommio::io::BufferedFile;
@@ -153,10 +152,10 @@ impl DoorbellReader {
         Ok(Self { core: Rc::clone(core), bell: bell.detach() })
     }
 
-    /// Drops the tasks of the core, waits for its operations in flight, and leaves the door.
+    /// Drops the core's tasks, waits for its in-flight operations, and stops reading the doorbell.
     pub(super) async fn close(self) {
         self.core.tasks.close(self.core.id);
-        // What posts left here must go now: it may hold the core itself.
+        // Inboxes may hold the core itself, so they are dropped now.
         self.core.inboxes.take();
         self.core.rings.close().await;
         self.core.stopping.set(true);

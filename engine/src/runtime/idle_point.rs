@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 use futures_util::task::AtomicWaker;
 
 use super::doorbell::Doorbell;
-use super::timer::leave_a_turn;
+use super::timer::yield_now;
 use crate::progress::Progress;
 
-/// A core that is never without work has its lulls all the same.
+/// The longest wait for an idle point on a core that is always busy.
 const WAIT_MAX: Duration = Duration::from_micros(500);
 
 #[derive(Default)]
@@ -31,7 +31,7 @@ impl IdlePoints {
     pub(super) async fn next(&self) {
         self.is_awaited.set(true);
         self.watching.wake();
-        self.passed.wait(self.passed.reached() + 1).await.expect("lulls do not fail");
+        self.passed.wait(self.passed.reached() + 1).await.expect("idle points do not fail");
     }
 
     pub(super) fn note_answer(&self) {
@@ -50,7 +50,7 @@ impl IdlePoints {
             let (began, work) = (Instant::now(), || (doorbell.beats(), self.answers.get()));
             loop {
                 let before = work();
-                leave_a_turn().await;
+                yield_now().await;
                 if work() == before || began.elapsed() >= WAIT_MAX {
                     break;
                 }
@@ -70,7 +70,7 @@ mod tests {
     use crate::seam::{Clock, Spawn};
 
     #[test]
-    fn a_lull_comes_after_the_work_at_hand_and_also_where_that_has_no_end() {
+    fn an_idle_point_follows_runnable_work_even_on_a_busy_core() {
         on_one_core(|runtime| async move {
             let steps = Rc::new(Cell::new(0));
             let (counted, clock) = (Rc::clone(&steps), runtime.clone());

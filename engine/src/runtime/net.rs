@@ -37,7 +37,7 @@ const SLICES_MAX: usize = 1024;
 const UNSENT_BYTES_MAX: u32 = 512 << 10;
 /// Accepts after which other tasks and I/O get their turn.
 const ACCEPTS_AT_ONCE: u64 = 32;
-/// Pause after an accept failed for want of descriptors or memory.
+/// The pause after an accept ran out of descriptors or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A bound socket that listens on one core.
@@ -71,8 +71,8 @@ impl Listener {
         self.address
     }
 
-    /// Calls `serve` with each connection, until told to end or for as long as the core runs. `serve`
-    /// must not wait; it spawns.
+    /// Calls `serve` with each connection until the listener or the core stops. `serve` must spawn
+    /// rather than block.
     pub fn serve(
         self,
         runtime: &GlommioRuntime,
@@ -80,8 +80,8 @@ impl Listener {
     ) -> ListenerHandle {
         let clock = runtime.clone();
         let (ending, ended) = oneshot::channel::<()>();
-        let told_to_end = Rc::new(Cell::new(false));
-        let told = Rc::clone(&told_to_end);
+        let is_stopping = Rc::new(Cell::new(false));
+        let stopping = Rc::clone(&is_stopping);
         let Self { socket, same_socket, address } = self;
         runtime.spawn(async move {
             // Dropped at the end of the task, which is what `ended` tells.
@@ -94,8 +94,8 @@ impl Listener {
                 match accepted.and_then(TcpStream::new) {
                     Ok(stream) => serve(stream),
                     Err(error) if lost_before_accept(&error) => {}
-                    // So says a socket that no longer listens; from any other it is a fault to be told.
-                    Err(error) if told.get() && error.raw_os_error() == Some(libc::EINVAL) => {
+                    // EINVAL is expected after shutdown, and logged at any other time.
+                    Err(error) if stopping.get() && error.raw_os_error() == Some(libc::EINVAL) => {
                         return;
                     }
                     Err(error) => {
@@ -105,14 +105,14 @@ impl Listener {
                 }
             }
         });
-        ListenerHandle { same_socket, told_to_end, ended }
+        ListenerHandle { same_socket, is_stopping, ended }
     }
 }
 
 /// A socket that is being served.
 pub struct ListenerHandle {
     same_socket: Socket,
-    told_to_end: Rc<Cell<bool>>,
+    is_stopping: Rc<Cell<bool>>,
     ended: oneshot::Receiver<()>,
 }
 
@@ -121,14 +121,14 @@ impl ListenerHandle {
     /// core whose address stays in use, or a connection accepted during shutdown is never served
     /// and its client hangs.
     pub async fn end(self) -> io::Result<()> {
-        self.told_to_end.set(true);
+        self.is_stopping.set(true);
         self.same_socket.shutdown(Shutdown::Both)?;
         let Err(oneshot::Canceled) = self.ended.await else { unreachable!("nothing is sent") };
         Ok(())
     }
 }
 
-/// A wish: without it connections are spread by hash.
+/// Best effort: otherwise the kernel distributes connections by hash.
 fn prefer_processor(socket: &Socket, cpu: usize) {
     let Ok(cpu) = libc::c_int::try_from(cpu) else { return };
     let length = libc::socklen_t::try_from(size_of_val(&cpu)).expect("four");
@@ -178,7 +178,7 @@ pub struct TcpStream {
     stream: RefCell<GlommioStream>,
     peer: SocketAddr,
     /// Only held: it counts the stream for its core.
-    _place: Option<ConnectionCountGuard>,
+    _count_guard: Option<ConnectionCountGuard>,
 }
 
 impl TcpStream {
@@ -191,7 +191,7 @@ impl TcpStream {
     fn new(stream: GlommioStream) -> io::Result<Self> {
         stream.set_nodelay(true)?;
         let peer = stream.peer_addr()?;
-        let stream = Self { stream: RefCell::new(stream), peer, _place: None };
+        let stream = Self { stream: RefCell::new(stream), peer, _count_guard: None };
         stream.borrowed(|socket| SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX))?;
         Ok(stream)
     }
@@ -202,15 +202,15 @@ impl TcpStream {
     }
 
     /// A connection that another core accepted.
-    pub(super) fn arrive(socket: OwnedFd, place: ConnectionCountGuard) -> io::Result<Self> {
+    pub(super) fn from_handoff(socket: OwnedFd, place: ConnectionCountGuard) -> io::Result<Self> {
         // SAFETY: the descriptor is a connected socket, given away here.
         let stream = unsafe { GlommioStream::from_raw_fd(socket.into_raw_fd()) };
-        Ok(Self { _place: Some(place), ..Self::new(stream)? })
+        Ok(Self { _count_guard: Some(place), ..Self::new(stream)? })
     }
 
     /// From now on it counts for its core.
     pub(super) fn count(&mut self, place: ConnectionCountGuard) {
-        self._place = Some(place);
+        self._count_guard = Some(place);
     }
 
     fn borrowed<T>(&self, use_it: impl FnOnce(BorrowedFd<'_>) -> T) -> T {

@@ -2,8 +2,6 @@
 
 use std::cell::Cell;
 
-use crate::seam::{Clock, Random, Spawn};
-
 pub(super) fn kernel_random() -> std::io::Result<[u8; 32]> {
     let mut bytes = [0u8; 32];
     // SAFETY: `bytes` is valid for 32 bytes of writing.

@@ -25,7 +25,6 @@ use std::io;
 use std::os::fd::{AsRawFd, RawFd};
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
-use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -52,7 +51,7 @@ pub(super) struct Ring {
 
 struct Table {
     submitter: Submitter,
-    sleepers: Rc<PendingWakeups>,
+    wakeups: Rc<PendingWakeups>,
     slots: Vec<Option<Slot>>,
     free: Vec<u32>,
     /// Operations that are to be handed over.
@@ -91,18 +90,18 @@ impl Ring {
                 Ok(opened) => opened,
                 Err(error) => return drop(report.send(Ok(Err(error)))),
             };
-            let (submitter, desk) = match submitter::make(home) {
+            let (submitter, submitter_thread) = match submitter::make(home) {
                 Ok(made) => made,
                 Err(error) => return drop(report.send(Err(error))),
             };
             // Where nobody waits any more, the submitter is dropped and this thread ends.
             drop(report.send(Ok(Ok((submitter, file.as_raw_fd(), facts)))));
-            desk.serve(file);
+            submitter_thread.serve(file);
         });
         Ok(opened.await??.map(|(submitter, file, facts)| {
             let ring = Rc::new(Self {
                 file,
-                table: RefCell::new(Table::new(submitter, Rc::clone(&rings.sleepers))),
+                table: RefCell::new(Table::new(submitter, Rc::clone(&rings.wakeups))),
             });
             rings.all.borrow_mut().push(Rc::downgrade(&ring));
             (ring, facts)
@@ -202,13 +201,13 @@ fn wake(mut table: RefMut<'_, Table>) {
 #[derive(Default)]
 pub(super) struct Rings {
     all: RefCell<Vec<Weak<Ring>>>,
-    sleepers: Rc<PendingWakeups>,
+    wakeups: Rc<PendingWakeups>,
 }
 
 impl Rings {
     /// Has to run for as long as operations are begun.
     pub(super) async fn keep_submitting(&self) {
-        self.sleepers.keep_waking().await;
+        self.wakeups.keep_waking().await;
     }
 
     /// Takes in what was answered to any of them.
@@ -248,10 +247,10 @@ impl Rings {
 }
 
 impl Table {
-    fn new(submitter: Submitter, sleepers: Rc<PendingWakeups>) -> Self {
+    fn new(submitter: Submitter, wakeups: Rc<PendingWakeups>) -> Self {
         Self {
             submitter,
-            sleepers,
+            wakeups,
             slots: Vec::new(),
             free: Vec::new(),
             backlog: VecDeque::new(),
@@ -312,7 +311,7 @@ impl Table {
             let entry = self.slot(id).entry(file).user_data(u64::from(id));
             // SAFETY: all memory that the entry points to is owned by the slot, which stays in the
             // table, and does not move, until the answer was taken in.
-            unsafe { self.submitter.hand_over(entry, &self.sleepers) };
+            unsafe { self.submitter.hand_over(entry, &self.wakeups) };
             self.in_flight += 1;
         }
     }

@@ -37,12 +37,12 @@ impl Signals {
             return Err(io::Error::from_raw_os_error(code));
         }
         let shared = Arc::new(Shared::default());
-        let told = Arc::clone(&shared);
+        let state = Arc::clone(&shared);
         thread::Builder::new().name("signals".to_owned()).spawn(move || {
             loop {
                 wait_for(&set);
-                told.arrived.fetch_add(1, Ordering::SeqCst);
-                let listener = told.listener.lock().expect("nobody panics with it").clone();
+                state.arrived.fetch_add(1, Ordering::SeqCst);
+                let listener = state.listener.lock().expect("nobody panics with it").clone();
                 if let Some(doorbell) = listener {
                     doorbell.ring();
                 }
@@ -51,8 +51,8 @@ impl Signals {
         Ok(Self { shared })
     }
 
-    /// Ends when one of the signals has arrived, also before the call. Each call takes one signal,
-    /// so a second one can be told from the first. One core waits at a time: the one that began last.
+    /// Resolves when a signal has arrived, including before the call. Each call consumes one
+    /// signal. Only the core that called last is woken.
     pub async fn arrived(&self, runtime: &GlommioRuntime) {
         let doorbell = Arc::clone(&runtime.core.doorbell);
         *self.shared.listener.lock().expect("nobody panics with it") = Some(doorbell);

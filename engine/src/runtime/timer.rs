@@ -7,18 +7,15 @@ use std::time::Duration;
 
 use glommio::timer::Timer;
 
-use crate::seam::{Clock, Random, Spawn};
-
 /// A sleep that is shorter is only a turn left to others.
 const SLEEP_MIN: Duration = Duration::from_nanos(300);
 
 /// Longer than any sleep that is meant; keeps sums of times from overflowing.
 const SLEEP_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Lets other tasks and I/O in. A timer that is due when it is first looked at would not be waited
-/// for, so it is begun anew until it is not; the executor then looks at I/O before it looks at
-/// the timer again.
-pub(super) async fn leave_a_turn() {
+/// Yields to other tasks and I/O. A timer that is already due at its first poll does not suspend,
+/// so it is restarted until it is pending. The executor then polls I/O before the timer.
+pub(super) async fn yield_now() {
     let mut delay = SLEEP_MIN;
     let mut timer = Timer::new(delay);
     let mut waited = false;
@@ -38,7 +35,7 @@ pub(super) async fn leave_a_turn() {
 
 pub(super) async fn sleep(duration: Duration) {
     if duration < SLEEP_MIN {
-        leave_a_turn().await;
+        yield_now().await;
     } else {
         glommio::timer::sleep(duration.min(SLEEP_MAX)).await;
     }

@@ -32,7 +32,7 @@ const TICK: Duration = Duration::from_millis(20);
 /// Also the silence after which a core counts as idle.
 const IDLE_TICK: Duration = Duration::from_millis(200);
 /// Looks without an answer after which the log says so.
-const STUCK_AFTER_LOOKS: u32 = 50;
+const STUCK_AFTER_CHECKS: u32 = 50;
 /// Nobody else uses it, and without our doing it is ignored.
 const INTERRUPT: libc::c_int = libc::SIGURG;
 
@@ -46,7 +46,7 @@ pub(super) fn watch(doorbells: Vec<(CoreId, Arc<Doorbell>)>) -> io::Result<()> {
             thread::sleep(pause);
             let mut in_use = false;
             for core in &mut watched {
-                in_use |= core.look(pause);
+                in_use |= core.check(pause);
             }
             pause = if in_use { TICK } else { IDLE_TICK };
         }
@@ -61,33 +61,33 @@ struct WatchedCore {
     beats: u64,
     silent: Duration,
     since_asked: Duration,
-    looks_unanswered: u32,
+    checks_unanswered: u32,
 }
 
 impl WatchedCore {
     fn new((core, doorbell): (CoreId, Arc<Doorbell>)) -> Self {
         let zero = Duration::ZERO;
-        Self { core, doorbell, beats: 0, silent: zero, since_asked: zero, looks_unanswered: 0 }
+        Self { core, doorbell, beats: 0, silent: zero, since_asked: zero, checks_unanswered: 0 }
     }
 
     /// One look, `paused` after the last; true while the core is in use or does not answer.
-    fn look(&mut self, paused: Duration) -> bool {
+    fn check(&mut self, paused: Duration) -> bool {
         let Some(thread) = self.doorbell.thread() else { return false };
         let beats = self.doorbell.beats();
         if beats != self.beats {
             self.beats = beats;
             self.silent = Duration::ZERO;
-            self.looks_unanswered = 0;
+            self.checks_unanswered = 0;
             return true;
         }
         let fell_silent = self.silent.is_zero();
         self.silent += paused;
         self.since_asked += paused;
         if self.doorbell.is_asked() {
-            self.insist(thread);
+            self.force_wake(thread);
             return true;
         }
-        self.looks_unanswered = 0;
+        self.checks_unanswered = 0;
         if fell_silent || self.since_asked >= IDLE_TICK {
             self.doorbell.ask();
             self.since_asked = Duration::ZERO;
@@ -95,11 +95,11 @@ impl WatchedCore {
         self.silent < IDLE_TICK
     }
 
-    fn insist(&mut self, thread: libc::pid_t) {
+    fn force_wake(&mut self, thread: libc::pid_t) {
         self.doorbell.ring();
         interrupt(thread);
-        self.looks_unanswered = self.looks_unanswered.saturating_add(1);
-        if self.looks_unanswered == STUCK_AFTER_LOOKS {
+        self.checks_unanswered = self.checks_unanswered.saturating_add(1);
+        if self.checks_unanswered == STUCK_AFTER_CHECKS {
             let core = self.core.0;
             tracing::warn!(core, "a worker thread has not polled its tasks for one second");
         }

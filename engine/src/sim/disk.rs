@@ -122,7 +122,7 @@ impl SimDisk {
         SimStorage::new(self.clone(), runtime.clone(), state.opening)
     }
 
-    /// The disk as whoever has it open sees it, for a look that disturbs nothing.
+    /// The disk as its current user sees it, for inspection without side effects.
     pub fn look(&self, runtime: &SimRuntime) -> SimStorage {
         let opening = self.state.borrow().opening;
         SimStorage::new(self.clone(), runtime.clone(), opening)

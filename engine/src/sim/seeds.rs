@@ -12,7 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Between two lines that say how far a long run is.
-const TELL_INTERVAL: Duration = Duration::from_secs(30);
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Runs `test` with the seeds `0..count`. `name` is what `cargo test` takes to run it alone.
 pub fn check_seeds(name: &str, count: u64, test: impl Fn(u64)) {
@@ -55,7 +55,7 @@ struct Run<'a> {
     begun: BTreeSet<u64>,
     go_on: bool,
     began: Instant,
-    told: Instant,
+    reported_at: Instant,
     limit: Option<Duration>,
     done: u64,
     failed: Vec<u64>,
@@ -72,7 +72,7 @@ impl<'a> Run<'a> {
             begun: BTreeSet::new(),
             go_on: std::env::var("BASALT_GO_ON").is_ok(),
             began,
-            told: began,
+            reported_at: began,
             limit: number("BASALT_MINUTES").map(|minutes| Duration::from_secs(60 * minutes)),
             done: 0,
             failed: Vec::new(),
@@ -103,14 +103,14 @@ impl<'a> Run<'a> {
             self.first_panic.get_or_insert(panic);
             report(self.name, seed);
         }
-        if self.told.elapsed() >= TELL_INTERVAL {
-            self.told += self.told.elapsed();
-            self.tell();
+        if self.reported_at.elapsed() >= REPORT_INTERVAL {
+            self.reported_at += self.reported_at.elapsed();
+            self.report();
         }
     }
 
     #[expect(clippy::print_stdout, reason = "a reader wants to know how long it takes")]
-    fn tell(&self) {
+    fn report(&self) {
         let left = self.seeds.end - self.seeds.start;
         let rate = self.done as f64 / self.began.elapsed().as_secs_f64();
         let minutes = left as f64 / rate / 60.0;

@@ -13,7 +13,7 @@ use super::piece::{Pages, Piece};
 
 /// Memory of a page beside its body.
 const PAGE_BYTES: u64 = 192;
-/// Leaves keep this part of the cache, whatever guides and filters there are.
+/// Leaves keep this fraction of the cache, however many index blocks and filters there are.
 const FOR_LEAVES: u64 = 8;
 
 /// In place of a balance.
@@ -28,7 +28,7 @@ fn weight(piece: &Piece, block: u32, page: &Page) -> u64 {
 #[derive(Default, Debug)]
 pub(super) struct CachedPages {
     pages: BTreeMap<u32, Rc<Page>>,
-    /// Of its leaves, by block ([`super::skip`]). They are kept for as long as the guide is.
+    /// The balances of its leaves, by block ([`super::skip`]). Cached as long as the index block.
     balances: Box<[i16]>,
     pub(super) is_retired: bool,
 }
@@ -60,7 +60,7 @@ impl CachedPages {
 pub struct Cache {
     limit: u64,
     leaves: ClockQueue,
-    /// Guides, filters, and the leaves of pieces that have neither.
+    /// Index blocks, filters, and the leaves of pieces that have neither.
     others: ClockQueue,
 }
 
@@ -147,7 +147,7 @@ impl Cache {
 }
 
 fn goes_first(piece: &Piece, block: u32) -> bool {
-    piece.has_guide() && piece.is_leaf(block)
+    piece.has_index_block() && piece.is_leaf(block)
 }
 
 impl ClockQueue {

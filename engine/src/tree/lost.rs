@@ -35,7 +35,7 @@ impl LostPage {
 pub struct LostPages {
     /// By piece and block.
     pages: BTreeMap<(u64, u32), LostPage>,
-    /// Pieces whose guide or filter had to be derived. They should be written again.
+    /// Pieces whose index block or filter had to be derived, and which should be rewritten.
     to_rewrite: BTreeMap<u64, Rc<Piece>>,
     /// The run into which a merge cannot go on, because it needs a lost page.
     pub(super) stuck_merge: Option<usize>,

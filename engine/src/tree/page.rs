@@ -35,7 +35,7 @@ pub struct Page {
     body: Box<[u8]>,
     /// Whether anybody asked for it since the cache last looked at it.
     pub(super) used: Cell<bool>,
-    /// Of its rows, where whoever made it has added that up.
+    /// The balance of its rows, if computed when the page was built.
     pub(super) balance: Option<i16>,
 }
 

@@ -31,7 +31,7 @@ pub struct Piece {
     /// No other piece of the drive has it, or had it.
     pub(super) id: u64,
     start: Cell<BlockIndex>,
-    /// Blocks from its start on: where the leaves end, the guide, and the filter.
+    /// The block offsets at which the leaves, the index block and the filter end.
     pub(super) leaves_end: u32,
     index_block_end: u32,
     end: u32,
@@ -65,7 +65,7 @@ impl MissingPage {
         (block >= self.piece.index_block_end).then(|| vec![(block, Rc::new(filter::open_page()))])
     }
 
-    /// Pages by which a scan gets past this leaf or guide, as if they had no rows. They must never get into the cache.
+    /// Empty substitutes that let a scan pass this leaf or index block. They must never be cached.
     pub(super) fn without_rows(&self) -> Pages {
         let mut leaf = leaf::Writer::default();
         leaf.push(Row { subject: &self.last, value: None, shadows: false }, usize::MAX);
@@ -73,9 +73,9 @@ impl MissingPage {
         if self.is_leaf() {
             return vec![(self.blocks.start, leaf)];
         }
-        let mut guide = leaf::Writer::default();
-        point_to(&mut guide, &self.last, 0, &leaf);
-        vec![(0, leaf), (self.blocks.start, Rc::new(guide.end()))]
+        let mut index_block = leaf::Writer::default();
+        point_to(&mut index_block, &self.last, 0, &leaf);
+        vec![(0, leaf), (self.blocks.start, Rc::new(index_block.end()))]
     }
 
     /// Its blocks, and some of the same kind behind them.
@@ -101,7 +101,7 @@ impl Piece {
     pub(super) fn is_leaf(&self, block: u32) -> bool {
         block < self.leaves_end
     }
-    pub(super) fn has_guide(&self) -> bool {
+    pub(super) fn has_index_block(&self) -> bool {
         self.leaves_end < self.index_block_end
     }
 
@@ -174,13 +174,13 @@ impl Piece {
             goes_on: true,
             last: last.into(),
         };
-        let Some(mut guide) = self.guide(&[], lent)? else {
+        let Some(mut index_block) = self.index_block(&[], lent)? else {
             return Ok(vec![page(0..self.end, &self.last)]);
         };
         let mut all = Vec::new();
-        while let Some(row) = guide.row() {
+        while let Some(row) = index_block.row() {
             all.push(page(self.leaf_in(row)?, row.subject));
-            guide.pass()?;
+            index_block.pass()?;
         }
         all.push(page(self.leaves_end..self.index_block_end, &self.last));
         all.extend(
@@ -209,10 +209,10 @@ impl Piece {
         subject: &[u8],
         lent: &PinnedPages,
     ) -> Result<Cursor, TreeLookupError> {
-        let guide = self.guide(subject, lent)?;
-        let (blocks, last) = match &guide {
-            Some(guide) => {
-                let row = guide.row().ok_or(WRONG)?;
+        let index_block = self.index_block(subject, lent)?;
+        let (blocks, last) = match &index_block {
+            Some(index_block) => {
+                let row = index_block.row().ok_or(WRONG)?;
                 (self.leaf_in(row)?, row.subject)
             }
             None => (0..self.leaves_end, &self.last[..]),
@@ -220,7 +220,7 @@ impl Piece {
         let block = blocks.start;
         let leaf = leaf::Cursor::seek(self.page_at(blocks, last, false, lent)?, subject)?;
         leaf.row().ok_or(WRONG)?;
-        Ok(Cursor { piece: Rc::clone(self), guide, leaf, block })
+        Ok(Cursor { piece: Rc::clone(self), index_block, leaf, block })
     }
 
     /// Counts its leaves off `leaves`, from that of `from` on. Answers the last subject of the one at which they are used up.
@@ -234,14 +234,14 @@ impl Piece {
             *leaves -= self.leaves_end as usize;
             return Ok(None);
         }
-        let Some(mut guide) = self.guide(from, lent)? else {
+        let Some(mut index_block) = self.index_block(from, lent)? else {
             return Ok((*leaves == 0).then(|| self.last.clone()));
         };
-        while *leaves > 0 && guide.row().is_some() {
+        while *leaves > 0 && index_block.row().is_some() {
             *leaves -= 1;
-            guide.pass()?;
+            index_block.pass()?;
         }
-        Ok(guide.row().map(|row| row.subject.into()))
+        Ok(index_block.row().map(|row| row.subject.into()))
     }
 
     /// Of its rows from one subject up to another, if that of the leaves between them is known.
@@ -265,7 +265,7 @@ impl Piece {
         if subject.is_empty() {
             return Ok((0, 0));
         }
-        if self.has_guide() && self.last[..] < *subject {
+        if self.has_index_block() && self.last[..] < *subject {
             return Ok((self.leaves_end, 0));
         }
         let Cursor { leaf, block, .. } = self.seek(subject.min(&self.last), lent)?;
@@ -273,12 +273,12 @@ impl Piece {
         Ok((block, leaf.balance()? - own))
     }
 
-    fn guide(
+    fn index_block(
         self: &Rc<Self>,
         subject: &[u8],
         lent: &PinnedPages,
     ) -> Result<Option<leaf::Cursor>, TreeLookupError> {
-        if !self.has_guide() {
+        if !self.has_index_block() {
             return Ok(None);
         }
         let page = self.page_at(self.leaves_end..self.index_block_end, &self.last, false, lent)?;
@@ -287,25 +287,25 @@ impl Piece {
 
     /// The read of all leaves, if the `lost` page is the index block.
     pub fn leaves_for(&self, lost: &MissingPage) -> Option<MissingPage> {
-        let is_guide = lost.blocks.start == self.leaves_end;
-        is_guide.then(|| MissingPage { blocks: 0..self.leaves_end, ..lost.clone() })
+        let is_index_block = lost.blocks.start == self.leaves_end;
+        is_index_block.then(|| MissingPage { blocks: 0..self.leaves_end, ..lost.clone() })
     }
 
     /// Derives the index block from `leaves`, if they are complete.
     pub fn derive_index_block(&self, leaves: &Pages) -> Option<Pages> {
-        let (mut guide, mut last) = (leaf::Writer::default(), Subject::new());
+        let (mut index_block, mut last) = (leaf::Writer::default(), Subject::new());
         for (block, page) in leaves {
             let mut rows = leaf::Cursor::seek(Rc::clone(page), &[]).ok()?;
             while let Some(row) = rows.row() {
                 last = row.subject.into();
                 rows.pass().ok()?;
             }
-            point_to(&mut guide, &last, *block, page);
+            point_to(&mut index_block, &last, *block, page);
         }
-        (last == self.last).then(|| vec![(self.leaves_end, Rc::new(guide.end()))])
+        (last == self.last).then(|| vec![(self.leaves_end, Rc::new(index_block.end()))])
     }
 
-    /// The blocks that a row of the guide names.
+    /// The blocks that a row of the index block points to.
     fn leaf_in(&self, row: Row<'_>) -> Result<Range<u32>, MalformedEntry> {
         let mut fields = Fields::of(row.value.ok_or(WRONG)?);
         let (length, start): (u32, u32) = (fields.number()?, fields.number()?);
@@ -348,18 +348,18 @@ impl Piece {
     }
 }
 
-/// Adds to a guide the `leaf` at `block`, which ends with `last`.
-fn point_to(guide: &mut leaf::Writer, last: &[u8], block: u32, leaf: &Page) {
+/// Adds to an index block the `leaf` at `block`, which ends with `last`.
+fn point_to(index_block: &mut leaf::Writer, last: &[u8], block: u32, leaf: &Page) {
     let mut place = Vec::new();
     put_number(&mut place, leaf.blocks().into());
     put_number(&mut place, block.into());
-    guide.push(Row { subject: last, value: Some(&place), shadows: false }, usize::MAX);
+    index_block.push(Row { subject: last, value: Some(&place), shadows: false }, usize::MAX);
 }
 
 /// A place among the rows of a piece.
 pub(super) struct Cursor {
     piece: Rc<Piece>,
-    guide: Option<leaf::Cursor>,
+    index_block: Option<leaf::Cursor>,
     leaf: leaf::Cursor,
     /// Of that leaf.
     block: u32,
@@ -374,10 +374,12 @@ impl Cursor {
     /// Goes on to the next row. After a failure it is of no use.
     pub(super) fn pass(&mut self, lent: &mut PinnedPages) -> Result<(), TreeLookupError> {
         self.leaf.pass()?;
-        let (None, Some(guide)) = (self.leaf.row(), &mut self.guide) else { return Ok(()) };
+        let (None, Some(index_block)) = (self.leaf.row(), &mut self.index_block) else {
+            return Ok(());
+        };
         lent.give_back(&self.piece, self.block);
-        guide.pass()?;
-        if let Some(row) = guide.row() {
+        index_block.pass()?;
+        if let Some(row) = index_block.row() {
             let blocks = self.piece.leaf_in(row)?;
             self.block = blocks.start;
             let page = self.piece.page_at(blocks, row.subject, true, lent)?;
@@ -401,7 +403,7 @@ pub struct Builder {
     salt: u64,
     shape: PieceLimits,
     leaf: leaf::Writer,
-    guide: leaf::Writer,
+    index_block: leaf::Writer,
     hashes: Vec<u64>,
 }
 
@@ -421,15 +423,16 @@ impl BuiltPiece {
 impl Builder {
     pub fn new(id: u64, salt: u64, shape: PieceLimits) -> Self {
         let (piece, pages, hashes) = (Piece { id, ..Piece::default() }, Pages::new(), Vec::new());
-        let (leaf, guide) = Default::default();
-        Self { piece, pages, salt, shape, leaf, guide, hashes }
+        let (leaf, index_block) = Default::default();
+        Self { piece, pages, salt, shape, leaf, index_block, hashes }
     }
 
     /// Adds the next row, unless the piece is full. Returns whether it did.
     pub fn push(&mut self, row: Row<'_>) -> bool {
         if !self.leaf.push(row, self.leaf_bytes_max()) {
             self.end_leaf();
-            let others = page::blocks_of(self.guide.bytes()) + filter::pages_for(self.hashes.len());
+            let others =
+                page::blocks_of(self.index_block.bytes()) + filter::pages_for(self.hashes.len());
             if self.piece.end + others >= self.shape.piece_blocks {
                 return false;
             }
@@ -457,7 +460,7 @@ impl Builder {
 
     fn end_leaf(&mut self) {
         let page = self.leaf.end();
-        point_to(&mut self.guide, self.leaf.last(), self.piece.end, &page);
+        point_to(&mut self.index_block, self.leaf.last(), self.piece.end, &page);
         self.add(page);
     }
 
@@ -475,8 +478,8 @@ impl Builder {
         self.piece.last = self.leaf.last().into();
         (self.piece.leaves_end, self.piece.index_block_end) = (self.piece.end, self.piece.end);
         if self.pages.len() > 1 {
-            let guide = self.guide.end();
-            self.add(guide);
+            let index_block = self.index_block.end();
+            self.add(index_block);
             self.piece.index_block_end = self.piece.end;
             filter::build(&self.hashes).for_each(|page| self.add(page));
         }

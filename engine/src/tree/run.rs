@@ -15,7 +15,8 @@ use super::piece::Piece;
 use crate::encoding::{Fields, MalformedEntry, put_length_prefixed, put_number};
 use crate::units::BlockCount;
 
-/// Runs of about the same length that are merged into one: a row is written anew each time the tree grows by this.
+/// The number of similar-sized runs per merge. A row is rewritten each time the tree grows by this
+/// factor.
 const MERGED_AT_ONCE: u64 = 4;
 /// All runs are merged when one row of so many makes garbage of another.
 const GARBAGE: u64 = 5;

@@ -44,7 +44,7 @@ pub struct Scan {
     /// It ends where names do not begin with this.
     within: Subject,
     /// `None`: it makes none.
-    leaps: Option<SkipState>,
+    skips: Option<SkipState>,
     /// Whether it goes on past pages that cannot be read.
     is_lenient: bool,
     /// The last subject of the pages that it has passed so.
@@ -79,7 +79,7 @@ impl Scan {
             over,
             from,
             within,
-            leaps: None,
+            skips: None,
             is_lenient: false,
             lost_until: None,
             at_once: ROWS_AT_ONCE,
@@ -95,7 +95,7 @@ impl Scan {
     /// Enables skipping of deleted rows, which may need pages far ahead.
     #[must_use]
     pub fn skipping_deleted(self) -> Self {
-        Self { leaps: Some(SkipState::default()), ..self }
+        Self { skips: Some(SkipState::default()), ..self }
     }
 
     /// Whether others may want the pages that are read for it: those of a merge are about to go.
@@ -121,11 +121,12 @@ impl Scan {
 
     /// A page that the scan asked for cannot be read. Returns whether the scan can go on.
     pub fn do_without(&mut self, lost: &MissingPage) -> bool {
-        // The page may have been wanted for a leap only.
-        if self.leaps.take().is_some() {
+        // The page may have been needed only for a skip.
+        if self.skips.take().is_some() {
             return true;
         }
-        // The cache comes before what is lent, and may have the leaf that a made-up guide points to.
+        // The cache takes precedence over pinned pages, and may hold the leaf that a substitute
+        // index block points to.
         if !self.is_lenient || !(lost.is_leaf() || lost.piece.lacks_first_leaf()) {
             return false;
         }
@@ -265,11 +266,11 @@ impl Tree {
         if let Some(end) = self.gaps.borrow().end_of(&gap) {
             end.clone_into(from);
         }
-        if let Some(leaps) = &mut scan.leaps
+        if let Some(skips) = &mut scan.skips
             && from.starts_with(&scan.within)
-            && leaps.is_due(scan.at_once)
+            && skips.is_due(scan.at_once)
         {
-            if let Some((until, rows)) = self.leap(tables, from, leaps, &scan.lent)? {
+            if let Some((until, rows)) = self.try_skip(tables, from, skips, &scan.lent)? {
                 until[..].clone_into(from);
                 self.gaps.borrow_mut().note(gap.up_to(until, rows), 0);
                 scan.lent = PinnedPages::default();
@@ -313,8 +314,8 @@ impl Tree {
             if row.value.is_none() && matches!(scan.over, ScanScope::Tables(_)) {
                 self.runs.passed_over.update(|rows| rows + count as u64);
             }
-            if let Some(leaps) = &mut scan.leaps {
-                leaps.gone = if row.value.is_none() { leaps.gone + count } else { 0 };
+            if let Some(skips) = &mut scan.skips {
+                skips.gone = if row.value.is_none() { skips.gone + count } else { 0 };
             }
             from.clear();
             from.extend_from_slice(place);

@@ -13,7 +13,7 @@ use super::run::Run;
 use super::scan::successor_name;
 use super::{Subject, Table, Tree, TreeLookupError};
 
-/// The next leap is so many times longer after one that held, and so many times shorter after one that did not.
+/// The factors by which the next skip grows after a success and shrinks after a failure.
 const LONGER: usize = 4;
 const SHORTER: usize = 8;
 /// What one go adds up of a run, and of a memtable.
@@ -24,11 +24,11 @@ const ROWS_OF_LEAF: usize = 128;
 /// A scan's skip heuristics. They may be stale when the scan resumes.
 #[derive(Default)]
 pub(super) struct SkipState {
-    /// Rows that it has passed since the last with a value, or since its last leap.
+    /// Rows passed since the last live row or the last skip.
     pub(super) gone: usize,
-    /// Of any one layer, that the next leap may pass; 0: it goes row by row.
+    /// Leaves per layer that the next skip may pass. At 0 the scan proceeds row by row.
     leaves: usize,
-    /// Of the leap for which pages are being read.
+    /// The end of the skip for which pages are being read.
     until: Option<Subject>,
 }
 
@@ -43,24 +43,25 @@ impl SkipState {
 }
 
 impl Tree {
-    /// Tries one leap. Answers a name before which none has a value from `from` on, and about how many rows that saves.
-    pub(super) fn leap(
+    /// Attempts one skip. Returns a name such that no row from `from` up to it is live, and roughly
+    /// how many rows that saves.
+    pub(super) fn try_skip(
         &self,
         tables: &[Table],
         from: &[u8],
-        leaps: &mut SkipState,
+        skips: &mut SkipState,
         lent: &PinnedPages,
     ) -> Result<Option<(Subject, usize)>, TreeLookupError> {
-        let leaves = leaps.leaves;
-        if leaps.until.as_deref() <= Some(from) {
-            leaps.until = self.name_ahead(tables, from, leaves, lent)?;
+        let leaves = skips.leaves;
+        if skips.until.as_deref() <= Some(from) {
+            skips.until = self.name_ahead(tables, from, leaves, lent)?;
         }
-        let holds = match &leaps.until {
+        let holds = match &skips.until {
             Some(until) => self.is_known_empty(tables, from..until, lent)?,
             None => false,
         };
-        leaps.leaves = if holds { LEAVES_MAX.min(leaves * LONGER) } else { leaves / SHORTER };
-        Ok(leaps.until.take().filter(|_| holds).map(|until| (until, leaves * ROWS_OF_LEAF)))
+        skips.leaves = if holds { LEAVES_MAX.min(leaves * LONGER) } else { leaves / SHORTER };
+        Ok(skips.until.take().filter(|_| holds).map(|until| (until, leaves * ROWS_OF_LEAF)))
     }
 
     /// A name behind `from`, up to which no layer has much more than so many leaves. `None`: none has that many left.

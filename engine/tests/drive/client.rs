@@ -136,7 +136,7 @@ impl Client {
             6 => self.learn(drive, &key).await,
             7 => self.abandon(drive, &key).await,
             8 => self.discard(drive).await,
-            9 => self.doubt_shard(drive, &key).await,
+            9 => self.mark_shard_corrupt(drive, &key).await,
             10 => self.read(drive).await,
             _ => self.look(drive, &key).await,
         }
@@ -324,10 +324,10 @@ impl Client {
         }
     }
 
-    async fn doubt_shard(&mut self, drive: &Rc<SimDrive>, key: &Key) {
+    async fn mark_shard_corrupt(&mut self, drive: &Rc<SimDrive>, key: &Key) {
         let Some(payload) = self.some_payload() else { return };
         let mut after = self.model.clone();
-        let is_new = after.has(payload) && after.doubted.insert(payload);
+        let is_new = after.has(payload) && after.marked_corrupt.insert(payload);
         let mut naming: Vec<Key> = after
             .keys
             .iter()

@@ -51,7 +51,7 @@ impl History {
     fn of(client: Client) -> Self {
         let keys = client.keys;
         let moments = client.steps.into_iter().map(|step| {
-            let after = Model { doubted: BTreeSet::new(), ..step.after };
+            let after = Model { marked_corrupt: BTreeSet::new(), ..step.after };
             Moment {
                 asked: step.asked,
                 durable: step.durable,
@@ -89,7 +89,7 @@ fn recorded_run(seed: u64, mix: Mix) -> (Recording, Vec<History>) {
     let mut prng = Prng::new(seed);
     for life in 0..3 {
         let steps = 20 + prng.below(120);
-        clients.iter_mut().for_each(|client| client.model.doubted.clear());
+        clients.iter_mut().for_each(|client| client.model.marked_corrupt.clear());
         clients = with_drive(&disk, seed << 8 | life, move |drive, _| async move {
             let upgrade = async {
                 if life == 2 {

@@ -98,7 +98,7 @@ fn readable(disk: &SimDisk) -> BTreeSet<u8> {
         };
         let places = [at..entry + entry_bytes as usize, row + 1..row + row_bytes];
         for covered in places.into_iter().filter_map(|place| bytes.get(place)) {
-            let lifted = drive_keys.iter().filter_map(|veil| veil.lift(&key, covered));
+            let lifted = drive_keys.iter().filter_map(|drive_key| drive_key.decrypt(&key, covered));
             found.extend(lifted.flat_map(|plain| secrets_in(&plain)));
         }
     }
@@ -242,7 +242,7 @@ fn owing_an_exchange() -> [SimDisk; 2] {
     let recording = disk.take_recording();
     let mut disks = (0..recording.points()).map(|point| recording.image_at(point, 1));
     let has_two =
-        |disk: &SimDisk| inspect(disk, async |it| it.superblock().drive_keys.former.is_some());
+        |disk: &SimDisk| inspect(disk, async |it| it.superblock().drive_keys.previous.is_some());
     let disks = [disks.next(), disks.find(has_two)].map(|disk| disk.expect("it came to pass"));
     disks.iter().for_each(|disk| assert_eq!(readable(disk), [1, 2].into()));
     disks

@@ -335,8 +335,8 @@ fn wrong_payload_is_found_when_it_is_read_or_verified() {
         let read = Request::ReadRun { payload: PayloadId(4), first_block: 0, blocks: 5 };
         let reply = drive.handle(read).await;
         assert!(matches!(reply, Reply::Failed(Error::Corrupt { .. })), "{reply:?}");
-        let doubt = Request::DoubtShard { payload: PayloadId(4), key: key("unknown") };
-        assert!(matches!(drive.handle(doubt).await, Reply::Done));
+        let mark_corrupt = Request::DoubtShard { payload: PayloadId(4), key: key("unknown") };
+        assert!(matches!(drive.handle(mark_corrupt).await, Reply::Done));
         let holds = drive.handle(Request::Holds { payloads: vec![PayloadId(4)] }).await;
         assert!(matches!(holds, Reply::Holds(holds) if holds == [false]));
         // Another one takes its place.

@@ -21,7 +21,7 @@ pub(crate) struct Model {
     pub(crate) keys: BTreeMap<Key, KeyState>,
     pub(crate) held: BTreeMap<PayloadId, (Key, Shape)>,
     /// Of these, what somebody found to be wrong. A restart forgets it.
-    pub(crate) doubted: BTreeSet<PayloadId>,
+    pub(crate) marked_corrupt: BTreeSet<PayloadId>,
 }
 
 impl Model {
@@ -63,7 +63,7 @@ impl Model {
 
     /// Whether the payload is here and nobody found it to be wrong.
     pub(crate) fn has(&self, payload: PayloadId) -> bool {
-        self.held.contains_key(&payload) && !self.doubted.contains(&payload)
+        self.held.contains_key(&payload) && !self.marked_corrupt.contains(&payload)
     }
 
     pub(crate) fn orphans(&self) -> Vec<PayloadId> {

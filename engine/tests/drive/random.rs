@@ -62,7 +62,7 @@ fn the_drive_knows_what_the_model_knows() {
         let mut prng = Prng::new(seed);
         for restart in 0..8 {
             let (steps, orderly) = (prng.below(60), prng.coin());
-            clients.iter_mut().for_each(|client| client.model.doubted.clear());
+            clients.iter_mut().for_each(|client| client.model.marked_corrupt.clear());
             clients = with_drive(&disk, seed << 8 | restart, move |drive, _| async move {
                 check_all(&drive, &clients).await;
                 let acting = clients.into_iter().map(|mut client| {

@@ -404,7 +404,7 @@ fn nobody_waits_long_for_a_node_that_hangs() {
         let asked = clock.now();
         assert_eq!(world.ask(1).await, 0);
         let waited = clock.now().since(asked);
-        assert!(waited < SUSPECT_AFTER + 2 * SUSPICION_LOOK, "{waited:?}");
+        assert!(waited < SUSPECT_AFTER + 2 * SUSPICION_CHECK_INTERVAL, "{waited:?}");
         let asked = clock.now();
         assert_eq!(world.ask(2).await, 0);
         assert_eq!(clock.now(), asked, "it is suspect");
@@ -450,7 +450,7 @@ fn who_needs_a_node_waits_until_it_is_back() {
                 let server = world.server.clone();
                 move || server.resume()
             });
-            clock.sleep(SUSPECT_AFTER + 2 * SUSPICION_LOOK).await;
+            clock.sleep(SUSPECT_AFTER + 2 * SUSPICION_CHECK_INTERVAL).await;
             let asked = clock.now();
             assert_eq!(world.ask(1).await, 0);
             assert_eq!(clock.now(), asked, "who can do without it does not wait");
@@ -497,7 +497,10 @@ fn nobody_waits_for_the_dead() {
         let died = clock.now();
         assert_eq!(world.send_required(1).await, 0);
         let waited = clock.now().since(died);
-        assert!(waited < SUSPECT_AFTER + RECONNECT_WAIT_MAX + 3 * SUSPICION_LOOK, "{waited:?}");
+        assert!(
+            waited < SUSPECT_AFTER + RECONNECT_WAIT_MAX + 3 * SUSPICION_CHECK_INTERVAL,
+            "{waited:?}"
+        );
         clock.sleep(RECONNECT_WAIT_MAX).await;
         let asked = clock.now();
         assert_eq!(world.send_required(2).await, 0);
@@ -532,7 +535,7 @@ fn when_one_core_finds_a_node_back_all_do() {
             let back = clock.now();
             assert_eq!((one.send_required(2).await, other.send_required(2).await), (3, 3));
             let waited = clock.now().since(back);
-            assert!(waited < 3 * SUSPICION_LOOK, "{waited:?}");
+            assert!(waited < 3 * SUSPICION_CHECK_INTERVAL, "{waited:?}");
         });
     });
 }

@@ -18,8 +18,8 @@ impl Proposal {
         match self.phase {
             Phase::Prepare => self.judge_promises(last),
             Phase::Stage => self.judge_staged(last),
-            Phase::Fast => self.judge_accepts(self.ground.quorums.fast, self.ground.voting, last),
-            Phase::Accept => self.judge_accepts(self.ground.quorums.accept, self.all(), last),
+            Phase::Fast => self.judge_accepts(self.context.quorums.fast, self.context.voting, last),
+            Phase::Accept => self.judge_accepts(self.context.quorums.accept, self.all(), last),
         }
     }
 
@@ -41,19 +41,19 @@ impl Proposal {
         }
         if count + self.open(counting) >= needed {
             // A classic round needs fewer drives than ballot 0.
-            let is_enough = self.count(accepted) >= self.ground.quorums.accept;
+            let is_enough = self.count(accepted) >= self.context.quorums.accept;
             return if is_enough { Step::Linger } else { Step::Wait };
         }
         // This ballot cannot win any more. A classic one may, if enough drives are there at all.
         let may_win = |answer: &Answer| accepted(answer) || refused_for_ballot(answer);
-        if self.count(may_win) + self.open(self.all()) < self.ground.quorums.accept {
+        if self.count(may_win) + self.open(self.all()) < self.context.quorums.accept {
             // If the others are full as well, it is certain that nothing was written.
             if !last
                 && self.answers.values().any(|answer| *answer == Answer::Refused(Refused::Full))
             {
                 return Step::Linger;
             }
-            return self.give_up(self.ground.quorums.accept);
+            return self.give_up(self.context.quorums.accept);
         }
         if self.phase == Phase::Fast { self.retry() } else { Step::Pause }
     }
@@ -65,20 +65,20 @@ impl Proposal {
         let votes =
             |(drive, answer): &(&DriveIndex, &Answer)| self.votes(**drive) && promised(answer);
         let voting = self.answers.iter().filter(votes).count();
-        let read = self.ground.quorums.read;
+        let read = self.context.quorums.read;
         if voting < read {
-            return self.wait_for_promises(voting + self.open(self.ground.voting), read);
+            return self.wait_for_promises(voting + self.open(self.context.voting), read);
         }
         let (chosen, is_only) = self.possibly_chosen();
-        if !is_only && self.count(promised) < self.ground.quorums.drives {
+        if !is_only && self.count(promised) < self.context.quorums.drives {
             // One more drive may tell. Where every member has promised, those that could are gone for good.
-            return self.wait_for_promises(voting + self.open(self.ground.voting), voting + 1);
+            return self.wait_for_promises(voting + self.open(self.context.voting), voting + 1);
         }
         if chosen.is_none() && self.own.is_none() {
             // Nothing was chosen. With the promises of all it can be abandoned.
             return if last { Step::Done(Err(ProposalError::Nothing)) } else { Step::Linger };
         }
-        let needed = self.ground.quorums.accept;
+        let needed = self.context.quorums.accept;
         let promises = self.count(promised);
         if promises < needed {
             return self.wait_for_promises(promises + self.open(self.all()), needed);
@@ -117,7 +117,7 @@ impl Proposal {
 
     /// What may have been chosen below this ballot, as far as the promises tell, and whether nothing else may.
     pub(super) fn possibly_chosen(&self) -> (Option<Value>, bool) {
-        let mut holders = Holders::new(self.ground.quorums, self.ground.voting);
+        let mut holders = Holders::new(self.context.quorums, self.context.voting);
         for (drive, answer) in &self.answers {
             if let Answer::Promised(accepted, _) = answer {
                 holders.answered(*drive);
@@ -142,8 +142,8 @@ impl Proposal {
         (Some(Value { record, copy }), is_only)
     }
 
-    /// Proposes what may have been chosen, provided its payload is at hand. While it is not, more
-    /// answers may bring it, or rule the record out.
+    /// Proposes a record that may have been chosen, if its payload is available. Otherwise further
+    /// replies may supply the payload or rule the record out.
     pub(super) fn take_over(&mut self, value: Value, last: bool) -> Step {
         self.fresh = false;
         if let Some(own) = &self.own
@@ -175,7 +175,7 @@ impl Proposal {
         }))
     }
 
-    /// Ends for want of drives, and says what that leaves open.
+    /// Ends the proposal for lack of a quorum, and reports whether its outcome is unknown.
     pub(super) fn give_up(&self, needed: usize) -> Step {
         let any = |wanted: Refused| {
             self.answers.values().any(|answer| *answer == Answer::Refused(wanted))
@@ -192,7 +192,7 @@ impl Proposal {
     pub(super) fn payload_rule(&self, last: bool) -> bool {
         let holders = self.who(|answer| *answer == Answer::Accepted { has_shards: true });
         let value = self.value.as_ref().expect("what was decided was proposed");
-        quorum::payload_rule(&value.record, self.ground.set, holders, last)
+        quorum::payload_rule(&value.record, self.context.set, holders, last)
     }
 
     /// The drives that answered so.
@@ -212,6 +212,6 @@ impl Proposal {
     }
 
     pub(super) fn votes(&self, drive: DriveIndex) -> bool {
-        self.ground.voting.contains(drive)
+        self.context.voting.contains(drive)
     }
 }

@@ -175,7 +175,7 @@ struct Hello {
     from: u16,
     to: u16,
     /// Of a [`ChannelKind`].
-    lane: u8,
+    channel: u8,
     /// In a challenge: why not, or 0.
     refusal: u16,
     wall_ms: u64,
@@ -193,7 +193,7 @@ impl Hello {
         bytes[10..12].copy_from_slice(&self.version.to_le_bytes());
         bytes[12..14].copy_from_slice(&self.from.to_le_bytes());
         bytes[14..16].copy_from_slice(&self.to.to_le_bytes());
-        bytes[16] = self.lane;
+        bytes[16] = self.channel;
         bytes[18..20].copy_from_slice(&self.refusal.to_le_bytes());
         bytes[24..32].copy_from_slice(&self.wall_ms.to_le_bytes());
         bytes[32..64].copy_from_slice(&self.topology);
@@ -218,7 +218,7 @@ impl Hello {
             version: u16_at(10),
             from: u16_at(12),
             to: u16_at(14),
-            lane: bytes[16],
+            channel: bytes[16],
             refusal: u16_at(18),
             wall_ms: u64_at(24),
             topology: bytes[32..64].try_into().expect("32"),
@@ -227,13 +227,13 @@ impl Hello {
         })
     }
 
-    fn of(identity: &Identity, to: NodeIndex, lane: u8, wall_ms: u64, nonce: [u8; 32]) -> Self {
+    fn of(identity: &Identity, to: NodeIndex, channel: u8, wall_ms: u64, nonce: [u8; 32]) -> Self {
         Self {
             version_oldest: u16::from(identity.versions.oldest),
             version: u16::from(identity.versions.newest),
             from: identity.this.0,
             to: to.0,
-            lane,
+            channel,
             refusal: 0,
             wall_ms,
             topology: identity.topology,
@@ -297,7 +297,7 @@ pub struct Proving {
 pub struct Negotiated {
     /// The other node.
     pub peer: NodeIndex,
-    pub lane: ChannelKind,
+    pub channel: ChannelKind,
     /// Of the messages.
     pub version: u8,
     /// Bytes that the connecting side may have sent and not have had answered.
@@ -310,11 +310,11 @@ impl Connecting {
     pub fn new(
         identity: Identity,
         to: NodeIndex,
-        lane: ChannelKind,
+        channel: ChannelKind,
         wall_ms: u64,
         nonce: [u8; 32],
     ) -> Self {
-        let hello = Hello::of(&identity, to, lane as u8, wall_ms, nonce).encode();
+        let hello = Hello::of(&identity, to, channel as u8, wall_ms, nonce).encode();
         Self { identity, to, hello }
     }
 
@@ -353,11 +353,11 @@ impl Proving {
         mac.verify_slice(proof).map_err(|_| Refusal::Credentials)?;
         let hello = Hello::decode(&self.hello).expect("our own");
         let credit_bytes = u32::from_le_bytes(welcome[4..8].try_into().expect("four"));
-        let lane = lane_of(hello.lane)?;
+        let channel = channel_of(hello.channel)?;
         let is_starting = Hello::decode(&self.challenge)?.deployment == 0;
         Ok(Negotiated {
             peer: NodeIndex(hello.to),
-            lane,
+            channel,
             version: self.version,
             credit_bytes,
             is_starting,
@@ -391,8 +391,14 @@ impl Accepting {
             let version = said.version_for(&identity)?;
             (answer.version_oldest, answer.version) = (version.into(), version.into());
             said.differs(&identity, wall_ms)?;
-            let (peer, lane) = (NodeIndex(said.from), lane_of(said.lane)?);
-            Ok(Negotiated { peer, lane, version, credit_bytes, is_starting: said.deployment == 0 })
+            let (peer, channel) = (NodeIndex(said.from), channel_of(said.channel)?);
+            Ok(Negotiated {
+                peer,
+                channel,
+                version,
+                credit_bytes,
+                is_starting: said.deployment == 0,
+            })
         });
         answer.refusal = agreed.as_ref().err().map_or(0, Refusal::code);
         let challenge = answer.encode();
@@ -420,10 +426,10 @@ impl Accepting {
     }
 }
 
-fn lane_of(number: u8) -> Result<ChannelKind, Malformed> {
+fn channel_of(number: u8) -> Result<ChannelKind, Malformed> {
     [ChannelKind::Steps, ChannelKind::Payload]
         .into_iter()
-        .find(|lane| *lane as u8 == number)
+        .find(|channel| *channel as u8 == number)
         .ok_or(Malformed("unknown channel kind"))
 }
 
@@ -448,7 +454,11 @@ mod tests {
         }
     }
 
-    fn shake(connecting: Identity, accepting: Identity, their_ms: u64) -> (Outcome, Outcome) {
+    fn run_handshake(
+        connecting: Identity,
+        accepting: Identity,
+        their_ms: u64,
+    ) -> (Outcome, Outcome) {
         let to = NodeIndex(1);
         let one = Connecting::new(connecting, to, ChannelKind::Payload, NOW, [1; 32]);
         let (challenge, two) = Accepting::hello(accepting, one.hello(), their_ms, [2; 32], 1000);
@@ -467,10 +477,10 @@ mod tests {
 
     #[test]
     fn nodes_that_fit_agree() {
-        let (one, two) = shake(identity(0), identity(1), NOW + 299_000);
+        let (one, two) = run_handshake(identity(0), identity(1), NOW + 299_000);
         let agreed = Negotiated {
             peer: NodeIndex(1),
-            lane: ChannelKind::Payload,
+            channel: ChannelKind::Payload,
             version: VERSION,
             credit_bytes: 1000,
             is_starting: false,
@@ -482,30 +492,32 @@ mod tests {
     #[test]
     fn a_deployment_yet_to_be_formed_is_no_difference() {
         let blank = Identity { deployment: None, ..identity(0) };
-        assert!(shake(blank.clone(), identity(1), NOW).0.is_ok());
-        assert!(shake(identity(0), Identity { this: NodeIndex(1), ..blank }, NOW).1.is_ok());
+        assert!(run_handshake(blank.clone(), identity(1), NOW).0.is_ok());
+        assert!(
+            run_handshake(identity(0), Identity { this: NodeIndex(1), ..blank }, NOW).1.is_ok()
+        );
     }
 
     #[test]
     fn each_difference_is_named_on_both_sides() {
         let other = Identity { topology: [8; 32], ..identity(1) };
-        let (one, two) = shake(identity(0), other, NOW);
+        let (one, two) = run_handshake(identity(0), other, NOW);
         assert!(matches!(
             (one, two),
             (Err(Refusal::Topology { .. }), Err(Refusal::Topology { .. }))
         ));
 
         let other = Identity { deployment: Some(DeploymentId(6)), ..identity(1) };
-        let (one, two) = shake(identity(0), other, NOW);
+        let (one, two) = run_handshake(identity(0), other, NOW);
         let ours = Refusal::Deployment { theirs: DeploymentId(6), ours: DeploymentId(5) };
         assert_eq!(one, Err(ours));
         assert!(matches!(two, Err(Refusal::Deployment { .. })));
 
-        let (one, two) = shake(identity(0), identity(1), NOW + 400_000);
+        let (one, two) = run_handshake(identity(0), identity(1), NOW + 400_000);
         assert_eq!(one, Err(Refusal::Clock { seconds: 400, ahead: true }));
         assert_eq!(two, Err(Refusal::Clock { seconds: 400, ahead: false }));
 
-        let (one, two) = shake(identity(0), identity(2), NOW);
+        let (one, two) = run_handshake(identity(0), identity(2), NOW);
         let elsewhere = Refusal::OtherNode { theirs: 2, expected: 1 };
         assert_eq!((one, two), (Err(elsewhere.clone()), Err(elsewhere)));
     }
@@ -513,7 +525,7 @@ mod tests {
     #[test]
     fn another_secret_is_refused_and_nothing_is_proved_to_it() {
         let other = Identity { secret: Secret::new([3; 32]), ..identity(1) };
-        let (one, two) = shake(identity(0), other.clone(), NOW);
+        let (one, two) = run_handshake(identity(0), other.clone(), NOW);
         assert_eq!((one, two), (Err(Refusal::Credentials), Err(Refusal::Credentials)));
 
         let one = Connecting::new(identity(0), NodeIndex(1), ChannelKind::Steps, NOW, [1; 32]);
@@ -550,13 +562,13 @@ mod tests {
         for (one, other, spoken) in [((1, 1), (1, 3), 1), ((2, 4), (1, 3), 3), ((2, 2), (2, 9), 2)]
         {
             let (one, other) = (speaking(0, one.0, one.1), speaking(1, other.0, other.1));
-            let (here, there) = shake(one, other, NOW);
+            let (here, there) = run_handshake(one, other, NOW);
             assert_eq!((here.unwrap().version, there.unwrap().version), (spoken, spoken));
         }
         for (one, other) in [((1, 1), (2, 3)), ((4, 5), (2, 3))] {
             let ours = Versions { oldest: one.0, newest: one.1 };
             let (one, other) = (speaking(0, one.0, one.1), speaking(1, other.0, other.1));
-            let (here, there) = shake(one, other, NOW);
+            let (here, there) = run_handshake(one, other, NOW);
             assert_eq!(here, Err(Refusal::Version { theirs: 3, their_oldest: 2, ours }));
             assert!(matches!(there, Err(Refusal::Version { .. })), "{there:?}");
         }
@@ -566,7 +578,7 @@ mod tests {
     fn a_refusal_by_a_newer_node_says_what_else_differs() {
         let newer = Versions { oldest: VERSION, newest: VERSION + 1 };
         let other = Identity { versions: newer, topology: [8; 32], ..identity(1) };
-        let (one, two) = shake(identity(0), other, NOW);
+        let (one, two) = run_handshake(identity(0), other, NOW);
         assert!(matches!(one, Err(Refusal::Topology { .. })), "{one:?}");
         assert!(matches!(two, Err(Refusal::Topology { .. })), "{two:?}");
     }

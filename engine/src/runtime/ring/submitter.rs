@@ -59,11 +59,11 @@ impl Submitter {
     ///
     /// # Safety
     /// All memory that the entry points to stays valid, and in its place, until the answer was taken.
-    pub(super) unsafe fn hand_over(&self, entry: squeue::Entry, sleepers: &PendingWakeups) {
+    pub(super) unsafe fn hand_over(&self, entry: squeue::Entry, wakeups: &PendingWakeups) {
         self.shared.entries.push(entry).expect("no more than fit");
         if self.shared.is_to_be_woken() {
-            sleepers.threads.borrow_mut().push(Arc::clone(&self.shared));
-            sleepers.waking.wake();
+            wakeups.threads.borrow_mut().push(Arc::clone(&self.shared));
+            wakeups.waking.wake();
         }
     }
 
@@ -127,8 +127,9 @@ pub(super) fn make(home: Arc<Doorbell>) -> io::Result<(Submitter, SubmitterThrea
         ending: AtomicBool::new(false),
         home,
     });
-    let desk = SubmitterThread { shared: Arc::clone(&shared), kernel: build()?, listening: false };
-    Ok((Submitter { shared }, desk))
+    let submitter_thread =
+        SubmitterThread { shared: Arc::clone(&shared), kernel: build()?, listening: false };
+    Ok((Submitter { shared }, submitter_thread))
 }
 
 /// The best ring that this kernel makes: completions are collected when we enter the kernel

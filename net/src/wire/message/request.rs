@@ -185,9 +185,9 @@ impl Request {
     pub(super) fn pack(version: u8, request: engine::Request, payload: &mut Vec<Bytes>) -> Self {
         use engine::Request as From;
         match request {
-            // Before version 3 whoever asked opened a bucket again, and nothing came before that.
+            // Before version 3 any caller could reopen a bucket without claiming it first.
             From::ClaimClosing { .. } if version < 3 => Self::Status,
-            // Whoever asks does without.
+            // The caller tolerates a missing result.
             From::Usage { .. } if version < 5 => Self::Status,
             From::Pending { .. }
             | From::Spent { .. }
