@@ -4,7 +4,7 @@
 //! superblock points to two chains with the same content. Format 1 has a different manifest,
 //! defined in a submodule.
 
-pub mod format1;
+pub(crate) mod format1;
 
 use crate::buffer::Buffer;
 use crate::encoding::{Fields, MalformedEntry};
@@ -17,17 +17,17 @@ use crate::superblock::ManifestLocation;
 use crate::tree::run::Runs;
 
 /// Read attempts for corrupt or unreadable data. A single failure may be a transport fault.
-pub const TRIES: usize = 3;
+pub(crate) const TRIES: usize = 3;
 const LINK_BYTES: usize = 24;
 
 /// The body of a frame that holds `part` of a manifest, and is followed by `next`.
-pub fn encode_manifest_link(part: &[u8], next: Option<ManifestLocation>) -> Vec<u8> {
+pub(crate) fn encode_manifest_link(part: &[u8], next: Option<ManifestLocation>) -> Vec<u8> {
     let link = next.map(|next| [next.extent.start.0, next.extent.length.0, next.body_crc]);
     [link.unwrap_or_default().map(u64::to_le_bytes).as_flattened(), part].concat()
 }
 
 /// The opposite of [`encode_manifest_link`].
-pub fn decode_manifest_link(
+pub(crate) fn decode_manifest_link(
     body: &[u8],
     checkpoint: u64,
 ) -> std::result::Result<(&[u8], Option<ManifestLocation>), MalformedEntry> {
@@ -40,7 +40,7 @@ pub fn decode_manifest_link(
 }
 
 /// A manifest as its two copies give it.
-pub struct LoadedManifest {
+pub(crate) struct LoadedManifest {
     pub runs: Runs,
     /// The frames of the copies that could be read. The blocks of another one are free.
     pub frames: Vec<Extent>,
@@ -51,7 +51,7 @@ pub struct LoadedManifest {
 /// Reads both copies of a manifest. Fails where neither can be read, or the storage cannot be reached.
 ///
 /// A release that knows no second copy may have used its blocks for something else. It then fails its checksum.
-pub async fn read_copies<S: Storage>(
+pub(crate) async fn read_copies<S: Storage>(
     storage: &S,
     owner: FrameOwner,
     first: ManifestLocation,
@@ -74,7 +74,7 @@ pub async fn read_copies<S: Storage>(
 }
 
 /// The runs that the manifest at `first` lists, and where its frames are stored.
-pub async fn read_runs<S: Storage>(
+pub(crate) async fn read_runs<S: Storage>(
     storage: &S,
     owner: FrameOwner,
     first: ManifestLocation,

@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 use crate::progress::Progress;
 use crate::seam::{Runtime, Storage};
 
-pub struct Flushes<R: Runtime, S: Storage> {
+pub(crate) struct Flushes<R: Runtime, S: Storage> {
     runtime: R,
     storage: Rc<S>,
     asked: Cell<u64>,
@@ -18,7 +18,7 @@ pub struct Flushes<R: Runtime, S: Storage> {
 }
 
 impl<R: Runtime, S: Storage> Flushes<R, S> {
-    pub fn new(runtime: R, storage: Rc<S>) -> Rc<Self> {
+    pub(crate) fn new(runtime: R, storage: Rc<S>) -> Rc<Self> {
         Rc::new(Self {
             runtime,
             storage,
@@ -29,7 +29,7 @@ impl<R: Runtime, S: Storage> Flushes<R, S> {
     }
 
     /// Makes all writes durable that completed before the call.
-    pub async fn flush(self: &Rc<Self>) -> Result<()> {
+    pub(crate) async fn flush(self: &Rc<Self>) -> Result<()> {
         let ticket = self.asked.get() + 1;
         self.asked.set(ticket);
         if !self.running.replace(true) {
@@ -38,7 +38,7 @@ impl<R: Runtime, S: Storage> Flushes<R, S> {
         self.done.wait(ticket).await
     }
 
-    pub fn fail(&self, error: Error) {
+    pub(crate) fn fail(&self, error: Error) {
         self.done.fail(error);
     }
 
@@ -61,7 +61,7 @@ impl<R: Runtime, S: Storage> Flushes<R, S> {
 
 /// Converts the failure of a durable write or flush, after which the drive's contents are unknown.
 /// The result is never `Full`, because that error promises that nothing was stored.
-pub fn as_flush_failure(error: Error) -> Error {
+pub(crate) fn as_flush_failure(error: Error) -> Error {
     match error {
         Error::Io { errno, .. } => Error::FlushFailed { errno },
         Error::Full { .. } => Error::FlushFailed { errno: libc::ENOSPC },

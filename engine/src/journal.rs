@@ -14,7 +14,7 @@
 //! - Blocks from `tail` to `head` are not overwritten until a checkpoint frees them.
 //! - The first failed write stops the journal, and nothing is acknowledged after it.
 
-pub mod replay;
+pub(crate) mod replay;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -37,7 +37,7 @@ use crate::seam::{Runtime, Storage, WriteSync};
 use crate::units::{BlockCount, BlockIndex};
 
 /// Longest batch.
-pub const BATCH_BLOCKS_MAX: BlockCount = BlockCount(256);
+pub(crate) const BATCH_BLOCKS_MAX: BlockCount = BlockCount(256);
 /// Most mutations are shorter, without their payload.
 const USUAL_BYTES: usize = 512;
 /// How long a certificate, or the mark that closes a burst, waits for company.
@@ -45,14 +45,14 @@ const IDLE: Duration = Duration::from_millis(500);
 
 /// Entries that become durable together.
 #[derive(Default, Debug)]
-pub struct Mutation {
+pub(crate) struct Mutation {
     encoded: BytesMut,
     /// Small payloads, and where they belong in that: they are copied once, into the batch.
     trailing: SmallVec<[(usize, Bytes); 1]>,
 }
 
 impl Mutation {
-    pub fn push(&mut self, entry: &Entry) {
+    pub(crate) fn push(&mut self, entry: &Entry) {
         if self.is_empty() {
             self.encoded = BytesMut::with_capacity(USUAL_BYTES);
         }
@@ -62,10 +62,10 @@ impl Mutation {
             self.trailing.push((self.encoded.len(), trailing));
         }
     }
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.encoded.is_empty()
     }
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.encoded.len() + self.trailing.iter().map(|(_, bytes)| bytes.len()).sum::<usize>()
     }
 
@@ -79,7 +79,7 @@ impl Mutation {
 }
 
 /// Room for a mutation. Dropping it gives the room back.
-pub struct Reservation<R: Runtime, S: Storage> {
+pub(crate) struct Reservation<R: Runtime, S: Storage> {
     journal: Rc<Journal<R, S>>,
     blocks: BlockCount,
 }
@@ -92,7 +92,7 @@ impl<R: Runtime, S: Storage> Drop for Reservation<R, S> {
 }
 
 /// A position in the queue for journal space.
-pub struct SpaceWaiter<'a> {
+pub(crate) struct SpaceWaiter<'a> {
     waiting_bytes: &'a Cell<u64>,
     bytes: u64,
 }
@@ -105,7 +105,7 @@ impl Drop for SpaceWaiter<'_> {
 
 /// A place between two batches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Boundary {
+pub(crate) struct Boundary {
     pub at: BlockIndex,
     pub sequence: u64,
 }
@@ -132,7 +132,7 @@ struct Ring {
     marked: bool,
 }
 
-pub struct Journal<R: Runtime, S: Storage> {
+pub(crate) struct Journal<R: Runtime, S: Storage> {
     runtime: R,
     storage: Rc<S>,
     owner: FrameOwner,
@@ -149,7 +149,7 @@ pub struct Journal<R: Runtime, S: Storage> {
 
 impl<R: Runtime, S: Storage> Journal<R, S> {
     /// Resumes a journal at `head`. Everything from `tail` on is still needed.
-    pub fn resume(
+    pub(crate) fn resume(
         runtime: R,
         storage: Rc<S>,
         owner: FrameOwner,
@@ -181,7 +181,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
     }
 
     /// Longest batch of a journal in `region`: a few must fit between two checkpoints.
-    pub fn batch_blocks_max(region: Extent) -> BlockCount {
+    pub(crate) fn batch_blocks_max(region: Extent) -> BlockCount {
         BATCH_BLOCKS_MAX.min(BlockCount(region.length.0 / 6))
     }
 
@@ -191,19 +191,19 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
     }
 
     /// Blocks between `tail` and `head`.
-    pub fn used(&self) -> BlockCount {
+    pub(crate) fn used(&self) -> BlockCount {
         self.ring.borrow().used(self.region)
     }
 
     /// Whether a checkpoint should begin.
-    pub fn is_half_full(&self) -> bool {
+    pub(crate) fn is_half_full(&self) -> bool {
         let ring = self.ring.borrow();
         (ring.used(self.region).0 + ring.reserved.0) * 2 > self.region.length.0
     }
 
     /// Reserves room for a mutation whose entries have `bytes` bytes at most, not counting
     /// `entries` times [`ENTRY_FIXED_BYTES_MAX`]. `None`: not before a checkpoint.
-    pub fn try_reserve(
+    pub(crate) fn try_reserve(
         self: &Rc<Self>,
         entries: usize,
         bytes: usize,
@@ -230,7 +230,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
     }
 
     /// Joins the queue for journal space. The sizes are as in [`Self::try_reserve`].
-    pub fn queue_for_space(&self, entries: usize, bytes: usize) -> Result<SpaceWaiter<'_>> {
+    pub(crate) fn queue_for_space(&self, entries: usize, bytes: usize) -> Result<SpaceWaiter<'_>> {
         let bytes = (entries * ENTRY_FIXED_BYTES_MAX + bytes) as u64;
         let waiting = self.waiting_bytes.get() + bytes;
         if waiting > self.region.length.bytes() {
@@ -241,19 +241,19 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
     }
 
     /// Resolves when room became free after `seen` was read from [`Self::room_seen`].
-    pub async fn room_after(&self, seen: u64) -> Result<()> {
+    pub(crate) async fn room_after(&self, seen: u64) -> Result<()> {
         self.room.wait(seen + 1).await
     }
-    pub fn room_seen(&self) -> u64 {
+    pub(crate) fn room_seen(&self) -> u64 {
         self.room.reached()
     }
     /// Wakes all tasks that wait for journal space.
-    pub fn notify_space_freed(&self) {
+    pub(crate) fn notify_space_freed(&self) {
         self.room.advance(self.room.reached() + 1);
     }
 
     /// Appends a mutation and says its number. `urgent`: someone waits for it.
-    pub fn append(
+    pub(crate) fn append(
         self: &Rc<Self>,
         reservation: Reservation<R, S>,
         mutation: Mutation,
@@ -271,7 +271,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
 
     /// Appends the first entry of a new start, for which every reservation leaves a block, unless
     /// former starts took those.
-    pub fn append_start(self: &Rc<Self>, mutation: Mutation) {
+    pub(crate) fn append_start(self: &Rc<Self>, mutation: Mutation) {
         if self.used().0 + 2 < self.region.length.0 {
             self.push(mutation, BlockCount(1));
             self.start_writing();
@@ -291,17 +291,17 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
     }
 
     /// Number of the last mutation that was appended.
-    pub fn last(&self) -> u64 {
+    pub(crate) fn last(&self) -> u64 {
         self.ring.borrow().last
     }
 
     /// Number of the last mutation that is durable.
-    pub fn durable_reached(&self) -> u64 {
+    pub(crate) fn durable_reached(&self) -> u64 {
         self.durable.reached()
     }
 
     /// Resolves when mutation `number`, and with it every earlier one, is durable.
-    pub async fn durable(self: &Rc<Self>, number: u64) -> Result<()> {
+    pub(crate) async fn durable(self: &Rc<Self>, number: u64) -> Result<()> {
         if number > self.durable.reached() {
             self.start_writing();
         }
@@ -309,31 +309,31 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
     }
 
     /// Ends the journal: every wait, now and later, resolves with `error`.
-    pub fn fail(&self, error: Error) {
+    pub(crate) fn fail(&self, error: Error) {
         self.durable.fail(error.clone());
         self.room.fail(error);
         self.ring.borrow_mut().waiting.clear();
     }
 
     /// Whether a write failed, or [`Self::fail`] was called.
-    pub fn check(&self) -> Result<()> {
+    pub(crate) fn check(&self) -> Result<()> {
         self.durable.check()
     }
 
     /// Whether a write is in flight.
-    pub fn is_writing(&self) -> bool {
+    pub(crate) fn is_writing(&self) -> bool {
         self.ring.borrow().writing
     }
 
     /// Where the batch after all that are composed will be stored. Every mutation in a batch before
     /// it has been applied in memory.
-    pub fn boundary(&self) -> Boundary {
+    pub(crate) fn boundary(&self) -> Boundary {
         let ring = self.ring.borrow();
         Boundary { at: ring.head, sequence: ring.sequence }
     }
 
     /// Frees everything before `boundary`, which a durable checkpoint covers.
-    pub fn release(&self, boundary: Boundary) {
+    pub(crate) fn release(&self, boundary: Boundary) {
         {
             let mut ring = self.ring.borrow_mut();
             let freed = distance(self.region, ring.tail, boundary.at);

@@ -21,7 +21,7 @@ use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex};
 
 /// A class of data with similar lifetime. Each class appends to its own segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Stream {
+pub(crate) enum Stream {
     /// Shards in runs.
     Payload = 0,
     /// Small payloads, packed.
@@ -66,7 +66,7 @@ impl Segment {
 
 /// The result of an allocation.
 #[derive(Debug, PartialEq, Eq)]
-pub enum AllocationResult<T> {
+pub(crate) enum AllocationResult<T> {
     Here(T),
     /// Only growth of the storage can make room.
     Grow,
@@ -75,7 +75,7 @@ pub enum AllocationResult<T> {
 }
 
 #[derive(Debug)]
-pub struct Segments {
+pub(crate) struct Segments {
     start: BlockIndex,
     length: BlockCount,
     /// Segments that exist in the storage, and behind them those up to the last one that a truncation took.
@@ -98,7 +98,7 @@ pub struct Segments {
 }
 
 impl Segments {
-    pub fn new(start: BlockIndex, length: BlockCount) -> Self {
+    pub(crate) fn new(start: BlockIndex, length: BlockCount) -> Self {
         Self {
             start,
             length,
@@ -116,7 +116,7 @@ impl Segments {
     }
 
     /// The storage now has `length` blocks and can be grown to `length_max`.
-    pub fn set_capacity(&mut self, length: BlockCount, length_max: BlockCount) {
+    pub(crate) fn set_capacity(&mut self, length: BlockCount, length_max: BlockCount) {
         let segments =
             |blocks: BlockCount| (blocks.0.saturating_sub(self.start.0) / self.length.0) as usize;
         for index in self.existing..segments(length) {
@@ -132,19 +132,19 @@ impl Segments {
     }
 
     /// Length of the storage with `count` more segments than now, within what growth can reach.
-    pub fn grown_length(&self, count: usize) -> BlockCount {
+    pub(crate) fn grown_length(&self, count: usize) -> BlockCount {
         let segments = (self.existing + count).min(self.max) as u64;
         BlockCount(self.start.0 + segments * self.length.0)
     }
 
     /// The length that a storage needs to hold all segments.
-    pub fn end(&self) -> BlockCount {
+    pub(crate) fn end(&self) -> BlockCount {
         BlockCount(self.start_of(self.table.len()).0)
     }
 
     /// Takes over what is live when a drive opens: `bytes` bytes of one segment, none of them behind byte `end` of
     /// the drive.
-    pub fn take_over(&mut self, end: u64, bytes: u64) -> Result<()> {
+    pub(crate) fn take_over(&mut self, end: u64, bytes: u64) -> Result<()> {
         let at = BlockIndex(end.saturating_sub(1) / BLOCK_BYTES as u64);
         let fits = |index: &usize| {
             *index < self.existing + TRUNCATED_SEGMENTS_MAX
@@ -165,12 +165,12 @@ impl Segments {
     }
 
     /// Ends recovery: partly filled segments are used for allocation from now on.
-    pub fn go_on(&mut self) {
+    pub(crate) fn go_on(&mut self) {
         (0..self.table.len()).for_each(|index| self.note_partial(index));
     }
 
     /// Room for `length` blocks in a row, leaving `reserve` blocks for others.
-    pub fn allocate(
+    pub(crate) fn allocate(
         &mut self,
         stream: Stream,
         length: BlockCount,
@@ -193,7 +193,7 @@ impl Segments {
 
     /// Room for a shard of `data_blocks` data blocks and its checksum blocks. Cut only between
     /// runs.
-    pub fn allocate_runs(
+    pub(crate) fn allocate_runs(
         &mut self,
         data_blocks: u64,
         reserve: BlockCount,
@@ -238,7 +238,7 @@ impl Segments {
 
     /// `bytes` bytes of the segment that holds `at` are no longer live once mutation `freed_by` is
     /// durable.
-    pub fn release(&mut self, at: BlockIndex, bytes: u64, freed_by: u64) {
+    pub(crate) fn release(&mut self, at: BlockIndex, bytes: u64, freed_by: u64) {
         let index = match self.segment_of(at) {
             // An empty shard keeps no segment, so a truncation may have taken the one that it names.
             None if bytes == 0 => return,
@@ -253,34 +253,34 @@ impl Segments {
         }
     }
 
-    pub fn release_extent(&mut self, extent: Extent, freed_by: u64) {
+    pub(crate) fn release_extent(&mut self, extent: Extent, freed_by: u64) {
         self.release(extent.start, extent.length.bytes(), freed_by);
     }
 
     /// A read of the segment that holds `at` begins. Returns false, and pins nothing, if no segment does.
-    pub fn pin(&mut self, at: BlockIndex) -> bool {
+    pub(crate) fn pin(&mut self, at: BlockIndex) -> bool {
         self.segment_of(at).map(|index| self.table[index].pins += 1).is_some()
     }
-    pub fn unpin(&mut self, at: BlockIndex) {
+    pub(crate) fn unpin(&mut self, at: BlockIndex) {
         let index = self.segment_of(at).expect("a pinned block lies in a segment");
         self.table[index].pins -= 1;
     }
 
     /// A write into the segment that holds `at` failed.
-    pub fn spoil(&mut self, at: BlockIndex) {
+    pub(crate) fn spoil(&mut self, at: BlockIndex) {
         let index = self.segment_of(at).expect("a written block lies in a segment");
         self.table[index].spoiled = true;
         self.partial.remove(&index);
     }
 
     /// Whether there is a segment that is mostly empty or dead, or of which so much is `dead`.
-    pub fn has_sparse(&self, dead: BlockCount) -> bool {
+    pub(crate) fn has_sparse(&self, dead: BlockCount) -> bool {
         self.table.iter().any(|segment| segment.is_sparse(self.length, dead))
     }
 
     /// Withdraws up to `count` of the sparsest segments from allocation, except those for which
     /// `stays` holds.
-    pub fn drain_sparse(
+    pub(crate) fn drain_sparse(
         &mut self,
         dead: BlockCount,
         count: usize,
@@ -302,7 +302,7 @@ impl Segments {
         sparse.into_iter().map(whole).collect()
     }
 
-    pub fn end_drain(&mut self, segments: &[Extent]) {
+    pub(crate) fn end_drain(&mut self, segments: &[Extent]) {
         for segment in segments {
             let index = self.segment_of(segment.start).expect("it was taken from the table");
             self.table[index].draining = false;
@@ -311,32 +311,32 @@ impl Segments {
     }
 
     /// Segments that nothing uses, those that growth can reach included.
-    pub fn empty_count(&self) -> usize {
+    pub(crate) fn empty_count(&self) -> usize {
         self.empty_here() + (self.max - self.existing) - self.truncated.range(..self.max).count()
     }
     /// Empty segments that exist.
-    pub fn empty_here(&self) -> usize {
+    pub(crate) fn empty_here(&self) -> usize {
         self.empty.len() + usize::from(self.discarding.is_some())
     }
     /// Segments that exist.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.existing
     }
-    pub fn can_grow(&self) -> bool {
+    pub(crate) fn can_grow(&self) -> bool {
         self.existing < self.max
     }
-    pub fn segment_length(&self) -> BlockCount {
+    pub(crate) fn segment_length(&self) -> BlockCount {
         self.length
     }
-    pub fn capacity(&self) -> BlockCount {
+    pub(crate) fn capacity(&self) -> BlockCount {
         BlockCount(self.max as u64 * self.length.0)
     }
     /// Blocks in segments that nothing uses.
-    pub fn free(&self) -> BlockCount {
+    pub(crate) fn free(&self) -> BlockCount {
         BlockCount(self.empty_count() as u64 * self.length.0)
     }
     /// (start, blocks filled, live bytes) of every segment that exists.
-    pub fn each(&self) -> impl Iterator<Item = (BlockIndex, u64, u64)> + '_ {
+    pub(crate) fn each(&self) -> impl Iterator<Item = (BlockIndex, u64, u64)> + '_ {
         (0..self.table.len()).map(|index| {
             let segment = &self.table[index];
             (self.start_of(index), segment.filled, segment.live_bytes)
@@ -344,7 +344,7 @@ impl Segments {
     }
 
     /// Makes segments reusable whose last content was freed durably.
-    pub fn collect(&mut self, durable: u64) {
+    pub(crate) fn collect(&mut self, durable: u64) {
         let table = &mut self.table;
         let (empty, partial) = (&mut self.empty, &mut self.partial);
         self.dying.retain(|&index| {
@@ -368,7 +368,7 @@ impl Segments {
     }
 
     /// A segment that has become empty, unless it is about to be needed. It is not used until [`Self::end_discard`].
-    pub fn begin_discard(&mut self, durable: u64) -> Option<Extent> {
+    pub(crate) fn begin_discard(&mut self, durable: u64) -> Option<Extent> {
         assert!(self.discarding.is_none(), "one segment is discarded at a time");
         self.collect(durable);
         let index = (self.empty.len() > STREAMS).then(|| self.emptied.pop_last())??;
@@ -376,7 +376,7 @@ impl Segments {
         self.discarding = Some(index);
         Some(Extent { start: self.start_of(index), length: self.length })
     }
-    pub fn end_discard(&mut self) {
+    pub(crate) fn end_discard(&mut self) {
         self.empty.extend(self.discarding.take());
     }
 

@@ -16,7 +16,7 @@ use crate::superblock::ManifestLocation;
 
 /// One run: its pages, in order.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Run {
+pub(crate) struct Run {
     /// The checkpoint that wrote it.
     pub checkpoint: u64,
     pub pages: Vec<Extent>,
@@ -24,7 +24,7 @@ pub struct Run {
 
 impl Run {
     /// The entries of page `number`.
-    pub async fn read_page<S: Storage>(
+    pub(crate) async fn read_page<S: Storage>(
         &self,
         storage: &S,
         owner: FrameOwner,
@@ -46,20 +46,20 @@ impl Run {
 
 /// What a checkpoint consists of.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Manifest {
+pub(crate) struct Manifest {
     /// Number of the checkpoint; 0 before the first.
     pub checkpoint: u64,
     pub runs: Vec<Run>,
 }
 
 impl Manifest {
-    pub fn pages(&self) -> impl Iterator<Item = Extent> {
+    pub(crate) fn pages(&self) -> impl Iterator<Item = Extent> {
         self.runs.iter().flat_map(|run| run.pages.iter().copied())
     }
 
     /// Checkpoint (8), runs (4); for each its checkpoint (8) and pages (4), and for each page its
     /// start (8) and length in blocks (8). Fails where that is more than a frame holds.
-    pub fn encode(&self) -> Result<Vec<u8>> {
+    pub(crate) fn encode(&self) -> Result<Vec<u8>> {
         let mut body = Vec::new();
         body.put_u64_le(self.checkpoint);
         body.put_u32_le(u32::try_from(self.runs.len()).expect("few runs"));
@@ -93,7 +93,7 @@ impl Manifest {
         Ok(manifest)
     }
 
-    pub async fn read<S: Storage>(
+    pub(crate) async fn read<S: Storage>(
         storage: &S,
         owner: FrameOwner,
         place: ManifestLocation,

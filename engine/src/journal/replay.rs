@@ -17,7 +17,7 @@ use crate::yielding::Yielder;
 
 /// What a replay found.
 #[derive(Debug)]
-pub struct ReplayReport {
+pub(crate) struct ReplayReport {
     /// Where the journal goes on.
     pub head: Boundary,
     pub batches: u64,
@@ -30,7 +30,7 @@ pub struct ReplayReport {
 
 /// Reads all batches from `start` on and hands their entries to `apply`, which says whether an
 /// entry makes sense. Leaves `turns` to others.
-pub async fn replay<S: Storage>(
+pub(crate) async fn replay<S: Storage>(
     storage: &S,
     owner: FrameOwner,
     region: Extent,
