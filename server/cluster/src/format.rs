@@ -88,7 +88,7 @@ impl From<LocationContents> for PositionState {
     }
 }
 
-/// What another node tells of one of its seats.
+/// Another node's report on one of its drives.
 impl From<PositionState> for LocationContents {
     fn from(standing: PositionState) -> Self {
         match standing {
@@ -176,8 +176,8 @@ pub fn decide(
     if !identities(found).any(|(_, _, identity)| identity.is_of_formed_set()) {
         return form(found, nodes, here, None, &mut random);
     }
-    // Sets that nobody knows of may be new ones: they have nothing to show.
-    let known = match told_sets(found, |_| true) {
+    // Sets that no drive knows of may be new, and need no formatted drives.
+    let known = match reported_sets(found, |_| true) {
         SetCount { founded: 0, .. } => found.len(),
         SetCount { formed, .. } => found.len().min(formed.into()),
     };
@@ -243,7 +243,7 @@ fn form(
         };
         let node = nodes[usize::from(set.0)][usize::from(position.0)];
         return match node == here {
-            // Who has not answered yet may have formed drives, and then these are not to be formed.
+            // A node that has not responded may have formatted drives, in which case these must not be formatted.
             true if !silent.is_empty() => break,
             true => Err(LayoutMismatch::NotAllBlank { occasion, set, position, reason }),
             false => {
@@ -361,7 +361,7 @@ fn count(sets: usize) -> u16 {
 }
 
 /// The most that formed drives of these deployments know. A drive proves its own set and those before it.
-fn told_sets(found: &[Vec<LocationContents>], of: impl Fn(DeploymentId) -> bool) -> SetCount {
+fn reported_sets(found: &[Vec<LocationContents>], of: impl Fn(DeploymentId) -> bool) -> SetCount {
     let mut told = SetCount::default();
     for (_, _, identity) in identities(found) {
         if identity.is_of_formed_set() && of(identity.deployment) {
@@ -378,7 +378,7 @@ fn count_sets(
     found: &[Vec<LocationContents>],
     deployment: DeploymentId,
 ) -> Result<SetCount, LayoutMismatch> {
-    let told = told_sets(found, |of| of == deployment);
+    let told = reported_sets(found, |of| of == deployment);
     if usize::from(told.formed) > found.len() {
         return Err(LayoutMismatch::FewerSets { formed: told.formed, given: found.len() });
     }
@@ -433,13 +433,13 @@ fn resume(
     Ok(Plan { deployment, founded_sets, forms: None, maps, steps })
 }
 
-/// The deployment of the formed drives. Where there are several, the one that has most seats of each of its
+/// The deployment of the formed drives. Where there are several, the one that has most positions of each of its
 /// sets: the others' drives are strays.
 fn deployment(found: &[Vec<LocationContents>]) -> Result<DeploymentId, LayoutMismatch> {
     let formed = identities(found).filter(|(_, _, identity)| identity.is_of_formed_set());
     let all: BTreeSet<DeploymentId> = formed.map(|(_, _, i)| i.deployment).collect();
     let has_most = |deployment: &DeploymentId| {
-        let sets = told_sets(found, |of| of == *deployment).formed;
+        let sets = reported_sets(found, |of| of == *deployment).formed;
         found.iter().zip(0..sets).all(|(drives, set)| {
             let own = identities(found).filter(|(seat, _, identity)| {
                 seat.0 == set && identity.deployment == *deployment && !identity.forming

@@ -36,8 +36,8 @@ pub use state::{DriveState, SetState, State};
 
 const REFRESH: Duration = Duration::from_secs(1);
 
-/// Looks that wait for a core; it needs the last one only.
-const QUEUE_LOOKS: usize = 4;
+/// Snapshots queued for a core, which needs only the latest.
+const QUEUE_SNAPSHOTS: usize = 4;
 
 /// The state of all erasure sets at the last poll.
 pub type SetsSnapshot = Arc<Vec<SetState>>;
@@ -45,7 +45,7 @@ pub type SetsSnapshot = Arc<Vec<SetState>>;
 type Check = WeakShared<LocalBoxFuture<'static, Result<(), MaintenanceBlocker>>>;
 
 pub fn queues(cores: u16) -> (Outbox<SetsSnapshot>, Vec<CoreReceiver<SetsSnapshot>>) {
-    outbox(cores, QUEUE_LOOKS)
+    outbox(cores, QUEUE_SNAPSHOTS)
 }
 
 #[derive(Clone)]
@@ -71,7 +71,7 @@ impl Overview {
         overview
     }
 
-    /// Looks for as long as the core runs, logs changes of state, and sends each look to every core.
+    /// Probes the sets while the core runs, logs changes of state, and sends each snapshot to every core.
     pub async fn watch(
         self,
         runtime: GlommioRuntime,

@@ -1,4 +1,8 @@
 //! A node's drives and peers: formatting, supervision, health, healing and rebalancing.
+//!
+//! [`drives`] examines paths and devices, and [`mod@format`] decides which to format. A [`supervisor`]
+//! keeps each drive open and in its erasure set. [`workers`] maintain the sets, scheduled by the
+//! [`runner`]. [`peers`] connects to the other nodes, and [`health`] reports the state of all sets.
 
 pub mod core_assignment;
 pub mod drives;

@@ -66,8 +66,8 @@ impl SetPositions {
 }
 
 /// Whether the first drive of the set that answers is on this node.
-async fn owns_first_online_drive(store: &Store, set: SetIndex, seats: &SetPositions) -> bool {
-    if seats.are_all_here() {
+async fn owns_first_online_drive(store: &Store, set: SetIndex, positions: &SetPositions) -> bool {
+    if positions.are_all_here() {
         return true;
     }
     let drives = DriveSet::all(store.sets().mailbox().drive_count(set));
@@ -79,7 +79,7 @@ async fn owns_first_online_drive(store: &Store, set: SetIndex, seats: &SetPositi
             answering.insert(drive);
         }
     }
-    answering.iter().next().is_some_and(|first| seats.drives().contains(first))
+    answering.iter().next().is_some_and(|first| positions.drives().contains(first))
 }
 
 #[cfg(test)]
@@ -88,7 +88,7 @@ mod tests {
 
     use super::*;
 
-    fn seats(here: u16) -> SetPositions {
+    fn positions(here: u16) -> SetPositions {
         SetPositions::new([0, 1, 2, 0, 1, 2].map(NodeIndex).to_vec(), NodeIndex(here))
     }
 
@@ -99,7 +99,7 @@ mod tests {
             for some in 1..1 << 6 {
                 let drives =
                     (0..6).filter(|drive| some >> drive & 1 == 1).map(DriveIndex).collect();
-                let first = (0..3).filter(|here| seats(*here).has_first(&key, drives));
+                let first = (0..3).filter(|here| positions(*here).has_first(&key, drives));
                 assert_eq!(first.count(), 1, "{key:?} of {drives:?}");
             }
         }
@@ -112,15 +112,15 @@ mod tests {
             let keys = (0..3000).map(|number| format!("object {number}"));
             let keys =
                 keys.map(|name| Key::new(Keyspace::Objects, Incarnation(1), name.as_bytes()));
-            let own = keys.filter(|key| seats(0).has_first(key, drives)).count();
+            let own = keys.filter(|key| positions(0).has_first(key, drives)).count();
             assert!(own.abs_diff(share) < 150, "{own} keys of {drives:?}");
         }
     }
 
     #[test]
-    fn the_seats_of_a_node_are_its_own() {
-        assert_eq!(seats(1).drives(), [1, 4].map(DriveIndex).into_iter().collect());
-        assert!(!seats(1).are_all_here());
+    fn a_node_has_only_its_own_positions() {
+        assert_eq!(positions(1).drives(), [1, 4].map(DriveIndex).into_iter().collect());
+        assert!(!positions(1).are_all_here());
         assert!(SetPositions::all_here(4).are_all_here());
         assert_eq!(SetPositions::all_here(4).drives(), DriveSet::all(4));
     }

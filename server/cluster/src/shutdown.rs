@@ -18,10 +18,10 @@ use crate::peers::nodes::{NodeState, Nodes};
 
 /// A node that is not back by then has a fault; the others stay as they are.
 const BACK_WITHIN: Duration = Duration::from_secs(300);
-/// Sooner than proxies give up on an answer: whoever asked again after the round would begin another.
+/// Shorter than proxy timeouts: a retry after the round would start another.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(25);
 const ABSENT: &str = "it is not connected";
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The action to take after the node has stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -72,7 +72,7 @@ pub async fn stop_all_nodes(
 ) -> Outcomes {
     let connected = |node| nodes.is_connected(node).then_some(()).ok_or(ABSENT.to_owned());
     let foreseen: Outcomes = places.all_nodes().map(connected).collect();
-    // Clients that lose the answer ask again: that begins nothing anew.
+    // A client that lost the response retries, which must not start another round.
     if is_dry || ending.0.is_at_it.swap(true, Ordering::SeqCst) {
         return foreseen;
     }
@@ -80,7 +80,7 @@ pub async fn stop_all_nodes(
     let round = RollingStop { nodes: nodes.clone(), places: places.clone(), restarts };
     let ending = ending.clone();
     nodes.runtime().spawn(async move {
-        // Who does not wait any more needs no answer.
+        // The caller may have stopped waiting.
         let _ = tell.send(round.run(&ending).await);
     });
     match select(told, pin!(nodes.runtime().sleep(ANSWERED_WITHIN))).await {
@@ -131,7 +131,7 @@ impl RollingStop {
 async fn is_back(nodes: &Nodes, node: NodeIndex) -> bool {
     let began = nodes.now();
     loop {
-        nodes.runtime().sleep(LOOK_INTERVAL).await;
+        nodes.runtime().sleep(CHECK_INTERVAL).await;
         let waited = nodes.now().since(began);
         match &nodes.ask(std::iter::once(node)).await[..] {
             // It may not have gone yet.

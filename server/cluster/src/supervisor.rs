@@ -40,20 +40,20 @@ use rollback::{Freshness, RollbackCheck, Screened};
 pub use metrics::MeterSnapshot;
 
 /// Naps for which what a drive has in memory is kept after it fell silent: a minute.
-const NAPS_KEPT: u32 = 240;
+const POLLS_KEPT: u32 = 240;
 
 /// A drive location: a directory, a block device, or a simulation of one.
 pub trait DriveLocation: 'static {
     type Storage: Storage;
     /// What an operator reads: the path.
     fn name(&self) -> String;
-    /// What stands here now.
+    /// The current contents of the location.
     fn look(&self) -> impl Future<Output = LocationContents>;
     /// Opens what [`DriveLocation::look`] found to be ours.
     fn open(&self) -> impl Future<Output = Result<Self::Storage, Error>>;
     /// Makes an empty storage in a blank place.
     fn create(&self) -> impl Future<Output = Result<Self::Storage, Error>>;
-    /// Whether the operator has said that the drive that stood here is gone for good.
+    /// Whether the operator has declared this location's previous drive permanently lost.
     fn is_given_up(&self) -> impl Future<Output = bool>;
     /// Leaves word that the drive has a format which they cannot read, where the place has room for that.
     fn write_format_notice(&self) {}
@@ -76,7 +76,7 @@ impl Default for Sizes {
 }
 
 pub struct DriveSupervisor<B: DriveLocation, R: Runtime> {
-    bay: B,
+    location: B,
     runtime: R,
     deployment: DeploymentId,
     /// What its drives are to know.
@@ -93,7 +93,7 @@ pub struct DriveSupervisor<B: DriveLocation, R: Runtime> {
     has_warned: Cell<bool>,
     /// Since when this node has seen the place empty.
     empty_since: Cell<Option<Moment>>,
-    /// The damaged drive that is read anew now and then.
+    /// The damaged drive that is reread periodically.
     read_again: RefCell<Weak<Drive<R, B::Storage>>>,
     /// The damaged drive that was closed to be salvaged.
     to_salvage: Cell<Option<DriveId>>,
@@ -113,7 +113,7 @@ enum State<R: Runtime, S: Storage> {
 
 impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     pub fn new(
-        bay: B,
+        location: B,
         runtime: R,
         deployment: DeploymentId,
         sets: SetCount,
@@ -123,7 +123,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     ) -> Rc<Self> {
         let state = RefCell::new(State::Down("not opened yet".to_owned()));
         Rc::new(Self {
-            bay,
+            location,
             runtime,
             deployment,
             sets,
@@ -146,7 +146,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
 
     /// The drive's path, for messages.
     pub fn name(&self) -> String {
-        self.bay.name()
+        self.location.name()
     }
 
     /// Formats the drive as one of the first members of its set, still forming.
@@ -163,7 +163,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
 
     /// As [`Self::open`]; the drive takes over the map before it answers anything.
     async fn open_under(&self, map: Option<SetMap>, freshness: Freshness) -> Result<(), Error> {
-        let storage = self.bay.open().await?;
+        let storage = self.location.open().await?;
         let drive =
             Drive::open_within(self.runtime.clone(), storage, self.sets, self.sizes.memory_bytes)
                 .await?;
@@ -183,7 +183,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
 
     fn write_format_notice(&self, drive: &Drive<R, B::Storage>) {
         if !drive.keeps_legacy_format() && !self.has_warned.replace(true) {
-            self.bay.write_format_notice();
+            self.location.write_format_notice();
         }
     }
 
@@ -204,7 +204,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 forming: drive.is_forming(),
                 map: drive.map(),
             }),
-            None => self.bay.look().await,
+            None => self.location.look().await,
         }
     }
 
@@ -274,7 +274,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         match self.state.replace(State::Down("the node is stopping".to_owned())) {
             State::Open(drive) => {
                 if let Err(error) = drive.close().await {
-                    tracing::warn!(drive = self.bay.name(), %error, "drive was not closed cleanly");
+                    tracing::warn!(drive = self.location.name(), %error, "drive was not closed cleanly");
                 }
             }
             State::Silent(drive) => {
@@ -297,20 +297,25 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         !drive.is_in_its_map(self.position)
     }
 
-    /// Supervises the location while the core runs. `silences` is shared by the node. `patience` is
+    /// Supervises the location while the core runs. `stalls` is shared by the node. `grace_period` is
     /// the grace period after start-up in which an empty location may still be mounted and damage
     /// may prove transient.
-    pub async fn watch(self: Rc<Self>, store: Store, patience: Duration, silences: StallDetector) {
+    pub async fn watch(
+        self: Rc<Self>,
+        store: Store,
+        grace_period: Duration,
+        stalls: StallDetector,
+    ) {
         self.runtime.spawn(self.clone().guard_against_rollback(store.clone()));
         loop {
             self.runtime.sleep(DRIVE_CHECK_INTERVAL).await;
             self.report_corrupt_shards(&store);
-            self.repair_index(&store, patience).await;
+            self.repair_index(&store, grace_period).await;
             match self.drive() {
-                Some(drive) => self.watch_open(&drive, &store, patience, &silences).await,
+                Some(drive) => self.watch_open(&drive, &store, grace_period, &stalls).await,
                 None => {
-                    silences.leave(self.seat());
-                    self.watch_down(&store, patience).await;
+                    stalls.leave(self.seat());
+                    self.watch_down(&store, grace_period).await;
                 }
             }
         }
@@ -324,12 +329,12 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         self: &Rc<Self>,
         drive: &Rc<Drive<R, B::Storage>>,
         store: &Store,
-        patience: Duration,
-        silences: &StallDetector,
+        grace_period: Duration,
+        stalls: &StallDetector,
     ) {
         self.write_format_notice(drive);
-        match self.probe(drive, silences).await {
-            Ok(()) if drive.damaged().is_some() => self.recover_damaged(drive, store, patience),
+        match self.probe(drive, stalls).await {
+            Ok(()) if drive.damaged().is_some() => self.recover_damaged(drive, store, grace_period),
             Ok(()) if self.rollback.is_out_of_date() => {
                 if let Err(reason) = self.demote(drive, store).await {
                     self.warn_not_demoted(reason);
@@ -338,32 +343,32 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             Ok(()) if self.rollback.is_unchecked() || self.rollback.has_diverged() => {}
             Ok(()) if self.is_candidate(drive) => {
                 if let Err(error) = self.join(drive.id(), store).await {
-                    tracing::warn!(drive = self.bay.name(), %error, "drive cannot join its set yet");
+                    tracing::warn!(drive = self.location.name(), %error, "drive cannot join its set yet");
                 }
             }
             Ok(()) => self.promote_learner(drive, store),
             Err(reason) => {
-                silences.leave(self.seat());
+                stalls.leave(self.seat());
                 self.fence(drive, &reason);
             }
         }
     }
 
-    /// Looks whether the drive is there and answers.
+    /// Checks that the drive is present and responds.
     async fn probe(
         &self,
         drive: &Rc<Drive<R, B::Storage>>,
-        silences: &StallDetector,
+        stalls: &StallDetector,
     ) -> Result<(), String> {
         let mut probe = std::pin::pin!(drive.probe());
         loop {
             let slept = self.runtime.now();
             let nap = std::pin::pin!(self.runtime.sleep(RESPONSE_POLL_STEP));
             if let Either::Left((probed, _)) = select(probe.as_mut(), nap).await {
-                let silent = silences.ended(self.seat(), self.runtime.now());
+                let silent = stalls.ended(self.seat(), self.runtime.now());
                 if let Some(silent) = silent.filter(|_| probed.is_ok()) {
                     tracing::warn!(
-                        drive = self.bay.name(),
+                        drive = self.location.name(),
                         set = self.set.0,
                         silent_ms = silent.as_millis() as u64,
                         "several drives responded slowly; a shared controller or volume may be \
@@ -372,11 +377,11 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 }
                 return probed.map_err(|error| error.to_string());
             }
-            if silences.goes_on(self.seat(), slept, self.runtime.now()) {
+            if stalls.goes_on(self.seat(), slept, self.runtime.now()) {
                 break;
             }
         }
-        silences.leave(self.seat());
+        stalls.leave(self.seat());
         self.wait_out(drive, probe).await
     }
 
@@ -396,9 +401,9 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             drive.is_untouched().await
         });
         *self.state.borrow_mut() = State::Silent(drive.clone());
-        self.meter.fell_silent();
-        self.tell_fenced(SILENT);
-        for _ in 0..NAPS_KEPT {
+        self.meter.count_timeout();
+        self.log_fenced(SILENT);
+        for _ in 0..POLLS_KEPT {
             let nap = std::pin::pin!(self.runtime.sleep(RESPONSE_POLL_STEP));
             let Either::Left((answered, _)) = select(answer.as_mut(), nap).await else { continue };
             if !answered.map_err(|error| error.to_string())? {
@@ -408,7 +413,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 break;
             }
             *self.state.borrow_mut() = State::Open(drive.clone());
-            tracing::info!(drive = self.bay.name(), set = self.set.0, "drive is back online");
+            tracing::info!(drive = self.location.name(), set = self.set.0, "drive is back online");
             return Ok(());
         }
         Err(SILENT.to_owned())
@@ -425,7 +430,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     fn fence(&self, drive: &Rc<Drive<R, B::Storage>>, reason: &str) {
         let was_open = matches!(&*self.state.borrow(), State::Open(_));
         if self.retire(drive, reason) && was_open {
-            self.tell_fenced(reason);
+            self.log_fenced(reason);
         }
     }
 
@@ -439,9 +444,9 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         is_here
     }
 
-    fn tell_fenced(&self, reason: &str) {
+    fn log_fenced(&self, reason: &str) {
         tracing::error!(
-            drive = self.bay.name(),
+            drive = self.location.name(),
             set = self.set.0,
             position = self.position.0,
             reason,
@@ -449,8 +454,8 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         );
     }
 
-    async fn watch_down(&self, store: &Store, patience: Duration) {
-        let found = self.bay.look().await;
+    async fn watch_down(&self, store: &Store, grace_period: Duration) {
+        let found = self.location.look().await;
         let now = self.runtime.now();
         let since = self.empty_since.get().filter(|_| found == LocationContents::Blank);
         self.empty_since.set((found == LocationContents::Blank).then(|| since.unwrap_or(now)));
@@ -459,7 +464,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             LocationContents::Ours(identity) => self.take_back(&identity, store).await,
             LocationContents::Blank => {
                 let empty_for = since.map_or(Duration::ZERO, |since| now.since(since));
-                self.format_replacement(empty_for, patience, store).await
+                self.format_replacement(empty_for, grace_period, store).await
             }
             LocationContents::Unreached => unreachable!("a bay looks at what is here"),
         };
@@ -475,7 +480,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             return;
         }
         tracing::warn!(
-            drive = self.bay.name(),
+            drive = self.location.name(),
             set = self.set.0,
             position = self.position.0,
             reason,

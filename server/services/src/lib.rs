@@ -1,4 +1,7 @@
 //! Lifecycle expiry, tiering, bucket replication and site replication.
+//!
+//! [`lifecycle`], [`replication`] and [`sites`] each start one [`basalt_cluster::runner::Worker`].
+//! Replication, site sync and [`tiers`] reach other servers through [`remote`].
 
 pub mod lifecycle;
 pub mod remote;

@@ -125,7 +125,7 @@ impl Lifecycle {
 
 /// Returns a pass for each bucket that has rules, if this node owns the work.
 async fn refresh_passes(store: &Store, context: &Context, mut under_way: Passes) -> Passes {
-    // That the first set cannot be read is logged by who watches its drives.
+    // The health monitor already logs that the first set is unreadable.
     let buckets = store.buckets().list().await.unwrap_or_default();
     let ruled: Vec<_> =
         buckets.into_iter().filter_map(|bucket| Some((bucket.name, bucket.rules?))).collect();

@@ -36,10 +36,10 @@ use addressing::Address;
 pub(super) use addressing::region_of_location;
 
 /// For an answer, and for the next bytes of a body to be taken.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// For an answer that a target may have to work for: after a long body, or to a completion or a copy.
-const LONG_PATIENCE: Duration = Duration::from_secs(120);
-const BODY_PATIENCE: Duration = Duration::from_secs(7 * 24 * 3600);
+const LONG_TIMEOUT: Duration = Duration::from_secs(120);
+const BODY_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 const RETRIES: Retries = Retries::new(5, Duration::from_secs(20));
 /// Errors that S3 asks clients to retry, also when their status is 200 or 400.
@@ -189,42 +189,49 @@ impl Remote<'_> {
         let (mut retries, is_idempotent) = (call.retries, call.is_idempotent);
         loop {
             let flow = open().await?;
-            let outcome = self.send(self.errand(call.clone(), flow.clone())?, is_idempotent).await;
+            let outcome =
+                self.send(self.outbound_request(call.clone(), flow.clone())?, is_idempotent).await;
             if let Some(fault) = flow.and_then(|flow| flow.fault().map(RemoteError::own)) {
                 return Err(fault);
             }
-            let trouble = match &outcome {
+            let remote_error = match &outcome {
                 Ok(answer) => match RemoteError::of_answer(answer) {
-                    Some(trouble) => trouble,
+                    Some(remote_error) => remote_error,
                     None => return Ok(answer.clone()),
                 },
                 Err(fault) => RemoteError::of_target(&fault.reason),
             };
             let may_retry = is_transient(&outcome, is_idempotent)
-                || (is_idempotent && TRANSIENT_CODES.contains(&trouble.code.as_str()));
+                || (is_idempotent && TRANSIENT_CODES.contains(&remote_error.code.as_str()));
             let runtime = &self.client.runtime;
             if !may_retry || !retries.wait(runtime, outcome.as_ref().ok()).await {
-                return Err(trouble);
+                return Err(remote_error);
             }
         }
     }
 
     /// One attempt.
-    async fn send(&self, errand: OutboundRequest, is_idempotent: bool) -> Result<Response, Fault> {
-        let (flow, runtime) = (errand.flow.clone(), &self.client.runtime);
+    async fn send(
+        &self,
+        outbound_request: OutboundRequest,
+        is_idempotent: bool,
+    ) -> Result<Response, Fault> {
+        let (flow, runtime) = (outbound_request.flow.clone(), &self.client.runtime);
         let stall = async {
             let Some(flow) = &flow else { return std::future::pending().await };
             loop {
                 let before = flow.left();
-                runtime.sleep(if before == 0 { LONG_PATIENCE } else { PATIENCE }).await;
+                runtime.sleep(if before == 0 { LONG_TIMEOUT } else { TIMEOUT }).await;
                 if flow.left() == before {
                     return;
                 }
             }
         };
-        let (route, bytes_max) =
-            (Route { scope: outbound::Scope::Any, is_idempotent }, errand.answer_bytes_max);
-        match select(self.client.errands.send(errand, route), pin!(stall)).await {
+        let (route, bytes_max) = (
+            Route { scope: outbound::Scope::Any, is_idempotent },
+            outbound_request.answer_bytes_max,
+        );
+        match select(self.client.errands.send(outbound_request, route), pin!(stall)).await {
             Either::Left((answer, _)) => within_limit(answer?, bytes_max),
             Either::Right(_) => Err(Fault::new(
                 Cause::Final,
@@ -233,7 +240,7 @@ impl Remote<'_> {
         }
     }
 
-    fn errand(
+    fn outbound_request(
         &self,
         mut call: RemoteCall,
         flow: Option<StreamingBody>,
@@ -278,9 +285,9 @@ impl Remote<'_> {
             );
         }
         let patience = match flow {
-            Some(_) => BODY_PATIENCE,
-            None if writes || answer_bytes_max > ANSWER_BYTES_MAX => LONG_PATIENCE,
-            None => PATIENCE,
+            Some(_) => BODY_TIMEOUT,
+            None if writes || answer_bytes_max > ANSWER_BYTES_MAX => LONG_TIMEOUT,
+            None => TIMEOUT,
         };
         Ok(OutboundRequest { method, to, headers, body, flow, answer_bytes_max, patience })
     }

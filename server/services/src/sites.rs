@@ -60,8 +60,10 @@ impl SiteReplicator {
     ) -> Result<S3Response, S3Error> {
         let told = match call {
             Call::Add => self.add_sites(query, body).await?.to_string(),
-            Call::Info => status::info(self.league().await?.as_ref()).to_string(),
-            Call::Status => status::status(self.league().await?.as_ref(), query).await?.to_string(),
+            Call::Info => status::info(self.site_group().await?.as_ref()).to_string(),
+            Call::Status => {
+                status::status(self.site_group().await?.as_ref(), query).await?.to_string()
+            }
             Call::Remove => self.remove_sites(body).await?.to_string(),
             Call::Introduce => self.introduce().await?,
             Call::Invite => self.follow_invitation(body).await.map(|()| "{}".to_owned())?,
@@ -70,20 +72,20 @@ impl SiteReplicator {
         Ok(response::json(told))
     }
 
-    async fn league(&self) -> Result<Option<SiteGroup<'_>>, S3Error> {
+    async fn site_group(&self) -> Result<Option<SiteGroup<'_>>, S3Error> {
         match self.replication.membership().await?.filter(|own| !own.has_left) {
-            Some(own) => self.league_of(own).await.map(Some),
+            Some(own) => self.site_group_of(own).await.map(Some),
             None => Ok(None),
         }
     }
 
-    async fn league_of(&self, own: Membership) -> Result<SiteGroup<'_>, S3Error> {
+    async fn site_group_of(&self, own: Membership) -> Result<SiteGroup<'_>, S3Error> {
         let kept = self.identities.list_decrypted::<Site>().await?.into_iter();
         let others = kept.filter(|(ticket, _)| !own.has_left && !own.removed.contains(ticket));
         Ok(SiteGroup { server: self, others: others.collect(), own })
     }
 
-    async fn change_kept<T: IamRecord>(
+    async fn update_record<T: IamRecord>(
         &self,
         name: &str,
         change: impl FnMut(Option<T>) -> Result<Option<T>, S3Error>,

@@ -42,8 +42,8 @@ impl Tiers {
             return Err(AdminError::from(Reason::TierExists).into());
         }
         match self.check_tier(&tier).await {
-            Err(trouble) if tier.region.is_empty() && !trouble.region.is_empty() => {
-                tier.region = trouble.region;
+            Err(remote_error) if tier.region.is_empty() && !remote_error.region.is_empty() => {
+                tier.region = remote_error.region;
                 self.check_tier(&tier).await
             }
             checked => checked,
@@ -103,14 +103,16 @@ impl Tiers {
                 let made = match trip {
                     TierRequest::Check => server.check_tier(&tier).await.map(|()| Bytes::new()),
                     TierRequest::Send { name, bytes, md5 } => {
-                        server.send_parcel(&tier, &name, bytes, md5).await
+                        server.send_chunk(&tier, &name, bytes, md5).await
                     }
                     TierRequest::Fetch { name, span } => {
-                        server.fetch_parcel(&tier, &name, span).await
+                        server.fetch_chunk(&tier, &name, span).await
                     }
-                    TierRequest::Remove { name } => server.remove_parcel(&tier, &name).await,
+                    TierRequest::Remove { name } => server.remove_chunk(&tier, &name).await,
                 };
-                made.map_err(|trouble| format!("{}/{}: {trouble}", tier.endpoint, tier.bucket))
+                made.map_err(|remote_error| {
+                    format!("{}/{}: {remote_error}", tier.endpoint, tier.bucket)
+                })
             };
             carry.boxed_local()
         })
@@ -118,10 +120,10 @@ impl Tiers {
 
     pub async fn check_tier(&self, tier: &Tier) -> Result<(), RemoteError> {
         let name = format!("probe-{:032x}", self.store.runtime().random_u128());
-        self.send_parcel(tier, &name, Bytes::from_static(PROBE), Md5::digest(PROBE).into()).await?;
+        self.send_chunk(tier, &name, Bytes::from_static(PROBE), Md5::digest(PROBE).into()).await?;
         let fetched =
-            self.fetch_parcel(tier, &name, Span { start: 1, end: PROBE.len() as u64 }).await;
-        let removed = self.remove_parcel(tier, &name).await;
+            self.fetch_chunk(tier, &name, Span { start: 1, end: PROBE.len() as u64 }).await;
+        let removed = self.remove_chunk(tier, &name).await;
         match fetched? == PROBE[1..] {
             true => removed.map(drop),
             false => Err(RemoteError::own(
@@ -130,7 +132,7 @@ impl Tiers {
         }
     }
 
-    async fn send_parcel(
+    async fn send_chunk(
         &self,
         tier: &Tier,
         name: &str,
@@ -146,21 +148,16 @@ impl Tiers {
         self.ask_tier(tier, call).await
     }
 
-    async fn fetch_parcel(
-        &self,
-        tier: &Tier,
-        name: &str,
-        span: Span,
-    ) -> Result<Bytes, RemoteError> {
+    async fn fetch_chunk(&self, tier: &Tier, name: &str, span: Span) -> Result<Bytes, RemoteError> {
         let mut call = call(Method::GET, tier, name);
         call.set("range", &format!("bytes={}-{}", span.start, span.end - 1))?;
         call.answer_bytes_max += (span.end - span.start) as usize;
         self.ask_tier(tier, call).await
     }
 
-    async fn remove_parcel(&self, tier: &Tier, name: &str) -> Result<Bytes, RemoteError> {
+    async fn remove_chunk(&self, tier: &Tier, name: &str) -> Result<Bytes, RemoteError> {
         match self.ask_tier(tier, call(Method::DELETE, tier, name)).await {
-            Err(trouble) if trouble.code == "NoSuchKey" => Ok(Bytes::new()),
+            Err(remote_error) if remote_error.code == "NoSuchKey" => Ok(Bytes::new()),
             removed => removed,
         }
     }
@@ -178,13 +175,13 @@ fn call(method: Method, tier: &Tier, name: &str) -> RemoteCall {
     RemoteCall::of_object(method, &key.into(), String::new())
 }
 
-pub fn refusal(trouble: RemoteError) -> AdminError {
-    let reason = match trouble.code.as_str() {
+pub fn refusal(remote_error: RemoteError) -> AdminError {
+    let reason = match remote_error.code.as_str() {
         "NoSuchBucket" => Reason::TierBucketMissing,
         "AccessDenied" | "InvalidAccessKeyId" | "SignatureDoesNotMatch" => {
             Reason::TierCredentialsInvalid
         }
         _ => Reason::TierInvalid,
     };
-    AdminError::because(reason, trouble)
+    AdminError::because(reason, remote_error)
 }

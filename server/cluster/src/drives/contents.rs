@@ -123,7 +123,7 @@ impl<'a> Contents<'a> {
         }
     }
 
-    /// Other errors are told by whoever opens it.
+    /// Other errors are reported when it is opened.
     fn check_access(&self, path: &Path, access: Access) -> Result<(), Fault> {
         if accessat(CWD, path, access, AtFlags::EACCESS) != Err(Errno::ACCESS) {
             return Ok(());

@@ -26,7 +26,7 @@ pub const REPLACE_MARKER_BLOCK: BlockIndex = BlockIndex(1);
 const REPLACE_MARKER: &[u8] = b"Basalt: the drive that stood here is gone for good.\n";
 
 const LENGTH_MIN: BlockCount = BlockCount(64 << 20 >> 12);
-/// Read at each end: labels of file systems, volumes and arrays stand there.
+/// Read at each end, where file systems, volumes and arrays keep their labels.
 const END: BlockCount = BlockCount(4 << 20 >> 12);
 /// Read in between, within a second on a hard disk.
 const SAMPLES: u64 = 64;
@@ -53,7 +53,7 @@ pub fn is_device_path(path: &Path) -> bool {
     }
 }
 
-/// Whether the name stands in /dev, which is memory, and not in a file system that is mounted below it.
+/// Whether the path is in /dev itself, which is in memory, and not in a file system mounted below it.
 pub fn is_among_devices(path: &Path) -> bool {
     let file_system = |path: &Path| fs::metadata(path).map(|found| found.dev()).ok();
     let nearest = path.ancestors().skip(1).find_map(|above| fs::canonicalize(above).ok());

@@ -27,7 +27,7 @@ use crate::supervisor::DriveLocation;
 pub(crate) const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
 pub(crate) const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A path that does not answer within this has no drive that could be used.
-const SEARCH_PATIENCE: Duration = Duration::from_secs(5);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct LocalDriveLocation {
     runtime: GlommioRuntime,
@@ -36,7 +36,7 @@ pub struct LocalDriveLocation {
     lock: RefCell<Option<File>>,
     /// The drive that was opened here last had a file system of its own.
     was_mounted: Cell<bool>,
-    /// The other path at which this seat's drive was last found.
+    /// The other path at which this position's drive was last found.
     moved_to: RefCell<Option<PathBuf>>,
 }
 
@@ -89,9 +89,8 @@ impl LocalDriveLocation {
         let find_at = async |path: &PathBuf| {
             let (label, at) = (label.clone(), path.clone());
             let read = std::pin::pin!(self.runtime.spawn_blocking(move || label.is_at(&at)));
-            let patience = std::pin::pin!(self.runtime.sleep(SEARCH_PATIENCE));
-            matches!(select(read, patience).await, Either::Left((Ok(true), _)))
-                .then(|| path.clone())
+            let timeout = std::pin::pin!(self.runtime.sleep(SEARCH_TIMEOUT));
+            matches!(select(read, timeout).await, Either::Left((Ok(true), _))).then(|| path.clone())
         };
         // This is asked every second while the drive is elsewhere: the other paths are not read each time.
         let mut found = match self.moved_to.take() {
@@ -144,7 +143,7 @@ impl LocalDriveLocation {
         self.open_once_free(&self.place.path.join(DATA_FILE), hangs).await
     }
 
-    /// What the device holds is looked at again once nobody else can change it.
+    /// The device is examined again once it is locked.
     async fn open_device(&self) -> Result<DriveStorage, Error> {
         self.lock.borrow_mut().take();
         let storage = self.open_once_free(&self.place.path, device::in_use()).await?;

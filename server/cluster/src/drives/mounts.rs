@@ -121,7 +121,7 @@ fn mount_points(list: &[u8]) -> Vec<PathBuf> {
     mounted.collect()
 }
 
-/// Spaces and the like stand there as a backslash and three octal digits.
+/// The list escapes spaces and similar characters as a backslash and three octal digits.
 fn unescape(field: &[u8]) -> PathBuf {
     let (mut bytes, mut rest) = (Vec::with_capacity(field.len()), field);
     while let [first, after @ ..] = rest {

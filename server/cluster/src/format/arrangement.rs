@@ -17,7 +17,7 @@ pub type SetPosition = (SetIndex, DriveIndex);
 pub struct Move {
     pub from: SetPosition,
     pub to: SetPosition,
-    /// The path has that seat's drive. Otherwise it takes a seat that is left over.
+    /// The path has that position's drive. Otherwise it takes an unclaimed position.
     pub has_drive: bool,
 }
 
@@ -46,7 +46,7 @@ pub fn moves(found: &[Vec<LocationContents>]) -> Vec<Move> {
         .map(|(from, identity)| (*from, (identity.set, identity.position), identity))
         .filter(|(from, to, _)| seats.contains(from) && seats.contains(to))
         .collect();
-    // Of two drives for one seat, the one that the newest map names wins; of two copies the newer, then the one in place.
+    // Of two drives for one position, the one that the newest map names wins; of two copies the newer, then the one in place.
     claims.sort_by_key(|(from, to, identity)| {
         let is_named = is_member(identity, newest_map(found, identity.set, identity.deployment));
         (identity.is_of_formed_set(), is_named, identity.map.epoch, from == to)
@@ -66,7 +66,7 @@ pub fn moves(found: &[Vec<LocationContents>]) -> Vec<Move> {
     moves
 }
 
-/// The drives of the deployment that has most of them here, each with its seat on the command line.
+/// The drives of the deployment that has most of them here, each with its position on the command line.
 fn of_main_deployment(found: &[Vec<LocationContents>]) -> Vec<(SetPosition, &Identity)> {
     let mut counts: BTreeMap<DeploymentId, usize> = BTreeMap::new();
     for (_, _, identity) in identities(found) {

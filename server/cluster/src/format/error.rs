@@ -72,7 +72,7 @@ pub enum BootstrapWait {
     },
     /// Every drive is there, and the first node has to form the sets.
     Founder(FormatReason),
-    /// Too few drives of the set have shown who they are, and these nodes have not answered.
+    /// Too few drives of the set are identified, and these nodes have not responded.
     Identities { set: SetIndex, shown: usize, needed: usize, nodes: Vec<NodeIndex> },
 }
 

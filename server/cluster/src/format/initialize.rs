@@ -34,7 +34,7 @@ enum Stage {
     Idle,
     /// An order to format may come.
     Asked(BootstrapRound),
-    /// Drives are being formatted or marked; nobody may look at them.
+    /// Drives are being formatted or marked, and must not be examined.
     Busy(BootstrapRound),
     /// All new drives of this node are formatted; an order to mark may come.
     Formatted(BootstrapRound),
@@ -167,7 +167,7 @@ mod tests {
         assert_eq!(ground.format(1, &BLANK), Err(BootstrapRejection::Stale));
         ground.format(2, &BLANK).expect("it was asked last");
         ground.formatted(2, true);
-        // What stands there was told once more, as forming: the former attempt must not be finished.
+        // The location was reported again as being formatted, so the earlier attempt must not finish.
         ground.question(BOOTSTRAP_COORDINATOR, 3).expect("not busy");
         assert_eq!(ground.mark(2), Err(BootstrapRejection::Stale));
         assert_eq!(BootstrapState::default().format(2, &BLANK), Err(BootstrapRejection::Stale));

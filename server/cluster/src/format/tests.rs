@@ -84,7 +84,7 @@ fn a_drive_that_the_newest_map_does_not_name_joins() {
     let open = |id| Step::Open(DriveId(id));
     assert_eq!(plan.steps, [[open(1), Step::Join, open(3), open(4)]]);
     assert_eq!(plan.maps[0].epoch, Epoch(3));
-    // It was replaced: it cannot tell what was decided since.
+    // A replaced drive does not know what was decided since.
     let found = vec![
         LocationContents::Ours(newer),
         ours(1, false),

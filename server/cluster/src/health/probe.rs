@@ -20,7 +20,7 @@ use crate::layout::DeploymentInventory;
 use crate::supervisor::liveness;
 
 /// How long drives may take to answer: a second in which the core listens.
-const PATIENCE_NAPS: u32 = 4;
+const TIMEOUT_POLLS: u32 = 4;
 
 /// The drives of a set as they are now, without regard to objects pending heal.
 pub(super) async fn drives(store: &Store, places: &DeploymentInventory, set: SetIndex) -> SetState {
@@ -53,7 +53,7 @@ pub(super) async fn drives(store: &Store, places: &DeploymentInventory, set: Set
             }
         }
     };
-    within_patience(store.runtime(), join(collect_statuses, collect_probes)).await;
+    with_timeout(store.runtime(), join(collect_statuses, collect_probes)).await;
     if all.len() == 1 && answers.failing == all {
         let mut digest = ask(Request::Digest { key: map_key(set), payload: false });
         let collect_digest = async {
@@ -61,7 +61,7 @@ pub(super) async fn drives(store: &Store, places: &DeploymentInventory, set: Set
                 answers.read_only.insert(drive);
             }
         };
-        within_patience(store.runtime(), collect_digest).await;
+        with_timeout(store.runtime(), collect_digest).await;
     }
     let parity = usize::from(places.parity(usize::from(set.0)).standard);
     SetState::new(set, parity, &store.sets().map(set), answers)
@@ -80,7 +80,7 @@ pub(super) async fn look(
     if backlog.see_drives(state.voting() == all.len(), most > 0, clock.now()) {
         let sample = match most > UNSETTLED_MAX as u64 {
             true => Some(Unsettled::TooMany),
-            false => within_patience(clock, store.inspector().unsettled(set, all)).await,
+            false => with_timeout(clock, store.inspector().unsettled(set, all)).await,
         };
         backlog.see_sample(sample.unwrap_or(Unsettled::NoAnswer), clock.now());
     }
@@ -88,8 +88,8 @@ pub(super) async fn look(
     state
 }
 
-async fn within_patience<T>(clock: &impl Runtime, work: impl Future<Output = T>) -> Option<T> {
-    match select(pin!(work), pin!(liveness::sleep_in_steps(clock, PATIENCE_NAPS))).await {
+async fn with_timeout<T>(clock: &impl Runtime, work: impl Future<Output = T>) -> Option<T> {
+    match select(pin!(work), pin!(liveness::sleep_in_steps(clock, TIMEOUT_POLLS))).await {
         Either::Left((done, _)) => Some(done),
         Either::Right(_) => None,
     }

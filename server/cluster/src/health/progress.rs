@@ -46,8 +46,8 @@ impl Progress {
         Self { done, all, done_before: done, took: Duration::ZERO, since }
     }
 
-    /// A look later. Where much less is done than before, it has begun anew.
-    fn go_on(self, done: u64, all: u64, elapsed: Duration, now: WallMs) -> Self {
+    /// Adds a sample. A large drop in `done` means that a new pass has started.
+    fn advance(self, done: u64, all: u64, elapsed: Duration, now: WallMs) -> Self {
         if done < self.done_before || done < self.done / 2 {
             return Self::begin(done, all, now);
         }
@@ -91,14 +91,14 @@ pub(crate) fn update_progress(
     let whole = full_bytes(set);
     for (position, status) in &set.drives {
         let before = works.get(position).filter(|work| work.drive == status.drive);
-        let go_on = |before: Option<Progress>, done, all| match before {
-            Some(progress) => progress.go_on(done, all, elapsed, now),
+        let advance = |before: Option<Progress>, done, all| match before {
+            Some(progress) => progress.advance(done, all, elapsed, now),
             None => Progress::begin(done, all, now),
         };
         let scrub =
-            go_on(before.map(|work| work.scrub), status.scrubbed_bytes, status.payload_bytes);
+            advance(before.map(|work| work.scrub), status.scrubbed_bytes, status.payload_bytes);
         let fill = (set.drive_state(*position) == DriveState::Healing).then(|| {
-            go_on(before.and_then(|work| work.fill), status.payload_bytes.min(whole), whole)
+            advance(before.and_then(|work| work.fill), status.payload_bytes.min(whole), whole)
         });
         works.insert(*position, DriveProgress { drive: status.drive, scrub, fill });
     }
@@ -181,7 +181,7 @@ mod tests {
         let mut progress = Progress::begin(0, 100, WallMs(0));
         let mut told = 0;
         for _ in 0..180 {
-            progress = progress.go_on(1, 100, SECOND, WallMs(0));
+            progress = progress.advance(1, 100, SECOND, WallMs(0));
             told += u32::from(progress.is_due(FILL_REPORT, SECOND));
         }
         assert_eq!(told, 3);

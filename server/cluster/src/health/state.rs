@@ -115,7 +115,7 @@ pub struct SetState {
 }
 
 impl SetState {
-    /// `known` is the map of the core that looks, which may be older than those of the drives.
+    /// `known` is the probing core's map, which may be older than those of the drives.
     pub fn new(set: SetIndex, parity: usize, known: &SetMap, answers: Answers) -> Self {
         let Answers { mut statuses, serving, refusing, failing, read_only } = answers;
         statuses.sort_by_key(|(drive, _)| *drive);

@@ -19,7 +19,7 @@ pub struct Cluster {
     pub this: NodeIndex,
     /// Of the messages between nodes. No option sets them.
     pub versions: Versions,
-    /// Equal on nodes that agree on every seat and on the parity of what they write.
+    /// Equal on nodes that agree on every drive position and on parity.
     pub topology_hash: [u8; 32],
     /// What nodes have in common that others lack: derived from the root user's keys.
     pub peer_key: [u8; 32],

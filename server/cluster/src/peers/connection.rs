@@ -28,10 +28,10 @@ use super::config::Cluster;
 /// How long one address of a node may take to accept a connection.
 const CONNECT: Duration = Duration::from_secs(1);
 /// How long a connection may stay without a byte until it is known whose it is.
-const FIRST_WORD: Duration = Duration::from_secs(30);
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Taken off a connection to find that out.
 const FIRST_BYTES: usize = 4096;
-/// Bytes that a peer may have sent on one lane and not have had answered.
+/// Unanswered bytes that a peer may have in flight on one connection.
 const CREDIT_BYTES: (u64, u64) = (4 << 20, 32 << 20);
 
 /// This node's identity for the peer handshake.
@@ -99,7 +99,7 @@ impl Caller {
         let mut first = vec![0; FIRST_BYTES];
         let count = {
             let reading = std::pin::pin!(stream.read(&mut first));
-            let limit = std::pin::pin!(runtime.sleep(FIRST_WORD));
+            let limit = std::pin::pin!(runtime.sleep(FIRST_BYTE_TIMEOUT));
             match select(reading, limit).await {
                 Either::Left((Ok(count), _)) => count,
                 Either::Left((Err(_), _)) | Either::Right(_) => 0,

@@ -13,7 +13,7 @@ use futures_util::future::{Either, join_all, select};
 use super::connection::NodePeers;
 
 /// How long a node may take to say how it is.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub struct Nodes {
@@ -60,7 +60,7 @@ impl Nodes {
     pub async fn order(&self, node: NodeIndex, order: &Call) -> Result<(), String> {
         let peers = self.peers.as_ref().ok_or("there is no other node")?;
         let answer = pin!(peers.call(node, order));
-        let limit = pin!(self.runtime.sleep(PATIENCE));
+        let limit = pin!(self.runtime.sleep(TIMEOUT));
         match select(answer, limit).await {
             Either::Left((Some(CallAnswer::Done), _)) => Ok(()),
             Either::Left((Some(CallAnswer::Refused(reason)), _)) => Err(reason),
@@ -72,7 +72,7 @@ impl Nodes {
     pub async fn told_by(&self, node: NodeIndex, topic: Topic, after: u64) -> Option<StreamBatch> {
         let call = Call::Tell { topic, after };
         let answer = pin!(self.peers.as_ref()?.call(node, &call));
-        let limit = pin!(self.runtime.sleep(PATIENCE));
+        let limit = pin!(self.runtime.sleep(TIMEOUT));
         match select(answer, limit).await {
             Either::Left((Some(CallAnswer::Told(told)), _)) => Some(told),
             Either::Left(_) | Either::Right(_) => None,
@@ -98,7 +98,7 @@ impl Nodes {
         }
         let Some(peers) = &self.peers else { return NodeState::Away };
         let answer = pin!(peers.call(node, &Call::Describe));
-        let limit = pin!(self.runtime.sleep(PATIENCE));
+        let limit = pin!(self.runtime.sleep(TIMEOUT));
         match select(answer, limit).await {
             Either::Left((Some(CallAnswer::Description(of)), _)) => NodeState::Serving(of),
             Either::Left((Some(CallAnswer::Refused(_)), _)) => NodeState::Starting,

@@ -23,20 +23,20 @@ use super::{DriveLocation, DriveSupervisor};
 const READ_AGAIN_AFTER: Duration = Duration::from_secs(1);
 const READ_AGAIN_AFTER_MAX: Duration = Duration::from_secs(300);
 /// Between two lines about a salvage.
-const TELL_INTERVAL: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
-    /// Starts recovery of a damaged open drive, once per drive. The drive has `patience` to become
+    /// Starts recovery of a damaged open drive, once per drive. The drive has `grace_period` to become
     /// readable again.
     pub(super) fn recover_damaged(
         self: &Rc<Self>,
         drive: &Rc<Drive<R, B::Storage>>,
         store: &Store,
-        patience: Duration,
+        grace_period: Duration,
     ) {
         let same = Weak::ptr_eq(&self.read_again.borrow(), &Rc::downgrade(drive));
         let Some(damage) = drive.damaged().filter(|_| !same) else { return };
-        let (name, set) = (self.bay.name(), self.set.0);
+        let (name, set) = (self.location.name(), self.set.0);
         if drive.is_read_only() {
             tracing::error!(
                 drive = name,
@@ -57,30 +57,32 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                  {} s if all other drives of its set are healthy. If the drive is too full for \
                  a second index, put an empty drive in its place. Check the health of its \
                  device",
-                patience.as_secs()
+                grace_period.as_secs()
             );
         }
         self.read_again.replace(Rc::downgrade(drive));
-        let (host, drive, store) = (self.clone(), Rc::downgrade(drive), store.clone());
+        let (supervisor, drive, store) = (self.clone(), Rc::downgrade(drive), store.clone());
         self.runtime.spawn(async move {
-            let (mut rest, since) = (READ_AGAIN_AFTER, host.runtime.now());
+            let (mut rest, since) = (READ_AGAIN_AFTER, supervisor.runtime.now());
             loop {
-                host.runtime.sleep(rest).await;
-                let Some(drive) = drive.upgrade().filter(|drive| host.has(drive)) else { return };
+                supervisor.runtime.sleep(rest).await;
+                let Some(drive) = drive.upgrade().filter(|drive| supervisor.has(drive)) else {
+                    return;
+                };
                 if drive.is_readable_again().await {
                     tracing::info!(
-                        drive = host.bay.name(),
-                        set = host.set.0,
+                        drive = supervisor.location.name(),
+                        set = supervisor.set.0,
                         "damaged drive is fully readable again; reopening it"
                     );
-                    host.retire(&drive, "it is being reopened");
+                    supervisor.retire(&drive, "it is being reopened");
                     return;
                 }
-                if host.runtime.now().since(since) >= patience
+                if supervisor.runtime.now().since(since) >= grace_period
                     && drive.has_room_for_salvage().await
-                    && host.can_be_spared(&store).await
+                    && supervisor.can_be_spared(&store).await
                 {
-                    return host.retire_for_salvage(&drive);
+                    return supervisor.retire_for_salvage(&drive);
                 }
                 rest = (2 * rest).min(READ_AGAIN_AFTER_MAX);
             }
@@ -108,11 +110,11 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         if self.to_salvage.take() != Some(found) || !self.can_be_spared(store).await {
             return Ok(false);
         }
-        let (drive, set, began) = (self.bay.name(), self.set.0, self.runtime.now());
+        let (drive, set, began) = (self.location.name(), self.set.0, self.runtime.now());
         let told = Cell::new(began);
         let tell = |SalvageProgress { kept, of }| {
             let now = self.runtime.now();
-            if now.since(told.get()) >= TELL_INTERVAL {
+            if now.since(told.get()) >= LOG_INTERVAL {
                 told.set(now);
                 let per_second = kept / now.since(began).as_secs();
                 let seconds_left = of.saturating_sub(kept).checked_div(per_second);
@@ -127,7 +129,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 );
             }
         };
-        let (storage, id) = (self.bay.open().await?, DriveId(self.runtime.random_u128()));
+        let (storage, id) = (self.location.open().await?, DriveId(self.runtime.random_u128()));
         let spared = async || self.can_be_spared(store).await;
         let salvage = Drive::salvage(
             self.runtime.clone(),

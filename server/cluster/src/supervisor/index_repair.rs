@@ -60,12 +60,12 @@ enum Step {
 
 impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     /// Takes the next step, if one is due. The watch calls this, so that it does not open the drive during a rebuild.
-    pub(super) async fn repair_index(self: &Rc<Self>, store: &Store, patience: Duration) {
+    pub(super) async fn repair_index(self: &Rc<Self>, store: &Store, grace_period: Duration) {
         let repair = &self.index_repair;
         match repair.step.get() {
-            Step::Idle => return self.begin_check(store, patience),
+            Step::Idle => return self.begin_check(store, grace_period),
             Step::Checking => return,
-            Step::Rebuild => Box::pin(self.rebuild_index(store, patience)).await,
+            Step::Rebuild => Box::pin(self.rebuild_index(store, grace_period)).await,
             Step::Salvage => {
                 if let Some(drive) = self.drive().filter(|drive| drive.unreadable_pages() > 0) {
                     self.retire_for_salvage(&drive);
@@ -76,7 +76,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         repair.step.set(Step::Idle);
     }
 
-    fn begin_check(self: &Rc<Self>, store: &Store, patience: Duration) {
+    fn begin_check(self: &Rc<Self>, store: &Store, grace_period: Duration) {
         let repair = &self.index_repair;
         let Some(drive) = self.drive() else { return };
         let needs_verifying = repair.needs_verifying.take();
@@ -87,15 +87,15 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             return;
         }
         repair.step.set(Step::Checking);
-        let (host, store) = (self.clone(), store.clone());
+        let (supervisor, store) = (self.clone(), store.clone());
         self.runtime.spawn(async move {
             let mut step = Step::Idle;
             if !needs_verifying {
-                step = host.check_index(&drive, &store, patience).await;
+                step = supervisor.check_index(&drive, &store, grace_period).await;
             } else if let Err(error) = drive.verify_index().await {
-                tracing::debug!(drive = host.bay.name(), %error, "the index is still damaged");
+                tracing::debug!(drive = supervisor.location.name(), %error, "the index is still damaged");
             }
-            host.index_repair.step.set(step);
+            supervisor.index_repair.step.set(step);
         });
     }
 
@@ -104,10 +104,10 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         &self,
         drive: &Rc<Drive<R, B::Storage>>,
         store: &Store,
-        patience: Duration,
+        grace_period: Duration,
     ) -> Step {
         let Some(error) = drive.reread_index().await else { return Step::Idle };
-        let (name, set, now) = (self.bay.name(), self.set.0, self.runtime.now());
+        let (name, set, now) = (self.location.name(), self.set.0, self.runtime.now());
         let repair = &self.index_repair;
         let since = repair.since.get().unwrap_or_else(|| {
             tracing::error!(
@@ -125,14 +125,14 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         let others = OtherDrives::of(&store.membership(), self.set, self.position);
         // A salvage needs neither a write quorum of the present members nor a decision on each lost key.
         if repair.has_failed.get()
-            && now.since(since) >= patience
+            && now.since(since) >= grace_period
             && others.parity() > 0
             && drive.has_room_for_salvage().await
             && others.are_healthy().await
         {
             return Step::Salvage;
         }
-        match self.can_rebuild(drive, &others, patience).await {
+        match self.can_rebuild(drive, &others, grace_period).await {
             Ok(()) => Step::Rebuild,
             Err(error) => {
                 self.retry_later(&error, CHECK_AFTER_MAX);
@@ -146,7 +146,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         &self,
         drive: &Drive<R, B::Storage>,
         others: &OtherDrives,
-        patience: Duration,
+        grace_period: Duration,
     ) -> Result<(), Error> {
         let (lost, refuse) = (drive.lost_ranges(), |reason| Err(Error::Unavailable { reason }));
         if drive.keeps_legacy_format() || self.is_candidate(drive) {
@@ -160,7 +160,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         }
         if drive.damaged().is_none()
             && !others.allow_going_offline().await
-            && !others.need_a_learner(self.is_overdue(patience)).await
+            && !others.need_a_learner(self.is_overdue(grace_period)).await
         {
             return refuse("too many other drives of its set are offline or healing");
         }
@@ -170,8 +170,8 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         Ok(())
     }
 
-    fn is_overdue(&self, patience: Duration) -> bool {
-        self.index_repair.since.get().is_some_and(|it| self.runtime.now().since(it) >= patience)
+    fn is_overdue(&self, grace_period: Duration) -> bool {
+        self.index_repair.since.get().is_some_and(|it| self.runtime.now().since(it) >= grace_period)
     }
 
     fn retry_later(&self, error: &dyn std::fmt::Display, delay_max: Duration) {
@@ -182,7 +182,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         repair.not_before.set(self.runtime.now().plus(delay));
         if delay > before {
             tracing::warn!(
-                drive = self.bay.name(),
+                drive = self.location.name(),
                 set = self.set.0,
                 %error,
                 retry_s = delay.as_secs(),
@@ -192,13 +192,13 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         }
     }
 
-    async fn rebuild_index(&self, store: &Store, patience: Duration) {
+    async fn rebuild_index(&self, store: &Store, grace_period: Duration) {
         let Some(drive) = self.drive().filter(|drive| drive.unreadable_pages() > 0) else { return };
         let mut others = OtherDrives::of(&store.membership(), self.set, self.position);
         others.note_closed_buckets().await;
         let map = others.decide_newer_map().await;
         let is_needed_as_newcomer =
-            map.is_err() && others.need_a_learner(self.is_overdue(patience)).await;
+            map.is_err() && others.need_a_learner(self.is_overdue(grace_period)).await;
         if is_needed_as_newcomer {
             others.allow_giving_up_vote();
         }
@@ -225,14 +225,14 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             return;
         }
         let rebuild = async {
-            let (runtime, storage) = (self.runtime.clone(), self.bay.open().await?);
+            let (runtime, storage) = (self.runtime.clone(), self.location.open().await?);
             Drive::rebuild_index(runtime, storage, self.sizes.memory_bytes, &others).await
         };
         match rebuild.await {
             Ok(RebuildReport { lost_pages, has_new_id: true, .. }) => {
                 self.index_repair.reset();
                 tracing::info!(
-                    drive = self.bay.name(),
+                    drive = self.location.name(),
                     set = self.set.0,
                     lost_pages,
                     "the drive's index was rebuilt without its lost keys: the drive joins its set again and is healed"
@@ -241,7 +241,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             Ok(RebuildReport { lost_pages, keys, shards, .. }) => {
                 self.index_repair.reset();
                 tracing::info!(
-                    drive = self.bay.name(),
+                    drive = self.location.name(),
                     set = self.set.0,
                     lost_pages,
                     keys,
@@ -264,7 +264,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 self.index_repair.needs_verifying.set(true);
             }
         }
-        self.watch_down(store, patience).await;
+        self.watch_down(store, grace_period).await;
     }
 
     /// Closes the drive. It takes no request from the moment of the call. Returns whether it was still in use here.
@@ -274,13 +274,13 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         }
         *self.state.borrow_mut() = super::State::Down("its index is being rebuilt".to_owned());
         tracing::info!(
-            drive = self.bay.name(),
+            drive = self.location.name(),
             set = self.set.0,
             "drive goes offline to rebuild its index"
         );
         // Everything that it has acknowledged is in its journal.
         if let Err(error) = drive.close().await {
-            tracing::debug!(drive = self.bay.name(), %error, "drive was closed without a checkpoint");
+            tracing::debug!(drive = self.location.name(), %error, "drive was closed without a checkpoint");
         }
         true
     }

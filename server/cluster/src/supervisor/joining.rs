@@ -53,7 +53,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         }
         if map.drives[usize::from(self.position.0)].drive == identity.drive {
             self.open().await.map_err(|error| text(&error))?;
-            tracing::info!(drive = self.bay.name(), set = self.set.0, "drive is back online");
+            tracing::info!(drive = self.location.name(), set = self.set.0, "drive is back online");
             return Ok(());
         }
         // It says nothing by a map in which it still votes.
@@ -61,7 +61,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         self.join(identity.drive, store).await.map_err(|error| text(&error))
     }
 
-    /// Has a drive that was left behind forget its keys, and join: once it does not vote, and the others can tell all.
+    /// Makes an outdated drive drop its keys and rejoin, once it does not vote and the others have every key.
     async fn take_back_without_keys(&self, drive: DriveId, store: &Store) -> Result<(), String> {
         let text = |error: &dyn std::fmt::Display| {
             format!(
@@ -76,7 +76,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             return Err(text(&"too few other drives are current"));
         }
         tracing::warn!(
-            drive = self.bay.name(),
+            drive = self.location.name(),
             set = self.set.0,
             "drive is older than the last purge of deleted keys: it keeps its shards, and its \
              metadata is healed from the other drives"
@@ -102,7 +102,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     pub(super) async fn format_replacement(
         &self,
         empty_for: Duration,
-        patience: Duration,
+        grace_period: Duration,
         store: &Store,
     ) -> Result<(), String> {
         if store.sets().map(self.set).epoch == Epoch(0) {
@@ -110,13 +110,13 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         }
         let QuorumCount { missing, spare, deciding_without, majority_without } =
             store.membership().count_quorum(self.set).await;
-        let is_given_up = self.bay.is_given_up().await;
+        let is_given_up = self.location.is_given_up().await;
         let was_emptied = self.was_open.get();
         let vacancy = EmptyLocation {
             is_given_up,
             was_emptied,
             empty_for,
-            patience,
+            grace_period,
             missing,
             spare,
             deciding_without,
@@ -125,7 +125,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         if let Err(hesitation) = vacancy.is_free() {
             let mut reason = hesitation.to_string();
             if hesitation.may_be_overruled() && !is_given_up {
-                let command = format!("basalt replace {}", self.bay.name());
+                let command = format!("basalt replace {}", self.location.name());
                 reason += &format!(
                     ". If the previous drive is permanently lost, run on this machine: {command}"
                 );
@@ -155,7 +155,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     ) -> Result<(), basalt_store::Error> {
         store.sets().install(self.set, map).await?;
         tracing::info!(
-            drive = self.bay.name(),
+            drive = self.location.name(),
             set = self.set.0,
             position = self.position.0,
             "healing started; the drive counts towards quorum when it ends"
@@ -164,7 +164,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     }
 
     pub async fn format(&self, drive: DriveId, map: SetMap) -> Result<(), Error> {
-        let storage = self.bay.create().await?;
+        let storage = self.location.create().await?;
         let format = FormatOptions {
             drive,
             deployment: self.deployment,
@@ -192,25 +192,25 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             return;
         }
         self.comparing.set(true);
-        let (host, store) = (self.clone(), store.clone());
+        let (supervisor, store) = (self.clone(), store.clone());
         self.runtime.spawn(async move {
             let result = if behind {
-                store.sets().install(host.set, &map).await.map(drop)
+                store.sets().install(supervisor.set, &map).await.map(drop)
             } else {
-                host.compare_and_admit(&store).await
+                supervisor.compare_and_admit(&store).await
             };
             if let Err(error) = result {
-                tracing::warn!(drive = host.bay.name(), %error, "healing drive does not count towards quorum yet");
+                tracing::warn!(drive = supervisor.location.name(), %error, "healing drive does not count towards quorum yet");
             }
-            host.comparing.set(false);
+            supervisor.comparing.set(false);
         });
     }
 
     async fn compare_and_admit(&self, store: &Store) -> Result<(), basalt_store::Error> {
         let map = store.sets().map(self.set);
-        // What was decided before the newcomer's map was durable on W drives is what it may lack.
+        // The learner may lack anything decided before its map was durable on W drives.
         store.sets().install(self.set, &map).await?;
-        let (name, set) = (self.bay.name(), self.set.0);
+        let (name, set) = (self.location.name(), self.set.0);
         let compared = store.repair().compare(self.set, self.position).await?;
         if compared.lacking > 0 {
             tracing::info!(
@@ -223,7 +223,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         }
         store.membership().admit(self.set, self.position, &map.drives).await?;
         tracing::info!(
-            drive = self.bay.name(),
+            drive = self.location.name(),
             set,
             keys = compared.brought,
             "drive healed: it counts towards quorum again"

@@ -19,8 +19,8 @@ use basalt_engine::units::{DriveIndex, SetIndex};
 pub const DRIVE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between checks for a response.
 pub const RESPONSE_POLL_STEP: Duration = Duration::from_millis(250);
-/// A drive is dead after so long a silence, if it is `FACTOR` times as long as half of the others needed.
-const PATIENCE: Duration = Duration::from_secs(3);
+/// A drive is dead after this timeout, if that is also `FACTOR` times as long as half of the others needed.
+const TIMEOUT: Duration = Duration::from_secs(3);
 const FACTOR: u32 = 4;
 /// After this it is dead, however the others do.
 const SHARED_STALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -51,7 +51,7 @@ struct DriveStall {
 }
 
 impl DriveStall {
-    /// A drive whose core stands still is no proof that drives answer.
+    /// A drive on a stalled core is no evidence that drives respond.
     fn longest(&self, now: Moment) -> Duration {
         self.present.max(self.last).max(now.since(self.heard).saturating_sub(DRIVE_CHECK_INTERVAL))
     }
@@ -60,27 +60,27 @@ impl DriveStall {
 impl StallDetector {
     /// Records another step without a response, begun at `slept`. Returns whether the drive has
     /// timed out.
-    pub fn goes_on(&self, seat: SetPosition, slept: Moment, now: Moment) -> bool {
+    pub fn goes_on(&self, position: SetPosition, slept: Moment, now: Moment) -> bool {
         let mut drives = self.drives();
-        let silence = drives.entry(seat).or_default();
+        let silence = drives.entry(position).or_default();
         silence.present += now.since(slept).min(RESPONSE_POLL_STEP);
         let present = silence.present;
-        present >= patience(&drives, seat, now)
+        present >= timeout(&drives, position, now)
     }
 
     /// Records a response. Returns the delay if it was long enough that the drive could have timed
     /// out.
-    pub fn ended(&self, seat: SetPosition, now: Moment) -> Option<Duration> {
+    pub fn ended(&self, position: SetPosition, now: Moment) -> Option<Duration> {
         let mut drives = self.drives();
-        let silence = drives.entry(seat).or_default();
+        let silence = drives.entry(position).or_default();
         silence.heard = now;
         silence.last = std::mem::take(&mut silence.present);
-        (silence.last >= PATIENCE).then_some(silence.last)
+        (silence.last >= TIMEOUT).then_some(silence.last)
     }
 
     /// The drive is not used any more.
-    pub fn leave(&self, seat: SetPosition) {
-        self.drives().remove(&seat);
+    pub fn leave(&self, position: SetPosition) {
+        self.drives().remove(&position);
     }
 
     fn drives(&self) -> MutexGuard<'_, Drives> {
@@ -88,15 +88,15 @@ impl StallDetector {
     }
 }
 
-/// How long the drive at `seat` may be silent.
-fn patience(drives: &Drives, seat: SetPosition, now: Moment) -> Duration {
-    let others = drives.iter().filter(|(other, _)| **other != seat);
-    let is_alone = others.clone().all(|((set, _), _)| *set != seat.0);
-    let others = others.filter(|((set, _), _)| is_alone || *set == seat.0);
+/// The response timeout of the drive at `position`.
+fn timeout(drives: &Drives, position: SetPosition, now: Moment) -> Duration {
+    let others = drives.iter().filter(|(other, _)| **other != position);
+    let is_alone = others.clone().all(|((set, _), _)| *set != position.0);
+    let others = others.filter(|((set, _), _)| is_alone || *set == position.0);
     let mut others: Vec<Duration> = others.map(|(_, silence)| silence.longest(now)).collect();
     others.sort_unstable();
     match others.len().checked_sub(1) {
-        Some(last) => (others[last / 2] * FACTOR).clamp(PATIENCE, SHARED_STALL_TIMEOUT),
+        Some(last) => (others[last / 2] * FACTOR).clamp(TIMEOUT, SHARED_STALL_TIMEOUT),
         None => SHARED_STALL_TIMEOUT,
     }
 }
@@ -105,7 +105,7 @@ fn patience(drives: &Drives, seat: SetPosition, now: Moment) -> Duration {
 mod tests {
     use super::*;
 
-    fn seat(position: u8) -> SetPosition {
+    fn position(position: u8) -> SetPosition {
         (SetIndex(0), DriveIndex(position))
     }
 
@@ -115,32 +115,32 @@ mod tests {
 
     /// Drives that have all answered at once.
     fn well(drives: u8) -> StallDetector {
-        let silences = StallDetector::default();
+        let stalls = StallDetector::default();
         (0..drives).for_each(|drive| {
-            assert_eq!(silences.ended(seat(drive), after(RESPONSE_POLL_STEP)), None)
+            assert_eq!(stalls.ended(position(drive), after(RESPONSE_POLL_STEP)), None)
         });
-        silences
+        stalls
     }
 
     /// For how long these drives are silent, nap by nap, until the first of them is dead.
-    fn until_dead(silences: &StallDetector, silent: &[u8]) -> Duration {
+    fn until_dead(stalls: &StallDetector, silent: &[u8]) -> Duration {
         for naps in 1.. {
             let dead = silent.iter().filter(|drive| {
-                silences.goes_on(seat(**drive), Moment::default(), after(RESPONSE_POLL_STEP))
+                stalls.goes_on(position(**drive), Moment::default(), after(RESPONSE_POLL_STEP))
             });
             if dead.count() > 0 {
                 return RESPONSE_POLL_STEP * naps;
             }
         }
-        unreachable!("patience has an end")
+        unreachable!("the timeout is finite")
     }
 
     #[test]
     fn a_drive_that_alone_is_silent_is_soon_dead() {
         for drives in 2..=16 {
-            assert_eq!(until_dead(&well(drives), &[1]), PATIENCE, "{drives} drives");
+            assert_eq!(until_dead(&well(drives), &[1]), TIMEOUT, "{drives} drives");
         }
-        assert_eq!(until_dead(&well(4), &[1, 3]), PATIENCE);
+        assert_eq!(until_dead(&well(4), &[1, 3]), TIMEOUT);
     }
 
     #[test]
@@ -156,25 +156,25 @@ mod tests {
 
     #[test]
     fn other_sets_count_only_for_a_drive_that_has_none_of_its_own_beside_it() {
-        for (silent, patience) in [(&[0][..], PATIENCE), (&[0, 1, 2], SHARED_STALL_TIMEOUT)] {
-            let silences = well(silent.len() as u8);
+        for (silent, timeout) in [(&[0][..], TIMEOUT), (&[0, 1, 2], SHARED_STALL_TIMEOUT)] {
+            let stalls = well(silent.len() as u8);
             (0..8).for_each(|at| {
                 assert_eq!(
-                    silences.ended((SetIndex(1), DriveIndex(at)), after(RESPONSE_POLL_STEP)),
+                    stalls.ended((SetIndex(1), DriveIndex(at)), after(RESPONSE_POLL_STEP)),
                     None
                 )
             });
-            assert_eq!(until_dead(&silences, silent), patience);
+            assert_eq!(until_dead(&stalls, silent), timeout);
         }
     }
 
     #[test]
     fn who_answers_first_after_a_common_silence_condemns_nobody() {
-        let silences = well(4);
+        let stalls = well(4);
         for _ in 0..40 {
             (0..4).for_each(|drive| {
-                assert!(!silences.goes_on(
-                    seat(drive),
+                assert!(!stalls.goes_on(
+                    position(drive),
                     Moment::default(),
                     after(RESPONSE_POLL_STEP)
                 ))
@@ -182,43 +182,43 @@ mod tests {
         }
         for drive in 0..3 {
             assert_eq!(
-                silences.ended(seat(drive), after(RESPONSE_POLL_STEP)),
+                stalls.ended(position(drive), after(RESPONSE_POLL_STEP)),
                 Some(40 * RESPONSE_POLL_STEP)
             );
         }
-        assert!(!silences.goes_on(seat(3), Moment::default(), after(RESPONSE_POLL_STEP)));
+        assert!(!stalls.goes_on(position(3), Moment::default(), after(RESPONSE_POLL_STEP)));
         // They are well again, and it is not.
         for drive in 0..3 {
-            assert_eq!(silences.ended(seat(drive), after(RESPONSE_POLL_STEP)), None);
+            assert_eq!(stalls.ended(position(drive), after(RESPONSE_POLL_STEP)), None);
         }
-        assert!(silences.goes_on(seat(3), Moment::default(), after(RESPONSE_POLL_STEP)));
+        assert!(stalls.goes_on(position(3), Moment::default(), after(RESPONSE_POLL_STEP)));
     }
 
     #[test]
     fn a_core_that_stood_still_has_not_listened() {
-        let silences = well(4);
+        let stalls = well(4);
         let still = Duration::from_secs(20);
         for drive in [0, 1, 3] {
-            silences.ended(seat(drive), after(still));
+            stalls.ended(position(drive), after(still));
         }
-        for _ in 1..PATIENCE.as_millis() / RESPONSE_POLL_STEP.as_millis() {
+        for _ in 1..TIMEOUT.as_millis() / RESPONSE_POLL_STEP.as_millis() {
             assert!(
-                !silences.goes_on(seat(2), Moment::default(), after(still)),
+                !stalls.goes_on(position(2), Moment::default(), after(still)),
                 "an answer may have come meanwhile"
             );
         }
         assert!(
-            silences.goes_on(seat(2), Moment::default(), after(still)),
+            stalls.goes_on(position(2), Moment::default(), after(still)),
             "it did not come in any of these turns"
         );
     }
 
     #[test]
     fn drives_whose_cores_stand_still_condemn_nobody() {
-        let silences = well(3);
+        let stalls = well(3);
         let is_dead = |naps: &u32| {
-            silences.goes_on(
-                seat(0),
+            stalls.goes_on(
+                position(0),
                 after(RESPONSE_POLL_STEP * (naps - 1)),
                 after(RESPONSE_POLL_STEP * *naps),
             )
@@ -231,8 +231,8 @@ mod tests {
 
     #[test]
     fn who_has_left_is_no_company() {
-        let silences = well(2);
-        silences.leave(seat(1));
-        assert_eq!(until_dead(&silences, &[0]), SHARED_STALL_TIMEOUT);
+        let stalls = well(2);
+        stalls.leave(position(1));
+        assert_eq!(until_dead(&stalls, &[0]), SHARED_STALL_TIMEOUT);
     }
 }

@@ -96,7 +96,7 @@ impl Meter {
         reply
     }
 
-    pub(super) fn fell_silent(&self) {
+    pub(super) fn count_timeout(&self) {
         self.silences.update(|count| count + 1);
     }
 

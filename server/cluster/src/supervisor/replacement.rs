@@ -1,4 +1,4 @@
-//! Decides whether an empty location is formatted as a replacement drive. `basalt_server::node::drives::host` gathers
+//! Decides whether an empty location is formatted as a replacement drive. `basalt_server::node::drives::supervisor` gathers
 //! the facts and acts.
 //!
 //! An empty directory may be a new drive or a mount point that is mounted late. Healing onto the
@@ -15,13 +15,13 @@ pub const MOUNT_GRACE_PERIOD: Duration = Duration::from_secs(600);
 /// An empty drive location and the state of its erasure set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EmptyLocation {
-    /// The operator has said that the drive that stood here is gone for good.
+    /// The operator has declared this location's previous drive permanently lost.
     pub is_given_up: bool,
     /// A drive was in use here since the node started.
     pub was_emptied: bool,
     /// For how long this node has seen it empty, and for how long it has to be so after a start.
     pub empty_for: Duration,
-    pub patience: Duration,
+    pub grace_period: Duration,
     /// Drives of the set that are not there, or do not hold everything yet: this one as well.
     pub missing: usize,
     /// Drives that its objects can do without.
@@ -59,9 +59,9 @@ pub enum ReplacementBlocker {
     #[error(
         "it has been empty since the node started. If nothing is mounted there within {} \
          minutes, it is healed from the other drives",
-        .patience.as_secs().div_ceil(60)
+        .grace_period.as_secs().div_ceil(60)
     )]
-    MayBeMounted { patience: Duration },
+    MayBeMounted { grace_period: Duration },
 }
 
 impl ReplacementBlocker {
@@ -74,7 +74,7 @@ impl ReplacementBlocker {
 impl EmptyLocation {
     /// Checks whether the location may be formatted now.
     pub fn is_free(&self) -> Result<(), ReplacementBlocker> {
-        let Self { missing, spare, patience, .. } = *self;
+        let Self { missing, spare, grace_period, .. } = *self;
         if missing > self.deciding_without {
             return Err(ReplacementBlocker::NothingToFillFrom { missing });
         }
@@ -93,9 +93,9 @@ impl EmptyLocation {
         if missing > self.majority_without {
             return Err(ReplacementBlocker::NoMajority);
         }
-        match self.empty_for >= patience {
+        match self.empty_for >= grace_period {
             true => Ok(()),
-            false => Err(ReplacementBlocker::MayBeMounted { patience }),
+            false => Err(ReplacementBlocker::MayBeMounted { grace_period }),
         }
     }
 }
@@ -109,7 +109,7 @@ mod tests {
         is_given_up: false,
         was_emptied: true,
         empty_for: Duration::ZERO,
-        patience: MOUNT_GRACE_PERIOD,
+        grace_period: MOUNT_GRACE_PERIOD,
         missing: 1,
         spare: 4,
         deciding_without: 8,
@@ -132,15 +132,15 @@ mod tests {
 
     #[test]
     fn after_a_start_one_drive_is_replaced_and_not_at_once() {
-        let patience = MOUNT_GRACE_PERIOD;
-        assert_eq!(AT_A_START.is_free(), Err(ReplacementBlocker::MayBeMounted { patience }));
-        assert_eq!(EmptyLocation { empty_for: patience, ..AT_A_START }.is_free(), Ok(()));
-        let two = EmptyLocation { empty_for: 100 * patience, missing: 2, ..AT_A_START };
+        let grace_period = MOUNT_GRACE_PERIOD;
+        assert_eq!(AT_A_START.is_free(), Err(ReplacementBlocker::MayBeMounted { grace_period }));
+        assert_eq!(EmptyLocation { empty_for: grace_period, ..AT_A_START }.is_free(), Ok(()));
+        let two = EmptyLocation { empty_for: 100 * grace_period, missing: 2, ..AT_A_START };
         assert_eq!(two.is_free(), Err(ReplacementBlocker::OneOfSeveral { missing: 2 }));
         // Of two drives, the one that is there may be the one that was replaced.
         let pair =
             EmptyLocation { spare: 1, deciding_without: 1, majority_without: 0, ..AT_A_START };
-        let waited = EmptyLocation { empty_for: patience, ..pair };
+        let waited = EmptyLocation { empty_for: grace_period, ..pair };
         assert_eq!(waited.is_free(), Err(ReplacementBlocker::NoMajority));
         assert_eq!(EmptyLocation { was_emptied: true, ..pair }.is_free(), Ok(()));
     }

@@ -257,8 +257,8 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         let read_quorum = Quorums::of(others.len() + 1).read;
         let time_left = || {
             let has_quorum = check.compared.get().len() >= read_quorum;
-            let patience = if has_quorum { WAIT_FOR_ALL } else { WAIT_FOR_QUORUM };
-            began.plus(patience).since(self.runtime.now())
+            let timeout = if has_quorum { WAIT_FOR_ALL } else { WAIT_FOR_QUORUM };
+            began.plus(timeout).since(self.runtime.now())
         };
         loop {
             self.compare(drive, store, others, time_left().min(WAIT_FOR_ALL)).await;
@@ -300,7 +300,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 // A drive that is being healed is expected to lag.
                 if self.votes(drive) {
                     tracing::error!(
-                        drive = self.bay.name(),
+                        drive = self.location.name(),
                         set = self.set.0,
                         watermark = own,
                         expected = highest,
@@ -334,7 +334,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                     != Freshness::PossiblyDiverged
                 {
                     tracing::warn!(
-                        drive = self.bay.name(),
+                        drive = self.location.name(),
                         set = self.set.0,
                         "drive stays offline: other drives of its set are older than it, and \
                          too few are online to tell whether the set was restored without it. \
@@ -345,7 +345,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             Divergence::Proven => {
                 check.freshness.set(Freshness::Diverged);
                 tracing::error!(
-                    drive = self.bay.name(),
+                    drive = self.location.name(),
                     set = self.set.0,
                     "drive stays offline: most drives of its set were restored from a snapshot, \
                      and it was not. Stop its node, and restore the drive from the same \
@@ -367,7 +367,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
 
     pub(super) fn warn_not_demoted(&self, reason: String) {
         if self.rollback.obstacle.replace(reason.clone()) != reason {
-            let (drive, set) = (self.bay.name(), self.set.0);
+            let (drive, set) = (self.location.name(), self.set.0);
             tracing::warn!(drive, set, reason, "out-of-date drive cannot be healed yet");
         }
     }

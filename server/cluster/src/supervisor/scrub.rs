@@ -15,10 +15,10 @@ use crate::runner::{
     Worker, WorkerTask,
 };
 
-/// Between two looks whether there is a drive to scrub, and between two attempts to hand a shard to healing.
+/// Between two checks for a drive to scrub, and between two attempts to hand a shard to healing.
 const WAIT: Duration = Duration::from_secs(10);
-/// So many wrong shards are no accidents: the drive is going.
-const MASSES: u64 = 100;
+/// This many corrupt shards indicate a failing drive.
+const FAILING_DRIVE_SHARDS: u64 = 100;
 
 /// Verifies one run or small shard per step. The drive stores the position and computes the rest.
 struct Scrubber<B: DriveLocation, R: Runtime> {
@@ -51,7 +51,7 @@ impl<B: DriveLocation, R: Runtime> Worker for Scrubber<B, R> {
         let (supervisor, reporter) = (&self.supervisor, context.reporter());
         let drive = supervisor.drive().filter(|drive| supervisor.is_to_be_scrubbed(drive));
         let Some((drive, rate)) = drive.zip(self.rate.get()) else { return Ok(Next::Interval) };
-        let name = || supervisor.bay.name();
+        let name = || supervisor.location.name();
         let scrubbed = drive.scrub(rate).await.inspect_err(|error| {
             tracing::debug!(drive = name(), %error, "scrub of the drive postponed");
         })?;
@@ -91,17 +91,17 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             return;
         }
         self.is_reporting.set(true);
-        let (host, store) = (self.clone(), store.clone());
+        let (supervisor, store) = (self.clone(), store.clone());
         self.runtime.spawn(async move {
             let mut all = true;
             for unsound in found.into_iter().take_while(|_| drive.fenced().is_none()) {
-                all &= host.hand_to_healing(&drive, &store, unsound).await;
+                all &= supervisor.hand_to_healing(&drive, &store, unsound).await;
             }
             drop(drive);
             if !all {
-                host.runtime.sleep(WAIT).await;
+                supervisor.runtime.sleep(WAIT).await;
             }
-            host.is_reporting.set(false);
+            supervisor.is_reporting.set(false);
         });
     }
 
@@ -133,13 +133,13 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             Err(error) => Err(error.to_string()),
         };
         if let Err(error) = handed {
-            tracing::debug!(drive = self.bay.name(), %payload, error, "corrupt shard not queued for healing yet");
+            tracing::debug!(drive = self.location.name(), %payload, error, "corrupt shard not queued for healing yet");
             drive.defer_corrupt_shard(unsound);
             return false;
         }
-        if unsound.count == MASSES {
+        if unsound.count == FAILING_DRIVE_SHARDS {
             tracing::error!(
-                drive = self.bay.name(),
+                drive = self.location.name(),
                 shards = unsound.count,
                 "the drive repeatedly returns corrupt data: replace it"
             );

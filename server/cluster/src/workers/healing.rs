@@ -87,11 +87,11 @@ impl Worker for Healer {
 }
 
 impl Healer {
-    pub fn new(store: Store, set: SetIndex, seats: SetPositions) -> Self {
+    pub fn new(store: Store, set: SetIndex, positions: SetPositions) -> Self {
         let now = store.runtime().now();
         Self {
-            scanner: Scanner::new(store.clone(), set, seats.clone()),
-            triage: Triage::new(seats, now),
+            scanner: Scanner::new(store.clone(), set, positions.clone()),
+            triage: Triage::new(positions, now),
             jobs: Jobs::new(store.clone(), set),
             report: Report::new(set, now),
             cycle: Cycle::default(),

@@ -17,7 +17,7 @@ use futures_util::future::join_all;
 use crate::positions::SetPositions;
 use crate::runner::{Budget, Context, Next, Schedule, StepResult, Worker};
 
-/// Between two looks, and how long an orphan of this life has to be there to count as one.
+/// Between two scans, and the age at which a shard written since the drive was opened counts as orphaned.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(20);
 const ORPHAN_AGE: Duration = Duration::from_secs(60);
 /// A shard of which nothing came for this long is not being written any more; even a slow client has
@@ -53,13 +53,13 @@ impl Window {
 pub(super) struct OrphanSweep {
     store: Store,
     set: SetIndex,
-    seats: SetPositions,
+    positions: SetPositions,
     window: Window,
 }
 
 impl OrphanSweep {
-    pub(super) fn new(store: Store, set: SetIndex, seats: SetPositions) -> Self {
-        Self { store, set, seats, window: Window::default() }
+    pub(super) fn new(store: Store, set: SetIndex, positions: SetPositions) -> Self {
+        Self { store, set, positions, window: Window::default() }
     }
 }
 
@@ -77,7 +77,7 @@ impl Worker for OrphanSweep {
 
     async fn step(&mut self, context: &Context) -> StepResult {
         let (store, set, reporter) = (&self.store, self.set, context.reporter());
-        let ripe = look(store, set, &self.seats, &mut self.window).await;
+        let ripe = scan(store, set, &self.positions, &mut self.window).await;
         if !ripe.is_empty()
             && let Err(error) = store.sets().require_current(set).await
         {
@@ -129,19 +129,19 @@ impl Worker for OrphanSweep {
     }
 }
 
-/// Looks at the window. Answers what has been there for long enough, and on which drives.
-async fn look(
+/// Scans the window. Returns the orphans that are old enough, with their drives.
+async fn scan(
     store: &Store,
     set: SetIndex,
-    seats: &SetPositions,
+    positions: &SetPositions,
     window: &mut Window,
 ) -> Vec<(Orphan, Vec<DriveIndex>)> {
     let begun = store.runtime().now();
-    let may_go_at_once = seats.are_all_here();
+    let may_go_at_once = positions.are_all_here();
     let before = std::mem::take(&mut window.seen);
     // The shards of one payload are freed together: one look at its key is enough.
     let mut ripe: BTreeMap<PayloadId, (Orphan, Vec<DriveIndex>)> = BTreeMap::new();
-    let (drives, mut after) = (seats.drives(), window.after);
+    let (drives, mut after) = (positions.drives(), window.after);
     for _ in 0..WINDOW_PAGES {
         let request = || Request::Orphans { after, limit: PAGE_PAYLOADS };
         let (page, next) = store.registers().payload_page(set, drives, request).await;
@@ -259,17 +259,17 @@ mod tests {
                 let staged = drive.handle(Request::StageSmall { payload, key, operation, shard });
                 assert!(matches!(staged.await, Reply::Done));
             }
-            let (set, seats) = (SetIndex(0), SetPositions::all_here(4));
+            let (set, positions) = (SetIndex(0), SetPositions::all_here(4));
             let (mut window, mut ripe) = (Window::default(), BTreeSet::new());
             // Those that stay, as if they were needed, hide no others.
             for _ in 0..8 {
-                let found = look(&store, set, &seats, &mut window).await;
+                let found = scan(&store, set, &positions, &mut window).await;
                 assert!(found.len() <= WINDOW && window.seen.len() <= WINDOW);
                 ripe.extend(found.into_iter().map(|(orphan, _)| orphan.payload));
                 store.runtime().sleep(SWEEP_INTERVAL).await;
             }
             assert_eq!(ripe.len(), ORPHANS);
-            sweep_repeatedly(OrphanSweep { store, set, seats, window }).await;
+            sweep_repeatedly(OrphanSweep { store, set, positions, window }).await;
             assert_eq!(drive.payload_count(), 0);
         });
     }

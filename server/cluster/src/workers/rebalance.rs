@@ -19,7 +19,7 @@ use crate::runner::{
 };
 use moved::RebalanceTotals;
 
-/// Between two looks at what is next, while something moves and otherwise.
+/// Between two steps, while keys are moving and otherwise.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 /// Between two lines about progress.
@@ -236,7 +236,7 @@ impl SetRebalancer {
 /// The time of the last progress report and the average rate.
 struct Report {
     began: Moment,
-    told: Moment,
+    reported: Moment,
     /// Keys that there are to go through, about.
     all: u64,
 }
@@ -244,19 +244,19 @@ struct Report {
 impl Report {
     fn begin(runtime: &impl Runtime, all: u64) -> Self {
         let now = runtime.now();
-        Self { began: now, told: now, all }
+        Self { began: now, reported: now, all }
     }
 
-    /// So much a second, if it is time to tell of `done`.
+    /// The rate per second, if a progress report is due.
     fn pace(&mut self, now: Moment, done: u64) -> Option<u64> {
-        if now.since(self.told) < REPORT_INTERVAL {
+        if now.since(self.reported) < REPORT_INTERVAL {
             return None;
         }
-        self.told = now;
+        self.reported = now;
         Some(done / now.since(self.began).as_secs().max(1))
     }
 
-    /// When so many keys are done.
+    /// The estimated time left after `keys` keys.
     fn left_ms(&self, now: Moment, keys: u64) -> u64 {
         let taken_ms = now.since(self.began).as_millis() as u64;
         taken_ms.saturating_mul(self.all.saturating_sub(keys)) / keys.max(1)

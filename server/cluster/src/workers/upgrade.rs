@@ -15,8 +15,8 @@ use basalt_store::Store;
 
 use crate::runner::Ownership;
 
-/// Between two looks at what the other nodes speak.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// Between two checks of the other nodes' protocol versions.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn finish(
     store: Store,
@@ -37,7 +37,7 @@ pub(super) async fn finish(
                 Err(error) => tracing::debug!(set = set.0, %error, "no generation yet"),
             }
         }
-        store.runtime().clone().sleep(LOOK_INTERVAL).await;
+        store.runtime().clone().sleep(CHECK_INTERVAL).await;
         // Another node may have done it.
         store.membership().count_quorum(set).await;
     }

@@ -34,7 +34,7 @@ use super::transfer::{KeyReplication, ReplicationOutcome};
 use crate::remote::{Remote, RemoteClient, RemoteError};
 
 const KEYS_IN_FLIGHT: usize = 16;
-/// Between two looks at what is pending, where the last has seen all of it.
+/// Between two complete scans of the backlog.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Between two pages of a backlog of which nothing arrives.
 const REST: Duration = Duration::from_millis(100);
@@ -42,10 +42,10 @@ const FIRST_PAUSE: Duration = Duration::from_secs(1);
 /// Of a key; each target has its own.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 const PAUSES_MAX: usize = 20_000;
-/// For so long a target is gone by as it was read.
-const TARGET_LASTS: Duration = Duration::from_secs(2);
-/// The log tells of one kind of refusal by one target so often.
-const TOLD_EVERY: Duration = Duration::from_secs(3600);
+/// How long a target's configuration is cached.
+const TARGET_CACHE_TTL: Duration = Duration::from_secs(2);
+/// Between two log lines about the same error code from one target.
+const LOG_INTERVAL: Duration = Duration::from_secs(3600);
 /// A removal that has not happened after this was refused, or its request has failed.
 const REMOVAL_TAKES_MS: u64 = 3600 * 1000;
 
@@ -69,18 +69,18 @@ struct TargetState {
     target: Option<(Rc<RemoteTarget>, Moment)>,
     /// While it takes nothing.
     pause: Option<RetryBackoff>,
-    told: BTreeMap<String, Moment>,
+    logged: BTreeMap<String, Moment>,
 }
 
 struct Sender {
-    server: Rc<Replicator>,
+    replicator: Rc<Replicator>,
     reporter: Reporter,
     /// The keys that are worked on; the empty one stands for the catching up.
     busy: RefCell<BTreeSet<(Incarnation, Bytes)>>,
     pauses: RefCell<BTreeMap<PendingItem, RetryBackoff>>,
     links: RefCell<BTreeMap<(Incarnation, TargetId), TargetState>>,
     unwritten: RefCell<BTreeMap<String, BTreeMap<TargetId, UnsavedStatistics>>>,
-    has_got_on: Cell<bool>,
+    has_progressed: Cell<bool>,
 }
 
 /// A bucket and its rules at the start of a pass.
@@ -143,7 +143,7 @@ impl Worker for Scheduler {
     }
 
     async fn step(&mut self, _: &Context) -> StepResult {
-        let mut found = self.scan.turn(&self.sender.server.store.replication()).await;
+        let mut found = self.scan.turn(&self.sender.replicator.store.replication()).await;
         let has_more = self.scan.is_under_way() && !found.is_empty();
         found.retain(|item| self.sender.is_due(item));
         for items in found.chunk_by(|one, next| one.bucket == next.bucket) {
@@ -164,15 +164,15 @@ impl Worker for Scheduler {
 }
 
 impl Scheduler {
-    fn new(server: Rc<Replicator>, reporter: Reporter) -> Self {
+    fn new(replicator: Rc<Replicator>, reporter: Reporter) -> Self {
         let sender = Rc::new(Sender {
-            server,
+            replicator,
             reporter,
             busy: RefCell::default(),
             pauses: RefCell::default(),
             links: RefCell::default(),
             unwritten: RefCell::default(),
-            has_got_on: Cell::new(false),
+            has_progressed: Cell::new(false),
         });
         let (release, permits) = mpsc::unbounded();
         (0..KEYS_IN_FLIGHT).for_each(|_| release.unbounded_send(()).unwrap_or_default());
@@ -189,7 +189,7 @@ impl Scheduler {
     async fn dispatch(&mut self, source: Rc<SourceBucket>, item: PendingItem) {
         self.permits.next().await;
         let (sender, release) = (Rc::clone(&self.sender), self.release.clone());
-        self.sender.server.store.runtime().spawn(async move {
+        self.sender.replicator.store.runtime().spawn(async move {
             let _permit = AbortGuard::new(move || release.unbounded_send(()).unwrap_or_default());
             Box::pin(sender.work(&source, item)).await;
         });
@@ -200,7 +200,7 @@ impl Scheduler {
             self.sender.save_statistics().await;
             self.statistics_saved = self.sender.now();
         }
-        match (has_more, self.sender.has_got_on.take()) {
+        match (has_more, self.sender.has_progressed.take()) {
             (true, true) => Next::Now,
             (false, false) => Next::Interval,
             _ => Next::After(REST),
@@ -210,11 +210,11 @@ impl Scheduler {
 
 impl Sender {
     fn now(&self) -> Moment {
-        self.server.store.runtime().now()
+        self.replicator.store.runtime().now()
     }
 
-    fn is_due(&self, owing: &PendingItem) -> bool {
-        self.pauses.borrow().get(owing).is_none_or(|pause| pause.until <= self.now())
+    fn is_due(&self, item: &PendingItem) -> bool {
+        self.pauses.borrow().get(item).is_none_or(|pause| pause.until <= self.now())
     }
 
     /// `None` where nothing can be done for the bucket now. `names` are those that buckets were found to have.
@@ -223,8 +223,8 @@ impl Sender {
         incarnation: Incarnation,
         names: &mut BTreeMap<Incarnation, String>,
     ) -> Option<Rc<SourceBucket>> {
-        // That the first set cannot be read is logged by who watches its drives.
-        let store = &self.server.store;
+        // The health monitor already logs that the first set is unreadable.
+        let store = &self.replicator.store;
         if !names.contains_key(&incarnation) {
             let buckets = store.buckets().list().await.ok()?;
             *names = buckets.into_iter().map(|bucket| (bucket.incarnation, bucket.name)).collect();
@@ -235,13 +235,13 @@ impl Sender {
         (bucket.incarnation == incarnation).then(|| Rc::new(SourceBucket { bucket, rules }))
     }
 
-    async fn work(&self, source: &SourceBucket, owing: PendingItem) {
-        let (store, bucket) = (&self.server.store, &source.bucket);
-        let outcome = match &owing.subject {
+    async fn work(&self, source: &SourceBucket, item: PendingItem) {
+        let (store, bucket) = (&self.replicator.store, &source.bucket);
+        let outcome = match &item.subject {
             PendingSubject::Versions(key) => {
                 self.alone(bucket, key, self.send_versions(source, key)).await
             }
-            PendingSubject::Removal(chore) => self.send_removal(source, chore).await,
+            PendingSubject::Removal(task_name) => self.send_removal(source, task_name).await,
             PendingSubject::CatchingUp => {
                 self.alone(bucket, &Bytes::new(), store.replication().catch_up_with_rules(bucket))
                     .await
@@ -250,15 +250,15 @@ impl Sender {
         let (mut pauses, now) = (self.pauses.borrow_mut(), self.now());
         match &outcome {
             Err(error)
-                if owing.subject == PendingSubject::CatchingUp && !pauses.contains_key(&owing) =>
+                if item.subject == PendingSubject::CatchingUp && !pauses.contains_key(&item) =>
             {
                 tracing::warn!(bucket = bucket.name, %error, "replication of existing versions is delayed and \
                     will be retried; lifecycle rules wait for it");
             }
             Err(error) => {
-                let name = match &owing.subject {
+                let name = match &item.subject {
                     PendingSubject::Versions(key) => &key[..],
-                    PendingSubject::Removal(chore) => chore.as_bytes(),
+                    PendingSubject::Removal(task_name) => task_name.as_bytes(),
                     PendingSubject::CatchingUp => b"",
                 };
                 store.registers().report_skipped("replication", (&bucket.name, name), error);
@@ -268,15 +268,15 @@ impl Sender {
         match outcome.inspect_err(|error| self.reporter.error(error)) {
             Ok(None) => {}
             Ok(Some(true)) => {
-                self.has_got_on.set(true);
-                pauses.remove(&owing);
+                self.has_progressed.set(true);
+                pauses.remove(&item);
             }
             Ok(Some(false)) | Err(_) => {
                 if pauses.len() >= PAUSES_MAX {
                     pauses.clear();
                 }
-                let pause = RetryBackoff::after(pauses.get(&owing).copied(), PAUSE_MAX, now);
-                pauses.insert(owing, pause);
+                let pause = RetryBackoff::after(pauses.get(&item).copied(), PAUSE_MAX, now);
+                pauses.insert(item, pause);
             }
         }
     }
@@ -297,7 +297,7 @@ impl Sender {
         work.await.map(Some)
     }
 
-    /// Those of `owed` that no rule names any more. A write may have gone by newer rules than the turn has.
+    /// The pending targets that no rule names any more. A write may have used newer rules than this step has.
     async fn unnamed(&self, source: &SourceBucket, owed: &Targets) -> Result<Targets> {
         if owed.is_subset(&source.rules.targets()) {
             return Ok(Targets::new());
@@ -306,7 +306,7 @@ impl Sender {
     }
 
     async fn present_rules(&self, source: &SourceBucket) -> Result<Rc<Rules>> {
-        let store = &self.server.store;
+        let store = &self.replicator.store;
         let rules = store
             .replication_queue()
             .rules(&store.buckets().get(&source.bucket.name).await?)
@@ -315,19 +315,19 @@ impl Sender {
     }
 
     async fn send_versions(&self, source: &SourceBucket, key: &Bytes) -> Result<bool> {
-        let (store, bucket) = (&self.server.store, &source.bucket);
-        let (mut behind, mut has_got_on) = (Targets::new(), false);
-        for debt in store.replication().pending_versions(bucket, key).await? {
+        let (store, bucket) = (&self.replicator.store, &source.bucket);
+        let (mut behind, mut has_progressed) = (Targets::new(), false);
+        for pending in store.replication().pending_versions(bucket, key).await? {
             let (mut arrived, mut has_failed) = (Targets::new(), false);
-            let mut void = self.unnamed(source, &debt.owed).await?;
-            let targets = &(&debt.owed - &void) - &behind;
-            for (target, sent) in self.send(source, key, &targets, Task::Version(&debt)).await {
+            let mut void = self.unnamed(source, &pending.owed).await?;
+            let targets = &(&pending.owed - &void) - &behind;
+            for (target, sent) in self.send(source, key, &targets, Task::Version(&pending)).await {
                 match sent {
                     Some(Ok(ReplicationOutcome::Arrived(_))) => drop(arrived.insert(target)),
                     Some(Ok(ReplicationOutcome::Void)) => drop(void.insert(target)),
                     unsent => {
                         has_failed |= unsent.is_some();
-                        if !debt.is_replica && !debt.arrived.contains(&target) {
+                        if !pending.is_replica && !pending.arrived.contains(&target) {
                             behind.insert(target);
                         }
                     }
@@ -335,16 +335,17 @@ impl Sender {
             }
             store
                 .replication()
-                .record_replication((bucket, key), &debt, (&arrived, &void), has_failed)
+                .record_replication((bucket, key), &pending, (&arrived, &void), has_failed)
                 .await?;
-            has_got_on |= !arrived.is_empty() || !void.is_empty();
+            has_progressed |= !arrived.is_empty() || !void.is_empty();
         }
-        Ok(has_got_on)
+        Ok(has_progressed)
     }
 
-    async fn send_removal(&self, source: &SourceBucket, chore: &str) -> Result<Option<bool>> {
-        let (store, bucket) = (&self.server.store, &source.bucket);
-        let Some(removal) = store.replication_queue().pending_removal(bucket, chore).await? else {
+    async fn send_removal(&self, source: &SourceBucket, task_name: &str) -> Result<Option<bool>> {
+        let (store, bucket) = (&self.replicator.store, &source.bucket);
+        let Some(removal) = store.replication_queue().pending_removal(bucket, task_name).await?
+        else {
             return Ok(Some(false));
         };
         let key = Bytes::from(removal.key.clone());
@@ -362,7 +363,8 @@ impl Sender {
                         owed.remove(&target);
                     }
                 }
-            } else if self.server.store.runtime().wall().0 > removal.asked_ms + REMOVAL_TAKES_MS {
+            } else if self.replicator.store.runtime().wall().0 > removal.asked_ms + REMOVAL_TAKES_MS
+            {
                 owed.clear();
             }
             if owed == removal.owed {
@@ -370,7 +372,7 @@ impl Sender {
             }
             store
                 .replication()
-                .note_removal(bucket, chore, &PendingRemoval { owed, ..removal })
+                .note_removal(bucket, task_name, &PendingRemoval { owed, ..removal })
                 .await
                 .map(|()| true)
         };
@@ -393,9 +395,9 @@ impl Sender {
             let target = self.target(bucket, id).await;
             let sent = match &target {
                 Ok(target) => {
-                    let remote = Remote { client: &self.server.client, target };
+                    let remote = Remote { client: &self.replicator.client, target };
                     let sending = KeyReplication {
-                        store: &self.server.store,
+                        store: &self.replicator.store,
                         remote,
                         target: id,
                         rules,
@@ -403,11 +405,11 @@ impl Sender {
                         key,
                     };
                     match task {
-                        Task::Version(debt) => sending.version(debt).await,
+                        Task::Version(pending) => sending.version(pending).await,
                         Task::Removal { name, alias } => sending.removal(name, alias).await,
                     }
                 }
-                Err(trouble) => Err(trouble.clone()),
+                Err(remote_error) => Err(remote_error.clone()),
             };
             self.note((bucket, key), (id, target.ok().as_deref()), &sent);
             self.count(bucket, id, task, &sent);
@@ -439,16 +441,16 @@ impl Sender {
     ) -> std::result::Result<Rc<RemoteTarget>, RemoteError> {
         let (link, now) = ((bucket.incarnation, id), self.now());
         let known = self.links.borrow().get(&link).and_then(|link| link.target.clone());
-        if let Some((target, _)) = known.filter(|(_, read)| now.since(*read) < TARGET_LASTS) {
+        if let Some((target, _)) = known.filter(|(_, read)| now.since(*read) < TARGET_CACHE_TTL) {
             return Ok(target);
         }
-        let target = self.server.replication.target(bucket, id).await;
+        let target = self.replicator.replication.target(bucket, id).await;
         let target = Rc::new(target.map_err(|failure| RemoteError::of_target(failure.message))?);
         self.links.borrow_mut().entry(link).or_default().target = Some((Rc::clone(&target), now));
         Ok(target)
     }
 
-    /// Lets a target pause or go on, and tells the operator what is new.
+    /// Pauses or resumes a target, and logs the change.
     fn note(
         &self,
         (bucket, key): (&Bucket, &Bytes),
@@ -461,27 +463,27 @@ impl Sender {
             target.map_or(id.to_string(), |one| format!("{}/{}", one.endpoint, one.bucket));
         let bucket = &bucket.name;
         match sent {
-            Err(trouble) if trouble.is_of_target => {
+            Err(remote_error) if remote_error.is_of_target => {
                 if link.pause.is_none() {
                     link.pause = Some(RetryBackoff::after(None, PAUSE_MAX, now));
                     tracing::warn!(
                         bucket,
                         target,
-                        "replication paused until the target accepts requests again: {trouble}"
+                        "replication paused until the target accepts requests again: {remote_error}"
                     );
                 }
             }
-            Err(trouble) => {
-                if trouble.status.is_some() {
+            Err(remote_error) => {
+                if remote_error.status.is_some() {
                     link.pause = None;
                 }
-                link.told.retain(|_, told| now.since(*told) < TOLD_EVERY);
-                if !link.told.contains_key(&trouble.code) {
-                    link.told.insert(trouble.code.clone(), now);
+                link.logged.retain(|_, logged| now.since(*logged) < LOG_INTERVAL);
+                if !link.logged.contains_key(&remote_error.code) {
+                    link.logged.insert(remote_error.code.clone(), now);
                     let key = String::from_utf8_lossy(key);
                     tracing::warn!(bucket, target, %key, "replication of a version failed and will be \
                         retried; similar failures are not logged for an \
-                        hour: {trouble}");
+                        hour: {remote_error}");
                 }
             }
             Ok(ReplicationOutcome::Arrived(_)) => {
@@ -509,24 +511,29 @@ impl Sender {
         }
         let mut more = ReplicationCounts::default();
         match (sent, task) {
-            (Ok(ReplicationOutcome::Arrived(bytes)), Task::Version(debt)) if !debt.is_marker => {
-                more.sent.add(u64::from(!debt.is_replica && !debt.arrived.contains(&id)), *bytes);
+            (Ok(ReplicationOutcome::Arrived(bytes)), Task::Version(pending))
+                if !pending.is_marker =>
+            {
+                more.sent
+                    .add(u64::from(!pending.is_replica && !pending.arrived.contains(&id)), *bytes);
             }
             (Ok(_), _) => {}
-            (Err(_), Task::Version(debt)) => more.failed.add(1, debt.size),
+            (Err(_), Task::Version(pending)) => more.failed.add(1, pending.size),
             (Err(_), Task::Removal { .. }) => more.failed.add(1, 0),
         }
         let mut all = self.unwritten.borrow_mut();
         let unwritten = all.entry(bucket.name.clone()).or_default().entry(id).or_default();
-        unwritten.is_down = sent.as_ref().is_err_and(|trouble| trouble.is_of_target);
+        unwritten.is_down = sent.as_ref().is_err_and(|remote_error| remote_error.is_of_target);
         unwritten.replicated.add(more);
-        more.add(self.server.replicated.get());
-        self.server.replicated.set(more);
+        more.add(self.replicator.replicated.get());
+        self.replicator.replicated.set(more);
     }
 
     pub(crate) async fn save_statistics(&self) {
         for (bucket, unwritten) in self.unwritten.take() {
-            if let Err(error) = self.server.replication.save_statistics(&bucket, unwritten).await {
+            if let Err(error) =
+                self.replicator.replication.save_statistics(&bucket, unwritten).await
+            {
                 tracing::debug!(bucket, %error, "replication statistics could not be saved");
             }
         }

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use super::scheduler::Replicator;
 use crate::remote::{Remote, RemoteCall, RemoteError, region_of_location};
 
-/// Each stands in the record of a version that it is owed.
+/// A version's record lists each target for which it is pending.
 const TARGETS_MAX: usize = 16;
 
 impl Replicator {
@@ -93,24 +93,26 @@ impl Replicator {
         let text = |document: &[u8], root: &str, name: &str| {
             xml::parse(document, root).ok()?.child_text(name).map(str::to_owned)
         };
-        let refusal = |trouble: RemoteError| match trouble.code.as_str() {
-            "NoSuchBucket" => AdminError::because(Reason::RemoteTargetMissing, trouble),
-            _ => AdminError::because(Reason::RemoteTargetUnanswered, trouble),
+        let refusal = |remote_error: RemoteError| match remote_error.code.as_str() {
+            "NoSuchBucket" => AdminError::because(Reason::RemoteTargetMissing, remote_error),
+            _ => AdminError::because(Reason::RemoteTargetUnanswered, remote_error),
         };
         let is_region_unknown = target.region.is_empty();
         if is_region_unknown {
-            // Who may not ask where the bucket is may still be right about it.
+            // The configured region may be right even if the credentials may not read the bucket's location.
             target.region = match ask(&target, "location").await {
                 Ok(told) => xml::parse(&told.body, "LocationConstraint")
                     .map(|root| region_of_location(&root.text).to_owned())
                     .unwrap_or_default(),
-                Err(trouble) if trouble.status.is_none() => return Err(refusal(trouble)),
-                Err(trouble) => trouble.region,
+                Err(remote_error) if remote_error.status.is_none() => {
+                    return Err(refusal(remote_error));
+                }
+                Err(remote_error) => remote_error.region,
             };
         }
         let versioning = match ask(&target, "versioning").await {
-            Err(trouble) if is_region_unknown && !trouble.region.is_empty() => {
-                target.region = trouble.region;
+            Err(remote_error) if is_region_unknown && !remote_error.region.is_empty() => {
+                target.region = remote_error.region;
                 ask(&target, "versioning").await
             }
             asked => asked,
@@ -122,7 +124,7 @@ impl Replicator {
         }
         if bucket.lock.is_some() {
             match ask(&target, "object-lock").await {
-                Err(trouble) if trouble.status == Some(StatusCode::NOT_FOUND) => {
+                Err(remote_error) if remote_error.status == Some(StatusCode::NOT_FOUND) => {
                     return Err(Reason::RemoteTargetWithoutLock.into());
                 }
                 told => told.map(drop).map_err(refusal)?,

@@ -35,7 +35,7 @@ use crate::remote::{Remote, RemoteCall, RemoteError};
 /// The outcome of a pending replication to one target.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ReplicationOutcome {
-    /// With so many bytes.
+    /// With the number of bytes sent.
     Arrived(u64),
     /// There is nothing to send: the version is gone, lost or under a customer's key, or is a replica that the target does
     /// not have.
@@ -79,12 +79,12 @@ fn check_id(answer: &Response, id: &str) -> Result<(), RemoteError> {
 impl KeyReplication<'_> {
     pub(crate) async fn version(
         &self,
-        debt: &PendingVersion,
+        pending: &PendingVersion,
     ) -> Result<ReplicationOutcome, RemoteError> {
         let store = self.store;
         let found = match store
             .objects()
-            .head_with_parts(&self.bucket.name, self.key, Some(debt.name))
+            .head_with_parts(&self.bucket.name, self.key, Some(pending.name))
             .await
         {
             Ok((info, _)) if store.keyring().check_key(info.envelope.as_ref()).is_err() => {
@@ -95,24 +95,26 @@ impl KeyReplication<'_> {
             Err(Error::NoSuchVersion | Error::Lost { .. }) => return Ok(ReplicationOutcome::Void),
             Err(error) => return Err(RemoteError::own(error)),
         };
-        let (id, is_there) = self.find(&debt.name.to_string(), &debt.alias).await?;
+        let (id, is_there) = self.find(&pending.name.to_string(), &pending.alias).await?;
         let (answer, bytes) = match (found, is_there) {
             (None, true) => return Ok(ReplicationOutcome::Arrived(0)),
-            (_, false) if debt.is_replica && !self.rules.hand_on(self.target, debt.modified_ms) => {
+            (_, false)
+                if pending.is_replica && !self.rules.hand_on(self.target, pending.modified_ms) =>
+            {
                 return Ok(ReplicationOutcome::Void);
             }
             (None, false) => {
                 let mut call = self.of_replica(Method::DELETE, &id, "")?;
                 call.set(MARKER, "true")?;
-                call.set(MODIFIED, &date::precise(debt.modified_ms))?;
+                call.set(MODIFIED, &date::precise(pending.modified_ms))?;
                 (self.remote.ask(call).await?, 0)
             }
-            (Some((info, _)), true) => (self.amend(&id, &info, debt.is_released).await?, 0),
+            (Some((info, _)), true) => (self.amend(&id, &info, pending.is_released).await?, 0),
             (Some((info, parts)), false) if parts.is_empty() => {
-                (self.whole(&id, debt.name, &info).await?, info.size)
+                (self.whole(&id, pending.name, &info).await?, info.size)
             }
             (Some((info, parts)), false) => {
-                (self.in_parts(&id, debt.name, &info, &parts).await?, info.size)
+                (self.in_parts(&id, pending.name, &info, &parts).await?, info.size)
             }
         };
         check_id(&answer, &id).map(|()| ReplicationOutcome::Arrived(bytes))
@@ -137,10 +139,10 @@ impl KeyReplication<'_> {
             let mut call =
                 RemoteCall::of_object(Method::HEAD, self.key, format!("versionId={}", encoded(id)));
             call.set(PROXY_REQUEST, "false")?;
-            let Err(trouble) = self.remote.ask(call).await else {
+            let Err(remote_error) = self.remote.ask(call).await else {
                 return Ok((id.to_owned(), true));
             };
-            match trouble.status {
+            match remote_error.status {
                 Some(StatusCode::METHOD_NOT_ALLOWED) => return Ok((id.to_owned(), true)),
                 Some(StatusCode::NOT_FOUND) => return Ok((id.to_owned(), false)),
                 Some(StatusCode::BAD_REQUEST) if id != alias => id = alias,
@@ -148,9 +150,9 @@ impl KeyReplication<'_> {
                 Some(StatusCode::FORBIDDEN | StatusCode::BAD_REQUEST) => {
                     let why =
                         self.remote.ask(RemoteCall::of_bucket(Method::GET, "versioning")).await;
-                    return Err(why.err().filter(|why| why.is_of_target).unwrap_or(trouble));
+                    return Err(why.err().filter(|why| why.is_of_target).unwrap_or(remote_error));
                 }
-                _ => return Err(trouble),
+                _ => return Err(remote_error),
             }
         }
     }
@@ -213,11 +215,11 @@ impl KeyReplication<'_> {
         info: &ObjectInfo,
         is_released: bool,
     ) -> Result<Response, RemoteError> {
-        // A copy would cost it its ETag at MinIO, which writes it anew in one piece.
+        // A copy would change its ETag at MinIO, which rewrites it as one part.
         if info.etag.parts > 0 {
             let unheard = [StatusCode::NOT_IMPLEMENTED, StatusCode::FORBIDDEN].map(Some);
             match self.amend_by_documents(id, info, is_released).await {
-                Err(trouble) if unheard.contains(&trouble.status) => {}
+                Err(remote_error) if unheard.contains(&remote_error.status) => {}
                 outcome => return outcome,
             }
         }
@@ -358,10 +360,10 @@ impl KeyReplication<'_> {
         let upload = format!("uploadId={}", encoded(upload));
         let outcome = self.fill_upload((&upload, is_comparable), name, info, parts).await;
         if outcome.is_err()
-            && let Err(trouble) =
+            && let Err(remote_error) =
                 self.remote.ask(RemoteCall::of_object(Method::DELETE, self.key, upload)).await
         {
-            tracing::debug!(bucket = self.bucket.name, %trouble, "a multipart upload could not be aborted on the replication target");
+            tracing::debug!(bucket = self.bucket.name, trouble = %remote_error, "a multipart upload could not be aborted on the replication target");
         }
         outcome
     }

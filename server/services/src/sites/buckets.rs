@@ -178,7 +178,7 @@ impl SiteGroup<'_> {
             let target = site.address.target(name, self.own.access_key(), site.secret.clone());
             let target = RemoteTarget { arn: arn.clone(), source: bucket.incarnation.0, ..target };
             if self.server.identities.read(&name_of(id)).await?.as_ref() != Some(&target) {
-                self.server.change_kept(&name_of(id), |_| Ok(Some(target.clone()))).await?;
+                self.server.update_record(&name_of(id), |_| Ok(Some(target.clone()))).await?;
             }
             let is_free = |priority: &u32| rules.iter().all(|rule| rule.priority != *priority);
             rules.push(Rule {
@@ -207,7 +207,9 @@ impl SiteGroup<'_> {
             .set_rules(name, Some(&rules).filter(|rules| !rules.0.is_empty()))
             .await?;
         for former in before.iter().filter(|rule| !rules.targets().contains(&rule.target)) {
-            self.server.change_kept::<RemoteTarget>(&name_of(former.target), |_| Ok(None)).await?;
+            self.server
+                .update_record::<RemoteTarget>(&name_of(former.target), |_| Ok(None))
+                .await?;
         }
         Ok(())
     }

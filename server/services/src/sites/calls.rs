@@ -73,33 +73,43 @@ pub struct SiteToAdd {
 pub fn parse_sites_to_add(document: &[u8]) -> Result<Vec<SiteToAdd>, AdminError> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
-    struct Told {
+    struct RequestedSite {
         name: String,
         endpoints: String,
         access_key: String,
         secret_key: String,
     }
     // What the parser says may quote the document.
-    let told: Vec<Told> = serde_json::from_slice(document).map_err(|_| Reason::BodyUnreadable)?;
-    let named = |told: Told| {
+    let requested: Vec<RequestedSite> =
+        serde_json::from_slice(document).map_err(|_| Reason::BodyUnreadable)?;
+    let named = |requested: RequestedSite| {
         let is_plain = |url: &Uri| {
             matches!(url.scheme_str(), Some("http" | "https"))
                 && url.path_and_query().is_none_or(|rest| rest == "/")
-                && !told.endpoints.contains('@')
+                && !requested.endpoints.contains('@')
         };
-        let url = told.endpoints.parse().ok().filter(is_plain).filter(|_| !told.name.is_empty());
+        let url = requested
+            .endpoints
+            .parse()
+            .ok()
+            .filter(is_plain)
+            .filter(|_| !requested.name.is_empty());
         let why = "each site needs a name and an address of the form http://HOST[:PORT] or \
          https://HOST[:PORT]";
         let url = url.ok_or(AdminError::because(Reason::SitesRefused, why))?;
         let address = Address {
-            name: told.name,
+            name: requested.name,
             endpoint: url.authority().map(ToString::to_string).unwrap_or_default(),
             is_secure: url.scheme_str() == Some("https"),
             ..Address::default()
         };
-        Ok(SiteToAdd { address, access_key: told.access_key, secret: Secret::new(told.secret_key) })
+        Ok(SiteToAdd {
+            address,
+            access_key: requested.access_key,
+            secret: Secret::new(requested.secret_key),
+        })
     };
-    told.into_iter().map(named).collect()
+    requested.into_iter().map(named).collect()
 }
 
 /// The sites that are to be removed.

@@ -26,12 +26,12 @@ use super::{SiteGroup, SiteReplicator, calls};
 use crate::remote::{Remote, RemoteCall, RemoteError};
 
 const ANSWER_BYTES_MAX: usize = 64 << 20;
-/// A site that says nothing holds up the others for so long.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// The longest that an unresponsive site delays the others.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Serialize, Deserialize)]
 struct SyncRequest {
-    /// Tickets of the sites that are removed, as far as who asks knows.
+    /// Tickets of the sites that the caller knows to be removed.
     removed: BTreeSet<String>,
     /// Without one the summary is wanted.
     page: Option<u8>,
@@ -68,7 +68,7 @@ impl SiteReplicator {
         // The periodic exchange, or the administrator, repeats a call that has failed.
         (call.is_idempotent, call.retries) = (is_idempotent, Retries::NONE);
         let remote = Remote { client: &self.client, target: &target };
-        match select(pin!(remote.ask(call)), pin!(self.store.runtime().sleep(PATIENCE))).await {
+        match select(pin!(remote.ask(call)), pin!(self.store.runtime().sleep(TIMEOUT))).await {
             Either::Left((answer, _)) => Ok(answer?.body),
             Either::Right(_) => Err(RemoteError::of_target("the request timed out")),
         }
@@ -76,18 +76,18 @@ impl SiteReplicator {
 
     pub(super) async fn answer_site(&self, ticket: &str, body: &[u8]) -> Result<String, S3Error> {
         let denied = || AdminError::from(Reason::AccessDenied);
-        let league = self.league().await?.ok_or_else(denied)?;
-        let key = key_of(league.others.get(ticket).ok_or_else(denied)?);
+        let site_group = self.site_group().await?.ok_or_else(denied)?;
+        let key = key_of(site_group.others.get(ticket).ok_or_else(denied)?);
         let sealed = String::from_utf8_lossy(body);
         let opened = open(&key, ticket, &sealed).ok_or_else(denied)?;
         let question: SyncRequest = serde_json::from_slice(&opened)
             .map_err(|_| AdminError::from(Reason::BodyUnreadable))?;
-        league.remove(&question.removed).await?;
+        site_group.remove(&question.removed).await?;
         let mut account =
-            SyncResponse { removed: league.own.removed.clone(), ..SyncResponse::default() };
+            SyncResponse { removed: site_group.own.removed.clone(), ..SyncResponse::default() };
         match question.page {
-            Some(page) => account.states.extend(league.page(page).await?),
-            None => account.summary = league.summary().await?,
+            Some(page) => account.states.extend(site_group.page(page).await?),
+            None => account.summary = site_group.summary().await?,
         }
         Ok(seal(&key, &sealed, &serde_json::to_vec(&account).expect("texts and numbers")))
     }

@@ -147,7 +147,7 @@ impl SiteGroup<'_> {
                 user = held.map(|held| User { birth: held.birth.or(Some(birth)), ..held });
                 Ok(user.clone())
             };
-            self.server.change_kept(name, give).await?;
+            self.server.update_record(name, give).await?;
         }
         Ok(user)
     }
@@ -166,7 +166,7 @@ impl SiteGroup<'_> {
             }
             _ => Err(Error::Conflict.into()),
         };
-        self.server.change_kept(&entry.item.name, change).await
+        self.server.update_record(&entry.item.name, change).await
     }
 
     /// Fails where it gets a policy or a group that this site has not heard of yet: that may deny what the others allow.
@@ -241,7 +241,7 @@ impl SiteGroup<'_> {
         }
         let is_same = before.as_ref().map(|one| one.mark) == wanted.map(|one| one.mark);
         let revoked = |found: &LocalItem| text(&found.values, REVOKED).parse().unwrap_or(now_ms);
-        // Temporary keys of whoever had the name here are not good for this one.
+        // Temporary credentials of an earlier local user of this name must not apply to this one.
         let revoked_here = match &before {
             Some(before) if is_same => revoked(before),
             _ => entry.state.as_ref().map_or(0, |_| now_ms),
@@ -259,14 +259,14 @@ impl SiteGroup<'_> {
             return self.replace(entry, of_user, user).await;
         }
         self.remove_keys(name).await?;
-        self.server.change_kept::<Sessions>(name, |_| Ok(None)).await?;
+        self.server.update_record::<Sessions>(name, |_| Ok(None)).await?;
         // Whatever the former one has changed of itself meanwhile.
         let exchange =
             |held: Option<User>| match held.and_then(|held| held.birth) == Some(entry.mark) {
                 true => Ok(user.clone()),
                 false => Err(Error::Conflict.into()),
             };
-        self.server.change_kept(name, exchange).await?;
+        self.server.update_record(name, exchange).await?;
         self.remove_keys(name).await
     }
 
@@ -274,7 +274,7 @@ impl SiteGroup<'_> {
         let is_its = |key: &AccessKey| key.parent == parent && is_of_user(key);
         let keys = self.server.identities.list_with::<AccessKey>(&[parent]).await?;
         for (name, _) in keys.iter().filter(|(_, key)| is_its(key)) {
-            self.server.change_kept(name, |held| Ok(held.filter(|key| !is_its(key)))).await?;
+            self.server.update_record(name, |held| Ok(held.filter(|key| !is_its(key)))).await?;
         }
         Ok(())
     }
@@ -312,10 +312,10 @@ impl SiteGroup<'_> {
             guest: None,
         };
         self.replace(entry, of, Some(key.clone())).await?;
-        // Whoever has removed its user meanwhile may not have seen it.
+        // A concurrent removal of its user may have missed it.
         if kept.read::<User>(&parent).await?.and_then(|user| user.birth) != birth(wanted) {
             self.server
-                .change_kept::<AccessKey>(name, |held| Ok(held.filter(|held| *held != key)))
+                .update_record::<AccessKey>(name, |held| Ok(held.filter(|held| *held != key)))
                 .await?;
         }
         Ok(())

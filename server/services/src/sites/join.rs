@@ -57,10 +57,10 @@ pub fn invitations(
     }
     let members = || all.iter().filter_map(|(_, told)| told.membership.as_ref());
     let removed: BTreeSet<String> = members().flat_map(|one| one.removed.clone()).collect();
-    let league = members().next().map(|one| one.league.clone());
+    let site_group = members().next().map(|one| one.league.clone());
     for (Address { name, .. }, told) in all {
         let Some(membership) = &told.membership else { continue };
-        if Some(&membership.league) != league.as_ref() || removed.contains(&membership.ticket) {
+        if Some(&membership.league) != site_group.as_ref() || removed.contains(&membership.ticket) {
             return Err(format!(
                 "{name} has other sites, or was removed while it was offline; first run \
                  `mc admin replicate rm {name} {name} --force`"
@@ -81,7 +81,7 @@ pub fn invitations(
     }
     let founder = filled.first().map_or(asked, |(one, _)| &one.deployment);
     let new_name = || format!("{:016X}", draw());
-    let (is_founding, league) = (league.is_none(), league.unwrap_or_else(new_name));
+    let (is_founding, site_group) = (site_group.is_none(), site_group.unwrap_or_else(new_name));
     let invite = |(address, told): &(Address, Introduction)| {
         let is_newcomer = !(is_founding && address.deployment == founder);
         let joined_ms = match &told.membership {
@@ -90,7 +90,7 @@ pub fn invitations(
             None => 0,
         };
         let membership = Membership {
-            league: league.clone(),
+            league: site_group.clone(),
             ticket: told.membership.as_ref().map_or_else(new_name, |one| one.ticket.clone()),
             address: Address { joined_ms, ..address.clone() },
             is_newcomer,

@@ -51,12 +51,12 @@ impl SiteReplicator {
                 .runtime()
                 .spawn_blocking(move || encryption::encrypt_admin_body(key.reveal(), &text));
             let body = sealing.await.map_err(S3Error::no_thread)?.into();
-            if let Err(trouble) =
+            if let Err(remote_error) =
                 self.call_site(address, (access_key, secret), Call::Invite, body).await
             {
                 let name = &address.name;
                 return Err(refusal(format!(
-                    "{name} could not be added: {trouble}; repeat the command"
+                    "{name} could not be added: {remote_error}; repeat the command"
                 )));
             }
         }
@@ -73,11 +73,11 @@ impl SiteReplicator {
         };
         let introduction = match told.await {
             Ok(told) => serde_json::from_slice(&told).ok(),
-            Err(trouble) if trouble.status.is_some_and(is_foreign) => None,
-            Err(trouble) => {
+            Err(remote_error) if remote_error.status.is_some_and(is_foreign) => None,
+            Err(remote_error) => {
                 let remedy = "this server must be able to reach it, with credentials that \
                     allow admin:SiteReplicationAdd";
-                return Err(refusal(format!("{site} cannot be used: {trouble}; {remedy}")));
+                return Err(refusal(format!("{site} cannot be used: {remote_error}; {remedy}")));
             }
         };
         introduction.ok_or_else(|| {
@@ -90,7 +90,8 @@ impl SiteReplicator {
 
     pub(super) async fn introduce(&self) -> Result<String, S3Error> {
         self.store.sets().require_all_upgraded("site replication").await?;
-        let (membership, others) = self.league().await?.map(|one| (one.own, one.others)).unzip();
+        let (membership, others) =
+            self.site_group().await?.map(|one| (one.own, one.others)).unzip();
         let others = others.into_iter().flatten().map(|(ticket, site)| (ticket, site.address));
         let introduction = Introduction {
             deployment: self.store.sets().deployment().to_string(),
@@ -127,39 +128,40 @@ impl SiteReplicator {
             }
             _ => Ok(Some(membership.clone())),
         };
-        self.change_kept(Membership::OWN, join).await?;
+        self.update_record(Membership::OWN, join).await?;
         for (ticket, address, secret) in &others {
             let site = Site { secret: Secret::new(secret), address: address.clone() };
-            self.change_kept(ticket, |_| Ok(Some(site.clone()))).await?;
+            self.update_record(ticket, |_| Ok(Some(site.clone()))).await?;
         }
-        self.shut_out(|ticket| others.iter().all(|other| other.0 != ticket)).await?;
+        self.revoke_sites(|ticket| others.iter().all(|other| other.0 != ticket)).await?;
         Ok(self.identities.publish().await?)
     }
 
     pub(super) async fn remove_sites(&self, body: &[u8]) -> Result<Value, S3Error> {
         let unwanted: SitesToRemove =
             serde_json::from_slice(body).map_err(|_| AdminError::from(Reason::BodyUnreadable))?;
-        let mut league = self
-            .league()
+        let mut site_group = self
+            .site_group()
             .await?
             .ok_or_else(|| refusal("site replication is not configured on this deployment"))?;
         let (names, mut tickets) = (unwanted.sites.unwrap_or_default(), BTreeSet::new());
         for name in &names {
-            let found = league.all().find(|(_, address)| address.name == *name);
+            let found = site_group.all().find(|(_, address)| address.name == *name);
             let missing = || {
                 refusal(format!("no site is called {name}; `mc admin replicate info` lists them"))
             };
             tickets.insert(found.ok_or_else(missing)?.0.to_owned());
         }
         if unwanted.all {
-            tickets.extend(league.all().map(|(ticket, _)| ticket.to_owned()));
+            tickets.extend(site_group.all().map(|(ticket, _)| ticket.to_owned()));
         } else if names.is_empty() {
             return Err(refusal("name the sites to remove, or use --all"));
         }
-        league.remove(&tickets).await?;
-        league.own.removed.extend(tickets);
-        let told = join_all(league.others.values().map(|site| league.ask(site, None))).await;
-        let untold = league.others.values().zip(told).filter(|(_, told)| told.is_err());
+        site_group.remove(&tickets).await?;
+        site_group.own.removed.extend(tickets);
+        let told =
+            join_all(site_group.others.values().map(|site| site_group.ask(site, None))).await;
+        let untold = site_group.others.values().zip(told).filter(|(_, told)| told.is_err());
         let untold: Vec<&str> = untold.map(|(site, _)| site.address.name.as_str()).collect();
         if untold.is_empty() {
             // `mc` knows success by these words.
@@ -181,11 +183,14 @@ impl SiteReplicator {
     }
 
     /// Revokes the credentials of these sites and returns whether any existed.
-    pub(super) async fn shut_out(&self, is_meant: impl Fn(&str) -> bool) -> Result<bool, S3Error> {
+    pub(super) async fn revoke_sites(
+        &self,
+        is_meant: impl Fn(&str) -> bool,
+    ) -> Result<bool, S3Error> {
         let mut sites = self.identities.list::<Site>().await?;
         sites.retain(|(ticket, _)| is_meant(ticket));
         for (ticket, site) in &sites {
-            self.change_kept::<Site>(ticket, |_| Ok(None)).await?;
+            self.update_record::<Site>(ticket, |_| Ok(None)).await?;
             tracing::info!(site = site.address.name, "replication with this site has ended");
         }
         Ok(!sites.is_empty())
@@ -213,10 +218,10 @@ impl SiteGroup<'_> {
             }
             _ => Err(refusal("the site group changed during the request")),
         };
-        self.server.change_kept(Membership::OWN, note).await?;
+        self.server.update_record(Membership::OWN, note).await?;
         let is_meant =
             |one: &str| tickets.contains(one) || has_left && self.others.contains_key(one);
-        self.server.shut_out(is_meant).await?;
+        self.server.revoke_sites(is_meant).await?;
         Ok(self.server.identities.publish().await?)
     }
 }

@@ -43,11 +43,11 @@ impl Item {
 /// its fields.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct ItemGeneration {
-    /// 0 for what a newcomer has brought along.
+    /// 0 for an item that a site had before it joined.
     pub number: u64,
     /// Of what was brought along: the greater, the earlier its site has joined. Otherwise 0.
     pub seniority: u64,
-    /// Tells apart those that were made at several sites at once.
+    /// Distinguishes items that were created at several sites at once.
     pub birth: u64,
     pub is_over: bool,
 }
@@ -136,7 +136,7 @@ pub struct Entry {
     pub state: Option<State>,
     /// As it was found here.
     pub mark: u64,
-    /// What is being made here after another site. Who is cut off in between does not take it for something newer.
+    /// The item being copied from another site. After an interruption it is not mistaken for a newer local change.
     pub expected: Option<ItemGeneration>,
 }
 

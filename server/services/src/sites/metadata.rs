@@ -58,7 +58,7 @@ impl SiteGroup<'_> {
                     false => Err(Error::Conflict.into()),
                 }
             };
-            self.server.change_kept(&self.name_of(&entry.item), change).await?;
+            self.server.update_record(&self.name_of(&entry.item), change).await?;
         }
         Ok(entry)
     }

@@ -36,10 +36,10 @@ fn told(address: &Address) -> Value {
     json!({ "name": name, "endpoint": address.url(), "deploymentID": deployment, "sync": "disable" })
 }
 
-pub(super) fn info(league: Option<&SiteGroup<'_>>) -> Value {
-    let Some(league) = league else { return json!({ "enabled": false }) };
-    let sites: Vec<Value> = league.all().map(|(_, address)| told(address)).collect();
-    json!({ "enabled": true, "name": league.own.address.name, "sites": sites })
+pub(super) fn info(site_group: Option<&SiteGroup<'_>>) -> Value {
+    let Some(site_group) = site_group else { return json!({ "enabled": false }) };
+    let sites: Vec<Value> = site_group.all().map(|(_, address)| told(address)).collect();
+    json!({ "enabled": true, "name": site_group.own.address.name, "sites": sites })
 }
 
 /// An item as a site has it, beside this one.
@@ -61,10 +61,10 @@ fn compared(kind: Kind, here: Option<&Values>, there: Option<&Values>) -> Value 
 }
 
 pub(super) async fn status(
-    league: Option<&SiteGroup<'_>>,
+    site_group: Option<&SiteGroup<'_>>,
     query: &Query,
 ) -> Result<Value, S3Error> {
-    let Some(league) = league else { return Ok(json!({ "Enabled": false })) };
+    let Some(site_group) = site_group else { return Ok(json!({ "Enabled": false })) };
     let asked = query.filled("entity").map(|word| {
         let kind = KINDS.iter().find(|kind| kind.1 == word).map(|kind| kind.0);
         let name = query.get("entityvalue").unwrap_or_default().to_owned();
@@ -73,14 +73,14 @@ pub(super) async fn status(
         };
         kind.map(|kind| Item { kind, name }).ok_or_else(unknown)
     });
-    let (asked, summary) = (asked.transpose()?, league.summary().await?);
+    let (asked, summary) = (asked.transpose()?, site_group.summary().await?);
     let differences = async |site: &Site| {
-        let theirs = league.ask(site, None).await.ok()?.summary;
+        let theirs = site_group.ask(site, None).await.ok()?.summary;
         let pages = (0..=u8::MAX).filter(|page| summary.get(page) != theirs.get(page));
-        league.differences(site, pages).await.ok()
+        site_group.differences(site, pages).await.ok()
     };
     let mut heard = vec![Some(BTreeMap::new())];
-    heard.extend(join_all(league.others.values().map(differences)).await);
+    heard.extend(join_all(site_group.others.values().map(differences)).await);
     let (mut items, mut here) = (BTreeSet::new(), BTreeMap::new());
     let each = |entry: Entry| {
         let Some(found) = entry.found().filter(|_| entry.item.kind != Kind::AccessKey) else {
@@ -94,14 +94,14 @@ pub(super) async fn status(
         }
         items.insert(entry.item);
     };
-    league.each_entry(None, each).await?;
+    site_group.each_entry(None, each).await?;
     let theirs = |both: &[Option<State>; 2]| both[1].as_ref().and_then(State::values);
     let elsewhere = heard.iter().flatten().flatten().filter(|(_, both)| theirs(both).is_some());
     let apart: BTreeSet<&Item> = elsewhere.map(|(item, _)| item).chain(here.keys()).collect();
     items.extend(apart.iter().copied().cloned());
 
     let (mut sites, mut metrics) = (Map::new(), Map::new());
-    for (at, ((_, address), heard)) in league.all().zip(&heard).enumerate() {
+    for (at, ((_, address), heard)) in site_group.all().zip(&heard).enumerate() {
         let Address { deployment, endpoint, .. } = address;
         sites.insert(deployment.clone(), told(address));
         let link = json!({ "deploymentID": deployment, "endpoint": endpoint, "isOnline": heard.is_some() });
@@ -114,7 +114,7 @@ pub(super) async fn status(
         status[list] = json!({});
         for item in apart.iter().filter(|item| item.kind == kind) {
             let here = here.get(*item);
-            for ((_, address), heard) in league.all().zip(&heard) {
+            for ((_, address), heard) in site_group.all().zip(&heard) {
                 let there =
                     heard.as_ref().and_then(|all| all.get(*item).map_or(here.cloned(), theirs));
                 let mut told = compared(kind, here, there.as_ref());

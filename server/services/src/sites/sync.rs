@@ -24,16 +24,16 @@ use super::{SiteGroup, SiteReplicator};
 use crate::remote::RemoteError;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Nothing tells of a change of a bucket's policy or tags: so many buckets are looked at in each round, in turn.
+/// Changes to a bucket's policy or tags are not announced, so each round checks this many buckets in turn.
 const BUCKETS_IN_TURN: usize = 16;
 const ITEMS_IN_FLIGHT: usize = 16;
 /// After this identities are compared though no change was published: its maker may have been cut off.
 const COMPARED_EVERY: Duration = Duration::from_secs(600);
 /// For a site that does not answer, and what could not be taken from one.
 const RETRIED_AFTER: Duration = Duration::from_secs(5);
-/// The log tells of the same trouble so often.
-const TOLD_EVERY: Duration = Duration::from_secs(3600);
-const TOLD_MAX: usize = 100;
+/// Between two log lines about the same error.
+const LOG_INTERVAL: Duration = Duration::from_secs(3600);
+const LOGGED_MAX: usize = 100;
 
 #[derive(Default)]
 struct SiteSync {
@@ -42,15 +42,15 @@ struct SiteSync {
     /// The revision at which identities were compared last, and when.
     compared: Option<(Option<Bytes>, Moment)>,
     summary: Summary,
-    /// The ledger may have changed since its summary was made.
+    /// The site metadata may have changed since its summary was computed.
     is_stale: bool,
-    /// The fingerprints of the states of the buckets that the ledger has.
+    /// The fingerprints of the bucket states in the site metadata.
     noted_buckets: BTreeMap<String, u64>,
     /// As they were when they were looked at last.
     buckets: BTreeMap<String, Bucket>,
     turn: usize,
     links: BTreeMap<String, PeerSiteState>,
-    told: BTreeMap<String, Moment>,
+    logged: BTreeMap<String, Moment>,
 }
 
 /// The sync state of one peer site.
@@ -93,7 +93,7 @@ impl Worker for SiteSyncWorker {
     }
 
     async fn should_run(&mut self, context: &Context) -> bool {
-        // That the first set cannot be read is logged by who watches its drives.
+        // The health monitor already logs that the first set is unreadable.
         let Ok(Some(own)) = self.sites.replication.membership().await else { return false };
         if !context.is_owner().await {
             self.sync = SiteSync::default();
@@ -109,7 +109,7 @@ impl Worker for SiteSyncWorker {
                 Box::pin(self.sync.round(&self.sites, own, context.reporter())).await
         {
             let text = format!("site replication is delayed: {}", failure.message);
-            self.sync.tell(self.sites.store.runtime().now(), text.clone());
+            self.sync.warn_once(self.sites.store.runtime().now(), text.clone());
             return Err(text.into());
         }
         Ok(Next::Interval)
@@ -117,11 +117,11 @@ impl Worker for SiteSyncWorker {
 }
 
 impl SiteSync {
-    fn tell(&mut self, now: Moment, text: String) {
-        self.told.retain(|_, told| now.since(*told) < TOLD_EVERY);
-        if self.told.len() < TOLD_MAX && !self.told.contains_key(&text) {
+    fn warn_once(&mut self, now: Moment, text: String) {
+        self.logged.retain(|_, logged| now.since(*logged) < LOG_INTERVAL);
+        if self.logged.len() < LOGGED_MAX && !self.logged.contains_key(&text) {
             tracing::warn!("{text}");
-            self.told.insert(text, now);
+            self.logged.insert(text, now);
         }
     }
 
@@ -131,27 +131,27 @@ impl SiteSync {
         own: Membership,
         reporter: &Reporter,
     ) -> Result<(), S3Error> {
-        let mut league = server.league_of(own).await?;
-        let sites = (league.own.ticket.clone(), league.others.clone());
-        if sites != self.sites || league.own.has_left {
-            league.clear_away().await?;
-            *self = Self { sites, told: std::mem::take(&mut self.told), ..Self::default() };
+        let mut site_group = server.site_group_of(own).await?;
+        let sites = (site_group.own.ticket.clone(), site_group.others.clone());
+        if sites != self.sites || site_group.own.has_left {
+            site_group.remove_stale_metadata().await?;
+            *self = Self { sites, logged: std::mem::take(&mut self.logged), ..Self::default() };
         }
         // Without others it has left, or its invitation is being written.
-        if league.others.is_empty() {
+        if site_group.others.is_empty() {
             return Ok(());
         }
         // Whatever fails here, what the others have taken away is heard.
-        let noticed = self.notice(&mut league).await;
-        for (ticket, site) in &league.others {
+        let noticed = self.notice(&mut site_group).await;
+        for (ticket, site) in &site_group.others {
             let mut link = self.links.remove(ticket).unwrap_or_default();
             let now = server.store.runtime().now();
             if link.silent_since.is_none_or(|since| now.since(since) >= RETRIED_AFTER) {
-                let heard = self.take_from(&league, (ticket, site), &mut link).await;
+                let heard = self.take_from(&site_group, (ticket, site), &mut link).await;
                 let site = &site.address.name;
                 match (&heard, link.silent_since) {
-                    (Err(trouble), None) => {
-                        tracing::warn!(site, "peer site is offline; retrying: {trouble}")
+                    (Err(remote_error), None) => {
+                        tracing::warn!(site, "peer site is offline; retrying: {remote_error}")
                     }
                     (Ok(()), Some(_)) => tracing::info!(site, "peer site is back online"),
                     _ => {}
@@ -167,30 +167,30 @@ impl SiteSync {
         noticed
     }
 
-    async fn notice(&mut self, league: &mut SiteGroup<'_>) -> Result<(), S3Error> {
-        let of_identities = self.notice_identities(league).await;
-        self.notice_buckets(league).await?;
-        if league.own.is_newcomer && of_identities.is_ok() {
+    async fn notice(&mut self, site_group: &mut SiteGroup<'_>) -> Result<(), S3Error> {
+        let of_identities = self.notice_identities(site_group).await;
+        self.notice_buckets(site_group).await?;
+        if site_group.own.is_newcomer && of_identities.is_ok() {
             let settle = |held: Option<Membership>| {
-                let is_other = |held: &Membership| held.ticket != league.own.ticket;
+                let is_other = |held: &Membership| held.ticket != site_group.own.ticket;
                 Ok(held.map(|held| Membership {
                     is_newcomer: held.is_newcomer && is_other(&held),
                     ..held
                 }))
             };
-            league.server.change_kept(Membership::OWN, settle).await?;
-            league.own.is_newcomer = false;
+            site_group.server.update_record(Membership::OWN, settle).await?;
+            site_group.own.is_newcomer = false;
         }
         if self.is_stale {
-            self.read_ledger(league, |_| {}).await?;
+            self.read_metadata(site_group, |_| {}).await?;
         }
         of_identities
     }
 
     /// Shows all entries, and makes their summary.
-    async fn read_ledger(
+    async fn read_metadata(
         &mut self,
-        league: &SiteGroup<'_>,
+        site_group: &SiteGroup<'_>,
         mut show: impl FnMut(&Entry),
     ) -> Result<(), S3Error> {
         let (mut summary, mut buckets) = (Summary::new(), BTreeMap::new());
@@ -204,15 +204,17 @@ impl SiteSync {
                 buckets.insert(entry.item.name, fingerprint);
             }
         };
-        league.each_entry(None, each).await?;
-        league.write_summary(&summary).await?;
+        site_group.each_entry(None, each).await?;
+        site_group.write_summary(&summary).await?;
         (self.summary, self.noted_buckets, self.is_stale) = (summary, buckets, false);
         Ok(())
     }
 
-    async fn notice_identities(&mut self, league: &SiteGroup<'_>) -> Result<(), S3Error> {
-        let (revision, now) =
-            (league.server.identities.revision().await?, league.server.store.runtime().now());
+    async fn notice_identities(&mut self, site_group: &SiteGroup<'_>) -> Result<(), S3Error> {
+        let (revision, now) = (
+            site_group.server.identities.revision().await?,
+            site_group.server.store.runtime().now(),
+        );
         if let Some((compared, at)) = &self.compared
             && *compared == revision
             && now.since(*at) < COMPARED_EVERY
@@ -224,20 +226,20 @@ impl SiteSync {
             let found = entry.found().filter(|_| entry.item.kind != Kind::Bucket);
             noted.extend(found.map(|found| (entry.item.clone(), fingerprint(&found))));
         };
-        self.read_ledger(league, note).await?;
-        // One that fails keeps no other from being told.
+        self.read_metadata(site_group, note).await?;
+        // A failed item does not block the others.
         let mut outcome = Ok(());
-        for items in league.changed_identities(noted).await?.chunks(ITEMS_IN_FLIGHT) {
+        for items in site_group.changed_identities(noted).await?.chunks(ITEMS_IN_FLIGHT) {
             self.is_stale = true;
-            let noticed = join_all(items.iter().map(|item| league.notice(item))).await;
+            let noticed = join_all(items.iter().map(|item| site_group.notice(item))).await;
             outcome = outcome.and(noticed.into_iter().try_for_each(|noticed| noticed.map(drop)));
         }
         self.compared = outcome.is_ok().then_some((revision, now));
         outcome
     }
 
-    async fn notice_buckets(&mut self, league: &SiteGroup<'_>) -> Result<(), S3Error> {
-        let all = league.server.store.buckets().list().await?;
+    async fn notice_buckets(&mut self, site_group: &SiteGroup<'_>) -> Result<(), S3Error> {
+        let all = site_group.server.store.buckets().list().await?;
         let all: BTreeMap<_, _> = all.into_iter().map(|one| (one.name.clone(), one)).collect();
         self.buckets.retain(|name, seen| all.get(name) == Some(seen));
         let names = all.keys().chain(self.noted_buckets.keys());
@@ -248,12 +250,12 @@ impl SiteSync {
         for name in due {
             let item = Item { kind: Kind::Bucket, name };
             let look = async {
-                let entry = league.notice(&item).await?;
+                let entry = site_group.notice(&item).await?;
                 let state = entry.state.filter(|state| !state.life.is_over);
                 self.is_stale |= state.as_ref().map(|state| state.fingerprint(&item))
                     != self.noted_buckets.get(&item.name).copied();
                 if let Some((bucket, state)) = all.get(&item.name).zip(state) {
-                    league.wire(bucket, Some(state.life)).await?;
+                    site_group.wire(bucket, Some(state.life)).await?;
                     self.buckets.insert(item.name.clone(), bucket.clone());
                 }
                 Ok::<(), S3Error>(())
@@ -263,7 +265,7 @@ impl SiteSync {
                     "bucket {} is not replicated to the other sites yet: {message}",
                     item.name
                 );
-                self.tell(league.server.store.runtime().now(), text);
+                self.warn_once(site_group.server.store.runtime().now(), text);
             }
         }
         Ok(())
@@ -271,13 +273,14 @@ impl SiteSync {
 
     async fn take_from(
         &mut self,
-        league: &SiteGroup<'_>,
+        site_group: &SiteGroup<'_>,
         (ticket, site): (&str, &Site),
         link: &mut PeerSiteState,
     ) -> Result<(), RemoteError> {
-        let (server, own) = (league.server, |failure: S3Error| RemoteError::own(failure.message));
-        let (account, now) = (league.ask(site, None).await?, server.store.runtime().now());
-        league.remove(&account.removed).await.map_err(own)?;
+        let (server, own) =
+            (site_group.server, |failure: S3Error| RemoteError::own(failure.message));
+        let (account, now) = (site_group.ask(site, None).await?, server.store.runtime().now());
+        site_group.remove(&account.removed).await.map_err(own)?;
         for (page, _) in link.left.extract_if(.., |_, since| now.since(*since) >= RETRIED_AFTER) {
             link.taken.remove(&page);
         }
@@ -290,7 +293,7 @@ impl SiteSync {
                 |theirs: &State| ours.as_ref().is_none_or(|ours| ours.merged(theirs) != *ours);
             Some((item, theirs.filter(adds)?))
         };
-        let differences = league.differences(site, pages.keys().copied()).await?;
+        let differences = site_group.differences(site, pages.keys().copied()).await?;
         let news: Vec<(Item, State)> = differences.into_iter().filter_map(is_news).collect();
         let kinds = news.chunk_by(|one, next| one.0.kind == next.0.kind);
         let mut has_changed = false;
@@ -300,7 +303,8 @@ impl SiteSync {
                 pages.clear();
                 break;
             }
-            let taken = join_all(some.iter().map(|(item, state)| league.take(item, state))).await;
+            let taken =
+                join_all(some.iter().map(|(item, state)| site_group.take(item, state))).await;
             for ((item @ Item { kind, name }, _), taken) in some.iter().zip(taken) {
                 if *kind == Kind::Bucket {
                     self.buckets.remove(name);
@@ -310,7 +314,7 @@ impl SiteSync {
                 if let Err(S3Error { message, .. }) = taken {
                     link.left.insert(item.page(), now);
                     let site = &site.address.name;
-                    self.tell(
+                    self.warn_once(
                         now,
                         format!(
                             "{kind:?} {name} from site {site} could not be \
@@ -330,10 +334,10 @@ impl SiteSync {
 }
 
 impl SiteGroup<'_> {
-    /// What is left of sites that were removed and of former ledgers; of a site that has left, all.
-    async fn clear_away(&self) -> Result<(), S3Error> {
+    /// What is left of sites that were removed and of former site metadata; of a site that has left, all.
+    async fn remove_stale_metadata(&self) -> Result<(), S3Error> {
         let (server, own) = (self.server, &self.own);
-        if server.shut_out(|ticket| own.removed.contains(ticket)).await? {
+        if server.revoke_sites(|ticket| own.removed.contains(ticket)).await? {
             server.identities.publish().await?;
         }
         let mut former = server.identities.list::<EncryptedSiteEntry>().await?;
@@ -344,7 +348,7 @@ impl SiteGroup<'_> {
             return Ok(());
         }
         if own.has_left {
-            if server.shut_out(|ticket| sites.iter().any(|site| site.0 == ticket)).await? {
+            if server.revoke_sites(|ticket| sites.iter().any(|site| site.0 == ticket)).await? {
                 server.identities.publish().await?;
             }
             for bucket in server.store.buckets().list().await? {
@@ -352,13 +356,13 @@ impl SiteGroup<'_> {
             }
         }
         for (name, _) in former {
-            server.change_kept::<EncryptedSiteEntry>(&name, |_| Ok(None)).await?;
+            server.update_record::<EncryptedSiteEntry>(&name, |_| Ok(None)).await?;
         }
         if own.has_left {
             let summary = server.store.values().get_for_update(SUMMARY).await?;
             server.store.values().update(summary, None).await?;
             server
-                .change_kept::<Membership>(Membership::OWN, |held| {
+                .update_record::<Membership>(Membership::OWN, |held| {
                     Ok(held.filter(|held| held != own))
                 })
                 .await?;

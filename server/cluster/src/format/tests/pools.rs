@@ -192,7 +192,7 @@ fn nothing_is_added_to_drives_that_do_not_know_how_many_sets_there_are() {
     let uncounted = LayoutMismatch::Uncounted { set: SetIndex(1) };
     assert_eq!(refused(&[formed(0, (0, 0)), blank()]), uncounted);
     assert_eq!(refused(&[formed(0, (0, 0)), gone()]), uncounted);
-    // One that was opened since tells.
+    // A drive that was opened since then counts as evidence.
     let mut opened = formed(0, (0, 0));
     opened[2] = LocationContents::Ours(drive(0, 2, (1, 1)));
     assert_eq!(planned(&[opened, blank()]).forms, Some(SetIndex(1)));

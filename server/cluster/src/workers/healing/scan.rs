@@ -82,19 +82,19 @@ pub(super) struct Candidate {
 pub(super) struct Scanner {
     store: Store,
     set: SetIndex,
-    seats: SetPositions,
+    positions: SetPositions,
     /// The drives of other nodes that answered when they were last asked.
     remote_online: DriveSet,
 }
 
 impl Scanner {
-    pub(super) fn new(store: Store, set: SetIndex, seats: SetPositions) -> Self {
-        Self { store, set, seats, remote_online: DriveSet::EMPTY }
+    pub(super) fn new(store: Store, set: SetIndex, positions: SetPositions) -> Self {
+        Self { store, set, positions, remote_online: DriveSet::EMPTY }
     }
 
     /// Other nodes are asked only if this node's drives list anything.
     pub(super) async fn page(&mut self, after: Option<&Key>) -> Page {
-        let here = self.seats.drives();
+        let here = self.positions.drives();
         let mut page = Page { entries: BTreeMap::new(), next: None, drives: Drives::default() };
         let local_online = self.ask(here, after, &mut page).await;
         if !page.entries.is_empty() {
@@ -146,7 +146,7 @@ impl Scanner {
     }
 
     async fn record(&self, key: &Key, entry: &Entry) -> Option<Record> {
-        let local = entry.listed & self.seats.drives();
+        let local = entry.listed & self.positions.drives();
         let drive = DriveSet::one((local & entry.holders).iter().chain(local.iter()).next()?);
         let request = || Request::Digest { key: key.clone(), payload: false };
         match self.store.sets().poll(self.set, drive, ANSWER_DEADLINE, request).await.pop()? {

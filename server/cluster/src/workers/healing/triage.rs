@@ -50,7 +50,7 @@ struct Retry {
 }
 
 pub(super) struct Triage {
-    seats: SetPositions,
+    positions: SetPositions,
     drives: Drives,
     /// The drives have changed since this cycle began.
     is_outdated: bool,
@@ -63,9 +63,9 @@ pub(super) struct Triage {
 }
 
 impl Triage {
-    pub(super) fn new(seats: SetPositions, now: Moment) -> Self {
+    pub(super) fn new(positions: SetPositions, now: Moment) -> Self {
         Self {
-            seats,
+            positions,
             drives: Drives::default(),
             is_outdated: false,
             cycle: 0,
@@ -114,7 +114,7 @@ impl Triage {
     }
 
     pub(super) fn is_due(&mut self, key: &Key, entry: &Entry, now: Moment) -> bool {
-        let is_own = self.seats.has_first(key, entry.listed);
+        let is_own = self.positions.has_first(key, entry.listed);
         let is_complete = self.drives.online.is_subset(entry.holders & entry.certified);
         if is_complete && !self.are_all_online() {
             return is_own && self.is_full_cycle;
@@ -173,7 +173,7 @@ impl Triage {
     }
 
     fn are_all_online(&self) -> bool {
-        self.drives.online.len() == self.seats.count()
+        self.drives.online.len() == self.positions.count()
     }
 }
 
@@ -201,8 +201,8 @@ mod tests {
     }
 
     /// After its first, full cycle.
-    fn triage(seats: SetPositions, online: usize) -> Triage {
-        let mut triage = Triage::new(seats, at(0));
+    fn triage(positions: SetPositions, online: usize) -> Triage {
+        let mut triage = Triage::new(positions, at(0));
         triage.begin_cycle(at(0));
         triage.note_drives(
             Drives { online: DriveSet::all(online), occupied: DriveSet::all(4) },
@@ -244,8 +244,9 @@ mod tests {
     #[test]
     fn one_node_begins_and_the_others_take_over() {
         let first_due = |here| {
-            let seats = SetPositions::new([0, 1, 2, 3].map(NodeIndex).to_vec(), NodeIndex(here));
-            due_at(&mut triage(seats, 4), 10, |_| entry(1))[0]
+            let positions =
+                SetPositions::new([0, 1, 2, 3].map(NodeIndex).to_vec(), NodeIndex(here));
+            due_at(&mut triage(positions, 4), 10, |_| entry(1))[0]
         };
         let mut firsts = [0, 1, 2].map(first_due);
         firsts.sort_unstable();
@@ -255,8 +256,9 @@ mod tests {
     #[test]
     fn no_key_is_taken_over_in_the_middle_of_a_backlog() {
         let is_due_late_in_the_cycle = |here: &u16| {
-            let seats = SetPositions::new([0, 1, 2, 3].map(NodeIndex).to_vec(), NodeIndex(*here));
-            let mut triage = triage(seats, 4);
+            let positions =
+                SetPositions::new([0, 1, 2, 3].map(NodeIndex).to_vec(), NodeIndex(*here));
+            let mut triage = triage(positions, 4);
             triage.begin_cycle(at(1));
             triage.is_due(&key("a"), &entry(1), at(2));
             triage.is_due(&key("a"), &entry(1), at(30))

@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RebalanceTotals {
-    /// Of the deployment. With more of them, counting begins anew.
+    /// The number of sets in the deployment. Counting restarts when it grows.
     pub sets: usize,
     pub began_ms: u64,
     /// Of moves that have ended.
     pub keys: u64,
-    /// Each walk counts them anew.
+    /// Every pass recounts them.
     pub keys_of_open_move: u64,
     /// Of payload that the set has given up.
     pub bytes: u64,
