@@ -22,7 +22,7 @@ use basalt_store::watermark::Watermark;
 use basalt_tests::world::degraded::{self, Scenario};
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::nemesis::Fault;
-use basalt_tests::world::{Options, Ran, late, run_cluster_with, run_with};
+use basalt_tests::world::{Options, Ran, late_mounts, run_cluster_with, run_with};
 
 const SEEDS: u64 = 10_000;
 /// Where some were found last, after many seeds: they are looked for there first.
@@ -144,7 +144,7 @@ fn possibly_chosen_off_by_one() {
 /// Nothing else finds what went bad unread.
 #[test]
 fn drives_that_are_neither_scrubbed_nor_compared() {
-    let wrong = (0..20).map(|seed| basalt_tests::world::decay::run(seed, false));
+    let wrong = (0..20).map(|seed| basalt_tests::world::bit_rot::run(seed, false));
     let unmended = wrong.filter(|wrong| !wrong.is_empty()).count();
     assert!(unmended > 15, "only {unmended} of 20 seeds stayed damaged");
 }
@@ -454,7 +454,11 @@ fn a_bucket_that_is_opened_again_only_once() {
 /// As it was once: six drives whose mounts were late at a start cost everything.
 #[test]
 fn every_empty_place_taken_for_a_new_drive() {
-    find_failure("every empty place taken for a new drive", late::run_hasty, late::run);
+    find_failure(
+        "every empty place taken for a new drive",
+        late_mounts::run_hasty,
+        late_mounts::run,
+    );
 }
 
 /// Nodes refuse each other where their clocks are five minutes apart: such a cluster is never formed.

@@ -11,32 +11,32 @@
 
 #![expect(clippy::print_stdout, reason = "what was explored is the result of these tests")]
 
-#[path = "model/atlas.rs"]
-mod atlas;
 #[path = "model/canaries.rs"]
 mod canaries;
 #[path = "model/client.rs"]
 mod client;
+#[path = "model/data_loss.rs"]
+mod data_loss;
 #[path = "model/delivery.rs"]
 mod delivery;
 #[path = "model/drive.rs"]
 mod drive;
+#[path = "model/driver.rs"]
+mod driver;
 #[path = "model/explore.rs"]
 mod explore;
-#[path = "model/losing.rs"]
-mod losing;
+#[path = "model/interner.rs"]
+mod interner;
 #[path = "model/message.rs"]
 mod message;
-#[path = "model/plain.rs"]
-mod plain;
 #[path = "model/purging.rs"]
 mod purging;
 #[path = "model/rules.rs"]
 mod rules;
 #[path = "model/setups.rs"]
 mod setups;
-#[path = "model/shell.rs"]
-mod shell;
+#[path = "model/single_events.rs"]
+mod single_events;
 #[path = "model/steps.rs"]
 mod steps;
 #[path = "model/trace.rs"]

@@ -14,8 +14,8 @@ use basalt_net::quorum::Quorums;
 use basalt_tests::world::degraded::{self, Scenario};
 use basalt_tests::world::nemesis::Fault;
 use basalt_tests::world::pools::{self, Left};
-use basalt_tests::world::rights::{self, Came};
-use basalt_tests::world::{self, Ran, late};
+use basalt_tests::world::revocation::{self, Came};
+use basalt_tests::world::{self, Ran, bit_rot, late_mounts};
 
 /// Seeds of a run without further orders: some two thousand with those of the tests below. A cluster
 /// takes twice the time of a node, which has the small sets, and the drives that all fail together, for itself.
@@ -99,7 +99,7 @@ fn a_besieged_cluster_holds_the_invariants() {
 
 #[test]
 fn drives_that_are_mounted_late_keep_everything() {
-    hold("drives_that_are_mounted_late_keep_everything", LATE, late::run);
+    hold("drives_that_are_mounted_late_keep_everything", LATE, late_mounts::run);
 }
 
 /// More drives than there is parity return wrong bytes, and later the right ones again.
@@ -272,7 +272,7 @@ fn seeds_that_were_found_stay_good() {
             "growing" => growing(seed),
             "churning" => churning(seed),
             "evicting" => evicting(seed),
-            "late" => late::run(seed),
+            "late" => late_mounts::run(seed),
             "misreading" => world::run_with(seed, None, Quorums::of, misreading),
             other => panic!("no test is called {other}"),
         };
@@ -346,7 +346,7 @@ fn rights(test: &str, publishes: bool) -> Came {
     trace();
     let mut all = Came::default();
     let name = format!("-p basalt-tests --test simulation {test}");
-    let run = |seed| rights::run(seed, publishes);
+    let run = |seed| revocation::run(seed, publishes);
     check_seeds_on_all_cores(&name, RIGHTS, run, |came: Came| {
         all.acknowledged += came.acknowledged;
         all.judged += came.judged;
@@ -375,7 +375,7 @@ fn a_change_that_does_not_bind_yet_is_noticed() {
 fn what_nobody_reads_is_mended() {
     trace();
     let check = |seed| {
-        let wrong = world::decay::run(seed, true);
+        let wrong = bit_rot::run(seed, true);
         assert!(wrong.is_empty(), "not whole again:\n{}", wrong.join("\n"));
     };
     let name = "-p basalt-tests --test simulation what_nobody_reads_is_mended";

@@ -13,11 +13,11 @@ use basalt_net::quorum::Quorums;
 use basalt_store::error::SourceError;
 use basalt_store::{Body, BodyDigests, Checksum, Condition, Put, Source, Span, StorageClass};
 use basalt_tests::world::clients::{Shared, Workload};
-use basalt_tests::world::fleet::{self, Fleet, Spread};
+use basalt_tests::world::drive_location::Place;
 use basalt_tests::world::mailbox::{Wire, Wires};
 use basalt_tests::world::node::{self, Growth, Machine, SimStore};
-use basalt_tests::world::place::Place;
-use basalt_tests::world::story::{Setting, Story, tell};
+use basalt_tests::world::processes::{self, Fleet, Spread};
+use basalt_tests::world::scripted::{ScriptedCluster, Setting, tell};
 use bytes::Bytes;
 use futures_util::future::join_all;
 
@@ -80,7 +80,7 @@ fn a_healthy_set_is_not_decoded_however_busy_it_is() {
             latency: latency.clone(),
             ..Setting::default()
         };
-        let (learnt, windows) = tell(7, setting, async move |story: &Story| {
+        let (learnt, windows) = tell(7, setting, async move |story: &ScriptedCluster| {
             let (world, store) = (&story.world, story.store());
             puts(world, &store, "large", LARGE_BYTES, 32).await;
             story.pass(Duration::from_secs(60)).await;
@@ -116,7 +116,7 @@ fn run(state: State) -> Latencies {
         drives: vec![DRIVES],
         wire: Rc::new(RefCell::new(Wire::sound())),
         tamper: None,
-        witness: shared.witness.clone(),
+        observer: shared.observer.clone(),
     });
     // No drive is slow by chance: it would be what the 99th percentile tells of.
     let latency = Latency { slow_ppm: 0, ..Latency::default() };
@@ -156,8 +156,8 @@ async fn script(
     latency: Latency,
     measured: Rc<Cell<Option<Latencies>>>,
 ) {
-    (0..NODES).for_each(|node| fleet::launch(&machine, &shared, &world, node));
-    fleet::all_serve(&shared, &world, Duration::from_secs(60)).await;
+    (0..NODES).for_each(|node| processes::launch(&machine, &shared, &world, node));
+    processes::all_serve(&shared, &world, Duration::from_secs(60)).await;
     world.sleep(Duration::from_secs(2)).await;
     let store = shared.serving()[0].stores[0].clone();
     store.buckets().create(BUCKET).await.expect("a sound cluster makes buckets");
@@ -168,7 +168,7 @@ async fn script(
         State::Whole => {}
         State::SlowDrive => disk.set_latency(latency.times(10)),
         State::HungDrive => disk.stall(),
-        State::DeadNode => fleet::kill(&machine, &shared, NODES - 1, false),
+        State::DeadNode => processes::kill(&machine, &shared, NODES - 1, false),
     }
     measured.set(Some(measure(&world, &store, SMALL_REQUESTS, LARGE_REQUESTS).await));
 }

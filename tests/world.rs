@@ -7,32 +7,32 @@
 //! them harmed as each set has parity, and with nodes gone. Then the clients' histories are checked. Every answer of a drive
 //! is judged when it is given, and all drives are looked at from time to time.
 //!
-//! [`decay`] is another story: nobody reads, and what goes bad has to be found nevertheless. [`degraded`] has
+//! [`bit_rot`] is another story: nobody reads, and what goes bad has to be found nevertheless. [`degraded`] has
 //! those that are judged while clients work.
 
+pub mod bit_rot;
 pub mod clients;
-pub mod decay;
+mod convergence;
 pub mod degraded;
-pub mod fleet;
+pub mod drive_location;
 pub mod history;
 pub mod inspect;
-pub mod judge;
-pub mod late;
+pub mod invariants;
+pub mod late_mounts;
 pub mod mailbox;
 pub mod nemesis;
 pub mod network;
 pub mod node;
+pub mod observer;
 mod options;
 pub mod peering;
-pub mod place;
 pub mod pools;
-mod rest;
-pub mod rights;
+pub mod processes;
+pub mod revocation;
+pub mod scripted;
 pub mod start;
-pub mod story;
 pub mod streams;
 pub mod versions;
-pub mod witness;
 
 use std::cell::{Cell, RefCell};
 use std::ops::AddAssign;
@@ -45,13 +45,13 @@ use basalt_net::quorum::Quorums;
 use basalt_store::{Error, Versioning, VersioningExclusions};
 
 use clients::{Client, Shared};
-use fleet::{Fleet, Spread};
+use convergence::{come_to_rest, judge_buckets, write_to_every_bucket};
+use drive_location::Place;
 use history::{Checked, Need};
 use mailbox::{Tamper, Wires};
 use nemesis::{Fault, Nemesis};
 use node::Machine;
-use place::Place;
-use rest::{come_to_rest, judge_buckets, write_to_every_bucket};
+use processes::{Fleet, Spread};
 use streams::Weather;
 
 pub use options::Options;
@@ -220,7 +220,7 @@ fn wires(
         drives: vec![options.drives; options.sets],
         wire: Rc::new(RefCell::new(options.wire.clone())),
         tamper,
-        witness: shared.witness.clone(),
+        observer: shared.observer.clone(),
     })
 }
 
@@ -340,7 +340,7 @@ async fn script(
     judge_buckets(&runtime, &shared).await;
     let may_be_apart = options.nodes > 1 || options.faults.contains(&Fault::Clocks);
     write_to_every_bucket(&runtime, &shared, may_be_apart).await;
-    let (lost, judged) = shared.witness.verdict();
+    let (lost, judged) = shared.observer.verdict();
     shared.note_judged(judged);
     shared.note_lost(lost);
     client(readers, &runtime, &mut prng, &shared).read_all().await;
@@ -361,10 +361,10 @@ async fn without(
     machine: &Machine,
     work: impl Future<Output = ()>,
 ) {
-    gone.iter().for_each(|node| fleet::kill(machine, shared, *node, false));
+    gone.iter().for_each(|node| processes::kill(machine, shared, *node, false));
     work.await;
-    gone.iter().for_each(|node| fleet::launch(machine, shared, runtime, *node));
-    fleet::all_serve(shared, runtime, REST_MAX).await;
+    gone.iter().for_each(|node| processes::launch(machine, shared, runtime, *node));
+    processes::all_serve(shared, runtime, REST_MAX).await;
     // Those that came before are connected again.
     runtime.sleep(LINKS_STAND).await;
 }
@@ -409,5 +409,5 @@ async fn make_buckets(shared: &Rc<Shared>) {
 }
 
 async fn look(shared: &Rc<Shared>) {
-    inspect::look(&shared.hosts(), &shared.witness).await;
+    inspect::look(&shared.hosts(), &shared.observer).await;
 }

@@ -1,4 +1,4 @@
-//! One client: the product's machines one after the other, as the shell of `server/src/object` runs them.
+//! One client: the product's machines one after the other, as `basalt_store` runs them.
 //!
 //! A client whose process ends simply never acts again, and every state allows for that, so the end of a
 //! proposer needs no step of its own. What it has sent stays under way.
@@ -17,16 +17,16 @@ use basalt_net::reader::QuorumRead;
 use basalt_net::update::{self, Update};
 
 use super::message::hasher;
-use super::rules::{DRIVES_MAX, Judge, Rules};
+use super::rules::{DRIVES_MAX, InvariantChecker, Rules};
 
 #[derive(Clone)]
 pub(crate) enum Stage {
     /// Has not begun.
     Waiting,
     Looking(Lookup),
-    Updating(Update<Judge>),
+    Updating(Update<InvariantChecker>),
     /// Written; the drives that have not answered yet are waited for.
-    Spreading(Update<Judge>),
+    Spreading(Update<InvariantChecker>),
     /// Makes a map durable on W drives; the drives that said so.
     Installing {
         epoch: Epoch,

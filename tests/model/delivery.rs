@@ -10,8 +10,8 @@
 
 use std::rc::Rc;
 
-use super::atlas::{Atlas, Number};
 use super::drive::{Drive, Fault};
+use super::interner::{Interner, Number};
 use super::message::{Seen, hash_of};
 
 /// Something under way to a drive, or in store for it.
@@ -52,7 +52,7 @@ pub(crate) struct Outcome {
 }
 
 struct Search<'a> {
-    atlas: &'a Atlas<'a>,
+    interner: &'a Interner<'a>,
     start: &'a Drive,
     first: &'a [Event],
     own: &'a Event,
@@ -71,14 +71,14 @@ pub(crate) struct Handled {
 
 /// The outcomes of `own` at `place`, of which `first` may come before.
 pub(crate) fn search(
-    atlas: &Atlas<'_>,
+    interner: &Interner<'_>,
     place: Number,
     first: &[Event],
     own: &Event,
 ) -> Vec<Outcome> {
-    let place = atlas.drive(place);
+    let place = interner.drive(place);
     let (seen, outcomes, start) = (Seen::default(), Vec::new(), &place.drive);
-    let mut search = Search { atlas, start, first, own, seen, outcomes };
+    let mut search = Search { interner, start, first, own, seen, outcomes };
     search.extend(&mut Vec::new(), &Handled::nothing(start.clone()));
     search.outcomes
 }
@@ -88,19 +88,19 @@ impl Handled {
         Self { drive, answers: Vec::new(), violation: None }
     }
 
-    pub(crate) fn then(mut self, atlas: &Atlas<'_>, event: Event) -> Self {
+    pub(crate) fn then(mut self, interner: &Interner<'_>, event: Event) -> Self {
         let before = self.drive.clone();
         let answered = match event {
             Event::Asked { request, .. } => {
-                let reply = self.drive.answer(atlas.rules, &atlas.requested(request));
-                Some(atlas.answer(reply))
+                let reply = self.drive.answer(interner.rules, &interner.requested(request));
+                Some(interner.answer(reply))
             }
             Event::Stale { request } => {
-                self.drive.answer(atlas.rules, &atlas.requested(request));
+                self.drive.answer(interner.rules, &interner.requested(request));
                 None
             }
             Event::Fault(fault) => {
-                self.drive.suffer(atlas.rules, fault);
+                self.drive.suffer(interner.rules, fault);
                 None
             }
         };
@@ -114,7 +114,7 @@ impl Handled {
 
 impl Search<'_> {
     fn extend(&mut self, order: &mut Vec<usize>, so_far: &Handled) {
-        let done = so_far.clone().then(self.atlas, *self.own);
+        let done = so_far.clone().then(self.interner, *self.own);
         if !self.is_put_off_better(order, &done) {
             self.note(order, done);
         }
@@ -122,7 +122,7 @@ impl Search<'_> {
             if order.contains(&next) {
                 continue;
             }
-            let after = so_far.clone().then(self.atlas, self.first[next]);
+            let after = so_far.clone().then(self.interner, self.first[next]);
             let silent = !matches!(self.first[next], Event::Asked { .. });
             if silent && after.drive == so_far.drive {
                 continue;
@@ -139,9 +139,9 @@ impl Search<'_> {
             let mut later = Handled::nothing(self.start.clone());
             let others = order.iter().enumerate().filter(|(other, _)| *other != at);
             for (_, event) in others {
-                later = later.then(self.atlas, self.first[*event]);
+                later = later.then(self.interner, self.first[*event]);
             }
-            later = later.then(self.atlas, *self.own).then(self.atlas, self.first[order[at]]);
+            later = later.then(self.interner, *self.own).then(self.interner, self.first[order[at]]);
             let put_off = later.answers.pop().expect("one for each event");
             later.answers.insert(at, put_off);
             later.drive == done.drive && later.answers == done.answers
@@ -159,14 +159,14 @@ impl Search<'_> {
         answers.sort_unstable_by_key(|(client, _)| *client);
         let mut used: Vec<usize> = order.to_vec();
         used.sort_unstable();
-        let place = self.atlas.place(done.drive);
+        let place = self.interner.place(done.drive);
         // What was handled may arrive again, and what was not is under way as before.
         let handled = first.iter().chain([self.own]).copied();
         let others =
             self.first.iter().copied().filter(|event| matches!(event, Event::Stale { .. }));
         let left = handled.chain(others).filter_map(Event::request);
-        let left = left.filter(|request| !self.atlas.is_spent(place, *request));
-        let stale = self.atlas.stale(left.collect());
+        let left = left.filter(|request| !self.interner.is_spent(place, *request));
+        let stale = self.interner.stale(left.collect());
         if self.seen.insert(hash_of((place, &used, &answers, own, stale))) {
             let violation = done.violation.map(|what| &*what.leak());
             let first = Rc::new(first);

@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 use basalt_engine::request::Request;
 use basalt_engine::units::{DriveIndex, Epoch, Slot};
 
-use super::atlas::Atlas;
 use super::client::Client;
 use super::drive::Drive;
-use super::plain::happenings;
+use super::interner::Interner;
 use super::rules::{CLIENTS_MAX, DRIVES_MAX, Rules, copy_of, key};
+use super::single_events::happenings;
 use super::steps::{Steps, Told};
 use super::trace::Trace;
 use super::world::{At, Decided, World};
@@ -43,19 +43,19 @@ pub(crate) struct Violation {
 }
 
 pub(crate) fn explore(rules: &Rules) -> (Explored, Option<Violation>) {
-    let atlas = Atlas::new(rules);
-    explore_by(&mut Steps::new(&atlas), |steps, world| steps.after(world))
+    let interner = Interner::new(rules);
+    explore_by(&mut Steps::new(&interner), |steps, world| steps.after(world))
 }
 
 /// What is told of all runs, by the steps of `steps` and by single events.
 pub(crate) fn told_both_ways(rules: &Rules) -> [(Explored, Told); 2] {
     let told = |plain: bool| {
-        let atlas = Atlas::new(rules);
-        let mut steps = Steps::new(&atlas);
+        let interner = Interner::new(rules);
+        let mut steps = Steps::new(&interner);
         (steps.plain, steps.told) = (plain, Some(Told::default()));
         let (explored, violation) = explore_by(&mut steps, |steps, world| match plain {
             true => {
-                let all = happenings(steps.atlas, world).into_iter();
+                let all = happenings(steps.interner, world).into_iter();
                 all.flat_map(|what| steps.happens(world, what)).collect()
             }
             false => steps.after(world),
@@ -72,10 +72,10 @@ fn explore_by(
     after: impl Fn(&mut Steps<'_>, &World) -> Vec<(Trace, World)>,
 ) -> (Explored, Option<Violation>) {
     let started = Instant::now();
-    let (atlas, rules) = (steps.atlas, steps.atlas.rules);
+    let (interner, rules) = (steps.interner, steps.interner.rules);
     let mut explored = Explored::default();
     let mut path: Vec<World> = Vec::new();
-    let first = steps.begin_all(initial(atlas));
+    let first = steps.begin_all(initial(interner));
     let mut levels: Vec<Vec<World>> = vec![first.into_iter().map(|(_, world)| world).collect()];
     while let Some(level) = levels.last_mut() {
         let Some(world) = level.pop() else {
@@ -98,7 +98,7 @@ fn explore_by(
         if let Some(world) = next.iter().find(|world| world.violation.is_some()) {
             path.push(*world);
             explored.elapsed = started.elapsed();
-            return (explored, Some(violation(atlas, &path)));
+            return (explored, Some(violation(interner, &path)));
         }
         levels.push(next);
     }
@@ -108,15 +108,15 @@ fn explore_by(
 }
 
 /// Takes the same steps again, and says what they were.
-fn violation(atlas: &Atlas<'_>, path: &[World]) -> Violation {
+fn violation(interner: &Interner<'_>, path: &[World]) -> Violation {
     let again = |step: &[World]| {
         let [before, after] = step else { unreachable!("two states") };
-        let mut steps = Steps::new(atlas);
+        let mut steps = Steps::new(interner);
         steps.tracing = true;
         let found = steps.after(before);
         let (trace, world) =
             found.iter().find(|(_, world)| world == after).expect("the step was taken before");
-        trace.told(atlas, world)
+        trace.told(interner, world)
     };
     let steps = path.windows(2).map(again).collect();
     let last = path.last().expect("a step led here");
@@ -124,8 +124,8 @@ fn violation(atlas: &Atlas<'_>, path: &[World]) -> Violation {
 }
 
 /// The state in which everything begins: what there is, is settled on every drive.
-pub(crate) fn initial(atlas: &Atlas<'_>) -> World {
-    let rules = atlas.rules;
+pub(crate) fn initial(interner: &Interner<'_>) -> World {
+    let rules = interner.rules;
     let slot = Slot::first(1);
     let mut decided = Decided::default();
     let mut drives = [At::default(); DRIVES_MAX];
@@ -143,11 +143,11 @@ pub(crate) fn initial(atlas: &Atlas<'_>) -> World {
             drive.answer(rules, &Request::Learn { epoch, key: key(), slot, record, copy });
             decided.add(slot, operation);
         }
-        place.place = atlas.place(drive);
+        place.place = interner.place(drive);
     }
     let mut clients = [0; CLIENTS_MAX];
     for (at, client) in clients.iter_mut().enumerate().take(rules.clients.len()) {
-        *client = atlas.client(Client::new(at));
+        *client = interner.client(Client::new(at));
     }
     World {
         drives,

@@ -27,7 +27,7 @@ use basalt_net::reader::Head;
 use basalt_net::update::{Outcome, Update, WriteIntent};
 use futures_util::future::{join_all, select};
 
-use super::rules::{Judge, always, bare, if_absent, if_live, key, operation};
+use super::rules::{InvariantChecker, always, bare, if_absent, if_live, key, operation};
 
 const CLIENTS: u8 = 4;
 const OPERATIONS: u8 = 24;
@@ -104,7 +104,7 @@ pub(crate) fn walk(seed: u64, mistake: Option<Mistake>) -> Result<u64, String> {
 }
 
 /// What the operation of that number writes, and after what.
-fn plan(operation: u8) -> (Kind, Judge) {
+fn plan(operation: u8) -> (Kind, InvariantChecker) {
     match operation % 6 {
         0 => (Kind::Data, always),
         3 => (Kind::Data, if_absent),

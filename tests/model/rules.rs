@@ -20,7 +20,7 @@ use super::drive::{ADMITTED, JOINED};
 pub(crate) const DRIVES_MAX: usize = 6;
 pub(crate) const CLIENTS_MAX: usize = 4;
 
-pub(crate) type Judge = fn(Option<&Head>) -> WriteIntent;
+pub(crate) type InvariantChecker = fn(Option<&Head>) -> WriteIntent;
 
 /// One configuration.
 #[derive(Clone)]
@@ -54,7 +54,7 @@ pub(crate) struct Rules {
 pub(crate) enum Plan {
     /// Has an operation decided after the head, as long as the judge agrees; looks at the key first, or
     /// has done so before anything else happened.
-    Write { operation: u8, judge: Judge, looks: bool },
+    Write { operation: u8, judge: InvariantChecker, looks: bool },
     /// Reads the head.
     Read,
     /// Loses one of the drives, and brings its replacement into the set.
@@ -163,7 +163,7 @@ fn after<const OPERATION: u8>(head: Option<&Head>) -> WriteIntent {
     loss::loss_write_intent(OperationId(OPERATION.into()), slot, head)
 }
 
-pub(crate) fn after_lost(operation: u8) -> Judge {
+pub(crate) fn after_lost(operation: u8) -> InvariantChecker {
     [after::<0>, after::<1>, after::<2>][usize::from(operation)]
 }
 

@@ -36,10 +36,10 @@ use basalt_engine::request::Request;
 use basalt_engine::subset::{DriveSet, Member as _};
 use basalt_engine::units::DriveIndex;
 
-use super::atlas::{Atlas, Move, Number, What};
 use super::client::{Client, Input, Stage};
 use super::delivery::Event;
 use super::drive::{Acceptance, Fault};
+use super::interner::{Interner, Move, Number, What};
 use super::message::{Seen, hash_of};
 use super::rules::{DRIVES_MAX, Plan};
 use super::trace::{Did, Trace};
@@ -54,7 +54,7 @@ pub(crate) struct Told {
 }
 
 pub(crate) struct Steps<'a> {
-    pub(crate) atlas: &'a Atlas<'a>,
+    pub(crate) interner: &'a Interner<'a>,
     /// New states, in the order in which they were found.
     pub(crate) follow: Vec<(Trace, World)>,
     /// All states that were ever found.
@@ -88,13 +88,13 @@ struct Taken {
 impl Taking {
     /// One hash for whatever is alike from here on: for each drive what it was before, what has been
     /// handled there since, and what the client knows of it.
-    fn canonical(&self, atlas: &Atlas<'_>, taken: &Taken) -> u64 {
+    fn canonical(&self, interner: &Interner<'_>, taken: &Taken) -> u64 {
         let Taken { world, client, heard } = taken;
         let mut drives = [0; DRIVES_MAX];
-        let (parts, common) = atlas.with_kept(*client, |kept| (kept.parts, kept.common));
+        let (parts, common) = interner.with_kept(*client, |kept| (kept.parts, kept.common));
         for drive in world.drives() {
             let handled =
-                heard.contains(DriveIndex::at(drive)).then(|| world.signature(atlas, drive));
+                heard.contains(DriveIndex::at(drive)).then(|| world.signature(interner, drive));
             drives[drive] = hash_of((self.signatures[drive], handled, parts[drive]));
         }
         drives.sort_unstable();
@@ -103,9 +103,9 @@ impl Taking {
 }
 
 impl<'a> Steps<'a> {
-    pub(crate) fn new(atlas: &'a Atlas<'a>) -> Self {
+    pub(crate) fn new(interner: &'a Interner<'a>) -> Self {
         Self {
-            atlas,
+            interner,
             follow: Vec::new(),
             seen: Seen::default(),
             transitions: 0,
@@ -119,10 +119,10 @@ impl<'a> Steps<'a> {
     /// The states that follow `world` in one step, but for those that were found before.
     pub(crate) fn after(&mut self, world: &World) -> Vec<(Trace, World)> {
         let world = World { posted: false, ..*world };
-        let signatures = world.signatures(self.atlas);
+        let signatures = world.signatures(self.interner);
         for at in world.clients() {
             let client = world.clients[at];
-            let kept = self.atlas.kept(client);
+            let kept = self.interner.kept(client);
             let trace = Trace::of(self.tracing, Some(at));
             match kept.client.stage {
                 Stage::Waiting => self.begin(&world, at, &signatures),
@@ -141,7 +141,7 @@ impl<'a> Steps<'a> {
     /// The start of everything: clients that had looked before, and those that begin at once.
     pub(crate) fn begin_all(&mut self, world: World) -> Vec<(Trace, World)> {
         let mut worlds = vec![world];
-        for (at, plan) in self.atlas.rules.clients.iter().enumerate() {
+        for (at, plan) in self.interner.rules.clients.iter().enumerate() {
             let waits = match plan {
                 Plan::Write { .. } => false,
                 Plan::Read => self.plain,
@@ -155,26 +155,26 @@ impl<'a> Steps<'a> {
                 self.seen.clear();
             }
         }
-        self.seen.extend(worlds.iter().map(|world| world.canonical(self.atlas)));
+        self.seen.extend(worlds.iter().map(|world| world.canonical(self.interner)));
         worlds.into_iter().map(|world| (Trace::of(self.tracing, None), world)).collect()
     }
 
     fn begin(&mut self, world: &World, at: usize, signatures: &[u64]) {
         let trace = Trace::of(self.tracing, Some(at));
-        if !matches!(self.atlas.rules.clients[at], Plan::Replace) {
+        if !matches!(self.interner.rules.clients[at], Plan::Replace) {
             return self.begin_plan(*world, at, trace);
         }
         for drive in world.drives() {
             if signatures[..drive].contains(&signatures[drive]) {
                 continue;
             }
-            for outcome in world.outcomes(self.atlas, drive, Event::Fault(Fault::Wipe)).iter() {
+            for outcome in world.outcomes(self.interner, drive, Event::Fault(Fault::Wipe)).iter() {
                 let (mut world, mut trace) = (*world, trace.clone());
-                world.take(self.atlas, drive, outcome);
+                world.take(self.interner, drive, outcome);
                 trace.at(drive, &outcome.first, None);
                 world.lost = Some(DriveIndex(drive as u8));
                 world.newest_map = super::drive::JOINED;
-                world.note_decisions(self.atlas);
+                world.note_decisions(self.interner);
                 self.begin_plan(world, at, trace);
             }
         }
@@ -182,11 +182,11 @@ impl<'a> Steps<'a> {
 
     fn take_answers(&mut self, taking: &mut Taking, taken: Taken, trace: &Trace) {
         let Taken { world, client, heard } = taken;
-        let kept = self.atlas.kept(client);
+        let kept = self.interner.kept(client);
         if self.plain || !matches!(kept.client.stage, Stage::Spreading(_)) {
             let mut world = world;
-            let went = self.atlas.tell(client, Input::Deadline);
-            world.note_decisions(self.atlas);
+            let went = self.interner.tell(client, Input::Deadline);
+            world.note_decisions(self.interner);
             self.act(world, taking.at, went, trace.clone().with_deadline());
         }
         for drive in world.drives() {
@@ -199,19 +199,19 @@ impl<'a> Steps<'a> {
                 Sent::Nothing => {}
                 Sent::Answered(answer) => {
                     let mut trace = trace.clone();
-                    trace.at(drive, &Rc::default(), Some(self.atlas.answered(answer)));
+                    trace.at(drive, &Rc::default(), Some(self.interner.answered(answer)));
                     self.hear(taking, taken, &trace, drive, answer);
                 }
                 Sent::Asked(request) => {
                     let own = Event::Asked { client: taking.at as u8, request };
-                    for outcome in world.outcomes(self.atlas, drive, own).iter() {
+                    for outcome in world.outcomes(self.interner, drive, own).iter() {
                         let mut taken = taken;
-                        taken.world.take(self.atlas, drive, outcome);
+                        taken.world.take(self.interner, drive, outcome);
                         let answer = outcome.own.expect("a request is answered");
                         let decided = taken.world.decided.last().map(|(slot, _)| slot);
-                        taken.client = self.atlas.since(taken.client, decided);
+                        taken.client = self.interner.since(taken.client, decided);
                         let mut trace = trace.clone();
-                        trace.at(drive, &outcome.first, Some(self.atlas.answered(answer)));
+                        trace.at(drive, &outcome.first, Some(self.interner.answered(answer)));
                         self.hear(taking, taken, &trace, drive, answer);
                     }
                 }
@@ -229,20 +229,20 @@ impl<'a> Steps<'a> {
     ) {
         taken.heard.insert(DriveIndex::at(drive));
         taken.world.drives[drive].sent[taking.at] = Sent::Nothing;
-        let went = self.atlas.hear(taken.client, drive, answer);
-        if !matches!(*self.atlas.what(went), What::Rest) {
-            taken.world.note_decisions(self.atlas);
+        let went = self.interner.hear(taken.client, drive, answer);
+        if !matches!(*self.interner.what(went), What::Rest) {
+            taken.world.note_decisions(self.interner);
             return self.act(taken.world, taking.at, went, trace.clone());
         }
         taken.client = went.client;
-        if taking.seen.insert(taking.canonical(self.atlas, &taken)) {
+        if taking.seen.insert(taking.canonical(self.interner, &taken)) {
             self.take_answers(taking, taken, trace);
         }
     }
 
     /// Has a client do what its machine says.
     pub(crate) fn act(&mut self, mut world: World, at: usize, went: Move, mut trace: Trace) {
-        match &*self.atlas.what(went) {
+        match &*self.interner.what(went) {
             What::Rest => self.emit(world, at, went.client, trace),
             What::SendMore(requests) => {
                 self.send(&mut world, at, requests, &mut trace);
@@ -251,7 +251,7 @@ impl<'a> Steps<'a> {
             What::Send { requests, is_prepare } => {
                 self.stop_listening(&mut world, at);
                 if *is_prepare {
-                    if world.ballots == self.atlas.rules.ballots {
+                    if world.ballots == self.interner.rules.ballots {
                         trace.did(|| Did::Says("has no ballot left"));
                         return self.end(world, at, went, trace);
                     }
@@ -261,22 +261,22 @@ impl<'a> Steps<'a> {
                 self.emit(world, at, went.client, trace);
             }
             What::CheckPayload { operation, data_shards } => {
-                let holds = |place: &super::atlas::Place| {
+                let holds = |place: &super::interner::Place| {
                     let drive = &place.drive;
                     drive.named & drive.shards & 1 << operation != 0 && !drive.is_candidate()
                 };
                 let drives = world.drives[world.drives()].iter();
-                let here = drives.filter(|at| self.atlas.at(at.place, holds)).count();
-                let mistake = self.atlas.rules.mistakes.recovery_without_payload;
+                let here = drives.filter(|at| self.interner.at(at.place, holds)).count();
+                let mistake = self.interner.rules.mistakes.recovery_without_payload;
                 if here >= *data_shards || mistake {
-                    let went = self.atlas.tell(went.client, Input::Payload(true));
+                    let went = self.interner.tell(went.client, Input::Payload(true));
                     self.act(world, at, went, trace.clone());
                 }
-                let went = self.atlas.tell(went.client, Input::Payload(false));
+                let went = self.interner.tell(went.client, Input::Payload(false));
                 self.act(world, at, went, trace);
             }
             What::Pause => {
-                let went = self.atlas.tell(went.client, Input::Retry);
+                let went = self.interner.tell(went.client, Input::Retry);
                 self.act(world, at, went, trace);
             }
             What::Came(came) => {
@@ -292,8 +292,8 @@ impl<'a> Steps<'a> {
 
     fn send(&self, world: &mut World, at: usize, requests: &[(usize, Number)], trace: &mut Trace) {
         if let Some((_, first)) = requests.first() {
-            let request = self.atlas.requested(*first);
-            world.judge_request(self.atlas, &request);
+            let request = self.interner.requested(*first);
+            world.judge_request(self.interner, &request);
             trace.did(|| Did::Sends(request));
         }
         for (drive, request) in requests {
@@ -303,9 +303,9 @@ impl<'a> Steps<'a> {
 
     /// Sends to all drives what nobody waits for.
     pub(crate) fn post(&self, world: &mut World, trace: &mut Trace, request: Request) {
-        world.judge_request(self.atlas, &request);
-        let number = self.atlas.request(request);
-        trace.did(|| Did::Sends(self.atlas.requested(number)));
+        world.judge_request(self.interner, &request);
+        let number = self.interner.request(request);
+        trace.did(|| Did::Sends(self.interner.requested(number)));
         for drive in world.drives() {
             let before = world.drives[drive].stale;
             self.abandon(world, drive, number);
@@ -316,7 +316,7 @@ impl<'a> Steps<'a> {
     /// From now on nobody listens to the answer of this request.
     fn abandon(&self, world: &mut World, drive: usize, request: Number) {
         let at = &mut world.drives[drive];
-        at.stale = self.atlas.abandoned(at.place, at.stale, request);
+        at.stale = self.interner.abandoned(at.place, at.stale, request);
     }
 
     pub(crate) fn stop_listening(&self, world: &mut World, client: usize) {
@@ -328,7 +328,7 @@ impl<'a> Steps<'a> {
     }
 
     pub(crate) fn end(&mut self, world: World, at: usize, went: Move, trace: Trace) {
-        let ended = self.atlas.begin(went, "end", |client| {
+        let ended = self.interner.begin(went, "end", |client| {
             (Client { stage: Stage::Ended, ..client }, basalt_net::exchange::Step::Wait)
         });
         self.emit(world, at, ended.client, trace);
@@ -336,7 +336,8 @@ impl<'a> Steps<'a> {
 
     pub(crate) fn emit(&mut self, mut world: World, at: usize, client: Number, trace: Trace) {
         world.clients[at] = client;
-        let ended = self.atlas.with_kept(client, |kept| matches!(kept.client.stage, Stage::Ended));
+        let ended =
+            self.interner.with_kept(client, |kept| matches!(kept.client.stage, Stage::Ended));
         if ended && !self.plain && !world.posted && world.violation.is_none() {
             return;
         }
@@ -350,12 +351,12 @@ impl<'a> Steps<'a> {
     pub(crate) fn found(&mut self, trace: Trace, mut world: World) {
         world.posted = false;
         if !self.plain {
-            world.forget_vain_votes(self.atlas);
+            world.forget_vain_votes(self.interner);
         }
         self.transitions += 1;
         let hash = match self.plain {
-            true => world.exact(self.atlas),
-            false => world.canonical(self.atlas),
+            true => world.exact(self.interner),
+            false => world.canonical(self.interner),
         };
         if let Some(told) = &mut self.told {
             told.decided.insert(world.decided);
@@ -375,10 +376,10 @@ impl<'a> Steps<'a> {
                 Sent::Asked(request) => Some(Event::Asked { client: client as u8, request }),
                 _ => None,
             });
-            let stale = self.atlas.under_way(at.stale);
+            let stale = self.interner.under_way(at.stale);
             let stale = stale.iter().map(|&request| Event::Stale { request });
             accepts.extend(asked.chain(stale).filter_map(|event| {
-                Some((drive, event, self.atlas.acceptance(event.request()?)?))
+                Some((drive, event, self.interner.acceptance(event.request()?)?))
             }));
         }
         let mut ballots = Vec::new();
@@ -413,7 +414,7 @@ impl<'a> Steps<'a> {
                 continue;
             }
             let accepts = |place: Number| {
-                self.atlas.at(place, |place| {
+                self.interner.at(place, |place| {
                     place.drive.votes.iter().any(|vote| {
                         (vote.slot, vote.ballot, vote.operation) == ballot
                             && (vote.voting || !vote.ballot.is_fast())
@@ -423,28 +424,28 @@ impl<'a> Steps<'a> {
             if accepts(world.drives[drive].place) {
                 continue;
             }
-            for outcome in world.outcomes(self.atlas, drive, own).iter() {
+            for outcome in world.outcomes(self.interner, drive, own).iter() {
                 if !accepts(outcome.place) {
                     continue;
                 }
                 let (mut world, mut trace) = (*world, trace.clone());
-                world.take(self.atlas, drive, outcome);
+                world.take(self.interner, drive, outcome);
                 if let Event::Asked { client, .. } = own {
                     let answer = outcome.own.expect("a request is answered");
                     world.drives[drive].sent[usize::from(client)] = Sent::Answered(answer);
                 }
-                trace.at(drive, &outcome.first, outcome.own.map(|own| self.atlas.answered(own)));
-                world.note_decisions(self.atlas);
+                trace.at(drive, &outcome.first, outcome.own.map(|own| self.interner.answered(own)));
+                world.note_decisions(self.interner);
                 if world.violation.is_some() {
                     self.found(trace, world);
                 } else if world.decided.in_slot(ballot.0) == Some(ballot.2) {
                     if let Some(told) = &mut self.told {
                         told.decided.insert(world.decided);
                     }
-                    if world.may_begin_to_read(self.atlas) {
+                    if world.may_begin_to_read(self.interner) {
                         self.found(trace, world);
                     }
-                } else if silent.seen.insert(world.canonical(self.atlas)) {
+                } else if silent.seen.insert(world.canonical(self.interner)) {
                     let taken = taken | DriveSet::one(DriveIndex::at(drive));
                     self.accept_silently(silent, &world, taken, &trace);
                 }

@@ -8,8 +8,8 @@ use basalt_engine::request::{Reply, Request};
 use basalt_net::reader::Head;
 use basalt_net::update::Outcome;
 
-use super::atlas::Atlas;
 use super::delivery::Event;
+use super::interner::Interner;
 use super::message::shown;
 use super::world::World;
 
@@ -61,13 +61,13 @@ impl Trace {
     }
 
     /// The step in words, and what the drives know after it.
-    pub(crate) fn told(&self, atlas: &Atlas<'_>, world: &World) -> String {
+    pub(crate) fn told(&self, interner: &Interner<'_>, world: &World) -> String {
         let Some(told) = &self.0 else { return String::new() };
         let mut out = match told.client {
             Some(client) => format!("client {client}"),
             None => "unheard".to_owned(),
         };
-        let shown_of = |request: u32| shown(&atlas.requested(request));
+        let shown_of = |request: u32| shown(&interner.requested(request));
         for (drive, first, answer) in &told.at {
             let _ = write!(out, "; drive {drive}");
             for event in &**first {
@@ -95,12 +95,12 @@ impl Trace {
             };
         }
         if let Some(client) = told.client {
-            let kept = atlas.kept(world.clients[client]);
+            let kept = interner.kept(world.clients[client]);
             let _ = write!(out, "; {}", kept.client.doing());
         }
         let _ = write!(out, "\n      decided {:?}", world.decided.all().collect::<Vec<_>>());
         for drive in world.drives() {
-            let place = atlas.drive(world.drives[drive].place);
+            let place = interner.drive(world.drives[drive].place);
             let (epoch, digest) = (place.drive.epoch.0, place.drive.digest());
             let _ = write!(out, "\n      drive {drive} e{epoch}: {:?}", digest.slots);
         }

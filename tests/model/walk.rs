@@ -9,13 +9,13 @@
 //!
 //! Walks find no proof; `explore` does, for the configurations that it visits.
 
-use super::atlas::Atlas;
 use super::delivery::Event;
 use super::explore::{Violation, initial};
+use super::interner::Interner;
 use super::message::hash_of;
-use super::plain::{Happening, happenings};
 use super::rules::{CLIENTS_MAX, DRIVES_MAX, Rules};
 use super::setups;
+use super::single_events::{Happening, happenings};
 use super::steps::Steps;
 use super::world::World;
 
@@ -114,12 +114,12 @@ pub(crate) fn walk_all(
     while seed < first + walks {
         let group = seed / WALKS_ALIKE;
         let rules = change(setups::everything(&mut Draw::new(hash_of(("rules", group))), group));
-        let atlas = Atlas::new(&rules);
+        let interner = Interner::new(&rules);
         while seed < first + walks && seed / WALKS_ALIKE == group {
             walked.walks += 1;
-            if walk(&atlas, seed, false, &mut walked).is_some() {
+            if walk(&interner, seed, false, &mut walked).is_some() {
                 let mut told = Vec::new();
-                let what = walk_told(&atlas, seed, &mut told);
+                let what = walk_told(&interner, seed, &mut told);
                 let name = format!("D = {}, {}", rules.drives, rules.name);
                 return (
                     walked,
@@ -132,38 +132,38 @@ pub(crate) fn walk_all(
     (walked, None)
 }
 
-fn walk(atlas: &Atlas<'_>, seed: u64, tracing: bool, walked: &mut Walked) -> Option<World> {
+fn walk(interner: &Interner<'_>, seed: u64, tracing: bool, walked: &mut Walked) -> Option<World> {
     let mut found = None;
-    go(atlas, seed, tracing, |_, _, world| {
+    go(interner, seed, tracing, |_, _, world| {
         walked.events += 1;
         found = world.violation.is_some().then_some(*world);
     });
     found
 }
 
-fn walk_told(atlas: &Atlas<'_>, seed: u64, steps: &mut Vec<String>) -> &'static str {
+fn walk_told(interner: &Interner<'_>, seed: u64, steps: &mut Vec<String>) -> &'static str {
     let mut what = None;
-    go(atlas, seed, true, |atlas, trace, world| {
-        steps.push(trace.told(atlas, world));
+    go(interner, seed, true, |interner, trace, world| {
+        steps.push(trace.told(interner, world));
         what = world.violation;
     });
     what.expect("the same walk again")
 }
 
 fn go(
-    atlas: &Atlas<'_>,
+    interner: &Interner<'_>,
     seed: u64,
     tracing: bool,
-    mut seen: impl FnMut(&Atlas<'_>, &super::trace::Trace, &World),
+    mut seen: impl FnMut(&Interner<'_>, &super::trace::Trace, &World),
 ) {
     let mut draw = Draw::new(hash_of(("walk", seed)));
     let weights = Weights::draw(&mut draw);
-    let mut steps = Steps::new(atlas);
+    let mut steps = Steps::new(interner);
     (steps.plain, steps.forgetful, steps.tracing) = (true, true, tracing);
-    let mut start = steps.begin_all(initial(atlas));
+    let mut start = steps.begin_all(initial(interner));
     let (_, mut world) = start.swap_remove(draw.below(start.len()));
     for _ in 0..EVENTS_MAX {
-        let mut all = happenings(atlas, &world);
+        let mut all = happenings(interner, &world);
         let next = loop {
             if all.is_empty() {
                 return;
@@ -184,7 +184,7 @@ fn go(
         };
         let (trace, after) = next;
         world = after;
-        seen(atlas, &trace, &world);
+        seen(interner, &trace, &world);
         if world.violation.is_some() {
             return;
         }

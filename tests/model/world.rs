@@ -9,10 +9,10 @@ use basalt_engine::record::Layout;
 use basalt_engine::request::Request;
 use basalt_engine::units::{Ballot, DriveIndex, Epoch, Slot};
 
-use super::atlas::{Atlas, Number, Place};
 use super::client::Floor;
 use super::delivery::{Event, Outcome};
 use super::drive::{Acceptance, Drive, Fault, Vote};
+use super::interner::{Interner, Number, Place};
 use super::message::hash_of;
 use super::rules::{CLIENTS_MAX, DRIVES_MAX, LOST};
 
@@ -91,28 +91,28 @@ impl World {
     }
 
     /// Everything that the state says of one drive.
-    pub(crate) fn signature(&self, atlas: &Atlas<'_>, drive: usize) -> u64 {
+    pub(crate) fn signature(&self, interner: &Interner<'_>, drive: usize) -> u64 {
         let At { place, stale, sent } = &self.drives[drive];
         let mut parts = [0; CLIENTS_MAX];
         for client in self.clients() {
-            parts[client] = atlas.with_kept(self.clients[client], |kept| kept.parts[drive]);
+            parts[client] = interner.with_kept(self.clients[client], |kept| kept.parts[drive]);
         }
         hash_of((place, stale, sent, parts))
     }
 
-    pub(crate) fn signatures(&self, atlas: &Atlas<'_>) -> [u64; DRIVES_MAX] {
+    pub(crate) fn signatures(&self, interner: &Interner<'_>) -> [u64; DRIVES_MAX] {
         let mut signatures = [0; DRIVES_MAX];
-        self.drives().for_each(|drive| signatures[drive] = self.signature(atlas, drive));
+        self.drives().for_each(|drive| signatures[drive] = self.signature(interner, drive));
         signatures
     }
 
     /// One hash for all states that differ only in which drive is which.
-    pub(crate) fn canonical(&self, atlas: &Atlas<'_>) -> u64 {
-        let mut signatures = self.signatures(atlas);
+    pub(crate) fn canonical(&self, interner: &Interner<'_>) -> u64 {
+        let mut signatures = self.signatures(interner);
         signatures.sort_unstable();
         let mut common = [0; CLIENTS_MAX];
         for client in self.clients() {
-            common[client] = atlas.with_kept(self.clients[client], |kept| kept.common);
+            common[client] = interner.with_kept(self.clients[client], |kept| kept.common);
         }
         let Self { decided, acknowledged, ballots, restarts, damages, newest_map, lost, .. } = self;
         let rest = (decided, acknowledged, ballots, restarts, damages, newest_map, lost.is_some());
@@ -120,8 +120,8 @@ impl World {
     }
 
     /// One hash for this state alone, whichever drives are alike.
-    pub(crate) fn exact(&self, atlas: &Atlas<'_>) -> u64 {
-        hash_of((self.canonical(atlas), self.signatures(atlas)))
+    pub(crate) fn exact(&self, interner: &Interner<'_>) -> u64 {
+        hash_of((self.canonical(interner), self.signatures(interner)))
     }
 
     pub(crate) fn violated(&mut self, what: impl FnOnce() -> String) {
@@ -133,7 +133,7 @@ impl World {
     /// What may be handled at `drive` before a request of `client`.
     pub(crate) fn first_at(
         &self,
-        atlas: &Atlas<'_>,
+        interner: &Interner<'_>,
         client: Option<usize>,
         drive: usize,
     ) -> Vec<Event> {
@@ -144,13 +144,14 @@ impl World {
                 events.push(Event::Asked { client: other as u8, request });
             }
         }
-        events.extend(atlas.under_way(*stale).iter().map(|&request| Event::Stale { request }));
-        events.extend(self.faults_at(atlas, *place).into_iter().flatten().map(Event::Fault));
+        events.extend(interner.under_way(*stale).iter().map(|&request| Event::Stale { request }));
+        events.extend(self.faults_at(interner, *place).into_iter().flatten().map(Event::Fault));
         events
     }
 
-    pub(crate) fn faults_at(&self, atlas: &Atlas<'_>, place: Number) -> [Option<Fault>; 2] {
-        let (forgetful, damaged) = atlas.at(place, |place| (place.forgetful, place.drive.damaged));
+    pub(crate) fn faults_at(&self, interner: &Interner<'_>, place: Number) -> [Option<Fault>; 2] {
+        let (forgetful, damaged) =
+            interner.at(place, |place| (place.forgetful, place.drive.damaged));
         let restart = self.restarts > 0 && forgetful;
         let damage = self.damages > 0 && !damaged;
         [restart.then_some(Fault::Restart), damage.then_some(Fault::Damage)]
@@ -159,7 +160,7 @@ impl World {
     /// What may happen at `drive` before and while `own` is handled.
     pub(crate) fn outcomes(
         &self,
-        atlas: &Atlas<'_>,
+        interner: &Interner<'_>,
         drive: usize,
         own: Event,
     ) -> std::rc::Rc<Vec<Outcome>> {
@@ -171,19 +172,19 @@ impl World {
             }
         }
         let faults = (self.restarts > 0, self.damages > 0);
-        atlas.outcomes(hash_of((place, stale, asked, faults, own)), *place, || {
+        interner.outcomes(hash_of((place, stale, asked, faults, own)), *place, || {
             let client = match own {
                 Event::Asked { client, .. } => Some(usize::from(client)),
                 Event::Stale { .. } | Event::Fault(_) => None,
             };
-            let mut first = self.first_at(atlas, client, drive);
+            let mut first = self.first_at(interner, client, drive);
             first.retain(|event| *event != own);
             (first, own)
         })
     }
 
     /// Brings about an outcome at `drive`, all but the answer to the request itself.
-    pub(crate) fn take(&mut self, atlas: &Atlas<'_>, drive: usize, outcome: &Outcome) {
+    pub(crate) fn take(&mut self, interner: &Interner<'_>, drive: usize, outcome: &Outcome) {
         if self.violation.is_none() {
             self.violation = outcome.violation;
         }
@@ -195,7 +196,7 @@ impl World {
             }
         }
         for &(client, answer) in &outcome.answers {
-            self.was_answered(atlas, usize::from(client));
+            self.was_answered(interner, usize::from(client));
             self.drives[drive].sent[usize::from(client)] = Sent::Answered(answer);
         }
         self.drives[drive].place = outcome.place;
@@ -203,29 +204,30 @@ impl World {
     }
 
     /// A question of the client has an answer.
-    pub(crate) fn was_answered(&mut self, atlas: &Atlas<'_>, client: usize) {
+    pub(crate) fn was_answered(&mut self, interner: &Interner<'_>, client: usize) {
         let decided = self.decided.last().map(|(slot, _)| slot);
-        self.clients[client] = atlas.since(self.clients[client], decided);
+        self.clients[client] = interner.since(self.clients[client], decided);
     }
 
     /// Whether there is a read of which nobody can tell yet when it began.
-    pub(crate) fn may_begin_to_read(&self, atlas: &Atlas<'_>) -> bool {
+    pub(crate) fn may_begin_to_read(&self, interner: &Interner<'_>) -> bool {
         let open = |client: usize| {
-            atlas.with_kept(self.clients[client], |kept| kept.client.floor == Floor::Open)
+            interner.with_kept(self.clients[client], |kept| kept.client.floor == Floor::Open)
         };
         self.clients().any(open)
     }
 
     /// Takes note of what the drives have decided by now; judges it.
-    pub(crate) fn note_decisions(&mut self, atlas: &Atlas<'_>) {
+    pub(crate) fn note_decisions(&mut self, interner: &Interner<'_>) {
         let open = |drive: usize| {
-            atlas.at(self.drives[drive].place, |place| !place.drive.votes.is_empty())
+            interner.at(self.drives[drive].place, |place| !place.drive.votes.is_empty())
         };
         if !self.drives().any(open) {
             return;
         }
-        let (rules, quorums) = (atlas.rules, atlas.rules.deciding);
-        let places: Vec<_> = self.drives().map(|at| atlas.drive(self.drives[at].place)).collect();
+        let (rules, quorums) = (interner.rules, interner.rules.deciding);
+        let places: Vec<_> =
+            self.drives().map(|at| interner.drive(self.drives[at].place)).collect();
         for vote in places.iter().flat_map(|place| &place.drive.votes) {
             let (slot, operation) = (vote.slot, vote.operation);
             if self.decided.in_slot(slot) == Some(operation) {
@@ -253,22 +255,22 @@ impl World {
             let here = |drive: &Drive| drive.named & drive.shards & 1 << operation != 0;
             let copies = places.iter().filter(|place| here(&place.drive)).count();
             self.decide(slot, operation, record.payload_count() > 0 && copies == 0);
-            self.judge_losses(atlas);
+            self.judge_losses(interner);
         }
-        self.forget_votes(atlas);
+        self.forget_votes(interner);
     }
 
     /// A client says that it has written.
-    pub(crate) fn acknowledge(&mut self, atlas: &Atlas<'_>, operation: u8) {
-        if atlas.rules.records[usize::from(operation)].payload_count() > 0 {
+    pub(crate) fn acknowledge(&mut self, interner: &Interner<'_>, operation: u8) {
+        if interner.rules.records[usize::from(operation)].payload_count() > 0 {
             self.acknowledged |= 1 << operation;
-            self.judge_losses(atlas);
+            self.judge_losses(interner);
         }
     }
 
     /// I7: what survives the loss of one drive, and was acknowledged, is not declared to be lost; nor is
     /// anything but what was decided just before.
-    fn judge_losses(&mut self, atlas: &Atlas<'_>) {
+    fn judge_losses(&mut self, interner: &Interner<'_>) {
         let decided = self.decided;
         for (slot, operation) in decided.all() {
             let Some(lost) = operation.checked_sub(LOST) else { continue };
@@ -277,7 +279,7 @@ impl World {
                 self.violated(|| format!("I6: op{lost} is declared lost in {slot:?}"));
             }
             let spare = |layout: Layout| layout.parity_shards > 0;
-            let survives = atlas.rules.records[usize::from(lost)].payloads().all(spare);
+            let survives = interner.rules.records[usize::from(lost)].payloads().all(spare);
             if survives && self.acknowledged & 1 << lost != 0 {
                 self.violated(|| format!("I7: op{lost} is acknowledged, and declared lost"));
             }
@@ -285,48 +287,48 @@ impl World {
     }
 
     /// What was accepted of a value that is decided says nothing any more.
-    fn forget_votes(&mut self, atlas: &Atlas<'_>) {
+    fn forget_votes(&mut self, interner: &Interner<'_>) {
         let decided = self.decided;
         for drive in self.drives() {
             let place = self.drives[drive].place;
             let told = |vote: &Vote| decided.in_slot(vote.slot) == Some(vote.operation);
-            if atlas.at(place, |place| place.drive.votes.iter().any(told)) {
-                self.drives[drive].place = atlas.without_votes(place, decided);
+            if interner.at(place, |place| place.drive.votes.iter().any(told)) {
+                self.drives[drive].place = interner.without_votes(place, decided);
             }
         }
     }
 
     /// What was accepted at a ballot that can decide nothing any more says nothing either: its request
     /// went to all who will ever have it, and too few have accepted it, or may yet.
-    pub(crate) fn forget_vain_votes(&mut self, atlas: &Atlas<'_>) {
+    pub(crate) fn forget_vain_votes(&mut self, interner: &Interner<'_>) {
         for drive in self.drives() {
             let place = self.drives[drive].place;
-            if atlas.at(place, |place| place.drive.votes.is_empty()) {
+            if interner.at(place, |place| place.drive.votes.is_empty()) {
                 continue;
             }
-            for vote in &atlas.drive(place).drive.votes {
-                if !self.may_be_decided(atlas, vote.acceptance()) {
+            for vote in &interner.drive(place).drive.votes {
+                if !self.may_be_decided(interner, vote.acceptance()) {
                     let place = self.drives[drive].place;
-                    self.drives[drive].place = atlas.without_vote(place, vote.acceptance());
+                    self.drives[drive].place = interner.without_vote(place, vote.acceptance());
                 }
             }
         }
     }
 
-    fn may_be_decided(&self, atlas: &Atlas<'_>, acceptance: Acceptance) -> bool {
+    fn may_be_decided(&self, interner: &Interner<'_>, acceptance: Acceptance) -> bool {
         let (_, ballot, _) = acceptance;
-        let quorums = atlas.rules.deciding;
+        let quorums = interner.rules.deciding;
         let needed = if ballot.is_fast() { quorums.fast } else { quorums.accept };
         let may = |drive: usize| {
             let At { place, stale, sent } = &self.drives[drive];
             let accepts = |place: &Place| {
                 place.drive.votes.iter().any(|vote| vote.acceptance() == acceptance)
             };
-            let is_same = |request: Number| atlas.acceptance(request) == Some(acceptance);
+            let is_same = |request: Number| interner.acceptance(request) == Some(acceptance);
             let asked = |sent: &Sent| matches!(sent, Sent::Asked(request) if is_same(*request));
-            atlas.at(*place, accepts)
+            interner.at(*place, accepts)
                 || sent.iter().any(asked)
-                || atlas.under_way(*stale).iter().any(|request| is_same(*request))
+                || interner.under_way(*stale).iter().any(|request| is_same(*request))
         };
         self.drives().filter(|drive| may(*drive)).count() >= needed
     }
@@ -350,7 +352,7 @@ impl World {
     }
 
     /// Judges what a client is about to send.
-    pub(crate) fn judge_request(&mut self, atlas: &Atlas<'_>, request: &Request) {
+    pub(crate) fn judge_request(&mut self, interner: &Interner<'_>, request: &Request) {
         let certificate = match request {
             Request::Prepare { base, .. } | Request::Accept { base, .. } => *base,
             Request::Certify { certificate, .. } => Some(*certificate),
@@ -369,8 +371,8 @@ impl World {
                 self.violated(|| format!("I1: taught {slot:?}, which is not decided"));
             }
             Request::Accept { slot, ballot, epoch, .. } if !ballot.is_fast() => {
-                let promises = self.promises(atlas, *slot, *ballot, *epoch);
-                if promises < atlas.rules.deciding.read {
+                let promises = self.promises(interner, *slot, *ballot, *epoch);
+                if promises < interner.rules.deciding.read {
                     let by = "voting drives promised";
                     self.violated(|| format!("I9: {promises} {by} {ballot:?} of {slot:?}"));
                 }
@@ -379,8 +381,8 @@ impl World {
         }
     }
 
-    fn promises(&self, atlas: &Atlas<'_>, slot: Slot, ballot: Ballot, epoch: Epoch) -> usize {
+    fn promises(&self, interner: &Interner<'_>, slot: Slot, ballot: Ballot, epoch: Epoch) -> usize {
         let drives = self.drives[self.drives()].iter();
-        drives.filter(|at| atlas.promised(at.place, slot, ballot, epoch)).count()
+        drives.filter(|at| interner.promised(at.place, slot, ballot, epoch)).count()
     }
 }

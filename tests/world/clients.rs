@@ -151,12 +151,12 @@ impl Client {
         &mut self,
         request: impl FnOnce(SimStore) -> F,
     ) -> (Moment, Answer<Written>) {
-        let witness = self.shared.witness.clone();
+        let observer = self.shared.observer.clone();
         self.ask(move |store| {
             let written = request(store);
             async move {
                 let written = written.await?;
-                witness.acknowledged(written.version);
+                observer.acknowledged(written.version);
                 Ok(written)
             }
         })

@@ -14,11 +14,11 @@ use basalt_net::quorum::Quorums;
 use basalt_store::{Deletion, Error};
 use bytes::Bytes;
 
+use super::convergence::come_to_rest;
 use super::mailbox::{Tamper, Wire};
 use super::nemesis::Nemesis;
-use super::rest::come_to_rest;
-use super::story::{BUCKET, Story};
-use super::{LINKS_STAND, Options, REST_MAX, Ran, client, fleet, make_buckets, run_script};
+use super::scripted::{BUCKET, ScriptedCluster};
+use super::{LINKS_STAND, Options, REST_MAX, Ran, client, make_buckets, processes, run_script};
 
 const SECOND: Duration = Duration::from_secs(1);
 const SET: SetIndex = SetIndex(0);
@@ -46,7 +46,7 @@ pub fn run(seed: u64, scenario: Scenario, tamper: Option<Rc<dyn Tamper>>) -> Ran
         tamper,
         Quorums::of,
         async move |world, machine, shared, _, mut prng| {
-            let story = Rc::new(Story { world, machine, shared });
+            let story = Rc::new(ScriptedCluster { world, machine, shared });
             let mut nemesis = Nemesis::idle(&story, prng.fork());
             nemesis.start(false).await;
             make_buckets(&story.shared).await;
@@ -60,7 +60,7 @@ pub fn run(seed: u64, scenario: Scenario, tamper: Option<Rc<dyn Tamper>>) -> Ran
             load.stop(&story).await;
             come_to_rest(&story.world, &story.shared, &story.machine).await;
             client(0, &story.world, &mut prng, &story.shared).read_all().await;
-            story.shared.note_judged(story.shared.witness.verdict().1);
+            story.shared.note_judged(story.shared.observer.verdict().1);
         },
     )
 }
@@ -98,7 +98,7 @@ struct Load {
 }
 
 impl Load {
-    fn start(story: &Story, prng: &mut Prng) -> Rc<Self> {
+    fn start(story: &ScriptedCluster, prng: &mut Prng) -> Rc<Self> {
         let clients = story.shared.options.clients;
         let load = Rc::new(Self {
             is_paused: false.into(),
@@ -121,7 +121,7 @@ impl Load {
         load
     }
 
-    async fn stop(&self, story: &Story) {
+    async fn stop(&self, story: &ScriptedCluster) {
         self.is_stopped.set(true);
         while self.running.get() > 0 {
             story.pass(SECOND).await;
@@ -129,7 +129,7 @@ impl Load {
     }
 
     /// Only settled objects survive the loss of half of the drives.
-    async fn pause_until_settled(&self, story: &Story) {
+    async fn pause_until_settled(&self, story: &ScriptedCluster) {
         self.is_paused.set(true);
         story.pass(5 * SECOND).await;
     }
@@ -139,23 +139,25 @@ fn names(prefix: &str) -> impl Iterator<Item = String> {
     (0..OBJECTS).map(move |number| format!("{prefix}/{number}"))
 }
 
-async fn put_all(story: &Story, prefix: &str, bytes: usize) {
+async fn put_all(story: &ScriptedCluster, prefix: &str, bytes: usize) {
     for name in names(prefix) {
         story.put(&name, bytes).await.expect("a write quorum is online");
     }
 }
 
-async fn delete(story: &Story, name: &str) {
+async fn delete(story: &ScriptedCluster, name: &str) {
     let deletion = Deletion::of(Bytes::from(name.to_owned()));
     story.store().objects().delete(BUCKET, &deletion).await.expect("a write quorum is online");
 }
 
-async fn restart(story: &Story, nodes: &[usize]) {
-    nodes.iter().for_each(|node| fleet::launch(&story.machine, &story.shared, &story.world, *node));
-    fleet::all_serve(&story.shared, &story.world, REST_MAX).await;
+async fn restart(story: &ScriptedCluster, nodes: &[usize]) {
+    nodes
+        .iter()
+        .for_each(|node| processes::launch(&story.machine, &story.shared, &story.world, *node));
+    processes::all_serve(&story.shared, &story.world, REST_MAX).await;
 }
 
-async fn heal(story: &Rc<Story>, load: &Rc<Load>, prng: &mut Prng) {
+async fn heal(story: &Rc<ScriptedCluster>, load: &Rc<Load>, prng: &mut Prng) {
     const HEALED_WITHIN: Duration = Duration::from_secs(15);
     // The writer of an object with a manifest never settles it, so some key is always unsettled.
     story.upload("tagged", 18, 100).await;
@@ -174,7 +176,7 @@ async fn heal(story: &Rc<Story>, load: &Rc<Load>, prng: &mut Prng) {
         }
     });
     let node = 1 + prng.index(story.machine.nodes() - 1);
-    fleet::kill(&story.machine, &story.shared, node, prng.coin());
+    processes::kill(&story.machine, &story.shared, node, prng.coin());
     story.pass(2 * SECOND).await;
     put_all(story, "missed", OBJECT_BYTES).await;
     story.pass(15 * SECOND).await;
@@ -195,7 +197,7 @@ async fn heal(story: &Rc<Story>, load: &Rc<Load>, prng: &mut Prng) {
     load.pause_until_settled(story).await;
 }
 
-async fn restore(story: &Story, load: &Load, prng: &mut Prng) {
+async fn restore(story: &ScriptedCluster, load: &Load, prng: &mut Prng) {
     const CURRENT_WITHIN: Duration = Duration::from_secs(60);
     let (machine, shared) = (&story.machine, &story.shared);
     let node = prng.index(machine.nodes());
@@ -219,9 +221,9 @@ async fn restore(story: &Story, load: &Load, prng: &mut Prng) {
     }
     load.pause_until_settled(story).await;
     let hosts = shared.hosts();
-    fleet::kill(machine, shared, node, false);
+    processes::kill(machine, shared, node, false);
     for (seat, snapshot) in seats.iter().zip(&snapshots) {
-        shared.witness.excuse(hosts[seat].1.drive().expect("it was online").id());
+        shared.observer.excuse(hosts[seat].1.drive().expect("it was online").id());
         disk(*seat).swap(snapshot);
     }
     restart(story, &[node]).await;
@@ -242,7 +244,7 @@ async fn restore(story: &Story, load: &Load, prng: &mut Prng) {
     // The restored drives alone answer correctly now, where they are a read quorum.
     if machine.nodes() == 2 {
         load.pause_until_settled(story).await;
-        fleet::kill(machine, shared, 1 - node, false);
+        processes::kill(machine, shared, 1 - node, false);
         story.pass(2 * SECOND).await;
         assert_eq!(read_on(story, node).await, 0, "the healed drives cannot serve alone");
         restart(story, &[1 - node]).await;
@@ -257,7 +259,7 @@ fn snapshot(disk: &SimDisk, prng: &mut Prng) -> SimDisk {
 }
 
 /// Reads the objects of [`restore`] on a node. Old data is a failure; returns how many reads were refused.
-async fn read_on(story: &Story, node: usize) -> usize {
+async fn read_on(story: &ScriptedCluster, node: usize) -> usize {
     let store = story.shared.nodes.borrow()[node].as_ref().expect("it serves").stores[0].clone();
     let mut unavailable = 0;
     for (prefix, size) in
@@ -275,14 +277,15 @@ async fn read_on(story: &Story, node: usize) -> usize {
             };
             assert_eq!(found, size, "node {node} serves old data for {name}");
             if let Some(size) = size {
-                unavailable += usize::from(Story::read_on(&store, &name, 1, size).await.is_err());
+                unavailable +=
+                    usize::from(ScriptedCluster::read_on(&store, &name, 1, size).await.is_err());
             }
         }
     }
     unavailable
 }
 
-async fn outage(story: &Story, prng: &mut Prng) {
+async fn outage(story: &ScriptedCluster, prng: &mut Prng) {
     const WRITES: usize = 600;
     const LIVE: usize = 5;
     /// Half of the writes: a tombstone is purged within three rounds.

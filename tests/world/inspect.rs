@@ -11,24 +11,23 @@ use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::SimRuntime;
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, OperationId, SetIndex, Slot};
 use basalt_engine::usage::Usage;
-
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 
 use super::mailbox::{Hosts, SimHost};
-use super::witness::Witness;
+use super::observer::Observer;
 
 /// A drive that does not answer within this is passed over.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
 
 /// Looks at every key of every drive that answers, and has the answers judged.
-pub async fn look(hosts: &Hosts, witness: &Rc<Witness>) {
+pub async fn look(hosts: &Hosts, observer: &Rc<Observer>) {
     for ((set, position), (owner, host)) in hosts.iter() {
         // A damaged drive takes no part in anything.
         if owner.is_paused() || host.drive().is_none_or(|drive| drive.damaged().is_some()) {
             continue;
         }
-        let drive = Seen { owner, host, witness, set: *set, position: *position };
+        let drive = Seen { owner, host, observer, set: *set, position: *position };
         for key in keys(&drive).await {
             if drive.ask(Request::Digest { key, payload: false }).await.is_none() {
                 break;
@@ -60,7 +59,7 @@ type Told = BTreeMap<DriveIndex, Digest>;
 struct Seen<'a> {
     owner: &'a SimRuntime,
     host: &'a Rc<SimHost>,
-    witness: &'a Rc<Witness>,
+    observer: &'a Rc<Observer>,
     set: SetIndex,
     position: DriveIndex,
 }
@@ -69,11 +68,11 @@ impl Seen<'_> {
     /// Asks on the drive's own core. `None` where the node dies, or the node or the drive hangs.
     async fn ask(&self, request: Request) -> Option<Reply> {
         let (sender, receiver) = oneshot::channel();
-        let (host, witness) = (self.host.clone(), self.witness.clone());
+        let (host, observer) = (self.host.clone(), self.observer.clone());
         let (set, position) = (self.set, self.position);
         self.owner.spawn(async move {
             // Nobody may wait any more.
-            let _ = sender.send(witness.overhear(&host, set, position, request).await);
+            let _ = sender.send(observer.overhear(&host, set, position, request).await);
         });
         let limit = std::pin::pin!(self.owner.sleep(ANSWER_MAX));
         match select(receiver, limit).await {
@@ -102,7 +101,7 @@ async fn keys(drive: &Seen<'_>) -> Vec<Key> {
 
 /// What is still wrong with a node that has had time to heal; empty if nothing is. Where `uploads_end` nothing
 /// of an upload may be left.
-pub async fn unrest(hosts: &Hosts, witness: &Rc<Witness>, uploads_end: bool) -> Vec<String> {
+pub async fn unrest(hosts: &Hosts, observer: &Rc<Observer>, uploads_end: bool) -> Vec<String> {
     let may_stay = |key: &Key| is_of_upload(key) && !uploads_end;
     let mut unrest = Vec::new();
     let sets: BTreeSet<SetIndex> = hosts.keys().map(|(set, _)| *set).collect();
@@ -111,7 +110,7 @@ pub async fn unrest(hosts: &Hosts, witness: &Rc<Witness>, uploads_end: bool) -> 
             .iter()
             .filter(|((of, _), _)| *of == set)
             .map(|((set, position), (owner, host))| {
-                (*position, Seen { owner, host, witness, set: *set, position: *position })
+                (*position, Seen { owner, host, observer, set: *set, position: *position })
             })
             .collect();
         let mut told: BTreeMap<Key, Told> = BTreeMap::new();
@@ -180,10 +179,10 @@ pub async fn unrest(hosts: &Hosts, witness: &Rc<Witness>, uploads_end: bool) -> 
 }
 
 /// What is spent on a drive and has no reason to stay. Parts may have one, and objects that have uploads.
-pub async fn unpurged(hosts: &Hosts, witness: &Rc<Witness>) -> Vec<String> {
+pub async fn unpurged(hosts: &Hosts, observer: &Rc<Observer>) -> Vec<String> {
     let mut left = Vec::new();
     for ((set, position), (owner, host)) in hosts.iter() {
-        let drive = Seen { owner, host, witness, set: *set, position: *position };
+        let drive = Seen { owner, host, observer, set: *set, position: *position };
         let epoch = host.map().map(|map| map.epoch).unwrap_or_default();
         let Some(Reply::Scanned { entries, .. }) =
             drive.ask(Request::Spent { epoch, after: None, limit: 512 }).await
@@ -205,10 +204,10 @@ pub async fn unpurged(hosts: &Hosts, witness: &Rc<Witness>) -> Vec<String> {
 }
 
 /// I15: the bucket incarnations in which a key is live, as one drive of each set tells.
-pub async fn live_buckets(hosts: &Hosts, witness: &Rc<Witness>) -> BTreeSet<Incarnation> {
+pub async fn live_buckets(hosts: &Hosts, observer: &Rc<Observer>) -> BTreeSet<Incarnation> {
     let mut live = BTreeSet::new();
     for ((set, position), (owner, host)) in hosts.iter().filter(|((_, at), _)| at.0 == 0) {
-        let drive = Seen { owner, host, witness, set: *set, position: *position };
+        let drive = Seen { owner, host, observer, set: *set, position: *position };
         for key in keys(&drive).await.into_iter().filter(|key| key.space() == Keyspace::Objects) {
             let request = Request::Digest { key: key.clone(), payload: false };
             if let Some(Reply::Digest(digest)) = drive.ask(request).await

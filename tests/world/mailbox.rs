@@ -21,16 +21,16 @@ use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_net::mailbox::{Mailbox, Replies, ReplySender};
 use basalt_net::node::NodeIndex;
 
-use super::fleet::Fleet;
+use super::drive_location::SimDriveLocation;
 use super::network::{Delays, NotSent};
+use super::observer::Observer;
 use super::peering::SimPeers;
-use super::place::SimBay;
-use super::witness::Witness;
+use super::processes::Fleet;
 
 /// Between two looks at whether a node is back for which requests are held.
 const HELD_LOOK: Duration = Duration::from_millis(100);
 
-pub type SimHost = DriveSupervisor<SimBay, SimRuntime>;
+pub type SimHost = DriveSupervisor<SimDriveLocation, SimRuntime>;
 /// The drives of a node, each with the core that owns it.
 pub type Hosts = Rc<BTreeMap<(SetIndex, DriveIndex), (SimRuntime, Rc<SimHost>)>>;
 
@@ -100,7 +100,7 @@ pub struct Wires {
     pub drives: Vec<usize>,
     pub wire: Rc<RefCell<Wire>>,
     pub tamper: Option<Rc<dyn Tamper>>,
-    pub witness: Rc<Witness>,
+    pub observer: Rc<Observer>,
 }
 
 /// The mailbox of one core of the node `here`.
@@ -197,14 +197,14 @@ impl SimMailbox {
         }
         let reply_is_lost = core.chance(wire.reply_lost_ppm);
         let node = self.wires.fleet.seats.node(set, drive);
-        let (wires, witness) = (self.wires.clone(), self.wires.witness.clone());
-        let asked = witness.asks(set, drive, &request);
+        let (wires, observer) = (self.wires.clone(), self.wires.observer.clone());
+        let asked = observer.asks(set, drive, &request);
         let deliver = move |reply: Reply| {
             if reply_is_lost {
                 return;
             }
             if let Some(asked) = &asked {
-                witness.told(asked, &reply);
+                observer.told(asked, &reply);
             }
             deliver.answered(reply);
         };
@@ -268,7 +268,7 @@ impl SimMailbox {
     ) {
         let (wires, peers) = (self.wires.clone(), self.peers.as_ref().expect("it has some"));
         let asks = |(drive, request): &(DriveIndex, Request)| {
-            (*drive, wires.witness.asks(set, *drive, request))
+            (*drive, wires.observer.asks(set, *drive, request))
         };
         let mut open: BTreeMap<_, _> = requests.iter().map(asks).collect();
         let (sender, mut replies) = match answers.are_required() {
@@ -280,7 +280,7 @@ impl SimMailbox {
             while let Some((drive, reply)) = replies.next().await {
                 let asked = open.remove(&drive).expect("a drive answers once");
                 if let Some(asked) = asked {
-                    wires.witness.told(&asked, &reply);
+                    wires.observer.told(&asked, &reply);
                 }
                 answers.send(drive, reply);
             }
@@ -335,14 +335,14 @@ pub fn serve(
         Some(tamper) => tamper.request(&host, drive, request),
         None => request,
     };
-    let witness = wires.witness.clone();
+    let observer = wires.observer.clone();
     if let Some(reply) = tamper.as_ref().and_then(|tamper| tamper.early(&request)) {
         answer(reply);
-        owner.spawn(async move { drop(witness.overhear(&host, set, drive, request).await) });
+        owner.spawn(async move { drop(observer.overhear(&host, set, drive, request).await) });
         return;
     }
     owner.spawn(async move {
-        let reply = witness.overhear(&host, set, drive, request).await;
+        let reply = observer.overhear(&host, set, drive, request).await;
         answer(match tamper {
             Some(tamper) => tamper.reply(&host, drive, reply),
             None => reply,

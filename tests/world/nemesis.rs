@@ -6,7 +6,7 @@
 //! Crashes, power cuts, pauses and drives that come back with everything they had may hit any drive
 //! at any time. What destroys a drive's contents may come at any time too, but hits one drive of a set:
 //! that is what the acknowledgement of a PUT promises to survive. A write that is not acknowledged yet
-//! may be lost with it; see [`super::judge`]. Once everything is settled, as many drives of a set as it
+//! may be lost with it; see [`super::invariants`]. Once everything is settled, as many drives of a set as it
 //! has parity are harmed at once ([`harm_settled`]).
 
 mod disks;
@@ -20,15 +20,15 @@ use basalt_engine::seam::Clock;
 use basalt_engine::sim::{Prng, SimDisk, SimRuntime, WallSkew};
 use basalt_engine::units::{BLOCK_BYTES, DriveIndex, SetIndex};
 
-pub use self::disks::harm_settled;
-use super::LINKS_STAND;
+use super::bit_rot::payload_blocks;
 use super::clients::Shared;
-use super::decay::payload_blocks;
-use super::fleet;
 use super::mailbox::{Wire, Wires};
 use super::node::{JOURNAL_START, Machine, SEGMENTS_START};
-use super::story::Story;
+use super::scripted::ScriptedCluster;
 use super::streams::Weather;
+use super::{LINKS_STAND, processes};
+
+pub use self::disks::harm_settled;
 
 /// What may happen in a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -138,7 +138,7 @@ pub struct Nemesis {
 
 impl Nemesis {
     /// One that only starts the nodes.
-    pub fn idle(story: &Story, prng: Prng) -> Self {
+    pub fn idle(story: &ScriptedCluster, prng: Prng) -> Self {
         Self {
             runtime: story.world.clone(),
             prng,
@@ -184,12 +184,12 @@ impl Nemesis {
                 let node = self.prng.index(self.machine.nodes());
                 let most = [long, PAUSE_MAX][self.prng.index(2)];
                 let pause = self.prng.duration(short..most);
-                fleet::pause(&self.machine, &self.runtime, node, pause);
+                processes::pause(&self.machine, &self.runtime, node, pause);
             }
             Fault::Standstill => {
                 let node = self.prng.index(self.machine.nodes());
                 let pause = self.prng.duration(PAUSE_MAX..STANDSTILL_MAX);
-                fleet::pause(&self.machine, &self.runtime, node, pause);
+                processes::pause(&self.machine, &self.runtime, node, pause);
             }
             Fault::Partition | Fault::Isolate | Fault::CutLink | Fault::SlowLink => {
                 self.strike_network(fault);
@@ -402,7 +402,7 @@ impl Nemesis {
         let restart = |nemesis: &mut Self| {
             let power = nemesis.prng.coin();
             for node in (0..nodes).filter(|node| only.is_none_or(|only| only == *node)) {
-                fleet::kill(&nemesis.machine, &nemesis.shared, node, power);
+                processes::kill(&nemesis.machine, &nemesis.shared, node, power);
             }
         };
         restart(self);
@@ -433,7 +433,7 @@ impl Nemesis {
 
     /// The node dies, and comes back in a while.
     fn fell(&mut self, node: usize, power: bool) {
-        fleet::kill(&self.machine, &self.shared, node, power);
+        processes::kill(&self.machine, &self.shared, node, power);
         let pause = self.prng.duration(Duration::from_millis(10)..Duration::from_secs(3));
         let (machine, shared) = (self.machine.clone(), self.shared.clone());
         let (world, fleet) = (self.runtime.clone(), self.machine.wires.fleet.clone());
@@ -441,7 +441,7 @@ impl Nemesis {
         self.later(pause, move || {
             // Whoever has started it since may have felled it again, for longer.
             if fleet.network.life(node) == life {
-                fleet::launch_if_down(&machine, &shared, &world, node);
+                processes::launch_if_down(&machine, &shared, &world, node);
             }
         });
     }
@@ -452,7 +452,7 @@ impl Nemesis {
         self.machine = grown.founded();
         self.start(false).await;
         for node in 0..grown.nodes() {
-            fleet::kill(&grown, &self.shared, node, false);
+            processes::kill(&grown, &self.shared, node, false);
         }
         self.machine = grown;
     }
@@ -472,7 +472,7 @@ impl Nemesis {
             }
             self.runtime.sleep(PAUSE_MAX).await;
         }
-        fleet::all_serve(&self.shared, &self.runtime, START_MAX).await;
+        processes::all_serve(&self.shared, &self.runtime, START_MAX).await;
         if self.machine.nodes() > 1 {
             self.runtime.sleep(LINKS_STAND).await;
         }
@@ -480,7 +480,7 @@ impl Nemesis {
 
     fn launch_all(&self) {
         for node in 0..self.machine.nodes() {
-            fleet::launch_if_down(&self.machine, &self.shared, &self.runtime, node);
+            processes::launch_if_down(&self.machine, &self.shared, &self.runtime, node);
         }
     }
 
@@ -491,7 +491,7 @@ impl Nemesis {
         calm(&self.machine.wires);
         self.machine.wires.fleet.network.calm();
         self.set_clocks_right();
-        fleet::resume_all(&self.machine.wires.fleet);
+        processes::resume_all(&self.machine.wires.fleet);
         for place in self.machine.places.iter().flatten() {
             if place.is_foreign() || place.is_empty() {
                 place.exchange();
@@ -505,7 +505,7 @@ impl Nemesis {
             }
         }
         self.launch_all();
-        fleet::all_serve(&self.shared, &self.runtime, START_MAX).await;
+        processes::all_serve(&self.shared, &self.runtime, START_MAX).await;
         if self.machine.nodes() > 1 {
             self.runtime.sleep(LINKS_STAND).await;
         }

@@ -25,9 +25,9 @@ use basalt_net::reachability::Reachability;
 use basalt_net::wire::handshake::ChannelKind;
 use basalt_store::{ClassParity, Deployment, Store};
 
-use super::fleet::Process;
+use super::drive_location::{Place, SimDriveLocation};
 use super::mailbox::{Hosts, SimHost, SimMailbox, Wires};
-use super::place::{Place, SimBay};
+use super::processes::Process;
 use super::{peering, start};
 
 pub type SimStore = Store;
@@ -185,11 +185,11 @@ impl Node {
         };
         let stores: Vec<SimStore> = cores.iter().map(store).collect();
         let node = Self { number, cores, stores, hosts };
-        node.keep_up(machine, &owners);
+        node.start_workers(machine, &owners);
         Ok(node)
     }
 
-    fn keep_up(&self, machine: &Machine, owners: &Owners) {
+    fn start_workers(&self, machine: &Machine, owners: &Owners) {
         let mut sets: Vec<SetIndex> = self.hosts.keys().map(|(set, _)| *set).collect();
         sets.dedup();
         for set in sets {
@@ -254,7 +254,7 @@ fn host(
     set: SetIndex,
     position: DriveIndex,
 ) -> Rc<SimHost> {
-    let bay = SimBay::new(machine.place(set, position).clone(), owner.clone());
+    let bay = SimDriveLocation::new(machine.place(set, position).clone(), owner.clone());
     let (deployment, sets) = (plan.deployment, plan.set_count());
     DriveSupervisor::new(
         bay,

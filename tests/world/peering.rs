@@ -17,9 +17,9 @@ use basalt_net::wire::message::{Call, CallAnswer, RequestBatch};
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 
-use super::fleet::Process;
 use super::mailbox::serve;
 use super::node::Machine;
+use super::processes::Process;
 use super::start::carry_out;
 use super::streams::{self, SimStream};
 

@@ -18,10 +18,10 @@ use basalt_engine::units::DriveId;
 use basalt_net::quorum::Quorums;
 
 use super::clients::Shared;
+use super::drive_location::SimDriveLocation;
 use super::nemesis::Nemesis;
 use super::node::Machine;
-use super::place::SimBay;
-use super::{Options, STEPS_MAX, fleet, wires};
+use super::{Options, STEPS_MAX, processes, wires};
 
 /// Once nothing goes wrong any more, every drive is open and has joined its set within this.
 const WHOLE_WITHIN: Duration = Duration::from_secs(120);
@@ -98,7 +98,7 @@ impl Adding {
         let last = all.places.last().expect("a set");
         last.iter().for_each(|place| place.exchange());
         self.launch_all(&all);
-        fleet::all_serve(&self.shared, &self.world, WHOLE_WITHIN).await;
+        processes::all_serve(&self.shared, &self.world, WHOLE_WITHIN).await;
         self.world.sleep(LONG).await;
         assert!(last.iter().all(|place| place.disk().is_none()), "a set was formed twice");
         self.fell_all();
@@ -124,14 +124,14 @@ impl Adding {
 
     fn launch_all(&self, machine: &Machine) {
         for node in 0..machine.nodes() {
-            fleet::launch(machine, &self.shared, &self.world, node);
+            processes::launch(machine, &self.shared, &self.world, node);
         }
     }
 
     fn fell_all(&mut self) {
         let power = self.prng.coin();
         for node in 0..self.all.nodes() {
-            fleet::kill(&self.all, &self.shared, node, power);
+            processes::kill(&self.all, &self.shared, node, power);
         }
     }
 
@@ -139,7 +139,7 @@ impl Adding {
     async fn found(&self, machine: &Machine) -> Vec<LocationContents> {
         let mut found = Vec::new();
         for place in machine.places.iter().flatten() {
-            found.push(SimBay::new(place.clone(), self.world.clone()).look().await);
+            found.push(SimDriveLocation::new(place.clone(), self.world.clone()).look().await);
         }
         found
     }

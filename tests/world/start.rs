@@ -20,12 +20,12 @@ use basalt_net::wire::message::{Call, CallAnswer, PositionReport};
 use futures_channel::oneshot;
 use futures_util::future::{Either, join_all, select};
 
-use super::fleet::Process;
+use super::drive_location::SimDriveLocation;
 use super::mailbox::SimHost;
 use super::network::Delays;
 use super::node::Machine;
 use super::peering::{self, SimPeers};
-use super::place::SimBay;
+use super::processes::Process;
 
 /// A node asks again after this.
 const ASK_INTERVAL: Duration = Duration::from_millis(500);
@@ -271,7 +271,7 @@ async fn look(machine: &Machine, node: usize, process: &Rc<Process>) -> Vec<Loca
             Some((_, host)) => host.location_contents().await,
             None => {
                 let place = machine.place(set, position).clone();
-                SimBay::new(place, process.group.clone()).look().await
+                SimDriveLocation::new(place, process.group.clone()).look().await
             }
         };
         told.push(found);
@@ -287,6 +287,6 @@ fn host(
     position: DriveIndex,
 ) -> Rc<SimHost> {
     let group = process.group.clone();
-    let bay = SimBay::new(machine.place(set, position).clone(), group.clone());
+    let bay = SimDriveLocation::new(machine.place(set, position).clone(), group.clone());
     DriveSupervisor::new(bay, group, deployment, sets, set, position, machine.sizes_at(position))
 }

@@ -12,15 +12,15 @@ use super::bodies::SLOW_PIECES;
 use crate::world::history::Register;
 use crate::world::mailbox::Hosts;
 use crate::world::node::Node;
+use crate::world::observer::Observer;
 use crate::world::versions::{self, Versions};
-use crate::world::witness::Witness;
 
 /// What all clients share.
 pub struct Shared {
     /// Those that serve.
     pub nodes: RefCell<Vec<Option<Rc<Node>>>>,
     pub options: Workload,
-    pub witness: Rc<Witness>,
+    pub observer: Rc<Observer>,
     pub versions: Versions,
     /// How long the node needed to come to rest.
     pub rest: Cell<Duration>,
@@ -115,7 +115,7 @@ impl Shared {
         Rc::new(Self {
             nodes: RefCell::new(vec![None; nodes]),
             options,
-            witness: Rc::default(),
+            observer: Rc::default(),
             versions: Versions::default(),
             rest: Cell::new(Duration::ZERO),
             strikes: Cell::new(0),

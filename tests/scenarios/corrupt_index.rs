@@ -13,10 +13,10 @@ use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::SimDisk;
 use basalt_engine::units::{BlockIndex, DriveIndex, SetIndex};
 use basalt_store::Deletion;
-use basalt_tests::world::fleet;
 use basalt_tests::world::inspect::{unrest, verify_indexes};
 use basalt_tests::world::mailbox::{SimHost, Tamper};
-use basalt_tests::world::story::{BUCKET, Setting, Story, tell};
+use basalt_tests::world::processes;
+use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 use futures_channel::oneshot;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -28,11 +28,11 @@ fn name(number: usize) -> String {
 }
 
 /// Writes the objects, and has every drive write its index.
-async fn fill(story: &Story) {
+async fn fill(story: &ScriptedCluster) {
     fill_with(story, OBJECTS).await;
 }
 
-async fn fill_with(story: &Story, objects: usize) {
+async fn fill_with(story: &ScriptedCluster, objects: usize) {
     for number in 0..objects {
         story.put(&name(number), BYTES).await.expect("all is well");
     }
@@ -45,7 +45,7 @@ async fn fill_with(story: &Story, objects: usize) {
     story.pass(SECOND).await;
 }
 
-async fn longest_piece(story: &Story, disk: &SimDisk) -> Extent {
+async fn longest_piece(story: &ScriptedCluster, disk: &SimDisk) -> Extent {
     let storage = disk.look(&story.world);
     let extents = Inspection::read(&storage).await.expect("a drive").index_extents();
     extents.into_iter().max_by_key(|extent| extent.length).expect("a piece")
@@ -53,7 +53,7 @@ async fn longest_piece(story: &Story, disk: &SimDisk) -> Extent {
 
 /// Flips a bit on each of the first drives, and restarts. `at` says where in the longest piece of each index, in
 /// percent: keys come first in a piece, then payloads.
-async fn corrupt(story: &Story, at: &[u64]) {
+async fn corrupt(story: &ScriptedCluster, at: &[u64]) {
     fill(story).await;
     for (place, percent) in story.machine.places[0].iter().zip(at) {
         let disk = place.disk().expect("a drive");
@@ -65,14 +65,14 @@ async fn corrupt(story: &Story, at: &[u64]) {
     assert_eq!(partly_damaged(story), at.len());
 }
 
-fn partly_damaged(story: &Story) -> usize {
+fn partly_damaged(story: &ScriptedCluster) -> usize {
     let drives =
         story.shared.hosts().values().filter_map(|(_, host)| host.drive()).collect::<Vec<_>>();
     assert!(drives.iter().all(|drive| drive.damaged().is_none()), "a whole drive is damaged");
     drives.iter().filter(|drive| drive.unreadable_pages() > 0).count()
 }
 
-async fn unreadable_objects(story: &Story) -> usize {
+async fn unreadable_objects(story: &ScriptedCluster) -> usize {
     let mut unreadable = 0;
     for number in 0..OBJECTS {
         if let Err(error) = story.read(&name(number), 1, BYTES).await {
@@ -84,7 +84,7 @@ async fn unreadable_objects(story: &Story) -> usize {
 }
 
 /// Reads old objects and writes new ones for `time`. Returns how many reads and writes failed.
-async fn load(story: &Story, time: Duration) -> (usize, usize) {
+async fn load(story: &ScriptedCluster, time: Duration) -> (usize, usize) {
     let (began, mut failed) = (story.world.now(), (0, 0));
     for step in 0.. {
         if story.world.now().since(began) >= time {
@@ -99,7 +99,7 @@ async fn load(story: &Story, time: Duration) -> (usize, usize) {
 
 /// Returns how many reads and writes failed while the drives were repaired.
 fn repair(seed: u64, setting: Setting, at: &'static [u64]) -> (usize, usize) {
-    tell(seed, setting, async move |story: &Story| {
+    tell(seed, setting, async move |story: &ScriptedCluster| {
         let members = story.store().sets().map(SetIndex(0)).drives;
         corrupt(story, at).await;
         // Less time than a salvage waits for.
@@ -108,7 +108,7 @@ fn repair(seed: u64, setting: Setting, at: &'static [u64]) -> (usize, usize) {
         assert_eq!(story.store().sets().map(SetIndex(0)).drives, members, "no drive lost its vote");
         story.pass(200 * SECOND).await;
         verify_indexes(&story.shared.hosts()).await;
-        assert_eq!(unrest(&story.shared.hosts(), &story.shared.witness, false).await, [""; 0]);
+        assert_eq!(unrest(&story.shared.hosts(), &story.shared.observer, false).await, [""; 0]);
         // The first half of the drives has everything.
         let places = &story.machine.places[0];
         places[places.len() / 2..].iter().for_each(|place| place.unplug());
@@ -142,7 +142,7 @@ impl Tamper for WholeDrive {
 #[test]
 fn a_page_that_disables_its_whole_drive_is_noticed() {
     let setting = Setting { tamper: Some(Rc::new(WholeDrive)), ..roomy() };
-    tell(1, setting, async |story: &Story| {
+    tell(1, setting, async |story: &ScriptedCluster| {
         corrupt(story, &[10, 25]).await;
         assert_ne!(load(story, 2 * SECOND).await, (0, 0));
     });
@@ -166,7 +166,7 @@ fn two_drives_of_two_repair_each_other() {
 
 #[test]
 fn a_single_drive_serves_all_keys_but_those_of_the_page() {
-    tell(6, Setting { drives: 1, parity: 0, ..roomy() }, async |story: &Story| {
+    tell(6, Setting { drives: 1, parity: 0, ..roomy() }, async |story: &ScriptedCluster| {
         corrupt(story, &[10]).await;
         let unreadable = unreadable_objects(story).await;
         assert!((1..OBJECTS / 10).contains(&unreadable), "{unreadable}");
@@ -177,7 +177,7 @@ fn a_single_drive_serves_all_keys_but_those_of_the_page() {
 
 /// Flips a bit in the `nth` of the index pages that opening the drive needs, and returns its block. Those are the pages
 /// of the keys and payloads that the journal changes, and last the counts.
-async fn corrupt_needed_page(story: &Story, disk: &SimDisk, nth: usize) -> u64 {
+async fn corrupt_needed_page(story: &ScriptedCluster, disk: &SimDisk, nth: usize) -> u64 {
     let storage = disk.look(&story.world);
     let extents = Inspection::read(&storage).await.expect("a drive").index_extents();
     let mut passed = 0;
@@ -197,7 +197,7 @@ async fn corrupt_needed_page(story: &Story, disk: &SimDisk, nth: usize) -> u64 {
 #[test]
 fn lost_counts_are_recomputed_on_all_drives_at_once() {
     for (drives, parity) in [(1, 0), (4, 2)] {
-        tell(7, Setting { drives, parity, ..roomy() }, async |story: &Story| {
+        tell(7, Setting { drives, parity, ..roomy() }, async |story: &ScriptedCluster| {
             fill(story).await;
             for place in &story.machine.places[0] {
                 corrupt_needed_page(story, &place.disk().expect("a drive"), 0).await;
@@ -218,13 +218,14 @@ fn is_overwritten(number: usize) -> bool {
 
 /// Crashes with changes in the journal, and with a corrupt page that opening needs on each of the first drives. Returns
 /// the blocks.
-async fn corrupt_and_crash(story: &Story, objects: usize, nth: &[usize]) -> Vec<u64> {
+async fn corrupt_and_crash(story: &ScriptedCluster, objects: usize, nth: &[usize]) -> Vec<u64> {
     fill_with(story, objects).await;
     for number in (0..objects).filter(|number| is_overwritten(*number)) {
         story.put(&name(number), BYTES + 1).await.expect("all is well");
     }
     let mut blocks = Vec::new();
-    (0..story.machine.nodes()).for_each(|at| fleet::kill(&story.machine, &story.shared, at, false));
+    (0..story.machine.nodes())
+        .for_each(|at| processes::kill(&story.machine, &story.shared, at, false));
     for (place, nth) in story.machine.places[0].iter().zip(nth) {
         blocks.push(corrupt_needed_page(story, &place.disk().expect("a drive"), *nth).await);
     }
@@ -233,12 +234,12 @@ async fn corrupt_and_crash(story: &Story, objects: usize, nth: &[usize]) -> Vec<
     blocks
 }
 
-fn wholly_damaged(story: &Story) -> usize {
+fn wholly_damaged(story: &ScriptedCluster) -> usize {
     let hosts = story.shared.hosts();
     hosts.values().filter_map(|(_, host)| host.drive()?.damaged()).count()
 }
 
-async fn read_errors(story: &Story, objects: usize) -> Vec<String> {
+async fn read_errors(story: &ScriptedCluster, objects: usize) -> Vec<String> {
     let mut errors = Vec::new();
     for number in 0..objects {
         let bytes = BYTES + usize::from(is_overwritten(number));
@@ -248,7 +249,7 @@ async fn read_errors(story: &Story, objects: usize) -> Vec<String> {
 }
 
 /// The set takes writes again long before a salvage would begin, and its first half has everything in the end.
-async fn assert_recovers(story: &Story, objects: usize) {
+async fn assert_recovers(story: &ScriptedCluster, objects: usize) {
     story.pass(10 * SECOND).await;
     story.put("written afterwards", BYTES).await.expect("the set has a write quorum again");
     story.pass(200 * SECOND).await;
@@ -263,7 +264,7 @@ async fn assert_recovers(story: &Story, objects: usize) {
 #[test]
 fn half_of_the_drives_recover_from_pages_that_their_journals_need() {
     for (seed, nodes, at) in [(8, 1, &[0, 1]), (9, 4, &[2, 2]), (10, 2, &[0, 5])] {
-        tell(seed, Setting { nodes, ..roomy() }, async move |story: &Story| {
+        tell(seed, Setting { nodes, ..roomy() }, async move |story: &ScriptedCluster| {
             let members = story.store().sets().map(SetIndex(0)).drives;
             corrupt_and_crash(story, OBJECTS, at).await;
             assert_recovers(story, OBJECTS).await;
@@ -275,7 +276,7 @@ fn half_of_the_drives_recover_from_pages_that_their_journals_need() {
 #[test]
 fn half_of_the_drives_recover_from_the_loss_of_their_only_leaf() {
     for (drives, parity) in [(2, 1), (4, 2)] {
-        tell(11, Setting { drives, parity, ..roomy() }, async move |story: &Story| {
+        tell(11, Setting { drives, parity, ..roomy() }, async move |story: &ScriptedCluster| {
             corrupt_and_crash(story, 3, &[0, 0][..drives / 2]).await;
             assert_recovers(story, 3).await;
         });
@@ -284,7 +285,7 @@ fn half_of_the_drives_recover_from_the_loss_of_their_only_leaf() {
 
 #[test]
 fn no_drive_gives_up_its_vote_while_fewer_than_half_are_healthy() {
-    tell(12, roomy(), async |story: &Story| {
+    tell(12, roomy(), async |story: &ScriptedCluster| {
         let members = story.store().sets().map(SetIndex(0)).drives;
         corrupt_and_crash(story, OBJECTS, &[0, 1]).await;
         let last = &story.machine.places[0][3];
@@ -302,43 +303,56 @@ fn no_drive_gives_up_its_vote_while_fewer_than_half_are_healthy() {
 #[test]
 fn a_single_drive_serves_reads_when_its_journal_needs_a_lost_page() {
     for nth in [1, 5] {
-        tell(13, Setting { drives: 1, parity: 0, ..roomy() }, async move |story: &Story| {
-            let disk = story.machine.places[0][0].disk().expect("a drive");
-            let blocks = corrupt_and_crash(story, OBJECTS, &[nth]).await;
-            story.pass(60 * SECOND).await;
-            let errors = read_errors(story, OBJECTS).await;
-            assert!((1..OBJECTS / 10).contains(&errors.len()), "{errors:?}");
-            let is_wrong = ["wrong bytes", "too short", "does not exist"];
-            assert!(!errors.iter().any(|error| is_wrong.iter().any(|it| error.contains(it))));
-            assert!(story.put("written afterwards", BYTES).await.is_err());
+        tell(
+            13,
+            Setting { drives: 1, parity: 0, ..roomy() },
+            async move |story: &ScriptedCluster| {
+                let disk = story.machine.places[0][0].disk().expect("a drive");
+                let blocks = corrupt_and_crash(story, OBJECTS, &[nth]).await;
+                story.pass(60 * SECOND).await;
+                let errors = read_errors(story, OBJECTS).await;
+                assert!((1..OBJECTS / 10).contains(&errors.len()), "{errors:?}");
+                let is_wrong = ["wrong bytes", "too short", "does not exist"];
+                assert!(!errors.iter().any(|error| is_wrong.iter().any(|it| error.contains(it))));
+                assert!(story.put("written afterwards", BYTES).await.is_err());
 
-            // The page was only read wrong.
-            disk.rot(blocks[0], 100);
-            story.pass(600 * SECOND).await;
-            assert_eq!(read_errors(story, OBJECTS).await, [""; 0]);
-            story.put("written afterwards", BYTES).await.expect("the drive is healthy");
-        });
+                // The page was only read wrong.
+                disk.rot(blocks[0], 100);
+                story.pass(600 * SECOND).await;
+                assert_eq!(read_errors(story, OBJECTS).await, [""; 0]);
+                story.put("written afterwards", BYTES).await.expect("the drive is healthy");
+            },
+        );
     }
 }
 
 #[test]
 fn an_evicted_drive_that_returns_with_a_corrupt_page_is_healed() {
     let eviction = Limits { offline_for: Duration::ZERO, tombstones: 0, percent: 0 };
-    tell(7, Setting { eviction, purge_pause: Some(SECOND), ..roomy() }, async |story: &Story| {
-        corrupt(story, &[10]).await;
-        let (place, store) = (&story.machine.places[0][0], story.store().for_records());
-        place.unplug();
-        story.pass(5 * SECOND).await;
-        let before = store.sets().generation(SetIndex(0));
-        let deletion = Deletion::of(name(0).into());
-        story.store().objects().delete(BUCKET, &deletion).await.expect("a write quorum is online");
-        story.pass(10 * SECOND).await;
-        assert!(
-            store.sets().generation(SetIndex(0)) > before,
-            "nothing was purged without the drive"
-        );
-        place.plug_in();
-        story.pass(120 * SECOND).await;
-        assert_eq!(store.membership().count_quorum(SetIndex(0)).await.missing, 0);
-    });
+    tell(
+        7,
+        Setting { eviction, purge_pause: Some(SECOND), ..roomy() },
+        async |story: &ScriptedCluster| {
+            corrupt(story, &[10]).await;
+            let (place, store) = (&story.machine.places[0][0], story.store().for_records());
+            place.unplug();
+            story.pass(5 * SECOND).await;
+            let before = store.sets().generation(SetIndex(0));
+            let deletion = Deletion::of(name(0).into());
+            story
+                .store()
+                .objects()
+                .delete(BUCKET, &deletion)
+                .await
+                .expect("a write quorum is online");
+            story.pass(10 * SECOND).await;
+            assert!(
+                store.sets().generation(SetIndex(0)) > before,
+                "nothing was purged without the drive"
+            );
+            place.plug_in();
+            story.pass(120 * SECOND).await;
+            assert_eq!(store.membership().count_quorum(SetIndex(0)).await.missing, 0);
+        },
+    );
 }

@@ -1,4 +1,4 @@
-//! Stories of the purge: what was deleted leaves nothing, never comes back, and nobody who writes meanwhile notices.
+//! Scenarios of the purge: what was deleted leaves nothing, never comes back, and nobody who writes meanwhile notices.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -16,7 +16,7 @@ use basalt_store::{
 };
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::node::Growth;
-use basalt_tests::world::story::{BUCKET, Setting, Story, Whole, tell};
+use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, Whole, tell};
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
 
@@ -29,7 +29,7 @@ fn hurried() -> Setting {
 }
 
 /// Keys, shards and closed buckets of each drive, without the watermarks and the schedule that every set has.
-async fn counts(story: &Story) -> Vec<(u64, usize, usize)> {
+async fn counts(story: &ScriptedCluster) -> Vec<(u64, usize, usize)> {
     let mut counts = Vec::new();
     for (_, host) in story.shared.hosts().values() {
         let drive = host.drive().expect("it is there");
@@ -63,12 +63,16 @@ fn put_of(key: &str, size: u64) -> Put {
     }
 }
 
-async fn put_version(story: &Story, key: &str) -> Option<VersionName> {
+async fn put_version(story: &ScriptedCluster, key: &str) -> Option<VersionName> {
     let mut body = Whole::new(Bytes::from_static(b"some"));
     story.store().objects().put(put_of(key, 4), &mut body).await.expect("it is written").name
 }
 
-async fn delete(story: &Story, key: &str, version: Option<VersionName>) -> Option<VersionName> {
+async fn delete(
+    story: &ScriptedCluster,
+    key: &str,
+    version: Option<VersionName>,
+) -> Option<VersionName> {
     let deletion = Deletion {
         key: Bytes::from(key.to_owned()),
         version,
@@ -78,13 +82,13 @@ async fn delete(story: &Story, key: &str, version: Option<VersionName>) -> Optio
     story.store().objects().delete(BUCKET, &deletion).await.expect("it is deleted").version
 }
 
-async fn is_absent(story: &Story, key: &str) -> bool {
+async fn is_absent(story: &ScriptedCluster, key: &str) -> bool {
     let got =
         story.store().objects().get(BUCKET, &Bytes::from(key.to_owned()), None, |_| None).await;
     matches!(got, Err(Error::NoSuchKey))
 }
 
-async fn set_versioning(story: &Story, versioning: Versioning) {
+async fn set_versioning(story: &ScriptedCluster, versioning: Versioning) {
     story
         .store()
         .buckets()
@@ -94,7 +98,7 @@ async fn set_versioning(story: &Story, versioning: Versioning) {
 }
 
 /// An upload with one part.
-async fn begin_upload(story: &Story, key: &Bytes) -> (String, PartName) {
+async fn begin_upload(story: &ScriptedCluster, key: &Bytes) -> (String, PartName) {
     let (store, mut body) = (story.store(), Whole::new(Bytes::from_static(b"part")));
     let id = store.uploads().create(BUCKET, key, NewUpload::default()).await.expect("it begins");
     let part =
@@ -105,7 +109,7 @@ async fn begin_upload(story: &Story, key: &Bytes) -> (String, PartName) {
 #[test]
 fn what_was_written_and_deleted_leaves_the_drives_as_they_were() {
     for nodes in [1, 4] {
-        tell(1, Setting { nodes, ..Setting::default() }, async |story: &Story| {
+        tell(1, Setting { nodes, ..Setting::default() }, async |story: &ScriptedCluster| {
             story.pass(10 * SECOND).await;
             let (store, before) = (story.store(), counts(story).await);
             // More than a page of them.
@@ -168,7 +172,7 @@ fn what_was_written_and_deleted_leaves_the_drives_as_they_were() {
 
 #[test]
 fn parts_stay_for_as_long_as_a_manifest_lists_them() {
-    tell(2, hurried(), async |story: &Story| {
+    tell(2, hurried(), async |story: &ScriptedCluster| {
         story.pass(10 * SECOND).await;
         let (keys, ..) = counts(story).await[0];
         for parts in [30, 20] {
@@ -191,7 +195,7 @@ fn parts_stay_for_as_long_as_a_manifest_lists_them() {
 fn a_key_that_begins_anew_keeps_its_null_version() {
     // With the archives of before still there, and without.
     for rounds in [1, 3] {
-        tell(3, Setting::default(), async move |story: &Story| {
+        tell(3, Setting::default(), async move |story: &ScriptedCluster| {
             for overwrites in [5, 1] {
                 set_versioning(story, Versioning::Suspended).await;
                 for _ in 0..overwrites {
@@ -210,7 +214,7 @@ fn a_key_that_begins_anew_keeps_its_null_version() {
 
 #[test]
 fn a_drive_that_was_replaced_brings_nothing_back() {
-    tell(4, hurried(), async |story: &Story| {
+    tell(4, hurried(), async |story: &ScriptedCluster| {
         for key in ["stays", "goes"] {
             story.put(key, 100).await.expect("it is written");
         }
@@ -236,7 +240,7 @@ fn a_drive_that_was_replaced_brings_nothing_back() {
 }
 
 /// A body that comes after a minute.
-struct Late<'a>(&'a Story, Whole);
+struct Late<'a>(&'a ScriptedCluster, Whole);
 
 impl Source for Late<'_> {
     async fn next(&mut self) -> Result<Option<Bytes>, SourceError> {
@@ -252,7 +256,7 @@ impl Source for Late<'_> {
 #[test]
 fn a_put_may_take_longer_than_the_purge_of_its_key_or_its_bucket() {
     for bucket_goes in [false, true] {
-        tell(5, hurried(), async move |story: &Story| {
+        tell(5, hurried(), async move |story: &ScriptedCluster| {
             story.put("key", 100).await.expect("it is written");
             let (store, mut body) =
                 (story.store(), Late(story, Whole::new(Bytes::from_static(b"late"))));
@@ -297,40 +301,45 @@ fn a_completion_that_is_repeated_makes_its_object_once() {
     for (was_made, is_swept) in [(false, false), (false, true), (true, false), (true, true)] {
         let at = if was_made { (Keyspace::Uploads, 3) } else { (Keyspace::Objects, 1) };
         let cut = Rc::new(Cut(Cell::new(Some(at))));
-        tell(6, Setting { tamper: Some(cut.clone()), ..hurried() }, async move |story: &Story| {
-            let (store, key) = (story.store(), Bytes::from_static(b"key"));
-            let (id, part) = begin_upload(story, &key).await;
-            let (parts, claims) = ([part], CompletionClaims::default());
-            let uploads = store.uploads();
-            let complete = || uploads.complete(BUCKET, &key, &id, &parts, Condition::None, &claims);
-            complete().await.expect_err("it is cut off");
-            cut.0.set(None);
-            assert_eq!(is_absent(story, "key").await, !was_made);
-            put_version(story, "another").await;
-            for key in ["key", "another"] {
-                delete(story, key, None).await;
-            }
-            story.pass(20 * SECOND).await;
-            assert!(store.sets().generation(SET) >= 5);
-            if is_swept {
-                store
-                    .for_records()
-                    .uploads()
-                    .sweep(SET, Duration::ZERO)
-                    .await
-                    .expect("it is swept");
-            } else {
-                complete().await.expect("it comes to its end");
-            }
-            assert_eq!(is_absent(story, "key").await, was_made);
-        });
+        tell(
+            6,
+            Setting { tamper: Some(cut.clone()), ..hurried() },
+            async move |story: &ScriptedCluster| {
+                let (store, key) = (story.store(), Bytes::from_static(b"key"));
+                let (id, part) = begin_upload(story, &key).await;
+                let (parts, claims) = ([part], CompletionClaims::default());
+                let uploads = store.uploads();
+                let complete =
+                    || uploads.complete(BUCKET, &key, &id, &parts, Condition::None, &claims);
+                complete().await.expect_err("it is cut off");
+                cut.0.set(None);
+                assert_eq!(is_absent(story, "key").await, !was_made);
+                put_version(story, "another").await;
+                for key in ["key", "another"] {
+                    delete(story, key, None).await;
+                }
+                story.pass(20 * SECOND).await;
+                assert!(store.sets().generation(SET) >= 5);
+                if is_swept {
+                    store
+                        .for_records()
+                        .uploads()
+                        .sweep(SET, Duration::ZERO)
+                        .await
+                        .expect("it is swept");
+                } else {
+                    complete().await.expect("it comes to its end");
+                }
+                assert_eq!(is_absent(story, "key").await, was_made);
+            },
+        );
     }
 }
 
 #[test]
 fn keys_that_have_moved_leave_nothing_on_either_set() {
     let growth = Growth { sets: 1, after: 5 * SECOND };
-    tell(7, Setting { growth, ..hurried() }, async |story: &Story| {
+    tell(7, Setting { growth, ..hurried() }, async |story: &ScriptedCluster| {
         for size in 0..30 {
             story.put("passing", 1).await.expect("it is written");
             delete(story, "passing", None).await;
@@ -356,7 +365,7 @@ fn no_request_fails_for_a_new_map() {
     for (seed, (nodes, drives)) in (0..).zip([(1, 4), (4, 4), (4, 8), (2, 6)]) {
         let setting =
             Setting { nodes, drives, purge_pause: Some(SECOND / 5), ..Setting::default() };
-        tell(seed, setting, async move |story: &Story| {
+        tell(seed, setting, async move |story: &ScriptedCluster| {
             story.pass(10 * SECOND).await;
             story.machine.wires.wire.borrow_mut().delay = Duration::ZERO..SECOND / 100;
             let store_of = |node: usize| story.shared.serving()[node % nodes].stores[0].clone();

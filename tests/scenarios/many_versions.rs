@@ -1,4 +1,4 @@
-//! Stories of one key with many versions. Each is told at two sizes, and counts what the drives are asked to do.
+//! Scenarios of one key with many versions. Each runs at two sizes, and counts what the drives are asked to do.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use basalt_store::{
 };
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::node::Growth;
-use basalt_tests::world::story::{BUCKET, Setting, Story, tell};
+use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 use bytes::Bytes;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -47,8 +47,8 @@ impl Tamper for Work {
 
 fn assert_linear<T: 'static>(
     sizes: (u32, usize),
-    prepare: impl AsyncFn(&Story, u32) -> T + Copy + 'static,
-    work: impl AsyncFn(&Story, u32, T) + Copy + 'static,
+    prepare: impl AsyncFn(&ScriptedCluster, u32) -> T + Copy + 'static,
+    work: impl AsyncFn(&ScriptedCluster, u32, T) + Copy + 'static,
 ) {
     assert_linear_in(|work| work.all.get(), sizes, prepare, work);
 }
@@ -57,35 +57,39 @@ fn assert_linear<T: 'static>(
 fn assert_linear_in<T: 'static>(
     measure: fn(&Work) -> u64,
     (few, added_sets): (u32, usize),
-    prepare: impl AsyncFn(&Story, u32) -> T + Copy + 'static,
-    work: impl AsyncFn(&Story, u32, T) + Copy + 'static,
+    prepare: impl AsyncFn(&ScriptedCluster, u32) -> T + Copy + 'static,
+    work: impl AsyncFn(&ScriptedCluster, u32, T) + Copy + 'static,
 ) {
     let [less, more] = [few, 4 * few].map(|versions| {
         let (counted, growth) =
             (Rc::new(Work::default()), Growth { sets: added_sets, after: 3600 * SECOND });
         let tamper: Option<Rc<dyn Tamper>> = Some(counted.clone());
-        tell(1, Setting { growth, tamper, ..Setting::default() }, async move |story: &Story| {
-            story.pass(10 * SECOND).await;
-            let store = story.store();
-            let buckets = store.buckets();
-            let enabled = buckets.set_versioning(
-                BUCKET,
-                Versioning::Enabled,
-                VersioningExclusions::default(),
-            );
-            enabled.await.expect("versioning is enabled");
-            let prepared = Box::pin(prepare(story, versions)).await;
-            story.pass(3 * SECOND).await;
-            let before = measure(&counted);
-            Box::pin(work(story, versions, prepared)).await;
-            measure(&counted) - before
-        })
+        tell(
+            1,
+            Setting { growth, tamper, ..Setting::default() },
+            async move |story: &ScriptedCluster| {
+                story.pass(10 * SECOND).await;
+                let store = story.store();
+                let buckets = store.buckets();
+                let enabled = buckets.set_versioning(
+                    BUCKET,
+                    Versioning::Enabled,
+                    VersioningExclusions::default(),
+                );
+                enabled.await.expect("versioning is enabled");
+                let prepared = Box::pin(prepare(story, versions)).await;
+                story.pass(3 * SECOND).await;
+                let before = measure(&counted);
+                Box::pin(work(story, versions, prepared)).await;
+                measure(&counted) - before
+            },
+        )
     });
     assert!(more <= 5 * less, "{few} versions take {less}, and four times as many take {more}");
 }
 
 /// Lists a few versions at a time.
-async fn listed(story: &Story, key: &str) -> Vec<ListedVersion> {
+async fn listed(story: &ScriptedCluster, key: &str) -> Vec<ListedVersion> {
     let (mut entries, mut after) = (Vec::new(), None);
     loop {
         let (bucket, prefix) = (BUCKET.to_owned(), Bytes::from(key.to_owned()));
@@ -101,7 +105,7 @@ async fn listed(story: &Story, key: &str) -> Vec<ListedVersion> {
 }
 
 /// Writes the versions of a key, adds a set and opens the move that takes the key there.
-async fn begin_move(story: &Story, versions: u32) -> String {
+async fn begin_move(story: &ScriptedCluster, versions: u32) -> String {
     let opened = async || {
         story.restart().await;
         story.pass(10 * SECOND).await;
@@ -125,7 +129,7 @@ async fn begin_move(story: &Story, versions: u32) -> String {
 
 #[test]
 fn versions_move_to_a_new_pool() {
-    assert_linear((15, 1), begin_move, async |story: &Story, versions, name: String| {
+    assert_linear((15, 1), begin_move, async |story: &ScriptedCluster, versions, name: String| {
         let mover = story.store().for_records();
         let open = mover.registers().current_assignment().await.expect("it is read");
         mover.rebalancer().move_logs(&open.moves()[0], |_| ()).await.expect("they move");
@@ -144,7 +148,7 @@ fn versions_move_to_a_new_pool() {
 
 #[test]
 fn versions_are_listed_and_force_deleted_while_they_move() {
-    assert_linear((15, 1), begin_move, async |story: &Story, versions, name: String| {
+    assert_linear((15, 1), begin_move, async |story: &ScriptedCluster, versions, name: String| {
         assert_eq!(listed(story, &name).await.len() as u32, versions);
         let (store, key) = (story.store(), Bytes::from(name.clone()));
         store
@@ -157,7 +161,7 @@ fn versions_are_listed_and_force_deleted_while_they_move() {
 }
 
 /// Versions that keep the ids and times that they have in another store.
-async fn replicate(story: &Story, versions: u32) {
+async fn replicate(story: &ScriptedCluster, versions: u32) {
     for number in 0..u64::from(versions) {
         let id = format!("00000000-0000-4000-8000-{number:012}");
         let id = ExternalVersionId::new(id.as_bytes()).expect("a UUID is an id");
@@ -169,8 +173,8 @@ async fn replicate(story: &Story, versions: u32) {
 
 #[test]
 fn replicas_arrive() {
-    let nothing = async |_: &Story, _: u32| ();
-    assert_linear((100, 0), nothing, async |story: &Story, versions, ()| {
+    let nothing = async |_: &ScriptedCluster, _: u32| ();
+    assert_linear((100, 0), nothing, async |story: &ScriptedCluster, versions, ()| {
         replicate(story, versions).await;
         assert_eq!(listed(story, "key").await.len() as u32, versions);
     });
@@ -178,7 +182,7 @@ fn replicas_arrive() {
 
 #[test]
 fn replicas_are_force_deleted() {
-    assert_linear((100, 0), replicate, async |story: &Story, _, ()| {
+    assert_linear((100, 0), replicate, async |story: &ScriptedCluster, _, ()| {
         let (store, key) = (story.store(), Bytes::from_static(b"key"));
         store
             .objects()
@@ -191,7 +195,7 @@ fn replicas_are_force_deleted() {
 
 #[test]
 fn replicas_expire() {
-    assert_linear((100, 0), replicate, async |story: &Story, _, ()| {
+    assert_linear((100, 0), replicate, async |story: &ScriptedCluster, _, ()| {
         let (store, noncurrent) = (story.store(), Some(NoncurrentExpiry { days: 0, newer: 1 }));
         let rules = Rules(vec![Rule { is_enabled: true, noncurrent, ..Rule::default() }]);
         store.buckets().set_rules(BUCKET, Some(&rules)).await.expect("rules are set");
@@ -225,8 +229,8 @@ pub(crate) fn replication_rules() -> replication::Rules {
 
 #[test]
 fn pending_replication_is_found_and_noted_between_writes() {
-    let nothing = async |_: &Story, _: u32| ();
-    assert_linear((100, 0), nothing, async |story: &Story, versions, ()| {
+    let nothing = async |_: &ScriptedCluster, _: u32| ();
+    assert_linear((100, 0), nothing, async |story: &ScriptedCluster, versions, ()| {
         let (store, key) = (story.store(), Bytes::from_static(b"key"));
         store
             .replication_queue()
@@ -259,7 +263,7 @@ fn pending_replication_is_found_and_noted_between_writes() {
 /// Each version has more parts than a record lists, so it has a manifest. Each removal is followed by a look at its parts.
 #[test]
 fn parts_of_removed_versions_are_released() {
-    let upload = async |story: &Story, versions: u32| {
+    let upload = async |story: &ScriptedCluster, versions: u32| {
         for _ in 0..versions {
             story.upload("key", 20, 100).await;
         }
@@ -268,7 +272,7 @@ fn parts_of_removed_versions_are_released() {
         |work| work.reads.get(),
         (12, 0),
         upload,
-        async |story: &Story, _, ()| {
+        async |story: &ScriptedCluster, _, ()| {
             let hosts = story.machine.wires.fleet.hosts(0).expect("it runs");
             let payloads = || -> usize {
                 hosts.values().filter_map(|(_, host)| Some(host.drive()?.payload_count())).sum()
@@ -290,7 +294,7 @@ fn parts_of_removed_versions_are_released() {
 /// The cache of one core knows nothing of what the other one has written and removed.
 #[test]
 fn the_latest_replica_is_current_whichever_core_has_written_or_removed_others() {
-    tell(1, Setting { cores: 2, ..Setting::default() }, async |story: &Story| {
+    tell(1, Setting { cores: 2, ..Setting::default() }, async |story: &ScriptedCluster| {
         story.pass(10 * SECOND).await;
         let (stores, key) = (story.shared.serving()[0].stores.clone(), Bytes::from_static(b"key"));
         let buckets = stores[0].buckets();

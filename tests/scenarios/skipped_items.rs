@@ -1,4 +1,4 @@
-//! Stories of one key that no drive can read, and of the background work that goes on around it.
+//! Scenarios of one key that no drive can read, and of the background work that goes on around it.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use basalt_store::{
 };
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::node::Growth;
-use basalt_tests::world::story::{BUCKET, Setting, Story, Whole, tell};
+use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, Whole, tell};
 use bytes::Bytes;
 use futures_util::FutureExt;
 
@@ -66,18 +66,18 @@ impl Tamper for Corrupt {
     }
 }
 
-fn in_both_ways(growth: Growth, story: impl AsyncFn(&Story, &Corrupt) + Copy + 'static) {
+fn in_both_ways(growth: Growth, story: impl AsyncFn(&ScriptedCluster, &Corrupt) + Copy + 'static) {
     for fails_pages in [false, true] {
         let corrupt = Rc::new(Corrupt { fails_pages, ..Corrupt::default() });
         let setting = Setting { growth, tamper: Some(corrupt.clone()), ..Setting::default() };
-        tell(1, setting, async move |told: &Story| {
+        tell(1, setting, async move |told: &ScriptedCluster| {
             told.pass(10 * SECOND).await;
             Box::pin(story(told, &corrupt)).await;
         });
     }
 }
 
-async fn objects(story: &Story) -> Vec<Bytes> {
+async fn objects(story: &ScriptedCluster) -> Vec<Bytes> {
     let (bucket, prefix) = (BUCKET.to_owned(), Bytes::new());
     let list = List { bucket, prefix, delimiter: None, after: None, limit: 1000 };
     let entries = story.store().lister().list(list).await.expect("they are listed").entries;
@@ -88,7 +88,7 @@ async fn objects(story: &Story) -> Vec<Bytes> {
     entries.into_iter().map(key).collect()
 }
 
-async fn uploads(story: &Story) -> Vec<Bytes> {
+async fn uploads(story: &ScriptedCluster) -> Vec<Bytes> {
     let (bucket, prefix) = (BUCKET.to_owned(), Bytes::new());
     let list = ListUploads { bucket, prefix, delimiter: None, after: None, limit: 1000 };
     let entries = story.store().uploads().list(list).await.expect("they are listed").entries;
@@ -101,7 +101,7 @@ async fn uploads(story: &Story) -> Vec<Bytes> {
 
 #[test]
 fn expiry_goes_on_and_returns_to_the_key() {
-    in_both_ways(Growth::default(), async |story: &Story, corrupt: &Corrupt| {
+    in_both_ways(Growth::default(), async |story: &ScriptedCluster, corrupt: &Corrupt| {
         for number in 0..KEYS {
             story.put(&name(number), 100).await.expect("it is written");
         }
@@ -128,7 +128,7 @@ fn expiry_goes_on_and_returns_to_the_key() {
 #[test]
 fn the_sweep_of_uploads_goes_on_and_returns_to_the_upload() {
     for space in [Keyspace::Uploads, Keyspace::Parts] {
-        in_both_ways(Growth::default(), async move |story: &Story, corrupt: &Corrupt| {
+        in_both_ways(Growth::default(), async move |story: &ScriptedCluster, corrupt: &Corrupt| {
             let store = story.store();
             for key in (0..KEYS).map(name).map(Bytes::from) {
                 let id = store.uploads().create(BUCKET, &key, NewUpload::default()).await;
@@ -153,7 +153,7 @@ fn the_sweep_of_uploads_goes_on_and_returns_to_the_upload() {
 #[test]
 fn a_rebalance_goes_on_and_returns_to_the_key() {
     let growth = Growth { sets: 1, after: 3600 * SECOND };
-    in_both_ways(growth, async |story: &Story, corrupt: &Corrupt| {
+    in_both_ways(growth, async |story: &ScriptedCluster, corrupt: &Corrupt| {
         for number in 0..KEYS {
             story.put(&name(number), 100).await.expect("it is written");
         }
@@ -189,7 +189,7 @@ fn a_rebalance_goes_on_and_returns_to_the_key() {
 
 #[test]
 fn replication_of_existing_versions_goes_on_and_returns_to_the_key() {
-    in_both_ways(Growth::default(), async |story: &Story, corrupt: &Corrupt| {
+    in_both_ways(Growth::default(), async |story: &ScriptedCluster, corrupt: &Corrupt| {
         let store = story.store();
         let buckets = store.buckets();
         let enabled =
@@ -259,7 +259,7 @@ impl Refusing {
 fn transitions_and_the_tier_sweep_go_on_after_an_object_that_the_tier_refuses() {
     // More than a page of the sweep.
     const OBJECTS: usize = 40;
-    tell(1, Setting::default(), async |story: &Story| {
+    tell(1, Setting::default(), async |story: &ScriptedCluster| {
         story.pass(10 * SECOND).await;
         let (store, tier) =
             (story.store().for_records(), Rc::new(RefCell::new(Refusing::default())));

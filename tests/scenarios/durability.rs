@@ -1,4 +1,4 @@
-//! Stories of one fault each, after which everything that was acknowledged is there: what passes leaves nothing
+//! Scenarios of one fault each, after which everything that was acknowledged is there: what passes leaves nothing
 //! behind.
 
 use std::cell::Cell;
@@ -13,7 +13,7 @@ use basalt_engine::sim::{Latency, Prng, SimDisk};
 use basalt_engine::units::{DriveId, DriveIndex, Key, Keyspace, SetIndex};
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::node::{Growth, SEGMENTS_START};
-use basalt_tests::world::story::{BUCKET, Setting, Story, tell};
+use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MIB: usize = 1 << 20;
@@ -30,7 +30,7 @@ fn spoil(disks: &[SimDisk], blocks: &[Vec<u64>]) {
 #[test]
 fn wrong_reads_that_pass_lose_nothing() {
     for seed in 0..10 {
-        tell(seed, Setting::default(), async move |story: &Story| {
+        tell(seed, Setting::default(), async move |story: &ScriptedCluster| {
             story.put("object", MIB).await.expect("all is well");
             story.pass(20 * SECOND).await;
             let places = &story.machine.places[0][..3];
@@ -55,7 +55,10 @@ fn wrong_reads_that_pass_lose_nothing() {
 
 /// Writes objects, has a page of the index rot on the first `harmed` drives while the node is down, and waits. Says
 /// which drives the set had, and where it rotted.
-async fn rot_indexes(story: &Story, harmed: usize) -> (Vec<DriveId>, Vec<SimDisk>, Vec<Vec<u64>>) {
+async fn rot_indexes(
+    story: &ScriptedCluster,
+    harmed: usize,
+) -> (Vec<DriveId>, Vec<SimDisk>, Vec<Vec<u64>>) {
     for number in 0..200 {
         story.put(&format!("object {number}"), 10_000).await.expect("all is well");
     }
@@ -75,13 +78,13 @@ async fn rot_indexes(story: &Story, harmed: usize) -> (Vec<DriveId>, Vec<SimDisk
     (members, disks, blocks)
 }
 
-fn voters(story: &Story) -> Vec<DriveId> {
+fn voters(story: &ScriptedCluster) -> Vec<DriveId> {
     let members = story.store().sets().map(SetIndex(0)).drives.into_iter();
     members.filter(|member| member.voting).map(|member| member.drive).collect()
 }
 
 /// The first two drives have everything without the others.
-async fn check_the_first_two(story: &Story) {
+async fn check_the_first_two(story: &ScriptedCluster) {
     story.machine.places[0][2..].iter().for_each(|place| place.disk().expect("a drive").vanish());
     for number in 0..200 {
         assert_eq!(story.read(&format!("object {number}"), 1, 10_000).await, Ok(()), "{number}");
@@ -90,7 +93,7 @@ async fn check_the_first_two(story: &Story) {
 
 #[test]
 fn an_index_that_rots_is_repaired_from_the_other_drives() {
-    tell(1, Setting::default(), async |story: &Story| {
+    tell(1, Setting::default(), async |story: &ScriptedCluster| {
         let (before, ..) = rot_indexes(story, 1).await;
         assert_eq!(voters(story), before);
         for (_, host) in story.shared.hosts().values() {
@@ -103,7 +106,7 @@ fn an_index_that_rots_is_repaired_from_the_other_drives() {
 
 #[test]
 fn of_two_damaged_drives_nothing_is_given_up() {
-    tell(1, Setting::default(), async |story: &Story| {
+    tell(1, Setting::default(), async |story: &ScriptedCluster| {
         let (before, disks, blocks) = rot_indexes(story, 2).await;
         spoil(&disks, &blocks);
         story.pass(300 * SECOND).await;
@@ -134,7 +137,7 @@ fn what_was_lost_is_taken_back() {
     let emptied = Rc::new(Emptied::default());
     let setting =
         Setting { lost_after: 30 * SECOND, tamper: Some(emptied.clone()), ..Setting::default() };
-    tell(7, setting, async move |story: &Story| {
+    tell(7, setting, async move |story: &ScriptedCluster| {
         story.put("object", MIB).await.expect("all is well");
         story.pass(20 * SECOND).await;
         emptied.0.set(true);
@@ -164,7 +167,7 @@ fn what_was_lost_is_taken_back() {
 fn a_bucket_that_is_not_deleted_takes_writes() {
     let mut kept = 0;
     for seed in 0..200 {
-        let result = tell(seed, Setting::default(), async move |story: &Story| {
+        let result = tell(seed, Setting::default(), async move |story: &ScriptedCluster| {
             let mut prng = Prng::new(seed);
             let (put_after, away_after) =
                 (prng.duration(Duration::ZERO..3 * MS), prng.duration(MS..12 * MS));
@@ -214,7 +217,7 @@ fn an_object_of_many_parts_follows_its_key() {
     let moved = (0..4).any(|seed| {
         let setting =
             Setting { latency: latency.clone(), growth, segments: 800, ..Setting::default() };
-        tell(seed, setting, async move |story: &Story| {
+        tell(seed, setting, async move |story: &ScriptedCluster| {
             let (parts, bytes) = (2_000, 20_000);
             let keys = ["one", "two", "three"];
             for key in keys {
@@ -240,34 +243,39 @@ fn an_object_of_many_parts_follows_its_key() {
 fn the_owners_of_a_divided_set_replace_drives_and_all_read_from_the_new_ones() {
     const SIZES: [usize; 2] = [100, 300_000];
     for seed in 0..24 {
-        tell(seed, Setting { cores: 5, ..Setting::default() }, async move |story: &Story| {
-            for bytes in SIZES {
-                story.put(&bytes.to_string(), bytes).await.expect("all is well");
-            }
-            story.pass(5 * SECOND).await;
-            let mut places = story.machine.places[0].clone();
-            places.rotate_left(seed as usize % 4);
-            for pair in places.chunks(2) {
-                pair.iter().for_each(|place| place.empty());
-                story.pass(15 * SECOND).await;
-            }
-            for place in &places[..2] {
-                place.unplug();
-                for store in &story.shared.serving()[0].stores {
-                    for bytes in SIZES {
-                        let read = Story::read_on(store, &bytes.to_string(), 1, bytes).await;
-                        assert_eq!(read, Ok(()), "seed {seed}");
+        tell(
+            seed,
+            Setting { cores: 5, ..Setting::default() },
+            async move |story: &ScriptedCluster| {
+                for bytes in SIZES {
+                    story.put(&bytes.to_string(), bytes).await.expect("all is well");
+                }
+                story.pass(5 * SECOND).await;
+                let mut places = story.machine.places[0].clone();
+                places.rotate_left(seed as usize % 4);
+                for pair in places.chunks(2) {
+                    pair.iter().for_each(|place| place.empty());
+                    story.pass(15 * SECOND).await;
+                }
+                for place in &places[..2] {
+                    place.unplug();
+                    for store in &story.shared.serving()[0].stores {
+                        for bytes in SIZES {
+                            let read =
+                                ScriptedCluster::read_on(store, &bytes.to_string(), 1, bytes).await;
+                            assert_eq!(read, Ok(()), "seed {seed}");
+                        }
                     }
                 }
-            }
-        });
+            },
+        );
     }
 }
 
 #[test]
 fn a_drive_of_a_divided_set_gets_the_maps_that_it_missed_without_a_request() {
     let setting = Setting { cores: 4, purge_pause: None, ..Setting::default() };
-    tell(1, setting, async |story: &Story| {
+    tell(1, setting, async |story: &ScriptedCluster| {
         let (places, node) = (&story.machine.places[0], story.shared.serving()[0].clone());
         let map_at = |at| node.hosts[&(SetIndex(0), DriveIndex(at))].1.map().expect("it is open");
         story.pass(5 * SECOND).await;

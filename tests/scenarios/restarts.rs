@@ -1,4 +1,4 @@
-//! Stories of nodes that pause, stop and restart while the body of a write arrives. One node of four is offline at a time,
+//! Scenarios of nodes that pause, stop and restart while the body of a write arrives. One node of four is offline at a time,
 //! and the client never retries.
 
 use std::cell::Cell;
@@ -12,9 +12,9 @@ use basalt_store::{
     Body, BodyDigests, Checksum, CompletionClaims, Condition, NewUpload, ObjectInfo, PartName, Put,
     Source, Span, StorageClass,
 };
-use basalt_tests::world::fleet;
 use basalt_tests::world::mailbox::{SimHost, Tamper};
-use basalt_tests::world::story::{BUCKET, Setting, Story, Whole, tell};
+use basalt_tests::world::processes;
+use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, Whole, tell};
 use bytes::Bytes;
 use futures_channel::oneshot;
 use futures_util::future::{join, join_all};
@@ -59,7 +59,7 @@ impl<F: AsyncFn(usize)> Source for Interrupted<F> {
     }
 }
 
-async fn put(story: &Story, mib: usize, before: impl AsyncFn(usize)) {
+async fn put(story: &ScriptedCluster, mib: usize, before: impl AsyncFn(usize)) {
     story.pass(10 * SECOND).await;
     let bytes = content(mib);
     let mut body = Interrupted { left: bytes.clone(), sent: 0, before };
@@ -68,7 +68,7 @@ async fn put(story: &Story, mib: usize, before: impl AsyncFn(usize)) {
     assert_stored(story, &bytes).await;
 }
 
-async fn assert_stored(story: &Story, bytes: &Bytes) {
+async fn assert_stored(story: &ScriptedCluster, bytes: &Bytes) {
     let whole = |info: &ObjectInfo| Some(Span { start: 0, end: info.size });
     let found = story.store().objects().get(BUCKET, &KEY, None, whole).await.expect("it is there");
     let (mut body, mut read) = (found.1.expect("it has a body"), Vec::new());
@@ -78,16 +78,16 @@ async fn assert_stored(story: &Story, bytes: &Bytes) {
     assert!(read == *bytes, "the object has other bytes than were sent");
 }
 
-fn stop(story: &Story, node: usize) {
-    fleet::kill(&story.machine, &story.shared, node, false);
+fn stop(story: &ScriptedCluster, node: usize) {
+    processes::kill(&story.machine, &story.shared, node, false);
 }
 
-async fn start(story: &Story, node: usize) {
-    fleet::launch(&story.machine, &story.shared, &story.world, node);
-    fleet::all_serve(&story.shared, &story.world, 60 * SECOND).await;
+async fn start(story: &ScriptedCluster, node: usize) {
+    processes::launch(&story.machine, &story.shared, &story.world, node);
+    processes::all_serve(&story.shared, &story.world, 60 * SECOND).await;
 }
 
-async fn restart(story: &Story, node: usize) {
+async fn restart(story: &ScriptedCluster, node: usize) {
     stop(story, node);
     story.pass(SECOND).await;
     start(story, node).await;
@@ -96,9 +96,9 @@ async fn restart(story: &Story, node: usize) {
 #[test]
 fn a_put_survives_a_pause_of_one_node_and_the_stop_of_another() {
     for frames in [false, true] {
-        tell(1, four_nodes(frames), async |story: &Story| {
+        tell(1, four_nodes(frames), async |story: &ScriptedCluster| {
             put(story, 18, async |mib| match mib {
-                2 => fleet::pause(&story.machine, &story.world, 1, 2 * SECOND),
+                2 => processes::pause(&story.machine, &story.world, 1, 2 * SECOND),
                 14 => {
                     story.pass(7 * SECOND).await;
                     stop(story, 2);
@@ -113,7 +113,7 @@ fn a_put_survives_a_pause_of_one_node_and_the_stop_of_another() {
 #[test]
 fn a_put_survives_a_restart_and_the_stop_of_the_next_node_at_once() {
     for frames in [false, true] {
-        tell(2, four_nodes(frames), async |story: &Story| {
+        tell(2, four_nodes(frames), async |story: &ScriptedCluster| {
             put(story, 8, async |mib| {
                 if mib == 5 {
                     restart(story, 1).await;
@@ -130,7 +130,7 @@ fn a_put_survives_a_restart_and_the_stop_of_the_next_node_at_once() {
 fn a_put_survives_restarts_of_all_other_nodes() {
     for (frames, drives, at) in [(false, 4, [3, 5, 7]), (true, 4, [5, 5, 5]), (true, 8, [7, 7, 7])]
     {
-        tell(3, Setting { drives, ..four_nodes(frames) }, async move |story: &Story| {
+        tell(3, Setting { drives, ..four_nodes(frames) }, async move |story: &ScriptedCluster| {
             put(story, 9, async |mib| {
                 for node in (1..4).filter(|node| at[node - 1] == mib) {
                     restart(story, node).await;
@@ -145,7 +145,7 @@ fn a_put_survives_restarts_of_all_other_nodes() {
 /// Six data shards are left of eight, and an acknowledgement needs one more than the data shards.
 #[test]
 fn a_put_survives_the_stop_of_a_node_that_has_as_many_drives_as_there_is_parity() {
-    tell(4, Setting { drives: 8, ..four_nodes(true) }, async |story: &Story| {
+    tell(4, Setting { drives: 8, ..four_nodes(true) }, async |story: &ScriptedCluster| {
         put(story, 9, async |mib| {
             if mib == 7 {
                 stop(story, 1);
@@ -158,7 +158,7 @@ fn a_put_survives_the_stop_of_a_node_that_has_as_many_drives_as_there_is_parity(
 /// With 6+2 the restart of one node leaves no shard to spare, and the next node is told to stop as soon as the first serves.
 #[test]
 fn a_node_that_stops_in_order_waits_for_the_shards_that_are_being_written() {
-    tell(6, Setting { drives: 8, ..four_nodes(true) }, async |story: &Story| {
+    tell(6, Setting { drives: 8, ..four_nodes(true) }, async |story: &ScriptedCluster| {
         let (is_back, next_may_stop) = oneshot::channel();
         let is_back = Cell::new(Some(is_back));
         let writing = put(story, 14, async |mib| match mib {
@@ -211,10 +211,10 @@ impl Tamper for TwoDropOut {
     }
 }
 
-fn while_two_drop_out(write: impl AsyncFnOnce(&Story, &Bytes) + 'static) {
+fn while_two_drop_out(write: impl AsyncFnOnce(&ScriptedCluster, &Bytes) + 'static) {
     let tamper = Rc::new(TwoDropOut::default());
     let setting = Setting { tamper: Some(tamper.clone()), ..four_nodes(false) };
-    tell(5, setting, async |story: &Story| {
+    tell(5, setting, async |story: &ScriptedCluster| {
         let bytes = content(9);
         write(story, &bytes).await;
         assert_stored(story, &bytes).await;
@@ -224,7 +224,7 @@ fn while_two_drop_out(write: impl AsyncFnOnce(&Story, &Bytes) + 'static) {
 
 #[test]
 fn a_part_survives_two_drives_that_drop_out_in_turn() {
-    while_two_drop_out(async |story: &Story, bytes: &Bytes| {
+    while_two_drop_out(async |story: &ScriptedCluster, bytes: &Bytes| {
         let store = story.store();
         let id =
             store.uploads().create(BUCKET, &KEY, NewUpload::default()).await.expect("it begins");
@@ -242,7 +242,7 @@ fn a_part_survives_two_drives_that_drop_out_in_turn() {
 
 #[test]
 fn a_body_of_unknown_length_survives_two_drives_that_drop_out_in_turn() {
-    while_two_drop_out(async |story: &Story, bytes: &Bytes| {
+    while_two_drop_out(async |story: &ScriptedCluster, bytes: &Bytes| {
         let (store, mut body) = (story.store(), Whole::new(bytes.clone()));
         let written =
             store.uploads().put_streaming(put_of(bytes), Default::default(), &mut body).await;

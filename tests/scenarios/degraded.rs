@@ -1,4 +1,4 @@
-//! Stories of degraded sets: the order of healing, keys that cannot be healed, the schedule of the comparison, and
+//! Scenarios of degraded sets: the order of healing, keys that cannot be healed, the schedule of the comparison, and
 //! restores that cannot be healed. The seeded runs under load are in `world/degraded.rs`.
 
 use std::cell::RefCell;
@@ -10,9 +10,9 @@ use basalt_engine::seam::Spawn;
 use basalt_engine::sim::{Latency, SimDisk, WallSkew};
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
 use basalt_store::Error;
-use basalt_tests::world::fleet;
 use basalt_tests::world::mailbox::{SimHost, Tamper};
-use basalt_tests::world::story::{BUCKET, Setting, Story, tell};
+use basalt_tests::world::processes;
+use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 
@@ -22,7 +22,7 @@ const SET: SetIndex = SetIndex(0);
 /// Too large to be stored as copies.
 const OBJECT_BYTES: usize = 9_000;
 
-async fn put_many(story: &Story, prefix: &str, count: usize) {
+async fn put_many(story: &ScriptedCluster, prefix: &str, count: usize) {
     let put = async |number| {
         let written = story.put(&format!("{prefix}{number:04}"), OBJECT_BYTES).await;
         written.expect("a write quorum is online");
@@ -30,7 +30,7 @@ async fn put_many(story: &Story, prefix: &str, count: usize) {
     stream::iter(0..count).for_each_concurrent(32, put).await;
 }
 
-async fn unsettled_on(story: &Story, position: u8) -> u64 {
+async fn unsettled_on(story: &ScriptedCluster, position: u8) -> u64 {
     let drive = story.shared.hosts()[&(SET, DriveIndex(position))].1.drive().expect("it is online");
     match drive.handle(Request::Status).await {
         Reply::Status(status) => status.unsettled,
@@ -69,7 +69,7 @@ fn the_least_redundant_objects_are_healed_first() {
             tamper: Some(taught.clone()),
             ..Setting::default()
         };
-        tell(1, setting, async move |story: &Story| {
+        tell(1, setting, async move |story: &ScriptedCluster| {
             let places = &story.machine.places[0];
             places[0].unplug();
             story.pass(3 * SECOND).await;
@@ -78,7 +78,7 @@ fn the_least_redundant_objects_are_healed_first() {
             story.pass(3 * SECOND).await;
             put_many(story, "z", ENDANGERED).await;
             story.pass(3 * SECOND).await;
-            fleet::kill(&story.machine, &story.shared, 0, false);
+            processes::kill(&story.machine, &story.shared, 0, false);
             places[..2].iter().for_each(|place| place.plug_in());
             story.restart().await;
             story.pass(MINUTE).await;
@@ -110,7 +110,7 @@ impl Tamper for Unteachable {
 fn keys_that_cannot_be_healed_do_not_delay_the_others() {
     const STUCK: usize = 300;
     let setting = Setting { nodes: 4, tamper: Some(Rc::new(Unteachable)), ..Setting::default() };
-    tell(1, setting, async |story: &Story| {
+    tell(1, setting, async |story: &ScriptedCluster| {
         let place = &story.machine.places[0][3];
         place.unplug();
         story.pass(3 * SECOND).await;
@@ -124,7 +124,7 @@ fn keys_that_cannot_be_healed_do_not_delay_the_others() {
 
 #[test]
 fn the_schedule_of_the_comparison_survives_restarts() {
-    tell(1, Setting::default(), async |story: &Story| {
+    tell(1, Setting::default(), async |story: &ScriptedCluster| {
         let restart_and_wait = async |hours_later: i64| {
             story.restart().await;
             let skew = WallSkew { offset_ms: hours_later * 3_600_000, drift_ppm: 0 };
@@ -142,15 +142,15 @@ fn the_schedule_of_the_comparison_survives_restarts() {
 
 #[test]
 fn a_set_that_was_mostly_restored_answers_nothing_old() {
-    tell(1, Setting { nodes: 4, ..Setting::default() }, async |story: &Story| {
+    tell(1, Setting { nodes: 4, ..Setting::default() }, async |story: &ScriptedCluster| {
         story.pass(5 * SECOND).await;
         let snapshots: Vec<SimDisk> = (0..3).map(|at| snapshot_of(&disk_at(story, at))).collect();
         story.put("new", OBJECT_BYTES).await.expect("all drives are online");
         story.pass(5 * SECOND).await;
         for (_, host) in story.shared.hosts().values() {
-            story.shared.witness.excuse(host.drive().expect("it is online").id());
+            story.shared.observer.excuse(host.drive().expect("it is online").id());
         }
-        (0..4).for_each(|node| fleet::kill(&story.machine, &story.shared, node, false));
+        (0..4).for_each(|node| processes::kill(&story.machine, &story.shared, node, false));
         snapshots.iter().enumerate().for_each(|(at, old)| disk_at(story, at).swap(old));
         story.restart().await;
         for _ in 0..10 {
@@ -164,7 +164,7 @@ fn a_set_that_was_mostly_restored_answers_nothing_old() {
     });
 }
 
-fn disk_at(story: &Story, position: usize) -> SimDisk {
+fn disk_at(story: &ScriptedCluster, position: usize) -> SimDisk {
     story.machine.places[0][position].disk().expect("it is there")
 }
 
@@ -174,7 +174,7 @@ fn snapshot_of(disk: &SimDisk) -> SimDisk {
 }
 
 /// Writes the same keys again and again for `seconds`, so that watermarks rise.
-async fn overwrite(story: &Story, seconds: usize, bytes: usize) {
+async fn overwrite(story: &ScriptedCluster, seconds: usize, bytes: usize) {
     for step in 0..4 * seconds {
         story.put(&format!("key {}", step % 4), bytes).await.expect("a write quorum is online");
         story.pass(SECOND / 4).await;
@@ -184,12 +184,12 @@ async fn overwrite(story: &Story, seconds: usize, bytes: usize) {
 
 #[test]
 fn a_drive_stays_out_of_a_set_that_was_restored_without_it() {
-    tell(2, Setting { nodes: 4, ..Setting::default() }, async |story: &Story| {
+    tell(2, Setting { nodes: 4, ..Setting::default() }, async |story: &ScriptedCluster| {
         overwrite(story, 3, OBJECT_BYTES).await;
         let snapshots: Vec<_> = (0..3).map(|at| snapshot_of(&disk_at(story, at))).collect();
         overwrite(story, 3, OBJECT_BYTES + 1).await;
-        (0..4).for_each(|node| fleet::kill(&story.machine, &story.shared, node, false));
-        story.shared.witness.forget_history();
+        (0..4).for_each(|node| processes::kill(&story.machine, &story.shared, node, false));
+        story.shared.observer.forget_history();
         snapshots.iter().enumerate().for_each(|(at, old)| disk_at(story, at).swap(old));
         story.machine.places[0][3].unplug();
         story.start(&story.machine).await;
@@ -213,14 +213,14 @@ fn a_drive_stays_out_of_a_set_that_was_restored_without_it() {
 
 #[test]
 fn a_drive_that_is_overwritten_with_an_old_copy_while_it_is_open_is_healed() {
-    tell(3, Setting::default(), async |story: &Story| {
+    tell(3, Setting::default(), async |story: &ScriptedCluster| {
         let (disk, epoch) = (disk_at(story, 0), story.store().sets().map(SetIndex(0)).epoch);
         overwrite(story, 3, OBJECT_BYTES).await;
         let snapshot = snapshot_of(&disk);
         overwrite(story, 3, OBJECT_BYTES + 1).await;
         let (owner, host) = story.shared.hosts()[&(SET, DriveIndex(0))].clone();
         let drive = host.drive().expect("it is online");
-        story.shared.witness.excuse(drive.id());
+        story.shared.observer.excuse(drive.id());
         owner.spawn(async move { drive.checkpoint().await.expect("the drive is well") });
         story.pass(SECOND).await;
         disk.overwrite_with(&snapshot);

@@ -1,12 +1,12 @@
-//! Stories of a node that is away for a moment, in a cluster that cannot write without it. Each is told over the model of
+//! Scenarios of a node that is away for a moment, in a cluster that cannot write without it. Each runs over the model of
 //! the links, and over the product's own.
 
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
 use basalt_store::{Condition, Deletion, Error, Versioning, VersioningExclusions};
-use basalt_tests::world::fleet;
-use basalt_tests::world::story::{BUCKET, Setting, Story, tell};
+use basalt_tests::world::processes;
+use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 use bytes::Bytes;
 
 /// Of shards that ride in the journal, and of shards in three runs.
@@ -31,7 +31,7 @@ fn four_nodes(frames: bool) -> Setting {
 /// Does something once for each moment, at which so many nodes behind the first begin to stand still. What came of it, and how
 /// long it took.
 async fn while_still<T>(
-    story: &Story,
+    story: &ScriptedCluster,
     (nodes, pause): (usize, Duration),
     what: impl AsyncFn() -> T,
 ) -> Vec<(T, Duration)> {
@@ -44,7 +44,8 @@ async fn while_still<T>(
     let mut outcomes = Vec::new();
     for moment in 0..MOMENTS {
         let (machine, world) = (story.machine.clone(), story.world.clone());
-        let stop = move || (1..=nodes).for_each(|node| fleet::pause(&machine, &world, node, pause));
+        let stop =
+            move || (1..=nodes).for_each(|node| processes::pause(&machine, &world, node, pause));
         story.world.schedule(REST + usual * moment / MOMENTS, stop);
         outcomes.push(timed().await);
         story.pass(pause).await;
@@ -56,11 +57,11 @@ async fn while_still<T>(
 fn outlasts_pauses(
     setting: fn(bool) -> Setting,
     nodes: usize,
-    what: impl AsyncFn(&Story) -> Result<(), String> + Copy + 'static,
+    what: impl AsyncFn(&ScriptedCluster) -> Result<(), String> + Copy + 'static,
 ) {
     for (frames, pause_ms) in [(false, 1500), (false, 3200), (true, 1500), (true, 3200)] {
         let pause = Duration::from_millis(pause_ms);
-        let outcomes = tell(1, setting(frames), async move |story: &Story| {
+        let outcomes = tell(1, setting(frames), async move |story: &ScriptedCluster| {
             while_still(story, (nodes, pause), async || what(story).await).await
         });
         let told = format!("{pause:?}, frames: {frames}: {outcomes:?}");
@@ -72,7 +73,7 @@ fn outlasts_pauses(
 #[test]
 fn a_put_waits_for_a_node_that_stands_still() {
     for bytes in SIZES {
-        outlasts_pauses(two_nodes, 1, async move |story: &Story| {
+        outlasts_pauses(two_nodes, 1, async move |story: &ScriptedCluster| {
             story.put("key", bytes).await?;
             story.read("key", 1, bytes).await
         });
@@ -81,7 +82,7 @@ fn a_put_waits_for_a_node_that_stands_still() {
 
 #[test]
 fn versions_are_made_and_removed_meanwhile() {
-    outlasts_pauses(two_nodes, 1, async |story: &Story| {
+    outlasts_pauses(two_nodes, 1, async |story: &ScriptedCluster| {
         let (store, key) = (story.store(), Bytes::from_static(b"key"));
         if store.buckets().get(BUCKET).await.map_err(shown)?.versioning != Versioning::Enabled {
             store
@@ -110,7 +111,7 @@ fn versions_are_made_and_removed_meanwhile() {
 #[test]
 fn an_upload_of_low_parity_is_completed_meanwhile() {
     let low_parity = |frames| Setting { drives: 8, parity: 1, ..four_nodes(frames) };
-    outlasts_pauses(low_parity, 1, async |story: &Story| {
+    outlasts_pauses(low_parity, 1, async |story: &ScriptedCluster| {
         story.upload("key", 1, SIZES[0]).await;
         Ok(())
     });
@@ -118,7 +119,7 @@ fn an_upload_of_low_parity_is_completed_meanwhile() {
 
 #[test]
 fn a_bucket_is_made_and_deleted_meanwhile() {
-    outlasts_pauses(four_nodes, 3, async |story: &Story| {
+    outlasts_pauses(four_nodes, 3, async |story: &ScriptedCluster| {
         story.store().buckets().create("other").await.map_err(shown)?;
         story.store().buckets().delete("other").await.map_err(shown)
     });
@@ -127,7 +128,7 @@ fn a_bucket_is_made_and_deleted_meanwhile() {
 #[test]
 fn a_node_that_stays_away_is_waited_for_some_seconds_and_only_where_it_is_needed() {
     let puts = |setting| {
-        tell(1, setting, async |story: &Story| {
+        tell(1, setting, async |story: &ScriptedCluster| {
             while_still(story, (1, Duration::from_secs(60)), async || {
                 story.put("key", SIZES[1]).await
             })
@@ -156,7 +157,7 @@ fn a_node_that_stays_away_is_waited_for_some_seconds_and_only_where_it_is_needed
 #[test]
 fn the_first_put_after_a_start_is_taken() {
     for seed in 0..8 {
-        tell(seed, two_nodes(true), async move |story: &Story| {
+        tell(seed, two_nodes(true), async move |story: &ScriptedCluster| {
             for start in 0..10 {
                 story.restart().await;
                 assert_eq!(story.put("key", SIZES[0]).await, Ok(()), "seed {seed}, start {start}");

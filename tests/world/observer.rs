@@ -1,4 +1,4 @@
-//! What is seen of the drives from outside: their answers, which [`super::judge`] judges, and the payload
+//! What is seen of the drives from outside: their answers, which [`super::invariants`] judges, and the payload
 //! rule (I7): whenever a write is answered with success, enough shards of
 //! each of its payloads are durable, as drives said and as was true when they said it.
 
@@ -12,17 +12,17 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveId, DriveIndex, OperationId, PayloadId, SetIndex, VersionId};
 use basalt_net::quorum::shards_to_acknowledge_degraded;
 
-use super::judge::{Judge, Speaker};
+use super::invariants::{InvariantChecker, Speaker};
 use super::mailbox::SimHost;
 
 #[derive(Default)]
-pub struct Witness {
+pub struct Observer {
     /// The records that were proposed for a version: one that moves to another set is described anew.
     versions: RefCell<BTreeMap<VersionId, BTreeMap<OperationId, Record>>>,
     /// The drives that hold their shard durably, as was true when they said it; and those of
     /// which whoever asked has heard it.
     holders: RefCell<BTreeMap<PayloadId, Holders>>,
-    judge: RefCell<Judge>,
+    judge: RefCell<InvariantChecker>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -61,7 +61,7 @@ impl Asked {
     }
 }
 
-impl Witness {
+impl Observer {
     /// Has the drive handle a request, and judges its answer.
     pub async fn overhear(
         &self,
@@ -90,7 +90,7 @@ impl Witness {
         reply
     }
 
-    /// See [`Judge::excuse`].
+    /// See [`InvariantChecker::excuse`].
     pub fn excuse(&self, drive: DriveId) {
         self.judge.borrow_mut().excuse(drive);
     }

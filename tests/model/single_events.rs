@@ -7,10 +7,10 @@ use std::rc::Rc;
 
 use basalt_engine::units::DriveIndex;
 
-use super::atlas::Atlas;
 use super::client::{Input, Stage};
 use super::delivery::{Event, Handled};
 use super::drive::{Fault, JOINED};
+use super::interner::Interner;
 use super::rules::Plan;
 use super::steps::Steps;
 use super::trace::Trace;
@@ -39,12 +39,12 @@ pub(crate) enum Happening {
 }
 
 /// Everything that can happen next.
-pub(crate) fn happenings(atlas: &Atlas<'_>, world: &World) -> Vec<Happening> {
+pub(crate) fn happenings(interner: &Interner<'_>, world: &World) -> Vec<Happening> {
     let mut all = Vec::new();
     for client in world.clients() {
-        let kept = atlas.kept(world.clients[client]);
+        let kept = interner.kept(world.clients[client]);
         match kept.client.stage {
-            Stage::Waiting if matches!(atlas.rules.clients[client], Plan::Replace) => {
+            Stage::Waiting if matches!(interner.rules.clients[client], Plan::Replace) => {
                 let lose = |drive| Happening::Begins { client, lost: Some(drive) };
                 all.extend(world.drives().map(lose));
             }
@@ -60,7 +60,7 @@ pub(crate) fn happenings(atlas: &Atlas<'_>, world: &World) -> Vec<Happening> {
         }
     }
     for drive in world.drives() {
-        let events = world.first_at(atlas, None, drive);
+        let events = world.first_at(interner, None, drive);
         all.extend(events.into_iter().map(|event| Happening::At { drive, event }));
     }
     all
@@ -69,7 +69,7 @@ pub(crate) fn happenings(atlas: &Atlas<'_>, world: &World) -> Vec<Happening> {
 impl Steps<'_> {
     /// The states that follow when this happens, but for those that were found before.
     pub(crate) fn happens(&mut self, world: &World, what: Happening) -> Vec<(Trace, World)> {
-        let atlas = self.atlas;
+        let interner = self.interner;
         let mut world = *world;
         match what {
             Happening::Begins { client, lost } => {
@@ -86,7 +86,7 @@ impl Steps<'_> {
                 let before = world;
                 self.handle(&mut world, drive, event, &mut trace);
                 if world != before {
-                    world.note_decisions(atlas);
+                    world.note_decisions(interner);
                     self.found(trace, world);
                 }
             }
@@ -95,14 +95,14 @@ impl Steps<'_> {
                     unreachable!("there is an answer")
                 };
                 let mut trace = Trace::of(self.tracing, Some(client));
-                trace.at(drive, &Rc::default(), Some(atlas.answered(answer)));
+                trace.at(drive, &Rc::default(), Some(interner.answered(answer)));
                 world.drives[drive].sent[client] = Sent::Nothing;
-                let went = atlas.hear(world.clients[client], drive, answer);
+                let went = interner.hear(world.clients[client], drive, answer);
                 self.act(world, client, went, trace);
             }
             Happening::WaitsNoLonger { client } => {
                 let trace = Trace::of(self.tracing, Some(client)).with_deadline();
-                let went = atlas.tell(world.clients[client], Input::Deadline);
+                let went = interner.tell(world.clients[client], Input::Deadline);
                 self.act(world, client, went, trace);
             }
         }
@@ -110,17 +110,17 @@ impl Steps<'_> {
     }
 
     pub(crate) fn handle(&self, world: &mut World, drive: usize, event: Event, trace: &mut Trace) {
-        let atlas = self.atlas;
-        let before = atlas.drive(world.drives[drive].place);
-        let done = Handled::nothing(before.drive.clone()).then(atlas, event);
+        let interner = self.interner;
+        let before = interner.drive(world.drives[drive].place);
+        let done = Handled::nothing(before.drive.clone()).then(interner, event);
         let [answer] = done.answers[..] else { unreachable!("one event") };
-        trace.at(drive, &Rc::new(vec![event]), answer.map(|answer| atlas.answered(answer)));
+        trace.at(drive, &Rc::new(vec![event]), answer.map(|answer| interner.answered(answer)));
         if let Some(violation) = done.violation {
             world.violated(|| violation);
         }
         let at = &mut world.drives[drive];
-        at.place = atlas.place(done.drive);
-        let mut stale = (*atlas.under_way(at.stale)).clone();
+        at.place = interner.place(done.drive);
+        let mut stale = (*interner.under_way(at.stale)).clone();
         match event {
             Event::Asked { client, .. } => {
                 at.sent[usize::from(client)] = Sent::Answered(answer.expect("it was asked"));
@@ -131,7 +131,7 @@ impl Steps<'_> {
             Event::Fault(Fault::Wipe | Fault::Return) => {}
         }
         stale.extend(event.request());
-        stale.retain(|request| !atlas.is_spent(at.place, *request));
-        at.stale = atlas.stale(stale);
+        stale.retain(|request| !interner.is_spent(at.place, *request));
+        at.stale = interner.stale(stale);
     }
 }

@@ -149,18 +149,18 @@ impl Place {
 }
 
 /// A place as one life of the node sees it.
-pub struct SimBay {
+pub struct SimDriveLocation {
     place: Rc<Place>,
     runtime: SimRuntime,
 }
 
-impl SimBay {
+impl SimDriveLocation {
     pub fn new(place: Rc<Place>, runtime: SimRuntime) -> Self {
         Self { place, runtime }
     }
 }
 
-impl DriveLocation for SimBay {
+impl DriveLocation for SimDriveLocation {
     type Storage = SimStorage;
 
     fn name(&self) -> String {

@@ -1,4 +1,4 @@
-//! What a client does that finds a record without enough shards, as `server/src/object/repair/lost.rs` does it:
+//! What a client does that finds a record without enough shards, as `server/store/src/repair/lost.rs` does it:
 //! all drives are asked, a map is decided anew, all drives are asked again; then the record is decided, if
 //! it was not yet, and after it one that says "lost".
 
@@ -11,24 +11,24 @@ use basalt_net::proposer::{self, Proposal, Value};
 use basalt_net::reader::QuorumRead;
 use basalt_net::update::{Outcome, Update};
 
-use super::atlas::Move;
 use super::client::{Replacing, Stage};
 use super::drive::RENEWED;
+use super::driver::started;
+use super::interner::Move;
 use super::rules::{LOST, after_lost, key, operation};
-use super::shell::started;
 use super::steps::Steps;
 use super::trace::Trace;
 use super::world::World;
 
 impl Steps<'_> {
     pub(crate) fn survey(&mut self, mut world: World, at: usize, from: Move, trace: Trace) {
-        let atlas = self.atlas;
+        let interner = self.interner;
         self.stop_listening(&mut world, at);
-        let went = atlas.begin(from, ("survey", world.lost), |mut client| {
-            let voting = atlas.rules.voting(&atlas.map(world.lost, client.epoch));
-            client.stage = Stage::Surveying(QuorumRead::new(atlas.rules.quorums, voting));
+        let went = interner.begin(from, ("survey", world.lost), |mut client| {
+            let voting = interner.rules.voting(&interner.map(world.lost, client.epoch));
+            client.stage = Stage::Surveying(QuorumRead::new(interner.rules.quorums, voting));
             let request = |drive| (drive, Request::Digest { key: key(), payload: false });
-            let requests = DriveSet::all(atlas.rules.drives).iter().map(request).collect();
+            let requests = DriveSet::all(interner.rules.drives).iter().map(request).collect();
             (client, Step::Send(requests))
         });
         self.act(world, at, went, trace);
@@ -45,15 +45,15 @@ impl Steps<'_> {
         let Some(newest) = newest.filter(|newest| newest.head.1.kind() == Kind::Data) else {
             return self.end(world, at, from, trace);
         };
-        let atlas = self.atlas;
+        let interner = self.interner;
         self.stop_listening(&mut world, at);
-        let went = atlas.begin(from, "count", |mut client| {
+        let went = interner.begin(from, "count", |mut client| {
             let layouts: Vec<_> = newest.head.1.payloads().collect();
             let payloads: Vec<_> = layouts.iter().map(|layout| layout.payload).collect();
             client.stage =
                 Stage::Counting { newest: newest.clone(), census: ShardCensus::of(layouts) };
             let request = |drive| (drive, Request::Holds { payloads: payloads.clone() });
-            let requests = DriveSet::all(atlas.rules.drives).iter().map(request).collect();
+            let requests = DriveSet::all(interner.rules.drives).iter().map(request).collect();
             (client, Step::Send(requests))
         });
         self.act(world, at, went, trace);
@@ -68,8 +68,8 @@ impl Steps<'_> {
         newest: &NewestRecord,
         trace: Trace,
     ) {
-        let atlas = self.atlas;
-        let kept = atlas.kept(from.client);
+        let interner = self.interner;
+        let kept = interner.kept(from.client);
         let now = SuspectedLoss::of(&newest.head, kept.client.epoch);
         let certain = kept.client.suspicion.is_some_and(|known| known.is_certain(&now));
         if !certain {
@@ -86,12 +86,12 @@ impl Steps<'_> {
         if newest.decided {
             return self.declare(world, at, from, newest, trace);
         }
-        let went = atlas.begin(from, ("despite", world.lost), |mut client| {
-            let ground = atlas.ground(&world, &mut client);
+        let went = interner.begin(from, ("despite", world.lost), |mut client| {
+            let ground = interner.ground(&world, &mut client);
             let (slot, record) = &newest.head;
             let proposal = Proposal::new(ground, key(), *slot, newest.base, None, false);
             let proposal = Box::new(proposal.despite_loss(record.operation()));
-            started(atlas.rules, client, Stage::Deciding { newest: newest.clone(), proposal })
+            started(interner.rules, client, Stage::Deciding { newest: newest.clone(), proposal })
         });
         self.act(world, at, went, trace);
     }
@@ -105,7 +105,7 @@ impl Steps<'_> {
         outcome: &proposer::Outcome,
         mut trace: Trace,
     ) {
-        let kept = self.atlas.kept(from.client);
+        let kept = self.interner.kept(from.client);
         let Stage::Deciding { proposal, .. } = &kept.client.stage else { unreachable!("it did") };
         self.stop_listening(&mut world, at);
         let (Ok(()), Some(certificate)) = (outcome, proposal.certificate()) else {
@@ -123,15 +123,15 @@ impl Steps<'_> {
         newest: &NewestRecord,
         trace: Trace,
     ) {
-        let atlas = self.atlas;
+        let interner = self.interner;
         let lost = operation(&newest.head.1);
-        let went = atlas.begin(from, ("declare", world.lost), |mut client| {
+        let went = interner.begin(from, ("declare", world.lost), |mut client| {
             client.replacing = Replacing::Declaring;
-            let ground = atlas.ground(&world, &mut client);
-            let record = atlas.rules.records[usize::from(LOST + lost)].clone();
+            let ground = interner.ground(&world, &mut client);
+            let record = interner.rules.records[usize::from(LOST + lost)].clone();
             let own = Value { record, copy: None };
             let update = Update::new(ground, key(), own, &newest.found(), after_lost(lost));
-            started(atlas.rules, client, Stage::Updating(update))
+            started(interner.rules, client, Stage::Updating(update))
         });
         self.act(world, at, went, trace);
     }

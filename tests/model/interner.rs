@@ -51,7 +51,7 @@ pub(crate) enum What {
 
 type Question = (Number, u8, u8, Number);
 
-pub(crate) struct Atlas<'a> {
+pub(crate) struct Interner<'a> {
     pub(crate) rules: &'a Rules,
     places: Table<Place>,
     requests: Table<Request>,
@@ -113,9 +113,9 @@ fn once<Q: Eq + Hash, A: Clone>(
     answer
 }
 
-impl<'a> Atlas<'a> {
+impl<'a> Interner<'a> {
     pub(crate) fn new(rules: &'a Rules) -> Self {
-        let atlas = Self {
+        let interner = Self {
             rules,
             places: Table::default(),
             requests: Table::default(),
@@ -133,8 +133,8 @@ impl<'a> Atlas<'a> {
             without_votes: RefCell::default(),
             without_vote: RefCell::default(),
         };
-        atlas.stale(Vec::new());
-        atlas
+        interner.stale(Vec::new());
+        interner
     }
 
     pub(crate) fn place(&self, drive: Drive) -> Number {

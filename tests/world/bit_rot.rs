@@ -20,11 +20,11 @@ use basalt_net::quorum::Quorums;
 use basalt_store::watermark::Watermark;
 
 use super::clients::Shared;
-use super::fleet::{self, Fleet, Spread};
+use super::convergence::come_to_rest;
 use super::mailbox::{SimHost, Wire, Wires};
 use super::nemesis::{Fault, Nemesis};
 use super::node::Machine;
-use super::rest::come_to_rest;
+use super::processes::{self, Fleet, Spread};
 use super::{Options, client, inspect, machine, make_buckets};
 
 /// Within this everything has to be whole again: a pass of the scrub, a comparison, and settling.
@@ -53,7 +53,7 @@ pub fn run(seed: u64, mends: bool) -> Vec<String> {
         drives: vec![options.drives],
         wire: Rc::new(options.wire.clone().into()),
         tamper: None,
-        witness: shared.witness.clone(),
+        observer: shared.observer.clone(),
     });
     let machine = machine(&options, &mut prng, wires, Quorums::of);
     let purge_pause = machine.purge_pause.filter(|_| mends);
@@ -99,9 +99,9 @@ async fn story(
 
     let (node, seat) = (machine.node_of(0, forgetful), (SetIndex(0), DriveIndex(forgetful as u8)));
     let hosts = shared.hosts();
-    shared.witness.excuse(hosts[&seat].1.drive().expect("it is at rest").id());
+    shared.observer.excuse(hosts[&seat].1.drive().expect("it is at rest").id());
     let (sets, watermark) = watermark_of(&hosts[&seat].1).await;
-    fleet::kill(&machine, &shared, node, false);
+    processes::kill(&machine, &shared, node, false);
     disk.swap(&disk.take_recording().image_at(0, 1));
     // It keeps its watermark, as if it had lost only its last writes: else it would be recognised when it opens.
     let drive = Drive::open_within(runtime.clone(), disk.open(&runtime), sets, u64::MAX).await;
@@ -112,8 +112,8 @@ async fn story(
     let rotten = (forgetful + 1 + prng.index(places.len() - 1)) % places.len();
     let disk = places[rotten].disk().expect("it was formatted");
     rot_payload(&runtime, &mut prng, &disk).await;
-    fleet::launch(&machine, &shared, &runtime, node);
-    fleet::all_serve(&shared, &runtime, WHOLE_AFTER).await;
+    processes::launch(&machine, &shared, &runtime, node);
+    processes::all_serve(&shared, &runtime, WHOLE_AFTER).await;
 
     let deadline = runtime.now().plus(WHOLE_AFTER);
     loop {
@@ -171,7 +171,7 @@ async fn what_is_wrong(
     machine: &Machine,
     shared: &Rc<Shared>,
 ) -> Vec<String> {
-    let mut wrong = inspect::unrest(&shared.hosts(), &shared.witness, false).await;
+    let mut wrong = inspect::unrest(&shared.hosts(), &shared.observer, false).await;
     for (position, place) in machine.places[0].iter().enumerate() {
         let storage = place.disk().expect("it was formatted").look(runtime);
         let read = async {

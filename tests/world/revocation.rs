@@ -21,9 +21,9 @@ use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 
 use super::clients::Shared;
-use super::fleet;
 use super::node::{Machine, Node};
-use super::story::{Setting, Story, tell};
+use super::processes;
+use super::scripted::{ScriptedCluster, Setting, tell};
 
 const NODES: usize = 3;
 const DRIVES: usize = 6;
@@ -114,7 +114,7 @@ struct Door {
 /// `publishes`: changes are acknowledged once they bind everywhere. A mistaken server would not wait for that.
 pub fn run(seed: u64, publishes: bool) -> Came {
     let setting = Setting { nodes: NODES, drives: DRIVES, ..Setting::default() };
-    tell(seed, setting, async move |story: &Story| {
+    tell(seed, setting, async move |story: &ScriptedCluster| {
         let (world, door) = (story.world.clone(), Rc::new(Door::default()));
         for looker in 0..LOOKERS {
             let prng = Prng::new(seed ^ (looker << 40));
@@ -223,15 +223,15 @@ async fn strike_forever(world: SimRuntime, machine: Machine, shared: Rc<Shared>,
         let lasts = prng.duration(lasts);
         match prng.coin() {
             true => {
-                fleet::kill(&machine, &shared, node, prng.coin());
+                processes::kill(&machine, &shared, node, prng.coin());
                 world.sleep(lasts).await;
-                fleet::launch_if_down(&machine, &shared, &world, node);
+                processes::launch_if_down(&machine, &shared, &world, node);
             }
             false => {
-                fleet::pause(&machine, &world, node, lasts);
+                processes::pause(&machine, &world, node, lasts);
                 world.sleep(lasts).await;
             }
         }
-        fleet::all_serve(&shared, &world, START_MAX).await;
+        processes::all_serve(&shared, &world, START_MAX).await;
     }
 }

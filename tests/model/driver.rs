@@ -1,4 +1,4 @@
-//! What clients do between their machines, as `server/src/object/{register,membership,settle}.rs` do it:
+//! What clients do between their machines, as `basalt_store` does it:
 //! look, write, spread the certificate, get over a change of the map; and bring a replacement into its
 //! set. Judges what machines come to.
 //!
@@ -14,10 +14,10 @@ use basalt_net::quorum::Quorums;
 use basalt_net::reader::Head;
 use basalt_net::update::{Outcome, Update};
 
-use super::atlas::{Atlas, Move};
 use super::client::{Came, Client, Floor, Input, Replacing, Stage};
 use super::delivery::Event;
 use super::drive::{ADMITTED, Fault, RENEWED};
+use super::interner::{Interner, Move};
 use super::message::hash_of;
 use super::rules::{Plan, Rules, copy_of, key, operation};
 use super::steps::Steps;
@@ -27,7 +27,7 @@ use super::world::{Sent, World};
 /// Machines that one client begins at most: one look and one write for each map there is.
 const MACHINES_MAX: u8 = 8;
 
-impl Atlas<'_> {
+impl Interner<'_> {
     pub(crate) fn ground(&self, world: &World, client: &mut Client) -> ProposalContext {
         client.begun += 1;
         let map = self.map(world.lost, client.epoch);
@@ -53,11 +53,11 @@ pub(crate) fn started(rules: &Rules, mut client: Client, stage: Stage) -> (Clien
 
 impl Steps<'_> {
     pub(crate) fn begin_plan(&mut self, mut world: World, at: usize, trace: Trace) {
-        let from = Atlas::resting(world.clients[at]);
-        match self.atlas.rules.clients[at] {
+        let from = Interner::resting(world.clients[at]);
+        match self.interner.rules.clients[at] {
             Plan::Write { looks: true, .. } => self.look(world, at, from, trace),
             Plan::Write { .. } => {
-                let rules = self.atlas.rules;
+                let rules = self.interner.rules;
                 let head = world
                     .decided
                     .last()
@@ -73,7 +73,7 @@ impl Steps<'_> {
                 self.look(world, at, from, trace);
             }
             Plan::Replace => {
-                let skipped = self.atlas.rules.mistakes.compare_skipped;
+                let skipped = self.interner.rules.mistakes.compare_skipped;
                 if skipped {
                     world.newest_map = ADMITTED;
                 }
@@ -86,36 +86,36 @@ impl Steps<'_> {
 
     /// The same client, with something else on its mind.
     pub(crate) fn changed(&self, from: Move, change: impl Fn(&mut Client)) -> Move {
-        let mut client = self.atlas.kept(from.client).client.clone();
+        let mut client = self.interner.kept(from.client).client.clone();
         change(&mut client);
-        Move { client: self.atlas.client(client), ..from }
+        Move { client: self.interner.client(client), ..from }
     }
 
     pub(crate) fn look(&mut self, world: World, at: usize, from: Move, trace: Trace) {
-        let atlas = self.atlas;
-        if atlas.with_kept(from.client, |kept| kept.client.begun) == MACHINES_MAX {
+        let interner = self.interner;
+        if interner.with_kept(from.client, |kept| kept.client.begun) == MACHINES_MAX {
             return self.end(world, at, from, trace);
         }
-        if !matches!(atlas.rules.clients[at], Plan::Read) {
-            let went = atlas.begin(from, ("look", world.lost), |mut client| {
-                let ground = atlas.ground(&world, &mut client);
-                started(atlas.rules, client, Stage::Looking(Lookup::of_all(ground, key())))
+        if !matches!(interner.rules.clients[at], Plan::Read) {
+            let went = interner.begin(from, ("look", world.lost), |mut client| {
+                let ground = interner.ground(&world, &mut client);
+                started(interner.rules, client, Stage::Looking(Lookup::of_all(ground, key())))
             });
             return self.act(world, at, went, trace);
         }
         // Who reads asks R drives first, whichever they are, and the others soon after.
-        let Quorums { drives, read, .. } = atlas.rules.quorums;
+        let Quorums { drives, read, .. } = interner.rules.quorums;
         let chosen = |choice: u32| (0..drives).filter(move |drive| choice >> drive & 1 == 1);
         let choices = (1..1 << drives).map(|choice| chosen(choice).map(DriveIndex::at).collect());
         let choices = choices.filter(|first: &DriveSet| first.len() == read);
         for first in choices.take(if self.plain { usize::MAX } else { 1 }) {
-            let went = atlas.begin(from, ("read", world.lost, first), |mut client| {
-                let ground = atlas.ground(&world, &mut client);
+            let went = interner.begin(from, ("read", world.lost, first), |mut client| {
+                let ground = interner.ground(&world, &mut client);
                 let lookup = Lookup::of_head(ground, key(), first, DriveSet::EMPTY);
-                let (mut client, step) = started(atlas.rules, client, Stage::Looking(lookup));
+                let (mut client, step) = started(interner.rules, client, Stage::Looking(lookup));
                 match (self.plain, step) {
                     (false, Step::SendSome(mut requests)) => {
-                        let Step::SendMore(others) = client.step(atlas.rules, Input::Deadline)
+                        let Step::SendMore(others) = client.step(interner.rules, Input::Deadline)
                         else {
                             unreachable!("the others are asked")
                         };
@@ -130,19 +130,19 @@ impl Steps<'_> {
     }
 
     fn update(&mut self, world: World, at: usize, from: Move, found: &FoundHead, trace: Trace) {
-        let atlas = self.atlas;
-        let Plan::Write { operation, judge, .. } = atlas.rules.clients[at] else {
+        let interner = self.interner;
+        let Plan::Write { operation, judge, .. } = interner.rules.clients[at] else {
             unreachable!("only writers update")
         };
         let why = ("update", world.lost, found.head.as_ref().map(|(slot, _)| slot));
-        let went = atlas.begin(from, why, |mut client| {
-            let record = atlas.rules.records[usize::from(operation)].clone();
+        let went = interner.begin(from, why, |mut client| {
+            let record = interner.rules.records[usize::from(operation)].clone();
             let co_staged = record.payloads().any(|layout| layout.is_co_staged());
             let copy = co_staged.then(|| copy_of(operation));
-            let ground = atlas.ground(&world, &mut client);
+            let ground = interner.ground(&world, &mut client);
             let own = Value { record, copy };
             started(
-                atlas.rules,
+                interner.rules,
                 client,
                 Stage::Updating(Update::new(ground, key(), own, found, judge)),
             )
@@ -152,17 +152,17 @@ impl Steps<'_> {
 
     /// Has the newest map that the client knows of installed on W drives.
     pub(crate) fn install(&mut self, mut world: World, at: usize, from: Move, trace: Trace) {
-        let atlas = self.atlas;
+        let interner = self.interner;
         self.stop_listening(&mut world, at);
-        let went = atlas.begin(from, ("install", world.lost, world.newest_map), |mut client| {
+        let went = interner.begin(from, ("install", world.lost, world.newest_map), |mut client| {
             if client.replacing != Replacing::No {
                 client.epoch = world.newest_map;
             }
-            let needed = Quorums::of(atlas.rules.drives).accept;
+            let needed = Quorums::of(interner.rules.drives).accept;
             client.stage = Stage::Installing { epoch: client.epoch, needed, done: DriveSet::EMPTY };
-            let map = atlas.map(world.lost, client.epoch);
+            let map = interner.map(world.lost, client.epoch);
             let request = |drive| (drive, Request::InstallMap { map: map.clone() });
-            let requests = DriveSet::all(atlas.rules.drives).iter().map(request).collect();
+            let requests = DriveSet::all(interner.rules.drives).iter().map(request).collect();
             (client, Step::Send(requests))
         });
         self.act(world, at, went, trace);
@@ -177,7 +177,7 @@ impl Steps<'_> {
         came: &Came,
         mut trace: Trace,
     ) {
-        let kept = self.atlas.kept(from.client);
+        let kept = self.interner.kept(from.client);
         match came {
             Came::Lookup(outcome) => self.looked(world, at, from, outcome, trace),
             Came::Update(outcome) => self.updated(world, at, from, outcome, trace),
@@ -221,9 +221,9 @@ impl Steps<'_> {
     /// The drive that was lost stands in its place again: it joins in a next map, with what it has, and is
     /// brought into the set like any other.
     fn take_back(&mut self, world: &World, at: usize, from: Move, trace: &Trace) {
-        let atlas = self.atlas;
+        let interner = self.interner;
         let place = usize::from(world.lost.expect("it is being replaced").0);
-        if !atlas.at(world.drives[place].place, |place| place.drive.may_return()) {
+        if !interner.at(world.drives[place].place, |place| place.drive.may_return()) {
             return;
         }
         let from = self.changed(from, |client| client.replacing = Replacing::Joining);
@@ -234,9 +234,9 @@ impl Steps<'_> {
             self.handle(&mut world, place, event, &mut trace);
             returned.push((world, trace));
         } else {
-            for outcome in world.outcomes(atlas, place, event).iter() {
+            for outcome in world.outcomes(interner, place, event).iter() {
                 let (mut world, mut trace) = (*world, trace.clone());
-                world.take(atlas, place, outcome);
+                world.take(interner, place, outcome);
                 trace.at(place, &outcome.first, None);
                 returned.push((world, trace));
             }
@@ -244,7 +244,7 @@ impl Steps<'_> {
         for (mut world, mut trace) in returned {
             trace.did(|| Did::Says("finds the drive that was lost in its place again"));
             world.newest_map = RENEWED;
-            world.note_decisions(atlas);
+            world.note_decisions(interner);
             self.install(world, at, from, trace);
         }
     }
@@ -276,7 +276,7 @@ impl Steps<'_> {
         outcome: &Result<FoundHead, ProposalError>,
         mut trace: Trace,
     ) {
-        let kept = self.atlas.kept(from.client);
+        let kept = self.interner.kept(from.client);
         let Stage::Looking(lookup) = &kept.client.stage else { unreachable!("it looked") };
         self.stop_listening(&mut world, at);
         if let Some(certificate) = lookup.certificate() {
@@ -305,7 +305,7 @@ impl Steps<'_> {
         match kept.client.replacing {
             Replacing::Filling => self.fill(world, at, from, found.head.as_ref(), trace),
             Replacing::Comparing => self.check(world, at, from, found.head.as_ref(), trace),
-            _ if matches!(self.atlas.rules.clients[at], Plan::Write { .. }) => {
+            _ if matches!(self.interner.rules.clients[at], Plan::Write { .. }) => {
                 self.update(world, at, from, found, trace);
             }
             _ => self.end(world, at, from, trace),
@@ -321,13 +321,13 @@ impl Steps<'_> {
     }
 
     fn fill(&mut self, mut world: World, at: usize, from: Move, head: Option<&Head>, trace: Trace) {
-        let atlas = self.atlas;
+        let interner = self.interner;
         // A key that does not exist lacks nothing.
         let Some((slot, record)) = head else { return self.admit(world, at, from, trace) };
         let newcomer = world.lost.expect("it is being replaced");
         let bit = 1 << operation(record);
         let mut drives = world.drives[world.drives()].iter();
-        let any = drives.any(|at| atlas.at(at.place, |place| place.drive.shards & bit != 0));
+        let any = drives.any(|at| interner.at(at.place, |place| place.drive.shards & bit != 0));
         if record.payload_count() > 0 {
             // The copies that there are may be out of reach.
             self.survey(world, at, from, trace.clone());
@@ -336,7 +336,7 @@ impl Steps<'_> {
             }
         }
         self.stop_listening(&mut world, at);
-        let went = atlas.begin(from, ("fill", newcomer, slot, any), |mut client| {
+        let went = interner.begin(from, ("fill", newcomer, slot, any), |mut client| {
             let copy = any.then(|| copy_of(operation(record)));
             let copy = copy_for(record, newcomer, copy.as_ref());
             let (slot, record) = (*slot, record.clone());
@@ -350,7 +350,7 @@ impl Steps<'_> {
     fn check(&mut self, world: World, at: usize, from: Move, head: Option<&Head>, trace: Trace) {
         let Some((slot, _)) = head else { return self.admit(world, at, from, trace) };
         let newcomer: DriveIndex = world.lost.expect("it is being replaced");
-        let went = self.atlas.begin(from, ("check", newcomer, slot), |mut client| {
+        let went = self.interner.begin(from, ("check", newcomer, slot), |mut client| {
             client.stage = Stage::Checking { slot: *slot };
             let digest = Request::Digest { key: key(), payload: false };
             (client, Step::Send(vec![(newcomer, digest)]))
@@ -366,10 +366,10 @@ impl Steps<'_> {
         outcome: &Outcome,
         mut trace: Trace,
     ) {
-        let kept = self.atlas.kept(from.client);
+        let kept = self.interner.kept(from.client);
         let Stage::Updating(update) = &kept.client.stage else { unreachable!("it updated") };
         trace.did(|| Did::Comes(outcome.clone()));
-        let Plan::Write { operation, .. } = self.atlas.rules.clients[at] else {
+        let Plan::Write { operation, .. } = self.interner.rules.clients[at] else {
             let certificate = update.certificate();
             return self.declared(world, at, from, outcome, certificate, trace);
         };
@@ -378,12 +378,12 @@ impl Steps<'_> {
                 if world.decided.in_slot(*slot) != Some(operation) {
                     world.violated(|| format!("I5: op{operation} acknowledged in {slot:?}"));
                 }
-                world.acknowledge(self.atlas, operation);
+                world.acknowledge(self.interner, operation);
                 self.judge_base(&mut world, at, *slot);
                 self.spread(world, at, from, trace);
             }
             Outcome::Ended(ended) => {
-                let retries = self.atlas.rules.mistakes.retry_without_outcome;
+                let retries = self.interner.rules.mistakes.retry_without_outcome;
                 if retries && kept.client.begun < MACHINES_MAX {
                     return self.look(world, at, from, trace);
                 }
@@ -415,22 +415,22 @@ impl Steps<'_> {
         ended: &ProposalError,
         trace: Trace,
     ) {
-        let atlas = self.atlas;
+        let interner = self.interner;
         let (epoch, begun) =
-            atlas.with_kept(from.client, |kept| (kept.client.epoch, kept.client.begun));
+            interner.with_kept(from.client, |kept| (kept.client.epoch, kept.client.begun));
         if begun == MACHINES_MAX || *ended == ProposalError::NewerEpoch {
             return;
         }
         let epoch = epoch.max(self.newer_map(&world, ended));
         self.stop_listening(&mut world, at);
-        let went = atlas.begin(from, ("resume", world.lost, epoch), |mut client| {
+        let went = interner.begin(from, ("resume", world.lost, epoch), |mut client| {
             client.epoch = epoch;
-            let ground = atlas.ground(&world, &mut client);
+            let ground = interner.ground(&world, &mut client);
             let Stage::Updating(mut update) = client.stage.clone() else {
                 unreachable!("it updated")
             };
             update.resume(ground);
-            started(atlas.rules, client, Stage::Updating(update))
+            started(interner.rules, client, Stage::Updating(update))
         });
         self.act(world, at, went, trace);
     }
@@ -438,9 +438,9 @@ impl Steps<'_> {
     /// Who has written waits for the drives that have not answered yet, as long as all may still have
     /// everything.
     fn spread(&mut self, mut world: World, at: usize, from: Move, mut trace: Trace) {
-        let kept = self.atlas.kept(from.client);
+        let kept = self.interner.kept(from.client);
         let Stage::Updating(update) = &kept.client.stage else { unreachable!("it updated") };
-        let spreading = self.atlas.begin(from, "spread", |client| {
+        let spreading = self.interner.begin(from, "spread", |client| {
             let stage = Stage::Spreading(update.clone());
             (Client { stage, ..client }, Step::Wait)
         });
@@ -451,12 +451,12 @@ impl Steps<'_> {
         self.certify(&mut world, certificate, false, &mut trace);
         let open = |drive: &usize| !matches!(world.drives[*drive].sent[at], Sent::Nothing);
         let open: DriveSet = world.drives().filter(open).map(DriveIndex::at).collect();
-        let has_prospects = self.atlas.begin(spreading, ("prospects", open), |client| {
+        let has_prospects = self.interner.begin(spreading, ("prospects", open), |client| {
             let mut hopeful = client.clone();
             let has = |drive| {
                 let reply = basalt_engine::request::Reply::Accepted { has_shards: true };
                 matches!(
-                    hopeful.step(self.atlas.rules, Input::Reply(drive, reply)),
+                    hopeful.step(self.interner.rules, Input::Reply(drive, reply)),
                     Step::Done(Came::Spread { everywhere: true })
                 )
             };
@@ -470,7 +470,7 @@ impl Steps<'_> {
 
     /// I6: what a condition was about is what stands in the slot before.
     fn judge_base(&self, world: &mut World, at: usize, slot: Slot) {
-        let rules = self.atlas.rules;
+        let rules = self.interner.rules;
         let Plan::Write { judge, .. } = rules.clients[at] else { unreachable!("a writer") };
         let before = Slot { sequence: slot.sequence - 1, ..slot };
         let head = world
@@ -493,7 +493,7 @@ impl Steps<'_> {
         if *ended == ProposalError::NewerEpoch {
             return self.install(world, at, from, trace);
         }
-        let kept = self.atlas.kept(from.client);
+        let kept = self.interner.kept(from.client);
         let newer = self.newer_map(&world, ended);
         // Only one replacement is under way: where one is the client's, the newer map is its own.
         if newer <= kept.client.epoch || kept.client.replacing != Replacing::No {
@@ -508,7 +508,7 @@ impl Steps<'_> {
             ProposalError::OtherMap(map) => map.epoch,
             ProposalError::NewerMapAt(drive) => {
                 let place = world.drives[usize::from(drive.0)].place;
-                self.atlas.at(place, |place| place.drive.epoch)
+                self.interner.at(place, |place| place.drive.epoch)
             }
             _ => Epoch::default(),
         }

@@ -24,7 +24,7 @@ use super::mailbox::SimHost;
 type Place = (SetIndex, Key, Slot);
 
 #[derive(Default)]
-pub struct Judge {
+pub struct InvariantChecker {
     /// Who accepted what, by the epoch in which it did or in which it said so.
     votes: BTreeMap<Place, BTreeMap<(Ballot, OperationId, Epoch), Votes>>,
     decided: BTreeMap<Place, OperationId>,
@@ -109,7 +109,7 @@ enum What {
     Other,
 }
 
-impl Judge {
+impl InvariantChecker {
     /// A request has come to a drive; `None` where it is not about one key's slots.
     pub fn asks(&mut self, speaker: Speaker, request: &Request) -> Option<Asked> {
         let (set, drive) = (speaker.set, speaker.drive);

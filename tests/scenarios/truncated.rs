@@ -1,27 +1,27 @@
-//! Stories of drives whose data file lost its end.
+//! Scenarios of drives whose data file lost its end.
 
 use std::time::Duration;
 
 use basalt_engine::drive::inspect::Inspection;
 use basalt_engine::sim::SimDisk;
 use basalt_engine::units::{BlockCount, DriveId, SetIndex};
-use basalt_tests::world::story::{Setting, Story, tell};
+use basalt_tests::world::scripted::{ScriptedCluster, Setting, tell};
 
 const SECOND: Duration = Duration::from_secs(1);
 const OBJECTS: usize = 12;
 const BYTES: usize = 600_000;
 const PARTS: u32 = 40;
 
-fn disk(story: &Story, position: usize) -> SimDisk {
+fn disk(story: &ScriptedCluster, position: usize) -> SimDisk {
     story.machine.places[0][position].disk().expect("a drive")
 }
 
-fn voters(story: &Story) -> Vec<DriveId> {
+fn voters(story: &ScriptedCluster) -> Vec<DriveId> {
     let members = story.store().sets().map(SetIndex(0)).drives.into_iter();
     members.filter(|member| member.voting).map(|member| member.drive).collect()
 }
 
-async fn write(story: &Story) {
+async fn write(story: &ScriptedCluster) {
     // The index takes its segments before the objects do.
     story.pass(20 * SECOND).await;
     for (_, host) in story.shared.hosts().values() {
@@ -35,7 +35,7 @@ async fn write(story: &Story) {
 }
 
 /// Reads everything from the first two drives alone.
-async fn check_the_first_two(story: &Story) {
+async fn check_the_first_two(story: &ScriptedCluster) {
     (2..4).for_each(|position| disk(story, position).vanish());
     for number in 0..OBJECTS {
         assert_eq!(story.read(&format!("object {number}"), 1, BYTES).await, Ok(()), "{number}");
@@ -50,7 +50,7 @@ fn setting() -> Setting {
 #[test]
 fn truncated_shards_are_healed_without_a_reader() {
     for seed in 0..3 {
-        tell(seed, setting(), async |story: &Story| {
+        tell(seed, setting(), async |story: &ScriptedCluster| {
             write(story).await;
             let before = voters(story);
             for disk in [disk(story, 0), disk(story, 1)] {
@@ -74,7 +74,7 @@ fn truncated_shards_are_healed_without_a_reader() {
 #[test]
 fn a_drive_that_is_truncated_in_its_index_or_journal_is_healed() {
     for is_in_journal in [false, true] {
-        tell(1, setting(), async move |story: &Story| {
+        tell(1, setting(), async move |story: &ScriptedCluster| {
             write(story).await;
             let disk = disk(story, 0);
             let storage = disk.look(&story.world);

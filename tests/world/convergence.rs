@@ -14,7 +14,7 @@ use futures_util::future::{Either, select};
 
 use super::clients::Shared;
 use super::node::{self, Machine};
-use super::{REST_MAX, inspect, story};
+use super::{REST_MAX, inspect, scripted};
 
 /// After this nobody counts any more on who was deleting a bucket.
 const CLOSERS_ARE_GONE: Duration = Duration::from_secs(11);
@@ -34,7 +34,7 @@ pub(super) async fn judge_buckets(runtime: &SimRuntime, shared: &Rc<Shared>) {
         buckets.into_iter().map(|bucket| bucket.incarnation).collect::<BTreeSet<_>>()
     })
     .await;
-    let live = inspect::live_buckets(&shared.hosts(), &shared.witness).await;
+    let live = inspect::live_buckets(&shared.hosts(), &shared.observer).await;
     let dead: Vec<_> = live.difference(&there).collect();
     assert!(dead.is_empty(), "I15: objects are live in buckets that were deleted: {dead:?}");
 }
@@ -59,7 +59,7 @@ pub(super) async fn write_to_every_bucket(
                 condition: Condition::None,
             };
             let write = || async {
-                store.objects().put(put.clone(), &mut story::Whole::new(Bytes::new())).await
+                store.objects().put(put.clone(), &mut scripted::Whole::new(Bytes::new())).await
             };
             let mut written = write().await;
             if written.is_err() && may_be_apart {
@@ -134,9 +134,9 @@ pub(super) async fn come_to_rest(runtime: &SimRuntime, shared: &Rc<Shared>, mach
     loop {
         let hosts = shared.hosts();
         let mut unrest =
-            inspect::unrest(&hosts, &shared.witness, machine.upload_expiry.is_some()).await;
+            inspect::unrest(&hosts, &shared.observer, machine.upload_expiry.is_some()).await;
         if unrest.is_empty() && machine.purge_pause.is_some() {
-            unrest = inspect::unpurged(&hosts, &shared.witness).await;
+            unrest = inspect::unpurged(&hosts, &shared.observer).await;
         }
         if machine.growth.sets > 0 {
             unrest.extend(unmoved(runtime, shared).await);

@@ -1,4 +1,4 @@
-//! Stories of a write whose record is on its way while the purge turns the generation many times.
+//! Scenarios of a write whose record is on its way while the purge turns the generation many times.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use basalt_store::{
     BodyDigests, Checksum, Condition, Deletion, NewUpload, Put, Source, StorageClass,
 };
 use basalt_tests::world::mailbox::Wire;
-use basalt_tests::world::story::{BUCKET, Setting, Story, tell};
+use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 use bytes::Bytes;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -18,7 +18,7 @@ const SET: SetIndex = SetIndex(0);
 static KEY: Bytes = Bytes::from_static(b"key");
 
 /// An empty body. What its writer sends right after it, the record, takes 2 s each way with this chance in a million.
-struct Delaying<'a>(&'a Story, u32);
+struct Delaying<'a>(&'a ScriptedCluster, u32);
 
 impl Source for Delaying<'_> {
     async fn next(&mut self) -> Result<Option<Bytes>, SourceError> {
@@ -37,7 +37,7 @@ impl Source for Delaying<'_> {
 fn write(seed: u64, drives: usize, slow_ppm: u32, earlier_writes: u32) -> bool {
     let parity = (drives / 2) as u8;
     let setting = Setting { drives, parity, purge_pause: Some(SECOND / 5), ..Setting::default() };
-    tell(seed, setting, async move |story: &Story| {
+    tell(seed, setting, async move |story: &ScriptedCluster| {
         story.pass(10 * SECOND).await;
         let (store, other) = (story.store(), story.store());
         // The purge turns only while it finds something to purge.

@@ -1,4 +1,4 @@
-//! Stories of who comes late: a request that a move or the purge overtakes, and a drive that was left behind.
+//! Scenarios of delays: a request that a move or the purge overtakes, and a drive that was left behind.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -16,7 +16,7 @@ use basalt_store::{
 };
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::node::Growth;
-use basalt_tests::world::story::{BUCKET, Setting, Story, Whole, tell};
+use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, Whole, tell};
 use bytes::Bytes;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -28,7 +28,7 @@ fn put_of(key: &Bytes, size: u64, condition: Condition) -> Put {
 }
 
 /// Gives the purge something to do, until the present generation has expired.
-async fn outlast_generation(story: &Story) {
+async fn outlast_generation(story: &ScriptedCluster) {
     let (store, key) = (story.store(), Bytes::from_static(b"passing"));
     let seen = store.sets().generation(SET);
     let id = store.uploads().create(BUCKET, &key, NewUpload::default()).await.expect("it begins");
@@ -63,7 +63,7 @@ fn overtaken_by_a_move(writes: bool) -> Option<Error> {
     let deaf = Rc::new(Deaf::default());
     let growth = Growth { sets: 1, after: 3600 * SECOND };
     let setting = Setting { growth, tamper: Some(deaf.clone()), ..Setting::default() };
-    tell(1, setting, async move |story: &Story| {
+    tell(1, setting, async move |story: &ScriptedCluster| {
         let mut names = (0..16).map(|number| number.to_string());
         for name in names.clone() {
             story.put(&name, 100).await.expect("it is written");
@@ -126,7 +126,7 @@ fn a_reader_does_not_take_the_end_of_a_seal_for_a_deletion() {
 fn a_drive_that_is_full_of_outdated_shards_is_filled_again() {
     const BYTES: usize = 500_000;
     let setting = Setting { segments: 24, purge_pause: Some(SECOND), ..Setting::default() };
-    tell(2, setting, async |story: &Story| {
+    tell(2, setting, async |story: &ScriptedCluster| {
         let mut count = 0;
         while story.put(&count.to_string(), BYTES).await.is_ok() {
             count += 1;
@@ -168,7 +168,7 @@ fn a_drive_that_is_full_of_outdated_shards_is_filled_again() {
 }
 
 /// A body that takes two turns of the generation.
-struct Slow<'a>(&'a Story, Whole);
+struct Slow<'a>(&'a ScriptedCluster, Whole);
 
 impl Source for Slow<'_> {
     async fn next(&mut self) -> Result<Option<Bytes>, SourceError> {
@@ -184,7 +184,7 @@ impl Source for Slow<'_> {
 #[test]
 fn a_body_may_outlast_turns_of_which_its_core_does_not_hear() {
     let setting = Setting { cores: 2, purge_pause: Some(SECOND), ..Setting::default() };
-    tell(3, setting, async |story: &Story| {
+    tell(3, setting, async |story: &ScriptedCluster| {
         story.pass(10 * SECOND).await;
         let (idle, key) = (story.shared.serving()[0].stores[1].clone(), Bytes::from_static(b"key"));
         let body = || Slow(story, Whole::new(vec![7; 20_000].into()));
@@ -252,7 +252,7 @@ fn a_drive_that_was_left_behind_stands_in_for_one_that_goes() {
     for (parts, loses_drive) in [(None, true), (Some(1), true), (Some(2), false)] {
         let tamper = Rc::new(LeftBehind { loses_drive, ..LeftBehind::default() });
         let setting = Setting { tamper: Some(tamper.clone()), ..Setting::default() };
-        tell(1, setting, async move |story: &Story| {
+        tell(1, setting, async move |story: &ScriptedCluster| {
             match parts {
                 Some(parts) => story.upload("key", parts, BYTES).await,
                 None => story.put("key", BYTES).await.expect("it is acknowledged"),

@@ -1,5 +1,4 @@
-//! One cluster over simulated drives in which nothing happens by chance: for stories of one fault each. There
-//! are no clients but who tells the story.
+//! A simulated cluster without random faults, for scripted scenarios. The test is its only client.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -19,10 +18,10 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 
 use super::clients::{Shared, Workload};
-use super::fleet::{self, Fleet, Spread};
+use super::drive_location::Place;
 use super::mailbox::{Tamper, Wire, Wires};
 use super::node::{self, Growth, Machine, SimStore};
-use super::place::Place;
+use super::processes::{self, Fleet, Spread};
 
 pub const BUCKET: &str = "bucket";
 /// All nodes serve within this.
@@ -68,7 +67,7 @@ impl Default for Setting {
     }
 }
 
-pub struct Story {
+pub struct ScriptedCluster {
     pub world: SimRuntime,
     pub machine: Machine,
     pub shared: Rc<Shared>,
@@ -78,7 +77,7 @@ pub struct Story {
 pub fn tell<T: 'static>(
     seed: u64,
     setting: Setting,
-    story: impl AsyncFnOnce(&Story) -> T + 'static,
+    story: impl AsyncFnOnce(&ScriptedCluster) -> T + 'static,
 ) -> T {
     let simulation = Simulation::new(seed);
     let world = simulation.group();
@@ -90,7 +89,7 @@ pub fn tell<T: 'static>(
         drives: vec![drives; sets],
         wire: Rc::new(RefCell::new(Wire::sound())),
         tamper: setting.tamper.clone(),
-        witness: shared.witness.clone(),
+        observer: shared.observer.clone(),
     });
     let fleet = wires.fleet.clone();
     let place = |set: usize, position: usize| {
@@ -118,7 +117,7 @@ pub fn tell<T: 'static>(
         upload_expiry: None,
         growth,
     };
-    let told = Story { world: world.clone(), machine, shared };
+    let told = ScriptedCluster { world: world.clone(), machine, shared };
     let ended = simulation.block_on(&world, async move {
         told.start(&told.machine.founded()).await;
         told.store().buckets().create(BUCKET).await.expect("a sound cluster makes buckets");
@@ -128,18 +127,18 @@ pub fn tell<T: 'static>(
     ended
 }
 
-impl Story {
+impl ScriptedCluster {
     /// Starts all nodes, and waits until they serve.
     pub async fn start(&self, machine: &Machine) {
         (0..machine.nodes())
-            .for_each(|node| fleet::launch(machine, &self.shared, &self.world, node));
-        fleet::all_serve(&self.shared, &self.world, START_MAX).await;
+            .for_each(|node| processes::launch(machine, &self.shared, &self.world, node));
+        processes::all_serve(&self.shared, &self.world, START_MAX).await;
     }
 
     /// All nodes end and start again, with the sets that are added.
     pub async fn restart(&self) {
         for node in 0..self.machine.nodes() {
-            fleet::kill(&self.machine, &self.shared, node, false);
+            processes::kill(&self.machine, &self.shared, node, false);
         }
         self.start(&self.machine).await;
     }

@@ -13,8 +13,8 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::sim::{Latency, SimDisk, SimRuntime, SimStorage};
 use basalt_engine::units::SetIndex;
 use basalt_store::Deletion;
-use basalt_tests::world::fleet;
-use basalt_tests::world::story::{BUCKET, Setting, Story, tell};
+use basalt_tests::world::processes;
+use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 use bytes::Bytes;
 use futures_util::future::join_all;
 
@@ -26,23 +26,23 @@ const PARTS: u32 = 10_000;
 type Drives = Vec<Option<Rc<Drive<SimRuntime, SimStorage>>>>;
 
 /// A node whose four drives stand on one core.
-fn with_node(test: impl AsyncFnOnce(&Story) + 'static) {
+fn with_node(test: impl AsyncFnOnce(&ScriptedCluster) + 'static) {
     let latency = Latency { slow_ppm: 0, ..Latency::default() };
     tell(7, Setting { drives: DRIVES, segments: 40, latency, ..Setting::default() }, test);
 }
 
 /// The drives that are in use, by position.
-fn drives(node: &Story) -> Drives {
+fn drives(node: &ScriptedCluster) -> Drives {
     let hosts = node.machine.wires.fleet.hosts(0).expect("it serves");
     hosts.values().map(|(_, host)| host.drive()).collect()
 }
 
-fn disk(node: &Story, position: usize) -> SimDisk {
+fn disk(node: &ScriptedCluster, position: usize) -> SimDisk {
     node.machine.places[0][position].disk().expect("it was formatted")
 }
 
 /// Bytes of shards on all drives.
-async fn payload_bytes(node: &Story) -> u64 {
+async fn payload_bytes(node: &ScriptedCluster) -> u64 {
     let mut bytes = 0;
     for drive in drives(node).into_iter().flatten() {
         match drive.handle(Request::Status).await {
@@ -69,7 +69,7 @@ fn a_core_that_is_late_fences_no_drive() {
         // Each second it has time for one step of what it does.
         let (works, stands) = (Duration::from_micros(50), SECOND);
         for _ in 0..100 {
-            fleet::pause(&node.machine, &node.world, 0, stands);
+            processes::pause(&node.machine, &node.world, 0, stands);
             node.pass(stands + works).await;
         }
         assert_eq!(stayed(&before, &drives(node)), [true; DRIVES]);

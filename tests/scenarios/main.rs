@@ -1,0 +1,18 @@
+//! Scripted scenarios in the simulator: their faults are written down, not drawn from a seed. They share one test
+//! binary to save build time.
+
+mod busy;
+mod corrupt_index;
+mod degraded;
+mod delayed;
+mod durability;
+mod generation_changes;
+mod many_versions;
+mod paused_nodes;
+mod purge;
+mod restarts;
+mod skipped_items;
+mod truncated;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
