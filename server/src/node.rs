@@ -359,15 +359,15 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
                 ..server.counts()
             })),
             CoreQuery::Traces { wanted, after, until } => {
-                CoreReport::Lines(server.trace_subscribers().tell(&wanted, after, until))
+                CoreReport::Lines(server.trace_subscribers().poll(&wanted, after, until))
             }
             CoreQuery::Events { awaited, after, until } => {
-                CoreReport::Lines(server.listeners().tell(awaited, after, until))
+                CoreReport::Lines(server.listeners().poll(awaited, after, until))
             }
             CoreQuery::Workers => CoreReport::Workers(runner.statuses()),
             CoreQuery::Pulse => CoreReport::Done,
-            CoreQuery::Background { wants_survey } => {
-                CoreReport::Background(Box::new(gauges.read(wants_survey)))
+            CoreQuery::Background { wants_scan } => {
+                CoreReport::Background(Box::new(gauges.read(wants_scan)))
             }
             CoreQuery::Freeze(is_frozen) => {
                 server.freeze(is_frozen);

@@ -64,12 +64,12 @@ pub struct AdminApi {
     pub replicator: Rc<Replicator>,
     pub sites: Rc<SiteReplicator>,
     pub directories: Rc<ldap::Client>,
-    pub errands: Rc<dyn Transport>,
+    pub transport: Rc<dyn Transport>,
     pub admin: NodeQueries,
-    pub look: PollNodes,
+    pub poll_nodes: PollNodes,
     /// The scheme and host of every webhook target, by name.
     pub endpoints: RefCell<BTreeMap<String, String>>,
-    pub census: UsageCache,
+    pub usage_cache: UsageCache,
     /// Held while a thread encrypts or decrypts the body of an admin call.
     pub key_derivation: Arc<Mutex<()>>,
 }
@@ -97,7 +97,7 @@ impl AdminApi {
         watch: &ConnectionWatchdog,
     ) -> Result<S3Response, S3Error> {
         let asked = AdminRoute::of(method.as_str(), uri.path());
-        // Clients learn from it which version to speak, before they can know that they may.
+        // Clients negotiate the version from this error, so it precedes authentication.
         if let AdminRoute::OtherVersion(version) = asked {
             let spoken = paths::VERSION;
             let text = format!("This server supports admin API version {spoken}, not {version:?}.");
@@ -116,12 +116,12 @@ impl AdminApi {
         if let Some(traced) = body.flight.traced() {
             traced.is_signed_by(Some(administrator.signer()));
         }
-        let form = let_in(&administrator, &asked, &target.query)?;
+        let form = authorize_body(&administrator, &asked, &target.query)?;
         let sent = AdminBody { headers, payload: administrator.payload.clone(), body, watch };
         let body = self.carried(form, sent, &administrator.secret).await?;
         if form != BodyFormat::Nothing {
             administrator = self.administrator(&signed).await?;
-            let_in(&administrator, &asked, &target.query)?;
+            authorize_body(&administrator, &asked, &target.query)?;
         }
         let (verdict, secret) =
             (|action, about| administrator.verdict(action, &about), &administrator.secret);
@@ -135,7 +135,7 @@ impl AdminApi {
                 asking.check(question.actions())?;
                 Ok(response::json((self.admin)(question).await?))
             }
-            AdminRoute::OfUnset(unset) => {
+            AdminRoute::Unsupported(unset) => {
                 asking.check(&[unset.action])?;
                 let told = unset.answer.map_err(|why| S3Error::new(Code::NotImplemented, why))?;
                 Ok(response::json(told.to_owned()))
@@ -148,7 +148,7 @@ impl AdminApi {
                     (false, false) => Err(AdminError::from(Reason::RebalanceNotStarted).into()),
                 }
             }
-            AdminRoute::ToLookOn(sight) => {
+            AdminRoute::Stream(sight) => {
                 asking.check(&[sight.action()])?;
                 let view = StreamView::parse(sight, &parameters(&target.query))?;
                 Ok(self.show(view, signed, sight.action()).await)
@@ -183,7 +183,7 @@ impl AdminApi {
                 asking.check(question.actions())?;
                 Ok(response::json((self.admin)(question).await?))
             }
-            AdminRoute::OfWalk => {
+            AdminRoute::HealSequence => {
                 let asked = heal::parse_heal_request(target, &body)?;
                 Ok(response::json((self.admin)(StatusQuery::Walk(asked)).await?))
             }
@@ -213,7 +213,7 @@ impl AdminApi {
             }
             AdminRoute::OfAccount => {
                 let mut account = self.account((&asking, secret), arrival.now_ms).await?;
-                account["Buckets"] = self.buckets_of(&mut administrator.asker).await?;
+                account["Buckets"] = self.buckets_of(&mut administrator.requester).await?;
                 Ok(response::json(account.to_string()))
             }
             AdminRoute::Unknown | AdminRoute::OtherVersion(_) => {
@@ -226,12 +226,7 @@ impl AdminApi {
         }
     }
 
-    pub fn administrators_refusal(
-        &self,
-        failure: &S3Error,
-        path: &str,
-        request_id: &str,
-    ) -> S3Response {
+    pub fn error_response(&self, failure: &S3Error, path: &str, request_id: &str) -> S3Response {
         let (code, message) = (failure.code.name(), &failure.message);
         tracing::debug!(path, request_id, code, %message);
         let mut answer = response::json(failure.json(path, request_id, &self.endpoint.host_id));
@@ -240,15 +235,16 @@ impl AdminApi {
     }
 }
 
-/// Decides about the calls that may have a body, which is not read before it is clear that they may be. Answers what
-/// comes with the call.
-fn let_in(
+/// Authorizes a call that may have a body, before the body is read. Returns the body's format.
+fn authorize_body(
     administrator: &Administrator,
     asked: &AdminRoute<'_>,
     query: &Query,
 ) -> Result<BodyFormat, AdminError> {
     administrator.asking(|asking| match asked {
-        AdminRoute::OfWalk => asking.check(&[Action::Heal]).map(|()| heal::heal_body_form(query)),
+        AdminRoute::HealSequence => {
+            asking.check(&[Action::Heal]).map(|()| heal::heal_body_form(query))
+        }
         AdminRoute::OfSettings(call) => {
             crate::calls::settings::Call::check(asking).map(|()| call.carries())
         }

@@ -11,20 +11,20 @@ use crate::metrics::gather::{CoreCollector, CoreQuery};
 
 #[derive(Clone)]
 pub struct FreezeControl {
-    gathering: CoreCollector,
+    collector: CoreCollector,
     nodes: Nodes,
     places: Rc<DeploymentInventory>,
 }
 
 impl FreezeControl {
-    pub fn new(gathering: CoreCollector, nodes: Nodes, places: Rc<DeploymentInventory>) -> Self {
-        Self { gathering, nodes, places }
+    pub fn new(collector: CoreCollector, nodes: Nodes, places: Rc<DeploymentInventory>) -> Self {
+        Self { collector, nodes, places }
     }
 
     /// Freezes or unfreezes this node.
     pub async fn set(self, is_frozen: bool) -> Result<(), String> {
         tracing::info!("S3 requests are {}", if is_frozen { "frozen" } else { "unfrozen" });
-        let known = self.gathering.ask_all(CoreQuery::Freeze(is_frozen)).await;
+        let known = self.collector.ask_all(CoreQuery::Freeze(is_frozen)).await;
         known.map(drop).ok_or_else(|| "not all of the node's cores responded".to_owned())
     }
 

@@ -1,4 +1,8 @@
 //! The admin API, health endpoints and metrics.
+//!
+//! [`api`] and [`monitoring`] serve HTTP requests. Below them, [`calls`] implements the calls that
+//! manage IAM, buckets and settings, [`status`] reports on the cluster, and [`metrics`] renders the
+//! Prometheus pages.
 
 pub mod api;
 pub mod calls;

@@ -41,7 +41,7 @@ type MetricSpec<T, V = u64> = (&'static str, &'static str, fn(&T) -> V);
 #[derive(Clone)]
 pub struct MetricPages {
     places: Rc<DeploymentInventory>,
-    gathering: CoreCollector,
+    collector: CoreCollector,
     listeners: [ConnectionBalancer; 2],
     memory_bytes: u64,
     /// Since when the node has a master key, if it has one.
@@ -51,13 +51,13 @@ pub struct MetricPages {
 impl MetricPages {
     pub fn new(
         places: Rc<DeploymentInventory>,
-        gathering: CoreCollector,
+        collector: CoreCollector,
         listeners: [ConnectionBalancer; 2],
         memory_bytes: u64,
         has_master_key: bool,
     ) -> Self {
-        let master_key = has_master_key.then(|| gathering.runtime().now());
-        Self { places, gathering, listeners, memory_bytes, master_key }
+        let master_key = has_master_key.then(|| collector.runtime().now());
+        Self { places, collector, listeners, memory_bytes, master_key }
     }
 
     /// Renders a metrics page. `used` is the bucket usage, if known.
@@ -68,7 +68,7 @@ impl MetricPages {
         used: Option<&[(Bucket, Usage)]>,
     ) -> LocalBoxFuture<'_, String> {
         Box::pin(async move {
-            let teller = NodeMetricsWriter {
+            let writer = NodeMetricsWriter {
                 places: &self.places,
                 server: self.places.endpoint(self.places.this),
             };
@@ -79,35 +79,35 @@ impl MetricPages {
                 MetricsPage::Cluster => {
                     let nodes = self.places.all_nodes();
                     let connected = nodes.filter(|node| overview.nodes.is_connected(*node)).count();
-                    overview.look(|sets| teller.cluster(sets, connected, &mut text));
+                    overview.look(|sets| writer.cluster(sets, connected, &mut text));
                     usage::cluster(used, &mut text);
                     let nodes: Vec<NodeIndex> = self.places.all_nodes().collect();
-                    overview.look(|sets| teller.drives(&nodes, sets, &mut text));
-                    self.node(&teller, true, &mut text).await;
-                    if let Some(counts) = self.gathering.sum().await {
+                    overview.look(|sets| writer.drives(&nodes, sets, &mut text));
+                    self.node(&writer, true, &mut text).await;
+                    if let Some(counts) = self.collector.sum().await {
                         replication::replication_of_cluster(
-                            teller.server,
+                            writer.server,
                             counts.replicated,
                             &mut text,
                         );
                     }
                     if let Some(since) = self.master_key {
-                        replication::master_key(teller.server, self.now().since(since), &mut text);
+                        replication::master_key(writer.server, self.now().since(since), &mut text);
                     }
                 }
                 MetricsPage::Node => {
-                    overview.look(|sets| teller.drives(&[self.places.this], sets, &mut text));
-                    self.node(&teller, false, &mut text).await;
+                    overview.look(|sets| writer.drives(&[self.places.this], sets, &mut text));
+                    self.node(&writer, false, &mut text).await;
                 }
                 MetricsPage::Bucket => {
-                    teller.buckets(self.gathering.sum().await.as_ref(), &mut text);
-                    usage::buckets(used, teller.server, &mut text);
-                    let background = self.gathering.background(true).await;
-                    if let Some(surveyed) = background.and_then(|all| all.surveyed) {
-                        surveyed.buckets(teller.server, self.now(), &mut text);
+                    writer.buckets(self.collector.sum().await.as_ref(), &mut text);
+                    usage::buckets(used, writer.server, &mut text);
+                    let background = self.collector.background(true).await;
+                    if let Some(scanned) = background.and_then(|all| all.scanned) {
+                        scanned.buckets(writer.server, self.now(), &mut text);
                     }
                 }
-                MetricsPage::Resource => teller.readings(&process::machine(), &mut text),
+                MetricsPage::Resource => writer.readings(&process::machine(), &mut text),
             }
             text.out
         })
@@ -115,33 +115,33 @@ impl MetricPages {
 
     /// The cycles of this node's usage scanner. Starts a scan if one is due.
     pub async fn cycles(self) -> Cycles {
-        let surveyed = self.gathering.background(true).await.and_then(|all| all.surveyed);
-        surveyed.unwrap_or_default().cycles
+        let scanned = self.collector.background(true).await.and_then(|all| all.scanned);
+        scanned.unwrap_or_default().cycles
     }
 
     /// The workers of this node; `None` if a core does not answer.
     pub(crate) async fn workers(&self) -> Option<Vec<WorkerStatus>> {
-        self.gathering.workers().await
+        self.collector.workers().await
     }
 
     /// What only this node knows.
-    async fn node(&self, teller: &NodeMetricsWriter<'_>, wants_survey: bool, text: &mut Text) {
-        teller.requests(self.gathering.sum().await.as_ref(), text);
-        teller.connections(&self.listeners, text);
-        teller.readings(&process::process(self.memory_bytes), text);
-        replication::replication_of_node(teller.server, text);
-        let Some(background) = self.gathering.background(wants_survey).await else { return };
-        teller.background(&background, self.now(), text);
+    async fn node(&self, writer: &NodeMetricsWriter<'_>, wants_scan: bool, text: &mut Text) {
+        writer.requests(self.collector.sum().await.as_ref(), text);
+        writer.connections(&self.listeners, text);
+        writer.readings(&process::process(self.memory_bytes), text);
+        replication::replication_of_node(writer.server, text);
+        let Some(background) = self.collector.background(wants_scan).await else { return };
+        writer.background(&background, self.now(), text);
         if let Some(all) = self.workers().await {
             workers::write_metrics(&self.places, &all, text);
         }
-        if let Some(surveyed) = &background.surveyed {
-            surveyed.cluster(teller.server, self.now(), text);
+        if let Some(scanned) = &background.scanned {
+            scanned.cluster(writer.server, self.now(), text);
         }
     }
 
     fn now(&self) -> Moment {
-        self.gathering.runtime().now()
+        self.collector.runtime().now()
     }
 }
 

@@ -99,7 +99,7 @@ impl Monitoring {
 
 /// Access rule and source of the metrics pages.
 pub struct Metrics {
-    /// To anybody; otherwise to the bearer of a token of somebody who may.
+    /// If false, a request needs the bearer token of a user who may read metrics.
     pub are_public: bool,
     /// Gathers one page, as Prometheus reads it.
     pub page: Box<dyn Fn(MetricsPage) -> LocalBoxFuture<'static, String>>,

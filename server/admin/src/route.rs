@@ -12,32 +12,32 @@ use crate::calls::unsupported::UnsupportedCall;
 use crate::calls::{buckets, iam, kms, providers, settings, targets, tiers};
 use crate::status::StatusQuery;
 
-/// What a request asks.
+/// The call that a request names.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum AdminRoute<'a> {
     Known(StatusQuery),
-    /// About something that there is none of.
-    OfUnset(UnsupportedCall),
-    /// To look at what happens, for as long as it does.
-    ToLookOn(StreamKind),
-    /// What the background is at, as often as the query says.
+    /// A call for a feature that this server lacks.
+    Unsupported(UnsupportedCall),
+    /// A stream of traces or log lines.
+    Stream(StreamKind),
+    /// Scanner progress, repeated as often as the query says.
     OfScanning,
     /// For degraded objects: the query says which page.
     OfDegraded,
     /// About one pool: the query says which.
     OfPool,
-    /// About keys that move to a new pool. That needs nobody who `starts` it: who asks for it is told how far it is.
+    /// Rebalancing starts automatically, so a request that `starts` it only receives its progress.
     OfRebalance {
         starts: bool,
     },
-    /// That something is done to the nodes: the query says what.
+    /// Restarts, stops or freezes the nodes, as the query says.
     OfService,
-    /// That versions are looked at: path, query and body say which, and how.
-    OfWalk,
+    /// A heal sequence, described by path, query and body.
+    HealSequence,
     OfSettings(settings::Call),
-    /// About what buckets are set to.
+    /// Bucket configuration.
     OfBuckets(buckets::Call),
-    /// About where buckets are replicated to.
+    /// Replication targets.
     OfTargets(targets::Call),
     OfSites(calls::Call),
     OfTiers(tiers::Call<'a>),
@@ -45,10 +45,10 @@ pub enum AdminRoute<'a> {
     /// About users, groups, policies or access keys.
     OfIdentities(iam::Call),
     OfMasterKeys(kms::Call),
-    /// What whoever asks may do itself: anybody may know that.
+    /// The caller's own permissions, which every user may read.
     OfAccount,
     Unknown,
-    /// Of a version that is not spoken here.
+    /// An unsupported API version.
     OtherVersion(&'a str),
 }
 
@@ -69,7 +69,7 @@ impl<'a> AdminRoute<'a> {
             ("GET", "storageinfo") => Self::Known(StatusQuery::StorageInfo),
             ("POST", "service") => Self::OfService,
             ("POST", "background-heal/status") => Self::Known(StatusQuery::Healing),
-            ("POST", operation) if operation.starts_with("heal/") => Self::OfWalk,
+            ("POST", operation) if operation.starts_with("heal/") => Self::HealSequence,
             ("GET", "degraded-objects") => Self::OfDegraded,
             ("GET", "workers") => Self::Known(StatusQuery::Workers),
             ("GET", "pools/list") => Self::Known(StatusQuery::Pools),
@@ -87,8 +87,8 @@ impl<'a> AdminRoute<'a> {
                 let of_identities = iam::Call::of(method, operation).map(Self::OfIdentities);
                 let of_buckets = buckets::Call::of(method, operation).map(Self::OfBuckets);
                 let of_providers = providers::Call::of(method, operation).map(Self::OfProviders);
-                let of_unset = UnsupportedCall::of(method, operation).map(Self::OfUnset);
-                let to_look_on = StreamKind::of(method, operation).map(Self::ToLookOn);
+                let unsupported = UnsupportedCall::of(method, operation).map(Self::Unsupported);
+                let stream = StreamKind::of(method, operation).map(Self::Stream);
                 let of_master_keys = kms::Call::of_older(method, operation).map(Self::OfMasterKeys);
                 let known = of_settings.or(of_identities).or(of_buckets).or(of_providers);
                 let known = known
@@ -96,7 +96,7 @@ impl<'a> AdminRoute<'a> {
                     .or(targets::Call::of(method, operation).map(Self::OfTargets))
                     .or(calls::Call::of(method, operation).map(Self::OfSites))
                     .or(tiers::Call::of(method, operation).map(Self::OfTiers));
-                known.or(to_look_on).or(of_unset).unwrap_or(Self::Unknown)
+                known.or(stream).or(unsupported).unwrap_or(Self::Unknown)
             }
         }
     }

@@ -99,7 +99,7 @@ pub struct ClusterStatus {
     ending: ShutdownHandle,
     freeze: FreezeControl,
     metrics: MetricPages,
-    census: UsageCache,
+    usage_cache: UsageCache,
 }
 
 impl ClusterStatus {
@@ -120,7 +120,7 @@ impl ClusterStatus {
             ending,
             freeze,
             metrics,
-            census: UsageCache::default(),
+            usage_cache: UsageCache::default(),
         }
     }
 
@@ -149,7 +149,7 @@ impl ClusterStatus {
                 Ok(self.overview.look(|sets| storage::message(places, sets)).to_string())
             }
             StatusQuery::DataUsageInfo => {
-                let known = self.census.take(&self.store).await;
+                let known = self.usage_cache.take(&self.store).await;
                 Ok(self.overview.look(|sets| usage::message(sets, &known)).to_string())
             }
             StatusQuery::Healing => {
@@ -211,7 +211,7 @@ impl ClusterStatus {
     async fn end(&self, restarts: bool, is_dry: bool) -> serde_json::Value {
         let Overview { nodes, places, .. } = &self.overview;
         let outcomes = stop_all_nodes((nodes, places), (restarts, is_dry), &self.ending).await;
-        self.told(if restarts { "restart" } else { "stop" }, is_dry, outcomes)
+        self.service_results(if restarts { "restart" } else { "stop" }, is_dry, outcomes)
     }
 
     async fn freeze(&self, is_frozen: bool, is_dry: bool) -> serde_json::Value {
@@ -219,11 +219,11 @@ impl ClusterStatus {
             true => Vec::new(),
             false => self.freeze.clone().set_all(is_frozen).await,
         };
-        self.told(if is_frozen { "freeze" } else { "unfreeze" }, is_dry, outcomes)
+        self.service_results(if is_frozen { "freeze" } else { "unfreeze" }, is_dry, outcomes)
     }
 
     /// What was done to each node, where that is known already.
-    fn told(&self, action: &str, is_dry: bool, outcomes: Outcomes) -> serde_json::Value {
+    fn service_results(&self, action: &str, is_dry: bool, outcomes: Outcomes) -> serde_json::Value {
         let outcomes = outcomes.into_iter().chain(std::iter::repeat(Ok(())));
         let results = self.overview.places.nodes.iter().zip(outcomes);
         let results = results.map(|(node, outcome)| match outcome {

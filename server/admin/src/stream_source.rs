@@ -12,33 +12,33 @@ use futures_util::future::{LocalBoxFuture, join_all};
 
 use crate::metrics::gather::{CoreCollector, CoreQuery};
 
-/// What a node tells at once. More than that is what happened too long ago.
+/// The largest batch of one node. Older entries beyond it are dropped.
 const BYTES_MAX: usize = 4 << 20;
 
 #[derive(Clone)]
 pub struct ActivityFeed {
-    gathering: CoreCollector,
+    collector: CoreCollector,
     deployment: DeploymentId,
     places: Rc<DeploymentInventory>,
 }
 
 impl ActivityFeed {
     pub fn new(
-        gathering: CoreCollector,
+        collector: CoreCollector,
         deployment: DeploymentId,
         places: Rc<DeploymentInventory>,
     ) -> Self {
-        Self { gathering, deployment, places }
+        Self { collector, deployment, places }
     }
 
     /// This node's entries for `topic` after `after`.
-    pub async fn tell(self, topic: Topic, after: u64) -> StreamBatch {
-        let until = self.gathering.runtime().now();
-        let of_cores = async |question| match self.gathering.lines(question).await {
+    pub async fn poll(self, topic: Topic, after: u64) -> StreamBatch {
+        let until = self.collector.runtime().now();
+        let of_cores = async |question| match self.collector.lines(question).await {
             Some(lines) => StreamBatch { until: until.0, lines },
             None => StreamBatch { until: after, lines: String::new() },
         };
-        let mut told = match topic {
+        let mut batch = match topic {
             Topic::Log => {
                 let node = self.places.endpoint(self.places.this);
                 logging::since(after, self.deployment, node)
@@ -50,11 +50,11 @@ impl ActivityFeed {
                 of_cores(CoreQuery::Events { awaited, after: Moment(after), until }).await
             }
         };
-        if let Some(excess) = told.lines.len().checked_sub(BYTES_MAX) {
-            let end = told.lines.as_bytes()[excess..].iter().position(|byte| *byte == b'\n');
-            told.lines.drain(..end.map_or(told.lines.len(), |end| excess + end + 1));
+        if let Some(excess) = batch.lines.len().checked_sub(BYTES_MAX) {
+            let end = batch.lines.as_bytes()[excess..].iter().position(|byte| *byte == b'\n');
+            batch.lines.drain(..end.map_or(batch.lines.len(), |end| excess + end + 1));
         }
-        told
+        batch
     }
 
     /// Every node's entries after its position in `seen`. A node that does not respond delivers
@@ -67,14 +67,14 @@ impl ActivityFeed {
     ) -> LocalBoxFuture<'static, Vec<StreamBatch>> {
         Box::pin(async move {
             let asked = self.places.all_nodes().enumerate().map(|(index, node)| {
-                let (witness, nodes) = (self.clone(), nodes.clone());
+                let (feed, nodes) = (self.clone(), nodes.clone());
                 let after = seen.get(index).copied().unwrap_or_default();
                 async move {
-                    if node == witness.places.this {
-                        return witness.tell(topic, after).await;
+                    if node == feed.places.this {
+                        return feed.poll(topic, after).await;
                     }
-                    let told = nodes.told_by(node, topic, after).await;
-                    told.unwrap_or_else(|| StreamBatch { until: after, lines: String::new() })
+                    let batch = nodes.told_by(node, topic, after).await;
+                    batch.unwrap_or_else(|| StreamBatch { until: after, lines: String::new() })
                 }
             });
             join_all(asked).await

@@ -22,7 +22,7 @@ pub struct Setting {
     /// As `mc` shows it where it was not set.
     pub usual: &'static str,
     pub effect: Effect,
-    /// It is kept sealed, and told to nobody but in an export.
+    /// The value is stored encrypted and appears only in exports.
     pub is_secret: bool,
     pub form: ValueFormat,
     pub description: &'static str,
@@ -48,7 +48,7 @@ const fn idle(key: &'static str, usual: &'static str, description: &'static str)
     Setting { key, usual, effect: Effect::Nothing, is_secret: false, form: Text, description }
 }
 
-const fn told(key: &'static str, usual: &'static str) -> Setting {
+const fn display_only(key: &'static str, usual: &'static str) -> Setting {
     idle(key, usual, "the value is only stored and displayed")
 }
 
@@ -70,7 +70,7 @@ const fn fixed(key: &'static str, usual: &'static str) -> Setting {
 }
 
 /// A setting of every subsystem, shown only where it is set.
-pub const COMMENT: Setting = told("comment", "");
+pub const COMMENT: Setting = display_only("comment", "");
 
 /// Subsystems that can be there several times, as targets with names of their own.
 const WITH_TARGETS: [&str; 4] =
@@ -97,7 +97,7 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
         name: "site",
         description: "name and region of the deployment",
         settings: &[
-            told("name", "").of(Name),
+            display_only("name", "").of(Name),
             here(
                 "region",
                 "",
@@ -252,11 +252,11 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
                 "on builds the callback URL from the host that the browser requested",
             ),
             here("scopes", "", "scopes requested in browser sign-in, such as openid,profile,email"),
-            told("vendor", ""),
-            told("keycloak_realm", ""),
-            told("keycloak_admin_url", ""),
-            told("user_readable_claim", ""),
-            told("user_id_claim", ""),
+            display_only("vendor", ""),
+            display_only("keycloak_realm", ""),
+            display_only("keycloak_admin_url", ""),
+            display_only("user_readable_claim", ""),
+            display_only("user_id_claim", ""),
         ],
     },
     Subsystem {
@@ -276,7 +276,7 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
                 "",
                 "filter that finds a user by login name, such as (uid=%s)",
             ),
-            told("user_dn_attributes", ""),
+            display_only("user_dn_attributes", ""),
             here(
                 "group_search_filter",
                 "",

@@ -74,7 +74,7 @@ pub const VARIABLES: &[(&str, &str)] = &[
     ("LOG", "Log level (error, warn, info, debug, trace) or a filter by module"),
 ];
 
-/// Variables that unit files and images set and that have nothing to tell a server: no warning.
+/// Variables that unit files and images set for their own use. They cause no warning.
 const OF_THE_LAUNCHER: [&str; 4] = ["OPTS", "UPDATE", "CI_CD", "OPERATOR_VERSION"];
 
 /// A value and the variable that gave it, for messages.

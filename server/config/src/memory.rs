@@ -11,7 +11,7 @@ use crate::environment::{Environment, Variable};
 use crate::error::CommandError;
 use crate::topology::capacity;
 
-/// Share of the machine's memory that a node takes, where nobody says how much that is.
+/// The default share of the machine's memory that a node uses.
 const NODE_OF_MEMORY: u64 = 2;
 
 /// What the process takes whatever it does: its code, stacks, what the allocator keeps.

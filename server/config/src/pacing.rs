@@ -68,7 +68,7 @@ pub fn upload_expiry(environment: &Environment) -> Result<UploadExpiry, CommandE
     })
 }
 
-/// Between two looks of somebody who rests at the setting that says how long.
+/// How often a sleeping task checks the setting that determines its sleep.
 const SETTING_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Sleeps for `left`, or until the setting that gave this duration `has_changed`.

@@ -127,7 +127,7 @@ impl Stored {
     }
 
     /// Re-encrypts the secrets that use an older key and returns their number.
-    pub fn seal_anew(&mut self, keys: &impl SecretCipher) -> usize {
+    pub fn reencrypt(&mut self, keys: &impl SecretCipher) -> usize {
         let mut count = 0;
         self.each(|name, value| {
             if let Value::Sealed { sealed } = value

@@ -173,15 +173,17 @@ impl ConsoleRequest {
             ("POST", "provider") => return self.send_to_provider(&page).await,
             _ => {}
         }
-        let Some(visitor) = self.visitor(&page).await? else { return Ok(reply::no_session()) };
+        let Some(console_user) = self.console_user(&page).await? else {
+            return Ok(reply::no_session());
+        };
         match asked {
             ("GET" | "HEAD" | "PUT" | "POST" | "DELETE", "relay") => {
-                self.relay(&visitor, body).await
+                self.relay(&console_user, body).await
             }
-            ("POST", "archive") => self.archive(visitor, body).await,
-            ("POST", "link") => self.link(&visitor),
+            ("POST", "archive") => self.archive(console_user, body).await,
+            ("POST", "link") => self.link(&console_user),
             ("POST", "check") => self.check_policy(body).await,
-            ("GET", "figures") => self.figures(&visitor).await,
+            ("GET", "figures") => self.figures(&console_user).await,
             _ => Err(S3Error::not_implemented(&format!("The console API call {call:.32}"))),
         }
     }
@@ -211,8 +213,9 @@ impl ConsoleRequest {
         })
     }
 
-    /// It stands in a header, which no other origin can have sent. Where a browser fetches by itself (images, downloads)
-    /// its hash stands in the address, and is good for reading from buckets only.
+    /// The token is in a header, which no other origin can send. For requests that the browser
+    /// makes itself (images, downloads), its hash is in the URL and permits only reading from
+    /// buckets.
     fn page_token(&self, asked: (&str, &str)) -> Result<PageToken, S3Error> {
         let only_reads = match asked {
             ("GET", "relay") => self.query.get("to").is_some_and(|to| !to.starts_with("/minio/")),
@@ -231,9 +234,9 @@ impl ConsoleRequest {
         })
     }
 
-    fn link(&self, visitor: &ConsoleUser) -> Result<Reply, S3Error> {
+    fn link(&self, console_user: &ConsoleUser) -> Result<Reply, S3Error> {
         let (uri, seconds) = (self.relayed_uri()?, self.number("seconds")?);
-        let (url, ends_ms) = visitor.link(&self.url_of_s3()?, &uri, seconds, &self.server)?;
+        let (url, ends_ms) = console_user.link(&self.url_of_s3()?, &uri, seconds, &self.server)?;
         Ok(reply::json(&json!({ "url": url, "endsMs": ends_ms })))
     }
 
@@ -246,9 +249,9 @@ impl ConsoleRequest {
         ))
     }
 
-    /// Metrics and their past, for whoever may read metrics.
-    async fn figures(&self, visitor: &ConsoleUser) -> Result<Reply, S3Error> {
-        if !self.standing(visitor).await?.actions.contains(&Action::Prometheus) {
+    /// Current metrics and their history. Requires permission to read metrics.
+    async fn figures(&self, console_user: &ConsoleUser) -> Result<Reply, S3Error> {
+        if !self.admin_permissions(console_user).await?.actions.contains(&Action::Prometheus) {
             return Err(S3Error::new(
                 Code::AccessDenied,
                 "Viewing metrics requires the admin:Prometheus permission.",

@@ -113,7 +113,7 @@ impl ConsoleEndpoint {
     }
 }
 
-/// The way to the `other` socket of this machine, for whoever has reached the one on `own` by the name `host`.
+/// The URL of this machine's `other` socket, for a client that reached the one on `own` as `host`.
 fn beside(scheme: &str, (host, own): (&Authority, IpAddr), other: SocketAddr) -> String {
     match other.ip().is_unspecified() || other.ip() == own {
         true => format!("{scheme}://{}:{}", host.host(), other.port()),

@@ -77,10 +77,10 @@ struct Inner {
     replicator: Rc<Replicator>,
     spool: Spool,
 
-    patience: ConnectionTimeouts,
+    timeouts: ConnectionTimeouts,
     request_memory: memory::RequestMemory,
     origins: RefCell<Origins>,
-    tally: Rc<stats::RequestCounters>,
+    counters: Rc<stats::RequestCounters>,
     trace_subscribers: Rc<TraceSubscribers>,
     audits: Rc<Webhooks>,
     reports: Rc<Webhooks>,
@@ -165,7 +165,7 @@ impl Server {
             endpoints: self.inner.administration.endpoints.borrow().clone(),
             replicated: self.inner.replicator.replicated.get(),
             windows: self.store().payload_io().windows(),
-            ..self.inner.tally.counts()
+            ..self.inner.counters.counts()
         }
     }
 
@@ -183,20 +183,20 @@ impl Server {
     }
 
     /// Applies changed settings.
-    pub fn adjust(&self, adjustable: &DynamicConfig) {
-        self.inner.auth.gate.set_region(adjustable.region.as_deref());
-        self.inner.origins.replace(adjustable.origins.clone());
-        self.inner.limit.requests_max.set(adjustable.requests_max);
+    pub fn adjust(&self, dynamic: &DynamicConfig) {
+        self.inner.auth.authenticator.set_region(dynamic.region.as_deref());
+        self.inner.origins.replace(dynamic.origins.clone());
+        self.inner.limit.requests_max.set(dynamic.requests_max);
         let (audits, deployment) =
             (Rc::clone(&self.inner.audits), self.store().sets().deployment());
-        audits.aim(&adjustable.audits);
-        let audit: Option<Audit> = match audits.are_there() {
+        audits.set_targets(&dynamic.audits);
+        let audit: Option<Audit> = match audits.is_active() {
             true => Some(Rc::new(move |trace| audits.send(&trace.entry(deployment)))),
             false => None,
         };
         self.inner.trace_subscribers.audit(audit);
-        self.inner.events.targets.aim(&adjustable.events);
-        let targets = adjustable.audits.iter().chain(&adjustable.reports).chain(&adjustable.events);
+        self.inner.events.targets.set_targets(&dynamic.events);
+        let targets = dynamic.audits.iter().chain(&dynamic.reports).chain(&dynamic.events);
         self.inner
             .administration
             .endpoints

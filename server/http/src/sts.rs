@@ -88,7 +88,7 @@ impl TokenService {
         let signer = async || {
             let claimant = self.auth.claimant(&head).await?;
             let head = AuthHead { claimant: claimant.as_ref(), ..head };
-            self.auth.gate.owner_of_token(&head, arrival.now_ms)
+            self.auth.authenticator.owner_of_token(&head, arrival.now_ms)
         };
         let (owner, payload) = signer().await?;
         watch.authenticated(&owner.name);
@@ -175,7 +175,7 @@ impl<'a> CredentialOptions<'a> {
     }
 }
 
-/// The answer to who gets credentials; `more` stands before them.
+/// The response that carries credentials; `more` precedes them.
 fn document(
     root: &'static str,
     result: &str,

@@ -10,7 +10,7 @@ use crate::providers::FederatedUser;
 pub struct AdminCaller<'a> {
     /// What signed the request.
     pub access_key: &'a str,
-    /// Whose that is: a user's name, a guest's or root's.
+    /// The key's owner: a stored user, a federated user or root.
     pub user: &'a str,
     /// Where a provider knows the user, not the store.
     pub guest: Option<&'a FederatedUser>,

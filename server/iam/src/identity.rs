@@ -37,9 +37,9 @@ pub use sites::{Address, EncryptedSiteEntry, Membership, Site};
 pub use subject::{Rights, Subject};
 pub use temporary::{Holder, SESSION_TOKEN_BYTES_MAX, TemporaryCredentials};
 
-/// Longer ones are nobody's: no record could have them for its name.
+/// No record can have a longer name.
 const NAME_BYTES_MAX: usize = 1000;
-/// Changes of one value that lose a race begin anew so many times.
+/// Attempts of an update that conflicts with concurrent ones.
 const RACES_MAX: usize = 16;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -62,7 +62,7 @@ pub type Result<T> = std::result::Result<T, Error>;
 /// Why an update was not applied.
 #[derive(Debug, PartialEq, Eq)]
 pub enum IdentityUpdateError<E> {
-    /// Whoever wanted the change does not want it any more, having seen what is there.
+    /// The caller rejected the change after seeing the current record.
     Refused(E),
     Failed(Error),
 }
@@ -145,7 +145,7 @@ impl Identities {
     /// are not decoded, which keeps large lists cheap.
     pub async fn list_with<T: IamRecord>(&self, texts: &[&str]) -> Result<Vec<(String, T)>> {
         let written = |text: &&str| serde_json::to_vec(text).expect("a text");
-        // What is root's may stand under a name that it had before.
+        // Root's records may be stored under an earlier name of root.
         let of_root = texts.contains(&self.root()).then_some(&records::OF_ROOT);
         let texts: Vec<Vec<u8>> = texts.iter().chain(of_root).map(written).collect();
         let holds = |bytes: &Bytes, text: &Vec<u8>| bytes.windows(text.len()).any(|at| at == text);

@@ -73,7 +73,7 @@ pub enum Error {
     Expired,
     #[error("{0}")]
     Refused(String),
-    /// For the log: a stranger is not told where the provider is.
+    /// For the log only: unauthenticated clients must not learn the provider's address.
     #[error("{0}")]
     Unanswered(String),
 }

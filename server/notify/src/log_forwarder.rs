@@ -33,7 +33,7 @@ impl LogForwarder {
         Self(webhooks)
     }
 
-    pub fn aim(&self, targets: &[Target]) {
-        self.0.aim(targets);
+    pub fn set_targets(&self, targets: &[Target]) {
+        self.0.set_targets(targets);
     }
 }

@@ -23,8 +23,8 @@ pub fn start(json: bool, filter: Option<Variable<'_>>) -> Result<(), CommandErro
         (Err(error), Some(filter)) => (default_filter(), Err(unclear(filter, &error.to_string()))),
         _ => (default_filter(), Ok(())),
     };
-    // A line that cannot be written is lost. Told of on standard error, it would panic: that is what
-    // cannot be written to.
+    // A line that cannot be written is dropped. Reporting that on standard error, which has just
+    // failed, would panic.
     let lines = fmt::layer().with_writer(io::stderr).log_internal_errors(false);
     let lines = if json {
         lines.json().flatten_event(true).boxed()

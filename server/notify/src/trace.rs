@@ -18,7 +18,7 @@ use http::{Method, Version};
 pub use api_names::name_of_call;
 pub use subscribers::{Audit, TraceSubscribers};
 
-/// What is told where a client left before it was answered: 499, as proxies have it.
+/// The status of a request whose client disconnected before the response, as in proxies.
 const STATUS_OF_THE_LEFT: u16 = 499;
 
 #[derive(Clone, Debug)]
@@ -70,7 +70,7 @@ pub enum Service {
     Metrics,
 }
 
-/// Who signed a request.
+/// The signer of a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Signer {
     pub access_key: String,

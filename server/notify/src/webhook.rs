@@ -70,61 +70,61 @@ impl DeliveryStats {
 pub struct Webhooks {
     runtime: RuntimeHandle,
     transport: Rc<dyn Transport>,
-    errands: OutboundClient,
+    transport: OutboundClient,
     part: CoreShare,
     /// By name.
-    couriers: RefCell<BTreeMap<String, DeliveryQueue>>,
+    workers: RefCell<BTreeMap<String, DeliveryQueue>>,
 }
 
 impl Webhooks {
     pub fn new(runtime: RuntimeHandle, transport: Rc<dyn Transport>, part: CoreShare) -> Self {
-        let errands = basalt_transport::outbound::client(&runtime, &transport, Service::Webhook);
-        Self { runtime, transport, errands, part, couriers: RefCell::default() }
+        let transport = basalt_transport::outbound::client(&runtime, &transport, Service::Webhook);
+        Self { runtime, transport, transport, part, workers: RefCell::default() }
     }
 
     /// Replaces the list of targets. Queued entries of a remaining target go to its new endpoint.
-    pub fn aim(&self, targets: &[Target]) {
-        let mut former = self.couriers.take();
-        let couriers = targets.iter().map(|target| {
-            let courier = match former.remove(&target.name) {
-                Some(courier) if courier.can_retarget(target) => courier,
-                _ => DeliveryQueue::new(&self.runtime, &self.errands, &self.part, target),
+    pub fn set_targets(&self, targets: &[Target]) {
+        let mut former = self.workers.take();
+        let workers = targets.iter().map(|target| {
+            let worker = match former.remove(&target.name) {
+                Some(worker) if worker.can_retarget(target) => worker,
+                _ => DeliveryQueue::new(&self.runtime, &self.transport, &self.part, target),
             };
-            courier.turn_to(target);
-            (target.name.clone(), courier)
+            worker.retarget(target);
+            (target.name.clone(), worker)
         });
-        self.couriers.replace(couriers.collect());
+        self.workers.replace(workers.collect());
     }
 
-    pub fn are_there(&self) -> bool {
-        !self.couriers.borrow().is_empty()
+    pub fn is_active(&self) -> bool {
+        !self.workers.borrow().is_empty()
     }
 
     /// Queues a single-line document for every target.
     pub fn send(&self, document: &Bytes) {
-        self.couriers.borrow().values().for_each(|courier| courier.send(document.clone()));
+        self.workers.borrow().values().for_each(|worker| worker.send(document.clone()));
     }
 
     pub fn have(&self, target: &str) -> bool {
-        self.couriers.borrow().contains_key(target)
+        self.workers.borrow().contains_key(target)
     }
 
     /// Queues a document for one target, if it exists.
     pub fn send_to(&self, target: &str, document: Bytes) {
-        if let Some(courier) = self.couriers.borrow().get(target) {
-            courier.send(document);
+        if let Some(worker) = self.workers.borrow().get(target) {
+            worker.send(document);
         }
     }
 
     pub fn sent(&self) -> BTreeMap<String, DeliveryStats> {
-        let couriers = self.couriers.borrow();
-        couriers.iter().map(|(name, courier)| (name.clone(), courier.sent())).collect()
+        let workers = self.workers.borrow();
+        workers.iter().map(|(name, worker)| (name.clone(), worker.sent())).collect()
     }
 
     /// Waits until an exit would lose no entry, or until a timeout.
     pub async fn settle(&self) {
         let deadline = self.runtime.now().plus(FAREWELL);
-        let is_settled = || self.couriers.borrow().values().all(DeliveryQueue::is_settled);
+        let is_settled = || self.workers.borrow().values().all(DeliveryQueue::is_settled);
         while !is_settled() && self.runtime.now() < deadline {
             self.runtime.sleep(FAREWELL_LOOK).await;
         }

@@ -65,12 +65,12 @@ impl S3Api {
             claimant: None,
         };
         if auth::is_form(&head) {
-            body.flight.asks(FORM, target.bucket.as_deref());
+            body.flight.set_operation(FORM, target.bucket.as_deref());
             return self.objects.post_object(target, &headers, (id, arrival), body, watch).await;
         }
         let claimant = self.auth.claimant(&head).await?;
         head.claimant = claimant.as_ref();
-        let mut authenticated = self.auth.gate.authenticate(&head, arrival.now_ms)?;
+        let mut authenticated = self.auth.authenticator.authenticate(&head, arrival.now_ms)?;
         let is_anonymous = authenticated.is_anonymous();
         if !is_anonymous {
             watch.authenticated(authenticated.user().unwrap_or(self.auth.identities.root()));
@@ -82,26 +82,26 @@ impl S3Api {
         let listener = SignedListenRequest::of(&head, arrival);
         let mut request = Request::new(method, target, headers, hoisted)?;
         request.is_anonymous = is_anonymous;
-        body.flight.asks(request.operation.name(), request.target.bucket.as_deref());
+        body.flight.set_operation(request.operation.name(), request.target.bucket.as_deref());
         body.flight.hold_throttle_permit(self.limit.admit(is_anonymous && !body.ended)?);
         let needs = RequiredPermissions::of(&request)?;
-        let mut occasion = EventContext::new(id, authenticated.identity(), arrival.peer);
+        let mut event_context = EventContext::new(id, authenticated.identity(), arrival.peer);
         let mut admitted = self.auth.admit(authenticated, &request, arrival).await?;
         if matches!(
             request.operation,
             Operation::PutPart | Operation::CopyPart | Operation::CompleteUpload
         ) {
             Box::pin(self.auth.apply_upload_attributes(
-                &mut admitted.asker,
+                &mut admitted.requester,
                 &request,
                 arrival.now_ms,
             ))
             .await?;
         }
         if self.events.needs_rules(&request) {
-            self.events.load_notification_rules(&mut occasion, request.bucket()).await?;
+            self.events.load_notification_rules(&mut event_context, request.bucket()).await?;
         }
-        request.occasion = occasion;
+        request.event_context = event_context;
         let RequiredPermissions::Known(needs) = needs else {
             return self.decide_and_perform(&request, admitted, body, watch).await;
         };
@@ -117,12 +117,12 @@ impl S3Api {
             self.auth.check_acl(request.bucket(), &request.headers).await?;
         }
         watch.reserve(list_objects::memory_bytes(&request)).await?;
-        let asker = authorized.asker();
+        let requester = authorized.requester();
         let outcome = self.perform(&request, authorized, body, watch).await;
-        auth::hide_absence(&asker, &needs, outcome)
+        auth::hide_absence(&requester, &needs, outcome)
     }
 
-    /// Of those operations that are decided about by what their bodies, or the store, hold.
+    /// Handles the operations whose authorization depends on their body or on stored state.
     async fn decide_and_perform(
         &self,
         request: &Request,
@@ -143,9 +143,9 @@ impl S3Api {
             }
             Operation::PutTarball => self.objects.put_tarball(request, admitted, body, watch).await,
             Operation::PutRetention | Operation::PutLegalHold => {
-                admitted.asker.require_any_policy()?;
+                admitted.requester.require_any_policy()?;
                 let document = document(request, admitted.payload, body, watch).await?;
-                Box::pin(self.objects.put_protection(request, admitted.asker, &document)).await
+                Box::pin(self.objects.put_protection(request, admitted.requester, &document)).await
             }
             other => unreachable!("{other:?} is decided about by its head"),
         }
@@ -159,7 +159,7 @@ impl S3Api {
         watch: &ConnectionWatchdog,
     ) -> Result<S3Response, S3Error> {
         let is_received = replication::is_replication(&request.headers);
-        if is_received && authorized.asker().is_site() {
+        if is_received && authorized.requester().is_site() {
             Box::pin(self.replication.require_rules_for_sites(request.bucket())).await?;
         }
         match request.operation {

@@ -469,9 +469,9 @@ impl Authenticator {
     }
 }
 
-/// Whoever signs nothing may state a hash of the body, but no chunks can be signed.
+/// An anonymous request may state a hash of its body, but cannot have signed chunks.
 fn anonymous(head: &AuthHead<'_>) -> Result<Authenticated, S3Error> {
-    // What stands below the reserved name and is open to anybody was answered before.
+    // The public endpoints under the reserved name were handled before authentication.
     if head.target.bucket.as_deref() == Some(HEALTH_BUCKET) {
         return Err(denied("The request is not signed."));
     }
@@ -535,7 +535,7 @@ fn timestamp(headers: &HeaderMap) -> Result<Cow<'_, str>, S3Error> {
     common.map(|ms| Cow::Owned(date::compact(ms))).ok_or_else(|| denied(NO_DATE))
 }
 
-/// What a server in front may have put there is not told, but for the name of a scheme.
+/// Echoes only the scheme's name: a proxy may have put a secret into the header.
 fn unknown_kind(authorization: &str) -> S3Error {
     let name = "Authorization";
     match authorization.split_once(' ') {

@@ -1,4 +1,5 @@
-//! Handles requests to create, inspect, list and delete buckets.
+//! The handlers of operations on buckets. This module creates, inspects, lists and deletes buckets.
+//! Its children list their contents and handle their configuration.
 
 mod configuration;
 mod defaults;
@@ -41,7 +42,7 @@ use crate::xml;
 use replication::config::ReplicationConfig;
 use tagging::{BUCKET_TAGS, encode_bucket_tags};
 
-/// ListBuckets tells at most so many at once.
+/// The largest page of ListBuckets.
 const BUCKETS_MAX: u64 = 10_000;
 /// The setting of a bucket that holds the region that its creator named.
 const CREATED_IN: &str = "created-in";
@@ -62,9 +63,9 @@ impl BucketApi {
         request: &Request,
         admitted: PendingAuthorization,
     ) -> Result<S3Response, S3Error> {
-        let mut asker = admitted.asker;
-        if asker.is_anonymous() {
-            return Err(asker.refusal("Anonymous users cannot list buckets.".to_owned()));
+        let mut requester = admitted.requester;
+        if requester.is_anonymous() {
+            return Err(requester.refusal("Anonymous users cannot list buckets.".to_owned()));
         }
         let limit = match request.target.query.filled("max-buckets") {
             None => BUCKETS_MAX,
@@ -86,10 +87,11 @@ impl BucketApi {
         buckets.sort_by(|one, other| one.name.cmp(&other.name));
         let limit = usize::try_from(limit).expect("small");
         let all = RequiredPermission::of_service(Action::ListAllMyBuckets);
-        if let Err(refusal) = self.auth.check(&asker, &all).await {
-            buckets = self.visible(&mut asker, buckets, limit).await?;
+        if let Err(refusal) = self.auth.check(&requester, &all).await {
+            buckets = self.visible(&mut requester, buckets, limit).await?;
             // Users of a file have always been shown an empty list.
-            let is_declared = asker.user().is_some_and(|user| self.auth.gate.is_reserved(user));
+            let is_declared =
+                requester.user().is_some_and(|user| self.auth.authenticator.is_reserved(user));
             let is_of_all = prefix.is_empty() && after.is_empty() && region.is_none();
             if buckets.is_empty() && is_of_all && !is_declared {
                 return Err(refusal);
@@ -98,17 +100,17 @@ impl BucketApi {
         Ok(response::xml(bucket_list(&buckets, limit, prefix)))
     }
 
-    /// The first of `buckets` that somebody may list or locate: `limit` of them, and one more where
-    /// there is one.
+    /// The first `limit` of `buckets` that the caller may list or locate, and one more if there is
+    /// one.
     async fn visible(
         &self,
-        asker: &mut Requester,
+        requester: &mut Requester,
         buckets: Vec<Bucket>,
         limit: usize,
     ) -> Result<Vec<Bucket>, S3Error> {
         let mut visible = Vec::new();
         for bucket in buckets {
-            if self.auth.may_see(asker, &bucket.name).await? {
+            if self.auth.may_see(requester, &bucket.name).await? {
                 visible.push(bucket);
             }
             if visible.len() > limit {
@@ -125,8 +127,8 @@ impl BucketApi {
         body: &mut B,
         watch: &ConnectionWatchdog,
     ) -> Result<S3Response, S3Error> {
-        let PendingAuthorization { mut asker, payload } = admitted;
-        asker.require_any_policy()?;
+        let PendingAuthorization { mut requester, payload } = admitted;
+        requester.require_any_policy()?;
         let lock = protocol::lock::of_new_bucket(&request.headers)?;
         let ownership = request.header("x-amz-object-ownership").map(|name| {
             Ownership::of_name(name).ok_or_else(|| {
@@ -139,21 +141,23 @@ impl BucketApi {
             CreateBucketConfiguration::parse(&document(request, payload, body, watch).await?)?;
         let name = request.bucket();
         if let Some(location) = &location {
-            asker.set_location(location);
+            requester.set_location(location);
         }
-        self.auth.check(&asker, &RequiredPermission::of_bucket(Action::CreateBucket, name)).await?;
+        self.auth
+            .check(&requester, &RequiredPermission::of_bucket(Action::CreateBucket, name))
+            .await?;
         if ownership.is_some() {
             let need = RequiredPermission::of_bucket(Action::PutBucketOwnershipControls, name);
-            self.auth.check(&asker, &need).await?;
+            self.auth.check(&requester, &need).await?;
         }
         if !tags.is_empty() {
             self.auth
-                .check(&asker, &RequiredPermission::of_bucket(Action::PutBucketTagging, name))
+                .check(&requester, &RequiredPermission::of_bucket(Action::PutBucketTagging, name))
                 .await?;
         }
         if lock.is_some() {
             for action in [Action::PutBucketObjectLockConfiguration, Action::PutBucketVersioning] {
-                self.auth.check(&asker, &RequiredPermission::of_bucket(action, name)).await?;
+                self.auth.check(&requester, &RequiredPermission::of_bucket(action, name)).await?;
             }
         }
         self.check_location(location.as_deref())?;
@@ -162,9 +166,9 @@ impl BucketApi {
         }
         let is_site = self.replication.is_site().await?;
         if let Err(error) = self.store.buckets().create_with(name, lock).await {
-            // To whom a bucket is nothing, it is somebody else's.
+            // To a caller without access, the bucket belongs to another owner.
             let is_others =
-                error == Error::BucketExists && !self.auth.may_see(&mut asker, name).await?;
+                error == Error::BucketExists && !self.auth.may_see(&mut requester, name).await?;
             return Err(if is_others {
                 S3Error::of(Code::BucketAlreadyExists)
             } else {
@@ -172,14 +176,15 @@ impl BucketApi {
             });
         }
         self.events.announce(request, Kind::BucketCreated, Version::default);
-        // At a site it keeps versions before anybody is told that it is there.
+        // With site replication, versioning is enabled before the creation is acknowledged.
         if is_site {
             self.store
                 .buckets()
                 .set_versioning(name, Versioning::Enabled, VersioningExclusions::default())
                 .await?;
         }
-        // Cut off in between, the bucket is there without: nobody was told that it has them.
+        // After a crash here the bucket exists without its tags, but the request was not
+        // acknowledged.
         if !tags.is_empty() {
             self.store.buckets().set_setting(name, BUCKET_TAGS, encode_bucket_tags(&tags)).await?;
         }
@@ -197,14 +202,14 @@ impl BucketApi {
         Ok(answer)
     }
 
-    /// Where the server has no region of its own, a bucket is told to be in the one that it was created in.
+    /// A server without a region reports the region that the bucket was created in.
     fn keeps_location(&self, location: &str) -> bool {
         let is_name = (1..=LOCATION_BYTES_MAX).contains(&location.len())
             && location.bytes().all(|byte| byte.is_ascii_graphic());
         is_name && self.auth.region().is_none()
     }
 
-    /// `None` is S3's first region, where nobody named it.
+    /// `None` is S3's default region, which applies if none was named.
     async fn region_of(&self, bucket: &str) -> Result<Option<String>, S3Error> {
         if let Some(own) = self.auth.region() {
             self.store.buckets().get(bucket).await?;
@@ -256,8 +261,8 @@ impl BucketApi {
         let deleted = match is_forced(&request.headers)? {
             true => {
                 self.auth.refuse_force(name, Code::MethodNotAllowed).await?;
-                let asker = authorized.asker();
-                let forced = self.auth.begin_forced(&asker, name).await?;
+                let requester = authorized.requester();
+                let forced = self.auth.begin_forced(&requester, name).await?;
                 let may_remove = async |it: &Deletion| self.auth.may_remove(&forced, it).await;
                 let objects = self.store.objects();
                 let deleting = objects.force_delete_bucket(name, &may_remove, &removed);
@@ -298,7 +303,11 @@ impl BucketApi {
                 // minio-go asks this before anything else, and programs made with it compare the
                 // text to the letter: S3's has no full stop.
                 let text = "The specified bucket does not exist";
-                return Err(S3Error::told(Code::NoSuchBucket, text, "There is no such bucket."));
+                return Err(S3Error::with_reason(
+                    Code::NoSuchBucket,
+                    text,
+                    "There is no such bucket.",
+                ));
             }
             region => region?,
         };

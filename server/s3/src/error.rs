@@ -226,12 +226,12 @@ impl From<basalt_store::Error> for S3Error {
         match &error {
             E::NoSuchBucket => S3Error::of(Code::NoSuchBucket),
             E::BucketExists => S3Error::of(Code::BucketAlreadyOwnedByYou),
-            E::QuotaExceeded { .. } => S3Error::told(
+            E::QuotaExceeded { .. } => S3Error::with_reason(
                 Code::BucketQuotaExceeded,
                 "Bucket quota exceeded",
                 sentence(&error.to_string()),
             ),
-            E::BucketNotEmpty => S3Error::told(
+            E::BucketNotEmpty => S3Error::with_reason(
                 Code::BucketNotEmpty,
                 "The bucket you tried to delete is not empty.",
                 "It holds objects, versions or delete markers; delete them first.",
@@ -276,7 +276,7 @@ impl From<basalt_store::Error> for S3Error {
                 let text = format!(
                     "The {name} you specified for part {number} did not match what we received."
                 );
-                S3Error::told(Code::BadDigest, text, sentence(&error.to_string()))
+                S3Error::with_reason(Code::BadDigest, text, sentence(&error.to_string()))
             }
             E::PreconditionFailed => S3Error::of(Code::PreconditionFailed),
             E::Conflict => S3Error::of(Code::OperationAborted),
@@ -293,7 +293,7 @@ impl From<basalt_store::Error> for S3Error {
             }
             E::Encryption(fault) => fault.clone().into(),
             // `mc` knows it by this text.
-            E::Protected { .. } => S3Error::told(
+            E::Protected { .. } => S3Error::with_reason(
                 Code::AccessDenied,
                 "Object is WORM protected and cannot be overwritten",
                 sentence(&error.to_string()),
@@ -341,7 +341,7 @@ impl From<basalt_store::EncryptionError> for S3Error {
             F::WrappedOtherwise => return Self::new(Code::ServiceUnavailable, reason),
             F::Altered => return Self::new(Code::InternalError, reason),
         };
-        Self::told(code, text, reason)
+        Self::with_reason(code, text, reason)
     }
 }
 
@@ -385,12 +385,12 @@ impl From<SourceError> for S3Error {
         match &error {
             E::Incomplete | E::Malformed(_) => {
                 let text = "The request body terminated unexpectedly";
-                Self::told(Code::IncompleteBody, text, reason())
+                Self::with_reason(Code::IncompleteBody, text, reason())
             }
             E::TooLong | E::TooShort => {
                 let text = "You did not provide the number of bytes specified by the Content-Length HTTP \
                             header";
-                Self::told(Code::IncompleteBody, text, reason())
+                Self::with_reason(Code::IncompleteBody, text, reason())
             }
             E::TooLarge { bytes_max } => {
                 with_text(Code::EntityTooLarge).with("MaxSizeAllowed", bytes_max.to_string())

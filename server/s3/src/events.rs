@@ -38,7 +38,7 @@ pub struct Notifier {
     auth: Rc<Authorizer>,
     endpoint: Rc<Endpoint>,
     settings: Settings,
-    look: PollNodes,
+    poll_nodes: PollNodes,
     pub targets: Webhooks,
     pub listeners: Rc<Listeners>,
     /// By bucket.
@@ -54,7 +54,7 @@ impl Notifier {
         auth: Rc<Authorizer>,
         endpoint: Rc<Endpoint>,
         settings: Settings,
-        look: PollNodes,
+        poll_nodes: PollNodes,
         targets: Webhooks,
         node: String,
     ) -> Self {
@@ -64,7 +64,7 @@ impl Notifier {
             auth,
             endpoint,
             settings,
-            look,
+            poll_nodes,
             targets,
             listeners,
             rules,
@@ -82,7 +82,7 @@ impl Notifier {
     /// Whether [`Self::load_notification_rules`] has anything to do for a request.
     pub(crate) fn needs_rules(&self, request: &Request) -> bool {
         use Operation as O;
-        let has_targets = self.targets.are_there();
+        let has_targets = self.targets.is_active();
         let may_have_targets = has_targets || self.settings.are_unread();
         match request.operation {
             // These can do without the drives that have the settings, and wait for them only at a start.
@@ -94,12 +94,12 @@ impl Notifier {
 
     pub(crate) async fn load_notification_rules(
         self: &Rc<Self>,
-        occasion: &mut EventContext,
+        event_context: &mut EventContext,
         bucket: &str,
     ) -> Result<(), S3Error> {
         self.settings.await_first_load().await;
-        if self.targets.are_there() {
-            occasion.rules = match Box::pin(self.recent_rules(bucket)).await {
+        if self.targets.is_active() {
+            event_context.rules = match Box::pin(self.recent_rules(bucket)).await {
                 // The operation reports that, once it is authorised.
                 Err(failure) if failure.code == Code::NoSuchBucket => None,
                 rules => Some(rules?),
@@ -110,17 +110,17 @@ impl Notifier {
 
     /// Publishes an event for the request's object or bucket.
     pub fn announce(&self, request: &Request, kind: Kind, version: impl FnOnce() -> Version) {
-        self.announce_of((&request.occasion, &request.headers), what(request, kind), version);
+        self.announce_of((&request.event_context, &request.headers), what(request, kind), version);
     }
 
     pub fn announce_of(
         &self,
-        (occasion, headers): (&EventContext, &HeaderMap),
+        (event_context, headers): (&EventContext, &HeaderMap),
         what: EventSubject<'_>,
         version: impl FnOnce() -> Version,
     ) {
-        if self.is_wanted(occasion, what) {
-            self.send_event(occasion, what, version(), self.cause(occasion, headers));
+        if self.is_wanted(event_context, what) {
+            self.send_event(event_context, what, version(), self.cause(event_context, headers));
         }
     }
 
@@ -135,7 +135,7 @@ impl Notifier {
         }
         let what = (Kind::of_deletion(deletion, deleted), request.bucket(), &deletion.key[..]);
         let version = || Version::named(deleted.version);
-        self.announce_of((&request.occasion, &request.headers), what, version);
+        self.announce_of((&request.event_context, &request.headers), what, version);
     }
 
     /// Publishes an event for a version that the request has not read. If it is unreadable, the
@@ -146,7 +146,7 @@ impl Notifier {
         kind: Kind,
         name: Option<VersionName>,
     ) {
-        if self.is_wanted(&request.occasion, what(request, kind)) {
+        if self.is_wanted(&request.event_context, what(request, kind)) {
             let info = self.store.objects().head(request.bucket(), request.key(), name).await;
             self.announce(request, kind, || {
                 info.as_ref().map_or(Version::named(name), Version::read)
@@ -158,7 +158,7 @@ impl Notifier {
     /// replaced.
     pub(crate) async fn announce_completion(&self, request: &Request, written: &Written) {
         let kind = Kind::CompleteUpload;
-        if self.is_wanted(&request.occasion, what(request, kind)) {
+        if self.is_wanted(&request.event_context, what(request, kind)) {
             let objects = self.store.objects();
             let info = objects.head(request.bucket(), request.key(), written.name);
             let info = Box::pin(info).await.ok().filter(|info| info.etag == written.etag);
@@ -174,8 +174,8 @@ impl Notifier {
         deletion: &Deletion,
         deleted: Deleted,
     ) {
-        let mut occasion = EventContext::default();
-        if let Err(failure) = self.load_notification_rules(&mut occasion, bucket).await {
+        let mut event_context = EventContext::default();
+        if let Err(failure) = self.load_notification_rules(&mut event_context, bucket).await {
             tracing::warn!(
                 bucket,
                 "lifecycle expiration event not sent to notification targets: {}",
@@ -183,27 +183,31 @@ impl Notifier {
             );
         }
         let what = (Kind::of_deletion(deletion, deleted), bucket, &deletion.key[..]);
-        if self.is_wanted(&occasion, what) {
+        if self.is_wanted(&event_context, what) {
             let host = self.node.clone();
             let cause = EventSource { host, agent: AGENT_OF_EXPIRY, ..EventSource::default() };
-            self.send_event(&occasion, what, Version::named(deleted.version), cause);
+            self.send_event(&event_context, what, Version::named(deleted.version), cause);
         }
     }
 
     pub(crate) fn is_wanted(
         &self,
-        occasion: &EventContext,
+        event_context: &EventContext,
         (kind, bucket, key): EventSubject<'_>,
     ) -> bool {
         let listeners = &self.listeners;
         let has_target =
             |rules: &Rules| !rules.targets(kind, &String::from_utf8_lossy(key)).is_empty();
-        (listeners.are_there() && listeners.want(self.store.runtime().now(), kind, bucket))
-            || occasion.rules.as_deref().is_some_and(has_target)
+        (listeners.is_active() && listeners.want(self.store.runtime().now(), kind, bucket))
+            || event_context.rules.as_deref().is_some_and(has_target)
     }
 
-    fn cause<'a>(&'a self, occasion: &'a EventContext, headers: &'a HeaderMap) -> EventSource<'a> {
-        let Some((request_id, identity, peer)) = &occasion.sender else {
+    fn cause<'a>(
+        &'a self,
+        event_context: &'a EventContext,
+        headers: &'a HeaderMap,
+    ) -> EventSource<'a> {
+        let Some((request_id, identity, peer)) = &event_context.sender else {
             return EventSource::default();
         };
         let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
@@ -227,7 +231,7 @@ impl Notifier {
 
     fn send_event(
         &self,
-        occasion: &EventContext,
+        event_context: &EventContext,
         (kind, bucket, key): EventSubject<'_>,
         version: Version,
         cause: EventSource<'_>,
@@ -252,7 +256,7 @@ impl Notifier {
         if listeners.want(now, kind, bucket) {
             listeners.keep(now, &event);
         }
-        for target in occasion.rules.iter().flat_map(|rules| rules.targets(kind, &key)) {
+        for target in event_context.rules.iter().flat_map(|rules| rules.targets(kind, &key)) {
             targets.send_to(target, event.document());
         }
     }

@@ -68,7 +68,7 @@ fn targets() {
     });
 }
 
-fn gate() -> Authenticator {
+fn authenticator() -> Authenticator {
     Authenticator::new(Credentials::new(ACCESS, SECRET), users(), None, true)
 }
 
@@ -101,7 +101,7 @@ fn headers() {
     let signed = TestRequest::new("GET", "/bucket/key", &sha256_hex(b"")).sign();
     let original = signed.header("authorization").expect("is signed").to_owned();
     let target = signed.target().expect("parses");
-    let gate = gate();
+    let authenticator = authenticator();
     let meaning = |header: &str| {
         let (_, fields) = header.split_once(' ').expect("a scheme");
         let mut fields: Vec<String> =
@@ -132,7 +132,7 @@ fn headers() {
             body_sha256: None,
             claimant: None,
         };
-        if gate.authenticate(&head, NOW_MS).is_ok() {
+        if authenticator.authenticate(&head, NOW_MS).is_ok() {
             passed += 1;
             let text = String::from_utf8(bytes).expect("text, since it passed");
             assert_eq!(meaning(&text), meaning(&original), "{text}");
@@ -159,7 +159,7 @@ fn presigned() {
         all.sort();
         all
     };
-    let gate = gate();
+    let authenticator = authenticator();
     let headers = signed.header_map();
     let mut passed = 0;
     run("presigned", |chance| {
@@ -175,7 +175,7 @@ fn presigned() {
             body_sha256: None,
             claimant: None,
         };
-        let Ok(authenticated) = gate.authenticate(&head, NOW_MS) else { return };
+        let Ok(authenticated) = authenticator.authenticate(&head, NOW_MS) else { return };
         if authenticated.is_anonymous() {
             let has_parts = target.query.iter().any(|one| {
                 one.name.eq_ignore_ascii_case("x-amz-signature")
@@ -197,7 +197,7 @@ fn headers_of_version_2() {
     let signed = TestRequest::new("GET", "/bucket/key", "").sign_2();
     let original = signed.header("authorization").expect("is signed").to_owned();
     let target = signed.target().expect("parses");
-    let gate = gate();
+    let authenticator = authenticator();
     let mut passed = 0;
     run("headers of version 2", |chance| {
         let words = [SIGNATURE_WORDS, &["AWS", ":", "==", "\t"]].concat();
@@ -212,7 +212,7 @@ fn headers_of_version_2() {
             body_sha256: None,
             claimant: None,
         };
-        if gate.authenticate(&head, NOW_MS).is_ok() {
+        if authenticator.authenticate(&head, NOW_MS).is_ok() {
             passed += 1;
             assert_eq!(bytes, original.as_bytes(), "{}", bytes.escape_ascii());
         }
@@ -233,7 +233,7 @@ fn links_of_version_2() {
     let wanted = signed.target().expect("parses");
     // A header means the same in small letters and in capitals, and with blanks around its value: in the
     // query too. Every other name is what it is.
-    let asks = |target: &Target| {
+    let set_operation = |target: &Target| {
         let is_signed = |name: &str| {
             ["versionId", "partNumber", "AWSAccessKeyId", "Expires", "Signature"].contains(&name)
                 || crate::protocol::operation::is_subresource(name)
@@ -251,7 +251,7 @@ fn links_of_version_2() {
         all.sort();
         all
     };
-    let gate = gate();
+    let authenticator = authenticator();
     let headers = signed.header_map();
     let mut passed = 0;
     run("links of version 2", |chance| {
@@ -268,7 +268,7 @@ fn links_of_version_2() {
             body_sha256: None,
             claimant: None,
         };
-        let Ok(authenticated) = gate.authenticate(&head, NOW_MS) else { return };
+        let Ok(authenticated) = authenticator.authenticate(&head, NOW_MS) else { return };
         if authenticated.is_anonymous() {
             let is_part = |name: &str| ["AWSAccessKeyId", "Signature"].contains(&name);
             let has_parts = target.query.iter().any(|one| is_part(&one.name));
@@ -277,7 +277,7 @@ fn links_of_version_2() {
         }
         passed += 1;
         assert_eq!((&target.bucket, &target.key), (&wanted.bucket, &wanted.key), "{text}");
-        assert_eq!(asks(&target), asks(&wanted), "{text}");
+        assert_eq!(set_operation(&target), set_operation(&wanted), "{text}");
     });
     assert!(passed > 100, "the original passes: {passed}");
 }
@@ -463,11 +463,11 @@ fn form_policies() {
         ["starts-with", "$key", "user/"], ["eq", "$acl", "private"],
         ["content-length-range", 1, "10"]]}"#;
     let words = ["\"", "[", "]", "{", "}", ",", "$", "eq", "starts-with", "-1", "1e400", "key"];
-    let mut understood = 0;
+    let mut normalize = 0;
     run("form policies", |chance| {
         let text = chance.spoiled(&[seed], &words);
         let Ok(policy) = PostPolicy::parse(&BASE64.encode(&text)) else { return };
-        understood += 1;
+        normalize += 1;
         let field = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let mut fields =
             vec![field("bucket", "b"), field("key", "user/x"), field("acl", "private")];
@@ -478,7 +478,7 @@ fn form_policies() {
         assert!(named || policy.check(&fields, NOW_MS).is_err());
         assert!(policy.check(&[], u64::MAX).is_err(), "none holds for ever");
     });
-    assert!(understood > 100, "{understood}");
+    assert!(normalize > 100, "{normalize}");
 }
 
 /// What a range selects lies in the object.

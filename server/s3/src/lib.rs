@@ -1,4 +1,13 @@
 //! The S3 API: authentication, authorisation and the handlers of its operations.
+//!
+//! Each layer uses only those below it:
+//!
+//! - [`api`] takes a request through authentication and authorisation to its handler.
+//! - [`bucket`] and [`object`] hold the handlers.
+//! - [`events`] publishes event notifications.
+//! - [`auth`] identifies the caller and evaluates policies.
+//! - [`protocol`] parses and writes headers, documents, bodies and signatures.
+//! - [`stats`], [`limits`], [`xml`] and [`error`] serve all layers.
 
 pub mod api;
 pub mod auth;

@@ -1,4 +1,5 @@
-//! Parses S3 requests and builds responses.
+//! Parses S3 requests and builds responses: targets, headers, documents, bodies and signatures.
+//! It makes no access decisions.
 
 pub mod attributes;
 pub mod body;

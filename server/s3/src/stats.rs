@@ -259,7 +259,7 @@ enum Bucket {
 /// Tracks a request until the last byte of its response is handed over. If dropped without a
 /// response, it counts as canceled by the client.
 pub struct InFlightRequest {
-    tally: Rc<RequestCounters>,
+    counters: Rc<RequestCounters>,
     /// What it asks for, once that is known.
     asked: RefCell<Option<(&'static str, Bucket)>>,
     outcome: Cell<Outcome>,
@@ -270,9 +270,9 @@ pub struct InFlightRequest {
 }
 
 impl InFlightRequest {
-    pub fn new(tally: &Rc<RequestCounters>, traced: Option<Box<ActiveTrace>>) -> Self {
+    pub fn new(counters: &Rc<RequestCounters>, traced: Option<Box<ActiveTrace>>) -> Self {
         Self {
-            tally: Rc::clone(tally),
+            counters: Rc::clone(counters),
             asked: RefCell::new(None),
             outcome: Cell::new(Outcome::Canceled),
             received_bytes: Cell::new(0),
@@ -288,15 +288,18 @@ impl InFlightRequest {
     }
 
     /// Records the request's operation.
-    pub(crate) fn asks(&self, api: &'static str, bucket: Option<&str>) {
-        let bucket = bucket.map_or(Bucket::None, |name| self.tally.buckets.borrow().find(name));
+    pub(crate) fn set_operation(&self, api: &'static str, bucket: Option<&str>) {
+        let bucket = bucket.map_or(Bucket::None, |name| self.counters.buckets.borrow().find(name));
         if let Bucket::Counted(place) = bucket {
-            self.tally.buckets.borrow_mut().counts[place].apis.entry(api).or_default().in_flight +=
-                1;
+            self.counters.buckets.borrow_mut().counts[place]
+                .apis
+                .entry(api)
+                .or_default()
+                .in_flight += 1;
         }
         let before = self.asked.borrow_mut().replace((api, bucket));
         assert!(before.is_none(), "a request asks for one thing");
-        self.tally.apis.borrow_mut().entry(api).or_default().in_flight += 1;
+        self.counters.apis.borrow_mut().entry(api).or_default().in_flight += 1;
     }
 
     pub(crate) fn hold_throttle_permit(&self, ticket: Option<ThrottlePermit>) {
@@ -312,9 +315,9 @@ impl InFlightRequest {
     /// Records that the request was rejected or failed.
     pub fn fails(&self, code: Code) {
         if self.asked.borrow().is_none() {
-            let mut rejected = self.tally.rejected.get();
+            let mut rejected = self.counters.rejected.get();
             rejected[Rejection::of(code) as usize] += 1;
-            self.tally.rejected.set(rejected);
+            self.counters.rejected.set(rejected);
         }
     }
 
@@ -330,7 +333,7 @@ impl InFlightRequest {
     /// Bytes of its body arrived.
     pub fn received(&self, bytes: usize) {
         self.received_bytes.set(self.received_bytes.get() + bytes as u64);
-        self.tally.received(bytes);
+        self.counters.received(bytes);
     }
 
     /// Bytes of the answer's body were handed over.
@@ -346,10 +349,10 @@ impl Drop for InFlightRequest {
         }
         let Some((api, bucket)) = self.asked.get_mut().take() else { return };
         let outcome = self.outcome.get();
-        let mut apis = self.tally.apis.borrow_mut();
+        let mut apis = self.counters.apis.borrow_mut();
         apis.get_mut(api).expect("it was counted when it came").ends(outcome);
         let succeeds = matches!(outcome, Outcome::Answered(status, _) if status.as_u16() < 400);
-        let mut buckets = self.tally.buckets.borrow_mut();
+        let mut buckets = self.counters.buckets.borrow_mut();
         let is_new = matches!(bucket, Bucket::New(_));
         let Some(bucket) = buckets.of(bucket, succeeds) else { return };
         bucket.received_bytes += self.received_bytes.get();
@@ -391,9 +394,9 @@ impl ReplicationCounts {
 mod tests {
     use super::*;
 
-    fn request(tally: &Rc<RequestCounters>, bucket: &str, status: u16, millis: u64) {
-        let flight = InFlightRequest::new(tally, None);
-        flight.asks("GetObject", Some(bucket));
+    fn request(counters: &Rc<RequestCounters>, bucket: &str, status: u16, millis: u64) {
+        let flight = InFlightRequest::new(counters, None);
+        flight.set_operation("GetObject", Some(bucket));
         flight.received(2);
         flight.sent(3);
         let status = StatusCode::from_u16(status).expect("a status");
@@ -402,18 +405,18 @@ mod tests {
 
     #[test]
     fn a_request_is_counted_once_where_it_belongs() {
-        let tally = Rc::new(RequestCounters::default());
-        request(&tally, "made-up", 404, 1);
-        request(&tally, "bucket", 200, 50);
-        request(&tally, "bucket", 404, 51);
-        request(&tally, "bucket", 503, 20_000);
-        let left = InFlightRequest::new(&tally, None);
-        left.asks("GetObject", Some("bucket"));
-        assert_eq!(tally.counts().apis["GetObject"].in_flight, 1);
-        assert_eq!(tally.counts().buckets["bucket"].apis["GetObject"].in_flight, 1);
+        let counters = Rc::new(RequestCounters::default());
+        request(&counters, "made-up", 404, 1);
+        request(&counters, "bucket", 200, 50);
+        request(&counters, "bucket", 404, 51);
+        request(&counters, "bucket", 503, 20_000);
+        let left = InFlightRequest::new(&counters, None);
+        left.set_operation("GetObject", Some("bucket"));
+        assert_eq!(counters.counts().apis["GetObject"].in_flight, 1);
+        assert_eq!(counters.counts().buckets["bucket"].apis["GetObject"].in_flight, 1);
         drop(left);
-        assert_eq!(tally.counts().buckets["bucket"].apis["GetObject"].in_flight, 0);
-        let counts = tally.counts();
+        assert_eq!(counters.counts().buckets["bucket"].apis["GetObject"].in_flight, 0);
+        let counts = counters.counts();
         let api = &counts.apis["GetObject"];
         assert_eq!((api.requests, api.in_flight), (5, 0));
         assert_eq!((api.errors_4xx, api.errors_5xx, api.canceled), (2, 1, 1));
@@ -427,27 +430,27 @@ mod tests {
 
     #[test]
     fn what_is_refused_at_once_is_counted_by_its_reason() {
-        let tally = Rc::new(RequestCounters::default());
+        let counters = Rc::new(RequestCounters::default());
         let codes =
             [Code::SignatureDoesNotMatch, Code::RequestTimeTooSkewed, Code::HeadersTooLarge];
         for code in codes.into_iter().chain([Code::InvalidUri, Code::AccessDenied]) {
-            InFlightRequest::new(&tally, None).fails(code);
+            InFlightRequest::new(&counters, None).fails(code);
         }
-        let known = InFlightRequest::new(&tally, None);
-        known.asks("PutObject", None);
+        let known = InFlightRequest::new(&counters, None);
+        known.set_operation("PutObject", None);
         known.fails(Code::AccessDenied);
-        assert_eq!(tally.counts().rejected, [2, 1, 1, 1]);
+        assert_eq!(counters.counts().rejected, [2, 1, 1, 1]);
     }
 
     #[test]
     fn names_of_buckets_are_bounded_and_counts_add_up() {
-        let tally = Rc::new(RequestCounters::default());
+        let counters = Rc::new(RequestCounters::default());
         for number in 0..=BUCKETS_MAX {
-            request(&tally, &format!("bucket-{number}"), 200, 0);
+            request(&counters, &format!("bucket-{number}"), 200, 0);
         }
-        tally.received(5);
-        tally.sent(7);
-        let counts = tally.counts();
+        counters.received(5);
+        counters.sent(7);
+        let counts = counters.counts();
         let requests = BUCKETS_MAX as u64 + 1;
         assert_eq!(counts.buckets.len(), BUCKETS_MAX);
         assert_eq!((counts.received_bytes, counts.sent_bytes), (5 + 2 * requests, 7));

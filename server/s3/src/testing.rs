@@ -357,7 +357,7 @@ impl TestRequest {
         now_ms: u64,
     ) -> Result<Authenticated, S3Error> {
         let root = Credentials::new(ACCESS, SECRET);
-        let gate = Authenticator::new(root, users(), region.map(str::to_owned), true);
+        let authenticator = Authenticator::new(root, users(), region.map(str::to_owned), true);
         let (target, headers) = (self.target()?, self.header_map());
         let head = AuthHead {
             method: self.method,
@@ -366,7 +366,7 @@ impl TestRequest {
             body_sha256: None,
             claimant: None,
         };
-        gate.authenticate(&head, now_ms)
+        authenticator.authenticate(&head, now_ms)
     }
 }
 

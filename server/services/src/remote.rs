@@ -162,7 +162,7 @@ impl fmt::Display for RemoteError {
 #[derive(Clone)]
 pub struct RemoteClient {
     pub runtime: RuntimeHandle,
-    pub errands: Rc<dyn Transport>,
+    pub transport: Rc<dyn Transport>,
 }
 
 pub(crate) struct Remote<'a> {
@@ -231,7 +231,7 @@ impl Remote<'_> {
             Route { scope: outbound::Scope::Any, is_idempotent },
             outbound_request.answer_bytes_max,
         );
-        match select(self.client.errands.send(outbound_request, route), pin!(stall)).await {
+        match select(self.client.transport.send(outbound_request, route), pin!(stall)).await {
             Either::Left((answer, _)) => within_limit(answer?, bytes_max),
             Either::Right(_) => Err(Fault::new(
                 Cause::Final,

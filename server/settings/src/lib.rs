@@ -28,32 +28,32 @@ use futures_util::future::{LocalBoxFuture, join};
 
 pub use dynamic::{BaseConfig, DynamicConfig};
 
-/// Between two looks at what is kept.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// The same until one has succeeded, and how long a request waits for that.
-const FIRST_LOOK_INTERVAL: Duration = Duration::from_millis(50);
-const FIRST_LOOK_PATIENCE: Duration = Duration::from_secs(1);
+/// The interval between polls of the stored settings.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The interval until a poll has succeeded, and how long a request waits for that.
+const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const FIRST_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// From a core's start: by then it is connected to the nodes that are there.
-const START_PATIENCE: Duration = Duration::from_secs(2);
-/// By then every core that can reach the drives has looked.
+const START_TIMEOUT: Duration = Duration::from_secs(2);
+/// By then every core that can reach the drives has polled.
 const APPLIED_AFTER: Duration = Duration::from_millis(750);
-/// Changes that lose a race begin anew so many times.
+/// Attempts of an update that conflicts with concurrent ones.
 const RACES_MAX: usize = 16;
 
 /// Reads and changes the stored settings.
 #[derive(Clone)]
 pub struct Settings {
     store: Store,
-    /// They seal secrets, and go by what is set about providers.
+    /// Encrypts secrets, and depends on the identity provider settings.
     identities: Identities,
-    basis: Arc<BaseConfig>,
-    /// From the core's start until it goes by what is stored.
+    base_config: Arc<BaseConfig>,
+    /// Set from the core's start until it has applied the stored settings.
     unread_since: Rc<Cell<Option<Moment>>>,
 }
 
 impl Settings {
-    pub fn new(store: Store, identities: Identities, basis: Arc<BaseConfig>) -> Self {
-        Self { store, identities, basis, unread_since: Rc::default() }
+    pub fn new(store: Store, identities: Identities, base_config: Arc<BaseConfig>) -> Self {
+        Self { store, identities, base_config, unread_since: Rc::default() }
     }
 
     /// Whether this core has just started and has not yet applied the stored settings.
@@ -64,9 +64,9 @@ impl Settings {
     /// Waits until the stored settings are applied, or until a timeout.
     pub async fn await_first_load(&self) {
         let mut waited = Duration::ZERO;
-        while self.are_unread() && waited < FIRST_LOOK_PATIENCE {
-            self.store.runtime().sleep(FIRST_LOOK_INTERVAL).await;
-            waited += FIRST_LOOK_INTERVAL;
+        while self.are_unread() && waited < FIRST_POLL_TIMEOUT {
+            self.store.runtime().sleep(FIRST_POLL_INTERVAL).await;
+            waited += FIRST_POLL_INTERVAL;
         }
     }
 
@@ -74,15 +74,15 @@ impl Settings {
     /// after the core has started.
     pub async fn await_start(&self) {
         let runtime = self.store.runtime();
-        let is_young = |since| runtime.now().since(since) < START_PATIENCE;
+        let is_young = |since| runtime.now().since(since) < START_TIMEOUT;
         while self.unread_since.get().is_some_and(is_young) {
-            runtime.sleep(FIRST_LOOK_INTERVAL).await;
+            runtime.sleep(FIRST_POLL_INTERVAL).await;
         }
     }
 
     /// This node's environment, which overrides stored settings.
     pub fn environment(&self) -> &Environment {
-        &self.basis.environment
+        &self.base_config.environment
     }
 
     pub async fn stored(&self) -> Result<Stored> {
@@ -97,7 +97,7 @@ impl Settings {
         if !name.starts_with("storage_class") || stored.get("storage_class", "rrs").is_some() {
             return Ok(stored);
         }
-        let Ok(DynamicConfig { parity, .. }) = self.basis.consider(&stored) else {
+        let Ok(DynamicConfig { parity, .. }) = self.base_config.consider(&stored) else {
             return Ok(stored);
         };
         let line = format!("storage_class rrs=EC:{}", parity[0].reduced_redundancy);
@@ -114,7 +114,7 @@ impl Settings {
         Ok(stored)
     }
 
-    /// As far as they can be opened: settings without secrets count all the same.
+    /// Decrypts the secrets if possible. Settings without secrets apply in any case.
     async fn open(&self, mut stored: Stored) -> Result<Stored> {
         if stored.has_sealed() {
             match self.identities.keys().await {
@@ -137,7 +137,7 @@ impl Settings {
     /// The event targets that these lines name and would leave enabled.
     pub async fn enabled_event_targets(&self, text: &str) -> Result<Vec<Target>> {
         let stored = self.stored().await?.with(text).map_err(Error::Refused)?;
-        let mut targets = self.basis.consider(&stored).map_err(Error::Refused)?.events;
+        let mut targets = self.base_config.consider(&stored).map_err(Error::Refused)?.events;
         targets.retain(|target| text::sections(text).any(|one| one.name() == target.name));
         Ok(targets)
     }
@@ -154,7 +154,7 @@ impl Settings {
     pub fn reset<'a>(&'a self, text: &'a str) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
             if let Some(name) = self.stored().await?.missing_target(text) {
-                // Whoever removed a provider before may not have come to say so.
+                // An earlier removal of the provider may have failed before publishing its change.
                 self.identities.publish().await?;
                 return Err(Error::NoSuchTarget(name.to_owned()));
             }
@@ -218,7 +218,7 @@ impl Settings {
         Ok(self.store.values().update(before, Some(value.into())).await?)
     }
 
-    /// Returns when the change counts on every node.
+    /// Returns when the change is in force on every node.
     async fn change(
         &self,
         change: impl Fn(&Stored) -> std::result::Result<Stored, String>,
@@ -227,7 +227,7 @@ impl Settings {
             let before = self.store.values().get_for_update(CURRENT).await?;
             let held = decode(before.bytes.clone())?;
             let mut stored = change(&held).map_err(Error::Refused)?;
-            self.basis.consider(&stored).map_err(Error::Refused)?;
+            self.base_config.consider(&stored).map_err(Error::Refused)?;
             if stored.has_open_secrets() {
                 let keys = self.identities.keys().await?;
                 stored.seal(&*keys);
@@ -237,7 +237,8 @@ impl Settings {
                 Err(basalt_store::Error::Conflict) => {}
                 Err(error) => return Err(error.into()),
                 Ok(()) => {
-                    // Also where nothing differs: whoever changed a provider before may not have come to say so.
+                    // Publishes even if nothing differs: an earlier change of a provider may have
+                    // failed before publishing.
                     let applied = self.store.runtime().sleep(APPLIED_AFTER);
                     return Ok(join(self.identities.publish(), applied).await.0?);
                 }
@@ -261,7 +262,7 @@ fn follow<'a>(
     apply: Box<dyn Fn(DynamicConfig) + 'a>,
 ) -> LocalBoxFuture<'a, ()> {
     Box::pin(async move {
-        let Settings { store, basis, unread_since, .. } = &settings;
+        let Settings { store, base_config, unread_since, .. } = &settings;
         unread_since.set(Some(store.runtime().now()));
         let mut seen: Option<Bytes> = None;
         loop {
@@ -276,11 +277,11 @@ fn follow<'a>(
                     Ok(stored) => settings.open(stored).await,
                     Err(error) => Err(error),
                 };
-                // Drives that did not tell the keys are asked again.
+                // If the keyring could not be read, the next poll tries again.
                 if !matches!(opened, Err(Error::Store(_))) {
                     let opened = opened.map_err(|error| format!("{error:?}"));
-                    match opened.and_then(|stored| basis.consider(&stored)) {
-                        Ok(adjustable) => apply(adjustable),
+                    match opened.and_then(|stored| base_config.consider(&stored)) {
+                        Ok(dynamic) => apply(dynamic),
                         Err(reason) => {
                             tracing::warn!("the stored settings have no effect: {reason}")
                         }
@@ -289,7 +290,7 @@ fn follow<'a>(
                     unread_since.set(None);
                 }
             }
-            let interval = if settings.are_unread() { FIRST_LOOK_INTERVAL } else { LOOK_INTERVAL };
+            let interval = if settings.are_unread() { FIRST_POLL_INTERVAL } else { POLL_INTERVAL };
             store.runtime().clone().sleep(interval).await;
         }
     })

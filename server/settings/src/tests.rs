@@ -11,7 +11,7 @@ use super::*;
 
 const NOW_MS: i64 = 1_700_000_000_000;
 
-fn basis(pairs: &[(&str, &str)]) -> Arc<BaseConfig> {
+fn base_config(pairs: &[(&str, &str)]) -> Arc<BaseConfig> {
     Arc::new(BaseConfig::new(vec![usize::from(DRIVES)], Environment::of(pairs)))
 }
 
@@ -23,7 +23,7 @@ fn a_change_counts_when_it_is_answered() {
         let seen = Rc::new(RefCell::new(Vec::new()));
         let heard = Rc::clone(&seen);
         let apply = move |now: DynamicConfig| heard.borrow_mut().push(now.parity[0].standard);
-        let all = basis(&[]);
+        let all = base_config(&[]);
         let wrapping = WrappingKeys::new([7; 32], Vec::new());
         let identities = Identities::new(
             store.clone(),
@@ -57,10 +57,9 @@ fn a_change_counts_when_it_is_answered() {
 #[test]
 fn the_environment_wins() {
     let stored = Stored::default().with("storage_class standard=EC:1 rrs=EC:1").expect("known");
-    let adjustable = |pairs: &[(&str, &str)]| basis(pairs).consider(&stored);
-    assert_eq!(adjustable(&[]).expect("possible").parity[0].standard, 1);
-    let parity =
-        adjustable(&[("MINIO_STORAGE_CLASS_STANDARD", "EC:2")]).expect("possible").parity[0];
+    let dynamic = |pairs: &[(&str, &str)]| base_config(pairs).consider(&stored);
+    assert_eq!(dynamic(&[]).expect("possible").parity[0].standard, 1);
+    let parity = dynamic(&[("MINIO_STORAGE_CLASS_STANDARD", "EC:2")]).expect("possible").parity[0];
     assert_eq!((parity.standard, parity.reduced_redundancy), (2, 1));
 }
 
@@ -68,7 +67,7 @@ fn the_environment_wins() {
 #[test]
 fn secrets_go_on_with_new_root_credentials() {
     let world = TestStore::new(2, NOW_MS).upgraded();
-    let (store, all) = (world.store.clone(), basis(&[]));
+    let (store, all) = (world.store.clone(), base_config(&[]));
     let by = |first, former| {
         let wrapping = WrappingKeys::new(first, former);
         let identities = Identities::new(

@@ -73,7 +73,7 @@ impl Service for RunningPeerService {
                 freezing.map(answer).boxed_local()
             }
             Call::Tell { topic, after } => {
-                self.witness.clone().tell(topic, after).map(CallAnswer::Told).boxed_local()
+                self.witness.clone().poll(topic, after).map(CallAnswer::Told).boxed_local()
             }
         }
     }

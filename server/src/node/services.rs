@@ -130,8 +130,8 @@ pub(super) fn serve_s3(
         health: Box::new(health),
         metrics,
         admin: Rc::new(admin),
-        look: Rc::new(look),
-        errands: http_transport::transport(runtime, config.authorities.clone()),
+        poll_nodes: Rc::new(look),
+        transport: http_transport::transport(runtime, config.authorities.clone()),
         lines: tcp_dialer::dialer(config.authorities.clone()),
     };
     let server = server::Server::new(store.clone(), config.settings.clone(), node);

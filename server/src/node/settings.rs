@@ -24,7 +24,7 @@ pub(super) fn follow(
         places.set_parity(now.parity.clone());
         server.adjust(now);
         if let Some(reporter) = &reporter {
-            reporter.aim(&now.reports);
+            reporter.set_targets(&now.reports);
         }
     };
     apply(&adjusted.borrow());

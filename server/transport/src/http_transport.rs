@@ -71,7 +71,7 @@ impl Transport for Connections {
         route: Route,
     ) -> LocalBoxFuture<'_, Result<Response, Fault>> {
         async move {
-            let limit = pin!(self.runtime.sleep(request.patience));
+            let limit = pin!(self.runtime.sleep(request.timeout));
             match select(pin!(self.exchange(&request, route)), limit).await {
                 Either::Left((outcome, _)) => outcome,
                 Either::Right(_) => Err(Fault::new(Cause::Final, "no answer in time")),

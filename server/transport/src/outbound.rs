@@ -43,7 +43,7 @@ pub struct OutboundRequest {
     /// Reading of the response stops beyond this length.
     pub answer_bytes_max: usize,
     /// The time-out of one attempt, from the look-up of the name to the end of the response.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 #[derive(Clone, Debug)]
@@ -127,7 +127,7 @@ pub struct Destination {
     pub port: u16,
     /// Over TLS from the start.
     pub is_secure: bool,
-    /// Over TLS it is believed to be who it says, whoever vouches for it.
+    /// Skips the verification of the server's TLS certificate.
     pub trusts_anybody: bool,
 }
 

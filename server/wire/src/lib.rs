@@ -1,4 +1,5 @@
-//! Encodings that the APIs share: dates, percent-encoding, addresses, admin API bodies and errors.
+//! Encodings that the APIs share: dates, percent-encoding, XML output, addresses, and the bodies and
+//! errors of the admin API.
 
 pub mod admin;
 pub mod allowed_origins;

@@ -40,7 +40,7 @@ pub fn is_utf16(bytes: &[u8]) -> bool {
     utf16_order(bytes).is_some()
 }
 
-/// Without a mark, the first character tells: in all that is read here it is one of ASCII.
+/// Without a byte order mark the first character decides: it is ASCII in all input read here.
 fn utf16_order(bytes: &[u8]) -> Option<fn([u8; 2]) -> u16> {
     match bytes {
         [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => Some(u16::from_le_bytes),

@@ -25,7 +25,7 @@ impl AdminApi {
     ) -> Result<Value, S3Error> {
         let (runtime, identities) = (self.store.runtime(), &self.identities);
         let (parameters, is_reserved) =
-            (&Parameters::default(), &|name: &str| self.auth.gate.is_reserved(name));
+            (&Parameters::default(), &|name: &str| self.auth.authenticator.is_reserved(name));
         let directories = &self.directories;
         let context = Context {
             runtime,
@@ -51,10 +51,10 @@ impl AdminApi {
     }
 
     /// Returns the buckets visible to the caller, with their usage and the caller's access to each.
-    pub(super) async fn buckets_of(&self, asker: &mut Requester) -> Result<Value, S3Error> {
+    pub(super) async fn buckets_of(&self, requester: &mut Requester) -> Result<Value, S3Error> {
         let mut told = Vec::new();
-        for (bucket, usage) in self.census.take(&self.store).await.used {
-            let access = self.auth.access(asker, &bucket.name).await?;
+        for (bucket, usage) in self.usage_cache.take(&self.store).await.used {
+            let access = self.auth.access(requester, &bucket.name).await?;
             if !access.reads && !access.writes {
                 continue;
             }

@@ -84,7 +84,7 @@ impl AdminApi {
     }
 
     /// Builds a response that carries a document in the given encoding.
-    pub(super) async fn told(
+    pub(super) async fn document_response(
         &self,
         form: BodyFormat,
         document: Vec<u8>,

@@ -29,7 +29,7 @@ const UNGUARDED: &str = "The lifecycle rules were not imported: without the arch
     versioning or object lock configuration they would delete more than \
     they did at the source.";
 
-/// Documents that are kept as they are told.
+/// Documents that are stored in their exported form.
 const KEPT: [(Document, &str); 5] = [
     (Document::Policy, POLICY),
     (Document::Tagging, BUCKET_TAGS),
@@ -61,7 +61,7 @@ impl AdminApi {
                 Vec::new()
             }
         };
-        self.told(call.answers(), told, secret).await
+        self.document_response(call.answers(), told, secret).await
     }
 
     async fn export_settings(&self, named: Option<String>) -> Result<Vec<u8>, S3Error> {
@@ -103,7 +103,7 @@ impl AdminApi {
         if bucket.quota_bytes.is_some() {
             documents.push((path(Document::Quota), quota::document(bucket.quota_bytes)));
         }
-        // As MinIO tells it: of every bucket, so no archive is empty.
+        // As in MinIO, every bucket has this document, so no archive is empty.
         let notification = self.events.notification(&bucket.name).await?;
         documents.push((path(Document::Notification), notification.into_bytes()));
         for (document, setting) in KEPT {

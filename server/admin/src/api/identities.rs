@@ -19,8 +19,9 @@ impl AdminApi {
         now_ms: u64,
     ) -> Result<S3Response, S3Error> {
         let parameters = &parameters(query);
-        let (runtime, identities, gate) = (self.store.runtime(), &self.identities, &self.auth.gate);
-        let is_reserved = &|name: &str| gate.is_reserved(name);
+        let (runtime, identities, authenticator) =
+            (self.store.runtime(), &self.identities, &self.auth.authenticator);
+        let is_reserved = &|name: &str| authenticator.is_reserved(name);
         let directories = &self.directories;
         let context = Context {
             runtime,
@@ -33,7 +34,7 @@ impl AdminApi {
             now_ms,
         };
         let told = context.run(call, body).await?;
-        let mut answer = self.told(call.answers(), told, secret).await?;
+        let mut answer = self.document_response(call.answers(), told, secret).await?;
         *answer.status_mut() = StatusCode::from_u16(call.status()).expect("a valid status");
         Ok(answer)
     }

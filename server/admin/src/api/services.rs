@@ -15,7 +15,7 @@ use super::AdminApi;
 use crate::status::StatusQuery;
 
 /// The rest is worth knowing while drives, the directory or webhooks do not answer.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 impl AdminApi {
     pub(super) async fn info(&self) -> Result<String, S3Error> {
@@ -31,15 +31,15 @@ impl AdminApi {
         let mut services = json!({
             "kms": {},
             "ldap": ldap,
-            "logger": told("logger_webhook", |name| name),
-            "audit": told("audit_webhook", |name| name),
+            "logger": document_response("logger_webhook", |name| name),
+            "audit": document_response("audit_webhook", |name| name),
         });
         if self.identities.master_key().is_some() {
             services["kmsStatus"] = json!([{ "status": "online", "endpoint": "127.0.0.1" }]);
         }
-        if self.events.targets.are_there() {
+        if self.events.targets.is_active() {
             services["notifications"] =
-                json!([{ "webhook": told(catalog::SUBSYSTEM, events::id) }]);
+                json!([{ "webhook": document_response(catalog::SUBSYSTEM, events::id) }]);
             info["sqsARN"] =
                 targets(catalog::SUBSYSTEM).map(|name| events::arn(&region, name)).collect();
         }
@@ -50,12 +50,12 @@ impl AdminApi {
     /// Whether each is online, by name. One to which nothing was sent of late may have gone unnoticed.
     async fn webhooks(&self) -> BTreeMap<String, bool> {
         self.settings.await_first_load().await;
-        let (runtime, transport) = (self.store.runtime(), &*self.errands);
+        let (runtime, transport) = (self.store.runtime(), &*self.transport);
         let endpoints = self.endpoints.borrow().clone();
         let looks = endpoints.into_iter().map(async |(name, origin)| {
             let is_online = match origin.parse() {
                 Ok(origin) if webhook::is_online(&name) => {
-                    webhook::reach(runtime, transport, &origin, PATIENCE).await.is_ok()
+                    webhook::reach(runtime, transport, &origin, TIMEOUT).await.is_ok()
                 }
                 _ => false,
             };
@@ -66,16 +66,16 @@ impl AdminApi {
 
     async fn ldap(&self) -> Value {
         let mut told = json!({});
-        let look = async {
+        let poll_nodes = async {
             if let Ok(providers) = self.identities.providers().await
                 && let Some(directory) = &providers.ldap
             {
-                // It stays so where patience ends first.
+                // This is the result if the timeout expires first.
                 told = status(false);
                 told = status(self.directories.reaches(directory).await);
             }
         };
-        select(pin!(look), pin!(self.store.runtime().sleep(PATIENCE))).await;
+        select(pin!(poll_nodes), pin!(self.store.runtime().sleep(TIMEOUT))).await;
         told
     }
 }

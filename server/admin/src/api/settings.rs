@@ -22,9 +22,9 @@ impl AdminApi {
     ) -> Result<S3Response, S3Error> {
         let parameters = &parameters(query);
         let targets = &self.events.targets;
-        let try_out = async |target: &_| targets.try_out(target).await;
-        let told = call.run(&self.settings, parameters, body, try_out).await?;
-        let mut answer = self.told(call.answers(), told.into(), secret).await?;
+        let probe = async |target: &_| targets.probe(target).await;
+        let told = call.run(&self.settings, parameters, body, probe).await?;
+        let mut answer = self.document_response(call.answers(), told.into(), secret).await?;
         if call.applies_at_once() {
             answer.headers_mut().insert(APPLIED, HeaderValue::from_static("true"));
         }
@@ -38,7 +38,7 @@ impl AdminApi {
         secret: &Secret,
     ) -> Result<S3Response, S3Error> {
         let told = call.run(&self.settings, body).await?;
-        let mut answer = self.told(call.answers(), told.into(), secret).await?;
+        let mut answer = self.document_response(call.answers(), told.into(), secret).await?;
         if call.is_change() {
             answer.headers_mut().insert(APPLIED, HeaderValue::from_static("true"));
         }

@@ -36,7 +36,7 @@ impl AdminApi {
         };
         let claimant = self.auth.claimant(&head).await?;
         head.claimant = claimant.as_ref();
-        self.auth.gate.administrator(&head, signed.arrival, self.store.runtime().wall().0)
+        self.auth.authenticator.administrator(&head, signed.arrival, self.store.runtime().wall().0)
     }
 
     /// Fails unless the signer is currently allowed one of `actions`.

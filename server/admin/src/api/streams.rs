@@ -27,12 +27,12 @@ const LOOKS_IN_SILENCE: usize = 4;
 const BLANK: &str = " ";
 
 struct AdminSubscriber {
-    server: Rc<AdminApi>,
+    api: Rc<AdminApi>,
     signed: SignedAdminRequest,
     /// What it has to be allowed.
     action: Action,
     view: StreamView,
-    /// Until when each node has told.
+    /// The stream position of each node.
     seen: Vec<u64>,
 }
 
@@ -43,12 +43,12 @@ impl AdminApi {
         signed: SignedAdminRequest,
         action: Action,
     ) -> S3Response {
-        let told = (self.look)(view.topic, Vec::new()).await;
+        let told = (self.poll_nodes)(view.topic, Vec::new()).await;
         let begin = BLANK.to_owned() + &view.begin(&told);
-        let onlooker =
-            AdminSubscriber { server: self.clone(), signed, action, view, seen: moments(&told) };
-        let news = stream::unfold(onlooker, |mut onlooker| async move {
-            Some((onlooker.next().await?, onlooker))
+        let subscriber =
+            AdminSubscriber { api: self.clone(), signed, action, view, seen: moments(&told) };
+        let news = stream::unfold(subscriber, |mut subscriber| async move {
+            Some((subscriber.next().await?, subscriber))
         });
         let begin = stream::once(std::future::ready(Bytes::from(begin)));
         let mut answer = Response::new(S3ResponseBody::endless(begin.chain(news).boxed_local()));
@@ -65,19 +65,19 @@ impl AdminApi {
         let interval = nanos(parameters.one("interval")).unwrap_or_default();
         let interval = Duration::from_nanos(interval).max(Duration::from_secs(1));
         let hosts = parameters.one("hosts").split(',').filter(|host| !host.is_empty());
-        let (server, hosts) = (self.clone(), hosts.map(str::to_owned).collect::<Vec<_>>());
+        let (api, hosts) = (self.clone(), hosts.map(str::to_owned).collect::<Vec<_>>());
         let news = stream::unfold(1, move |turn| {
-            let (server, signed, hosts) = (server.clone(), Rc::clone(&signed), hosts.clone());
+            let (api, signed, hosts) = (api.clone(), Rc::clone(&signed), hosts.clone());
             async move {
                 if times.is_some_and(|times| turn > times) {
                     return None;
                 }
                 if turn > 1 {
-                    server.store.runtime().sleep(interval).await;
+                    api.store.runtime().sleep(interval).await;
                 }
                 let question = StatusQuery::Scanning { hosts, is_last: times == Some(turn) };
-                server.reauthorize(&signed, question.actions()).await.ok()?;
-                let told = (server.admin)(question).await.ok()?;
+                api.reauthorize(&signed, question.actions()).await.ok()?;
+                let told = (api.admin)(question).await.ok()?;
                 Some((Bytes::from(told + "\n"), turn + 1))
             }
         });
@@ -91,9 +91,9 @@ impl AdminSubscriber {
     /// `None` once it may not look any more.
     async fn next(&mut self) -> Option<Bytes> {
         for _ in 0..LOOKS_IN_SILENCE {
-            self.server.store.runtime().sleep(INTERVAL).await;
-            let told = (self.server.look)(self.view.topic, self.seen.clone()).await;
-            match self.server.reauthorize(&self.signed, &[self.action]).await {
+            self.api.store.runtime().sleep(INTERVAL).await;
+            let told = (self.api.poll_nodes)(self.view.topic, self.seen.clone()).await;
+            match self.api.reauthorize(&self.signed, &[self.action]).await {
                 Ok(()) => {}
                 // Nothing is decided: the same lines are asked for again.
                 Err(failure) if failure.code.status().is_server_error() => continue,

@@ -25,7 +25,7 @@ pub fn read(
             continue;
         }
         let mut text = Vec::new();
-        // One byte more tells that there is more.
+        // One extra byte detects an exceeded limit.
         let read = file.take(left + 1).read_to_end(&mut text).map_err(|error| strange(&error))?;
         left = left.checked_sub(read as u64).ok_or_else(|| {
             AdminError::because(

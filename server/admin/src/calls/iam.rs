@@ -156,7 +156,7 @@ impl Call {
                 _ => &[A::EnableUser],
             },
             Self::ListUsers => &[A::ListUsers],
-            // Whether it adds or removes stands in its body: checked there.
+            // The body says whether it adds or removes, so the handler checks again.
             Self::UpdateGroupMembers => &[A::AddUserToGroup, A::RemoveUserFromGroup],
             Self::SetGroupStatus => match parameters.one("status") {
                 "disabled" => &[A::DisableGroup, A::EnableGroup],
@@ -242,7 +242,8 @@ impl Context<'_> {
     /// empty.
     pub async fn run(&self, call: Call, body: Vec<u8>) -> Result<Vec<u8>> {
         let outcome = self.perform(call, body).await;
-        // Clients take these for done, and whoever did it before may not have come to say so.
+        // Clients treat these errors as success, and an earlier attempt may have failed before
+        // publishing its change.
         if let Err(Error::Refused(AdminError { reason, .. })) = &outcome
             && match (call, reason) {
                 (_, Reason::PolicyUnchanged) | (Call::RemoveUser, Reason::NoSuchUser) => true,
@@ -275,7 +276,7 @@ impl Context<'_> {
             Call::SetPolicies => mapping::set(self).await.map(done)?,
             Call::AttachPolicies => mapping::attach(self, &body).await?,
             Call::DetachPolicies => mapping::detach(self, &body).await?,
-            Call::PolicyEntities => entities::tell(self).await?,
+            Call::PolicyEntities => entities::report(self).await?,
             Call::AttachInDirectory => ldap::attach(self, &body).await?,
             Call::DetachInDirectory => ldap::detach(self, &body).await?,
             Call::DirectoryEntities => ldap::list_entities(self).await?,
@@ -303,7 +304,7 @@ impl Context<'_> {
     pub async fn own_policy(&self) -> Result<Json> {
         let user = self.asking.user;
         if let Some(guest) = self.asking.guest {
-            return list::of_guest(self, guest).await;
+            return list::of_federated_user(self, guest).await;
         }
         match !self.identities.is_root(user) && (self.is_reserved)(user) {
             true => Ok(combined([])),
@@ -339,7 +340,7 @@ fn done((): ()) -> String {
     String::new()
 }
 
-/// The JSON of a body. Members that nobody knows are passed over, as by MinIO: newer clients send more.
+/// Parses a JSON body. Unknown members are ignored, as in MinIO, because newer clients send more.
 fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
     serde_json::from_slice(body).map_err(|error| unreadable("", &error))
 }

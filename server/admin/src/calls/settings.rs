@@ -95,13 +95,13 @@ impl Call {
     }
 
     /// Runs the call and returns the response body, which may be empty. An event target is stored
-    /// only if it passes `try_out`.
+    /// only if it passes `probe`.
     pub async fn run(
         self,
         settings: &Settings,
         parameters: &Parameters,
         body: &[u8],
-        try_out: impl AsyncFn(&Target) -> std::result::Result<(), String>,
+        probe: impl AsyncFn(&Target) -> std::result::Result<(), String>,
     ) -> Result<String> {
         let text =
             text_encoding::decode(body).map_err(|error| Unset::Refused(error.to_string()))?;
@@ -118,7 +118,7 @@ impl Call {
             Self::Set => {
                 for target in settings.enabled_event_targets(&text).await? {
                     let unusable = |why| AdminError::because(Reason::TargetUnusable, why);
-                    try_out(&target).await.map_err(unusable)?;
+                    probe(&target).await.map_err(unusable)?;
                 }
                 settings.set(&text).await?;
             }

@@ -9,7 +9,7 @@ use basalt_wire::secret::Secret;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// It stands in the record of each version that is on the tier.
+/// The name is stored in the record of each version on the tier.
 const NAME_BYTES_MAX: usize = 64;
 /// So that the name of a parcel is one that S3 takes.
 const PREFIX_BYTES_MAX: usize = 512;

@@ -12,7 +12,7 @@ pub struct UnsupportedCall {
     pub answer: Result<&'static str, &'static str>,
 }
 
-const fn told(path: &'static str, action: Action, answer: &'static str) -> UnsupportedCall {
+const fn constant(path: &'static str, action: Action, answer: &'static str) -> UnsupportedCall {
     UnsupportedCall { call: ("GET", path), action, answer: Ok(answer) }
 }
 
@@ -35,10 +35,10 @@ const KEYS_MOVE: &str =
     "Rebalancing cannot be stopped; it runs until the new pool has its share of the keys.";
 
 const QUESTIONS: [UnsupportedCall; 8] = [
-    told("list-jobs", Action::ListBatchJobs, r#"{"jobs":[]}"#),
+    constant("list-jobs", Action::ListBatchJobs, r#"{"jobs":[]}"#),
     put("site-replication/edit", Action::SiteReplicationAdd, NO_UPDATE),
     put("site-replication/resync/op", Action::SiteReplicationResync, NO_RESYNC),
-    told("top/locks", Action::TopLocksInfo, "[]"),
+    constant("top/locks", Action::TopLocksInfo, "[]"),
     refused("replication/diff", Action::ReplicationDiff, NO_BACKLOG),
     refused("pools/cancel", Action::Decommission, POOLS_STAY),
     refused("pools/decommission", Action::Decommission, POOLS_STAY),

@@ -36,7 +36,7 @@ pub struct Background {
     settled: u64,
     /// When a key was settled last, or else when the core began.
     settled_at: Moment,
-    pub(super) surveyed: Option<UsageScanResult>,
+    pub(super) scanned: Option<UsageScanResult>,
 }
 
 struct Drive {
@@ -52,7 +52,7 @@ impl Background {
         self.expiry.add(other.expiry);
         self.settled += other.settled;
         self.settled_at = self.settled_at.max(other.settled_at);
-        self.surveyed = self.surveyed.take().or(other.surveyed);
+        self.scanned = self.scanned.take().or(other.scanned);
     }
 }
 
@@ -62,7 +62,7 @@ pub struct Gauges {
     places: Rc<DeploymentInventory>,
     hosts: CoreSupervisors,
     inodes: BTreeMap<SetPosition, Rc<Inodes>>,
-    survey: Option<Rc<UsageScanner>>,
+    scanner: Option<Rc<UsageScanner>>,
     began: Moment,
 }
 
@@ -83,19 +83,19 @@ impl Gauges {
         let inodes = hosts.keys().map(|seat| (*seat, Rc::default())).collect();
         let is_first = store.runtime().core() == CoreId(0);
         let pause = move || adjusted.borrow().expiry.interval;
-        let survey =
+        let scanner =
             is_first.then(|| UsageScanner::new(store.clone(), places.nodes.len() as u32, pause));
-        Self { began: store.runtime().now(), store, places, hosts, inodes, survey }
+        Self { began: store.runtime().now(), store, places, hosts, inodes, scanner }
     }
 
-    pub fn read(&self, wants_survey: bool) -> Background {
+    pub fn read(&self, wants_scan: bool) -> Background {
         let drives = self.hosts.iter().map(|(seat, host)| {
             let free_inodes = host.drive().and_then(|_| self.free_inodes(*seat));
             (*seat, Drive { measured: host.measured(), free_inodes })
         });
-        let surveyed = self.survey.as_ref().filter(|_| wants_survey).map(|survey| {
-            survey.begin_if_due();
-            survey.surveyed()
+        let scanned = self.scanner.as_ref().filter(|_| wants_scan).map(|scanner| {
+            scanner.begin_if_due();
+            scanner.scanned()
         });
         let (settled, settled_at) = self.store.repair().settled();
         Background {
@@ -105,7 +105,7 @@ impl Gauges {
             expiry: self.store.lifecycle().expiry_counts(),
             settled,
             settled_at: settled_at.max(self.began),
-            surveyed,
+            scanned,
         }
     }
 

@@ -22,7 +22,7 @@ use super::background::Background;
 /// Words that may wait for one core; more senders wait for room.
 const QUEUE_WORDS: usize = 64;
 /// How long all cores may take to answer.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A query or reply between cores.
 pub enum CollectorMessage {
@@ -35,7 +35,7 @@ pub enum CoreQuery {
     Counts,
     Workers,
     Background {
-        wants_survey: bool,
+        wants_scan: bool,
     },
     /// The requests that have ended in a span of time, its end included.
     Traces {
@@ -110,7 +110,7 @@ impl CoreCollector {
                 shared.send(from, CollectorMessage::Answer { ticket, known: know(question) });
             }
             CollectorMessage::Answer { ticket, known } => {
-                // Whoever asked may have gone.
+                // The query may have been cancelled.
                 if let Some(waiting) = shared.open.borrow().waiting.get(&ticket) {
                     let _ = waiting.unbounded_send(known);
                 }
@@ -130,9 +130,9 @@ impl CoreCollector {
     }
 
     /// Of all cores; `None` as above.
-    pub(crate) async fn background(&self, wants_survey: bool) -> Option<Background> {
+    pub(crate) async fn background(&self, wants_scan: bool) -> Option<Background> {
         let mut all = Background::default();
-        for known in self.ask_all(CoreQuery::Background { wants_survey }).await? {
+        for known in self.ask_all(CoreQuery::Background { wants_scan }).await? {
             if let CoreReport::Background(of_core) = known {
                 all.add(*of_core);
             }
@@ -173,8 +173,8 @@ impl CoreCollector {
             self.shared.send(CoreId(core), CollectorMessage::Ask { from, ticket, question });
         }
         let answers = pin!(answers.take(usize::from(self.shared.cores)).collect());
-        let patience = pin!(self.shared.runtime.sleep(PATIENCE));
-        let answers = match select(answers, patience).await {
+        let timeout = pin!(self.shared.runtime.sleep(TIMEOUT));
+        let answers = match select(answers, timeout).await {
             Either::Left((answers, _)) => Some(answers),
             Either::Right(_) => None,
         };
@@ -221,8 +221,8 @@ mod tests {
             async move {
                 let core = runtime.core();
                 let inlet = inlets.lock().expect("nobody panicked")[usize::from(core.0)].take();
-                let gathering = CoreCollector::new(&runtime, words, CORES);
-                gathering.attach(inlet.expect("each core starts once"), move |of| match of {
+                let collector = CoreCollector::new(&runtime, words, CORES);
+                collector.attach(inlet.expect("each core starts once"), move |of| match of {
                     CoreQuery::Counts => CoreReport::Counts(Box::new(Counts {
                         received_bytes: 1 + u64::from(core.0),
                         ..Counts::default()
@@ -244,16 +244,16 @@ mod tests {
                     nanos_min: 0,
                 };
                 for _ in 0..100 {
-                    assert_eq!(gathering.sum().await.expect("all answer").received_bytes, 3);
-                    let traces = gathering
+                    assert_eq!(collector.sum().await.expect("all answer").received_bytes, 3);
+                    let traces = collector
                         .lines(CoreQuery::Traces { wanted, after: Moment(0), until: runtime.now() })
                         .await;
                     assert_eq!(traces.as_deref(), Some("10"));
                 }
-                assert!(gathering.shared.open.borrow().waiting.is_empty());
+                assert!(collector.shared.open.borrow().waiting.is_empty());
                 // A core that leaves does not answer any more.
                 asking.fetch_sub(1, Ordering::AcqRel);
-                let deadline = runtime.now().plus(2 * PATIENCE);
+                let deadline = runtime.now().plus(2 * TIMEOUT);
                 while asking.load(Ordering::Acquire) > 0 {
                     assert!(runtime.now() < deadline, "the other core is done as well");
                     runtime.sleep(Duration::from_millis(1)).await;

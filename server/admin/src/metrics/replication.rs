@@ -49,16 +49,16 @@ pub(super) fn replication_of_cluster(server: &str, replicated: ReplicationCounts
             );
         }
     }
-    let mut tell = |figure: String, kind| {
+    let mut emit = |figure: String, kind| {
         text.single(&format!("minio_cluster_replication_{figure}"), NOT_COUNTED, kind, server, 0);
     };
     for (amount, kind) in AMOUNTS {
-        tell(format!("{amount}_bytes"), kind);
-        tell(format!("{amount}_count"), kind);
+        emit(format!("{amount}_bytes"), kind);
+        emit(format!("{amount}_count"), kind);
     }
     for request in PROXIED {
-        tell(format!("proxied_{request}_requests_total"), "counter");
-        tell(format!("proxied_{request}_requests_failures"), "counter");
+        emit(format!("proxied_{request}_requests_total"), "counter");
+        emit(format!("proxied_{request}_requests_failures"), "counter");
     }
 }
 

@@ -11,7 +11,7 @@ use super::{process, usage};
 const NODE_0: NodeIndex = NodeIndex(0);
 const NODE_1: NodeIndex = NodeIndex(1);
 
-fn teller(places: &DeploymentInventory) -> NodeMetricsWriter<'_> {
+fn writer(places: &DeploymentInventory) -> NodeMetricsWriter<'_> {
     NodeMetricsWriter { places, server: places.endpoint(places.this) }
 }
 
@@ -25,7 +25,7 @@ fn value<'a>(text: &'a Text, sample: &str) -> &'a str {
 fn the_cluster_is_described_by_minios_names() {
     let (mut text, places) = (Text::default(), places(3));
     let sets = [set(0, 4, &[0, 1, 3], &[1, 3]), set(1, 4, &[], &[]), set(2, 4, &[], &[])];
-    teller(&places).cluster(&sets, 2, &mut text);
+    writer(&places).cluster(&sets, 2, &mut text);
     for (sample, expected) in [
         ("minio_cluster_capacity_raw_total_bytes", "3000"),
         ("minio_cluster_capacity_raw_free_bytes", "1200"),
@@ -49,8 +49,8 @@ fn the_cluster_is_described_by_minios_names() {
 #[test]
 fn damaged_drives_count_as_offline_and_set_the_state() {
     let (mut text, places, sets) = (Text::default(), places(1), [drawn("vvdd")]);
-    teller(&places).cluster(&sets, 1, &mut text);
-    teller(&places).drives(&[NODE_0], &sets, &mut text);
+    writer(&places).cluster(&sets, 1, &mut text);
+    writer(&places).drives(&[NODE_0], &sets, &mut text);
     for (sample, expected) in [
         ("minio_cluster_health_status", "0"),
         ("minio_cluster_drive_online_total", "2"),
@@ -70,7 +70,7 @@ fn drives_are_those_of_the_nodes_that_are_told_of() {
     let sets = [set(0, 4, &[0, 1, 3], &[]), set(1, 4, &[0, 1], &[]), set(2, 4, &[1], &[])];
     let told = |nodes: &[NodeIndex]| {
         let mut text = Text::default();
-        teller(&places).drives(nodes, &sets, &mut text);
+        writer(&places).drives(nodes, &sets, &mut text);
         text
     };
     let both = told(&[NODE_0, NODE_1]);
@@ -91,7 +91,7 @@ fn drives_are_those_of_the_nodes_that_are_told_of() {
 #[test]
 fn a_new_drive_says_what_it_lacks() {
     let (mut text, places) = (Text::default(), places(1));
-    teller(&places).drives(&[NODE_0], &[set(0, 4, &[0, 1, 2, 3], &[3])], &mut text);
+    writer(&places).drives(&[NODE_0], &[set(0, 4, &[0, 1, 2, 3], &[3])], &mut text);
     let labels = r#"{server="n0:9000",drive="/s0/d3",set="0",position="3"}"#;
     assert_eq!(value(&text, &format!("basalt_drive_fill_missing_bytes{labels}")), "450");
     let left = "basalt_drive_fill_left_seconds{";
@@ -127,8 +127,8 @@ fn requests_are_told_by_operation_and_bucket() {
     counts.endpoints.insert("logger_webhook".to_owned(), "http://logs".to_owned());
     counts.audits.insert("audit_webhook:hook".to_owned(), sent);
     let (mut text, places) = (Text::default(), places(1));
-    teller(&places).requests(Some(&counts), &mut text);
-    teller(&places).buckets(Some(&counts), &mut text);
+    writer(&places).requests(Some(&counts), &mut text);
+    writer(&places).buckets(Some(&counts), &mut text);
     let server = "server=\"n0:9000\"";
     let first_byte =
         format!("minio_s3_requests_ttfb_seconds_distribution{{{server},api=\"getobject\"");
@@ -167,11 +167,11 @@ fn requests_are_told_by_operation_and_bucket() {
 fn every_family_is_told_once() {
     let mut text = Text::default();
     let (places, sets, counts) = (places(2), [set(0, 4, &[0], &[])], Counts::default());
-    let teller = teller(&places);
-    teller.cluster(&sets, 2, &mut text);
-    teller.drives(&[NODE_0, NODE_1], &sets, &mut text);
-    teller.requests(Some(&counts), &mut text);
-    teller.readings(&process::process(1 << 30), &mut text);
+    let writer = writer(&places);
+    writer.cluster(&sets, 2, &mut text);
+    writer.drives(&[NODE_0, NODE_1], &sets, &mut text);
+    writer.requests(Some(&counts), &mut text);
+    writer.readings(&process::process(1 << 30), &mut text);
     let mut families: Vec<&str> =
         text.out.lines().filter_map(|line| line.strip_prefix("# TYPE ")).collect();
     let count = families.len();

@@ -30,7 +30,7 @@ pub(super) fn cluster(used: Option<&[(Bucket, Usage)]>, text: &mut Text) {
 
 pub(super) fn buckets(used: Option<&[(Bucket, Usage)]>, server: &str, text: &mut Text) {
     let Some(used) = used else { return };
-    let mut tell = |name: &str, help, value: &dyn Fn(&Bucket, &Usage) -> Option<u64>| {
+    let mut emit = |name: &str, help, value: &dyn Fn(&Bucket, &Usage) -> Option<u64>| {
         text.family(name, help, "gauge");
         for (bucket, usage) in used {
             let labels: [(&str, &dyn Display); 2] = [("bucket", &bucket.name), ("server", &server)];
@@ -40,8 +40,8 @@ pub(super) fn buckets(used: Option<&[(Bucket, Usage)]>, server: &str, text: &mut
         }
     };
     for (figure, help, value) in FIGURES {
-        tell(&format!("minio_bucket_{figure}"), help, &|_, usage| Some(value(usage)));
+        emit(&format!("minio_bucket_{figure}"), help, &|_, usage| Some(value(usage)));
     }
     let quota = "minio_bucket_quota_total_bytes";
-    tell(quota, "Bucket quota in bytes.", &|bucket, _| bucket.quota_bytes);
+    emit(quota, "Bucket quota in bytes.", &|bucket, _| bucket.quota_bytes);
 }

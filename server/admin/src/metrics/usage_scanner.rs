@@ -120,7 +120,7 @@ pub(super) struct UsageScanner {
     is_busy: Cell<bool>,
     /// Pages since the last rest, and how long they took.
     unrested: Cell<(u32, Duration)>,
-    surveyed: RefCell<UsageScanResult>,
+    scanned: RefCell<UsageScanResult>,
 }
 
 impl UsageScanner {
@@ -129,29 +129,30 @@ impl UsageScanner {
         nodes: u32,
         pause: impl Fn() -> Duration + 'static,
     ) -> Rc<Self> {
-        let (is_busy, unrested, surveyed) = Default::default();
-        Rc::new(Self { store, nodes, pause: Box::new(pause), is_busy, unrested, surveyed })
+        let (is_busy, unrested, scanned) = Default::default();
+        Rc::new(Self { store, nodes, pause: Box::new(pause), is_busy, unrested, scanned })
     }
 
-    pub(super) fn surveyed(&self) -> UsageScanResult {
-        self.surveyed.borrow().clone()
+    pub(super) fn scanned(&self) -> UsageScanResult {
+        self.scanned.borrow().clone()
     }
 
     pub(super) fn begin_if_due(self: &Rc<Self>) {
         if self.is_busy.replace(true) {
             return;
         }
-        self.surveyed.borrow_mut().cycles.begin(self.store.runtime().wall());
-        let survey = Rc::clone(self);
+        self.scanned.borrow_mut().cycles.begin(self.store.runtime().wall());
+        let scanner = Rc::clone(self);
         self.store.runtime().spawn(async move {
-            let passed = survey.pass().await;
+            let passed = scanner.pass().await;
             let passed =
                 passed.inspect_err(|error| tracing::debug!(%error, "usage scan interrupted"));
-            survey.surveyed.borrow_mut().cycles.is_under_way = false;
-            let pause = (survey.pause)();
+            scanner.scanned.borrow_mut().cycles.is_under_way = false;
+            let pause = (scanner.pause)();
             let rest = if passed.is_ok() { pause } else { RETRY };
-            sleep_unless_changed(survey.store.runtime(), rest, || (survey.pause)() != pause).await;
-            survey.is_busy.set(false);
+            sleep_unless_changed(scanner.store.runtime(), rest, || (scanner.pause)() != pause)
+                .await;
+            scanner.is_busy.set(false);
         });
     }
 
@@ -159,17 +160,17 @@ impl UsageScanner {
         self.unrested.take();
         let mut found = BTreeMap::new();
         for bucket in self.store.buckets().list().await? {
-            self.surveyed.borrow_mut().passed.buckets_begun += 1;
+            self.scanned.borrow_mut().passed.buckets_begun += 1;
             match self.walk(&bucket.name).await {
                 Ok(distribution) => found.insert(bucket.name, distribution),
                 Err(Error::NoSuchBucket) => continue,
                 Err(error) => return Err(error),
             };
-            self.surveyed.borrow_mut().passed.buckets_ended += 1;
+            self.scanned.borrow_mut().passed.buckets_ended += 1;
         }
-        let (runtime, mut surveyed) = (self.store.runtime(), self.surveyed.borrow_mut());
-        surveyed.last = Some((runtime.now(), Arc::new(found)));
-        surveyed.cycles.complete(runtime.wall());
+        let (runtime, mut scanned) = (self.store.runtime(), self.scanned.borrow_mut());
+        scanned.last = Some((runtime.now(), Arc::new(found)));
+        scanned.cycles.complete(runtime.wall());
         Ok(())
     }
 
@@ -183,7 +184,7 @@ impl UsageScanner {
             let page = self.store.lister().list_versions(list).await?;
             for entry in page.entries {
                 if let ListedVersion::Version { object, name, .. } = entry {
-                    let passed = &mut self.surveyed.borrow_mut().passed;
+                    let passed = &mut self.scanned.borrow_mut().passed;
                     count.version(object.key, object.size, name != VersionName::Null, passed);
                 }
             }
@@ -333,10 +334,10 @@ mod tests {
     #[test]
     fn a_cycle_is_a_pass_that_came_to_its_end() {
         let world = TestStore::new(1, 1_700_000_000_000);
-        let survey = UsageScanner::new(world.store.clone(), 1, || Duration::from_secs(60));
+        let scanner = UsageScanner::new(world.store.clone(), 1, || Duration::from_secs(60));
         let ask_and_wait = |seconds| {
-            survey.begin_if_due();
-            let cycles = survey.surveyed().cycles;
+            scanner.begin_if_due();
+            let cycles = scanner.scanned().cycles;
             world.simulation.run_for(Duration::from_secs(seconds));
             (cycles.count, cycles.is_under_way)
         };
@@ -347,7 +348,7 @@ mod tests {
         for count in 2..20 {
             assert_eq!(ask_and_wait(70), (count, true));
         }
-        let Cycles { ends, began, .. } = survey.surveyed().cycles;
+        let Cycles { ends, began, .. } = scanner.scanned().cycles;
         assert!(ends.len() == ENDS_MAX && ends.is_sorted_by_key(|end| end.0), "{ends:?}");
         assert!(began.is_some_and(|began| (ends[14].0..=ends[15].0).contains(&began.0)));
     }

@@ -30,7 +30,7 @@ pub(crate) fn drive(
     let mut drive = json!({
         "endpoint": seat.name,
         "path": seat.path,
-        // In the words that MinIO's clients know: they tell a healing drive by `healing`.
+        // The states that MinIO's clients know. They recognize a healing drive by `healing`.
         "state": match state {
             DriveState::Voting | DriveState::Healing => "ok",
             DriveState::Damaged | DriveState::PartlyDamaged => "corrupt",
@@ -63,7 +63,7 @@ pub(crate) fn drive(
     drive
 }
 
-/// How far the filling of a drive is. Clients tell from it how long it will take.
+/// The progress of a drive's healing, from which clients estimate the remaining time.
 fn heal_info(drive: &Value, fill: &Progress) -> Value {
     json!({
         "id": drive["uuid"],

@@ -85,7 +85,7 @@ struct HealSequence {
     options: Options,
     began_ms: u64,
     told: u64,
-    /// The bucket it is in, and the last version there that was told.
+    /// The current bucket, and the last version reported in it.
     at: Option<(String, Option<(String, String)>)>,
 }
 
@@ -167,7 +167,7 @@ impl HealSequences<'_> {
         let kept = (!is_at_end).then(|| encode(&walk));
         match self.store.values().update(before, kept).await {
             Ok(()) => Ok(told),
-            // Somebody else has asked meanwhile, and is told.
+            // A concurrent request advanced the sequence and receives these results.
             Err(Error::Conflict) => Ok(walk.message("running", "", Vec::new())),
             Err(error) => Err(error),
         }
@@ -218,7 +218,7 @@ impl HealSequences<'_> {
         while let Some((key, name, found)) = examined.next().await {
             let key = String::from_utf8_lossy(&key).into_owned();
             match found {
-                // Somebody removed it meanwhile.
+                // The version was removed concurrently.
                 None | Some(Err(Error::NoSuchKey | Error::NoSuchVersion)) => {}
                 Some(found) => {
                     walk.told += 1;
@@ -259,7 +259,7 @@ impl HealSequences<'_> {
         Ok(buckets.filter(|one| is_meant(one) && **one > *name).min())
     }
 
-    /// What is told of a bucket itself: the drives that keep what is known of it.
+    /// Reports on the bucket itself: the drives that hold its record.
     async fn enter(&self, walk: &mut HealSequence, bucket: String, items: &mut Vec<Value>) {
         walk.told += 1;
         let found = self.store.inspector().probe_set_drives(SYSTEM_SET).await;

@@ -19,7 +19,7 @@ pub(crate) struct InfoInputs<'a> {
     pub nodes: &'a [NodeState],
     pub deployment: DeploymentId,
     pub region: Option<&'a str>,
-    /// What buckets have, or why nobody says.
+    /// The usage of each bucket, or why it is unavailable.
     pub used: Result<&'a [(Bucket, Usage)], String>,
 }
 
@@ -85,7 +85,7 @@ fn server(
     if let NodeState::Serving(description) = state {
         server["uptime"] = description.up_seconds.into();
         server["version"] = description.version.as_str().into();
-        // Clients want one, and a release is told by its version.
+        // Clients require a commit ID; the version identifies a release.
         server["commitID"] = description.version.as_str().into();
         server["network"] = network(places, node, description);
     }

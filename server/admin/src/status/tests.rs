@@ -164,7 +164,7 @@ fn usage_is_told_by_bucket_and_in_all() {
     let counted_at = Some(WallMs(1_369_353_600_001));
     let told = usage::message(
         &sets(),
-        &usage_cache::UsageSnapshot { used: used(), counted_at, hindrance: None },
+        &usage_cache::UsageSnapshot { used: used(), counted_at, failure: None },
     );
     assert_eq!((&told["bucketsCount"], &told["objectsCount"]), (&json!(2), &json!(4)));
     assert_eq!((&told["capacity"], &told["usedCapacity"]), (&json!(6000), &json!(3600)));
@@ -231,7 +231,7 @@ fn a_pool_is_named_by_its_argument_or_its_number() {
 
 #[test]
 fn sets_that_answer_are_counted_while_another_is_away() {
-    let ((bucket, usage), census) = (used().remove(0), UsageCache::default());
+    let ((bucket, usage), usage_cache) = (used().remove(0), UsageCache::default());
     let away = basalt_store::Error::Unavailable { set: SetIndex(1), action: "count", short_by: 1 };
     let told = |bytes: Option<u64>| match bytes {
         Some(bytes) => Ok([(Incarnation(1), Usage { bytes, ..usage })].into()),
@@ -245,9 +245,9 @@ fn sets_that_answer_are_counted_while_another_is_away() {
         (4, 2, [Some(3), None], 0, 2),
     ] {
         let buckets = vec![Bucket { incarnation: Incarnation(incarnation), ..bucket.clone() }];
-        let known = census.sum(Ok(buckets), sets.map(told).into(), WallMs(now));
+        let known = usage_cache.sum(Ok(buckets), sets.map(told).into(), WallMs(now));
         assert_eq!((known.used[0].1.bytes, known.counted_at), (bytes, Some(WallMs(counted_at))));
-        assert_eq!(known.hindrance.is_some(), sets.contains(&None));
+        assert_eq!(known.failure.is_some(), sets.contains(&None));
     }
 }
 

@@ -14,7 +14,7 @@ use super::usage_cache::UsageSnapshot;
 pub(crate) const NEVER: &str = "0001-01-01T00:00:00Z";
 
 pub(crate) fn message(sets: &[SetState], known: &UsageSnapshot) -> Value {
-    let UsageSnapshot { used, counted_at, hindrance } = known;
+    let UsageSnapshot { used, counted_at, failure } = known;
     let sum = |figure: fn(&DriveStatus) -> u64| -> u64 {
         sets.iter().flat_map(|set| &set.drives).map(|(_, drive)| figure(drive)).sum()
     };
@@ -31,7 +31,7 @@ pub(crate) fn message(sets: &[SetState], known: &UsageSnapshot) -> Value {
     let sizes = used.iter().map(|(bucket, usage)| (bucket.name.clone(), usage.bytes.into()));
     json!({
         "lastUpdate": counted_at.map_or_else(|| NEVER.to_owned(), |at| iso(at.0)),
-        "error": hindrance.as_ref().map(ToString::to_string),
+        "error": failure.as_ref().map(ToString::to_string),
         "objectsCount": all.objects,
         "versionsCount": all.versions + all.markers,
         "deleteMarkersCount": all.markers,

@@ -18,7 +18,7 @@ pub struct UsageSnapshot {
     /// Of the oldest count in the figures. `None`: there is none, and they are zero.
     pub counted_at: Option<WallMs>,
     /// Why the figures are not whole, or not those of the moment.
-    pub hindrance: Option<Error>,
+    pub failure: Option<Error>,
 }
 
 /// The last known usage of each erasure set, on one core. Clones share it.
@@ -45,15 +45,15 @@ impl UsageCache {
         sets: Vec<Result<Usages>>,
         now: WallMs,
     ) -> UsageSnapshot {
-        let (mut last, mut hindrance) = (self.0.borrow_mut(), None);
+        let (mut last, mut failure) = (self.0.borrow_mut(), None);
         match buckets {
             Ok(buckets) => last.buckets = buckets,
-            Err(error) => hindrance = Some(error),
+            Err(error) => failure = Some(error),
         }
         for (set, told) in sets.into_iter().enumerate() {
             match told {
                 Ok(usages) => drop(last.sets.insert(set, (now, usages))),
-                Err(error) => hindrance = Some(error),
+                Err(error) => failure = Some(error),
             }
         }
         let used = |bucket: &Bucket| {
@@ -62,6 +62,6 @@ impl UsageCache {
             (bucket.clone(), parts.fold(Usage::default(), |sum, part| sum.plus(*part)))
         };
         let counted_at = last.sets.values().map(|(at, _)| at.0).min().map(WallMs);
-        UsageSnapshot { used: last.buckets.iter().map(used).collect(), counted_at, hindrance }
+        UsageSnapshot { used: last.buckets.iter().map(used).collect(), counted_at, failure }
     }
 }

@@ -288,22 +288,22 @@ fn bounds_hold_for_master_keys() {
 
 #[test]
 fn what_was_counted_last_stands_while_nobody_can_count() {
-    let (world, census) = (world(), UsageCache::default());
-    let take = |census: &UsageCache| {
-        let (census, store) = (census.clone(), world.store.clone());
-        world.simulation.block_on(&world.runtime, async move { census.take(&store).await })
+    let (world, usage_cache) = (world(), UsageCache::default());
+    let take = |usage_cache: &UsageCache| {
+        let (usage_cache, store) = (usage_cache.clone(), world.store.clone());
+        world.simulation.block_on(&world.runtime, async move { usage_cache.take(&store).await })
     };
     let sizes =
         |known: &UsageSnapshot| known.used.iter().map(|(_, usage)| usage.bytes).collect::<Vec<_>>();
     assert_eq!(world.ask("PUT", "/bucket/key", &[], b"data").status, 200);
     let store = world.store.clone();
     world.simulation.block_on(&world.runtime, async move { settle_all(&store).await });
-    let whole = take(&census);
-    assert_eq!((sizes(&whole), whole.hindrance), (vec![4], None));
+    let whole = take(&usage_cache);
+    assert_eq!((sizes(&whole), whole.failure), (vec![4], None));
     (0..4).for_each(|drive| world.lose(drive));
-    let last = take(&census);
+    let last = take(&usage_cache);
     assert_eq!((sizes(&last), last.counted_at), (vec![4], whole.counted_at));
-    assert!(last.hindrance.is_some());
+    assert!(last.failure.is_some());
     assert_eq!(take(&UsageCache::default()).counted_at, None);
 }
 

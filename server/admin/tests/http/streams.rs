@@ -11,18 +11,18 @@ use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 
 /// Somebody who looks at requests.
-struct Onlooker<'a> {
+struct Subscriber<'a> {
     world: &'a World,
     pipe: Pipe,
 }
 
-impl<'a> Onlooker<'a> {
+impl<'a> Subscriber<'a> {
     fn new(world: &'a World, query: &str) -> Self {
         let pipe = world.begin("GET", &format!("/minio/admin/v3/trace?{query}"), &[], b"");
-        let onlooker = Self { world, pipe };
-        let begin = onlooker.read();
+        let subscriber = Self { world, pipe };
+        let begin = subscriber.read();
         assert!(begin.starts_with("HTTP/1.1 200 OK"), "{begin}");
-        onlooker
+        subscriber
     }
 
     fn read(&self) -> String {
@@ -46,7 +46,7 @@ fn names(events: &[Value]) -> Vec<&str> {
 #[test]
 fn every_request_is_told_also_one_that_fails() {
     let world = world();
-    let onlooker = Onlooker::new(&world, ALL);
+    let subscriber = Subscriber::new(&world, ALL);
     assert_eq!(world.ask("PUT", "/bucket/a%20b", &[("x-amz-meta-a", "b")], b"content").status, 200);
     assert_eq!(world.ask("GET", "/bucket/absent?x-id=GetObject", &[], b"").status, 404);
     assert_eq!(world.ask_as((ALICE.0, "other"), "GET", "/bucket", &[], b"").status, 403);
@@ -55,7 +55,7 @@ fn every_request_is_told_also_one_that_fails() {
     let turned_away = world.connect_as_too_many();
     turned_away.send(&TestRequest::new("GET", "/bucket", "").sign().wire(b""));
     assert_eq!(world.answer(&turned_away, false).status, 503);
-    let events = onlooker.events();
+    let events = subscriber.events();
     let expected = [
         "s3.PutObject",
         "s3.GetObject",
@@ -92,12 +92,12 @@ fn every_request_is_told_also_one_that_fails() {
 fn onlookers_see_what_they_ask_for() {
     let world = world();
     let views = ["s3=true", "internal=true", "s3=true&internal=true&err=true", "storage=true"];
-    let views = views.map(|query| Onlooker::new(&world, query));
-    let slow = Onlooker::new(&world, "s3=true&threshold=1h0m0s");
+    let views = views.map(|query| Subscriber::new(&world, query));
+    let slow = Subscriber::new(&world, "s3=true&threshold=1h0m0s");
     assert_eq!(world.ask("HEAD", "/bucket", &[], b"").status, 200);
     assert_eq!(world.ask("HEAD", "/absent", &[], b"").status, 404);
     assert_eq!(world.ask("GET", "/minio/admin/v3/storageinfo", &[], b"").status, 200);
-    let seen = views.each_ref().map(|onlooker| onlooker.events().len());
+    let seen = views.each_ref().map(|subscriber| subscriber.events().len());
     assert_eq!((seen, slow.events().len()), ([2, 1, 1, 0], 0));
     let may_not = world.ask_as(ALICE, "GET", "/minio/admin/v3/trace?s3=true", &[], b"");
     assert_eq!(may_not.status, 403);
@@ -109,17 +109,17 @@ fn onlookers_see_what_they_ask_for() {
 fn requests_are_noted_only_while_somebody_looks() {
     let world = world();
     assert!(!world.is_looked_on());
-    let onlooker = Onlooker::new(&world, ALL);
+    let subscriber = Subscriber::new(&world, ALL);
     assert!(world.is_looked_on());
     // Who does not take what it is told holds up nobody, and is told again later.
-    onlooker.pipe.block();
+    subscriber.pipe.block();
     world.simulation.run_for(Duration::from_secs(60));
     assert_eq!(world.ask("HEAD", "/bucket", &[], b"").status, 200);
-    onlooker.pipe.unblock();
-    drop(onlooker.read());
+    subscriber.pipe.unblock();
+    drop(subscriber.read());
     assert_eq!(world.ask("HEAD", "/bucket", &[], b"").status, 200);
-    assert_eq!(names(&onlooker.events()), ["s3.HeadBucket"]);
-    onlooker.pipe.close();
+    assert_eq!(names(&subscriber.events()), ["s3.HeadBucket"]);
+    subscriber.pipe.close();
     world.simulation.run_for(Duration::from_secs(5));
     assert_eq!(world.ask("HEAD", "/bucket", &[], b"").status, 200);
     assert!(!world.is_looked_on());
@@ -129,8 +129,8 @@ fn requests_are_noted_only_while_somebody_looks() {
 fn audit(world: &World) -> Rc<RefCell<Vec<String>>> {
     let accounts: Rc<RefCell<Vec<String>>> = Rc::default();
     let taken = Rc::clone(&accounts);
-    world.connect_to(move |errand| {
-        taken.borrow_mut().push(String::from_utf8(errand.body.to_vec()).expect("text"));
+    world.connect_to(move |outbound_request| {
+        taken.borrow_mut().push(String::from_utf8(outbound_request.body.to_vec()).expect("text"));
         let (status, headers) = (StatusCode::OK, HeaderMap::new());
         Some(Response { status, headers, body: Bytes::new() })
     });
@@ -251,7 +251,7 @@ fn nothing_secret_is_told() {
     const TOKEN: &str = "dG9rZW4gb2Ygc29tZWJvZHk";
     const KEY: &str = "a2V5IG9mIGEgY3VzdG9tZXI";
     let world = world();
-    let onlooker = Onlooker::new(&world, ALL);
+    let subscriber = Subscriber::new(&world, ALL);
     let accounts = audit(&world);
     let get = || TestRequest::new("GET", "/bucket/key", "UNSIGNED-PAYLOAD");
     let mut with_token = get();
@@ -297,7 +297,7 @@ fn nothing_secret_is_told() {
     let mut ldap = TestRequest::new("POST", "/", "").with("content-type", type_of_form);
     ldap.query = format!("Action=AssumeRoleWithLDAPIdentity&LDAPPassword={TOKEN}");
     assert!(world.send(&ldap, b"").status >= 400);
-    let told = onlooker.read();
+    let told = subscriber.read();
     let accounts = accounts.take().join("\n");
     assert_eq!(told.matches("\"funcname\"").count(), requests.len() + 3);
     assert_eq!(accounts.matches("\"deploymentid\"").count(), requests.len() + 3);

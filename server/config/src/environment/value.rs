@@ -28,7 +28,7 @@ pub(super) fn of_process<'a>(name: &str, written: &'a str) -> ParsedValue<'a> {
 pub(super) fn of_file<'a>(name: &str, written: &'a str) -> Result<ParsedValue<'a>, &'static str> {
     match quoted(written, &QUOTES) {
         Some(text) if is_secret(name) => Ok(ParsedValue { text, oddity: None }),
-        // Flags may go on in the next line, and are for whoever starts the server.
+        // Flags may continue on the next line, and only the launcher reads them.
         None if written.starts_with(['"', '\'']) && !name.ends_with("_OPTS") => {
             match is_secret(name) {
                 true => Ok(ParsedValue {

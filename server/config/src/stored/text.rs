@@ -7,7 +7,7 @@ use super::Stored;
 use crate::catalog::{self, COMMENT, Effect, SUBSYSTEMS, Section, Setting, Subsystem, is_absent};
 use crate::environment::Environment;
 
-/// Of a subsystem and a key: what MinIO's exports hold of them does not say that somebody wanted it.
+/// A subsystem, key and value that MinIO exports by default, so it shows no intent of the operator.
 const USUAL_OF_MINIO: (&str, &str, &str) = ("heal", "bitrotscan", "off");
 
 impl Stored {

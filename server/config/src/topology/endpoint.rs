@@ -81,7 +81,8 @@ fn url(text: &str, scheme: &str, rest: &str, default_port: u16) -> Result<Endpoi
     Ok(Endpoint::Url(node, path))
 }
 
-/// `10.0.0.1`, `10.0.0.1:9000/data`, `[::1]:9000/data`, `node1:9000/data`: nobody means a directory.
+/// Detects `10.0.0.1`, `10.0.0.1:9000/data`, `[::1]:9000/data` and `node1:9000/data`, which are not
+/// meant as directories.
 fn has_lost_its_scheme(text: &str) -> bool {
     let first = text.split('/').next().unwrap_or_default();
     let (host, port) = match first.rsplit_once(':') {

@@ -101,8 +101,8 @@ fn look(nodes: &[NodeAddress]) -> Vec<ResolvedHost> {
     nodes.iter().map(|node| hosts[&node.host].clone()).collect()
 }
 
-/// Towards an address of its own a machine speaks from that very address. Nothing is sent. (That the
-/// address can be bound would not tell: a machine may be set up to bind any.)
+/// The route to a local address has that address as its source. Nothing is sent. Binding would
+/// prove nothing, because a machine may be set up to bind any address.
 fn is_of_this_machine(address: IpAddr) -> bool {
     if address.is_loopback() {
         return true;

@@ -49,7 +49,7 @@ struct ZipSelection {
 
 struct Archive {
     visit: ConsoleRequest,
-    visitor: ConsoleUser,
+    console_user: ConsoleUser,
     /// The path of the prefix.
     folder: String,
     names: std::vec::IntoIter<String>,
@@ -77,7 +77,7 @@ impl Write for ZipBuffer {
 impl ConsoleRequest {
     pub(super) async fn archive(
         self,
-        visitor: ConsoleUser,
+        console_user: ConsoleUser,
         body: &mut Incoming,
     ) -> Result<Reply, S3Error> {
         let permit = self.console.archives.take()?;
@@ -88,7 +88,7 @@ impl ConsoleRequest {
         let unsent = ZipBuffer::default();
         let archive = Archive {
             visit: self,
-            visitor,
+            console_user,
             folder: format!("/{}/{}", encoded(&wanted.bucket), encoded(&wanted.prefix)),
             names: wanted.names.into_iter(),
             object: None,
@@ -142,7 +142,7 @@ impl Archive {
             format!("{}{}", self.folder, encoded(name)).parse().map_err(io::Error::other)?;
         for _ in 0..ATTEMPTS {
             let head = (Method::GET, uri.clone(), HeaderMap::new());
-            match self.visit.ask(&self.visitor, head, &mut whole_body(Vec::new())).await {
+            match self.visit.ask(&self.console_user, head, &mut whole_body(Vec::new())).await {
                 Ok(reply) if reply.status().is_success() => return Ok(reply),
                 Ok(reply) if reply.status() == StatusCode::TOO_MANY_REQUESTS => {
                     self.visit.server.runtime().sleep(PAUSE).await;

@@ -51,7 +51,7 @@ const STORED_PREFIX: &str = "x-stored-";
 impl ConsoleRequest {
     pub(super) async fn relay(
         &self,
-        visitor: &ConsoleUser,
+        console_user: &ConsoleUser,
         body: &mut Incoming,
     ) -> Result<Reply, S3Error> {
         let (method, uri) = (self.head.method.clone(), self.relayed_uri()?);
@@ -64,14 +64,14 @@ impl ConsoleRequest {
                 }
             });
         let mut reply = if matches!(carries, BodyFormat::Sealed) {
-            let body = self.seal(visitor, self.read(body, DOCUMENT_BYTES_MAX).await?).await?;
+            let body = self.seal(console_user, self.read(body, DOCUMENT_BYTES_MAX).await?).await?;
             headers.insert(CONTENT_LENGTH, body.len().into());
-            self.ask(visitor, (method, uri, headers), &mut whole_body(body)).await?
+            self.ask(console_user, (method, uri, headers), &mut whole_body(body)).await?
         } else {
-            self.ask(visitor, (method, uri, headers), body).await?
+            self.ask(console_user, (method, uri, headers), body).await?
         };
         if matches!(answers, BodyFormat::Sealed) && reply.status().is_success() {
-            *reply.body_mut() = Content::whole(self.unseal(visitor, reply.body_mut()).await?);
+            *reply.body_mut() = Content::whole(self.unseal(console_user, reply.body_mut()).await?);
             reply.headers_mut().remove(CONTENT_LENGTH);
         }
         *reply.headers_mut() = passed(reply.headers(), |name| match STORED.contains(&name) {
@@ -80,7 +80,8 @@ impl ConsoleRequest {
                 (ANSWERED.contains(&name) || name.starts_with("x-amz-")).then(|| name.to_owned())
             }
         });
-        // Browsers tell other images, sound and video by their bytes. Neither type can be a script or a style.
+        // Browsers detect other image, audio and video formats from the content. Neither type can
+        // be a script or a style.
         let media_type = match self.query.get("as") {
             Some("svg") => "image/svg+xml",
             _ => "application/octet-stream",
@@ -98,7 +99,7 @@ impl ConsoleRequest {
     /// Signs and serves a request. This is the console's only path to the store.
     pub(super) async fn ask(
         &self,
-        visitor: &ConsoleUser,
+        console_user: &ConsoleUser,
         head: (Method, Uri, HeaderMap),
         body: RawBody<'_>,
     ) -> Result<Reply, S3Error> {
@@ -108,7 +109,7 @@ impl ConsoleRequest {
             request.headers_mut().insert(USER_AGENT, agent.clone());
         }
         request.extensions_mut().insert(self.arrival);
-        visitor.sign(&mut request, &self.server)?;
+        console_user.sign(&mut request, &self.server)?;
         // The end of an earlier one, for the same archive, has made the connection seem idle.
         self.watch.request_begins();
         let (parts, body) = request.into_parts();
@@ -116,8 +117,8 @@ impl ConsoleRequest {
         Ok(answer.map(Content::of))
     }
 
-    async fn seal(&self, visitor: &ConsoleUser, plain: Bytes) -> Result<Vec<u8>, S3Error> {
-        let secret = visitor.secret.clone();
+    async fn seal(&self, console_user: &ConsoleUser, plain: Bytes) -> Result<Vec<u8>, S3Error> {
+        let secret = console_user.secret.clone();
         let permit = self.console.sealings.take()?;
         let work = move || {
             let _held = permit;
@@ -128,10 +129,10 @@ impl ConsoleRequest {
 
     async fn unseal(
         &self,
-        visitor: &ConsoleUser,
+        console_user: &ConsoleUser,
         content: &mut Content,
     ) -> Result<Vec<u8>, S3Error> {
-        let (secret, mut body) = (visitor.secret.clone(), Vec::new());
+        let (secret, mut body) = (console_user.secret.clone(), Vec::new());
         while let Some(bytes) = content.next().await.map_err(fault)? {
             body.extend_from_slice(&bytes);
         }

@@ -18,7 +18,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 
 pub(crate) const SESSION_LIFETIME_SECONDS: u64 = 12 * 3600;
-/// Browsers keep 4 KiB of a cookie, and the session token of a guest has up to six.
+/// Browsers keep 4 KiB of a cookie, and a federated user's session token has up to 6 KiB.
 const PIECE_BYTES: usize = 3800;
 const PIECES: usize = 2;
 
@@ -46,7 +46,8 @@ impl PageToken {
         format!("basalt console {}", self.0)
     }
 
-    /// Consoles on several ports of a host do not overwrite each other's cookies, nor does anybody else.
+    /// Distinct names keep other consoles and services on the same host from overwriting the
+    /// cookies.
     fn cookie_names(&self) -> [String; PIECES] {
         let mark = BASE64.encode(&Sha256::digest(&self.0)[..9]);
         std::array::from_fn(|piece| format!("basalt-console-{mark}-{piece}"))

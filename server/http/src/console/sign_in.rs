@@ -28,10 +28,10 @@ use crate::sts::browser::CALLBACK_PATH;
 use crate::sts::pages::name_of;
 
 const SHOWN_BYTES_MAX: usize = 16 << 10;
-/// Whoever is refused waits so long.
+/// The delay after a failed sign-in.
 const REFUSAL_TAKES: Duration = Duration::from_millis(500);
 /// Root signs in also while the drives that know the providers do not answer.
-const PROVIDERS_PATIENCE: Duration = Duration::from_secs(2);
+const PROVIDERS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The credentials presented at sign-in.
 #[derive(Deserialize)]
@@ -54,21 +54,24 @@ pub(super) struct AdminPermissions {
 
 impl ConsoleRequest {
     /// `None`: there is no session, or it has ended.
-    pub(super) async fn visitor(&self, page: &PageToken) -> Result<Option<ConsoleUser>, S3Error> {
-        let Some((visitor, user)) = self.verified(page).await? else { return Ok(None) };
-        let has_ended = self.is_revoked(&visitor.session).await?
-            || self.console.sign_outs.contains(&user, page, &visitor.session).await?;
+    pub(super) async fn console_user(
+        &self,
+        page: &PageToken,
+    ) -> Result<Option<ConsoleUser>, S3Error> {
+        let Some((console_user, user)) = self.verified(page).await? else { return Ok(None) };
+        let has_ended = self.is_revoked(&console_user.session).await?
+            || self.console.sign_outs.contains(&user, page, &console_user.session).await?;
         if has_ended {
             return Ok(None);
         }
         self.watch.authenticated(&user);
-        Ok(Some(visitor))
+        Ok(Some(console_user))
     }
 
     /// Ends the session on the server and in the browser.
     pub(super) async fn sign_out(&self, page: &PageToken) -> Result<Reply, S3Error> {
-        if let Some((visitor, user)) = self.verified(page).await? {
-            self.console.sign_outs.add(&user, page, &visitor.session).await;
+        if let Some((console_user, user)) = self.verified(page).await? {
+            self.console.sign_outs.add(&user, page, &console_user.session).await;
         }
         Ok(self.keep(page, ""))
     }
@@ -90,11 +93,11 @@ impl ConsoleRequest {
         }))
     }
 
-    /// Whether the tokens of its user were revoked since it began, or the user was made anew.
+    /// Whether the user's tokens were revoked, or the user was recreated, since the session began.
     async fn is_revoked(&self, session: &Session) -> Result<bool, S3Error> {
         let server = &self.server;
         if session.session_token.is_some()
-            || server.authorizer().gate.is_reserved(&session.access_key)
+            || server.authorizer().authenticator.is_reserved(&session.access_key)
         {
             return Ok(false);
         }
@@ -106,11 +109,12 @@ impl ConsoleRequest {
     /// Returns the signed-in user, or else the available sign-in methods.
     pub(super) async fn session_info(&self, page: &PageToken) -> Result<Reply, S3Error> {
         // Where it cannot be looked up, root at least can sign in.
-        let Ok(Some(visitor)) = self.visitor(page).await else {
+        let Ok(Some(console_user)) = self.console_user(page).await else {
             let (providers, url) = (self.providers().await, self.console.site.public_url());
             return Ok(reply::json(&json!({ "providers": providers, "url": url })));
         };
-        let AdminPermissions { name, owns_secret, actions } = self.standing(&visitor).await?;
+        let AdminPermissions { name, owns_secret, actions } =
+            self.admin_permissions(&console_user).await?;
         let session = json!({
             "name": name,
             "readToken": page.hash(),
@@ -124,7 +128,7 @@ impl ConsoleRequest {
 
     async fn providers(&self) -> Vec<Value> {
         let server = &self.server;
-        let late = pin!(server.runtime().sleep(PROVIDERS_PATIENCE));
+        let late = pin!(server.runtime().sleep(PROVIDERS_TIMEOUT));
         let Either::Left((Ok(all), _)) = select(pin!(server.identities().providers()), late).await
         else {
             return Vec::new();
@@ -133,18 +137,18 @@ impl ConsoleRequest {
         offered.map(|one| json!({ "name": one.name, "title": one.client.title })).collect()
     }
 
-    pub(super) async fn standing(
+    pub(super) async fn admin_permissions(
         &self,
-        visitor: &ConsoleUser,
+        console_user: &ConsoleUser,
     ) -> Result<AdminPermissions, S3Error> {
         let mut request = Request::new(());
-        visitor.sign(&mut request, &self.server)?;
+        console_user.sign(&mut request, &self.server)?;
         let (target, headers) = (&Target::parse("/", None)?, request.headers());
         let mut head =
             AuthHead { method: "GET", target, headers, body_sha256: None, claimant: None };
         let claimant = self.server.authorizer().claimant(&head).await?;
         head.claimant = claimant.as_ref();
-        let administrator = self.server.authorizer().gate.administrator(
+        let administrator = self.server.authorizer().authenticator.administrator(
             &head,
             self.arrival,
             self.arrival.now_ms,
@@ -153,7 +157,7 @@ impl ConsoleRequest {
         let asking = administrator.asking_by(&verdict);
         let may = |action: &Action| action.scope() == Scope::Administration && asking.may(*action);
         Ok(AdminPermissions {
-            name: asking.guest.map_or(asking.user, name_of).to_owned(),
+            name: asking.federated_user.map_or(asking.user, name_of).to_owned(),
             owns_secret: claimant.is_some() && asking.user == asking.access_key,
             actions: Action::ALL.iter().copied().filter(may).collect(),
         })
@@ -168,7 +172,8 @@ impl ConsoleRequest {
         let shown = serde_json::from_slice(&shown).map_err(|_| unclear("body"))?;
         let (runtime, page) = (self.server.runtime().clone(), page.clone());
         let (telling, told) = futures_channel::oneshot::channel();
-        // Who hangs up is accounted for all the same, and shortens no wait that follows a wrong password.
+        // Spawned, so that disconnecting avoids neither the audit entry nor the delay after a wrong
+        // password.
         runtime.spawn(async move { drop(telling.send(self.judge(&page, shown).await)) });
         told.await.map_err(|_| S3Error::new(Code::InternalError, "The sign-in was interrupted."))?
     }
@@ -183,7 +188,7 @@ impl ConsoleRequest {
                     ((&*page.purpose(), &*attempt), Target::parse("/", Some(&query))?.query);
                 let made =
                     self.server.token_service().end_for_console(sealed, &query, self.arrival).await;
-                made.map(|made| self.guest(made))
+                made.map(|made| self.federated_user(made))
             }
         };
         self.account_for(&outcome).await;
@@ -209,12 +214,12 @@ impl ConsoleRequest {
                 let tokens = self.server.token_service();
                 let made =
                     tokens.ldap_console_sign_in(shown, SESSION_LIFETIME_SECONDS, self.arrival);
-                made.await?.map(|made| self.guest(made)).ok_or_else(wrong)
+                made.await?.map(|made| self.federated_user(made)).ok_or_else(wrong)
             }
         }
     }
 
-    fn guest(&self, made: TemporaryCredentials) -> ConsoleUser {
+    fn federated_user(&self, made: TemporaryCredentials) -> ConsoleUser {
         let session = self.begin(made.access_key, Some(made.token));
         ConsoleUser { session, secret: made.secret, expires_ms: Some(made.expires_ms) }
     }
@@ -227,7 +232,7 @@ impl ConsoleRequest {
         }
     }
 
-    /// Traces and audits tell of a sign-in as of a call of the token service.
+    /// Traces and audits a sign-in as an STS call.
     async fn account_for(&self, outcome: &Result<ConsoleUser, S3Error>) {
         let mut head = self.head.clone();
         head.uri = Uri::from_static("/?Action=ConsoleSignIn");
@@ -235,10 +240,12 @@ impl ConsoleRequest {
         let Some(traced) = self.server.trace(&head, 0, self.arrival.peer, &id) else { return };
         traced.asks_for("ConsoleSignIn");
         let status = match outcome {
-            Ok(visitor) => {
-                let access_key = visitor.session.access_key.clone();
-                let standing = self.standing(visitor).await.ok();
-                traced.is_signed_by(standing.map(|one| Signer { access_key, user: one.name }));
+            Ok(console_user) => {
+                let access_key = console_user.session.access_key.clone();
+                let admin_permissions = self.admin_permissions(console_user).await.ok();
+                traced.is_signed_by(
+                    admin_permissions.map(|one| Signer { access_key, user: one.name }),
+                );
                 StatusCode::OK
             }
             Err(failure) => {

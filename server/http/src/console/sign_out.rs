@@ -106,7 +106,7 @@ impl SignOuts {
             return Ok(true);
         }
         let reading = self.auth.identities.read::<SignedOut>(&name);
-        if !self.auth.gate.is_reserved(&session.access_key) {
+        if !self.auth.authenticator.is_reserved(&session.access_key) {
             return Ok(reading.await?.as_ref().is_some_and(contains));
         }
         let unreadable_until = &self.unreadable_until;

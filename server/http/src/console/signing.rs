@@ -18,7 +18,8 @@ use super::unclear;
 use crate::console_endpoint::host_as_sent;
 use crate::server::Server;
 
-/// Traces tell requests of the console by it. It has no dot, so it names no bucket below any domain.
+/// Identifies the console's requests in traces. It has no dot, so it names no bucket below any
+/// domain.
 const OWN_HOST: &str = "console";
 const LINK_SECONDS_MAX: u64 = 7 * 24 * 3600;
 

@@ -32,7 +32,7 @@ use super::Server;
 /// What is longer is not read to its end, and refused without S3's words. S3's own limits, which
 /// are lower, are the service's.
 const HEAD_BYTES_MAX: usize = 30 << 10;
-/// What nobody wants is read in pieces of so many bytes, so many of them before others get their turn.
+/// Discarded input is read in pieces of this size, and the task yields after this many pieces.
 const DROPPED_BYTES: usize = 16 << 10;
 const DROPPED_AT_ONCE: usize = 16;
 
@@ -64,7 +64,7 @@ impl Server {
         let store = self.store().clone();
         StreamObservers {
             watch: Rc::clone(watch),
-            tally: Rc::clone(&self.inner.tally),
+            counters: Rc::clone(&self.inner.counters),
             lacks_room: Box::new(move || store.payload_io().is_read_budget_exhausted()),
         }
     }
@@ -72,7 +72,7 @@ impl Server {
     pub(crate) fn watch_connection(&self, peer: IpAddr) -> Rc<ConnectionWatchdog> {
         let memory = self.inner.request_memory.account(peer);
         Rc::new(
-            ConnectionWatchdog::new(self.inner.runtime.clone(), self.inner.patience)
+            ConnectionWatchdog::new(self.inner.runtime.clone(), self.inner.timeouts)
                 .with_memory(memory),
         )
     }
@@ -97,7 +97,7 @@ impl Server {
         });
         let observers = StreamObservers {
             watch: Rc::clone(&watch),
-            tally: Rc::clone(&self.inner.tally),
+            counters: Rc::clone(&self.inner.counters),
             lacks_room: Box::new(|| true),
         };
         serve(stream, &self.inner.runtime, observers, 2 * HEAD_BYTES_MAX, service, stop).await;
@@ -117,8 +117,8 @@ pub(crate) async fn serve<S, F, B>(
     B: Body + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let StreamObservers { watch, tally, lacks_room } = observers;
-    let stream = MonitoredStream { stream, watch: Rc::clone(&watch), tally, is_shut: false };
+    let StreamObservers { watch, counters, lacks_room } = observers;
+    let stream = MonitoredStream { stream, watch: Rc::clone(&watch), counters, is_shut: false };
     let mut connection = pin!(
         http1::Builder::new()
             .max_buf_size(buffer_bytes)
@@ -182,8 +182,8 @@ enum Event {
 /// The timeout state and counters that track a stream's progress.
 pub(crate) struct StreamObservers {
     watch: Rc<ConnectionWatchdog>,
-    tally: Rc<RequestCounters>,
-    /// Whether somebody needs what a paused answer holds.
+    counters: Rc<RequestCounters>,
+    /// Whether other requests need the memory that a paused response holds.
     lacks_room: Box<dyn Fn() -> bool>,
 }
 
@@ -191,7 +191,7 @@ pub(crate) struct StreamObservers {
 struct MonitoredStream<S> {
     stream: S,
     watch: Rc<ConnectionWatchdog>,
-    tally: Rc<RequestCounters>,
+    counters: Rc<RequestCounters>,
     /// Nothing more is sent.
     is_shut: bool,
 }
@@ -236,7 +236,7 @@ impl<S: Write + Unpin> MonitoredStream<S> {
             Poll::Ready(outcome) => {
                 let bytes = outcome.as_ref().map_or(0, bytes);
                 self.watch.write_progress(bytes);
-                self.tally.sent(bytes);
+                self.counters.sent(bytes);
             }
             Poll::Pending => self.watch.write_waits(),
         }

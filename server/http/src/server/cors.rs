@@ -19,7 +19,7 @@ use http::{HeaderMap, HeaderName, Method, StatusCode, Uri};
 
 use super::Server;
 
-/// How long a browser may remember what it was told, in seconds.
+/// How long a browser may cache a preflight response, in seconds.
 const MAX_AGE: &str = "600";
 
 /// A cross-origin request.
@@ -53,7 +53,8 @@ impl CorsRequest {
             Some(bucket) => Target::hosted(bucket, uri.path(), None),
             None => Target::parse(uri.path(), None),
         };
-        // What names no bucket goes by the server's rules; it fails for its own reasons.
+        // A request without a valid bucket uses the server's rules. Its own error is reported
+        // elsewhere.
         let bucket = target.ok().and_then(|target| target.bucket);
         let bucket = bucket.filter(|name| check_bucket_name(name).is_ok());
         let method = method.map(str::to_owned);
@@ -100,7 +101,7 @@ impl Server {
                 "The CORS rules do not allow this combination of origin, method and headers.";
             return Err(S3Error::new(Code::AccessForbidden, text).with("Method", wish.method));
         }
-        // What the page may do is told by `open_to_page`, as for every answer.
+        // `add_cors_headers` adds the permissions, as for every response.
         Ok(response::empty(StatusCode::OK))
     }
 
@@ -117,7 +118,7 @@ impl Server {
                 open_with_all_headers(answer, page)
             }
             Ok(None) => {}
-            // Nothing is opened by rules that nobody could read.
+            // Unreadable rules allow nothing.
             Err(failure) => {
                 tracing::debug!(message = %failure.message, "the bucket's CORS rules could not be read")
             }

@@ -54,7 +54,7 @@ impl Server {
         peer: IpAddr,
         watch: &Rc<ConnectionWatchdog>,
     ) -> S3Response {
-        // Audits, the region and origins go by what is stored.
+        // Audit targets, the region and allowed origins depend on the stored settings.
         if self.inner.settings.are_unread()
             && MonitoringRequest::of(&parts.method, &parts.uri).is_none()
         {
@@ -64,12 +64,12 @@ impl Server {
         let request_id = format!("{id:016X}");
         let began = self.inner.runtime.now();
         let head_bytes = head_bytes(&parts);
-        self.inner.tally.received(head_bytes);
-        let addressed = settle_host(parts.version, &parts.uri, &mut parts.headers);
+        self.inner.counters.received(head_bytes);
+        let addressed = normalize_host(parts.version, &parts.uri, &mut parts.headers);
         let arrival = self.inner.auth.arrival(&parts, peer);
         watch.comes_from(arrival.peer);
         let traced = self.trace(&parts, head_bytes, arrival.peer, &request_id);
-        let flight = InFlightRequest::new(&self.inner.tally, traced);
+        let flight = InFlightRequest::new(&self.inner.counters, traced);
         let (method, uri) = (parts.method, parts.uri);
         let mut body = Incoming::new(body, &flight);
         let expects_continue = parts.headers.contains_key(EXPECT);
@@ -99,7 +99,8 @@ impl Server {
             ))
         });
         let outcome = hold_response(outcome, watch, &method);
-        // Who uploads from a pipe may have nothing to send for long, and is not kept waiting for a refusal.
+        // A client that uploads from a pipe may be silent for long, so it gets an error without a
+        // wait for its body.
         let is_urgent = outcome.is_err() && body.is_open() && !is_administration;
         if !body.ended && !expects_continue && !is_urgent {
             flight.release_throttle_permit();
@@ -118,11 +119,7 @@ impl Server {
                 failure = target.annotate(failure, &method);
             }
             match is_administration {
-                true => self.inner.administration.administrators_refusal(
-                    &failure,
-                    uri.path(),
-                    &request_id,
-                ),
+                true => self.inner.administration.error_response(&failure, uri.path(), &request_id),
                 false if is_sign_in => pages::refusal(&failure),
                 false if is_for_token => sts::refusal(&failure, &request_id),
                 false => self.refusal(&failure, uri.path(), &request_id),
@@ -145,7 +142,7 @@ impl Server {
             let apart = HeaderValue::from_static(browsers::SANDBOX_POLICY);
             answer.headers_mut().append(CONTENT_SECURITY_POLICY, apart);
         }
-        // What goes by a cookie is open to no other page.
+        // Responses that depend on a cookie are never shared with other origins.
         if let Some(page) = page.filter(|_| !is_sign_in) {
             self.add_cors_headers(&mut answer, &page).await;
         }
@@ -169,7 +166,7 @@ impl Server {
         if let Some(traced) = self.trace(head, head_bytes(head), peer, &request_id) {
             traced.fails(&failure);
             traced.is_answered(answer.status(), redact::headers(answer.headers()));
-            answer.body_mut().ends(InFlightRequest::new(&self.inner.tally, Some(traced)));
+            answer.body_mut().ends(InFlightRequest::new(&self.inner.counters, Some(traced)));
         }
         answer
     }
@@ -222,7 +219,8 @@ impl Server {
         let held = match auth::leaves_out_hash(&headers) {
             true => {
                 // Boxed, so that other requests do not carry its state.
-                Box::pin(self.unsaid_hash((method, uri, &headers), arrival, body, watch)).await?
+                Box::pin(self.compute_body_hash((method, uri, &headers), arrival, body, watch))
+                    .await?
             }
             false => None,
         };
@@ -247,9 +245,9 @@ impl Server {
             .await
     }
 
-    /// The hash that a signature covers and does not state. The body waits meanwhile: a long one only if nothing else
-    /// is in the way of its signature.
-    async fn unsaid_hash(
+    /// Computes the body hash that a signature covers but does not state. The body is buffered; a long
+    /// one only if the request passes every other authentication check.
+    async fn compute_body_hash(
         &self,
         (method, uri, headers): (&Method, &Uri, &HeaderMap),
         arrival: Arrival,
@@ -268,8 +266,11 @@ impl Server {
         let is_administration = self.is_administration(uri, headers);
         let takes_body = matches!(method, "PUT" | "POST");
         match takes_body
-            && self.inner.auth.gate.awaits_hash(&head, arrival.now_ms, is_administration)?
-        {
+            && self.inner.auth.authenticator.awaits_hash(
+                &head,
+                arrival.now_ms,
+                is_administration,
+            )? {
             true => {
                 let spool = (&self.inner.spool, ClientAddress::of(arrival.peer));
                 body.spool(spool, &self.inner.runtime, watch).await.map(Some)
@@ -300,9 +301,8 @@ fn hold_response(
     outcome
 }
 
-/// Fails unless a request says in one way which host it is for, and makes its header say that: a target
-/// that names a host overrides it.
-fn settle_host(version: Version, uri: &Uri, headers: &mut HeaderMap) -> Result<(), S3Error> {
+/// Requires an unambiguous host. A host in the request target overrides the Host header.
+fn normalize_host(version: Version, uri: &Uri, headers: &mut HeaderMap) -> Result<(), S3Error> {
     let wrong = |text| Err(S3Error::new(Code::BadRequest, text));
     match headers.get_all(HOST).iter().count() {
         0 if version == Version::HTTP_11 => return wrong("The request lacks the header Host."),
@@ -334,7 +334,7 @@ fn check_limits(uri: &Uri, headers: &HeaderMap) -> Result<(), S3Error> {
     Ok(())
 }
 
-/// As the head came over the wire.
+/// The size of the request head on the wire.
 fn head_bytes(head: &Parts) -> usize {
     let target = head.uri.path().len() + head.uri.query().map_or(0, |query| query.len() + 1);
     let lines: usize = head

@@ -27,7 +27,7 @@ impl Server {
         request_id: &str,
     ) -> Option<Box<ActiveTrace>> {
         let trace_subscribers = &self.inner.trace_subscribers;
-        if !trace_subscribers.are_there() {
+        if !trace_subscribers.is_active() {
             return None;
         }
         let runtime = self.inner.runtime.clone();

@@ -48,10 +48,10 @@ use crate::sts::TokenService;
 #[derive(Clone, Debug)]
 pub struct ServerSettings {
     pub credentials: Credentials,
-    /// What the secrets of the users who are kept in the store, and the key of encrypted objects, are sealed under.
+    /// The keys that protect stored users' secrets and the key of encrypted objects.
     pub wrapping: WrappingKeys,
-    pub basis: Arc<BaseConfig>,
-    /// Those beside root.
+    pub base_config: Arc<BaseConfig>,
+    /// The users of the users file.
     pub users: Vec<User>,
     /// `None`: clients may sign for any region.
     pub region: Option<String>,
@@ -63,15 +63,15 @@ pub struct ServerSettings {
     pub console: Option<ConsoleEndpoint>,
     /// Names this server in its answers.
     pub host_id: String,
-    pub patience: ConnectionTimeouts,
+    pub timeouts: ConnectionTimeouts,
     /// What the requests of one core may hold in memory, apart from object data.
     pub request_bytes: u64,
     pub spool: Spool,
     pub throttle: Throttle,
-    /// Below these a host's name is a bucket's.
+    /// The domains of virtual-hosted buckets.
     pub domains: Domains,
     pub trusted_proxies: TrustedProxies,
-    /// Pages of these may use the server from a browser.
+    /// The origins that CORS allows.
     pub origins: Origins,
 }
 
@@ -80,12 +80,12 @@ pub struct NodeServices {
     pub part: CoreShare,
     pub health: Box<dyn Fn(Health) -> LocalBoxFuture<'static, HealthResponse>>,
     pub metrics: Metrics,
-    /// Answers administrators.
+    /// Builds the status reports of the admin API.
     pub admin: NodeQueries,
-    pub look: PollNodes,
-    /// Runs what is asked of others.
-    pub errands: Rc<dyn Transport>,
-    /// Leads to those of them that do not speak HTTP.
+    pub poll_nodes: PollNodes,
+    /// Sends outbound HTTP requests.
+    pub transport: Rc<dyn Transport>,
+    /// Opens outbound connections for other protocols.
     pub lines: Dialer,
 }
 
@@ -97,17 +97,20 @@ impl Server {
         let settings = basalt_settings::Settings::new(
             store.clone(),
             identities.clone(),
-            Arc::clone(&configured.basis),
+            Arc::clone(&configured.base_config),
         );
-        let webhooks = |part| Webhooks::new(runtime.clone(), Rc::clone(&node.errands), part);
+        let webhooks = |part| Webhooks::new(runtime.clone(), Rc::clone(&node.transport), part);
         let audits = Rc::new(webhooks(node.part.clone()));
         let reports = Rc::new(webhooks(CoreShare { core: 0, cores: 1, ..node.part.clone() }));
         let api = s3_api(&auth, &settings, &configured, &node);
         let administration = Rc::new(admin_api(&api, &settings, &node));
         store.payload_io().set_tier_transport(administration.tiers.carrier());
         let endpoint = Rc::clone(&api.objects.endpoint);
-        let providers =
-            basalt_transport::outbound::client(&runtime, &node.errands, Service::IdentityProvider);
+        let providers = basalt_transport::outbound::client(
+            &runtime,
+            &node.transport,
+            Service::IdentityProvider,
+        );
         let tokens = Rc::new(TokenService {
             runtime: runtime.clone(),
             identities: identities.clone(),
@@ -135,10 +138,10 @@ impl Server {
             reports,
             console: configured.console,
             spool: configured.spool,
-            patience: configured.patience,
+            timeouts: configured.timeouts,
             request_memory: memory::RequestMemory::new(configured.request_bytes),
             origins: RefCell::new(configured.origins),
-            tally: Rc::default(),
+            counters: Rc::default(),
             trace_subscribers: Rc::new(TraceSubscribers::new(part.node)),
             freeze: freeze::FreezeGate::default(),
         };
@@ -147,19 +150,21 @@ impl Server {
 }
 
 fn authorizer(store: &Store, configured: &ServerSettings) -> Authorizer {
-    let ServerSettings { credentials, users, region, wrapping, basis, trusted_proxies, .. } =
-        configured.clone();
+    let ServerSettings {
+        credentials, users, region, wrapping, base_config, trusted_proxies, ..
+    } = configured.clone();
     let root = credentials.access_key().to_owned();
-    let gate = auth::Authenticator::new(credentials, users, region, configured.takes_version_2);
+    let authenticator =
+        auth::Authenticator::new(credentials, users, region, configured.takes_version_2);
     store.keyring().wrap_with(wrapping.clone());
     let identities = Identities::new(
         store.clone(),
         &root,
-        gate.declared(),
+        authenticator.declared(),
         wrapping,
-        Arc::new(basis.environment.clone()),
+        Arc::new(base_config.environment.clone()),
     );
-    Authorizer::new(store.clone(), identities, gate, configured.scheme, trusted_proxies)
+    Authorizer::new(store.clone(), identities, authenticator, configured.scheme, trusted_proxies)
 }
 
 fn s3_api(
@@ -177,8 +182,8 @@ fn s3_api(
         Rc::clone(auth),
         Rc::clone(&endpoint),
         settings.clone(),
-        Rc::clone(&node.look),
-        Webhooks::new(store.runtime().clone(), Rc::clone(&node.errands), node.part.clone()),
+        Rc::clone(&node.poll_nodes),
+        Webhooks::new(store.runtime().clone(), Rc::clone(&node.transport), node.part.clone()),
         node.part.node.clone(),
     ));
     let replication =
@@ -205,7 +210,7 @@ fn s3_api(
 fn admin_api(api: &S3Api, settings: &basalt_settings::Settings, node: &NodeServices) -> AdminApi {
     let (store, identities) = (&api.auth.store, &api.auth.identities);
     let client =
-        RemoteClient { runtime: store.runtime().clone(), errands: Rc::clone(&node.errands) };
+        RemoteClient { runtime: store.runtime().clone(), transport: Rc::clone(&node.transport) };
     let tiers =
         Tiers { store: store.clone(), identities: identities.clone(), client: client.clone() };
     let replicator = Replicator {
@@ -236,11 +241,11 @@ fn admin_api(api: &S3Api, settings: &basalt_settings::Settings, node: &NodeServi
         replicator: Rc::new(replicator),
         sites: Rc::new(sites),
         directories: Rc::new(ldap::Client::new(store.runtime().clone(), Rc::clone(&node.lines))),
-        errands: Rc::clone(&node.errands),
+        transport: Rc::clone(&node.transport),
         admin: Rc::clone(&node.admin),
-        look: Rc::clone(&node.look),
+        poll_nodes: Rc::clone(&node.poll_nodes),
         endpoints: RefCell::default(),
-        census: UsageCache::default(),
+        usage_cache: UsageCache::default(),
         key_derivation: Arc::default(),
     }
 }

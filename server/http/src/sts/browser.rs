@@ -103,7 +103,7 @@ impl TokenService {
         Ok(answer)
     }
 
-    /// A provider sends browsers to those addresses alone that it was told, whichever host a request names.
+    /// A provider redirects only to registered URIs, whichever host a request names.
     fn way_back(&self, client: &Client, headers: &HeaderMap) -> String {
         match (&client.redirect_uri, self.endpoint.public_url()) {
             (Some(uri), _) => uri.clone(),

@@ -66,7 +66,7 @@ impl TokenService {
             access_token: trimmed("WebIdentityAccessToken"),
             nonce: None,
         };
-        let (guest, ends_ms) = self.verifier.guest(provider, shown, now_ms).await?;
+        let (guest, ends_ms) = self.verifier.authenticate(provider, shown, now_ms).await?;
         // No longer than the provider vouches for it.
         let seconds = ends_ms.saturating_sub(now_ms) / 1000;
         let seconds = seconds.min(wanted.seconds.unwrap_or(SECONDS_MAX));
@@ -89,7 +89,7 @@ impl TokenService {
         let providers = self.identities.providers().await?;
         let directory = providers.ldap.as_ref();
         let directory = directory.ok_or_else(|| invalid("No LDAP directory is set up here."))?;
-        let guest = self.directories.guest(directory, shown, arrival.peer).await?;
+        let guest = self.directories.authenticate(directory, shown, arrival.peer).await?;
         let seconds = wanted.seconds.unwrap_or(SECONDS);
         let made = self.make_for(&guest, seconds, &wanted, arrival).await?;
         let (root, result) =
@@ -110,7 +110,7 @@ impl TokenService {
         let Some(directory) = providers.ldap.as_ref().filter(|_| is_filled) else {
             return Ok(None);
         };
-        let found = self.directories.guest(directory, shown, arrival.peer).await;
+        let found = self.directories.authenticate(directory, shown, arrival.peer).await;
         let guest = match found {
             Err(providers::Error::Refused(_)) => return Ok(None),
             found => found?,
@@ -148,10 +148,10 @@ impl TokenService {
             }));
         }
         if let Source::OpenId { .. } = &guest.source {
-            // Whoever asks for nothing gets as much as there is, and is judged by that.
+            // A request without a duration is authorized for the maximum, which it receives.
             check_federated_user(guest, &policies, wanted.seconds.unwrap_or(seconds), arrival)?;
         }
-        let (lasting, holder) = (Duration::from_secs(seconds), Holder::Guest(guest));
+        let (lasting, holder) = (Duration::from_secs(seconds), Holder::Federated(guest));
         let made = identities.make_temporary(holder, lasting, wanted.policy).await?;
         if made.token.len() > SESSION_TOKEN_BYTES_MAX {
             return Err(too_long(&made));

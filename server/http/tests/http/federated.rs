@@ -57,7 +57,7 @@ fn let_pass(world: &World, seconds: u64) {
 }
 
 /// The number of stored sign-ins.
-fn visitors(world: &World) -> usize {
+fn signed_in_users(world: &World) -> usize {
     let store = world.store.clone();
     let read = async move { store.values().list("visitor/").await };
     world.simulation.block_on(&world.runtime, read).expect("the drives answer").len()

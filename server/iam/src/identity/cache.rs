@@ -25,7 +25,7 @@ use crate::policy::Policy;
 use crate::providers::Providers;
 
 const REVISION: &str = "identity/revision";
-/// For how long a core goes by a revision that it has read.
+/// How long a core trusts a revision that it has read.
 const LEASE: Duration = Duration::from_millis(400);
 /// From here on it is read again beside requests, so that these need not wait for it.
 const RENEWED_AFTER: Duration = Duration::from_millis(200);
@@ -34,8 +34,9 @@ const PUBLISHED_AFTER: Duration = Duration::from_millis(450);
 /// A change whose maker failed before it wrote the revision binds after this and a lease.
 const REMEMBERED_FOR: Duration = Duration::from_secs(59);
 const SUBJECTS_MAX: usize = 100_000;
-/// Of the groups and claims of all cached guests together. Each session has its own copy.
-const GUEST_VALUES_MAX: usize = 100_000;
+/// Limits the groups and claims of all cached federated users together. Each session has its own
+/// copy.
+const FEDERATED_VALUES_MAX: usize = 100_000;
 const POLICIES_MAX: usize = 10_000;
 
 #[derive(Default)]
@@ -50,10 +51,10 @@ pub(super) struct IamCache {
     is_renewing: Cell<bool>,
     keys: RefCell<Option<Rc<Keys>>>,
     providers: RefCell<Option<Rc<Providers>>>,
-    /// By access key; `None` is nobody.
+    /// By access key; `None` caches an unknown key.
     subjects: RefCell<BTreeMap<String, Option<Rc<Subject>>>>,
-    /// Counts towards [`GUEST_VALUES_MAX`].
-    guest_values: Cell<usize>,
+    /// Counts towards [`FEDERATED_VALUES_MAX`].
+    federated_values: Cell<usize>,
     /// By name.
     policies: RefCell<BTreeMap<String, Rc<Policy>>>,
 }
@@ -105,11 +106,13 @@ impl IamCache {
         let mut subjects = self.subjects.borrow_mut();
         let guest = subject.as_ref().and_then(|subject| subject.guest.as_ref());
         let values = guest.map_or(0, |guest| guest.values());
-        if subjects.len() >= SUBJECTS_MAX || self.guest_values.get() + values > GUEST_VALUES_MAX {
+        if subjects.len() >= SUBJECTS_MAX
+            || self.federated_values.get() + values > FEDERATED_VALUES_MAX
+        {
             subjects.clear();
-            self.guest_values.set(0);
+            self.federated_values.set(0);
         }
-        self.guest_values.set(self.guest_values.get() + values);
+        self.federated_values.set(self.federated_values.get() + values);
         subjects.insert(access_key.to_owned(), subject.clone());
     }
 
@@ -119,7 +122,7 @@ impl IamCache {
         *self.keys.borrow_mut() = None;
         *self.providers.borrow_mut() = None;
         self.subjects.borrow_mut().clear();
-        self.guest_values.set(0);
+        self.federated_values.set(0);
         self.policies.borrow_mut().clear();
     }
 
@@ -152,7 +155,7 @@ impl Identities {
 
     /// As [`Self::subject`], for an access key with a session token.
     pub async fn temporary(&self, access_key: &str, token: &str) -> Result<Option<Rc<Subject>>> {
-        // No access key has a slash, and a digest is short whatever somebody sends.
+        // No access key has a slash, and the digest bounds the length of the name.
         let digest = Sha256::digest(token.as_bytes());
         let name = format!("{access_key}/{}", BASE64.encode(digest));
         self.remembered(&name, || self.look_up_temporary(access_key, token)).await
@@ -181,7 +184,7 @@ impl Identities {
             loop {
                 let before = self.store.values().get_for_update(REVISION).await?;
                 match self.store.values().update(before, Some(revision.clone())).await {
-                    // Whoever was faster may have written it before our change was made.
+                    // The competing revision may have been written before our change.
                     Err(Error::Conflict) => {}
                     outcome => break outcome?,
                 }
@@ -206,7 +209,8 @@ impl Identities {
                 if age >= RENEWED_AFTER && !self.known.is_renewing.replace(true) {
                     let this = self.clone();
                     self.store.runtime().spawn(async move {
-                        // Where it fails, the next request reads it, and tells its sender.
+                        // After a failure the next request reads the revision and reports the
+                        // error.
                         let _ = this.read_revision().await;
                         this.known.is_renewing.set(false);
                     });
@@ -242,7 +246,7 @@ mod tests {
             Some(Rc::new(FederatedUser { name: String::new(), source, says: BTreeMap::new() }));
         let owner = Owner { name: String::new(), rights: Rights::Of(Vec::new()), guest };
         let (subject, known) = (Some(Rc::new(owner.by(Secret::default()))), IamCache::default());
-        for session in 0..GUEST_VALUES_MAX / 1000 {
+        for session in 0..FEDERATED_VALUES_MAX / 1000 {
             known.keep_subject(0, &session.to_string(), &subject);
         }
         assert!(known.subject("0").is_some());

@@ -42,7 +42,8 @@ struct WrappedKeyring {
 struct WrappedKey {
     id: u32,
     wrapped: String,
-    /// Drives had veils when it was made. They may keep any other as it was wrapped then: that is renewed once they have.
+    /// Whether drive keys were in use when this key was made. Drives may retain any other key in
+    /// its old wrapping, so it is rotated once they have drive keys.
     #[serde(default)]
     is_veiled: bool,
 }
@@ -166,7 +167,7 @@ impl Identities {
         }
     }
 
-    /// Whether the newest key was made without a veil, and the next would not be.
+    /// Whether the newest key predates drive keys, which are now in use.
     fn has_outlived(&self, kept: &WrappedKeyring) -> bool {
         self.store.values().uses_drive_keys()
             && kept.keys.first().is_some_and(|newest| !newest.is_veiled)
@@ -185,7 +186,8 @@ impl Identities {
                 return Ok(None);
             }
             if is_due {
-                // With no room for one more they are only wrapped anew: none may go before all is sealed with the newest.
+                // A full keyring is only rewrapped: no key may be dropped before all secrets use
+                // the newest.
                 let has_room = kept.keys.len() < KEYS_MAX;
                 if !has_room {
                     tracing::warn!(
@@ -206,10 +208,11 @@ impl Identities {
                     .update(before, Some(encode(&WrappedKeyring { keys: renewed })))
                     .await?;
             }
-            // Whoever seals from now on does it with the new key. Whoever wrote that may not have come to say so.
+            // Makes every core encrypt with the new key. Its writer may have failed before
+            // publishing it.
             self.publish().await?;
             let newest = self.keys().await?.newest();
-            let sealed = self.seal_all_anew().await?;
+            let sealed = self.reencrypt_all().await?;
             if is_due || sealed > 0 {
                 tracing::info!(
                     sealed,
@@ -221,9 +224,10 @@ impl Identities {
         })
     }
 
-    /// Where nobody has sealed with them for long. They stay if something turns up that they have sealed.
+    /// Drops older keys that have long been out of use. They stay if a secret that needs them is
+    /// found.
     async fn forget_keys_before(&self, newest: u32) -> Result<()> {
-        let sealed = self.seal_all_anew().await?;
+        let sealed = self.reencrypt_all().await?;
         let before = self.store.values().get_for_update(KEYS).await?;
         let mut wrapped = decode(before.bytes.as_ref().expect("nobody removes it"))?;
         // Another node may have done it, or begun a renewal.
@@ -235,18 +239,18 @@ impl Identities {
         self.publish().await
     }
 
-    async fn seal_all_anew(&self) -> Result<usize> {
-        Ok(self.seal_anew::<User>().await?
-            + self.seal_anew::<AccessKey>().await?
-            + self.seal_anew::<super::records::RemoteTarget>().await?
-            + self.seal_anew::<super::records::Tier>().await?
-            + self.seal_anew::<super::sites::Site>().await?
-            + self.seal_anew::<super::sites::EncryptedSiteEntry>().await?
+    async fn reencrypt_all(&self) -> Result<usize> {
+        Ok(self.reencrypt::<User>().await?
+            + self.reencrypt::<AccessKey>().await?
+            + self.reencrypt::<super::records::RemoteTarget>().await?
+            + self.reencrypt::<super::records::Tier>().await?
+            + self.reencrypt::<super::sites::Site>().await?
+            + self.reencrypt::<super::sites::EncryptedSiteEntry>().await?
             + self.seal_settings_anew().await?)
     }
 
     /// Seals what an older key has sealed, and says how many secrets that were.
-    async fn seal_anew<T: IamRecord>(&self) -> Result<usize> {
+    async fn reencrypt<T: IamRecord>(&self) -> Result<usize> {
         let keys = self.keys().await?;
         let mut count = 0;
         for (name, bytes) in self.store.values().list(T::FOLDER).await? {
@@ -285,7 +289,7 @@ impl Identities {
                 return Err(Error::Sealed);
             };
             is_former |= is_by_former;
-            // Two uses of one key, told apart by a derivation.
+            // A derivation separates the two uses of one key.
             let signing = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA512, &key), b"tokens");
             let signs = hmac::Key::new(hmac::HMAC_SHA512, signing.as_ref());
             keys.push(UnwrappedKey { id: *id, seals: cipher(&key), signs });

@@ -32,7 +32,7 @@ impl Identities {
     }
 
     async fn follow_directory(&self, client: &Client) -> Result<()> {
-        let (providers, visitors) = (self.providers().await?, self.visitors().await?);
+        let (providers, signed_in_users) = (self.providers().await?, self.signed_in_users().await?);
         let Some(directory) = &providers.ldap else { return Ok(()) };
         if !client.is_whole(directory).await {
             tracing::warn!(
@@ -46,7 +46,7 @@ impl Identities {
         let keys = keys
             .iter()
             .filter_map(|(name, key)| Some((key.guest.as_ref()?, Some((name, key.enabled)))));
-        for (was, key) in visitors.iter().map(|guest| (guest, None)).chain(keys) {
+        for (was, key) in signed_in_users.iter().map(|guest| (guest, None)).chain(keys) {
             let Source::Ldap { directory: signed_in_at, user, .. } = &was.source else { continue };
             if providers.standing(was).is_none() {
                 continue;
@@ -58,7 +58,7 @@ impl Identities {
                 people.insert(user.clone(), known);
             }
             let Ok(known) = &people[user] else { continue };
-            // Somebody else may sign in by that name now.
+            // The login name may belong to another user by now.
             let mut now = known.clone().filter(|now| now.name == was.name);
             // Tokens find their visitor by the address that the directory had at the sign-in.
             if key.is_none()
@@ -77,7 +77,7 @@ impl Identities {
         Ok(())
     }
 
-    /// Unless the key has become another one since it `was` that guest's.
+    /// Does nothing if the key has changed since it belonged to `was`.
     async fn let_follow(
         &self,
         name: &str,

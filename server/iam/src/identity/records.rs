@@ -19,7 +19,7 @@ pub trait IamRecord: Serialize + DeserializeOwned + 'static {
         None
     }
     fn set_secret(&mut self, _secret: Secret) {}
-    /// Told what root is called now, whenever it is read.
+    /// Receives root's current name whenever the record is read.
     fn name_root(&mut self, _root: &str) {}
 }
 
@@ -36,7 +36,7 @@ pub struct User {
     /// Temporary keys that were made before this are good no more.
     #[serde(default)]
     pub revoked_ms: u64,
-    /// Tells it from others who had its name. It gets one when sites share it.
+    /// Distinguishes it from earlier records of the same name. Assigned when sites share it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub birth: Option<u64>,
 }

@@ -42,8 +42,8 @@ impl IamRecord for StoredSignIn {
     const FOLDER: &'static str = "visitor/";
 }
 
-/// The name of a guest's record. A directory's user has one for each name that it signs in by, since policies may ask for
-/// that name. A provider's user has one for each set of claims.
+/// The name of a federated user's record. An LDAP user has one for each login name, since policies
+/// may test that name. An OpenID user has one for each set of claims.
 fn name_of(guest: &FederatedUser) -> String {
     let who = match &guest.source {
         Source::Ldap { directory, user, .. } => serde_json::to_vec(&[directory, &guest.name, user]),
@@ -104,7 +104,7 @@ impl Identities {
     }
 
     /// The current state of the user of a sign-in; `None` if the sign-in has ended.
-    pub async fn visitor(
+    pub async fn signed_in_user(
         &self,
         guest: &FederatedUser,
         visit: &str,
@@ -118,13 +118,13 @@ impl Identities {
     }
 
     /// The federated users who may still have a valid token. Removes the records of the others.
-    pub(super) async fn visitors(&self) -> Result<Vec<FederatedUser>> {
+    pub(super) async fn signed_in_users(&self) -> Result<Vec<FederatedUser>> {
         let (now_ms, mut present) = (self.store.runtime().wall().0, Vec::new());
         let stays = |visitor: &StoredSignIn| visitor.until_ms >= now_ms;
         for (name, visitor) in self.list::<StoredSignIn>().await? {
             match stays(&visitor) {
                 true => present.push(visitor.guest),
-                false => self.change_visitor(&name, |one| Some(one).filter(stays)).await?,
+                false => self.change_sign_in(&name, |one| Some(one).filter(stays)).await?,
             }
         }
         Ok(present)
@@ -142,7 +142,7 @@ impl Identities {
             true => now.map(|now| StoredSignIn { guest: now.clone(), ..visitor }),
             false => Some(visitor),
         };
-        self.change_visitor(&name_of(was), follow).await?;
+        self.change_sign_in(&name_of(was), follow).await?;
         if now.is_none() {
             tracing::info!(
                 owner = was.name,
@@ -153,7 +153,7 @@ impl Identities {
         self.publish().await
     }
 
-    async fn change_visitor(
+    async fn change_sign_in(
         &self,
         name: &str,
         change: impl Fn(StoredSignIn) -> Option<StoredSignIn>,

@@ -66,7 +66,7 @@ pub struct Membership {
     /// Names it among them, until it is removed.
     pub ticket: String,
     pub address: Address,
-    /// What it has brought along is not all in its ledger yet.
+    /// The site metadata does not yet include everything that this site had before it joined.
     pub is_newcomer: bool,
     /// It is none any more, and has still to clear away.
     pub has_left: bool,

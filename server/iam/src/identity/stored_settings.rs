@@ -63,7 +63,7 @@ pub fn load_stored_settings(store: &Store) -> LocalBoxFuture<'_, Result<Stored>>
 
 /// Re-encrypts the secrets that use an older key and returns their number.
 pub async fn reencrypt_settings(store: &Store, keys: &Keys) -> Result<usize> {
-    let mut count = seal_current_anew(store, keys).await?;
+    let mut count = reencrypt_current(store, keys).await?;
     for (name, value) in store.values().list(HISTORY).await? {
         let Ok(past) = serde_json::from_slice::<HistoryEntry>(&value) else { continue };
         let name = format!("{HISTORY}{name}");
@@ -81,11 +81,11 @@ pub async fn reencrypt_settings(store: &Store, keys: &Keys) -> Result<usize> {
     Ok(count)
 }
 
-async fn seal_current_anew(store: &Store, keys: &Keys) -> Result<usize> {
+async fn reencrypt_current(store: &Store, keys: &Keys) -> Result<usize> {
     loop {
         let before = store.values().get_for_update(CURRENT).await?;
         let mut stored = decode(before.bytes.clone())?;
-        let count = stored.seal_anew(keys);
+        let count = stored.reencrypt(keys);
         if count == 0 {
             return Ok(0);
         }

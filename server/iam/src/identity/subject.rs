@@ -22,7 +22,7 @@ pub struct Subject {
     pub rights: Rights,
     /// Has to allow things as well.
     pub bounds: Option<Rc<Policy>>,
-    /// From then on it is nobody.
+    /// When the credentials expire.
     pub expires_ms: Option<u64>,
     /// Where a provider knows the user, not the store.
     pub guest: Option<Rc<FederatedUser>>,
@@ -32,7 +32,7 @@ pub struct Subject {
 
 /// The identity that access keys belong to.
 pub struct Owner {
-    /// A user's, a guest's or root's.
+    /// The name of a stored user, a federated user or root.
     pub(super) name: String,
     pub(super) rights: Rights,
     pub(super) guest: Option<Rc<FederatedUser>>,
@@ -103,7 +103,7 @@ impl Identities {
                 return Ok(None);
             };
             let owner = match guest {
-                Some(guest) => self.guest(&guest).await?,
+                Some(guest) => self.federated_owner(&guest).await?,
                 None if of_root => Some(self.root_as_owner()),
                 // Where root has taken the name of a user, that one's keys do not become root's.
                 None if self.is_root(&parent) => {

@@ -36,7 +36,8 @@ pub struct TemporaryCredentials {
     pub secret: Secret,
     pub token: String,
     pub expires_ms: u64,
-    /// The token holds all groups and claims of a guest, and not a reference to a stored visit.
+    /// The token holds all groups and claims of a federated user, not a reference to a stored
+    /// sign-in.
     pub has_groups_in_token: bool,
 }
 
@@ -51,10 +52,10 @@ struct Claims {
     iat_ms: u64,
     #[serde(rename = "sessionPolicy", skip_serializing_if = "Option::is_none")]
     policy: Option<String>,
-    /// Who the parent is, where a provider knows it and not the store: [`pack`]ed.
+    /// The parent, if it is a federated user: see [`pack`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     guest: Option<String>,
-    /// Of a guest that is stored ([`super::sign_ins`]); `guest` is [`abridged`] then.
+    /// Refers to a stored sign-in ([`super::sign_ins`]); `guest` is then [`abridged`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     visit: Option<String>,
     /// Of the parent's credentials, where these have one.
@@ -67,14 +68,14 @@ struct Claims {
 pub enum Holder<'a> {
     /// A user of the store, or root.
     User(&'a str),
-    Guest(&'a FederatedUser),
+    Federated(&'a FederatedUser),
 }
 
 impl Holder<'_> {
     fn name(&self) -> &str {
         match self {
             Self::User(name) => name,
-            Self::Guest(guest) => &guest.name,
+            Self::Federated(guest) => &guest.name,
         }
     }
 }
@@ -101,7 +102,9 @@ impl Identities {
                 mark: None,
             };
             match holder {
-                Holder::Guest(guest) => self.name_guest(&mut claims, guest, &keys).await,
+                Holder::Federated(guest) => {
+                    self.add_federated_user(&mut claims, guest, &keys).await
+                }
                 Holder::User(name) => {
                     claims.mark = self.mark_of(name, &keys);
                     let session = Session {
@@ -126,8 +129,8 @@ impl Identities {
         })
     }
 
-    /// Puts the guest into the claims: whole, or as a reference to a stored visit.
-    async fn name_guest(&self, claims: &mut Claims, guest: &FederatedUser, keys: &Keys) {
+    /// Puts the federated user into the claims: whole, or as a reference to a stored sign-in.
+    async fn add_federated_user(&self, claims: &mut Claims, guest: &FederatedUser, keys: &Keys) {
         claims.guest = Some(pack(guest));
         let is_of_directory = matches!(guest.source, Source::Ldap { .. });
         // An OpenID sign-in that fits needs no write, and nodes of the previous release accept its token.
@@ -158,11 +161,13 @@ impl Identities {
             }
             let Some(secret) = secret(&keys, key, access_key) else { return Ok(None) };
             let owner = match (&claims.guest, &claims.visit) {
-                (Some(guest), None) => self.guest(&unpack(guest)?).await?,
-                (Some(guest), Some(visit)) => match self.visitor(&unpack(guest)?, visit).await? {
-                    Some(guest) => self.guest(&guest).await?,
-                    None => None,
-                },
+                (Some(guest), None) => self.federated_owner(&unpack(guest)?).await?,
+                (Some(guest), Some(visit)) => {
+                    match self.signed_in_user(&unpack(guest)?, visit).await? {
+                        Some(guest) => self.federated_owner(&guest).await?,
+                        None => None,
+                    }
+                }
                 (None, _) => {
                     self.holder(&claims.parent, claims.mark.as_deref(), claims.iat_ms).await?
                 }
@@ -256,7 +261,7 @@ fn pack(guest: &FederatedUser) -> String {
     BASE64.encode(packed.finish().expect("in memory"))
 }
 
-/// Of a token that was verified: nobody else has written it.
+/// The input is trusted, because the token was verified.
 fn unpack(packed: &str) -> Result<FederatedUser> {
     let packed = BASE64.decode(packed).unwrap_or_default();
     serde_json::from_reader(DeflateDecoder::new(&packed[..])).map_err(|error| Error::Unclear {

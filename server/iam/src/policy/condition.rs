@@ -374,7 +374,7 @@ impl Network {
         if bits > bits_max {
             return None;
         }
-        // Connections over IPv4 are told with addresses of IPv4, whatever the socket.
+        // IPv4 connections are reported with IPv4 addresses, whatever the socket's family.
         match (address, address.to_canonical()) {
             (IpAddr::V6(_), IpAddr::V4(mapped)) if bits >= 96 => {
                 Some(Self { address: IpAddr::V4(mapped), bits: bits - 96 })
@@ -398,7 +398,7 @@ impl Network {
         }
     }
 
-    /// So wide that it tells nobody apart.
+    /// Whether the range is too wide to count as a restriction.
     fn is_wide(self) -> bool {
         self.bits < if self.address.is_ipv4() { 8 } else { 32 }
     }

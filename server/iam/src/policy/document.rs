@@ -13,9 +13,9 @@ use super::principal::{Principals, is_wildcard_principal};
 
 /// Longest policy, in bytes without white space.
 pub const POLICY_BYTES_MAX: usize = 20 << 10;
-/// What stands before a resource's bucket. Accounts and regions have no meaning here.
+/// The prefixes before a resource's bucket. Accounts and regions have no meaning here.
 const RESOURCE_PREFIXES: [&str; 2] = ["arn:aws:s3:::", "arn:aws:s3::*:"];
-/// What stands before the name of a master key.
+/// The prefix before the name of a master key.
 const MASTER_KEY_PREFIX: &str = "arn:minio:kms:::";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -239,7 +239,8 @@ impl Statement {
             }
             _ => {}
         }
-        // Whoever allows "all actions" on resources of S3 speaks of S3 alone. A denial holds wherever it does with MinIO.
+        // Allowing all actions on S3 resources allows only S3 actions. A denial applies wherever it
+        // does in MinIO.
         let covers_all = resources.iter().any(|one| one.matches("/", &ConditionValues::default()));
         let denies_all =
             home == PolicyOwner::User && effect == Effect::Deny && covers_all != not_resources;
@@ -317,7 +318,7 @@ fn is_of_aws_kms(text: &str) -> bool {
         && fields.next() == Some("kms")
 }
 
-/// The name of a master key that stands in its ARN.
+/// Parses the name in the ARN of a master key.
 fn master_key(text: &str, name: &str, variables: bool) -> Result<Pattern, String> {
     if name.is_empty() || name.contains(['/', '\\', '.']) {
         return Err(format!(
@@ -342,7 +343,7 @@ fn check_kinds(
     check_each(named, applies)
 }
 
-/// An action that no resource of its statement is for never comes into force, which nobody means.
+/// Rejects an action that applies to no resource of its statement: it could never take effect.
 fn check_application(
     named: &[BTreeSet<Action>],
     resources: &[Pattern],

@@ -25,7 +25,8 @@ pub enum Key {
     Named(Name),
     ExistingObjectTag(String),
     RequestObjectTag(String),
-    /// What `aws:PrincipalType` is to MinIO, which tells a user from its access keys. No policy spells it.
+    /// MinIO's meaning of `aws:PrincipalType`, which distinguishes a user from its access keys.
+    /// Policies cannot name it.
     TypeOfCredentials,
 }
 

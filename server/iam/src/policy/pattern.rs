@@ -150,7 +150,7 @@ impl Pattern {
         Some(count)
     }
 
-    /// What stands before, between and behind the stars.
+    /// The parts before, between and after the stars.
     fn parts(&self) -> impl DoubleEndedIterator<Item = &[Piece]> {
         self.pieces.split(|piece| matches!(piece, Piece::Any))
     }

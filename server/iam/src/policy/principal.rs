@@ -70,7 +70,7 @@ impl Principals {
             match named(text)? {
                 ParsedPrincipal::Anybody => anybody = true,
                 ParsedPrincipal::User(name) => users.push(name),
-                // Allowed something, nobody gets it. Denied something, nobody would be held back.
+                // Allowing a foreign principal is harmless. Denying one would restrict no caller.
                 ParsedPrincipal::Elsewhere if effect == Effect::Allow => {}
                 ParsedPrincipal::Elsewhere => {
                     return Err(format!(

@@ -43,8 +43,8 @@ const SUBSYSTEM: &str = "identity_ldap";
 const PORT: u16 = 636;
 /// So many people sign in at the same moment; each has a connection to the directory.
 const TRYING_MAX: usize = 256;
-const PATIENCE: Duration = Duration::from_secs(20);
-/// Whoever is refused waits for so long, and for the others who try the same name.
+const TIMEOUT: Duration = Duration::from_secs(20);
+/// The delay after a failed sign-in. Attempts for the same name also wait for each other.
 const REFUSED_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -140,8 +140,8 @@ impl Directory {
         BASE64.encode(&Sha256::digest(text)[..16])
     }
 
-    /// Who has that distinguished name in it, signs in as `user`, and is in these groups.
-    fn guest(&self, dn: &str, user: String, groups: &[String]) -> Option<FederatedUser> {
+    /// The user with this distinguished name, login name and groups.
+    fn federated_user(&self, dn: &str, user: String, groups: &[String]) -> Option<FederatedUser> {
         let written = |dn: &str| Dn::parse(dn).map(|dn| dn.to_string());
         let groups = groups.iter().filter_map(|group| written(group)).collect();
         let source = Source::Ldap { directory: self.fingerprint(), user, groups };
@@ -172,8 +172,8 @@ type SignInQueues = BTreeMap<(IpAddr, String), Rc<Mutex<()>>>;
 pub struct Client {
     runtime: RuntimeHandle,
     dialer: Dialer,
-    /// By where somebody is, and the name that it signs in by: one at a time, so that nobody guesses fast, and nobody
-    /// keeps the owner of a name from signing in elsewhere.
+    /// Serializes attempts by client address and login name. This slows guessing without locking
+    /// the user out at other addresses.
     trying: RefCell<SignInQueues>,
 }
 
@@ -183,7 +183,7 @@ impl Client {
     }
 
     /// Authenticates a user by name and password, for a client at the given address.
-    pub async fn guest(
+    pub async fn authenticate(
         &self,
         directory: &Directory,
         (name, password): (&str, &str),
@@ -271,7 +271,7 @@ impl Client {
         work: impl Future<Output = Result<T, session::Error>>,
     ) -> Result<T, Error> {
         let unanswered = |reason: String| Error::Unanswered(format!("LDAP: {reason}"));
-        match select(pin!(work), pin!(self.runtime.sleep(PATIENCE))).await {
+        match select(pin!(work), pin!(self.runtime.sleep(TIMEOUT))).await {
             Either::Left((outcome, _)) => outcome.map_err(|error| unanswered(error.to_string())),
             Either::Right(_) => Err(unanswered("timed out".to_owned())),
         }
@@ -313,7 +313,7 @@ impl Client {
             }
         }
         conversation.end().await;
-        Ok(directory.guest(&dn, name, &groups))
+        Ok(directory.federated_user(&dn, name, &groups))
     }
 }
 
@@ -344,7 +344,7 @@ fn folded(name: &str) -> String {
     name.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase()
 }
 
-/// The one entry of this name. Several are none: nobody could say which is meant.
+/// The only entry with this name. An ambiguous name matches none.
 async fn person(
     conversation: &mut LdapSession,
     directory: &Directory,

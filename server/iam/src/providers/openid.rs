@@ -177,7 +177,7 @@ impl Provider {
     }
 }
 
-/// As MinIO makes it, so that clients need not be told another one.
+/// Derived as in MinIO, so that clients can keep their role ARN.
 fn role_arn(region: &str, client_id: &str) -> String {
     format!("arn:minio:iam:{region}::role/{}", BASE64.encode(Sha1::digest(client_id)))
 }
@@ -198,7 +198,7 @@ impl Verifier {
     }
 
     /// Verifies a token and returns its user and its expiry time in Unix milliseconds.
-    pub async fn guest(
+    pub async fn authenticate(
         &self,
         provider: &Provider,
         shown: PresentedToken<'_>,
@@ -242,7 +242,8 @@ impl Verifier {
     }
 }
 
-/// Adds what the token does not say. It has to be of the same person: an access token may be somebody else's.
+/// Adds claims that the token lacks. The subject must match, because the access token may be
+/// another user's.
 fn add(claims: &mut Claims, more: Claims, subject: &str) -> Result<(), Error> {
     if more.get("sub").and_then(Value::as_str) != Some(subject) {
         let text = "the WebIdentityAccessToken and the WebIdentityToken belong to different users";

@@ -15,8 +15,8 @@ use super::filter::Filter;
 use super::kind::{Kind, Kinds};
 use crate::ring_buffer::Ring;
 
-/// Who has not asked again for so long has left.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// A listener that has not polled for this long has left.
+const TIMEOUT: Duration = Duration::from_secs(30);
 const BYTES_MAX: usize = 4 << 20;
 
 /// One listener's event filter.
@@ -109,7 +109,7 @@ impl Default for Listeners {
 
 impl Listeners {
     /// Whether any listener exists. Without listeners this check is a request's only cost.
-    pub fn are_there(&self) -> bool {
+    pub fn is_active(&self) -> bool {
         !self.awaited.borrow().is_empty()
     }
 
@@ -132,7 +132,7 @@ impl Listeners {
     }
 
     /// Returns the events in `(after, until]` and keeps collecting such events for a while.
-    pub fn tell(
+    pub fn poll(
         &self,
         awaited: EventStreamFilter,
         after: Moment,
@@ -140,8 +140,8 @@ impl Listeners {
     ) -> Vec<(Moment, String)> {
         let mut all = self.awaited.borrow_mut();
         all.retain(|(other, end)| *other != awaited && until <= *end);
-        all.push((awaited, until.plus(PATIENCE)));
-        // Who asks for the first time is told nothing of before.
+        all.push((awaited, until.plus(TIMEOUT)));
+        // The first poll returns no earlier events.
         if after == Moment::default() {
             return Vec::new();
         }

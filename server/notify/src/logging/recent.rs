@@ -60,7 +60,7 @@ impl<S: Subscriber> Layer<S> for RecentLogLayer {
 }
 
 fn keep(lines: &Mutex<Lines>, line: Line) {
-    // Whoever panicked while it had the lock had done nothing by halves.
+    // A panic under the lock leaves no partial update.
     let mut lines = lines.lock().unwrap_or_else(PoisonError::into_inner);
     lines.count += 1;
     let (number, bytes) = (lines.count, line.bytes());
@@ -89,7 +89,7 @@ pub fn since(number: u64, deployment: DeploymentId, node: &str) -> StreamBatch {
     let lines = LINES.lock().unwrap_or_else(PoisonError::into_inner);
     // Numbers of a process that ended say nothing about this one.
     let number = if number > lines.count { 0 } else { number };
-    let told = lines.ring.after(number).map(|(_, line)| line.told(deployment, node));
+    let told = lines.ring.after(number).map(|(_, line)| line.to_json(deployment, node));
     StreamBatch { until: lines.count, lines: told.collect() }
 }
 
@@ -134,7 +134,7 @@ impl Line {
         })
     }
 
-    fn told(&self, deployment: DeploymentId, node: &str) -> String {
+    fn to_json(&self, deployment: DeploymentId, node: &str) -> String {
         let mut told = self.entry(deployment);
         told["node"] = node.into();
         if self.level > Level::WARN {
@@ -160,13 +160,13 @@ mod tests {
             let lines = told.lines.lines().map(|line| serde_json::from_str(line).expect("JSON"));
             (told.until, lines.collect::<Vec<Value>>())
         };
-        let before = told(0).0;
+        let before = to_json(0).0;
         tracing::subscriber::with_default(registry().with(RecentLogLayer), || {
             tracing::warn!(drive = "/mnt/\"1\"", set = 3, "drive is {}", "slow");
             tracing::info!(%deployment, "formed");
         });
         // Other tests of this process may log as well.
-        let (until, lines) = told(before);
+        let (until, lines) = to_json(before);
         assert!(until >= before + 2);
         let find =
             |text: &str| lines.iter().find(|line| line["message"] == text).expect("it is there");
@@ -181,8 +181,8 @@ mod tests {
         let text = find("formed")["ConsoleMsg"].as_str().expect("a text").to_owned();
         assert!(text.ends_with(&format!(" INFO formed deployment={deployment}")), "{text}");
         assert_eq!(
-            told(until + 1000).1.len(),
-            told(0).1.len(),
+            to_json(until + 1000).1.len(),
+            to_json(0).1.len(),
             "another process has other numbers"
         );
     }

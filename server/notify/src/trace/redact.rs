@@ -58,7 +58,8 @@ pub(crate) fn capitalised(name: &str) -> String {
     name.chars().map(letter).collect()
 }
 
-/// Of version 4 it can be told who signed, and which headers. Whatever else stands there is hidden.
+/// Keeps the signer and the signed header names of a version 4 signature, and hides everything
+/// else.
 fn authorization(value: &str) -> String {
     let Some((scheme @ "AWS4-HMAC-SHA256", fields)) = value.split_once(' ') else {
         return HIDDEN.to_owned();

@@ -10,15 +10,15 @@ use basalt_net::wire::message::TraceStreamFilter;
 use super::{Service, Trace};
 use crate::ring_buffer::Ring;
 
-/// Who has not asked again for so long has left.
-const PATIENCE: Duration = Duration::from_secs(3);
+/// A subscriber that has not polled for this long has left.
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// What a core keeps for those who look on. They ask four times a second.
 const BYTES_MAX: usize = 4 << 20;
 
 pub struct TraceSubscribers {
     /// Whether there are any: all that a request looks at while there are none.
-    are_there: Cell<bool>,
-    /// Until then somebody looks on.
+    is_active: Cell<bool>,
+    /// Traces are collected until this time.
     wanted_until: Cell<Moment>,
     recent: RefCell<Ring<BufferedTrace>>,
     audit: RefCell<Option<Audit>>,
@@ -49,7 +49,7 @@ impl BufferedTrace {
 impl TraceSubscribers {
     pub fn new(node: String) -> Self {
         Self {
-            are_there: Cell::new(false),
+            is_active: Cell::new(false),
             wanted_until: Cell::default(),
             recent: RefCell::new(Ring::new(BYTES_MAX)),
             audit: RefCell::default(),
@@ -57,13 +57,13 @@ impl TraceSubscribers {
         }
     }
 
-    pub fn are_there(&self) -> bool {
-        self.are_there.get()
+    pub fn is_active(&self) -> bool {
+        self.is_active.get()
     }
 
     /// Enables or disables audit logging. As in MinIO, monitoring requests are never audited.
     pub fn audit(&self, audit: Option<Audit>) {
-        self.are_there.set(self.are_there.get() || audit.is_some());
+        self.is_active.set(self.is_active.get() || audit.is_some());
         self.audit.replace(audit);
     }
 
@@ -76,7 +76,7 @@ impl TraceSubscribers {
             audit(trace);
         }
         if now > self.wanted_until.get() {
-            self.are_there.set(audit.is_some());
+            self.is_active.set(audit.is_some());
             self.recent.borrow_mut().clear();
             return;
         }
@@ -92,14 +92,14 @@ impl TraceSubscribers {
 
     /// Returns the requests that ended in `(after, until]` and keeps collecting such traces for a
     /// while.
-    pub fn tell(
+    pub fn poll(
         &self,
         wanted: &TraceStreamFilter,
         after: Moment,
         until: Moment,
     ) -> Vec<(Moment, String)> {
-        self.wanted_until.set(until.plus(PATIENCE));
-        self.are_there.set(true);
+        self.wanted_until.set(until.plus(TIMEOUT));
+        self.is_active.set(true);
         let recent = self.recent.borrow();
         let seen = recent.after(after.0).take_while(|(at, _)| *at <= until.0);
         let seen = seen.filter(|(_, seen)| seen.is(wanted));

@@ -39,12 +39,12 @@ pub(super) struct DeliveryQueue {
 
 struct DeliveryState {
     runtime: RuntimeHandle,
-    errands: OutboundClient,
+    transport: OutboundClient,
     part: CoreShare,
     target: RefCell<Target>,
     /// Where files are, if there are any.
     folder: Option<PathBuf>,
-    /// Nobody leaves anything any more: what cannot be sent at once is not waited with.
+    /// No more entries arrive, and those that cannot be sent at once are not retried.
     is_dismissed: Cell<bool>,
     endpoint: FailureState,
     directory: FailureState,
@@ -79,14 +79,14 @@ impl Drop for DeliveryQueue {
 impl DeliveryQueue {
     pub(super) fn new(
         runtime: &RuntimeHandle,
-        errands: &OutboundClient,
+        transport: &OutboundClient,
         part: &CoreShare,
         target: &Target,
     ) -> Self {
         let folder = |directory: &PathBuf| queue_dir::folder(directory, part, &target.name);
         let way = Rc::new(DeliveryState {
             runtime: runtime.clone(),
-            errands: Rc::clone(errands),
+            transport: Rc::clone(transport),
             part: part.clone(),
             folder: target.directory.as_ref().map(folder),
             target: RefCell::new(target.clone()),
@@ -109,7 +109,7 @@ impl DeliveryQueue {
         self.way.target.borrow().directory == target.directory
     }
 
-    pub(super) fn turn_to(&self, target: &Target) {
+    pub(super) fn retarget(&self, target: &Target) {
         self.way.target.replace(target.clone());
     }
 
@@ -184,7 +184,7 @@ impl DeliveryState {
         for kept in left {
             self.count(|sent| sent.waiting += kept.documents as u64);
             self.bytes.update(|all| all + kept.bytes);
-            // Whoever sends lives as long as this.
+            // The sending task lives as long as this one.
             let _ = packs.unbounded_send(DeliveryBatch::Kept(kept));
         }
         next
@@ -198,7 +198,7 @@ impl DeliveryState {
             .await
     }
 
-    /// Makes a call on the directory. What fails is told, and nothing waits for it.
+    /// Runs a call on the queue directory. A failure is logged and blocks nothing.
     async fn spawn_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -237,7 +237,7 @@ impl DeliveryState {
                         continue;
                     };
                     if !self.send_each(&documents).await {
-                        // They are there for whoever looks next.
+                        // The next scan finds them.
                         return;
                     }
                     self.spawn_blocking(move || kept.remove()).await;
@@ -277,9 +277,9 @@ impl DeliveryState {
         let count = documents.len() as u64;
         let (mut attempt, mut pause) = (1, self.target.borrow().pause);
         let is_done = loop {
-            let errand = errand(&self.target.borrow(), documents);
+            let outbound_request = outbound_request(&self.target.borrow(), documents);
             self.count(|sent| sent.sending += 1);
-            let answered = (self.errands)(errand).await;
+            let answered = (self.transport)(outbound_request).await;
             self.count(|sent| sent.sending -= 1);
             let (trouble, asked_pause) = match answered {
                 Ok(answer) if answer.status.is_success() => {
@@ -310,7 +310,7 @@ impl DeliveryState {
     }
 }
 
-fn errand(target: &Target, documents: &[Bytes]) -> OutboundRequest {
+fn outbound_request(target: &Target, documents: &[Bytes]) -> OutboundRequest {
     let mut headers = HeaderMap::new();
     headers.insert(
         USER_AGENT,
@@ -329,6 +329,6 @@ fn errand(target: &Target, documents: &[Bytes]) -> OutboundRequest {
         body: documents.join(&b'\n').into(),
         flow: None,
         answer_bytes_max: ANSWER_BYTES_MAX,
-        patience: target.patience,
+        timeout: target.timeout,
     }
 }

@@ -17,9 +17,9 @@ pub async fn reach(
     runtime: &impl Runtime,
     transport: &dyn Transport,
     endpoint: &Uri,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<(), String> {
-    match select(transport.probe(endpoint), pin!(runtime.sleep(patience))).await {
+    match select(transport.probe(endpoint), pin!(runtime.sleep(timeout))).await {
         Either::Left((outcome, _)) => outcome.map_err(|fault| fault.reason),
         Either::Right(_) => Err("timed out".to_owned()),
     }
@@ -27,9 +27,9 @@ pub async fn reach(
 
 impl Webhooks {
     /// Fails with cause and remedy where this node cannot reach the endpoint, or write into the directory.
-    pub async fn try_out(&self, target: &Target) -> Result<(), String> {
-        let Target { name, endpoint, patience, .. } = target;
-        reach(&self.runtime, &*self.transport, endpoint, *patience).await.map_err(|cause| {
+    pub async fn probe(&self, target: &Target) -> Result<(), String> {
+        let Target { name, endpoint, timeout, .. } = target;
+        reach(&self.runtime, &*self.transport, endpoint, *timeout).await.map_err(|cause| {
             let origin = target.origin();
             format!("{name} cannot reach {origin}: {cause}; start the webhook receiver first")
         })?;

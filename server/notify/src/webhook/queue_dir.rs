@@ -79,7 +79,7 @@ pub(super) fn recover_queue_files(folder: &Path, part: &CoreShare) -> io::Result
         if let Some((core, kept)) = parse(path)
             && core % part.cores == part.core
         {
-            // What is wrong with the file is told when it is read.
+            // An error with the file is reported when it is read.
             let length = fs::metadata(&kept.path).map_or(0, |file| file.len() as usize);
             left.push(QueueFile { bytes: length.saturating_sub(kept.documents), ..kept });
         }

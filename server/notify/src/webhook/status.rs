@@ -5,16 +5,16 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// What was told, and has not ended.
-static TOLD: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+/// The failures that were logged and have not ended.
+static REPORTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
-fn told() -> MutexGuard<'static, BTreeSet<String>> {
-    TOLD.lock().unwrap_or_else(PoisonError::into_inner)
+fn reported() -> MutexGuard<'static, BTreeSet<String>> {
+    REPORTED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Whether this node knows of no current failure of the named target.
 pub fn is_online(target: &str) -> bool {
-    !told().contains(target)
+    !reported().contains(target)
 }
 
 /// The failure state of one endpoint or queue directory, on one core.
@@ -29,13 +29,13 @@ impl FailureState {
     }
 
     pub(super) fn begins(&self, what: &str) {
-        if !self.is_there.replace(true) && told().insert(self.of.clone()) {
+        if !self.is_there.replace(true) && reported().insert(self.of.clone()) {
             tracing::warn!("{}: {what}", self.of);
         }
     }
 
     pub(super) fn ends(&self, what: &str) {
-        if self.is_there.replace(false) && told().remove(&self.of) {
+        if self.is_there.replace(false) && reported().remove(&self.of) {
             tracing::info!("{}: {what}", self.of);
         }
     }
@@ -44,7 +44,7 @@ impl FailureState {
 impl Drop for FailureState {
     fn drop(&mut self) {
         if self.is_there.get() {
-            told().remove(&self.of);
+            reported().remove(&self.of);
         }
     }
 }

@@ -18,7 +18,7 @@ const QUEUE_DOCUMENTS: usize = 100_000;
 const QUEUE_BYTES_EACH: usize = 2 << 10;
 const QUEUE_BYTES_MIN: usize = 16 << 20;
 const PAUSE: Duration = Duration::from_secs(3);
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Target {
@@ -37,7 +37,7 @@ pub struct Target {
     /// After the first attempt that fails. It grows from one to the next.
     pub pause: Duration,
     /// For each attempt.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 /// The enabled targets of a subsystem.
@@ -136,7 +136,7 @@ impl Target {
             directory: get("queue_dir").map(|directory| PathBuf::from(directory.value)),
             attempts: (retries > 0).then_some(retries + 1),
             pause: duration("retry_interval", PAUSE)?,
-            patience: duration("http_timeout", PATIENCE)?,
+            timeout: duration("http_timeout", TIMEOUT)?,
         }))
     }
 

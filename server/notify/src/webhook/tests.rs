@@ -24,12 +24,15 @@ struct Endpoint {
 impl Endpoint {
     fn transport(self: &Rc<Self>) -> Rc<dyn Transport> {
         let endpoint = Rc::clone(self);
-        Mock::transport(move |errand| {
+        Mock::transport(move |outbound_request| {
             std::future::ready((!endpoint.is_away.get()).then(|| {
-                let token = errand.headers.get("authorization");
+                let token = outbound_request.headers.get("authorization");
                 let token = token.map_or("", |token| token.to_str().expect("text")).to_owned();
-                let body = String::from_utf8(errand.body.to_vec()).expect("text");
-                endpoint.taken.borrow_mut().push((format!("{} {token}", errand.to), body));
+                let body = String::from_utf8(outbound_request.body.to_vec()).expect("text");
+                endpoint
+                    .taken
+                    .borrow_mut()
+                    .push((format!("{} {token}", outbound_request.to), body));
                 endpoint.next_response.take().unwrap_or_else(|| response(200, &[], ""))
             }))
         })
@@ -66,7 +69,7 @@ fn documents_wait_for_an_endpoint_and_no_more_than_have_room() {
     let (runtime, endpoint) = (simulation.group(), Rc::new(Endpoint::default()));
     let webhooks = core(&runtime, &endpoint, 0, 2);
     send(&webhooks, [0]);
-    webhooks.aim(&[target(&[("QUEUE_SIZE", "5"), ("AUTH_TOKEN", "Bearer token")])]);
+    webhooks.set_targets(&[target(&[("QUEUE_SIZE", "5"), ("AUTH_TOKEN", "Bearer token")])]);
     send(&webhooks, [1]);
     simulation.run_for(Duration::from_secs(1));
     let taken = endpoint.taken.take();
@@ -98,7 +101,7 @@ fn long_documents_fill_a_queue_by_their_bytes() {
         // A quarter of 16 MiB is this core's.
         let webhooks = core(&runtime, &endpoint, 0, 4);
         endpoint.is_away.set(true);
-        webhooks.aim(&[target(settings)]);
+        webhooks.set_targets(&[target(settings)]);
         let send_six = || {
             simulation.run_for(Duration::from_secs(60));
             (0..6).for_each(|_| webhooks.send(&long));
@@ -121,20 +124,20 @@ fn a_target_that_moves_or_goes_takes_its_documents_along() {
     let (runtime, endpoint) = (simulation.group(), Rc::new(Endpoint::default()));
     let webhooks = core(&runtime, &endpoint, 0, 1);
     endpoint.is_away.set(true);
-    webhooks.aim(&[target(&[("BATCH_SIZE", "2")])]);
+    webhooks.set_targets(&[target(&[("BATCH_SIZE", "2")])]);
     send(&webhooks, 0..5);
     simulation.run_for(Duration::from_secs(1));
     endpoint.is_away.set(false);
-    webhooks.aim(&[target(&[("BATCH_SIZE", "2"), ("ENDPOINT", "http://other.example/")])]);
+    webhooks.set_targets(&[target(&[("BATCH_SIZE", "2"), ("ENDPOINT", "http://other.example/")])]);
     simulation.run_for(Duration::from_secs(60));
     let taken = endpoint.taken.take();
     assert!(taken.iter().all(|(to, _)| to == "http://other.example/ "), "{taken:?}");
     let bodies: Vec<&str> = taken.iter().map(|(_, body)| body.as_str()).collect();
     assert_eq!(bodies, ["0\n1", "2\n3", "4"]);
-    webhooks.aim(&[]);
-    assert!(!webhooks.are_there());
+    webhooks.set_targets(&[]);
+    assert!(!webhooks.is_active());
     endpoint.is_away.set(true);
-    webhooks.aim(&[target(&[("MAX_RETRY", "1")])]);
+    webhooks.set_targets(&[target(&[("MAX_RETRY", "1")])]);
     send(&webhooks, 0..2);
     simulation.run_for(Duration::from_secs(10));
     assert_eq!(webhooks.sent()["audit_webhook:hook"].waiting, 0, "they are given up");
@@ -152,7 +155,7 @@ fn a_directory_keeps_documents_over_a_restart() {
         let runtime = simulation.group();
         let cores = [0, 1, 2, 3].map(|number| core(&runtime, &endpoint, number, 4));
         for (webhooks, number) in cores.iter().zip(first..) {
-            webhooks.aim(std::slice::from_ref(&kept));
+            webhooks.set_targets(std::slice::from_ref(&kept));
             send(webhooks, [number]);
         }
         simulation.run_for(Duration::from_secs(1));
@@ -163,7 +166,7 @@ fn a_directory_keeps_documents_over_a_restart() {
     let simulation = Simulation::new(1);
     let runtime = simulation.group();
     let cores = [0, 1].map(|number| core(&runtime, &endpoint, number, 2));
-    cores.iter().for_each(|webhooks| webhooks.aim(std::slice::from_ref(&kept)));
+    cores.iter().for_each(|webhooks| webhooks.set_targets(std::slice::from_ref(&kept)));
     simulation.run_for(Duration::from_secs(1));
     let mut bodies: Vec<u32> =
         endpoint.bodies().iter().map(|body| body.parse().expect("a number")).collect();
@@ -185,7 +188,7 @@ fn a_node_that_stops_waits_for_what_would_be_lost() {
         let (runtime, endpoint) = (simulation.group(), Rc::new(Endpoint::default()));
         endpoint.is_away.set(is_away);
         let webhooks = core(&runtime, &endpoint, 0, 1);
-        webhooks.aim(&[target]);
+        webhooks.set_targets(&[target]);
         send(&webhooks, [1]);
         let clock = runtime.clone();
         let waited = simulation.block_on(&runtime, async move {
@@ -222,7 +225,7 @@ fn retry_after_delays_the_next_attempt_by_a_minute_at_most() {
         let simulation = Simulation::new(1);
         let (runtime, endpoint) = (simulation.group(), Rc::new(Endpoint::default()));
         let webhooks = core(&runtime, &endpoint, 0, 1);
-        webhooks.aim(&[target(&[])]);
+        webhooks.set_targets(&[target(&[])]);
         endpoint.next_response.set(Some(response(429, &[("retry-after", asked)], "")));
         send(&webhooks, [1]);
         simulation.run_for(Duration::from_secs(pause - 1));

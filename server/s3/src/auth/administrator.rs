@@ -15,7 +15,7 @@ use crate::protocol::context::Identity;
 use crate::protocol::payload::Payload;
 
 pub struct Administrator {
-    pub asker: Requester,
+    pub requester: Requester,
     access_key: String,
     /// Whose the access key is.
     user: String,
@@ -27,7 +27,7 @@ pub struct Administrator {
 impl Administrator {
     /// The combined result of all applicable policies.
     pub fn verdict(&self, action: Action, about: &ActionDetails) -> Verdict {
-        let ask = |resource, more: &[_]| self.asker.about_deployment(action, resource, more);
+        let ask = |resource, more: &[_]| self.requester.about_deployment(action, resource, more);
         match about {
             ActionDetails::Deployment => ask(Resource::Service, &[]),
             ActionDetails::Lasting(seconds) => {
@@ -49,9 +49,9 @@ impl Administrator {
         AdminCaller {
             access_key: &self.access_key,
             user: &self.user,
-            guest: self.asker.guest(),
-            is_root: self.asker.has_all_rights(),
-            is_bound: self.asker.bounds().is_some(),
+            guest: self.requester.federated_user(),
+            is_root: self.requester.has_all_rights(),
+            is_bound: self.requester.bounds().is_some(),
             verdict,
         }
     }
@@ -87,7 +87,7 @@ impl Authenticator {
             }
         };
         Ok(Administrator {
-            asker: new_requester(&authenticated, Arrival { now_ms, ..arrival }),
+            requester: new_requester(&authenticated, Arrival { now_ms, ..arrival }),
             access_key: access_key.to_owned(),
             user: user.to_owned(),
             secret: Secret::new(secret),

@@ -11,7 +11,7 @@ use super::decision::PolicyCache;
 use super::{Authenticated, Authenticator};
 
 pub struct Authorizer {
-    pub gate: Authenticator,
+    pub authenticator: Authenticator,
     pub identities: Identities,
     pub trusted_proxies: TrustedProxies,
     pub store: Store,
@@ -23,16 +23,23 @@ impl Authorizer {
     pub fn new(
         store: Store,
         identities: Identities,
-        gate: Authenticator,
+        authenticator: Authenticator,
         scheme: &'static str,
         trusted_proxies: TrustedProxies,
     ) -> Self {
-        Self { gate, identities, trusted_proxies, store, policies: PolicyCache::default(), scheme }
+        Self {
+            authenticator,
+            identities,
+            trusted_proxies,
+            store,
+            policies: PolicyCache::default(),
+            scheme,
+        }
     }
 
     /// `None` if clients may sign for any region.
     pub fn region(&self) -> Option<Rc<str>> {
-        self.gate.region()
+        self.authenticator.region()
     }
 
     /// Identifies the signer of an authenticated request by the access key that it named.

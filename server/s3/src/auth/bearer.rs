@@ -36,8 +36,11 @@ impl Authorizer {
             let (header, claims) = (json(header)?, json(claims)?);
             let name = claims["sub"].as_str().ok_or_else(refusal)?;
             let claimant = self.claimant_named(name).await?;
-            let (identity, secret) =
-                self.gate.users.find(name, claimant.as_ref(), false).map_err(|_| refusal())?;
+            let (identity, secret) = self
+                .authenticator
+                .users
+                .find(name, claimant.as_ref(), false)
+                .map_err(|_| refusal())?;
             let signature = URL_SAFE_NO_PAD.decode(signature).map_err(|_| refusal())?;
             let mac =
                 Hmac::<Sha512>::new_from_slice(secret.as_bytes()).expect("a key of any length");

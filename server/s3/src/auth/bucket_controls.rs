@@ -62,5 +62,5 @@ impl Authorizer {
     }
 }
 
-/// Canned ACLs that give something to anybody, and those that give something to anybody but the owner.
+/// Canned ACLs that grant public access.
 const PUBLIC_ACLS: [&str; 3] = ["public-read", "public-read-write", "authenticated-read"];

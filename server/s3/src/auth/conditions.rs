@@ -86,7 +86,7 @@ impl Arrival {
 impl Authenticated {
     pub(super) fn caller(&self) -> Caller {
         match &self.identity {
-            // Never asked about; were it, it would be nobody.
+            // Policies are never evaluated for root; if they were, it would count as anonymous.
             Identity::Root | Identity::Anonymous => Caller::Anonymous,
             Identity::User(user) => Caller::User(user.name.clone()),
         }
@@ -104,7 +104,8 @@ impl Authenticated {
             SignatureSource::Form { algorithm } => ("POST", algorithm),
             SignatureSource::Query { algorithm, signed_at_ms } => {
                 let age = signed_at_ms.map(|since| arrival.now_ms.saturating_sub(since));
-                // Who allows young links only, or denies old ones, gets no link whose age is not known.
+                // A presigned URL of unknown age must not pass a policy that limits the age of
+                // signatures.
                 let age = age.and_then(|age| i64::try_from(age).ok()).unwrap_or(i64::MAX);
                 facts.set(Key::Named(Name::SignatureAge), ConditionValue::Number(age));
                 ("REST-QUERY-STRING", algorithm)

@@ -51,13 +51,13 @@ pub struct Access {
 
 /// An authenticated request with its policies loaded. It is not authorized yet.
 pub struct PendingAuthorization {
-    pub(crate) asker: Requester,
+    pub(crate) requester: Requester,
     pub(crate) payload: Payload,
 }
 
 /// Proof that a request may do what it asks for.
 pub struct Authorized {
-    asker: Rc<Requester>,
+    requester: Rc<Requester>,
     payload: Payload,
     /// The tags of the objects that the decision went by.
     seen: Vec<(RequiredPermission, Tags)>,
@@ -70,8 +70,8 @@ impl From<Authorized> for Payload {
 }
 
 impl Authorized {
-    pub(crate) fn asker(&self) -> Rc<Requester> {
-        Rc::clone(&self.asker)
+    pub(crate) fn requester(&self) -> Rc<Requester> {
+        Rc::clone(&self.requester)
     }
 
     /// Fails if the object to be served has different tags from those used for authorization, which
@@ -156,7 +156,7 @@ impl Requester {
     /// users.
     pub(crate) fn refusal(&self, why: String) -> S3Error {
         match self.is_anonymous() {
-            true => S3Error::told(Code::AccessDenied, "Access Denied.", why),
+            true => S3Error::with_reason(Code::AccessDenied, "Access Denied.", why),
             false => denied(why),
         }
     }
@@ -172,7 +172,7 @@ impl Requester {
     }
 
     /// The caller, if it is a federated user.
-    pub fn guest(&self) -> Option<&FederatedUser> {
+    pub fn federated_user(&self) -> Option<&FederatedUser> {
         match &self.identity {
             Identity::Root | Identity::Anonymous => None,
             Identity::User(subject) => subject.guest.as_deref(),
@@ -244,7 +244,7 @@ impl Requester {
         !self.is_root() && policies.any(Policy::uses_existing_tags)
     }
 
-    /// The one decision about what somebody may do.
+    /// The single place that decides whether a permission is granted.
     fn judge(&self, need: &RequiredPermission, tags: Option<&Tags>) -> Result<(), S3Error> {
         match self.identity {
             Identity::Root => return Ok(()),
@@ -272,7 +272,7 @@ impl Requester {
         }
     }
 
-    /// Whether a listing would tell of this key.
+    /// Whether the caller could see this key in a listing.
     fn may_list(&self, bucket: &str, key: &str) -> bool {
         let mut facts = self.facts.clone();
         facts.set_text(Name::Prefix, key);
@@ -306,21 +306,21 @@ impl Authorizer {
         request: &Request,
         arrival: Arrival,
     ) -> Result<PendingAuthorization, S3Error> {
-        let mut asker = new_requester(&authenticated, arrival);
-        if asker.is_anonymous() {
+        let mut requester = new_requester(&authenticated, arrival);
+        if requester.is_anonymous() {
             refuse_overrides(request)?;
         }
-        if !asker.is_root() {
-            conditions::add_request(&mut asker.facts, request, arrival.now_ms)?;
+        if !requester.is_root() {
+            conditions::add_request(&mut requester.facts, request, arrival.now_ms)?;
             // A bucket that is to be created has no say in it.
             let named = request.target.bucket.as_deref();
             let named = named.filter(|_| request.operation != Operation::CreateBucket);
             let origin = request.origin.as_ref().map(|origin| origin.bucket());
             for bucket in named.into_iter().chain(origin) {
-                self.add_policy_if_any(&mut asker, bucket).await?;
+                self.add_policy_if_any(&mut requester, bucket).await?;
             }
         }
-        Ok(PendingAuthorization { asker, payload: authenticated.payload })
+        Ok(PendingAuthorization { requester, payload: authenticated.payload })
     }
 
     /// As [`Self::admit`] and [`Self::authorize`], for an upload by a form. Its headers are those that
@@ -333,16 +333,17 @@ impl Authorizer {
         (bucket, key): (&str, &[u8]),
         arrival: Arrival,
     ) -> Result<Authorized, S3Error> {
-        let mut asker = new_requester(&authenticated, arrival);
-        if !asker.is_root() {
-            conditions::add_headers(&mut asker.facts, headers)?;
-            conditions::add_creation(&mut asker.facts, true);
-            conditions::add_tags(&mut asker.facts, tags);
-            asker.add_protection(RequestedLock::of(headers)?, arrival.now_ms);
-            self.add_policy_if_any(&mut asker, bucket).await?;
+        let mut requester = new_requester(&authenticated, arrival);
+        if !requester.is_root() {
+            conditions::add_headers(&mut requester.facts, headers)?;
+            conditions::add_creation(&mut requester.facts, true);
+            conditions::add_tags(&mut requester.facts, tags);
+            requester.add_protection(RequestedLock::of(headers)?, arrival.now_ms);
+            self.add_policy_if_any(&mut requester, bucket).await?;
         }
         let needs = super::permissions::write_permissions(bucket, key, !tags.is_empty(), headers);
-        self.authorize(PendingAuthorization { asker, payload: authenticated.payload }, &needs).await
+        self.authorize(PendingAuthorization { requester, payload: authenticated.payload }, &needs)
+            .await
     }
 
     /// Checks every required permission. This is the only constructor of [`Authorized`].
@@ -352,54 +353,54 @@ impl Authorizer {
         needs: &[RequiredPermission],
     ) -> Result<Authorized, S3Error> {
         assert!(!needs.is_empty(), "everything needs something");
-        let PendingAuthorization { asker, payload } = admitted;
+        let PendingAuthorization { requester, payload } = admitted;
         let mut seen = Vec::new();
         for need in needs {
-            match self.check(&asker, need).await {
+            match self.check(&requester, need).await {
                 Ok(None) => {}
                 Ok(Some(tags)) => seen.push((need.clone(), tags)),
-                Err(denial) => return Err(self.absence(&asker, need).await.unwrap_or(denial)),
+                Err(denial) => return Err(self.absence(&requester, need).await.unwrap_or(denial)),
             }
         }
-        Ok(Authorized { asker: Rc::new(asker), payload, seen })
+        Ok(Authorized { requester: Rc::new(requester), payload, seen })
     }
 
     /// Whether an action is allowed on a bucket that the request does not name.
     pub(crate) async fn allows_in(
         &self,
-        asker: &mut Requester,
+        requester: &mut Requester,
         action: Action,
         bucket: &str,
     ) -> Result<bool, S3Error> {
-        if asker.is_root() {
+        if requester.is_root() {
             return Ok(true);
         }
-        match self.add_policy(asker, bucket).await {
+        match self.add_policy(requester, bucket).await {
             Err(failure) if failure.code == Code::AccessDenied => Ok(false),
             Err(failure) if failure.code != Code::NoSuchBucket => Err(failure),
-            _ => Ok(asker.judge(&RequiredPermission::of_bucket(action, bucket), None).is_ok()),
+            _ => Ok(requester.judge(&RequiredPermission::of_bucket(action, bucket), None).is_ok()),
         }
     }
 
     /// Checks one permission and returns the object tags used for the decision.
     pub async fn check(
         &self,
-        asker: &Requester,
+        requester: &Requester,
         need: &RequiredPermission,
     ) -> Result<Option<Tags>, S3Error> {
         let tags = match need.object() {
-            Some(object) if asker.uses_existing_tags(need) => {
+            Some(object) if requester.uses_existing_tags(need) => {
                 Some(self.tags_of(object, need).await?)
             }
             _ => None,
         };
-        asker.judge(need, tags.as_ref()).map(|()| tags)
+        requester.judge(need, tags.as_ref()).map(|()| tags)
     }
 
-    /// Whoever may list learns that a key is absent, though it may not be read.
-    async fn absence(&self, asker: &Requester, need: &RequiredPermission) -> Option<S3Error> {
+    /// A caller who may list learns that a key is absent, even without permission to read it.
+    async fn absence(&self, requester: &Requester, need: &RequiredPermission) -> Option<S3Error> {
         let (bucket, key) = need.object().filter(|_| GET.contains(&need.action))?;
-        if !asker.may_list(bucket, key) {
+        if !requester.may_list(bucket, key) {
             return None;
         }
         let key = Bytes::copy_from_slice(key.as_bytes());
@@ -411,53 +412,57 @@ impl Authorizer {
     /// Whether a bucket is visible to a caller who may not list all buckets.
     pub(crate) async fn may_see(
         &self,
-        asker: &mut Requester,
+        requester: &mut Requester,
         bucket: &str,
     ) -> Result<bool, S3Error> {
-        Ok(self.access(asker, bucket).await?.reads)
+        Ok(self.access(requester, bucket).await?.reads)
     }
 
     /// Summarizes the caller's read and write access to a bucket.
-    pub async fn access(&self, asker: &mut Requester, bucket: &str) -> Result<Access, S3Error> {
-        if asker.is_root() {
+    pub async fn access(&self, requester: &mut Requester, bucket: &str) -> Result<Access, S3Error> {
+        if requester.is_root() {
             return Ok(Access { reads: true, writes: true });
         }
-        match self.add_policy(asker, bucket).await {
+        match self.add_policy(requester, bucket).await {
             Ok(()) => {}
             Err(failure) if failure.code == Code::NoSuchBucket => return Ok(Access::default()),
             Err(failure) => return Err(failure),
         }
-        let may = |need: &RequiredPermission| asker.judge(need, None).is_ok();
+        let may = |need: &RequiredPermission| requester.judge(need, None).is_ok();
         let reads = may(&RequiredPermission::of_bucket(Action::ListBucket, bucket))
-            || asker.may_list_top(bucket)
+            || requester.may_list_top(bucket)
             || may(&RequiredPermission::of_bucket(Action::GetBucketLocation, bucket));
         let writes = may(&RequiredPermission::of_object(Action::PutObject, bucket, b""));
-        asker.policies.clear();
+        requester.policies.clear();
         Ok(Access { reads, writes })
     }
 
     /// A bucket that does not exist is decided about like one without a policy. Only a request that is allowed finds out.
-    async fn add_policy_if_any(&self, asker: &mut Requester, bucket: &str) -> Result<(), S3Error> {
-        match self.add_policy(asker, bucket).await {
+    async fn add_policy_if_any(
+        &self,
+        requester: &mut Requester,
+        bucket: &str,
+    ) -> Result<(), S3Error> {
+        match self.add_policy(requester, bucket).await {
             Err(failure) if failure.code == Code::NoSuchBucket => Ok(()),
             outcome => outcome,
         }
     }
 
-    async fn add_policy(&self, asker: &mut Requester, bucket: &str) -> Result<(), S3Error> {
-        if asker.policies.contains_key(bucket) {
+    async fn add_policy(&self, requester: &mut Requester, bucket: &str) -> Result<(), S3Error> {
+        if requester.policies.contains_key(bucket) {
             return Ok(());
         }
         let policy = match self.store.buckets().setting(bucket, POLICY).await? {
             None => None,
             Some(text) => Some(self.policies.read(bucket, text)?),
         };
-        let opens = asker.is_anonymous() && policy.as_deref().is_some_and(Policy::is_public);
+        let opens = requester.is_anonymous() && policy.as_deref().is_some_and(Policy::is_public);
         let policy = match opens && self.public_access(bucket).await?.restricts {
             true => None,
             false => policy,
         };
-        asker.policies.insert(bucket.to_owned(), policy);
+        requester.policies.insert(bucket.to_owned(), policy);
         Ok(())
     }
 
@@ -494,22 +499,22 @@ pub(super) fn is_absence(error: &Error) -> bool {
 
 /// Makes a missing key look like a forbidden one to callers who may not list the bucket.
 pub fn hide_absence<T>(
-    asker: &Requester,
+    requester: &Requester,
     needs: &[RequiredPermission],
     outcome: Result<T, S3Error>,
 ) -> Result<T, S3Error> {
     let Err(failure) = &outcome else { return outcome };
-    if asker.is_root() || !matches!(failure.code, Code::NoSuchKey | Code::NoSuchVersion) {
+    if requester.is_root() || !matches!(failure.code, Code::NoSuchKey | Code::NoSuchVersion) {
         return outcome;
     }
     let mut objects = needs.iter().filter_map(RequiredPermission::object);
-    if objects.all(|(bucket, key)| asker.may_list(bucket, key)) {
+    if objects.all(|(bucket, key)| requester.may_list(bucket, key)) {
         return outcome;
     }
     Err(denied("Access denied: reading the key is not allowed, or the key does not exist."))
 }
 
-/// What an answer says of itself is chosen by its owner, not by whoever makes others follow a link.
+/// An object's owner chooses its response headers, not the author of an unsigned link to it.
 fn refuse_overrides(request: &Request) -> Result<(), S3Error> {
     if request.target.query.iter().any(|one| one.name.starts_with("response-")) {
         let text = "Request specific response headers cannot be used for anonymous GET requests.";

@@ -39,7 +39,7 @@ struct Attributes {
 
 /// A forced deletion that is under way.
 pub(crate) struct ForcedDeletion<'a> {
-    asker: &'a Requester,
+    requester: &'a Requester,
     bucket: &'a str,
     has_versions: bool,
     decisions: Cell<usize>,
@@ -57,22 +57,22 @@ impl Authorizer {
     /// Fails unless a PUT of `key` would be allowed with these tags, and with the storage class and protection in `headers`.
     pub(crate) async fn check_write(
         &self,
-        asker: &Requester,
+        requester: &Requester,
         (bucket, key): (&str, &[u8]),
         headers: &HeaderMap,
         tags: &Tags,
     ) -> Result<(), S3Error> {
-        if asker.is_root() {
+        if requester.is_root() {
             return Ok(());
         }
-        let mut facts = asker.facts().clone();
+        let mut facts = requester.facts().clone();
         conditions::add_tags(&mut facts, tags);
         if let Some(class) = headers.get("x-amz-storage-class") {
             facts.set_text(Name::StorageClass, String::from_utf8_lossy(class.as_bytes()));
         }
-        let asker = asker.with_facts(facts);
+        let requester = requester.with_facts(facts);
         for need in write_permissions(bucket, key, !tags.is_empty(), headers) {
-            self.check(&asker, &need).await?;
+            self.check(&requester, &need).await?;
         }
         Ok(())
     }
@@ -81,11 +81,11 @@ impl Authorizer {
     /// own headers do not repeat.
     pub(crate) async fn apply_upload_attributes(
         &self,
-        asker: &mut Requester,
+        requester: &mut Requester,
         request: &Request,
         now_ms: u64,
     ) -> Result<(), S3Error> {
-        if asker.is_root() || asker.require_any_policy().is_err() {
+        if requester.is_root() || requester.require_any_policy().is_err() {
             return Ok(());
         }
         let Some(attributes) = self.attributes_of_upload(request).await? else { return Ok(()) };
@@ -94,9 +94,9 @@ impl Authorizer {
         let need =
             RequiredPermission::of_object(Action::PutObject, request.bucket(), request.key());
         // If none is allowed, the last one stays, and the request is refused by it.
-        for facts in attributes.spellings(asker.facts(), is_default, now_ms) {
-            *asker = asker.with_facts(facts);
-            if self.check(asker, &need).await.is_ok() {
+        for facts in attributes.spellings(requester.facts(), is_default, now_ms) {
+            *requester = requester.with_facts(facts);
+            if self.check(requester, &need).await.is_ok() {
                 break;
             }
         }
@@ -133,12 +133,12 @@ impl Authorizer {
 
     pub(crate) async fn begin_forced<'a>(
         &self,
-        asker: &'a Requester,
+        requester: &'a Requester,
         bucket: &'a str,
     ) -> Result<ForcedDeletion<'a>, S3Error> {
         let has_versions = self.store.buckets().get(bucket).await?.versioning != Versioning::Unset;
         let (decisions, first_refusal) = Default::default();
-        Ok(ForcedDeletion { asker, bucket, has_versions, decisions, first_refusal })
+        Ok(ForcedDeletion { requester, bucket, has_versions, decisions, first_refusal })
     }
 
     /// Whether a forced deletion may remove a version: its key may be deleted, and so may the version itself.
@@ -147,7 +147,7 @@ impl Authorizer {
         forced: &ForcedDeletion<'_>,
         deletion: &Deletion,
     ) -> bool {
-        if forced.asker.is_root() {
+        if forced.requester.is_root() {
             return true;
         }
         forced.decisions.update(|count| count + 1);
@@ -159,7 +159,7 @@ impl Authorizer {
         for version in [None].into_iter().chain(version.as_deref().map(Some)) {
             let need =
                 RequiredPermission::of_version(DELETE, forced.bucket, &deletion.key, version);
-            if let Err(refusal) = self.check(forced.asker, &need).await {
+            if let Err(refusal) = self.check(forced.requester, &need).await {
                 forced.first_refusal.borrow_mut().get_or_insert(refusal);
                 return false;
             }

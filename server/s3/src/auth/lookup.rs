@@ -55,7 +55,7 @@ impl Authorizer {
     ) -> Result<Option<Credential>, S3Error> {
         let claimant = self.look_up(Some(ClaimedKey { access_key, token })).await?;
         let expires_ms = claimant.as_ref().and_then(|one| one.subject.expires_ms);
-        let found = self.gate.users.find(access_key, claimant.as_ref(), token.is_some());
+        let found = self.authenticator.users.find(access_key, claimant.as_ref(), token.is_some());
         let user = claimant.as_ref().map_or(access_key, |one| &one.subject.name).to_owned();
         Ok(found.ok().map(|(_, secret)| Credential {
             user,
@@ -69,7 +69,7 @@ impl Authorizer {
         named: Option<ClaimedKey<'_>>,
     ) -> Result<Option<ClaimedIdentity>, S3Error> {
         let Some(ClaimedKey { access_key, token }) = named else { return Ok(None) };
-        if self.gate.users.have(access_key) || !is_user_name(access_key) {
+        if self.authenticator.users.have(access_key) || !is_user_name(access_key) {
             return Ok(None);
         }
         let identities = &self.identities;
@@ -119,7 +119,7 @@ pub(super) fn session_token<'a>(head: &AuthHead<'a>) -> Option<&'a str> {
     header.or_else(|| parameter().map(|one| one.value.as_str()))
 }
 
-/// What stands before the scope of a credential.
+/// The part of a credential before its scope.
 fn access_key(credential: &str) -> Option<&str> {
     credential.rsplitn(5, '/').nth(4)
 }

@@ -74,7 +74,8 @@ impl Authenticator {
 
 /// One whole object: no part, tarball or document, and no folder, behind whose name curl would put that of its file.
 fn is_file_of_curl(head: &AuthHead<'_>, fields: &str) -> bool {
-    // Anybody can say so: it keeps faults of other clients from going unnoticed, and keeps nobody out.
+    // The user agent is no security check. It only keeps bugs of other clients from going
+    // unnoticed.
     let is_curl =
         head.headers.get(USER_AGENT).is_some_and(|name| name.as_bytes().starts_with(b"curl/7."));
     // curl signs the first two, and those that its user gives. Any other may say that there is no body.

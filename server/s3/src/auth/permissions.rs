@@ -45,7 +45,7 @@ impl RequiredPermission {
     }
 
     pub(crate) fn of_object(action: Action, bucket: &str, key: &[u8]) -> Self {
-        // Keys are UTF-8 by the time that anybody asks about them.
+        // Keys were validated as UTF-8 before authorization.
         let key = Some(String::from_utf8_lossy(key).into_owned());
         Self { key, ..Self::of_bucket(action, bucket) }
     }
@@ -200,7 +200,7 @@ fn writing(request: &Request, with_tags: bool) -> Vec<RequiredPermission> {
     needs
 }
 
-/// Whoever learns whether an ETag is that of an object reads it.
+/// Comparing an object's ETag counts as reading the object.
 fn comparing(request: &Request) -> Option<RequiredPermission> {
     let is_etag = |value: &http::HeaderValue| value.as_bytes().trim_ascii() != b"*";
     let compares = request.headers.contains_key(http::header::IF_MATCH)

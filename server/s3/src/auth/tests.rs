@@ -79,7 +79,7 @@ fn parts_of_a_signature_are_never_taken_for_none() {
 /// A known class: what was derived for one user verified another one's requests.
 #[test]
 fn a_signature_is_that_of_the_user_it_names() {
-    let gate = Authenticator::new(Credentials::new(ACCESS, SECRET), users(), None, true);
+    let authenticator = Authenticator::new(Credentials::new(ACCESS, SECRET), users(), None, true);
     let ask = |request: &TestRequest| {
         let (target, headers) = (request.target().expect("parses"), request.header_map());
         let head = AuthHead {
@@ -89,7 +89,7 @@ fn a_signature_is_that_of_the_user_it_names() {
             body_sha256: None,
             claimant: None,
         };
-        gate.authenticate(&head, NOW_MS).map(|_| ()).map_err(|failure| failure.code)
+        authenticator.authenticate(&head, NOW_MS).map(|_| ()).map_err(|failure| failure.code)
     };
     assert_eq!(ask(&get().sign()), Ok(()));
     assert_eq!(ask(&get().by(ALICE).sign()), Ok(()));
@@ -398,7 +398,7 @@ fn the_payload_form_is_known_or_refused() {
 
 #[test]
 fn a_key_is_kept_only_after_it_verified() {
-    let gate = Authenticator::new(Credentials::new(ACCESS, SECRET), users(), None, true);
+    let authenticator = Authenticator::new(Credentials::new(ACCESS, SECRET), users(), None, true);
     let ask = |request: &TestRequest| {
         let (target, headers) = (request.target().expect("parses"), request.header_map());
         let head = AuthHead {
@@ -408,13 +408,13 @@ fn a_key_is_kept_only_after_it_verified() {
             body_sha256: None,
             claimant: None,
         };
-        gate.authenticate(&head, NOW_MS).is_ok()
+        authenticator.authenticate(&head, NOW_MS).is_ok()
     };
     let request = get().sign();
     assert!(!ask(&request.clone().with("host", "other")));
-    assert!(gate.keys.get((ACCESS, SECRET), &request.scope).is_none());
+    assert!(authenticator.keys.get((ACCESS, SECRET), &request.scope).is_none());
     assert!(ask(&request));
-    assert!(gate.keys.get((ACCESS, SECRET), &request.scope).is_some());
+    assert!(authenticator.keys.get((ACCESS, SECRET), &request.scope).is_some());
     assert!(ask(&request), "by the kept key");
     assert!(!ask(&request.with("host", "other")), "by the kept key");
 }

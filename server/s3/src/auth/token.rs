@@ -14,7 +14,7 @@ use crate::error::S3Error;
 use crate::protocol::context::Identity;
 use crate::protocol::payload::Payload;
 
-/// Who has signed a request to the token service.
+/// The signer of an STS request.
 pub struct TokenCaller {
     /// The user or root that the credentials belong to.
     pub name: String,

@@ -83,7 +83,7 @@ impl Authenticator {
         Ok(Authenticated { identity, proof, payload: payload(&headers)?, hoisted })
     }
 
-    /// Who signed the policy of a form.
+    /// Authenticates the signer of a POST policy.
     pub(super) fn form_2(
         &self,
         form: &Form,

@@ -47,7 +47,7 @@ impl BucketApi {
         document: &[u8],
     ) -> Result<(), S3Error> {
         self.store.buckets().get(bucket).await?;
-        let kept = Bytes::from(which.understood(document)?);
+        let kept = Bytes::from(which.normalize(document)?);
         Ok(self.store.buckets().set_setting(bucket, which.setting(), Some(kept)).await?)
     }
 

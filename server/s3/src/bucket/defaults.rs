@@ -134,7 +134,7 @@ fn private_acl() -> String {
     xml.finish()
 }
 
-/// Whether a document grants full control to the owner, and nothing to anybody else.
+/// Whether a document grants full control to the owner and nothing else.
 fn is_private_acl(document: &[u8]) -> Result<bool, S3Error> {
     let root = xml::parse(document, "AccessControlPolicy")?;
     let list = root

@@ -96,6 +96,6 @@ impl BucketApi {
             return Ok(());
         };
         let reason = format!("There is no tier {name}; add it with `mc ilm tier add` first.");
-        Err(S3Error::told(Code::InvalidStorageClass, "Invalid storage class.", reason))
+        Err(S3Error::with_reason(Code::InvalidStorageClass, "Invalid storage class.", reason))
     }
 }

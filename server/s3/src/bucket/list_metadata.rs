@@ -28,7 +28,7 @@ impl BucketApi {
     pub(crate) async fn extras<'a>(
         &self,
         request: &Request,
-        asker: &Requester,
+        requester: &Requester,
         objects: impl Iterator<Item = (&'a ListedObject, Option<String>)>,
     ) -> Result<Vec<ListedMetadata>, S3Error> {
         if request.parameter("metadata") != Some("true") {
@@ -36,7 +36,7 @@ impl BucketApi {
         }
         let mut extras = Vec::new();
         for (object, version) in objects {
-            if extras.len() % DECISIONS_AT_ONCE == DECISIONS_AT_ONCE - 1 && !asker.is_root() {
+            if extras.len() % DECISIONS_AT_ONCE == DECISIONS_AT_ONCE - 1 && !requester.is_root() {
                 self.store.runtime().sleep(Duration::ZERO).await;
             }
             let (mut metadata, mut tags) = object.attributes();
@@ -48,10 +48,10 @@ impl BucketApi {
                     version.as_deref(),
                 )
             };
-            if self.auth.check(asker, &need(GET)).await.is_err() {
+            if self.auth.check(requester, &need(GET)).await.is_err() {
                 metadata.clear();
             }
-            if self.auth.check(asker, &need(GET_TAGS)).await.is_err() {
+            if self.auth.check(requester, &need(GET_TAGS)).await.is_err() {
                 tags.clear();
             }
             extras.push(ListedMetadata { metadata, tags });

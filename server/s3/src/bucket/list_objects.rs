@@ -50,7 +50,7 @@ impl BucketApi {
         request: &Request,
         authorized: Authorized,
     ) -> Result<S3Response, S3Error> {
-        self.list(ListObjectsQuery::of(request, ListApiVersion::V1)?, &authorized.asker()).await
+        self.list(ListObjectsQuery::of(request, ListApiVersion::V1)?, &authorized.requester()).await
     }
 
     pub(crate) async fn list_objects_v2(
@@ -58,13 +58,13 @@ impl BucketApi {
         request: &Request,
         authorized: Authorized,
     ) -> Result<S3Response, S3Error> {
-        self.list(ListObjectsQuery::of(request, ListApiVersion::V2)?, &authorized.asker()).await
+        self.list(ListObjectsQuery::of(request, ListApiVersion::V2)?, &authorized.requester()).await
     }
 
     async fn list(
         &self,
         page: ListObjectsQuery<'_>,
-        asker: &Requester,
+        requester: &Requester,
     ) -> Result<S3Response, S3Error> {
         let after = page.after()?;
         check_key(page.prefix.as_bytes())?;
@@ -88,7 +88,7 @@ impl BucketApi {
             Listed::Object(object) => Some((object, None)),
             Listed::CommonPrefix(_) => None,
         });
-        let extras = self.extras(page.request, asker, objects).await?;
+        let extras = self.extras(page.request, requester, objects).await?;
         Ok(response::xml(page.document(&listing, &extras)))
     }
 }

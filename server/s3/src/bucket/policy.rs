@@ -75,7 +75,7 @@ impl BucketApi {
         let malformed = |flaw: PolicyError| {
             let reason = format!("The policy is not valid: {}.", flaw.reason);
             let text = flaw.summary.unwrap_or_else(|| reason.clone());
-            S3Error::told(Code::MalformedPolicy, text, reason)
+            S3Error::with_reason(Code::MalformedPolicy, text, reason)
         };
         // Kept as plain UTF-8, which clients and all releases read.
         let text =

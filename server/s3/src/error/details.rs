@@ -8,7 +8,11 @@ use super::{Code, S3Error};
 impl S3Error {
     /// Creates an error with one of S3's several messages for the code. `reason` is the specific
     /// cause.
-    pub fn told(code: Code, text: impl Into<Cow<'static, str>>, reason: impl Into<String>) -> Self {
+    pub fn with_reason(
+        code: Code,
+        text: impl Into<Cow<'static, str>>,
+        reason: impl Into<String>,
+    ) -> Self {
         Self::new(code, text).with("Reason", reason)
     }
 

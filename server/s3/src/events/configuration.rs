@@ -28,7 +28,8 @@ use crate::protocol::response::{self, S3Response};
 const SETTING: &str = "notification";
 const FRESH: Duration = Duration::from_millis(500);
 const BUCKETS_REMEMBERED_MAX: usize = 10_000;
-/// For so long after a read has failed nobody waits for the next, who has rules to go by.
+/// For this long after a failed read, requests use the cached rules without waiting for the next
+/// read.
 const FAILING: Duration = Duration::from_secs(10);
 
 /// One core's cached rules for a bucket.
@@ -133,15 +134,15 @@ impl Notifier {
             all.clear();
         }
         all.insert(bucket.to_owned(), known.clone());
-        let (server, bucket) = (self.clone(), bucket.to_owned());
+        let (notifier, bucket) = (self.clone(), bucket.to_owned());
         self.store.runtime().spawn(async move {
-            let answer = match server.kept_rules(&bucket).await {
+            let answer = match notifier.kept_rules(&bucket).await {
                 // The operation says so, in its own way.
                 Err(basalt_store::Error::NoSuchBucket) => Ok(Rc::default()),
                 answer => answer.map(Rc::new),
             };
-            if let Some(known) = server.rules.borrow_mut().get_mut(&bucket) {
-                known.failed = answer.is_err().then(|| server.store.runtime().now());
+            if let Some(known) = notifier.rules.borrow_mut().get_mut(&bucket) {
+                known.failed = answer.is_err().then(|| notifier.store.runtime().now());
                 known.last = answer.clone().ok().or(known.last.take());
             }
             // All who asked may have gone.
@@ -153,7 +154,7 @@ impl Notifier {
     /// Waits for a deleted bucket's cached rules to expire, so that a new bucket of that name does
     /// not use them.
     pub(crate) async fn await_rule_cache_expiry(&self, request: &Request) {
-        if request.occasion.rules.as_ref().is_some_and(|rules| !rules.is_empty()) {
+        if request.event_context.rules.as_ref().is_some_and(|rules| !rules.is_empty()) {
             self.store.runtime().sleep(FRESH).await;
         }
     }

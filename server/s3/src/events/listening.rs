@@ -49,14 +49,14 @@ impl SignedListenRequest {
 }
 
 struct Listener {
-    server: Rc<Notifier>,
+    notifier: Rc<Notifier>,
     request: Request,
     signed: Box<SignedListenRequest>,
     needs: Vec<RequiredPermission>,
     interest: ListenerFilter,
     /// After so long a silence, this is sent.
     ping: (Duration, &'static str),
-    /// Until when each node has told.
+    /// The stream position of each node.
     seen: Vec<u64>,
     _counted: Rc<()>,
 }
@@ -77,11 +77,11 @@ impl Notifier {
                 format!("A core serves {LISTENERS_MAX} event listeners; use fewer, or a webhook.");
             return Err(S3Error::new(Code::SlowDown, text));
         }
-        let (server, seen, _counted) = (self.clone(), Vec::new(), Rc::clone(&self.listening));
+        let (notifier, seen, _counted) = (self.clone(), Vec::new(), Rc::clone(&self.listening));
         let mut listener =
-            Listener { server, request, signed, needs, interest, ping, seen, _counted };
+            Listener { notifier, request, signed, needs, interest, ping, seen, _counted };
         // From here on cores keep events, before the client learns that it listens.
-        (_, listener.seen) = listener.look().await;
+        (_, listener.seen) = listener.poll_nodes().await;
         let news = stream::unfold(listener, |mut listener| async move {
             Some((listener.next().await?, listener))
         });
@@ -97,12 +97,12 @@ impl Notifier {
 impl Listener {
     /// `None` once it may not listen any more.
     async fn next(&mut self) -> Option<Bytes> {
-        let runtime = self.server.store.runtime().clone();
+        let runtime = self.notifier.store.runtime().clone();
         let (due, ping) = (runtime.now().plus(self.ping.0), Bytes::from(self.ping.1));
         loop {
             runtime.sleep(INTERVAL).await;
-            let (told, seen) = self.look().await;
-            let lines = self.interest.lines(&told);
+            let (batches, seen) = self.poll_nodes().await;
+            let lines = self.interest.lines(&batches);
             if lines.is_empty() && runtime.now() < due {
                 self.seen = seen;
                 continue;
@@ -122,16 +122,16 @@ impl Listener {
         }
     }
 
-    async fn look(&self) -> (Vec<StreamBatch>, Vec<u64>) {
+    async fn poll_nodes(&self) -> (Vec<StreamBatch>, Vec<u64>) {
         let topic = Topic::Events(self.interest.awaited());
-        let told = (self.server.look)(topic, self.seen.clone()).await;
-        let seen = told.iter().map(|told| told.until).collect();
-        (told, seen)
+        let batches = (self.notifier.poll_nodes)(topic, self.seen.clone()).await;
+        let seen = batches.iter().map(|batches| batches.until).collect();
+        (batches, seen)
     }
 
     /// The lines that it may hear, by the keys and policies of now. Only the age of the signature is that of its arrival.
     async fn allowed(&self, lines: &[(&str, &str)]) -> Result<String, S3Error> {
-        let Self { server, request, signed, .. } = self;
+        let Self { notifier, request, signed, .. } = self;
         let mut head = AuthHead {
             method: "GET",
             target: &request.target,
@@ -139,22 +139,23 @@ impl Listener {
             body_sha256: signed.body_sha256.as_deref(),
             claimant: None,
         };
-        let claimant = server.auth.claimant(&head).await?;
+        let claimant = notifier.auth.claimant(&head).await?;
         head.claimant = claimant.as_ref();
-        let authenticated = server.auth.gate.authenticate(&head, signed.arrival.now_ms)?;
-        let arrival = Arrival { now_ms: server.store.runtime().wall().0, ..signed.arrival };
-        let mut admitted = server.auth.admit(authenticated, request, arrival).await?;
+        let authenticated =
+            notifier.auth.authenticator.authenticate(&head, signed.arrival.now_ms)?;
+        let arrival = Arrival { now_ms: notifier.store.runtime().wall().0, ..signed.arrival };
+        let mut admitted = notifier.auth.admit(authenticated, request, arrival).await?;
         let mut open = BTreeSet::new();
         for bucket in BTreeSet::from_iter(lines.iter().map(|(bucket, _)| *bucket)) {
-            if server
+            if notifier
                 .auth
-                .allows_in(&mut admitted.asker, Action::ListenBucketNotification, bucket)
+                .allows_in(&mut admitted.requester, Action::ListenBucketNotification, bucket)
                 .await?
             {
                 open.insert(bucket);
             }
         }
-        server.auth.authorize(admitted, &self.needs).await?;
+        notifier.auth.authorize(admitted, &self.needs).await?;
         Ok(lines
             .iter()
             .filter(|(bucket, _)| open.contains(bucket))

@@ -49,7 +49,7 @@ impl RequestMemory {
     }
 }
 
-/// Who gets a share of a pool.
+/// The holder of a share of a pool.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Client {
     Anonymous(ClientAddress),

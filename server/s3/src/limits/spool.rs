@@ -105,7 +105,7 @@ impl Spool {
         S3Error::new(Code::SlowDown, text)
     }
 
-    /// Ever more seldom: anybody can bring it about.
+    /// Logs with decreasing frequency, because any client can cause this error.
     fn complain(&self, error: &io::Error) {
         let times = self.0.failures.fetch_add(1, Relaxed) + 1;
         if !times.is_power_of_two() {

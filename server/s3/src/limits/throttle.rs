@@ -64,7 +64,7 @@ impl Throttle {
             ),
         };
         let mut failure =
-            S3Error::told(Code::TooManyRequests, "Please reduce your request rate", reason);
+            S3Error::with_reason(Code::TooManyRequests, "Please reduce your request rate", reason);
         failure.headers.extend([(LIMIT, share.into()), (REMAINING, 0.into())]);
         Err(failure)
     }

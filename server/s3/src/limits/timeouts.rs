@@ -37,7 +37,7 @@ pub struct ConnectionTimeouts {
     pub body: Duration,
     /// For the peer to take bytes of an answer, after it took them at the least rate so far.
     pub write: Duration,
-    /// The same, while nobody else needs the memory that the answer takes.
+    /// The same, while no other request needs the response's memory.
     pub pause: Duration,
     /// For the peer to close, after an answer that came before the end of its request.
     pub linger: Duration,
@@ -69,7 +69,7 @@ impl ConnectionTimeouts {
 pub enum TimeoutAction {
     /// Progress was made since; look again later.
     Wait,
-    /// The request is told by its body; the connection lives until it is answered.
+    /// The body reports the timeout to the handler. The connection stays open for the response.
     BodyTimedOut,
     /// The peer has not taken its answer for long; what that holds is for others, if they need it.
     Paused,
@@ -78,21 +78,21 @@ pub enum TimeoutAction {
 
 pub struct ConnectionWatchdog {
     runtime: RuntimeHandle,
-    patience: ConnectionTimeouts,
+    timeouts: ConnectionTimeouts,
     /// `None` on a connection whose requests are not served.
     memory: Option<MemoryAccount>,
     idle_since: Cell<Option<Moment>>,
     head_since: Cell<Option<Moment>>,
     body_since: Cell<Option<Moment>>,
-    /// What is left of the patience for this body.
+    /// The remaining timeout of this request body.
     body_allowance: Cell<Duration>,
     write_since: Cell<Option<Moment>>,
-    /// What is left of the patience for this answer.
+    /// The remaining timeout of this response.
     write_allowance: Cell<Duration>,
-    /// Has drives keep the rest of the answer, which was called last at that time.
-    keeper: RefCell<Option<Box<dyn Fn()>>>,
+    /// Makes drives retain the rest of the response. The next field is the time of its last call.
+    keep_alive: RefCell<Option<Box<dyn Fn()>>>,
     kept: Cell<Moment>,
-    /// The peer may still be sending what nobody will read.
+    /// The peer may still be sending a body that will not be read.
     has_rest: Cell<bool>,
     linger_since: Cell<Option<Moment>>,
     /// The server stops: no answer goes on for ever.
@@ -102,18 +102,18 @@ pub struct ConnectionWatchdog {
 }
 
 impl ConnectionWatchdog {
-    pub fn new(runtime: RuntimeHandle, patience: ConnectionTimeouts) -> Self {
+    pub fn new(runtime: RuntimeHandle, timeouts: ConnectionTimeouts) -> Self {
         let idle_since = Cell::new(Some(runtime.now()));
         Self {
-            patience,
+            timeouts,
             memory: None,
             idle_since,
             head_since: Cell::new(None),
             body_since: Cell::new(None),
-            body_allowance: Cell::new(patience.body),
+            body_allowance: Cell::new(timeouts.body),
             write_since: Cell::new(None),
-            write_allowance: Cell::new(patience.write),
-            keeper: RefCell::new(None),
+            write_allowance: Cell::new(timeouts.write),
+            keep_alive: RefCell::new(None),
             kept: Cell::new(runtime.now()),
             has_rest: Cell::new(false),
             linger_since: Cell::new(None),
@@ -177,12 +177,12 @@ impl ConnectionWatchdog {
     pub fn request_begins(&self) {
         self.idle_since.set(None);
         self.head_since.set(None);
-        self.body_allowance.set(self.patience.body);
-        self.write_allowance.set(self.patience.write);
+        self.body_allowance.set(self.timeouts.body);
+        self.write_allowance.set(self.timeouts.write);
     }
 
-    pub(crate) fn answer_begins(&self, keeper: Option<Box<dyn Fn()>>) {
-        self.keeper.replace(keeper);
+    pub(crate) fn answer_begins(&self, keep_alive: Option<Box<dyn Fn()>>) {
+        self.keep_alive.replace(keep_alive);
     }
 
     /// Periodically renews the hold on the remaining response data while the client is not reading.
@@ -190,7 +190,7 @@ impl ConnectionWatchdog {
         let now = self.runtime.now();
         if self.write_since.get().is_some()
             && now.since(self.kept.get()) >= KEEP_AGAIN
-            && let Some(keep) = &*self.keeper.borrow()
+            && let Some(keep) = &*self.keep_alive.borrow()
         {
             self.kept.set(now);
             keep();
@@ -198,7 +198,7 @@ impl ConnectionWatchdog {
     }
 
     pub fn request_ends(&self) {
-        self.keeper.replace(None);
+        self.keep_alive.replace(None);
         self.idle_since.set(Some(self.runtime.now()));
     }
 
@@ -236,7 +236,7 @@ impl ConnectionWatchdog {
     pub fn write_progress(&self, bytes: usize) {
         let waited = self.write_since.take().map(|since| self.runtime.now().since(since));
         let left = self.write_allowance.get().saturating_sub(waited.unwrap_or_default());
-        self.write_allowance.set(restored(left, bytes).min(self.patience.write));
+        self.write_allowance.set(restored(left, bytes).min(self.timeouts.write));
         if waited.is_some() && self.idle_since.get().is_some() {
             self.idle_since.set(Some(self.runtime.now()));
         }
@@ -269,15 +269,15 @@ impl ConnectionWatchdog {
 
     /// Bytes of the body arrived.
     pub fn body_progress(&self, bytes: usize) {
-        let patience = restored(self.body_allowance.get(), bytes);
-        self.body_allowance.set(patience.min(self.patience.body));
+        let timeouts = restored(self.body_allowance.get(), bytes);
+        self.body_allowance.set(timeouts.min(self.timeouts.body));
     }
 
     /// How long until the earliest deadline could pass.
     pub fn rest(&self) -> Duration {
         let now = self.runtime.now();
-        let rests = self.waits().map(|(since, patience)| {
-            since.map_or(patience, |since| patience.saturating_sub(now.since(since)))
+        let rests = self.waits().map(|(since, timeouts)| {
+            since.map_or(timeouts, |since| timeouts.saturating_sub(now.since(since)))
         });
         // Never much less than a second: a deadline that passes a little late costs nothing.
         rests.into_iter().min().expect("there are five").max(REST_MIN)
@@ -287,10 +287,10 @@ impl ConnectionWatchdog {
         let now = self.runtime.now();
         let [idle, head, body, write, linger] = self
             .waits()
-            .map(|(since, patience)| since.is_some_and(|since| now.since(since) >= patience));
+            .map(|(since, timeouts)| since.is_some_and(|since| now.since(since) >= timeouts));
         let takes_nothing = self.write_since.get().map(|since| now.since(since));
-        let is_gone = takes_nothing.is_some_and(|pause| pause >= self.patience.pause);
-        // Who has not taken the end of the last answer yet is not idle.
+        let is_gone = takes_nothing.is_some_and(|pause| pause >= self.timeouts.pause);
+        // A client that is still receiving the last response is not idle.
         if (idle && takes_nothing.is_none()) || head || linger || is_gone {
             return TimeoutAction::Close;
         }
@@ -307,16 +307,16 @@ impl ConnectionWatchdog {
 
     fn waits(&self) -> [(Option<Moment>, Duration); 5] {
         [
-            (self.idle_since.get(), self.patience.idle),
-            (self.head_since.get(), self.patience.head),
+            (self.idle_since.get(), self.timeouts.idle),
+            (self.head_since.get(), self.timeouts.head),
             (self.body_since.get(), self.body_allowance.get()),
             (self.write_since.get(), self.write_allowance.get()),
-            (self.linger_since.get(), self.patience.linger),
+            (self.linger_since.get(), self.timeouts.linger),
         ]
     }
 }
 
-/// What is left of a patience after `bytes` came through.
+/// The remaining timeout after `bytes` were transferred.
 fn restored(left: Duration, bytes: usize) -> Duration {
     let micros = (bytes as u64).saturating_mul(1_000_000) / BYTES_PER_SECOND_MIN;
     left.saturating_add(Duration::from_micros(micros))

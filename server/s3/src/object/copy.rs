@@ -47,19 +47,20 @@ impl ObjectApi {
         let is_same = origin.bucket == request.bucket() && origin.key == *request.key();
         let (info, body) = self.open(&authorized, origin, headers, None).await?;
         if !replaces_tags && !info.tags.is_empty() {
-            let (asker, target) = (authorized.asker(), (request.bucket(), &request.key()[..]));
-            self.auth.check(&asker, &of_copied_tags(request)).await?;
-            self.auth.check_write(&asker, target, headers, &info.tags).await?;
+            let (requester, target) =
+                (authorized.requester(), (request.bucket(), &request.key()[..]));
+            self.auth.check(&requester, &of_copied_tags(request)).await?;
+            self.auth.check_write(&requester, target, headers, &info.tags).await?;
         }
         // A former version of itself becomes the current one.
         let is_same = is_same && origin.version.is_none();
-        let is_described_anew =
+        let changes_metadata =
             replaces || replaces_tags || class != info.class || info.tier.is_some();
-        let is_encrypted_anew =
+        let changes_encryption =
             encryption::has_encryption_headers(headers) || info.envelope.is_some();
         if is_same
-            && !is_described_anew
-            && !is_encrypted_anew
+            && !changes_metadata
+            && !changes_encryption
             && !store.buckets().encrypts(request.bucket()).await?
         {
             let text = "This copy request is illegal because it is trying to copy an object to itself \

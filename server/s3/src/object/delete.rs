@@ -64,8 +64,8 @@ impl ObjectApi {
             self.auth.refuse_force(request.bucket(), Code::InvalidArgument).await?;
             let removed =
                 |deletion: &_, deleted| self.events.announce_deletion(request, deletion, deleted);
-            let (asker, bucket) = (authorized.asker(), request.bucket());
-            let forced = self.auth.begin_forced(&asker, bucket).await?;
+            let (requester, bucket) = (authorized.requester(), request.bucket());
+            let forced = self.auth.begin_forced(&requester, bucket).await?;
             let may_remove =
                 async |deletion: &Deletion| self.auth.may_remove(&forced, deletion).await;
             Box::pin(self.store.objects().delete_folder(
@@ -82,7 +82,7 @@ impl ObjectApi {
         let version = requested_version(request)?;
         let (key, named) = (request.key().clone(), request.parameter("versionId"));
         let may_bypass_governance =
-            self.may_bypass_governance(request, &authorized.asker(), &key, named).await;
+            self.may_bypass_governance(request, &authorized.requester(), &key, named).await;
         let deletion = Deletion { key, version, condition, may_bypass_governance };
         let deleted = match self.store.objects().delete(request.bucket(), &deletion).await {
             Ok(deleted) => {
@@ -108,8 +108,8 @@ impl ObjectApi {
         body: &mut Incoming<'_>,
         watch: &ConnectionWatchdog,
     ) -> Result<S3Response, S3Error> {
-        let PendingAuthorization { asker, payload } = admitted;
-        asker.require_any_policy()?;
+        let PendingAuthorization { requester, payload } = admitted;
+        requester.require_any_policy()?;
         let expected = BodyExpectations::new(payload, &request.headers, ChecksumScope::BODY)?;
         if !expected.is_checked() {
             let text = "The request lacks Content-MD5 or an x-amz-checksum of its body.";
@@ -120,14 +120,14 @@ impl ObjectApi {
         let document = document.document_within(DOCUMENT_BYTES_MAX, too_long).await?;
         let mut deletions = Deletions::parse(&document)?;
         for (index, entry) in deletions.entries.iter_mut().enumerate() {
-            if index % DECISIONS_AT_ONCE == DECISIONS_AT_ONCE - 1 && !asker.is_root() {
+            if index % DECISIONS_AT_ONCE == DECISIONS_AT_ONCE - 1 && !requester.is_root() {
                 self.store.runtime().sleep(Duration::ZERO).await;
             }
-            entry.allow(self.check_entry(&asker, request.bucket(), entry).await);
+            entry.allow(self.check_entry(&requester, request.bucket(), entry).await);
             if let Ok(deletion) = &mut entry.deletion {
                 let version = entry.version.as_deref();
                 deletion.may_bypass_governance =
-                    self.may_bypass_governance(request, &asker, &deletion.key, version).await;
+                    self.may_bypass_governance(request, &requester, &deletion.key, version).await;
             }
         }
         if let Some(traced) = body.flight.traced() {
@@ -138,24 +138,24 @@ impl ObjectApi {
                 traced.names(&entry.key, entry.version.as_deref());
             }
         }
-        let outcomes = self.delete_entries(request, &asker, &deletions.entries).await?;
+        let outcomes = self.delete_entries(request, &requester, &deletions.entries).await?;
         Ok(response::xml(deletions.answer(&outcomes)))
     }
 
     /// Each entry is a deletion of its own, and one with a condition a look at the object as well.
     async fn check_entry(
         &self,
-        asker: &Requester,
+        requester: &Requester,
         bucket: &str,
         entry: &Entry,
     ) -> Result<(), S3Error> {
         let (key, version) = (entry.key.as_bytes(), entry.version.as_deref());
         self.auth
-            .check(asker, &RequiredPermission::of_version(DELETE, bucket, key, version))
+            .check(requester, &RequiredPermission::of_version(DELETE, bucket, key, version))
             .await?;
         if !entry.is_unconditional() {
             self.auth
-                .check(asker, &RequiredPermission::of_version(GET, bucket, key, version))
+                .check(requester, &RequiredPermission::of_version(GET, bucket, key, version))
                 .await?;
         }
         Ok(())
@@ -165,7 +165,7 @@ impl ObjectApi {
     async fn delete_entries(
         &self,
         request: &Request,
-        asker: &Requester,
+        requester: &Requester,
         entries: &[Entry],
     ) -> Result<Vec<Result<Deleted, S3Error>>, S3Error> {
         let valid: Vec<Deletion> =
@@ -173,7 +173,7 @@ impl ObjectApi {
         let removed =
             |deletion: &_, deleted| self.events.announce_deletion(request, deletion, deleted);
         // A sender who may delete none of the keys does not learn whether the bucket exists.
-        let mut done = match valid.is_empty() && !asker.is_root() {
+        let mut done = match valid.is_empty() && !requester.is_root() {
             true => Vec::new().into_iter(),
             false => self
                 .store

@@ -77,7 +77,7 @@ impl ObjectApi {
         let key = BASE64.decode(key).ok().and_then(|key| key.try_into().ok()).map(CustomerKey);
         let key = key.ok_or_else(|| {
             let text = "The secret key was invalid for the specified algorithm.";
-            S3Error::told(Code::InvalidArgument, text, "The key must be 32 bytes in base64.")
+            S3Error::with_reason(Code::InvalidArgument, text, "The key must be 32 bytes in base64.")
         })?;
         if BASE64.encode(Md5::digest(key.0)) != md5 {
             let text =

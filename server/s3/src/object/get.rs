@@ -35,7 +35,7 @@ const OVERRIDES: [(&str, &str); 6] = [
 ];
 /// So many has an answer beside the metadata.
 const USUAL_HEADERS: usize = 10;
-/// Parts that GetObjectAttributes tells of at once.
+/// The largest page of parts in GetObjectAttributes.
 const PARTS_MAX: u32 = 1000;
 /// How many concurrent overwrites a read tolerates while it fetches its first bytes.
 pub(crate) const OVERWRITE_RETRIES_MAX: u32 = 8;
@@ -87,7 +87,7 @@ impl ObjectApi {
                 Ok(found) => found,
                 Err(failure) => return self.generate_or_fail(&asked, &authorized, failure).await,
             };
-            // Whoever may not see the object learns nothing of what was asked of it.
+            // Authorize first, so that other errors reveal nothing about the object.
             authorized.check_tags(bucket, key, request.parameter("versionId"), &info.tags)?;
             let sent = sent?;
             let mut answer = asked.head_of_answer(&info, &parts, sent)?;
@@ -270,7 +270,7 @@ impl RequestedAttributes {
             xml.text("ETag", &info.etag.to_string());
         }
         if let Some(first) = info.checksums.first().filter(|_| self.has("Checksum")) {
-            // Of a composite one the number of parts is left out here where PartsCount tells it.
+            // A composite checksum omits its part count if PartsCount reports it.
             let parts = if self.has("ObjectParts") { 0 } else { info.etag.parts };
             xml.element("Checksum", |xml| {
                 for one in &info.checksums {

@@ -46,7 +46,7 @@ impl ObjectApi {
     pub(crate) async fn put_protection(
         &self,
         request: &Request,
-        mut asker: Requester,
+        mut requester: Requester,
         document: &[u8],
     ) -> Result<S3Response, S3Error> {
         let (bucket, key, now_ms) =
@@ -56,16 +56,17 @@ impl ObjectApi {
             _ => (Action::PutObjectRetention, lock::parse_retention(document)),
         };
         if let Ok(asked) = asked {
-            asker.add_protection(asked, now_ms);
+            requester.add_protection(asked, now_ms);
         }
         let version = request.parameter("versionId");
         let need = RequiredPermission::of_version([action; 2], bucket, key, version);
-        self.auth.check(&asker, &need).await?;
+        self.auth.check(&requester, &need).await?;
         self.require_lock(bucket).await?;
         let asked = asked?;
         asked.check_future(now_ms)?;
-        let may_bypass_governance = self.may_bypass_governance(request, &asker, key, version).await;
-        hide_absence(&asker, &[need], self.protect(request, asked, may_bypass_governance).await)
+        let may_bypass_governance =
+            self.may_bypass_governance(request, &requester, key, version).await;
+        hide_absence(&requester, &[need], self.protect(request, asked, may_bypass_governance).await)
     }
 
     async fn protect(
@@ -128,14 +129,14 @@ impl ObjectApi {
     pub(crate) async fn may_bypass_governance(
         &self,
         request: &Request,
-        asker: &Requester,
+        requester: &Requester,
         key: &[u8],
         version: Option<&str>,
     ) -> bool {
         let actions = [Action::BypassGovernanceRetention; 2];
         let need = || RequiredPermission::of_version(actions, request.bucket(), key, version);
         request.header(BYPASS).is_some_and(|value| value.eq_ignore_ascii_case("true"))
-            && Box::pin(self.auth.check(asker, &need())).await.is_ok()
+            && Box::pin(self.auth.check(requester, &need())).await.is_ok()
     }
 
     /// Adds the retention and legal hold headers that the caller may read.
@@ -154,7 +155,7 @@ impl ObjectApi {
                 request.key(),
                 version,
             );
-            Box::pin(self.auth.check(&authorized.asker(), &need)).await.is_ok()
+            Box::pin(self.auth.check(&authorized.requester(), &need)).await.is_ok()
         };
         if let Some(retention) = info.protection.retention
             && may(Action::GetObjectRetention).await

@@ -17,7 +17,7 @@ use crate::protocol::attributes::{self, unquoted};
 use crate::protocol::body::{BodyExpectations, ChecksumScope, RequestBody, checked_size};
 use crate::protocol::multipart::{part_number, upload_id};
 use crate::protocol::request::Request;
-use crate::protocol::response::{self, S3Response, written_answer};
+use crate::protocol::response::{self, S3Response, write_response};
 use crate::protocol::target::parse_decimal;
 use crate::protocol::version_id::set_written_version;
 use crate::protocol::{checksum, encryption, tagging};
@@ -84,7 +84,7 @@ impl ObjectApi {
         let mut body = RequestBody::new(body, watch, expected);
         let store = self.store_to_write(&request.headers)?.for_client(request.is_anonymous);
         let written = store.uploads().put_part(bucket, key, id, number, size, &mut body).await?;
-        let mut answer = written_answer(&written);
+        let mut answer = write_response(&written);
         encryption::set_encryption_headers(
             &mut answer,
             written.envelope.as_ref(),

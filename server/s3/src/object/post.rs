@@ -24,7 +24,7 @@ use crate::protocol::form::{self, Form};
 use crate::protocol::incoming::Incoming;
 use crate::protocol::operation::refuse_headers;
 use crate::protocol::request::{check_bucket_name, check_key};
-use crate::protocol::response::{self, S3Response, written_answer};
+use crate::protocol::response::{self, S3Response, write_response};
 use crate::protocol::tagging;
 use crate::protocol::target::{Target, parse_decimal};
 use crate::protocol::version_id::set_written_version;
@@ -65,7 +65,8 @@ impl ObjectApi {
         let (form, mut file) = form::read(body, watch, boundary, length).await?;
 
         let claimant = self.auth.claimant_of_form(&form).await?;
-        let (authenticated, policy) = self.auth.gate.authenticate_form(&form, claimant.as_ref())?;
+        let (authenticated, policy) =
+            self.auth.authenticator.authenticate_form(&form, claimant.as_ref())?;
         let is_anonymous = authenticated.is_anonymous();
         if !is_anonymous {
             watch.authenticated(authenticated.user().unwrap_or(self.auth.identities.root()));
@@ -96,11 +97,11 @@ impl ObjectApi {
         }
         let tags = tags_of(&form)?;
         let named = (bucket.as_str(), key.as_bytes());
-        let mut occasion = EventContext::new(id, authenticated.identity(), arrival.peer);
+        let mut event_context = EventContext::new(id, authenticated.identity(), arrival.peer);
         let authorized = self.auth.authorize_form(authenticated, &headers, &tags, named, arrival);
         let authorized = authorized.await?;
         flight.hold_throttle_permit(self.limit.admit(is_anonymous)?);
-        self.events.load_notification_rules(&mut occasion, bucket).await?;
+        self.events.load_notification_rules(&mut event_context, bucket).await?;
         self.auth.check_acl(bucket, &headers).await?;
         let extension = self.requested_extension(bucket, &headers).await?;
         let store = self.store_to_write(&headers)?.for_client(is_anonymous);
@@ -133,7 +134,7 @@ impl ObjectApi {
         match (written, file.fault()) {
             (Ok(written), _) => {
                 self.events.announce_of(
-                    (&occasion, request),
+                    (&event_context, request),
                     (Kind::Post, bucket, key.as_bytes()),
                     || {
                         Version::written(
@@ -262,7 +263,7 @@ fn posted(form: &Form, bucket: &str, key: &str, location: String, written: &Writ
             answer
         }
         status => {
-            let mut answer = written_answer(written);
+            let mut answer = write_response(written);
             let is_plain = status == Some("200");
             *answer.status_mut() = if is_plain { StatusCode::OK } else { StatusCode::NO_CONTENT };
             answer

@@ -14,7 +14,7 @@ use crate::protocol::body::{
     BodyExpectations, ChecksumScope, PUT_BYTES_MAX, RequestBody, checked_size,
 };
 use crate::protocol::request::Request;
-use crate::protocol::response::{S3Response, set_checksum_type, written_answer};
+use crate::protocol::response::{S3Response, set_checksum_type, write_response};
 use crate::protocol::{attributes, encryption, tagging};
 
 impl ObjectApi {
@@ -42,7 +42,7 @@ impl ObjectApi {
         let written = match is_open {
             // An idle anonymous upload must not hold the memory that signed ones wait for.
             true if request.is_anonymous => {
-                self.check_prospect(&put).await?;
+                self.check_before_receiving(&put).await?;
                 watch.reserve(PIECE_BYTES as u64).await?;
                 Box::pin(store.uploads().put_streaming_reserved(
                     put,
@@ -52,7 +52,7 @@ impl ObjectApi {
                 .await?
             }
             true => {
-                self.check_prospect(&put).await?;
+                self.check_before_receiving(&put).await?;
                 store.uploads().put_streaming(put, extension.protection, &mut body).await?
             }
             false => store.objects().put_extended(put, extension, &mut body).await?,
@@ -60,7 +60,7 @@ impl ObjectApi {
         self.events.announce(request, Kind::Put, || {
             Version::written(&written, attributes::metadata(&request.headers).unwrap_or_default())
         });
-        let mut answer = written_answer(&written);
+        let mut answer = write_response(&written);
         encryption::set_encryption_headers(
             &mut answer,
             written.envelope.as_ref(),
@@ -73,9 +73,9 @@ impl ObjectApi {
         Ok(answer)
     }
 
-    /// Fails where a body of unknown length would be gathered in vain. Its condition is weighed again where the version
-    /// is decided.
-    async fn check_prospect(&self, put: &Put) -> Result<(), Error> {
+    /// Fails early, before a body of unknown length is received, if the write cannot succeed. The
+    /// store checks the condition again when it commits the version.
+    async fn check_before_receiving(&self, put: &Put) -> Result<(), Error> {
         if matches!(put.condition, Condition::None) {
             return self.store.buckets().get(&put.bucket).await.map(drop);
         }

@@ -28,7 +28,7 @@ use crate::protocol::lock::RequestedLock;
 use crate::protocol::operation::Operation;
 use crate::protocol::replication::{MODIFIED, PROXY_REQUEST, is_marker, is_replication};
 use crate::protocol::request::Request;
-use crate::protocol::response::{self, S3Response, written_answer};
+use crate::protocol::response::{self, S3Response, write_response};
 use crate::protocol::version_id::{requested_version, set_version};
 use crate::protocol::{attributes, tagging};
 
@@ -50,7 +50,7 @@ fn id_of(request: &Request, name: VersionName, telling: &str) -> ExternalVersion
 /// The source version ID of a replication request.
 pub(crate) fn original_id(request: &Request) -> Result<Option<ExternalVersionId>, S3Error> {
     let name = requested_version(request)?.filter(|_| is_replication(&request.headers));
-    // The beginning of an upload tells no time.
+    // CreateMultipartUpload carries no modification time.
     let telling = request.header("x-minio-source-etag").or(request.header(MODIFIED));
     Ok(name.map(|name| id_of(request, name, telling.unwrap_or_default())))
 }
@@ -110,7 +110,7 @@ impl ObjectApi {
             store.objects().put_replica(put, extension, original, &mut body).await?
         {
             self.events.announce(request, Kind::Put, || Version::written(&written, metadata));
-            let mut answer = written_answer(&written);
+            let mut answer = write_response(&written);
             crate::protocol::encryption::set_encryption_headers(
                 &mut answer,
                 written.envelope.as_ref(),

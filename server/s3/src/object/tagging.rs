@@ -39,15 +39,15 @@ impl ObjectApi {
         body: &mut B,
         watch: &ConnectionWatchdog,
     ) -> Result<S3Response, S3Error> {
-        let PendingAuthorization { mut asker, payload } = admitted;
-        asker.require_any_policy()?;
+        let PendingAuthorization { mut requester, payload } = admitted;
+        requester.require_any_policy()?;
         let tags = parse(&body::document(request, payload, body, watch).await?)?;
         check_of_object(&tags)?;
-        asker.add_tags(&tags);
+        requester.add_tags(&tags);
         let version = request.parameter("versionId");
         let need =
             RequiredPermission::of_version(PUT_TAGS, request.bucket(), request.key(), version);
-        self.auth.check(&asker, &need).await?;
+        self.auth.check(&requester, &need).await?;
         self.set_tags(request, &tags, Kind::PutTags, StatusCode::OK).await
     }
 

@@ -39,7 +39,7 @@ use entries::{BufferedEntry, Entries, Entry, StreamedEntry};
 use unpacked::TarStream;
 use writers::Writers;
 
-/// What stands before the names of the options; the second is MinIO's.
+/// The prefixes of option headers; the second is MinIO's.
 const OPTIONS: [&str; 2] = ["x-amz-meta-snowball-", "x-amz-meta-minio-snowball-"];
 /// Up to this size a file is taken into memory, and written beside others.
 const SMALL_BYTES_MAX: u64 = 128 << 10;
@@ -50,14 +50,15 @@ const ENTRIES_BYTES: u64 = (writers::AT_ONCE_MAX as u64 + 2) * SMALL_BYTES_MAX;
 struct ExtractOptions<'a> {
     request: &'a Request,
     bucket: &'a str,
-    /// Stands before all names; empty, or with a slash at its end.
+    /// The prefix of all keys: empty, or ending with a slash.
     prefix: String,
     without_folders: bool,
     goes_on: bool,
     /// Metadata, storage class and protection, but where an entry says otherwise.
     headers: HeaderMap,
     tags: Tags,
-    /// A failure tells something about the bucket, so it is reported only to a sender who may write an entry.
+    /// An error reveals something about the bucket, so only a sender who may write an entry
+    /// receives it.
     extension: Result<RecordExtension, S3Error>,
 }
 
@@ -69,15 +70,15 @@ impl ObjectApi {
         body: &mut B,
         watch: &ConnectionWatchdog,
     ) -> Result<S3Response, S3Error> {
-        let PendingAuthorization { asker, payload } = admitted;
-        asker.require_any_policy()?;
+        let PendingAuthorization { requester, payload } = admitted;
+        requester.require_any_policy()?;
         self.store_to_write(&request.headers)?;
         let extension = async {
             let extension = self.requested_extension(request.bucket(), &request.headers).await?;
             self.auth.check_acl(request.bucket(), &request.headers).await.map(|()| extension)
         };
         let plan = ExtractOptions::of(request, extension.await)?;
-        if asker.is_root() {
+        if requester.is_root() {
             plan.extension()?;
         }
         let expected = BodyExpectations::new(payload, &request.headers, ChecksumScope::BODY)?;
@@ -86,7 +87,7 @@ impl ObjectApi {
         let mut unpacked = TarStream::new(body, self.store.runtime().clone());
         watch.reserve(ENTRIES_BYTES + unpacked.decoder_bytes().await?).await?;
         let mut entries = Entries::new(unpacked);
-        self.write_entries(&asker, &plan, &mut entries).await?;
+        self.write_entries(&requester, &plan, &mut entries).await?;
         let (md5, checksums) = entries.finish()?;
         let mut etag = String::new();
         hex_into(&md5, &mut etag);
@@ -100,7 +101,7 @@ impl ObjectApi {
     /// Small files are written beside each other, while more of the tarball arrives.
     async fn write_entries<S: Source>(
         &self,
-        asker: &Requester,
+        requester: &Requester,
         plan: &ExtractOptions<'_>,
         entries: &mut Entries<S>,
     ) -> Result<(), S3Error> {
@@ -109,7 +110,7 @@ impl ObjectApi {
         let outcome = async {
             while let Some(entry) = writers.beside(entries.next()).await? {
                 writers.check()?;
-                let put = match self.planned(asker, plan, &entry).await {
+                let put = match self.planned(requester, plan, &entry).await {
                     Ok(Some(put)) => put,
                     Ok(None) => continue,
                     Err(failure) => {
@@ -150,7 +151,7 @@ impl ObjectApi {
             Some(denial) => Err(denial),
             None => {
                 let target = (plan.bucket, &plan.request.key()[..]);
-                self.auth.check_write(asker, target, &plan.headers, &plan.tags).await?;
+                self.auth.check_write(requester, target, &plan.headers, &plan.tags).await?;
                 plan.extension().map(drop)
             }
         }
@@ -162,22 +163,26 @@ impl ObjectApi {
         put: Put,
         content: &mut impl Source,
     ) -> Result<(), Error> {
-        let (Request { occasion, headers, .. }, key) = (plan.request, put.key.clone());
+        let (Request { event_context, headers, .. }, key) = (plan.request, put.key.clone());
         let what = (Kind::Put, plan.bucket, &key[..]);
-        let metadata =
-            if self.events.is_wanted(occasion, what) { put.metadata.clone() } else { Vec::new() };
+        let metadata = if self.events.is_wanted(event_context, what) {
+            put.metadata.clone()
+        } else {
+            Vec::new()
+        };
         let store = self.store_to_write(headers).expect("that was checked at the beginning");
         let store = store.for_client(plan.request.is_anonymous);
         let extension = plan.extension().expect("that was checked before the first entry").clone();
         let written = store.objects().put_extended(put, extension, content).await?;
-        self.events.announce_of((occasion, headers), what, || Version::written(&written, metadata));
+        self.events
+            .announce_of((event_context, headers), what, || Version::written(&written, metadata));
         Ok(())
     }
 
     /// What is to be written for an entry, if anything, and if it may be.
     async fn planned(
         &self,
-        asker: &Requester,
+        requester: &Requester,
         plan: &ExtractOptions<'_>,
         entry: &Entry,
     ) -> Result<Option<Put>, S3Error> {
@@ -187,7 +192,9 @@ impl ObjectApi {
         let Some(key) = plan.key(entry)? else { return Ok(None) };
         check_size(entry.size)?;
         let headers = plan.headers(entry)?;
-        self.auth.check_write(asker, (plan.bucket, key.as_bytes()), &headers, &plan.tags).await?;
+        self.auth
+            .check_write(requester, (plan.bucket, key.as_bytes()), &headers, &plan.tags)
+            .await?;
         Ok(Some(Put {
             bucket: plan.bucket.to_owned(),
             key: Bytes::from(key),

@@ -438,7 +438,7 @@ mod tests;
 /// Longest object or part of one PUT, in bytes.
 pub(crate) const PUT_BYTES_MAX: u64 = 5 << 30;
 
-/// The size of a body that says it before it arrives.
+/// The declared size of a body, checked against the limit.
 pub(crate) fn checked_size(expected: &BodyExpectations) -> Result<u64, S3Error> {
     let size = expected.length()?;
     check_size(size).map(|()| size)

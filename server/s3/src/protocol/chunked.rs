@@ -158,8 +158,8 @@ impl Decoder {
                     .and_then(parse_sha256)
                     .ok_or(SourceError::Malformed("a chunk without its signature"))?;
             }
-            // An extension that nobody checks says that the client and this server do not agree
-            // on what protects the body.
+            // An unverified extension means that client and server disagree on how the body is
+            // protected.
             None if !extension.is_empty() => {
                 return Err(SourceError::Malformed("a signature on an unsigned chunk"));
             }

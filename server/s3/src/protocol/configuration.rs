@@ -8,6 +8,7 @@ use super::cors::Rules;
 use crate::error::{Code, S3Error};
 use crate::xml::{self, malformed};
 
+/// Canned ACLs that grant access to others than the owner.
 pub(crate) const ACLS_OF_OTHERS: [&str; 6] = [
     "public-read",
     "public-read-write",
@@ -41,7 +42,7 @@ impl Configuration {
     }
 
     /// The document as it is kept.
-    pub(crate) fn understood(self, document: &[u8]) -> Result<String, S3Error> {
+    pub(crate) fn normalize(self, document: &[u8]) -> Result<String, S3Error> {
         Ok(match self {
             Self::Cors => Rules::parse(document)?.document(),
             Self::Ownership => Ownership::parse(document)?.document(),

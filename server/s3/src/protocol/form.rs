@@ -24,7 +24,7 @@ use crate::limits::timeouts::ConnectionWatchdog;
 /// All fields before the file, with their heads, in bytes.
 const FIELDS_BYTES_MAX: usize = 64 << 10;
 const FIELDS_MAX: usize = 128;
-/// The fields are looked at anew each time that so many bytes more of them arrived.
+/// The fields are parsed again each time this many more bytes have arrived.
 const LOOK_BYTES: usize = 4 << 10;
 /// From here on a form is not taken whole.
 const WHOLE_BYTES_MAX: u64 = 4 << 20;

@@ -45,7 +45,7 @@ pub struct Request {
     pub(crate) headers: HeaderMap,
     /// What a copy comes from: read once, for the check and for the copy.
     pub(crate) origin: Option<CopySourceObject>,
-    pub(crate) occasion: EventContext,
+    pub(crate) event_context: EventContext,
     pub(crate) is_anonymous: bool,
 }
 
@@ -77,7 +77,7 @@ impl Request {
         for name in ["x-amz-expected-bucket-owner", "x-amz-source-expected-bucket-owner"] {
             if headers.get_all(name).iter().any(|owner| owner.as_bytes() != OWNER_ID.as_bytes()) {
                 let reason = "The bucket's owner is not the expected one.";
-                return Err(S3Error::told(Code::AccessDenied, "Access Denied.", reason));
+                return Err(S3Error::with_reason(Code::AccessDenied, "Access Denied.", reason));
             }
         }
         let origin = match operation {
@@ -89,7 +89,7 @@ impl Request {
             target,
             headers,
             origin,
-            occasion: EventContext::default(),
+            event_context: EventContext::default(),
             is_anonymous: false,
         })
     }

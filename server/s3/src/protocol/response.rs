@@ -31,7 +31,7 @@ pub struct S3ResponseBody<S> {
     /// The size of a document that was built for this response. Object data is not counted here.
     document_bytes: usize,
     /// For a peer that pauses.
-    keeper: Option<Box<dyn Fn()>>,
+    keep_alive: Option<Box<dyn Fn()>>,
     watch: Option<Rc<ConnectionWatchdog>>,
     flight: Option<InFlightRequest>,
 }
@@ -79,7 +79,7 @@ impl<S: basalt_store::Body + 'static> S3ResponseBody<S> {
     }
 
     fn of(content: Content<S>) -> Self {
-        Self { content, document_bytes: 0, keeper: None, watch: None, flight: None }
+        Self { content, document_bytes: 0, keep_alive: None, watch: None, flight: None }
     }
 
     pub fn document_bytes(&self) -> u64 {
@@ -93,10 +93,10 @@ impl<S: basalt_store::Body + 'static> S3ResponseBody<S> {
         if first.len() as u64 == length {
             return Ok(Self::whole(first));
         }
-        let keeper = source.keeper();
+        let keep_alive = source.keep_alive();
         let next = Box::pin(std::future::ready((source, Ok(Some(first)))));
         let content = Content::Streamed { next, remaining: length, warm: 0 };
-        Ok(Self { content, document_bytes: 0, keeper, watch: None, flight: None })
+        Ok(Self { content, document_bytes: 0, keep_alive, watch: None, flight: None })
     }
 
     pub fn endless(news: LocalBoxStream<'static, Bytes>) -> Self {
@@ -105,7 +105,7 @@ impl<S: basalt_store::Body + 'static> S3ResponseBody<S> {
 
     /// The request ends, for `watch`, when this body is dropped.
     pub fn ends_request_of(&mut self, watch: Rc<ConnectionWatchdog>) {
-        watch.answer_begins(self.keeper.take());
+        watch.answer_begins(self.keep_alive.take());
         self.watch = Some(watch);
     }
 
@@ -248,7 +248,7 @@ pub fn set<B>(answer: &mut Response<B>, name: HeaderName, value: &str) {
 }
 
 /// The answer to a PUT of an object or part.
-pub(crate) fn written_answer(written: &Written) -> S3Response {
+pub(crate) fn write_response(written: &Written) -> S3Response {
     let mut answer = response::empty(StatusCode::OK);
     response::set(&mut answer, ETAG, &format!("\"{}\"", written.etag));
     set_checksums(&mut answer, &written.checksums, written.etag.parts);

@@ -62,7 +62,8 @@ pub(crate) fn of_new_bucket(set: &Element) -> Result<Tags, S3Error> {
     check_of_bucket(&tags).map(|()| tags)
 }
 
-/// Unknown elements are ignored, unless they may be a misspelt `Tag` or `Value`: policies and rules go by tags.
+/// Unknown elements are ignored, unless they may be a misspelt `Tag` or `Value`: policies and rules
+/// depend on tags.
 fn parse_set(set: &Element) -> Result<Tags, S3Error> {
     if set.child("Tag").is_none() {
         set.allow(&[])?;

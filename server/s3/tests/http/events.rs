@@ -48,9 +48,9 @@ fn done(world: &World, method: &'static str, target: &str, body: &str) -> Respon
 fn hook(world: &World) -> impl Fn() -> Vec<Value> {
     let arrived: Rc<RefCell<Vec<Value>>> = Rc::default();
     let taken = Rc::clone(&arrived);
-    world.connect_to(move |errand| {
-        assert_eq!(errand.headers["authorization"], "Bearer word");
-        taken.borrow_mut().push(serde_json::from_slice(&errand.body).expect("JSON"));
+    world.connect_to(move |outbound_request| {
+        assert_eq!(outbound_request.headers["authorization"], "Bearer word");
+        taken.borrow_mut().push(serde_json::from_slice(&outbound_request.body).expect("JSON"));
         let (status, headers) = (StatusCode::OK, HeaderMap::new());
         Some(outbound::Response { status, headers, body: Bytes::new() })
     });
@@ -341,7 +341,7 @@ fn listeners_hear_what_they_ask_for() {
     [all, one].iter().for_each(Pipe::close);
     world.simulation.run_for(Duration::from_secs(60));
     done(&world, "PUT", "/bucket/a", "");
-    assert!(!world.server().listeners().are_there());
+    assert!(!world.server().listeners().is_active());
     refused(&world.ask("GET", "/bucket?events=none", &[], b""), 400, "InvalidArgument");
     refused(&world.ask("GET", "/absent?events=s3:ObjectCreated:*", &[], b""), 404, "NoSuchBucket");
 }

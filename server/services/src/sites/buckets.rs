@@ -7,7 +7,7 @@
 
 use basalt_iam::identity::RemoteTarget;
 use basalt_notify::events::{Kind, Version};
-use basalt_s3::bucket::replication::config::REMOVALS_OWED;
+use basalt_s3::bucket::replication::config::REMOVALS_PENDING;
 use basalt_s3::bucket::tagging::BUCKET_TAGS;
 use basalt_s3::error::{Code, S3Error};
 use basalt_s3::protocol::configuration::{self, Configuration};
@@ -80,7 +80,7 @@ impl SiteGroup<'_> {
                 let deleted = match store.buckets().is_empty(bucket.incarnation).await? {
                     false => Err(Error::BucketNotEmpty),
                     true if store.replication_queue().has_pending_removals(&bucket).await? => {
-                        return Err(S3Error::new(Code::BucketNotEmpty, REMOVALS_OWED));
+                        return Err(S3Error::new(Code::BucketNotEmpty, REMOVALS_PENDING));
                     }
                     true => store.buckets().delete(name).await,
                 };

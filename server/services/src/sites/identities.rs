@@ -234,7 +234,7 @@ impl SiteGroup<'_> {
     ) -> Result<(), S3Error> {
         let (name, before) = (&entry.item.name, entry.found());
         if wanted.is_some()
-            && (self.server.auth.gate.is_reserved(name)
+            && (self.server.auth.authenticator.is_reserved(name)
                 || self.server.identities.read::<AccessKey>(name).await?.is_some())
         {
             return Err(name_is_taken());
@@ -287,7 +287,7 @@ impl SiteGroup<'_> {
         };
         let (name, parent, kept) =
             (&entry.item.name, text(values, PARENT), &self.server.identities);
-        let is_reserved = |name| self.server.auth.gate.is_reserved(name);
+        let is_reserved = |name| self.server.auth.authenticator.is_reserved(name);
         if is_reserved(name) || is_reserved(&parent) || kept.read::<User>(name).await?.is_some() {
             return Err(name_is_taken());
         }

@@ -164,7 +164,7 @@ fn a_connection_is_closed_after_a_long_response_a_time_out_or_connection_close()
     let outcome = directly(async move |transport| {
         assert_eq!(body(&transport, post(address)).await.len(), 101);
         assert_eq!(body(&transport, post(address)).await, "well");
-        let impatient = OutboundRequest { patience: Duration::from_millis(200), ..post(address) };
+        let impatient = OutboundRequest { timeout: Duration::from_millis(200), ..post(address) };
         transport.send(impatient, POOLED).await
     });
     assert_eq!(outcome.expect_err("no response"), Fault::new(Cause::Final, "no answer in time"));

@@ -101,7 +101,7 @@ impl Client {
 
     /// The time-out of the request covers all of its redirects.
     async fn follow_redirects(&self, mut request: OutboundRequest) -> Result<Response, Fault> {
-        let deadline = self.runtime.now().plus(request.patience);
+        let deadline = self.runtime.now().plus(request.timeout);
         let mut scope = Scope::Any;
         for _ in 0..=REDIRECTS_MAX {
             let route = Route { scope, is_idempotent: true };
@@ -111,7 +111,7 @@ impl Client {
             }
             (request, scope) = redirect::follow(request, scope, &response)
                 .map_err(|reason| Fault::new(Cause::Final, reason))?;
-            request.patience = deadline.since(self.runtime.now());
+            request.timeout = deadline.since(self.runtime.now());
         }
         Err(Fault::new(Cause::Final, format!("it redirects more than {REDIRECTS_MAX} times")))
     }

@@ -66,7 +66,7 @@ pub fn request(method: Method, url: &str) -> OutboundRequest {
         body: Bytes::from_static(b"body"),
         flow: None,
         answer_bytes_max: 100,
-        patience: Duration::from_secs(30),
+        timeout: Duration::from_secs(30),
     }
 }
 

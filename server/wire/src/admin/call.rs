@@ -6,7 +6,7 @@ pub enum BodyFormat {
     Nothing,
     /// JSON.
     Plain,
-    /// JSON, or text of settings, sealed by the secret of whoever asks.
+    /// JSON or settings text, encrypted with the caller's secret key.
     Sealed,
     /// A zip of documents.
     Archive,

@@ -24,7 +24,7 @@ struct UpdateMembersRequest {
 pub(super) async fn update_members(context: &Context<'_>, body: &[u8]) -> Result<()> {
     let UpdateMembersRequest { group, members, removes } = parse(body)?;
     let members = members.unwrap_or_default();
-    // MinIO has both rights in one; whoever has only that to remove does only that here.
+    // MinIO has one permission for both. Here the permission to remove allows only removing.
     let needed = match removes {
         false => &[Action::AddUserToGroup][..],
         true => &[Action::RemoveUserFromGroup, Action::AddUserToGroup],
@@ -64,7 +64,7 @@ async fn add_members(context: &Context<'_>, group: &str, members: &[String]) -> 
         };
         context.change(member, join).await?;
     }
-    // Somebody may have removed it meanwhile, having seen it empty.
+    // A concurrent call may have found the group empty and removed it.
     if context.identities.read::<Group>(group).await?.is_none() {
         remove_members(context, group, members).await?;
         return Err(no_such_group().into());
@@ -96,7 +96,7 @@ async fn remove(context: &Context<'_>, group: &str) -> Result<()> {
         return Err(AdminError::because(Reason::GroupNotEmpty, what).into());
     }
     context.change::<Group>(group, |_| Ok(None)).await?;
-    // Whoever joined meanwhile would be in the next group of that name.
+    // A user who joined concurrently would be a member of the next group of this name.
     let late = members_of(context, group).await?;
     remove_members(context, group, &late).await
 }

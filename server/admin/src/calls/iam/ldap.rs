@@ -7,7 +7,7 @@ use basalt_wire::admin::call::Parameters;
 use basalt_wire::admin::error::{AdminError, Reason};
 
 use super::groups::no_such_group;
-use super::policies::entities::tell_of;
+use super::policies::entities::report_on;
 use super::policies::mapping::{Holder, Wanted, attach_to, detach_from};
 use super::users::no_such_user;
 use super::{Context, Result, parse};
@@ -85,5 +85,5 @@ pub(super) async fn list_entities(context: &Context<'_>) -> Result<String> {
         })
     });
     let asked = Parameters::new(asked.collect::<Vec<_>>());
-    Ok(tell_of(context, &asked, &users, &groups))
+    Ok(report_on(context, &asked, &users, &groups))
 }

@@ -98,7 +98,7 @@ pub(super) async fn remove(context: &Context<'_>) -> Result<()> {
         return Err(Reason::PolicyInUse.into());
     }
     context.change::<NamedPolicy>(name, |_| Ok(None)).await?;
-    // Whoever got it meanwhile would get the next policy of that name.
+    // A concurrent attachment would apply to the next policy of this name.
     if find(context, name).await?.is_none() {
         mapping::forget(context, name).await?;
     }
@@ -109,7 +109,7 @@ pub(super) async fn remove(context: &Context<'_>) -> Result<()> {
 pub(super) async fn info(context: &Context<'_>) -> Result<String> {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
-    struct Told<'a> {
+    struct PolicyInfo<'a> {
         policy_name: &'a str,
         policy: Json,
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -127,7 +127,7 @@ pub(super) async fn info(context: &Context<'_>) -> Result<String> {
     let (create_date, update_date) = (date(kept.created_ms), date(kept.updated_ms));
     Ok(match context.parameters.one("v") {
         "" => indented(&policy),
-        "2" => indented(&Told { policy_name: name, policy, create_date, update_date }),
+        "2" => indented(&PolicyInfo { policy_name: name, policy, create_date, update_date }),
         _ => {
             return Err(AdminError::because(
                 Reason::InvalidArgument,

@@ -59,7 +59,7 @@ struct UpdateServiceAccountRequest {
     new_expiration: Option<String>,
 }
 
-/// Tells `null` from what is not there.
+/// Distinguishes `null` from an absent member.
 fn given<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Json>, D::Error> {
     Json::deserialize(deserializer).map(Some)
 }
@@ -103,7 +103,7 @@ fn expires(text: Option<&str>, now_ms: u64) -> Result<Option<u64>, AdminError> {
     }
 }
 
-/// As policies are told it: a key without an end lasts longer than any limit.
+/// The duration for policy conditions: a key without expiry exceeds every limit.
 fn lasting(expires_ms: Option<u64>, now_ms: u64) -> ActionDetails {
     ActionDetails::Lasting(
         expires_ms.map_or(i64::MAX, |ms| ms.saturating_sub(now_ms).div_ceil(1000) as i64),
@@ -169,12 +169,12 @@ pub(super) fn check_no_escalation(
 pub(super) async fn add(context: &Context<'_>, body: &[u8]) -> Result<String> {
     let wanted: AddServiceAccountRequest = parse(body)?;
     let parent = wanted.user(context.asking);
-    // A guest has keys of its own too. Of others nothing is known here.
+    // A federated caller can own keys too. Other federated users are unknown here.
     let guest = context.asking.guest.filter(|guest| guest.name == parent);
     make(context, &wanted, parent, ldap::refresh_ldap_user(context, guest).await?.as_ref()).await
 }
 
-/// Makes a key of a user's, or of a guest's.
+/// Creates a service account for a stored or federated user.
 async fn make(
     context: &Context<'_>,
     wanted: &AddServiceAccountRequest,
@@ -232,7 +232,7 @@ async fn make(
         Some(_) => Err(Reason::AccessKeyTaken.into()),
     };
     context.change(&access_key, put).await?;
-    // Whoever was removed meanwhile leaves none to the next user of its name.
+    // A user who was removed concurrently must leave no key to the next user of that name.
     if is_user && identities.read::<User>(parent).await?.is_none() {
         context.change::<AccessKey>(&access_key, |_| Ok(None)).await?;
         return Err(no_such_parent(parent).into());

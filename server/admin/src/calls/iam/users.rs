@@ -55,7 +55,7 @@ pub(super) fn put(
 ) -> Result<User, AdminError> {
     check_secret(secret)?;
     let enabled = !state.is_empty() && status(state)?;
-    // Temporary keys of whoever had the name before are not good for this one.
+    // Temporary credentials of an earlier user of this name must not be valid.
     let new = || User { revoked_ms: now_ms, ..User::default() };
     let secret = Secret::new(secret);
     Ok(User { secret, enabled, updated_ms: now_ms, ..before.unwrap_or_else(new) })
@@ -85,7 +85,7 @@ pub(super) async fn add(context: &Context<'_>, body: &[u8]) -> Result<()> {
     }
     check_no_access_key(context, name).await?;
     let put = |before: Option<User>| {
-        // This core may not know yet that somebody has just shut it out.
+        // This core's cache may not yet show that the user was just locked out.
         let is_as_it_signed = |user: &User| user.enabled && user.secret == *context.secret;
         if asking.access_key == name && !before.as_ref().is_some_and(is_as_it_signed) {
             return Err(Reason::AccessDenied.into());
@@ -136,12 +136,12 @@ pub(super) async fn set_status(context: &Context<'_>) -> Result<()> {
 
 pub(super) async fn info(context: &Context<'_>) -> Result<String> {
     let user = find(context, context.parameters.one("accessKey")).await?;
-    Ok(told(&user).to_string())
+    Ok(user_info(&user).to_string())
 }
 
 pub(super) async fn list(context: &Context<'_>) -> Result<String> {
     let users = context.identities.list::<User>().await?;
-    let all = users.into_iter().map(|(name, user)| (name, told(&user)));
+    let all = users.into_iter().map(|(name, user)| (name, user_info(&user)));
     Ok(Value::Object(all.collect::<Map<String, Value>>()).to_string())
 }
 
@@ -160,7 +160,7 @@ pub(super) fn no_such_user() -> AdminError {
     AdminError::because(Reason::NoSuchUser, "Specified user does not exist")
 }
 
-fn told(user: &User) -> Value {
+fn user_info(user: &User) -> Value {
     let mut told = json!({
         "status": status_text(user.enabled),
         "updatedAt": iso(user.updated_ms),
@@ -212,12 +212,12 @@ mod tests {
     fn users_are_told_as_clients_read_them() {
         let user = put(None, "longenough", "enabled", 0).expect("a user");
         let at = "1970-01-01T00:00:00.000Z";
-        assert_eq!(told(&user), json!({"status": "enabled", "updatedAt": at}));
+        assert_eq!(user_info(&user), json!({"status": "enabled", "updatedAt": at}));
         let policies = vec!["a".to_owned(), "b".to_owned()];
         let user = User { enabled: false, policies, groups: vec!["g".into()], ..user };
         let expected = json!({
             "status": "disabled", "updatedAt": at, "policyName": "a,b", "memberOf": ["g"],
         });
-        assert_eq!(told(&user), expected);
+        assert_eq!(user_info(&user), expected);
     }
 }

@@ -21,22 +21,22 @@ impl basalt_store::Body for NoBody {
 
 type TestBody = S3ResponseBody<NoBody>;
 
-/// Answers each request with its path; `/wait` waits for `gate`, `/body` for the request's body.
+/// Answers each request with its path; `/wait` waits for `authenticator`, `/body` for the request's body.
 async fn connection(
     pipe: Pipe,
     runtime: TestRuntime,
-    gate: Rc<Cell<bool>>,
+    authenticator: Rc<Cell<bool>>,
     lacks_room: Rc<Cell<bool>>,
     stop: impl Future<Output = ()>,
 ) {
     let watch = Rc::new(ConnectionWatchdog::new(runtime.handle(), ConnectionTimeouts::default()));
     let service = service_fn(|request: http::Request<Incoming>| {
-        let (watch, gate) = (Rc::clone(&watch), Rc::clone(&gate));
+        let (watch, authenticator) = (Rc::clone(&watch), Rc::clone(&authenticator));
         watch.request_begins();
         async move {
             let path = request.uri().path().to_owned();
             if path == "/wait" {
-                let open = |_: &mut Context<'_>| match gate.get() {
+                let open = |_: &mut Context<'_>| match authenticator.get() {
                     true => Poll::Ready(()),
                     false => Poll::Pending,
                 };
@@ -59,7 +59,7 @@ async fn connection(
     });
     let seen = StreamObservers {
         watch: Rc::clone(&watch),
-        tally: Rc::default(),
+        counters: Rc::default(),
         lacks_room: Box::new(move || lacks_room.get()),
     };
     serve(pipe, &runtime.handle(), seen, 1 << 20, service, stop).await;
@@ -68,16 +68,16 @@ async fn connection(
 struct Setting {
     pipe: Pipe,
     runtime: TestRuntime,
-    gate: Rc<Cell<bool>>,
+    authenticator: Rc<Cell<bool>>,
     stop: Rc<Cell<bool>>,
     lacks_room: Rc<Cell<bool>>,
 }
 
 impl Setting {
     fn new() -> Self {
-        let (gate, stop) = (Rc::new(Cell::new(false)), Rc::new(Cell::new(false)));
+        let (authenticator, stop) = (Rc::new(Cell::new(false)), Rc::new(Cell::new(false)));
         let (pipe, runtime) = (Pipe::default(), TestRuntime::default());
-        Self { pipe, runtime, gate, stop, lacks_room: Rc::default() }
+        Self { pipe, runtime, authenticator, stop, lacks_room: Rc::default() }
     }
 
     fn connection(&self) -> Pin<Box<dyn Future<Output = ()>>> {
@@ -86,8 +86,15 @@ impl Setting {
             task.waker().wake_by_ref();
             if stop.get() { Poll::Ready(()) } else { Poll::Pending }
         });
-        let (gate, lacks_room) = (Rc::clone(&self.gate), Rc::clone(&self.lacks_room));
-        Box::pin(connection(self.pipe.clone(), self.runtime.clone(), gate, lacks_room, stopped))
+        let (authenticator, lacks_room) =
+            (Rc::clone(&self.authenticator), Rc::clone(&self.lacks_room));
+        Box::pin(connection(
+            self.pipe.clone(),
+            self.runtime.clone(),
+            authenticator,
+            lacks_room,
+            stopped,
+        ))
     }
 }
 
@@ -114,7 +121,7 @@ fn pipelined_requests_are_answered_in_their_order() {
     setting.pipe.send(all.as_bytes());
     assert!(settle(connection.as_mut()).is_pending());
     assert_eq!(setting.pipe.receive(), "", "no answer overtakes another");
-    setting.gate.set(true);
+    setting.authenticator.set(true);
     assert!(settle(connection.as_mut()).is_pending());
     let answers = setting.pipe.receive();
     let order = ["/wait", "/a", "/b"].map(|path| answers.find(&format!("\r\n\r\n{path}")));
@@ -185,15 +192,15 @@ fn an_answer_that_is_taken_in_drips_is_cut_off() {
 #[test]
 fn an_idle_connection_is_closed() {
     let setting = Setting::new();
-    let patience = ConnectionTimeouts::default();
+    let timeouts = ConnectionTimeouts::default();
     let mut connection = setting.connection();
     setting.pipe.send(b"GET /a HTTP/1.1\r\nhost: h\r\n\r\n");
     assert!(settle(connection.as_mut()).is_pending());
-    setting.runtime.pass(patience.idle - SECOND);
+    setting.runtime.pass(timeouts.idle - SECOND);
     assert!(settle(connection.as_mut()).is_pending());
     setting.pipe.send(b"GET /b HTTP/1.1\r\nhost: h\r\n\r\n");
     assert!(settle(connection.as_mut()).is_pending());
-    setting.runtime.pass(patience.idle - SECOND);
+    setting.runtime.pass(timeouts.idle - SECOND);
     assert!(settle(connection.as_mut()).is_pending(), "the second request began a new wait");
     setting.runtime.pass(SECOND);
     assert!(settle(connection.as_mut()).is_ready());
@@ -223,7 +230,7 @@ fn time_that_the_server_needs_counts_for_nobody() {
         assert!(settle(connection.as_mut()).is_pending());
         setting.runtime.pass(60 * SECOND);
     }
-    setting.gate.set(true);
+    setting.authenticator.set(true);
     assert!(settle(connection.as_mut()).is_pending());
     assert!(setting.pipe.receive().ends_with("/wait"));
 }
@@ -245,8 +252,8 @@ fn a_stalled_body_is_answered_and_then_closed() {
 
 #[test]
 fn a_peer_that_takes_nothing_stays_until_others_need_the_room() {
-    let patience = ConnectionTimeouts::default();
-    for (lacks_room, pause) in [(true, patience.write), (false, patience.pause)] {
+    let timeouts = ConnectionTimeouts::default();
+    for (lacks_room, pause) in [(true, timeouts.write), (false, timeouts.pause)] {
         let setting = Setting::new();
         let mut connection = setting.connection();
         setting.pipe.block();
@@ -255,7 +262,7 @@ fn a_peer_that_takes_nothing_stays_until_others_need_the_room() {
         assert!(settle(connection.as_mut()).is_pending());
         setting.runtime.pass(pause - SECOND);
         assert!(settle(connection.as_mut()).is_pending());
-        setting.runtime.pass(SECOND + patience.head);
+        setting.runtime.pass(SECOND + timeouts.head);
         assert!(settle(connection.as_mut()).is_ready());
     }
 }
@@ -301,7 +308,7 @@ fn stopping_finishes_the_request_in_progress() {
     assert!(settle(connection.as_mut()).is_pending());
     setting.stop.set(true);
     assert!(settle(connection.as_mut()).is_pending());
-    setting.gate.set(true);
+    setting.authenticator.set(true);
     assert!(settle(connection.as_mut()).is_ready());
     let answer = setting.pipe.receive();
     assert!(answer.contains("connection: close") && answer.ends_with("/wait"), "{answer}");

@@ -9,7 +9,7 @@ use basalt_iam::providers::ldap::testing::Entry;
 use basalt_s3::testing::TestRequest;
 use serde_json::{Value, json};
 
-use super::{FORM, Session, begin, group_name, let_pass, refused, visitors};
+use super::{FORM, Session, begin, group_name, let_pass, refused, signed_in_users};
 
 fn people() -> Vec<Entry> {
     vec![
@@ -277,9 +277,9 @@ fn sessions_follow_the_directory_and_end_with_their_owner() {
     world.directory.set(vec![ann, staff(her)]);
     assert!(sign_in().reads(&world, "key") && has_ended(&first));
     world.simulation.run_for(Duration::from_secs(3600));
-    assert_eq!(visitors(&world), 1);
+    assert_eq!(signed_in_users(&world), 1);
     world.simulation.run_for(Duration::from_secs(7 * 3600));
-    assert_eq!(visitors(&world), 0, "all have expired");
+    assert_eq!(signed_in_users(&world), 0, "all have expired");
 }
 
 #[test]

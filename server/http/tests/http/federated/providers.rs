@@ -98,11 +98,11 @@ fn a_token_may_name_1000_groups() {
         sign_in(&world, &provider.token(&json!({"policy": "last", "groups": groups})), "")
     };
     assert!(!Session::of(&in_groups(10)).reads(&world, "key"));
-    assert_eq!(visitors(&world), 0, "a short list stays in the session token");
+    assert_eq!(signed_in_users(&world), 0, "a short list stays in the session token");
     let [all, again, fewer] = [1000, 1000, 999].map(|count| Session::of(&in_groups(count)));
     assert!(all.reads(&world, "key") && again.reads(&world, "key"));
     assert!(!fewer.reads(&world, "key"), "each session has the groups of its own token");
-    assert_eq!(visitors(&world), 2);
+    assert_eq!(signed_in_users(&world), 2);
     let key = ("key-of-many", "secret-of-the-key");
     let wanted = json!({"accessKey": key.0, "secretKey": key.1});
     assert_eq!(all.administer(&world, "PUT", "add-service-account", &wanted).status, 200);
@@ -111,9 +111,13 @@ fn a_token_may_name_1000_groups() {
     assert!(all.is_over(&world));
     world.runtime.spawn(world.server().token_service().sync_ldap_forever(async || true));
     world.simulation.run_for(Duration::from_secs(23 * 3600));
-    assert_eq!(visitors(&world), 2);
+    assert_eq!(signed_in_users(&world), 2);
     world.simulation.run_for(Duration::from_secs(8 * 3600));
-    assert_eq!(visitors(&world), 0, "the records are removed after the sessions have expired");
+    assert_eq!(
+        signed_in_users(&world),
+        0,
+        "the records are removed after the sessions have expired"
+    );
 }
 
 #[test]

@@ -54,7 +54,7 @@ impl Dn {
 
 /// The value at the front of `text`, and what stands behind it: a separator, or nothing.
 fn value(text: &str) -> Option<(Vec<u8>, &str)> {
-    // A value in hexadecimal: what it means depends on a type that nobody knows here.
+    // The meaning of a hexadecimal value depends on a type that is unknown here.
     if text.starts_with('#') {
         return None;
     }

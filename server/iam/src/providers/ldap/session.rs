@@ -13,14 +13,14 @@ use rasn_ldap::{
 use super::message::{self, Message, Outcome, Response, Unreadable};
 
 const START_TLS: &[u8] = b"1.3.6.1.4.1.1466.20037";
-/// Names no attribute. Who names none at all is told all.
+/// Requests no attributes. An empty list would request all.
 const NOTHING: &str = "1.1";
 
 const SUCCESS: u32 = 0;
 const ADMIN_LIMIT_EXCEEDED: u32 = 11;
 const NO_SUCH_OBJECT: u32 = 32;
 const INVALID_CREDENTIALS: u32 = 49;
-/// Of one search: nobody is in more groups.
+/// The limit of one search, and thus of a user's groups.
 const ENTRIES_MAX: usize = 10_000;
 /// Of all responses to one search.
 const SEARCH_BYTES_MAX: usize = 16 << 20;
@@ -204,7 +204,7 @@ impl LdapSession {
         loop {
             if let Some((message, length)) = message::first(&self.received)? {
                 self.received.advance(length);
-                // Of another number is what nobody asked for, such as that the directory goes away.
+                // A message with another ID is unsolicited, such as a notice of disconnection.
                 return match message.id == self.last {
                     true => Ok((message, length)),
                     false => Err(Unreadable::Malformed.into()),

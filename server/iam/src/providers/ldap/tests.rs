@@ -219,15 +219,15 @@ fn guesses_take_their_time() {
     simulation.block_on(&runtime.clone(), async move {
         let began = runtime.now();
         let (one, other, nobody) = futures_util::join!(
-            client.guest(&settings, ("ann", "guess"), HERE),
-            client.guest(&settings, ("ANN", "another"), HERE),
-            client.guest(&settings, ("nobody", "guess"), HERE),
+            client.authenticate(&settings, ("ann", "guess"), HERE),
+            client.authenticate(&settings, ("ANN", "another"), HERE),
+            client.authenticate(&settings, ("nobody", "guess"), HERE),
         );
         assert_eq!(one, other);
         assert_eq!(one, nobody, "who is not there is told the same");
         assert_eq!(runtime.now().since(began).as_millis(), 2000);
         let began = runtime.now();
-        let ann = client.guest(&settings, ("Ann", "ann's word"), HERE).await;
+        let ann = client.authenticate(&settings, ("Ann", "ann's word"), HERE).await;
         let ann = ann.expect("it is hers");
         // A known class: a denial for one spelling of a name, and a sign-in by another.
         assert!(matches!(&ann.source, Source::Ldap { user, .. } if user == "ann"), "{ann:?}");
@@ -235,9 +235,11 @@ fn guesses_take_their_time() {
         assert_eq!((&ann.name[..], taken()), ("uid=ann,dc=test", 0));
         let there = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
         futures_util::join!(
-            async { client.guest(&settings, ("ann", "guess"), there).await.expect_err("wrong") },
             async {
-                let own = client.guest(&settings, ("ann", "ann's word"), HERE).await;
+                client.authenticate(&settings, ("ann", "guess"), there).await.expect_err("wrong")
+            },
+            async {
+                let own = client.authenticate(&settings, ("ann", "ann's word"), HERE).await;
                 assert!(own.is_ok() && taken() == 0, "others do not hold her up");
             },
         );

@@ -102,7 +102,7 @@ impl Verifier {
         Ok(format!("{at}{}{query}", if at.query().is_some() { '&' } else { '?' }))
     }
 
-    /// As [`Self::guest`], for a browser that has come back.
+    /// As [`Self::authenticate`], for a browser that returns with an authorization code.
     pub async fn sign_in_by_code(
         &self,
         provider: &Provider,
@@ -133,7 +133,7 @@ impl Verifier {
             access_token: tokens["access_token"].as_str(),
             nonce: Some(&attempt.nonce),
         };
-        self.guest(provider, shown, now_ms).await
+        self.authenticate(provider, shown, now_ms).await
     }
 }
 

@@ -34,7 +34,7 @@ const DOWN_FOR: Duration = Duration::from_secs(60);
 const RENEWED_AFTER: Duration = Duration::from_secs(30);
 /// After a failure it is asked again.
 const ASKED_AGAIN_AFTER: Duration = Duration::from_secs(5);
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 
 /// A provider as it describes itself.
@@ -50,7 +50,7 @@ pub(super) struct Issuer {
     tokens: Result<Uri, String>,
     /// It takes a client's secret there, and not in a header.
     pub(super) takes_secret_in_form: bool,
-    /// It tells its name with each code.
+    /// The issuer sends its name with each authorization code.
     pub(super) names_itself: bool,
 }
 
@@ -146,15 +146,15 @@ impl Issuers {
         authorization: Option<HeaderValue>,
     ) -> Result<Option<Value>, String> {
         let at = issuer.tokens.clone()?;
-        let mut errand = OutboundRequest {
+        let mut outbound_request = OutboundRequest {
             method: Method::POST,
             body: form.into(),
-            ..errand(&at, authorization)
+            ..outbound_request(&at, authorization)
         };
-        errand
+        outbound_request
             .headers
             .insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
-        let answer = (self.runner)(errand).await.map_err(|error| error.to_string())?;
+        let answer = (self.runner)(outbound_request).await.map_err(|error| error.to_string())?;
         let told: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
         match (answer.status, told["error"].as_str()) {
             (StatusCode::OK, None) => Ok(Some(told)),
@@ -236,7 +236,7 @@ async fn fetch(runner: OutboundClient, at: Uri) -> Answer {
     }))
 }
 
-/// What is asked over HTTPS names no address where somebody else could answer.
+/// A document fetched over HTTPS must not name an address that could be impersonated.
 fn address(name: &str, text: &str, by: &Uri) -> Result<Uri, String> {
     let parsed = text.parse::<Uri>().ok().filter(|uri| uri.host().is_some());
     let is_good = |uri: &Uri| match uri.scheme() {
@@ -248,7 +248,7 @@ fn address(name: &str, text: &str, by: &Uri) -> Result<Uri, String> {
     parsed.filter(is_good).ok_or_else(wrong)
 }
 
-fn errand(at: &Uri, authorization: Option<HeaderValue>) -> OutboundRequest {
+fn outbound_request(at: &Uri, authorization: Option<HeaderValue>) -> OutboundRequest {
     let mut headers = HeaderMap::new();
     headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
     headers.extend(authorization.map(|value| (AUTHORIZATION, value)));
@@ -259,7 +259,7 @@ fn errand(at: &Uri, authorization: Option<HeaderValue>) -> OutboundRequest {
         body: Bytes::new(),
         flow: None,
         answer_bytes_max: DOCUMENT_BYTES_MAX,
-        patience: PATIENCE,
+        timeout: TIMEOUT,
     }
 }
 
@@ -268,7 +268,7 @@ async fn document(
     at: Uri,
     bearer: Option<HeaderValue>,
 ) -> Result<Value, String> {
-    let answer = runner(errand(&at, bearer)).await.map_err(|error| error.to_string())?;
+    let answer = runner(outbound_request(&at, bearer)).await.map_err(|error| error.to_string())?;
     let at = redacted(&at);
     if answer.status != StatusCode::OK {
         return Err(format!("{at}: the provider returned {}", answer.status));

@@ -110,7 +110,7 @@ pub(super) fn check<'a>(
     if !is_audience && text("azp") != Some(expected.client_id) {
         return Err(TokenError::Audience);
     }
-    // A provider tells its clients of a sign-out by a token that looks like those of a sign-in.
+    // A provider's logout token looks like an ID token.
     if claims.contains_key("events") {
         return Err(TokenError::Purpose);
     }

@@ -208,7 +208,7 @@ fn nobody_signs_by_both_versions() {
 
 #[test]
 fn it_can_be_turned_off() {
-    let gate = Authenticator::new(Credentials::new(ACCESS, SECRET), users(), None, false);
+    let authenticator = Authenticator::new(Credentials::new(ACCESS, SECRET), users(), None, false);
     let get = || request("GET", "/bucket/key");
     for signed in [get().sign_2(), get().presign_2(NOW_SECONDS)] {
         let (target, headers) = (signed.target().expect("parses"), signed.header_map());
@@ -219,7 +219,7 @@ fn it_can_be_turned_off() {
             body_sha256: None,
             claimant: None,
         };
-        let failure = gate.authenticate(&head, NOW_MS).err().expect("refused");
+        let failure = authenticator.authenticate(&head, NOW_MS).err().expect("refused");
         assert_eq!(failure.code, Code::InvalidRequest);
         assert!(failure.message.contains("s3v4"), "{}", failure.message);
     }

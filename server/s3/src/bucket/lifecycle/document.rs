@@ -275,7 +275,8 @@ fn write_rule(xml: &mut Writer, rule: &Rule, spelling: FilterSyntax) {
     }
 }
 
-/// Several conditions always stand in an `And`: else clients that edit rules would send back only one of them.
+/// Several conditions are always wrapped in `And`. Otherwise clients that edit rules would send
+/// back only one of them.
 fn write_filter(xml: &mut Writer, filter: &Filter, spelling: FilterSyntax) {
     let sizes = [(LARGER, filter.larger_than), (SMALLER, filter.smaller_than)];
     let sizes = sizes.into_iter().filter_map(|(name, bound)| Some((name, bound?)));

@@ -14,7 +14,7 @@ use crate::error::{Code, S3Error};
 /// With it a target is asked whether it keeps versions: the incarnation of the bucket that is to be replicated.
 pub const SOURCE: HeaderName = HeaderName::from_static("x-basalt-replication-source");
 
-pub const REMOVALS_OWED: &str =
+pub const REMOVALS_PENDING: &str =
     "Another site still has versions that were removed here; try again when it has caught up.";
 
 pub fn name_of(bucket: &str, target: TargetId) -> String {
@@ -126,6 +126,6 @@ impl ReplicationConfig {
             }
             self.store.runtime().sleep(LOOK_INTERVAL).await;
         }
-        Err(S3Error::new(Code::BucketNotEmpty, REMOVALS_OWED))
+        Err(S3Error::new(Code::BucketNotEmpty, REMOVALS_PENDING))
     }
 }

@@ -14,7 +14,7 @@ use super::config::ReplicationConfig;
 use crate::stats::{Amount, ReplicationCounts};
 
 const SETTING: &str = "replication-figures";
-/// A longer queue is told as about so long.
+/// A longer queue is reported with about this length.
 const COUNTED_MAX: usize = 100_000;
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
@@ -74,7 +74,7 @@ impl TargetStatistics {
 }
 
 /// Of these targets together.
-fn told<'a>(all: impl IntoIterator<Item = &'a TargetStatistics>, now_ms: u64) -> Value {
+fn summary<'a>(all: impl IntoIterator<Item = &'a TargetStatistics>, now_ms: u64) -> Value {
     let mut sums = [Amount::default(); 4];
     for one in all {
         let minute = one.failed_in_minute.within(MINUTE_MS, now_ms).amount;
@@ -125,9 +125,10 @@ impl ReplicationConfig {
         version: &str,
     ) -> basalt_store::Result<String> {
         let (all, now_ms) = (self.figures_of(&bucket.name).await?, self.store.runtime().wall().0);
-        let mut metrics = told(rules.targets().iter().filter_map(|target| all.get(target)), now_ms);
+        let mut metrics =
+            summary(rules.targets().iter().filter_map(|target| all.get(target)), now_ms);
         for rule in &rules.0 {
-            metrics["Stats"][&rule.arn] = told(all.get(&rule.target), now_ms);
+            metrics["Stats"][&rule.arn] = summary(all.get(&rule.target), now_ms);
         }
         let queue = json!({ "count": self.store.replication().backlog(bucket, COUNTED_MAX).await, "bytes": 0 });
         metrics["queued"] = json!({ "curr": queue });

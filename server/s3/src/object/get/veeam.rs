@@ -34,7 +34,7 @@ impl ObjectApi {
         authorized: &Authorized,
         failure: S3Error,
     ) -> Result<S3Response, S3Error> {
-        let is_wanted = failure.code == Code::NoSuchKey && !authorized.asker().is_anonymous();
+        let is_wanted = failure.code == Code::NoSuchKey && !authorized.requester().is_anonymous();
         let document = match asked.request.key().strip_prefix(FOLDER).filter(|_| is_wanted) {
             Some(b"system.xml") => system(),
             Some(b"capacity.xml") => Box::pin(self.space(asked.request.bucket())).await?.document(),

@@ -106,7 +106,7 @@ impl<S: Source> Entries<S> {
         Ok(Some(bytes))
     }
 
-    /// What nobody wanted of an entry, and what fills its last block.
+    /// Skips the unread rest of an entry and its padding.
     async fn pass_over(&mut self) -> Result<(), SourceError> {
         while self.content().await?.is_some() {}
         while self.padding > 0 {

@@ -43,7 +43,7 @@ impl Header {
         };
         let raw = header.as_ustar();
         let kind = match header.entry_type() {
-            // Before there were folders, a slash told them.
+            // Old archives mark directories only by a trailing slash.
             EntryType::Regular if raw.typeflag == [0] && name.ends_with(b"/") => Kind::Folder,
             EntryType::Regular | EntryType::Continuous => Kind::File,
             EntryType::Directory => Kind::Folder,

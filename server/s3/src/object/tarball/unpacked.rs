@@ -15,7 +15,7 @@ use zstd::zstd_safe::DParameter;
 
 use super::s2;
 
-/// The longest of the beginnings by which formats are told.
+/// The length of the longest magic number.
 const MAGIC_BYTES: usize = 4;
 const GZIP: &[u8] = &[0x1f, 0x8b, 8];
 const ZSTD: &[u8] = &[0x28, 0xb5, 0x2f, 0xfd];

@@ -282,8 +282,8 @@ fn documents_are_limited() {
 #[test]
 fn a_body_that_stalls_times_out() {
     let runtime = TestRuntime::default();
-    let patience = ConnectionTimeouts::default();
-    let watch = ConnectionWatchdog::new(runtime.handle(), patience);
+    let timeouts = ConnectionTimeouts::default();
+    let watch = ConnectionWatchdog::new(runtime.handle(), timeouts);
     watch.request_begins();
     let mut frames = Frames::of([&BODY[..5]]);
     frames.stalled = true;
@@ -294,7 +294,7 @@ fn a_body_that_stalls_times_out() {
     let mut task = std::task::Context::from_waker(std::task::Waker::noop());
     assert!(next.as_mut().poll(&mut task).is_pending());
     assert_eq!(watch.verdict(), TimeoutAction::Wait);
-    runtime.pass(patience.body - Duration::from_nanos(1));
+    runtime.pass(timeouts.body - Duration::from_nanos(1));
     assert_eq!(watch.verdict(), TimeoutAction::Wait);
     runtime.pass(Duration::from_nanos(1));
     assert_eq!(watch.verdict(), TimeoutAction::BodyTimedOut);

@@ -9,7 +9,8 @@ use super::{Claims, Documents, GroupEntry, KeyEntry, Mapping, UserEntry};
 use crate::calls::iam::policies::{all_policy_documents, read};
 use crate::calls::iam::{Context, Result, status_text};
 
-/// The zip. Access keys of root are in it only for root: whoever reads their secrets is root.
+/// Builds the zip file. Only root receives root's access keys, because their secrets grant root's
+/// rights.
 pub(crate) async fn write(context: &Context<'_>) -> Result<Vec<u8>> {
     let (identities, asking) = (context.identities, context.asking);
     let mut documents =

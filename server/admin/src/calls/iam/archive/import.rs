@@ -40,7 +40,7 @@ struct IamImportReport {
 }
 
 impl IamImportReport {
-    /// Where the store fails, the import ends: whoever sent it can send it again.
+    /// A store error ends the import, which the caller can repeat.
     fn note(
         &mut self,
         kind: &'static str,
@@ -193,7 +193,7 @@ async fn put_policy(context: &Context<'_>, name: &str, document: &Json) -> Resul
     Err(refusal.into())
 }
 
-/// Policies of somebody whom a directory knows.
+/// Imports the policy mapping of an LDAP entry.
 async fn put_entry(
     context: &Context<'_>,
     name: &str,
@@ -319,7 +319,7 @@ async fn put_key(
     Ok(())
 }
 
-/// Whatever somebody has removed while it was referred to is forgotten: see [`crate::calls::iam`].
+/// Drops references to records that were removed concurrently: see [`crate::calls::iam`].
 async fn forget_vanished(
     context: &Context<'_>,
     documents: &Documents,

@@ -43,7 +43,7 @@ struct PolicyMapping {
     groups: Vec<String>,
 }
 
-pub(crate) async fn tell(context: &Context<'_>) -> Result<String> {
+pub(crate) async fn report(context: &Context<'_>) -> Result<String> {
     let (identities, asked) = (context.identities, context.parameters);
     let groups = identities.list::<Group>().await?;
     let policies: Vec<&str> = asked.all("policy").collect();
@@ -58,10 +58,10 @@ pub(crate) async fn tell(context: &Context<'_>) -> Result<String> {
         users.extend(user.map(|user| (name.to_owned(), user)));
     }
     let users: Vec<(String, User)> = users.into_iter().collect();
-    Ok(tell_of(context, asked, &users, &groups))
+    Ok(report_on(context, asked, &users, &groups))
 }
 
-pub(crate) fn tell_of(
+pub(crate) fn report_on(
     context: &Context<'_>,
     asked: &Parameters,
     users: &[(String, User)],
@@ -71,7 +71,7 @@ pub(crate) fn tell_of(
     serde_json::to_string(&told).expect("texts")
 }
 
-/// Without any name, all policies are told about.
+/// Without any name, the query covers all policies.
 fn of(
     asked: &Parameters,
     users: &[(String, User)],

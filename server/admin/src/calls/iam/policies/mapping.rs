@@ -10,12 +10,12 @@ use crate::calls::iam::groups::{self, no_such_group};
 use crate::calls::iam::users::{self, no_such_user};
 use crate::calls::iam::{Context, Result, parse};
 
-/// Somebody who has policies.
+/// An entity that policies are attached to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Holder {
     User(String),
     Group(String),
-    /// Somebody of a directory, by its distinguished name there.
+    /// An LDAP entry, by its distinguished name.
     Entry {
         dn: String,
         is_group: bool,
@@ -107,7 +107,7 @@ pub(crate) async fn attach_to(
     .await?;
     undo_vanished(context, holder, &new).await?;
     context.publish().await?;
-    Ok(told(new, Vec::new(), context.now_ms))
+    Ok(changes_document(new, Vec::new(), context.now_ms))
 }
 
 pub(crate) async fn detach(context: &Context<'_>, body: &[u8]) -> Result<String> {
@@ -128,7 +128,7 @@ pub(crate) async fn detach_from(
     })
     .await?;
     context.publish().await?;
-    Ok(told(Vec::new(), gone, context.now_ms))
+    Ok(changes_document(Vec::new(), gone, context.now_ms))
 }
 
 /// Puts a list of names, separated by commas, in the place of the policies that are there.
@@ -154,7 +154,7 @@ pub(crate) async fn set(context: &Context<'_>) -> Result<()> {
     context.publish().await
 }
 
-/// Whoever has a policy.
+/// The entities that a policy is attached to.
 pub(crate) async fn holders(context: &Context<'_>, policy: &str) -> Result<Vec<Holder>> {
     let (identities, named) = (context.identities, &[policy]);
     let has = |policies: &[String]| policies.iter().any(|there| there == policy);
@@ -173,7 +173,7 @@ pub(crate) async fn holders(context: &Context<'_>, policy: &str) -> Result<Vec<H
     Ok(holders.chain(entries.map(of_directory)).collect())
 }
 
-/// Takes a policy that is no more from whoever has it.
+/// Detaches a removed policy from all entities.
 pub(crate) async fn forget(context: &Context<'_>, policy: &str) -> Result<()> {
     for holder in holders(context, policy).await? {
         take(context, &holder, &[policy.to_owned()]).await?;
@@ -201,7 +201,7 @@ async fn check_all(context: &Context<'_>, policies: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Takes back what somebody has removed while it was attached.
+/// Detaches policies that were removed while they were being attached.
 async fn undo_vanished(context: &Context<'_>, holder: &Holder, policies: &[String]) -> Result<()> {
     match check_all(context, policies).await {
         Ok(()) => Ok(()),
@@ -255,7 +255,11 @@ async fn change(
     }
 }
 
-fn told(policies_attached: Vec<String>, policies_detached: Vec<String>, now_ms: u64) -> String {
+fn changes_document(
+    policies_attached: Vec<String>,
+    policies_detached: Vec<String>,
+    now_ms: u64,
+) -> String {
     let told = AttachmentResponse { policies_attached, policies_detached, updated_at: iso(now_ms) };
     serde_json::to_string(&told).expect("texts")
 }

@@ -17,8 +17,8 @@ use super::list::{conflicting_user_filters, keys_of, short};
 use super::{AddServiceAccountRequest, make};
 use crate::calls::iam::{Context, Result, parse};
 
-/// Whoever asks, where the directory knows it and `name` means it: empty, its access key, its distinguished name, or the
-/// one that it has signed in by. A user of the store that has the same name is somebody else.
+/// The caller, if it is an LDAP user and `name` is empty or its access key, distinguished name or
+/// login name. A stored user of the same name is a different identity.
 fn itself<'a>(asking: &'a AdminCaller<'_>, name: &str) -> Option<&'a FederatedUser> {
     let guest = asking.guest?;
     let Source::Ldap { user, .. } = &guest.source else { return None };
@@ -38,7 +38,7 @@ fn unknown() -> AdminError {
     AdminError::because(Reason::NoSuchUser, "Specified user does not exist on LDAP server")
 }
 
-/// Who has that distinguished name and signs in as `user`, as the directory tells of it now.
+/// The directory's current entry with this distinguished name and the login name `user`.
 pub(crate) async fn still_known(
     context: &Context<'_>,
     dn: &str,
@@ -78,7 +78,7 @@ pub(crate) async fn add(context: &Context<'_>, body: &[u8]) -> Result<String> {
     if Dn::parse(name).is_some() {
         return Err(Reason::LoginNameExpected.into());
     }
-    // Whoever asks is not of the directory.
+    // The caller is not an LDAP user.
     if name.is_empty() || name == asking.access_key {
         return Err(unknown().into());
     }
@@ -92,7 +92,7 @@ pub(crate) async fn add(context: &Context<'_>, body: &[u8]) -> Result<String> {
     make(context, &wanted, &guest.name, Some(&guest)).await
 }
 
-/// The distinguished name of somebody whose keys are asked for, if whoever asks may see them.
+/// The distinguished name of the user whose keys are requested, if the caller may see them.
 async fn named(context: &Context<'_>, directory: &Directory, name: &str) -> Result<Option<String>> {
     let asking = context.asking;
     if let Some(guest) = itself(asking, name) {
@@ -107,7 +107,7 @@ async fn named(context: &Context<'_>, directory: &Directory, name: &str) -> Resu
     Ok(found.map_err(unanswered)?)
 }
 
-/// Of some, of all, or of whoever asks.
+/// Lists the keys of the named users, of all users, or of the caller.
 pub(crate) async fn list(context: &Context<'_>) -> Result<String> {
     let (asking, identities) = (context.asking, context.identities);
     let providers = identities.providers().await?;

@@ -15,7 +15,7 @@ use crate::calls::iam::{Context, Result, groups, users};
 
 const NO_POLICY: &str = "{\n \"Version\": \"\",\n \"Statement\": null\n}";
 
-/// `mc admin accesskey info` of somebody's, by its older name.
+/// `mc admin accesskey info`, under the call's older name.
 pub(crate) async fn service_account(context: &Context<'_>) -> Result<String> {
     let name = context.parameters.one("accessKey");
     let key = context.identities.read::<AccessKey>(name).await?.ok_or_else(no_such_key)?;
@@ -34,7 +34,7 @@ pub(crate) async fn access_key(context: &Context<'_>) -> Result<String> {
         None => (temporary::find(context, name).await?, "STS"),
     };
     let Some(key) = key else {
-        // Whoever may not see keys learns of none.
+        // A caller who may not list keys must not learn which exist.
         asking.check(&[Action::ListServiceAccounts])?;
         let what = "Specified access key does not exist";
         return Err(AdminError::because(Reason::NoSuchAccessKey, what).into());
@@ -67,7 +67,7 @@ pub(crate) async fn list(context: &Context<'_>) -> Result<String> {
     Ok(json!({ "accounts": accounts }).to_string())
 }
 
-/// `mc admin accesskey list`: of some users, of all, or of whoever asks.
+/// `mc admin accesskey list`: for the named users, all users, or the caller.
 pub(crate) async fn of_users(context: &Context<'_>) -> Result<String> {
     let (asking, identities) = (context.asking, context.identities);
     let named: Vec<&str> = context.parameters.all("users").collect();
@@ -159,11 +159,11 @@ async fn whole(context: &Context<'_>, key: &AccessKey) -> Result<Value> {
     let mut told = common(key);
     let policy = match (&key.policy, &key.guest) {
         (Some(document), _) => read(document),
-        (None, Some(guest)) => of_guest(context, guest).await?,
+        (None, Some(guest)) => of_federated_user(context, guest).await?,
         (None, None) => of_parent(context, &key.parent).await?,
     };
     told["policy"] = match key.policy.is_none() && policy == combined([]) {
-        // As MinIO tells it of whoever has none: tools compare it with what they would put.
+        // MinIO's document for no policy. Tools compare it with the one they would set.
         true => NO_POLICY.into(),
         false => indented(&policy).into(),
     };
@@ -187,7 +187,7 @@ fn common(key: &AccessKey) -> Value {
     told
 }
 
-/// What a key without a policy of its own goes by.
+/// The policy that applies to a key without its own.
 pub(crate) async fn of_parent(context: &Context<'_>, parent: &str) -> Result<Json> {
     let mut names = Vec::new();
     if context.identities.is_root(parent) {
@@ -207,7 +207,10 @@ pub(crate) async fn of_parent(context: &Context<'_>, parent: &str) -> Result<Jso
 }
 
 /// As [`of_parent`]; of a provider that is gone, nothing.
-pub(crate) async fn of_guest(context: &Context<'_>, guest: &FederatedUser) -> Result<Json> {
+pub(crate) async fn of_federated_user(
+    context: &Context<'_>,
+    guest: &FederatedUser,
+) -> Result<Json> {
     let names = context.identities.federated_policy_names(guest).await?;
     together(context, names.unwrap_or_default()).await
 }

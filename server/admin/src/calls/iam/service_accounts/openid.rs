@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::list::{conflicting_user_filters, short};
 use crate::calls::iam::{Context, Result};
 
-/// Of some, of all, or of whoever asks; by provider.
+/// Lists the keys of the named users, of all users, or of the caller, by provider.
 pub(crate) async fn list(context: &Context<'_>) -> Result<String> {
     let (asking, parameters) = (context.asking, context.parameters);
     let named: Vec<&str> = parameters.all("users").collect();
@@ -28,7 +28,7 @@ pub(crate) async fn list(context: &Context<'_>) -> Result<String> {
         true => asking.check_about(asking.user, Action::ListServiceAccounts)?,
         false => asking.check_for_all(&[Action::ListServiceAccounts])?,
     }
-    // A user of the store may be called as a provider calls somebody else.
+    // A stored user may have the same name as a different user of a provider.
     let is_meant = |name: &str, subject: &str| match asks_own {
         true => name == asking.user,
         false => asks_all || named.contains(&name) || named.contains(&subject),
