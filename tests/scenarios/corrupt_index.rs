@@ -126,6 +126,27 @@ fn two_of_four_drives_are_repaired_without_a_failed_request() {
     assert_eq!(repair(1, roomy(), &[10, 25]), (0, 0));
 }
 
+/// Of four drives, such a write needs the one that is rebuilding.
+#[test]
+fn keys_that_one_drive_has_lost_are_written_while_another_rebuilds() {
+    tell(1, roomy(), async |story: &ScriptedCluster| {
+        corrupt(story, &[10, 25]).await;
+        let hosts = story.shared.hosts();
+        let drives = hosts.values().filter_map(|(_, host)| host.drive());
+        let ranges = drives.flat_map(|drive| drive.lost_ranges().keys);
+        let lost: Vec<_> = ranges.filter_map(|range| range.last).collect();
+        assert_eq!(lost.len(), 2);
+        let began = story.world.now();
+        while partly_damaged(story) > 0 {
+            assert!(story.world.now().since(began) < 18 * SECOND, "the drives are not repaired");
+            for key in &lost {
+                let name = str::from_utf8(key.name()).expect("text");
+                assert_eq!(story.put(name, 100).await, Ok(()), "{name}");
+            }
+        }
+    });
+}
+
 /// One unreadable page fails every request to its drive.
 struct WholeDrive;
 

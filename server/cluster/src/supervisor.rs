@@ -220,7 +220,12 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         let unavailable = |reason| {
             DriveResponse::Now(self.meter.answered(Reply::Failed(Error::Unavailable { reason })))
         };
-        let Some(drive) = self.drive() else { return unavailable("the drive is offline") };
+        let Some(drive) = self.drive() else {
+            return match self.holds(&request) {
+                true => DriveResponse::Later(Box::pin(self.handle_after_rebuild(request))),
+                false => unavailable("the drive is offline"),
+            };
+        };
         if self.is_candidate(&drive) && !asks_a_candidate(self.set, self.position, &request) {
             return unavailable("the drive has not joined its set");
         }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use basalt_engine::Error;
 use basalt_engine::drive::{Drive, KeyRange, RebuildReport};
+use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Moment, Runtime};
 use basalt_engine::units::Key;
 use basalt_store::Store;
@@ -23,6 +24,10 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// Its maximum where the drive stayed online, and where it went offline in vain.
 const CHECK_AFTER_MAX: Duration = Duration::from_secs(60);
 const REBUILD_AFTER_MAX: Duration = Duration::from_secs(6 * 3600);
+/// For this long after the drive goes offline, consensus steps wait for it instead of failing. A write needs the drive
+/// if another one has lost the same key. Other requests reach their quorum without waiting.
+const HOLD_MAX: Duration = Duration::from_secs(2);
+const HOLD_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How far the repair is. It outlasts the openings of the drive.
 #[derive(Default)]
@@ -36,6 +41,8 @@ pub(super) struct IndexRepair {
     has_failed: Cell<bool>,
     /// The drive was opened again without a repair, and has to find its lost pages again.
     needs_verifying: Cell<bool>,
+    /// See [`HOLD_MAX`].
+    hold_until: Cell<Moment>,
 }
 
 impl IndexRepair {
@@ -265,6 +272,20 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             }
         }
         self.watch_down(store, grace_period).await;
+        self.index_repair.hold_until.take();
+    }
+
+    /// Whether `request` should wait, because the drive is offline for a rebuild that may end soon.
+    pub(super) fn holds(&self, request: &Request) -> bool {
+        matches!(request, Request::Digest { .. } | Request::Prepare { .. } | Request::Accept { .. })
+            && self.runtime.now() < self.index_repair.hold_until.get()
+    }
+
+    pub(super) async fn handle_after_rebuild(self: Rc<Self>, request: Request) -> Reply {
+        while self.drive().is_none() && self.holds(&request) {
+            self.runtime.sleep(HOLD_POLL_INTERVAL).await;
+        }
+        self.handle(request).await
     }
 
     /// Closes the drive. It takes no request from the moment of the call. Returns whether it was still in use here.
@@ -272,6 +293,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         if !self.has(&drive) {
             return false;
         }
+        self.index_repair.hold_until.set(self.runtime.now().plus(HOLD_MAX));
         *self.state.borrow_mut() = super::State::Down("its index is being rebuilt".to_owned());
         tracing::info!(
             drive = self.location.name(),
