@@ -7,7 +7,6 @@
 //! per operation, and the ratio within a round.
 #![expect(clippy::print_stdout, reason = "a benchmark prints its results")]
 
-#[expect(dead_code, reason = "only the total CPU time is needed here")]
 mod threads;
 
 use std::fs::{self, File};

@@ -8,7 +8,6 @@
 //! lost wake-up (see [`super::watchdog`]) more likely.
 
 use std::future::{Future, poll_fn};
-use std::os::unix::thread::JoinHandleExt;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::rc::Rc;

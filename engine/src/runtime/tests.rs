@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, mpsc};
-use std::task::Poll;
 
 use futures_channel::oneshot;
 use socket2::{Domain, Socket, Type};

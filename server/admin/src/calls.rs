@@ -1,13 +1,13 @@
 //! The parameters, permissions and documents of admin calls, without HTTP.
 
 pub mod archive;
-pub mod buckets;
+pub(crate) mod buckets;
 pub mod iam;
-pub mod kms;
+pub(crate) mod kms;
 pub mod providers;
-pub mod quota;
+pub(crate) mod quota;
 pub mod settings;
-pub mod streams;
+pub(crate) mod streams;
 pub mod targets;
-pub mod tiers;
+pub(crate) mod tiers;
 pub(crate) mod unsupported;

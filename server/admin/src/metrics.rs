@@ -114,7 +114,7 @@ impl MetricPages {
     }
 
     /// The cycles of this node's usage scanner. Starts a scan if one is due.
-    pub async fn cycles(self) -> Cycles {
+    pub(crate) async fn cycles(self) -> Cycles {
         let scanned = self.collector.background(true).await.and_then(|all| all.scanned);
         scanned.unwrap_or_default().cycles
     }

@@ -1,8 +1,8 @@
 //! Answers the admin calls that report on the cluster, and those that stop or freeze its nodes.
 
-pub mod degraded;
+pub(crate) mod degraded;
 mod drives;
-pub mod heal_sequence;
+pub(crate) mod heal_sequence;
 mod healing;
 mod info;
 pub mod pools;

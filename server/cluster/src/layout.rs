@@ -123,7 +123,9 @@ pub fn reachable(address: SocketAddr) -> String {
 
 #[cfg(any(test, feature = "testing"))]
 pub mod testing {
-    use super::*;
+    use super::{
+        ClassParity, DeploymentInventory, InventoryDrive, InventoryNode, NodeIndex, RefCell, pools,
+    };
 
     /// Two pools of one and two sets of four drives, spread over nodes in turn; here is node 0.
     pub fn places(nodes: u16) -> DeploymentInventory {

@@ -4,7 +4,6 @@ use basalt_engine::checksum::crc64;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SET_DRIVES_MAX, SetIndex};
-use basalt_net::mailbox::Mailbox;
 use basalt_net::node::NodeIndex;
 use basalt_store::Store;
 

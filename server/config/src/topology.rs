@@ -6,9 +6,9 @@
 
 pub mod capacity;
 pub mod ellipses;
-pub mod endpoint;
+pub(crate) mod endpoint;
 pub mod node_address;
-pub mod set_size;
+pub(crate) mod set_size;
 pub mod storage_class;
 pub mod this_node;
 
@@ -26,9 +26,9 @@ use node_address::NodeAddress;
 use set_size::{SetSizeError, Shape};
 
 /// No deployment has more drives: the sets that placement can tell apart, of the largest size.
-pub const DRIVES_MAX: usize = PARTITIONS as usize * basalt_engine::units::SET_DRIVES_MAX;
+pub(crate) const DRIVES_MAX: usize = PARTITIONS as usize * basalt_engine::units::SET_DRIVES_MAX;
 /// As many as [`NodeIndex`] tells apart.
-pub const NODES_MAX: usize = 1 << 16;
+pub(crate) const NODES_MAX: usize = 1 << 16;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Topology {

@@ -25,7 +25,6 @@ use basalt_admin::api::AdminApi;
 use basalt_admin::monitoring::Monitoring;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_iam::identity::Identities;
-use basalt_net::mailbox::Mailbox;
 use basalt_notify::events::Listeners;
 use basalt_notify::trace::{Audit, TraceSubscribers};
 use basalt_notify::webhook::Webhooks;
@@ -42,7 +41,6 @@ use basalt_services::replication::scheduler::Replicator;
 use basalt_services::sites::SiteReplicator;
 use basalt_settings::DynamicConfig;
 use basalt_store::Store;
-use basalt_transport::outbound::Transport;
 use basalt_wire::allowed_origins::Origins;
 use futures_util::future::join;
 

@@ -70,7 +70,7 @@ impl DeliveryStats {
 pub struct Webhooks {
     runtime: RuntimeHandle,
     transport: Rc<dyn Transport>,
-    transport: OutboundClient,
+    client: OutboundClient,
     part: CoreShare,
     /// By name.
     workers: RefCell<BTreeMap<String, DeliveryQueue>>,
@@ -78,8 +78,8 @@ pub struct Webhooks {
 
 impl Webhooks {
     pub fn new(runtime: RuntimeHandle, transport: Rc<dyn Transport>, part: CoreShare) -> Self {
-        let transport = basalt_transport::outbound::client(&runtime, &transport, Service::Webhook);
-        Self { runtime, transport, transport, part, workers: RefCell::default() }
+        let client = basalt_transport::outbound::client(&runtime, &transport, Service::Webhook);
+        Self { runtime, transport, client, part, workers: RefCell::default() }
     }
 
     /// Replaces the list of targets. Queued entries of a remaining target go to its new endpoint.
@@ -88,7 +88,7 @@ impl Webhooks {
         let workers = targets.iter().map(|target| {
             let worker = match former.remove(&target.name) {
                 Some(worker) if worker.can_retarget(target) => worker,
-                _ => DeliveryQueue::new(&self.runtime, &self.transport, &self.part, target),
+                _ => DeliveryQueue::new(&self.runtime, &self.client, &self.part, target),
             };
             worker.retarget(target);
             (target.name.clone(), worker)

@@ -59,7 +59,7 @@ pub(super) use users::ClaimedIdentity;
 pub use users::Credentials;
 
 /// How far a client's clock may be off, in milliseconds.
-pub const SKEW_MS_MAX: u64 = 15 * 60 * 1000;
+pub(crate) const SKEW_MS_MAX: u64 = 15 * 60 * 1000;
 /// Longest validity of a presigned URL, in seconds.
 const EXPIRES_SECONDS_MAX: u64 = 7 * 24 * 60 * 60;
 

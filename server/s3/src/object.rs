@@ -9,7 +9,7 @@ pub mod lock;
 pub mod multipart;
 mod post;
 mod put;
-pub mod replica;
+pub(crate) mod replica;
 mod tagging;
 pub(crate) mod tarball;
 

@@ -20,7 +20,6 @@ use basalt_wire::percent::encode_into;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64_URL;
 use bytes::Bytes;
-use futures_util::FutureExt;
 use hmac::{Hmac, KeyInit, Mac};
 use http::{HeaderMap, HeaderName};
 use http_body::{Body, Frame};

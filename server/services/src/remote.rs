@@ -13,7 +13,6 @@ use std::time::Duration;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::Clock;
 use basalt_iam::identity::RemoteTarget;
-use basalt_net::mailbox::Mailbox;
 use basalt_s3::protocol::signature::sigv4::{
     ALGORITHM, Scope, SignedPartsV4, SigningKey, UNSIGNED_PAYLOAD,
 };
@@ -284,12 +283,12 @@ impl Remote<'_> {
                 flow.as_ref().map_or(body.len() as u64, StreamingBody::left).into(),
             );
         }
-        let patience = match flow {
+        let timeout = match flow {
             Some(_) => BODY_TIMEOUT,
             None if writes || answer_bytes_max > ANSWER_BYTES_MAX => LONG_TIMEOUT,
             None => TIMEOUT,
         };
-        Ok(OutboundRequest { method, to, headers, body, flow, answer_bytes_max, patience })
+        Ok(OutboundRequest { method, to, headers, body, flow, answer_bytes_max, timeout })
     }
 }
 

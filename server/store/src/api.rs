@@ -552,7 +552,7 @@ pub trait Body {
 
     /// A callback that makes drives keep the remaining bytes for a while, if needed. For readers
     /// that pause.
-    fn keeper(&self) -> Option<Box<dyn Fn()>> {
+    fn keep_alive(&self) -> Option<Box<dyn Fn()>> {
         None
     }
 }

@@ -19,7 +19,6 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{
     Ballot, DriveId, DriveIndex, Epoch, Incarnation, Key, Keyspace, SetIndex,
 };
-use basalt_net::mailbox::Mailbox;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::api::StorageClass;

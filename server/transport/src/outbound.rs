@@ -162,7 +162,7 @@ impl StreamingBody {
         self.0.fault.get().map(String::as_str)
     }
 
-    pub fn poll_piece(&self, task: &mut Context<'_>) -> Poll<Option<io::Result<Bytes>>> {
+    pub(crate) fn poll_piece(&self, task: &mut Context<'_>) -> Poll<Option<io::Result<Bytes>>> {
         let piece = std::task::ready!(self.0.pieces.borrow_mut().poll_next_unpin(task));
         Poll::Ready(piece.map(|piece| {
             piece

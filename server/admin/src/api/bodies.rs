@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use basalt_engine::seam::{Spawn, SpawnBlocking};
-use basalt_net::mailbox::Mailbox;
 use basalt_s3::error::S3Error;
 use basalt_s3::limits::timeouts::ConnectionWatchdog;
 use basalt_s3::protocol::body::{BodyExpectations, ChecksumScope, RequestBody};

@@ -24,22 +24,22 @@ impl AdminApi {
         let mut info: Value = serde_json::from_str(&info?).expect("it was written here");
         let region = self.auth.region().unwrap_or_default();
         let targets = |subsystem| webhooks.keys().filter(move |name| name.starts_with(subsystem));
-        let told = |subsystem, called: fn(&str) -> &str| -> Vec<Value> {
+        let statuses = |subsystem, called: fn(&str) -> &str| -> Vec<Value> {
             let one = |name: &String| json!({ called(name): status(webhooks[name]) });
             targets(subsystem).map(one).collect()
         };
         let mut services = json!({
             "kms": {},
             "ldap": ldap,
-            "logger": document_response("logger_webhook", |name| name),
-            "audit": document_response("audit_webhook", |name| name),
+            "logger": statuses("logger_webhook", |name| name),
+            "audit": statuses("audit_webhook", |name| name),
         });
         if self.identities.master_key().is_some() {
             services["kmsStatus"] = json!([{ "status": "online", "endpoint": "127.0.0.1" }]);
         }
         if self.events.targets.is_active() {
             services["notifications"] =
-                json!([{ "webhook": document_response(catalog::SUBSYSTEM, events::id) }]);
+                json!([{ "webhook": statuses(catalog::SUBSYSTEM, events::id) }]);
             info["sqsARN"] =
                 targets(catalog::SUBSYSTEM).map(|name| events::arn(&region, name)).collect();
         }

@@ -55,7 +55,7 @@ impl Call {
 
 /// A kind of bucket configuration document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Document {
+pub(crate) enum Document {
     /// First: what else is set may depend on it.
     Versioning,
     ObjectLock,
@@ -90,18 +90,18 @@ const FILES: [(&str, Document); 13] = [
 ];
 
 impl Document {
-    pub fn of_file(name: &str) -> Option<Self> {
+    pub(crate) fn of_file(name: &str) -> Option<Self> {
         FILES.iter().find(|(file, _)| *file == name).map(|(_, document)| *document)
     }
 
-    pub fn file(self) -> &'static str {
+    pub(crate) fn file(self) -> &'static str {
         FILES.iter().find(|(_, document)| *document == self).expect("each has its file").0
     }
 }
 
 /// The result of an import, by bucket.
 #[derive(Debug, Default, Serialize)]
-pub struct BucketImportReport {
+pub(crate) struct BucketImportReport {
     buckets: BTreeMap<String, BucketImportStatus>,
 }
 
@@ -132,7 +132,7 @@ struct Item {
 
 impl BucketImportReport {
     /// Records a failure of the bucket itself.
-    pub fn fails(&mut self, bucket: &str, why: &str) {
+    pub(crate) fn fails(&mut self, bucket: &str, why: &str) {
         let told = self.buckets.entry(bucket.to_owned()).or_default();
         if !told.error.is_empty() {
             told.error.push_str("; ");
@@ -141,7 +141,7 @@ impl BucketImportReport {
     }
 
     /// Records the result for one document; `why` is the error, if any.
-    pub fn note(&mut self, bucket: &str, document: Document, why: Option<&str>) {
+    pub(crate) fn note(&mut self, bucket: &str, document: Document, why: Option<&str>) {
         let told = self.buckets.entry(bucket.to_owned()).or_default();
         let item = match document {
             Document::ObjectLock => &mut told.olock,

@@ -301,7 +301,7 @@ impl Context<'_> {
     }
 
     /// The caller's policies combined into one. Policies from the users file are not reported.
-    pub async fn own_policy(&self) -> Result<Json> {
+    pub(crate) async fn own_policy(&self) -> Result<Json> {
         let user = self.asking.user;
         if let Some(guest) = self.asking.guest {
             return list::of_federated_user(self, guest).await;

@@ -67,7 +67,7 @@ impl<'a> Call<'a> {
     }
 
     /// Whether the call changes settings. The response then reports that no restart is needed.
-    pub fn is_change(&self) -> bool {
+    pub(crate) fn is_change(&self) -> bool {
         matches!(self.verb, Verb::Add | Verb::Update | Verb::Remove)
     }
 

@@ -19,7 +19,7 @@ struct Document {
 const HARD: &str = "hard";
 
 /// Parses a quota in bytes; `None` means unlimited.
-pub fn parse(document: &[u8]) -> Result<Option<u64>, AdminError> {
+pub(crate) fn parse(document: &[u8]) -> Result<Option<u64>, AdminError> {
     let document: Document = serde_json::from_slice(document)
         .map_err(|error| AdminError::because(Reason::BodyUnreadable, error))?;
     let Document { quota, size, rate, requests, quotatype } = document;
@@ -34,7 +34,7 @@ pub fn parse(document: &[u8]) -> Result<Option<u64>, AdminError> {
     Ok(Some(bytes).filter(|bytes| *bytes > 0))
 }
 
-pub fn document(bytes_max: Option<u64>) -> Vec<u8> {
+pub(crate) fn document(bytes_max: Option<u64>) -> Vec<u8> {
     let bytes = bytes_max.unwrap_or_default();
     let quotatype = bytes_max.map_or("", |_| HARD).to_owned();
     let document = Document { quota: bytes, size: bytes, quotatype, ..Document::default() };

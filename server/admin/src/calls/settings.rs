@@ -81,7 +81,7 @@ impl Call {
     }
 
     /// Whether the response reports that no restart is needed.
-    pub fn applies_at_once(self) -> bool {
+    pub(crate) fn applies_at_once(self) -> bool {
         matches!(self, Self::Set | Self::Reset)
     }
 

@@ -37,7 +37,7 @@ impl StreamKind {
 
 /// A subscriber's filter on a stream.
 #[derive(Debug, PartialEq, Eq)]
-pub struct StreamView {
+pub(crate) struct StreamView {
     pub topic: Topic,
     /// So many lines of each node that are there already.
     last: usize,
@@ -46,7 +46,7 @@ pub struct StreamView {
 }
 
 impl StreamView {
-    pub fn parse(sight: StreamKind, parameters: &Parameters) -> Result<Self, AdminError> {
+    pub(crate) fn parse(sight: StreamKind, parameters: &Parameters) -> Result<Self, AdminError> {
         match sight {
             StreamKind::Requests => Self::of_requests(parameters),
             StreamKind::Log => Ok(Self::of_log(parameters)),
@@ -82,7 +82,7 @@ impl StreamView {
     }
 
     /// Formats the entries from before the subscription began.
-    pub fn begin(&self, told: &[StreamBatch]) -> String {
+    pub(crate) fn begin(&self, told: &[StreamBatch]) -> String {
         let last = |told: &StreamBatch| {
             let lines: Vec<&str> = self.lines(told).collect();
             lines[lines.len().saturating_sub(self.last)..].concat()
@@ -90,7 +90,7 @@ impl StreamView {
         told.iter().map(last).collect()
     }
 
-    pub fn go_on(&self, told: &[StreamBatch]) -> String {
+    pub(crate) fn go_on(&self, told: &[StreamBatch]) -> String {
         told.iter().flat_map(|told| self.lines(told)).collect()
     }
 

@@ -79,7 +79,7 @@ struct TierBackendDocument {
 }
 
 /// Parses a client's tier definition into its name and configuration.
-pub fn parse(document: &[u8]) -> Result<(String, Tier), AdminError> {
+pub(crate) fn parse(document: &[u8]) -> Result<(String, Tier), AdminError> {
     // What the parser says may quote the document.
     let told: TierDocument =
         serde_json::from_slice(document).map_err(|_| Reason::BodyUnreadable)?;
@@ -143,7 +143,7 @@ fn check_name(name: &str) -> Result<(), AdminError> {
 }
 
 /// Parses the new credentials of a tier.
-pub fn parse_credentials(document: &[u8]) -> Result<(String, Secret), AdminError> {
+pub(crate) fn parse_credentials(document: &[u8]) -> Result<(String, Secret), AdminError> {
     let told: Value = serde_json::from_slice(document).map_err(|_| Reason::BodyUnreadable)?;
     let text = |name: &str| told[name].as_str().unwrap_or_default().to_owned();
     credentials(text("access"), text("secret"))
@@ -157,7 +157,7 @@ fn credentials(access_key: String, secret: String) -> Result<(String, Secret), A
 }
 
 /// Describes a tier, without its secret key.
-pub fn describe_tier(name: &str, tier: &Tier) -> Value {
+pub(crate) fn describe_tier(name: &str, tier: &Tier) -> Value {
     let scheme = if tier.is_secure { "https" } else { "http" };
     let place = json!({
         "Endpoint": format!("{scheme}://{}", tier.endpoint),
@@ -172,7 +172,7 @@ pub fn describe_tier(name: &str, tier: &Tier) -> Value {
     json!({ "Version": "v1", "Type": tier.kind, "Name": name, member: place })
 }
 
-pub fn describe_tier_usage(name: &str, tier: &Tier, usage: TierUsage) -> Value {
+pub(crate) fn describe_tier_usage(name: &str, tier: &Tier, usage: TierUsage) -> Value {
     let stats = json!({ "totalSize": usage.bytes, "numVersions": usage.versions, "numObjects": usage.objects });
     json!({ "Name": name, "Type": tier.kind, "Stats": stats })
 }

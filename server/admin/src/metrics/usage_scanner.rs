@@ -78,7 +78,7 @@ struct ScanCounters {
 
 /// The passes since the process started.
 #[derive(Clone, Default, Debug)]
-pub struct Cycles {
+pub(crate) struct Cycles {
     /// How many came to their end.
     pub(crate) count: u64,
     /// When the last of those did, the oldest first.

@@ -1,4 +1,5 @@
 //! Tests of the admin API and monitoring over HTTP.
+#![cfg(test)]
 
 mod api;
 mod buckets;

@@ -8,7 +8,6 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Clock, Runtime};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
-use basalt_net::mailbox::Mailbox;
 use basalt_store::Store;
 use basalt_store::membership::map_key;
 use basalt_store::redundancy::{UNSETTLED_MAX, Unsettled};

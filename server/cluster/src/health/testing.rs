@@ -6,7 +6,6 @@ use basalt_engine::request::{DriveStatus, Member, Reply, Request, SetMap};
 use basalt_engine::seam::WallMs;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveId, DriveIndex, Epoch, Key, Keyspace, SetIndex};
-use basalt_net::mailbox::Mailbox;
 use basalt_store::{BytesSource, Condition, Put, StorageClass, Store};
 use bytes::Bytes;
 

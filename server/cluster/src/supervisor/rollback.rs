@@ -17,7 +17,6 @@ use basalt_engine::drive::Drive;
 use basalt_engine::request::{Member, Reply, Request};
 use basalt_engine::seam::{Moment, Runtime};
 use basalt_engine::subset::DriveSet;
-use basalt_net::mailbox::Mailbox;
 use basalt_net::quorum::Quorums;
 use basalt_store::watermark::{Comparison, Divergence, Watermark};
 use basalt_store::{Error, Store};

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::{DriveIndex, SetIndex};
-use basalt_net::mailbox::Mailbox;
 use basalt_store::Store;
 
 const INTERVAL: Duration = Duration::from_secs(1);

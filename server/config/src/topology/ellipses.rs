@@ -33,7 +33,7 @@ pub enum Malformed {
 }
 
 /// Whether an argument is meant as a pattern, well formed or not.
-pub fn is_pattern(argument: &str) -> bool {
+pub(crate) fn is_pattern(argument: &str) -> bool {
     argument.contains("...") || (argument.contains('{') && argument.contains('}'))
 }
 
@@ -60,7 +60,7 @@ impl Pattern {
     }
 
     /// How many values the leftmost range has: with URLs, the nodes.
-    pub fn leftmost_length(&self) -> usize {
+    pub(crate) fn leftmost_length(&self) -> usize {
         self.ranges[0].values.len()
     }
 

@@ -7,7 +7,7 @@ use super::node_address::{NodeAddress, Scheme};
 use crate::error::CommandError;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Endpoint {
+pub(crate) enum Endpoint {
     /// An absolute path. `..` is left in it; what it leads to is compared when it is opened.
     Directory(PathBuf),
     /// An absolute path, without `..`, on a node.
@@ -16,7 +16,7 @@ pub enum Endpoint {
 
 impl Endpoint {
     /// `working_directory` is what relative paths begin at, `default_port` that of a URL without one.
-    pub fn parse(
+    pub(crate) fn parse(
         text: &str,
         working_directory: &Path,
         default_port: u16,
@@ -32,12 +32,6 @@ impl Endpoint {
                 ),
             )),
             None => directory(text, working_directory),
-        }
-    }
-
-    pub fn path(&self) -> &Path {
-        match self {
-            Self::Directory(path) | Self::Url(_, path) => path,
         }
     }
 }

@@ -8,7 +8,7 @@ const ODD_SET_DRIVES_MIN: usize = 8;
 
 /// What the size depends on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Shape {
+pub(crate) struct Shape {
     pub drives: usize,
     /// Values of the leftmost range of the pool's argument, if it has one. This is what sets have
     /// to be symmetric to: on several nodes it is the range over the nodes.
@@ -17,7 +17,7 @@ pub struct Shape {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum SetSizeError {
+pub(crate) enum SetSizeError {
     #[error("{drives} drives cannot be divided into sets of equal size, from 2 to 16 drives each")]
     Indivisible { drives: usize },
     #[error("no set size divides {drives} drives and spreads evenly over a range of {leftmost}")]
@@ -27,7 +27,7 @@ pub enum SetSizeError {
 }
 
 /// The drives of each set.
-pub fn set_size(shape: Shape, wanted: Option<usize>) -> Result<usize, SetSizeError> {
+pub(crate) fn set_size(shape: Shape, wanted: Option<usize>) -> Result<usize, SetSizeError> {
     let Shape { drives, leftmost, nodes } = shape;
     let possible: Vec<usize> =
         (2..=SET_DRIVES_MAX).filter(|size| drives.is_multiple_of(*size)).collect();
@@ -64,14 +64,14 @@ fn is_symmetric(size: usize, leftmost: usize) -> bool {
 }
 
 /// The next smaller and the next larger number of drives that sets can be made of.
-pub fn divisible_near(drives: usize) -> (Option<usize>, usize) {
+pub(crate) fn divisible_near(drives: usize) -> (Option<usize>, usize) {
     let divisible = |n: &usize| (2..=SET_DRIVES_MAX).any(|size| n.is_multiple_of(size));
     let below = (2..drives).rev().find(divisible);
     let above = (drives + 1..).find(divisible).expect("every even number is divisible");
     (below, above)
 }
 
-pub fn join(numbers: &[usize]) -> String {
+pub(crate) fn join(numbers: &[usize]) -> String {
     let numbers: Vec<String> = numbers.iter().map(usize::to_string).collect();
     numbers.join(", ")
 }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use basalt_engine::seam::{Clock, Random, Spawn};
 use basalt_iam::identity::{TemporaryCredentials, User};
 use basalt_iam::policy::{Action, Scope};
-use basalt_net::mailbox::Mailbox;
 use basalt_notify::trace::Signer;
 use basalt_s3::auth::AuthHead;
 use basalt_s3::error::{Code, S3Error};
@@ -157,7 +156,7 @@ impl ConsoleRequest {
         let asking = administrator.asking_by(&verdict);
         let may = |action: &Action| action.scope() == Scope::Administration && asking.may(*action);
         Ok(AdminPermissions {
-            name: asking.federated_user.map_or(asking.user, name_of).to_owned(),
+            name: asking.guest.map_or(asking.user, name_of).to_owned(),
             owns_secret: claimant.is_some() && asking.user == asking.access_key,
             actions: Action::ALL.iter().copied().filter(may).collect(),
         })

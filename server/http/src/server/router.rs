@@ -281,7 +281,7 @@ impl Server {
 
     /// Whether the request is for the admin API. In a virtual-host request the path is always an
     /// object key.
-    pub fn is_administration(&self, uri: &Uri, headers: &HeaderMap) -> bool {
+    pub(crate) fn is_administration(&self, uri: &Uri, headers: &HeaderMap) -> bool {
         paths::operation(uri.path()).is_some()
             && self.inner.endpoint.domains.bucket(headers).is_none()
     }

@@ -1,4 +1,5 @@
 //! Tests of limits, STS and the console over HTTP.
+#![cfg(test)]
 
 mod federated;
 mod limits;

@@ -5,7 +5,6 @@ use std::time::Duration;
 use basalt_fixture::world::{World, world};
 use basalt_http::console::sign_out::{RETRY_AFTER, SESSIONS_MAX};
 use basalt_s3::testing::{ACCESS, CAROL, SECRET, TestRequest};
-use sha2::Digest;
 
 /// A browser, or whoever has copied both halves of its session.
 struct Browser {

@@ -51,7 +51,7 @@ impl Identities {
     }
 
     /// Resolves a federated user; `None` if its provider no longer exists.
-    pub async fn federated_owner(&self, guest: &FederatedUser) -> Result<Option<Owner>> {
+    pub(crate) async fn federated_owner(&self, guest: &FederatedUser) -> Result<Option<Owner>> {
         let Some(names) = self.federated_policy_names(guest).await? else { return Ok(None) };
         let rights = Rights::Of(self.policies_named(names).await?);
         let (name, guest) = (guest.name.clone(), Some(Rc::new(guest.clone())));

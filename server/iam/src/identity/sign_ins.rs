@@ -104,7 +104,7 @@ impl Identities {
     }
 
     /// The current state of the user of a sign-in; `None` if the sign-in has ended.
-    pub async fn signed_in_user(
+    pub(crate) async fn signed_in_user(
         &self,
         guest: &FederatedUser,
         visit: &str,

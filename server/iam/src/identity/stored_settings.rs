@@ -62,7 +62,7 @@ pub fn load_stored_settings(store: &Store) -> LocalBoxFuture<'_, Result<Stored>>
 }
 
 /// Re-encrypts the secrets that use an older key and returns their number.
-pub async fn reencrypt_settings(store: &Store, keys: &Keys) -> Result<usize> {
+pub(crate) async fn reencrypt_settings(store: &Store, keys: &Keys) -> Result<usize> {
     let mut count = reencrypt_current(store, keys).await?;
     for (name, value) in store.values().list(HISTORY).await? {
         let Ok(past) = serde_json::from_slice::<HistoryEntry>(&value) else { continue };

@@ -141,7 +141,7 @@ impl Key {
     }
 
     /// Whether `text` is the key's exact spelling.
-    pub fn is_written(&self, text: &str) -> bool {
+    pub(crate) fn is_written(&self, text: &str) -> bool {
         matches!(self, Self::Named(name) if name.text() == text)
     }
 
@@ -208,7 +208,7 @@ impl ConditionValues {
     }
 
     /// The value of the policy variable for this key; `None` for a multi-valued key.
-    pub fn text_of(&self, key: &Key) -> Option<String> {
+    pub(crate) fn text_of(&self, key: &Key) -> Option<String> {
         Some(match self.get(key)? {
             ConditionValue::Text(text) => text.clone(),
             ConditionValue::Texts(_) => return None,

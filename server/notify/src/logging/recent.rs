@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn lines_are_told_as_clients_read_them() {
         let deployment = DeploymentId(7);
-        let told = |after| {
+        let to_json = |after| {
             let told = since(after, deployment, "n1:9000");
             let lines = told.lines.lines().map(|line| serde_json::from_str(line).expect("JSON"));
             (told.until, lines.collect::<Vec<Value>>())

@@ -39,7 +39,7 @@ pub(super) struct DeliveryQueue {
 
 struct DeliveryState {
     runtime: RuntimeHandle,
-    transport: OutboundClient,
+    client: OutboundClient,
     part: CoreShare,
     target: RefCell<Target>,
     /// Where files are, if there are any.
@@ -79,14 +79,14 @@ impl Drop for DeliveryQueue {
 impl DeliveryQueue {
     pub(super) fn new(
         runtime: &RuntimeHandle,
-        transport: &OutboundClient,
+        client: &OutboundClient,
         part: &CoreShare,
         target: &Target,
     ) -> Self {
         let folder = |directory: &PathBuf| queue_dir::folder(directory, part, &target.name);
         let way = Rc::new(DeliveryState {
             runtime: runtime.clone(),
-            transport: Rc::clone(transport),
+            client: Rc::clone(client),
             part: part.clone(),
             folder: target.directory.as_ref().map(folder),
             target: RefCell::new(target.clone()),
@@ -279,7 +279,7 @@ impl DeliveryState {
         let is_done = loop {
             let outbound_request = outbound_request(&self.target.borrow(), documents);
             self.count(|sent| sent.sending += 1);
-            let answered = (self.transport)(outbound_request).await;
+            let answered = (self.client)(outbound_request).await;
             self.count(|sent| sent.sending -= 1);
             let (trouble, asked_pause) = match answered {
                 Ok(answer) if answer.status.is_success() => {

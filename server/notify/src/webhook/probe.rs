@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use basalt_engine::seam::{Clock, Runtime, SpawnBlocking};
+use basalt_engine::seam::{Runtime, SpawnBlocking};
 use basalt_transport::outbound::Transport;
 use futures_util::future::{Either, select};
 use http::Uri;

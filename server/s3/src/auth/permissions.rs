@@ -3,7 +3,6 @@
 
 use basalt_iam::policy::{Action, Resource};
 use http::HeaderMap;
-use md5::Digest;
 
 use crate::error::{Code, S3Error};
 use crate::protocol::configuration::Configuration;

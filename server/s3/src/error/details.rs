@@ -8,7 +8,7 @@ use super::{Code, S3Error};
 impl S3Error {
     /// Creates an error with one of S3's several messages for the code. `reason` is the specific
     /// cause.
-    pub fn with_reason(
+    pub(crate) fn with_reason(
         code: Code,
         text: impl Into<Cow<'static, str>>,
         reason: impl Into<String>,

@@ -7,7 +7,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment, Spawn};
-use basalt_net::mailbox::Mailbox;
 use basalt_store::SYSTEM_SET;
 use bytes::Bytes;
 use futures_channel::oneshot;

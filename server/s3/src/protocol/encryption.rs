@@ -6,7 +6,6 @@ use basalt_wire::xml::Writer;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::{HeaderMap, HeaderName};
-use md5::Digest;
 
 use super::response::{self, S3Response};
 use crate::error::{Code, S3Error};

@@ -14,7 +14,6 @@ use basalt_s3::testing::{TestRequest, bytes};
 use basalt_store::wrapping::WrappingKeys;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use md5::Digest;
 
 use crate::conformance::unknown_length;
 

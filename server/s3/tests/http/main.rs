@@ -1,4 +1,5 @@
 //! Tests of the S3 API over HTTP.
+#![cfg(test)]
 
 mod attributes;
 mod auth;

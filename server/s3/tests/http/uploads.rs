@@ -7,7 +7,6 @@ use basalt_engine::drive::READ_GRACE_PERIOD;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
 use basalt_fixture::world::{Response, World, crc32, etag, payloads, refused, world};
-use basalt_net::mailbox::Mailbox;
 use basalt_s3::testing::bytes;
 use basalt_store::repair::settle::SettleOutcome;
 use basalt_store::{Body, ObjectInfo, Span, UploadSweepCounts};

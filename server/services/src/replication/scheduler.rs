@@ -17,7 +17,6 @@ use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::units::Incarnation;
 use basalt_iam::identity::{Identities, RemoteTarget};
-use basalt_net::mailbox::Mailbox;
 use basalt_s3::bucket::replication::config::ReplicationConfig;
 use basalt_s3::bucket::replication::stats::UnsavedStatistics;
 use basalt_s3::stats::ReplicationCounts;

@@ -1,4 +1,5 @@
 //! Tests of tiering and replication over HTTP.
+#![cfg(test)]
 
 mod replication;
 mod sites;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::Buckets;
-use crate::api::{Body, Condition};
+use crate::api::Condition;
 use crate::error::Result;
 use crate::placement::SYSTEM_SET;
 use crate::register::range::Range;

@@ -9,7 +9,6 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{DriveIndex, Incarnation, SetIndex};
 use basalt_engine::usage::Usage;
-use basalt_net::mailbox::Mailbox;
 use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::Buckets;

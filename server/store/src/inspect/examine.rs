@@ -10,7 +10,6 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex};
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
 use super::Inspector;

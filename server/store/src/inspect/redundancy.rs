@@ -9,7 +9,6 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::future::join_all;
 

@@ -17,7 +17,6 @@ use basalt_engine::seam::{Clock, Random};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveId, DriveIndex, Incarnation, Key, PayloadId, SetIndex, Slot};
 use basalt_engine::{Error as DriveError, Result as DriveResult};
-use basalt_net::mailbox::Mailbox;
 
 use super::{SetMembership, map_key};
 use crate::api::StorageClass;

@@ -8,7 +8,6 @@ use basalt_engine::request::SmallShard;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Key, OperationId};
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
 use super::routed::RoutedKey;

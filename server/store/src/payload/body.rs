@@ -244,7 +244,7 @@ impl PayloadIo {
 }
 
 impl Body for ObjectBody {
-    fn keeper(&self) -> Option<Box<dyn Fn()>> {
+    fn keep_alive(&self) -> Option<Box<dyn Fn()>> {
         let (payload_io, payloads) = (self.payload_io.clone(), self.payloads());
         let keep = move || {
             let (runtime, payload_io, payloads) =

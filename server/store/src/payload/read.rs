@@ -14,7 +14,6 @@ use basalt_engine::seam::Clock;
 use basalt_engine::subset::{DriveSet, ShardSet};
 use basalt_engine::units::{DriveIndex, Key, SetIndex};
 use basalt_net::lag::Lag;
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
 use super::PayloadIo;

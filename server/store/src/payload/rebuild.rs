@@ -11,7 +11,6 @@ use basalt_engine::request::{Reply, Request, SmallShard};
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::{DriveSet, ShardSet};
 use basalt_engine::units::{BLOCK_BYTES, BlockCount, DriveIndex, Key, SetIndex};
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
 use super::PayloadIo;

@@ -12,7 +12,6 @@ use std::collections::BTreeSet;
 use basalt_engine::record::{Kind, PayloadForm, Record};
 use basalt_engine::request::{ListAfter, Reply, Request};
 use basalt_engine::units::{Key, Keyspace, PayloadId, SetIndex};
-use basalt_net::mailbox::Mailbox;
 use futures_util::stream::{self, StreamExt};
 
 use super::scan::PurgeableKey;

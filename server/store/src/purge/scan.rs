@@ -9,7 +9,6 @@ use basalt_engine::generation::is_turning;
 use basalt_engine::request::{Reply, Request, ScanEntry};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex, Slot};
-use basalt_net::mailbox::Mailbox;
 use futures_util::stream::{self, StreamExt};
 
 use super::{IN_FLIGHT, Purger};

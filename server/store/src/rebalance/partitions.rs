@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use basalt_engine::request::{DriveStatus, Reply, Request};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, SetIndex};
-use basalt_net::mailbox::Mailbox;
 use futures_util::future::join_all;
 
 use super::Rebalancer;

@@ -13,7 +13,6 @@ use basalt_engine::record::{Etag, Fields, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::SmallShard;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{DriveIndex, Key, OperationId, SetIndex, VersionId};
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 

@@ -8,7 +8,6 @@ use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Epoch, Key, SetIndex, Slot};
 use basalt_net::lookup::{FoundHead, Lookup};
-use basalt_net::mailbox::Mailbox;
 use basalt_net::proposer::{ProposalContext, ProposalError};
 use basalt_net::reader::{Head, QuorumRead};
 use bytes::Bytes;

@@ -14,7 +14,6 @@ use std::rc::Rc;
 use basalt_engine::record::{Kind, Lineage, PayloadForm, Record};
 use basalt_engine::seam::Random;
 use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex, Slot};
-use basalt_net::mailbox::Mailbox;
 use basalt_net::reader::Head;
 use basalt_net::update::WriteIntent;
 use bytes::Bytes;

@@ -13,7 +13,6 @@ use basalt_engine::record::{Layout, PayloadForm};
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Key, PayloadId, SetIndex};
-use basalt_net::mailbox::Mailbox;
 use basalt_net::reader::Head;
 
 use super::Registers;

@@ -13,7 +13,6 @@ use basalt_engine::record::{Kind, Record};
 use basalt_engine::request::{Orphan, Reply, Request};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, PayloadId, SetIndex};
-use basalt_net::mailbox::Mailbox;
 use futures_util::stream::{self, StreamExt};
 
 use super::Registers;

@@ -14,7 +14,6 @@ use std::time::Duration;
 use ahash::AHashMap;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
-use basalt_net::mailbox::Mailbox;
 use basalt_net::proposer::ProposalContext;
 
 use super::Registers;

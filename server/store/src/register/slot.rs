@@ -6,7 +6,6 @@ use basalt_engine::generation::is_bridge;
 use basalt_engine::record::Record;
 use basalt_engine::request::Certificate;
 use basalt_engine::units::{Key, OperationId, SetIndex, Slot};
-use basalt_net::mailbox::Mailbox;
 use basalt_net::proposer::{Proposal, ProposalError};
 
 use super::Registers;

@@ -14,7 +14,6 @@ use std::collections::BTreeSet;
 use basalt_engine::seam::Random;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, OperationId, SetIndex};
 use basalt_net::lookup::FoundHead;
-use basalt_net::mailbox::Mailbox;
 use basalt_net::reader::Head;
 use futures_util::future::join_all;
 

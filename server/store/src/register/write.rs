@@ -12,7 +12,6 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex, Slot};
 use basalt_net::exchange::Exchange;
 use basalt_net::lookup::FoundHead;
-use basalt_net::mailbox::Mailbox;
 use basalt_net::proposer::{ProposalError, Value};
 use basalt_net::reader::Head;
 use basalt_net::update::{Outcome, RereadOutcome, Update, WriteIntent};

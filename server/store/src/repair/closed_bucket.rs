@@ -8,7 +8,6 @@
 use basalt_engine::request::{Certificate, Digest, Reply, Request};
 use basalt_engine::seam::Random;
 use basalt_engine::units::{Ballot, DriveIndex, Key, SetIndex};
-use basalt_net::mailbox::Mailbox;
 
 use super::Repair;
 use crate::error::Result;

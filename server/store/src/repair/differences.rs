@@ -14,7 +14,6 @@ use std::time::Duration;
 use basalt_engine::request::{Digest, RangeHash, Reply, Request, ScanEntry};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
-use basalt_net::mailbox::Mailbox;
 use futures_util::stream::{self, StreamExt};
 
 use super::Repair;

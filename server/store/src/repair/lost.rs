@@ -34,7 +34,6 @@ use basalt_engine::units::{DriveIndex, Epoch, Key, OperationId, SetIndex, Slot};
 use basalt_net::loss::{
     self, LossVerdict, NewestRecord, ShardCensus, SuspectedLoss, found_record, lost_record,
 };
-use basalt_net::mailbox::Mailbox;
 use basalt_net::reader::{Head, QuorumRead};
 
 use super::Repair;

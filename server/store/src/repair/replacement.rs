@@ -14,7 +14,6 @@ use basalt_engine::request::{Certificate, Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
-use basalt_net::mailbox::Mailbox;
 use basalt_net::proposer::copy_for;
 use futures_util::stream::{self, StreamExt};
 

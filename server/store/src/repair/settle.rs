@@ -12,7 +12,6 @@ use basalt_engine::record::{Kind, Layout, Record};
 use basalt_engine::request::{Certificate, Digest, Orphan, Refusal, Reply, Request, SmallShard};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex, Slot};
-use basalt_net::mailbox::Mailbox;
 use basalt_net::proposer::copy_for;
 use basalt_net::quorum::shards_to_acknowledge_degraded;
 

@@ -7,7 +7,6 @@ use basalt_engine::request::{Certificate, Reply, Request};
 use basalt_engine::seam::Spawn;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex};
-use basalt_net::mailbox::Mailbox;
 
 use super::ErasureSets;
 use crate::error::{Error, Result};

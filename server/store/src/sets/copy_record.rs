@@ -10,7 +10,7 @@ use basalt_engine::record::PayloadForm;
 use basalt_engine::request::{Certificate, Refusal, Reply, Request};
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::{DriveIndex, Key, SetIndex};
-use basalt_net::mailbox::{Mailbox, Replies};
+use basalt_net::mailbox::Replies;
 use basalt_net::reader::Head;
 
 use super::ErasureSets;

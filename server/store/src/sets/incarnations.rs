@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, SetIndex};
-use basalt_net::mailbox::Mailbox;
 
 use super::ErasureSets;
 use crate::error::{Error, Result};

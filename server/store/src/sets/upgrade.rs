@@ -11,7 +11,6 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
-use basalt_net::mailbox::Mailbox;
 
 use super::ErasureSets;
 use super::query::STEP_DEADLINE;

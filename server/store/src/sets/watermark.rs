@@ -19,7 +19,6 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{
     DriveIndex, Epoch, Incarnation, Key, Keyspace, OperationId, SetIndex, Slot, VersionId,
 };
-use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::future::join_all;
 

@@ -18,7 +18,6 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, OperationId, PayloadId, SetIndex};
-use basalt_net::mailbox::Mailbox;
 
 use super::Stager;
 use crate::error::Error;

@@ -9,7 +9,6 @@ use basalt_engine::record::Layout;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Key, OperationId, PayloadId, SetIndex};
-use basalt_net::mailbox::Mailbox;
 use basalt_net::quorum;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;

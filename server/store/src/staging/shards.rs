@@ -20,7 +20,6 @@ use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, OperationId, PayloadId, SetIndex};
 use basalt_engine::{Error as DriveError, checksum};
-use basalt_net::mailbox::Mailbox;
 use basalt_net::quorum;
 use bytes::Bytes;
 

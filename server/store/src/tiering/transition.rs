@@ -4,7 +4,6 @@
 
 use basalt_engine::record::{Fields, Layout, PayloadForm};
 use basalt_engine::units::{Key, Keyspace};
-use basalt_net::mailbox::Mailbox;
 use bytes::{Bytes, BytesMut};
 use md5::{Digest, Md5};
 

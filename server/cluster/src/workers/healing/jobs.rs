@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use basalt_engine::seam::Spawn;
 use basalt_engine::units::{Key, SetIndex};
-use basalt_net::mailbox::Mailbox;
 use basalt_store::repair::settle::{LARGE_IN_FLIGHT_MAX, SettleOutcome};
 use basalt_store::{Error, Result, Store};
 use futures_channel::oneshot;

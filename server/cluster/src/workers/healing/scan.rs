@@ -7,7 +7,6 @@ use basalt_engine::record::{PayloadForm, Record};
 use basalt_engine::request::{Reply, Request, ScanEntry};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
-use basalt_net::mailbox::Mailbox;
 use basalt_store::repair::settle::LARGE_BYTES;
 use basalt_store::{StorageClass, Store};
 use futures_util::stream::{self, StreamExt};

@@ -10,7 +10,6 @@ use basalt_engine::seam::Spawn;
 use basalt_engine::units::{BlockCount, DriveIndex, SetIndex};
 use basalt_fixture::requests::{begin, complete, put_part};
 use basalt_fixture::world::{World, payloads, refused};
-use basalt_net::mailbox::Mailbox;
 use basalt_s3::testing::NOW_MS;
 use basalt_store::testing::TestStore;
 

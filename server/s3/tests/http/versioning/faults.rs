@@ -5,7 +5,6 @@ use std::time::Duration;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
 use basalt_fixture::world::{World, etag, refused};
-use basalt_net::mailbox::Mailbox;
 use basalt_s3::testing::bytes;
 
 use super::{ENABLED, LENGTHS, SUSPENDED, all, delete, get, put, set, versioned};

@@ -7,7 +7,6 @@ use basalt_engine::request::{ListAfter, ListPage, ListRequest, PageFingerprint, 
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Keyspace};
-use basalt_net::mailbox::Mailbox;
 
 use super::{Range, ShowForwarded};
 use crate::error::{Error, Result};

@@ -1,6 +1,5 @@
 //! Exports all identities in the format that MinIO imports.
 
-use basalt_engine::seam::SpawnBlocking;
 use basalt_iam::identity::{AccessKey, DirectoryEntry, Group, User};
 use basalt_iam::providers::{FederatedUser, Source};
 use basalt_wire::date::iso;

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 
-use basalt_engine::seam::SpawnBlocking;
 use basalt_iam::identity::{AccessKey, DirectoryEntry, Group, User};
 use basalt_iam::policy::Json;
 use basalt_iam::providers::FederatedUser;
