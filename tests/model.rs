@@ -1,10 +1,11 @@
 //! The slot protocol, explored exhaustively: every state that a few clients and drives can reach, by any
 //! order and loss of messages, with restarts and a replaced drive, is visited and judged.
 //!
-//! Drives are the product's acceptors (`engine::acceptor::KeyState`), clients its machines (`net::lookup`,
-//! `net::update` and what they are made of); the model adds what is around them. Reading order: `rules`
-//! says what a configuration is, `drive` and `client` are the two sides, `delivery` and `steps` say what
-//! can happen next and why nothing else matters, `world` what a state is and what must hold in it.
+//! The drives are the production acceptors (`basalt_engine::acceptor::KeyState`), and the clients
+//! run the production state machines (`basalt_net::lookup`, `basalt_net::update` and their parts).
+//! The model adds their environment. Reading order: `rules` defines a configuration, `drive` and
+//! `client` are the two sides, `delivery` and `steps` define the transitions and why they suffice,
+//! and `world` defines a state and its invariants.
 //!
 //! `BASALT_MODEL=long` explores the configurations of the long form as well. What is covered stands in
 //! `docs/internals/protocol.md`, how to read the output in `docs/internals/testing.md`.

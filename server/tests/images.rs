@@ -21,8 +21,8 @@ use process::{Running, basalt, free_ports, text};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-/// The format in which this release leaves a drive. A release that has another one brings the drives of former
-/// ones over while it serves: then this number changes, and with it what docs/format.md says.
+/// The format in which this release leaves a drive. A release with a new format converts older
+/// drives while it serves: then this number changes, and so does docs/internals/format.md.
 const FORMAT: u16 = 3;
 /// That of a drive with several data files.
 const SEVERAL_FILES_FORMAT: u16 = 4;

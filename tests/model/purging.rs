@@ -1,9 +1,10 @@
 //! One key over many generations, by random walks: writers, deleters, readers and teachers, and one who purges without a
 //! pause. A purge takes four maps and a dozen slots, which no exploration gets to the end of.
 //!
-//! Drives are the product's acceptors, clients its machines, and the rules those of `engine::generation`; what the shell
-//! and the purge do with them is told here once more, in short. Messages are lost, or late by many turns; drives lose
-//! certificates. The epoch of a map is its generation.
+//! The walks use the production acceptors and state machines, and the rules of
+//! `basalt_engine::generation`. This module has a short model of how the store and the purge use
+//! them. Messages are lost or delayed by many generations, and drives lose certificates. A map's
+//! epoch is its generation.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

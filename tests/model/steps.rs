@@ -26,8 +26,8 @@
 //! - Who has written sends its certificates at once. They may be as late as those that are sent only
 //!   after more answers were waited for, or be lost.
 //!
-//! `plain` has the steps without any of this, and a test compares what can be told of both. Of the order of
-//! the two writers' ballots one case stands for both: they do the same.
+//! `single_events` has the steps without these reductions, and a test compares the observable
+//! results of both. The two writers are symmetric, so one order of their ballots covers both.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -1,6 +1,6 @@
-//! Random walks through configurations that no exploration gets to the end of: two writers, a reader, a
-//! replaced drive, restarts and damage together, on two to six drives. A walk goes by the single events of
-//! `plain`, from the start until nothing is left to happen.
+//! Random walks through configurations too large to explore: two writers, a reader, a replaced
+//! drive, restarts and corruption together, on two to six drives. A walk takes the steps of
+//! `single_events` until none is left.
 //!
 //! A seed is one whole walk: it draws the configuration, the order of the proposers' numbers, how eager
 //! each kind of event is, and then the events. Half of the walks take all events for equally likely. In

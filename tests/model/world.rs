@@ -1,5 +1,5 @@
-//! One state of the model: drives, clients, what is under way, and what the model itself remembers (which
-//! values were decided, which faults are still in store). Everything is named by its number in the atlas.
+//! One state of the model: drives, clients, messages in flight, and the model's bookkeeping
+//! (decided values and remaining faults). Each part is represented by its number in the interner.
 //!
 //! Two states are one if they differ only in which drive is which. Everything that a state says of one
 //! drive stands in that drive's signature, and nothing in it names another drive; so the sorted

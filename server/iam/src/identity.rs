@@ -1,8 +1,8 @@
 //! The IAM store: users, groups, policies and access keys, and the permissions of federated users.
 //!
-//! Each is a value of the deployment (`object/value.rs`), changed by whoever read it last. Secrets are sealed at
-//! rest ([`keyring`]). Every core remembers whom it looked up, for as long as nothing changes: [`cache`] says how a
-//! change binds everywhere before it is acknowledged.
+//! Each is stored as a system value (`server/store/src/value.rs`) and updated by compare-and-swap.
+//! Secrets are encrypted at rest ([`keyring`]). Every core caches its lookups until something
+//! changes: [`cache`] says how a change takes effect everywhere before it is acknowledged.
 
 mod cache;
 mod federated;

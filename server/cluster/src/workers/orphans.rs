@@ -1,6 +1,6 @@
 //! Frees orphaned shards that unfinished operations left on a set's local drives. An orphan is
 //! freed once it is older than any operation needs between finalising its shards and referencing
-//! them in a record. A slower writer is fenced (`basalt_store::Renewal`).
+//! them in a record. A slower writer is fenced (`MapRenewal`).
 //!
 //! Only one window of orphans is in memory. The window advances when its initial entries have
 //! reached that age.

@@ -1,6 +1,7 @@
 //! Cluster bootstrap: nodes agree on a start before any of them serves (docs/internals/cluster.md).
-//! `basalt_cluster::format` makes the decision and [`founding`] validates the coordinator's commands. This
-//! module exchanges the messages and logs what the node is waiting for.
+//! `basalt_cluster::format` makes the decision and its `initialize` module validates the
+//! coordinator's commands. This module exchanges the messages and logs what the node is waiting
+//! for.
 //!
 //! Meanwhile the node answers peers and returns 503 to clients.
 

@@ -41,7 +41,8 @@ pub(crate) fn check_extension(extension: &RecordExtension, versioning: Versionin
     if needs_an_id && versioning != Versioning::Enabled { Err(NEEDS_AN_ID) } else { Ok(()) }
 }
 
-/// Fails while the version is protected. `may_govern` bypasses retention in governance mode.
+/// Fails while the version is protected. `may_bypass_governance` bypasses retention in governance
+/// mode.
 pub(crate) fn check_removal(
     protection: ObjectLockState,
     may_bypass_governance: bool,
@@ -96,8 +97,8 @@ impl Objects {
         Ok(self.object(bucket, key, name, false).await?.record.extension())
     }
 
-    /// Changes a version's retention or legal hold. With `may_govern`, a governance-mode retention
-    /// can be shortened.
+    /// Changes a version's retention or legal hold. With `may_bypass_governance`, a governance-mode
+    /// retention can be shortened.
     pub async fn protect(
         &self,
         bucket: &str,
