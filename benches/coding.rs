@@ -1,6 +1,6 @@
-//! What coding and checksums cost on one core, without a drive or a socket:
-//! `cargo bench -p basalt-benches --bench coding`. Medians of several rounds, in GB/s of object data;
-//! the rounds of all measurements alternate, so that a busy machine slows all of them alike.
+//! The cost of erasure coding and checksums on one core, without a drive or a socket:
+//! `cargo bench -p basalt-benches --bench coding`. Medians of several rounds, in GB/s of object
+//! data; the rounds of all measurements alternate, so that a busy machine slows all of them alike.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints what it measured")]
 #![expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]

@@ -1,8 +1,7 @@
-//! The server's allocator, with a count of what is asked of it. For measurements only: no binary that
-//! serves has it.
+//! The server's allocator, with allocation counters. Only benchmarks use it.
 //!
-//! `unsafe` stands here for one reason: an allocator is an unsafe trait. Every call goes on to mimalloc
-//! as it came.
+//! `unsafe` is needed only because the allocator trait is unsafe. Every call is forwarded unchanged
+//! to mimalloc.
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;

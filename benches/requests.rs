@@ -1,9 +1,9 @@
-//! What a request takes that does not scale by itself, on 2 to 64 cores, however many processors there are:
-//! allocations, messages between cores, wake-ups. The whole server runs in this process, on sixteen directories of the
-//! volume; its client is not counted. `cargo bench -p basalt-benches --bench requests`.
+//! Per-request costs that limit scaling: allocations, messages between cores and wake-ups, on 2 to
+//! 64 cores regardless of the number of CPUs. The whole server runs in this process on sixteen
+//! directories; the client is not counted. `cargo bench -p basalt-benches --bench requests`.
 //!
-//! Sixteen connections, as in `cargo xtask bench`, or one for each core: what requests that run side by side share (writes of
-//! journals, turns of the cores) is shared as it is there.
+//! The load uses sixteen connections, as in `cargo xtask bench`, or one per core, so that
+//! concurrent requests share journal writes and event loop turns as they do there.
 
 #![allow(clippy::disallowed_methods, reason = "the client of a measurement is no work of a core")]
 

@@ -1,5 +1,5 @@
-//! What the threads of this process have taken, as the kernel tells. Those that came and went between two looks, as
-//! the clients of a measurement do, are not counted.
+//! Resource usage of this process's threads, as reported by the kernel. Threads that start and exit
+//! between two samples, such as a benchmark's clients, are not counted.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,6 +1,6 @@
-//! The simulation has to find what it was built to find: each canary is a mistake that a first version
-//! makes, put into a run as data (other quorums, or a wire that lies), and has to be noticed within
-//! ten thousand seeds.
+//! Checks that the simulation detects bugs. Each canary is a typical implementation mistake,
+//! injected as data (wrong quorums or falsified messages), and must be detected within ten thousand
+//! seeds.
 
 #![expect(clippy::print_stdout, reason = "what was found is the result of these tests")]
 

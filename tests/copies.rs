@@ -1,5 +1,5 @@
-//! A record whose payload travels with it is never decided where no drive keeps a copy, and one in its
-//! slot does not follow it into the next.
+//! Checks that a record whose payload is sent with it is never decided unless a drive holds a copy,
+//! and that a copy in one slot does not carry over into the next.
 
 use basalt_engine::record::{Etag, Fields, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::{Refusal, Reply, Request, SetMap, SmallShard};

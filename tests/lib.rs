@@ -1,3 +1,3 @@
-//! Whole-system tests live in the test targets beside this file; what they share is here.
+//! Shared code for the whole-system tests in this folder.
 
 pub mod world;

@@ -1,5 +1,5 @@
-//! The slot protocol, explored exhaustively: every state that a few clients and drives can reach, by any
-//! order and loss of messages, with restarts and a replaced drive, is visited and judged.
+//! Model checking of the slot protocol. Visits and checks every state that a few clients and drives
+//! can reach under message reordering and loss, restarts and a drive replacement.
 //!
 //! The drives are the production acceptors (`basalt_engine::acceptor::KeyState`), and the clients
 //! run the production state machines (`basalt_net::lookup`, `basalt_net::update` and their parts).
@@ -7,8 +7,8 @@
 //! `client` are the two sides, `delivery` and `steps` define the transitions and why they suffice,
 //! and `world` defines a state and its invariants.
 //!
-//! `BASALT_MODEL=long` explores the configurations of the long form as well. What is covered stands in
-//! `docs/internals/protocol.md`, how to read the output in `docs/internals/testing.md`.
+//! `BASALT_MODEL=long` adds the larger configurations. `docs/internals/protocol.md` describes the
+//! coverage, and `docs/internals/testing.md` the output.
 
 #![expect(clippy::print_stdout, reason = "what was explored is the result of these tests")]
 

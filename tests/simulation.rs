@@ -1,8 +1,8 @@
 //! The simulation of a node over its drives, and of clusters: thousands of seeds, each a whole run. Seeds
 //! that have failed once are in `seeds.txt` and are run again each time.
 //!
-//! `BASALT_SEED=n` runs one seed, `BASALT_SEEDS=n` another number of them, `BASALT_FIRST=n` begins
-//! there; with `BASALT_GO_ON=1` a failing seed does not end the run.
+//! `BASALT_SEED=n` runs one seed, `BASALT_SEEDS=n` sets the number of seeds, `BASALT_FIRST=n` sets
+//! the first seed; with `BASALT_GO_ON=1` a failing seed does not end the run.
 
 use std::cell::RefCell;
 use std::time::{Duration, Instant};

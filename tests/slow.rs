@@ -1,6 +1,6 @@
-//! What a slow, a hung or a missing drive does to the requests of everybody: latencies of a simulated
-//! cluster next to those of the same cluster when all is well. Time is virtual, so nothing else has a part in
-//! them, and a run is the same each time.
+//! The effect of a slow, hung or missing drive on request latency, compared with the same simulated
+//! cluster when healthy. Time is virtual, so results are deterministic and independent of the
+//! machine.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

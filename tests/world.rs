@@ -1,14 +1,15 @@
-//! Nodes over simulated drives, the links between them, their clients and what goes wrong: one seed is one
-//! whole run, in one thread and virtual time. It runs the code that serves: the object layer, hosts,
-//! upkeep, membership, drives, and what decides the start of nodes.
+//! The simulated cluster: nodes, drives, links, clients and faults. A seed determines one run, on
+//! one thread and in virtual time. The run uses production code for the object layer, drive
+//! supervisors, background workers, membership, drives and startup decisions.
 //!
-//! A run: found the deployment; clients work while the nemesis strikes; everything is put right; the
-//! nodes have to come to rest within a bound; everything is read, with all drives and with as many of
-//! them harmed as each set has parity, and with nodes gone. Then the clients' histories are checked. Every answer of a drive
-//! is judged when it is given, and all drives are looked at from time to time.
+//! A run formats the deployment and runs clients while the nemesis injects faults. It then clears
+//! all faults, and the nodes must converge within a time limit. All data is read with all drives,
+//! with as many damaged drives as each set has parity, and with nodes offline. Finally the clients'
+//! histories are checked. Every drive reply is checked as it is sent, and all drives are inspected
+//! periodically.
 //!
-//! [`bit_rot`] is another story: nobody reads, and what goes bad has to be found nevertheless. [`degraded`] has
-//! those that are judged while clients work.
+//! [`bit_rot`] checks that corruption is found without client reads. [`degraded`] has the scenarios
+//! that are checked under load.
 
 pub mod bit_rot;
 pub mod clients;

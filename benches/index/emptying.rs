@@ -1,4 +1,4 @@
-//! Deleting all objects of a drive and purging their keys, and what the drive has before and after that.
+//! Deletes and purges all objects of a drive, and measures the drive's usage before and after.
 
 use std::cell::RefCell;
 use std::time::{Duration, Instant};

@@ -1,8 +1,9 @@
-//! How one drive does with ever more keys, and fjall with the same: `bench-index DIRECTORY MIB KEYS...`.
+//! How one drive scales with the number of keys, compared with fjall:
+//! `bench-index DIRECTORY MIB KEYS...`.
 //!
-//! Each of the two runs in a process of its own with `MIB` MiB for its index. It takes small objects up to each number
-//! of keys, is opened anew, and is asked for keys that are there, for others that are not, and for all of them. At the
-//! end the drive deletes and purges everything.
+//! Each runs in its own process with `MIB` MiB for its index. For each key count, the benchmark
+//! writes small objects, reopens the store, looks up existing and missing keys, and lists all keys.
+//! At the end the drive deletes and purges everything.
 #![expect(clippy::print_stdout, reason = "a tool")]
 #![expect(clippy::disallowed_methods, reason = "it measures real time")]
 

@@ -1,4 +1,4 @@
-//! What a piece of work has cost this process, as the kernel counts it.
+//! This process's resource usage during a piece of work, as reported by the kernel.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Small objects as a data lake has them: long names, written into many folders at once.
+//! Small objects typical of a data lake: long names, written into many folders at once.
 
 use basalt_engine::record::{Etag, Fields, Kind, Layout, PayloadForm, Record, RecordExtension};
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, PayloadId, VersionId};

@@ -1,4 +1,4 @@
-//! The mistakes that a first version makes, each in a configuration in which the model has to notice it.
+//! Typical implementation mistakes, each with a configuration in which the model must detect it.
 
 use basalt_net::quorum::Quorums;
 

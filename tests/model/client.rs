@@ -1,7 +1,7 @@
-//! One client: the product's machines one after the other, as `basalt_store` runs them.
+//! One client: runs the production state machines in sequence, as `basalt_store` does.
 //!
-//! A client whose process ends simply never acts again, and every state allows for that, so the end of a
-//! proposer needs no step of its own. What it has sent stays under way.
+//! A proposer crash needs no step of its own: a crashed client never acts again, which every state
+//! allows. Its messages stay in flight.
 
 use std::hash::{Hash, Hasher};
 

@@ -1,6 +1,6 @@
-//! What a client does that finds a record without enough shards, as `server/store/src/repair/lost.rs` does it:
-//! all drives are asked, a map is decided anew, all drives are asked again; then the record is decided, if
-//! it was not yet, and after it one that says "lost".
+//! Models `server/store/src/repair/lost.rs`. A client that finds a record with too few shards
+//! queries all drives, renews the map and queries all drives again. It then decides the record, if
+//! still undecided, followed by a "lost" record.
 
 use basalt_engine::record::Kind;
 use basalt_engine::request::{Certificate, Request};

@@ -1,12 +1,12 @@
-//! What can happen at one drive before and while one request is handled there.
+//! The possible events at one drive before and while it handles a request.
 //!
-//! An [`Outcome`] is: some of what else is under way to the drive is handled first, in some order, then
-//! the request itself. An order is left out where something that is handled first might as well be
-//! handled after the request, with the same answers and the same state of the drive: then it is put off,
-//! and the steps of the model that follow have it where it does make a difference.
+//! In an [`Outcome`], the drive handles some of its other in-flight requests in some order, then
+//! the request itself. An order is omitted if an earlier request could equally be handled
+//! afterwards, with the same replies and drive state. That request is deferred, and later steps
+//! cover the cases where it matters.
 //!
-//! A request may arrive twice. After most that were handled nothing is left that a second one could do
-//! (`Drive::is_spent`); where something is, it stays under way.
+//! A request may arrive twice. A duplicate of a handled request usually has no effect
+//! (`Drive::is_spent`); if it could have one, the request stays in flight.
 
 use std::rc::Rc;
 

@@ -1,9 +1,9 @@
-//! One drive: the product's acceptor, and around it as much of a drive as the protocol sees. That is the
-//! map it has installed, which shards it holds, what a restart takes from it, and whether it was wiped.
+//! One drive: the production acceptor and the drive state visible to the protocol. That state is
+//! the installed map, the stored shards, the data a restart loses, and whether the drive was wiped.
 //!
-//! A restart takes certificates that no later step made durable, and nothing else: everything that was
-//! answered was durable before. `votes` is no state of a drive but the memory of the model: what was
-//! once accepted here, by this drive or by one that stood here before, counts in what was decided.
+//! A restart loses only certificates that no later step made durable, because a drive persists its
+//! state before it replies. `votes` is the model's bookkeeping, not drive state: every acceptance
+//! by this drive or a predecessor in its position counts towards a decision.
 
 use basalt_engine::Error;
 use basalt_engine::acceptor::KeyState;

@@ -1,8 +1,8 @@
-//! What clients do between their machines, as `basalt_store` does it:
-//! look, write, spread the certificate, get over a change of the map; and bring a replacement into its
-//! set. Judges what machines come to.
+//! The client logic between state machines, modelled on `basalt_store`: look up, write, distribute
+//! the certificate, handle a map change, and add a replacement drive to its set. Also checks the
+//! state machines' results.
 //!
-//! A mistake that is made on purpose and is one of a client's stands here, beside what is right.
+//! Deliberate client bugs are implemented here, next to the correct behaviour.
 
 use basalt_engine::request::{Certificate, Request};
 use basalt_engine::subset::{DriveSet, Member as _};

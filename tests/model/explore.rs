@@ -1,9 +1,9 @@
-//! Exploring every state of a configuration, depth first. A state that was met before, up to the names of
-//! drives, is not explored again. It is known by a 64-bit hash: with ten million states, the chance that
-//! two share one is about three in a million.
+//! Explores every state of a configuration, depth first. A state that was already visited, up to a
+//! permutation of drives, is not explored again. It is identified by a 64-bit hash: with ten
+//! million states, the chance that two share one is about three in a million.
 //!
-//! A violation ends the exploration and comes with the steps that lead to it. A bound that is reached
-//! fails the exploration: nothing is cut off in silence.
+//! A violation ends the exploration and is reported with its trace. Reaching a bound is a failure,
+//! so the search is never silently truncated.
 
 use std::time::{Duration, Instant};
 

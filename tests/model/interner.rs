@@ -1,8 +1,8 @@
-//! Everything that was met in one exploration, by number: states of drives and of clients, requests,
-//! answers, what is still under way; and what follows from what, worked out once. There are thousands of
-//! these where there are millions of states, so a state is a row of numbers, and a step is a few look-ups.
+//! Interns the drive states, client states, requests, replies and in-flight messages of one
+//! exploration, and caches their transitions. Millions of states share thousands of these parts, so
+//! a state is a row of numbers and a step is a few lookups.
 //!
-//! Things with one 64-bit hash are one thing, as states are.
+//! As with states, values with the same 64-bit hash are treated as equal.
 
 use std::cell::RefCell;
 use std::hash::Hash;

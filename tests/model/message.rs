@@ -1,5 +1,5 @@
-//! What is under way between clients and drives: the product's own requests and replies, how they are
-//! compared, and how a trace shows them.
+//! Messages between clients and drives: the production requests and replies, their comparison, and
+//! their format in a trace.
 
 use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher};
 

@@ -1,5 +1,6 @@
-//! One key over many generations, by random walks: writers, deleters, readers and teachers, and one who purges without a
-//! pause. A purge takes four maps and a dozen slots, which no exploration gets to the end of.
+//! One key over many generations, by random walks: writers, deleters, readers and teachers, and a
+//! continuous purge. A purge takes four maps and a dozen slots, which is too deep for exhaustive
+//! exploration.
 //!
 //! The walks use the production acceptors and state machines, and the rules of
 //! `basalt_engine::generation`. This module has a short model of how the store and the purge use

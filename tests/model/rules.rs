@@ -1,5 +1,4 @@
-//! What a configuration of the model consists of: the drives, who does what, which faults there are, and
-//! which mistakes are made on purpose.
+//! A model configuration: drives, client roles, faults and deliberate bugs.
 
 use basalt_engine::record::{Etag, Fields, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::{Member, SetMap, SmallShard};

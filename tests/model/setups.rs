@@ -1,4 +1,4 @@
-//! The configurations: which are explored in every run, and which in the long form only.
+//! The configurations for the default run and for the long run.
 
 use basalt_engine::record::{Kind, Record};
 use basalt_engine::units::OperationId;

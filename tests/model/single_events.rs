@@ -1,7 +1,7 @@
-//! What can happen next, one event at a time: a request arrives at a drive, a client takes one answer or
-//! waits no longer, a drive fails. Nothing is put together and nothing left out, so there are many more
-//! states than `steps` has. Small configurations are explored both ways, and must tell the same; the
-//! walks of `walk` go along these events where no exploration gets to the end.
+//! Transitions of one event each: a request arrives at a drive, a client receives a reply or times
+//! out, or a drive fails. No reduction is applied, so there are many more states than with `steps`.
+//! Small configurations are explored both ways and must give the same results. `walk` uses these
+//! events for configurations too large to explore.
 
 use std::rc::Rc;
 

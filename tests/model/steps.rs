@@ -1,30 +1,28 @@
-//! The steps from one state to the next. Each is one client's: it takes the answers of some drives, in
-//! some order, perhaps gives up on the others, and acts, which ends with it sending something or with
-//! its end.
+//! The reduced state transitions. In each step, one client receives the replies of some drives in
+//! some order, may time out on the others, and then either sends messages or finishes.
 //!
-//! Why these are all runs that matter:
-//! - Taking an answer without acting on it changes nothing outside of the client, so it may as well
-//!   happen just before the client acts. Hence answers are taken in one go, in every order.
-//! - Handling a request changes one drive, and matters to nobody before somebody acts on an answer of
-//!   that drive. So it may as well happen just before, together with whatever else the drive handled
-//!   earlier (`delivery`). What is never acted on is never handled; loss needs no step of its own, nor
-//!   does the end of a proposer.
-//! - One who acts on acceptances without being sent answers is the model itself: a value is decided
-//!   whether or not anybody has heard of it. [`Steps::decide_silently`] has these happen, and judges them.
-//!   They are kept only as long as a read may begin, which then has to find the value: to all others it
-//!   makes no difference, and the acceptances may as well be handled later.
-//! - A pause before the next ballot is no step: its requests may stay under way for as long.
-//! - A client that comes to its end and sends nothing any more leaves the others what they would have if
-//!   it had stopped before: its requests stay under way, and their answers are heard by nobody. What it
-//!   came to is judged; the state that follows is one that is explored already, as far as anybody can
-//!   tell who still acts.
-//! - Nobody can tell when a read began, but from its first answer: it had begun before that, and what was
-//!   decided by then it has to find. The later it begins the more that is, so every read begins with the
-//!   run, and its floor is what was decided when the first drive answered.
-//! - Who reads asks R drives first, and the others when these are late; being late is nobody's choice. So
-//!   it asks all of them at once: it goes by the first R answers all the same, whichever they are.
-//! - Who has written sends its certificates at once. They may be as late as those that are sent only
-//!   after more answers were waited for, or be lost.
+//! These steps cover all relevant runs, for the following reasons:
+//! - Receiving a reply has no effect outside the client, so it can be deferred until just before
+//!   the client acts. Replies are therefore received in one batch, in every order.
+//! - Handling a request changes one drive, and is unobservable until a client acts on a reply from
+//!   that drive. It can be deferred until then, together with the drive's earlier requests
+//!   (`delivery`). A request that no client acts on is never handled, so message loss and proposer
+//!   crashes need no steps of their own.
+//! - The model itself observes acceptances without replies, because a value is decided whether or
+//!   not a client learns of it. [`Steps::decide_silently`] generates and checks these decisions.
+//!   They are kept only while a read may still begin, which must then find the value. For all other
+//!   clients the acceptances can be handled later.
+//! - Backoff before the next ballot needs no step: its requests can stay in flight equally long.
+//! - To other clients, a client that finishes without sending looks like one that crashed earlier:
+//!   its requests stay in flight and their replies are dropped. Its result is checked. For the
+//!   remaining clients, the next state is equivalent to one already explored.
+//! - A read's start is observable only through its first reply. A read must find every value
+//!   decided before it began, so the latest start is the strictest. Every read therefore begins
+//!   with the run, and its floor is the value decided when the first drive replied.
+//! - A reader queries R drives first, and the others if those are late, which can always happen.
+//!   The model therefore queries all drives at once, and uses whichever R replies come first.
+//! - A writer sends its certificates at once. They can be lost, or arrive as late as certificates
+//!   sent after waiting for more replies.
 //!
 //! `single_events` has the steps without these reductions, and a test compares the observable
 //! results of both. The two writers are symmetric, so one order of their ballots covers both.

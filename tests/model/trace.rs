@@ -1,5 +1,4 @@
-//! What a step was, in words. Only the steps of a run that led to a violation are told; otherwise nothing
-//! is kept.
+//! Text descriptions of steps. They are recorded only for a run that led to a violation.
 
 use std::fmt::Write;
 use std::rc::Rc;

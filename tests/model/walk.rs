@@ -2,12 +2,12 @@
 //! drive, restarts and corruption together, on two to six drives. A walk takes the steps of
 //! `single_events` until none is left.
 //!
-//! A seed is one whole walk: it draws the configuration, the order of the proposers' numbers, how eager
-//! each kind of event is, and then the events. Half of the walks take all events for equally likely. In
-//! the others some drives and clients are slow, and some kinds of event rare, which leads to where
-//! requests are late, ballots are fought over, and a drive is replaced in the middle of it.
+//! A seed determines one walk: the configuration, the order of proposer numbers, the weight of each
+//! kind of event, and the events. In half of the walks all events are equally likely. In the
+//! others, some drives and clients are slow and some events rare, which produces late requests,
+//! contended ballots and drive replacements during both.
 //!
-//! Walks find no proof; `explore` does, for the configurations that it visits.
+//! Walks prove nothing; `explore` gives a proof for the configurations that it visits.
 
 use super::delivery::Event;
 use super::explore::{Violation, initial};

@@ -1,9 +1,9 @@
 //! One state of the model: drives, clients, messages in flight, and the model's bookkeeping
 //! (decided values and remaining faults). Each part is represented by its number in the interner.
 //!
-//! Two states are one if they differ only in which drive is which. Everything that a state says of one
-//! drive stands in that drive's signature, and nothing in it names another drive; so the sorted
-//! signatures, with what concerns no drive, are the canonical form.
+//! Two states are equal if they differ only by a permutation of drives. A drive's signature holds
+//! all state about that drive and refers to no other drive. The canonical form is therefore the
+//! sorted signatures plus the drive-independent state.
 
 use basalt_engine::record::Layout;
 use basalt_engine::request::Request;

@@ -1,6 +1,6 @@
-//! Drives that are busy, slow or full, and a core that is. Who does not answer is not always dead: a core that is
-//! late, and drives that are busy together, cost no drive. One that hangs while the others answer is fenced alone,
-//! and comes back with what it had in memory. Where drives are full, nothing goes round in circles.
+//! Scenarios of busy, slow or full drives, and of a busy core. A late core, or drives that are all
+//! busy, must not take a drive offline. If one drive hangs while the others reply, only that drive
+//! is fenced, and it returns with its in-memory state. Full drives must not cause a livelock.
 
 use std::rc::Rc;
 use std::time::Duration;

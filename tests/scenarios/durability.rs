@@ -1,5 +1,5 @@
-//! Scenarios of one fault each, after which everything that was acknowledged is there: what passes leaves nothing
-//! behind.
+//! Single-fault scenarios: every acknowledged write survives, and a transient fault has no lasting
+//! effect.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,4 +1,5 @@
-//! Scenarios of a write whose record is on its way while the purge turns the generation many times.
+//! Scenarios of a write whose record is in flight while the purge advances the generation many
+//! times.
 
 use std::time::Duration;
 

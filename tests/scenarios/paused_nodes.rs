@@ -1,5 +1,5 @@
-//! Scenarios of a node that is away for a moment, in a cluster that cannot write without it. Each runs over the model of
-//! the links, and over the product's own.
+//! Scenarios of a briefly offline node in a cluster that needs it for write quorum. Each runs over
+//! both the modelled links and the production peer connections.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Scenarios of the purge: what was deleted leaves nothing, never comes back, and nobody who writes meanwhile notices.
+//! Scenarios of the purge: deleted keys leave nothing behind and never reappear, and concurrent
+//! writers are unaffected.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! Scenarios of drives whose data file lost its end.
+//! Scenarios of drives with a truncated data file.
 
 use std::time::Duration;
 

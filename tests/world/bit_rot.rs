@@ -1,6 +1,6 @@
-//! Drives that go bad while nobody reads: bits of payload rot, and one drive wakes up as it was some time
-//! ago, without what it has learned since and without knowing. Every other drive is content. In the end
-//! every shard has to be sound and every record settled again, without one read by a client (I13, I17, I18).
+//! Silent corruption without client reads: payload bits flip, and one drive is rolled back to an
+//! earlier state without noticing. No other drive sees a problem. In the end every shard must be
+//! intact and every record settled again (I13, I17, I18).
 
 use std::rc::Rc;
 use std::time::Duration;

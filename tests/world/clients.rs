@@ -1,4 +1,4 @@
-//! Clients: what they ask of the object layer, and what they write down of the answers.
+//! Simulated clients: they call the object layer and record the results.
 //!
 //! A client outlives the node: when the process dies under a request, its outcome is unknown.
 

@@ -1,5 +1,5 @@
-//! What has to hold once everything is put right: the nodes come to rest within a bound, nothing is live that should
-//! not be, and every bucket takes writes.
+//! Checks after all faults are cleared: the nodes converge within a time limit, no unexpected data
+//! is live, and every bucket accepts writes.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

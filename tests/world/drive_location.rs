@@ -1,8 +1,8 @@
-//! The places where drives are put: what stands in each of them outlives the node's process.
+//! Simulated drive locations. Their contents outlive the node's process.
 //!
-//! A place holds nothing, foreign files, or a disk; it can be unplugged and plugged in again. The
-//! drive's own disk is exchanged by taking the old one away for good and leaving a blank place. A disk that is
-//! not mounted leaves a blank place as well, and is there again later, whatever was put there meanwhile.
+//! A location is empty or holds foreign files or a disk, and can be unplugged and reconnected.
+//! Replacing a disk removes it permanently and leaves the location empty. An unmounted disk also
+//! leaves it empty, but returns later regardless of what was written there meanwhile.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! What clients did to one register and what they saw, and whether one order explains it all.
+//! The history of client operations on one register, and its linearizability check.
 //!
 //! A register is a key (its value an ETag, or absent) or a bucket (there, or not). Operations whose
 //! outcome is unknown may take effect at any time after they began, once, or never. Reads that saw a

@@ -1,5 +1,5 @@
-//! Looking at the drives themselves, from time to time, over whatever happened to them meanwhile; and
-//! whether every drive holds everything, once all is quiet.
+//! Inspects the drives directly: periodically during faults, and after convergence to check that
+//! every drive is complete.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

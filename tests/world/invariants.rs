@@ -1,11 +1,10 @@
-//! The protocol as it is seen from outside, judged at every answer of a drive: at most one record is
-//! decided per slot and per operation (I1, I2), a slot only after the one before (I3), no drive takes
-//! back what it said (I4), no ballot mixes epochs (I10), nothing is acknowledged that is not
-//! decided (I5), and nothing that was acknowledged is decided to be lost (I7), and nobody brings back
-//! what was purged (I12).
+//! Protocol invariants, checked at every drive reply: at most one record is decided per slot and
+//! per operation (I1, I2), slots are decided in order (I3), no drive retracts a reply (I4), no
+//! ballot mixes epochs (I10), only decided records are acknowledged (I5), no acknowledged record is
+//! declared lost (I7), and purged records never reappear (I12).
 //!
-//! What drives accepted is counted here, whether or not anybody in the node hears of it. An answer is
-//! held against what the drive had said before the request came, since answers may pass one another.
+//! Acceptances are counted whether or not the node learns of them. Replies can be reordered, so
+//! each is compared with the replies that the drive sent before the request arrived.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,6 @@
-//! Nodes that start before the file systems of some drives are mounted: what stands there is an empty directory,
-//! and later the old drive with all that it had. Nothing else is ever lost in these runs, so nothing of what
-//! was acknowledged may be, however many drives are late, and however long.
+//! Nodes start before some drives are mounted: they find an empty directory, and later the intact
+//! drive. These runs destroy no data, so every acknowledged write must survive, however many drives
+//! are late and for however long.
 
 use std::time::Duration;
 

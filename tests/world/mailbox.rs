@@ -1,9 +1,9 @@
-//! The way between the cores of a simulated node and the drives, its own and those of other nodes: delays,
-//! changed order, lost requests and lost replies. What goes to another node goes over a link
+//! Message delivery between a simulated node's cores and local or remote drives, with delays,
+//! reordering, and lost requests and replies. Messages to another node cross a link
 //! ([`super::network`]).
 //!
-//! A lost reply ends as nothing: whoever waits learns only that no more will come. It is never
-//! turned into "unavailable", because a drive that says so has done nothing.
+//! When a reply is lost, the caller learns only that none will come. The loss is never reported as
+//! "unavailable", because that reply means that the drive did nothing.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -1,13 +1,14 @@
-//! What goes wrong, and when: drawn from the seed, within what a set is built to survive.
+//! Fault injection. Faults and their times are drawn from the seed, within an erasure set's fault
+//! tolerance.
 //!
-//! Nodes die, one or all, are paused, are cut off and come back, as often as it likes: they only have what
-//! their drives hold.
+//! One or all nodes can be killed, paused, partitioned and restarted any number of times, since all
+//! their durable state is on their drives.
 //!
-//! Crashes, power cuts, pauses and drives that come back with everything they had may hit any drive
-//! at any time. What destroys a drive's contents may come at any time too, but hits one drive of a set:
-//! that is what the acknowledgement of a PUT promises to survive. A write that is not acknowledged yet
-//! may be lost with it; see [`super::invariants`]. Once everything is settled, as many drives of a set as it
-//! has parity are harmed at once ([`harm_settled`]).
+//! Crashes, power cuts, pauses and temporary outages may hit any drive at any time. A fault that
+//! destroys a drive's contents may come at any time too, but hits one drive of a set: that is what
+//! the acknowledgement of a PUT promises to survive. A write that is not acknowledged yet may be
+//! lost with it; see [`super::invariants`]. Once everything is settled, as many drives of a set as
+//! it has parity are damaged at once ([`harm_settled`]).
 
 mod disks;
 

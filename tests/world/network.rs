@@ -1,12 +1,12 @@
-//! The links between simulated nodes, as docs/internals/cluster.md tells them: what was not sent is told at once,
-//! what was sent and not answered ends without an answer.
+//! The links between simulated nodes, as described in docs/internals/cluster.md. An unsent request
+//! fails at once; a sent but unanswered request ends without a reply.
 //!
-//! Each node has a link to every other, over which it asks and is answered. When its other end has not been
-//! heard for a second, it is suspect: nobody waits for what was asked, and nothing is sent, until it is
-//! heard again. After three seconds the link is cut, whether the process is paused, the machine is gone or one of
-//! the two ways is blocked; soon after a process has died; and at once where the nemesis says so. It is
-//! up again some time after both ends run and both ways are open. What is on its way when a link is cut
-//! may still arrive, however late, as long as the process lives to which it goes; answers do not.
+//! Each node has a link to every other node for its requests and their replies. After one second of
+//! silence the link is suspect: callers stop waiting and nothing is sent until the peer responds.
+//! The link is cut after three seconds of silence (a paused process, a lost machine or a blocked
+//! direction), soon after a process dies, or at once by the nemesis. It reconnects some time after
+//! both ends run and both directions are open. Requests in flight on a cut link can arrive
+//! arbitrarily late while the receiving process lives; replies are dropped.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
-//! One life of a simulated node: hosts, stores and what runs in the background, joined as the server
-//! joins them.
+//! One process lifetime of a simulated node: drive supervisors, stores and background workers,
+//! wired as in the server.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,6 +1,6 @@
-//! What is seen of the drives from outside: their answers, which [`super::invariants`] judges, and the payload
-//! rule (I7): whenever a write is answered with success, enough shards of
-//! each of its payloads are durable, as drives said and as was true when they said it.
+//! Observes drive replies and passes them to [`super::invariants`]. Also checks the payload rule
+//! (I7): when a write succeeds, drives have reported enough shards of each payload as durable, and
+//! those reports were true when sent.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,5 @@
-//! What a seed draws before a run begins: how many nodes, drives and clients, what they do, and what goes wrong.
+//! Run parameters drawn from the seed: the numbers of nodes, drives and clients, the workload and
+//! the faults.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The product's own connections between simulated nodes: each core keeps lanes to every other node, as the
-//! server has them, over simulated streams. Here is what stands at their two ends.
+//! Runs the production peer connections over simulated streams. As in the server, each core
+//! connects to every other node. This module provides the two endpoints.
 
 use std::io;
 use std::rc::Rc;

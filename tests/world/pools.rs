@@ -1,10 +1,10 @@
 //! A pool is added to a simulated deployment, while its nodes die. One seed is one whole run.
 //!
-//! A run: found a deployment; start all nodes with more sets and fell them in the midst of it; perhaps give
-//! one of the new drives' places a blank drive; start again, while nodes die, are paused and cut off. Then
-//! every drive has to be open and to know all sets, and those that were there have to be the same. At
-//! last, sets that were added are not formed anew when all of their drives are blank, and nodes that are
-//! told of fewer sets do not serve.
+//! A run formats a deployment, restarts all nodes with more sets and kills them during the
+//! expansion. It may swap one new drive for an empty one, then starts again while nodes are killed,
+//! paused and partitioned. Afterwards every drive must be open and know all sets, and the existing
+//! ones must be unchanged. Finally, added sets must not be reformatted when all their drives are
+//! empty, and nodes configured with fewer sets must not serve.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! A user who is let in and locked out again and again, in each way that there is, while nodes die and are paused. Whoever
-//! is let in, by its own access key or a further one, by a request that began after its right was taken away, and that was acknowledged, is a fault; so is one who is turned
-//! away after it was given.
+//! Repeatedly grants and revokes a user's access in every supported way, while nodes are killed and
+//! paused. A request that begins after an acknowledged revocation must be denied, whether it uses
+//! the user's access key or a service account. A request that begins after a grant must be allowed.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -1,6 +1,7 @@
-//! How a simulated node starts, as docs/internals/cluster.md tells it: it looks at its own drives, asks the other
-//! nodes what stands at their seats, and waits, forms the deployment, or goes on. What is
-//! decided is `basalt_cluster::format`'s, and what a node lets the founder do `basalt_cluster::format::initialize`'s.
+//! Startup of a simulated node, as described in docs/internals/cluster.md. The node examines its
+//! drives, asks its peers about theirs, and then waits, formats the deployment or proceeds.
+//! `basalt_cluster::format` makes the decision, and `basalt_cluster::format::initialize` validates
+//! the coordinator's commands.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

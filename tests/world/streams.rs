@@ -1,10 +1,10 @@
-//! Connections of bytes between simulated nodes, as TCP makes them: what is written arrives in order, in pieces
-//! of any length, late or never.
+//! Simulated TCP streams between nodes: bytes arrive in order, in pieces of any length, possibly
+//! late or never.
 //!
-//! A process that dies is told to the other end behind what it had sent, one whose machine loses its power is
-//! not: whoever sends to a connection that is not there any more is told once the machine runs again. A
-//! connection that breaks does so at any byte, and each end learns of it by itself, or never does. A process
-//! that is paused has its connections accepted, and does not answer.
+//! When a process dies, its peer sees the close after the data already sent. A power loss is
+//! silent: the sender gets an error only once the machine runs again. A connection can break at any
+//! byte, and each end detects that independently or never. A paused process accepts connections but
+//! does not reply.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

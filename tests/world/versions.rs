@@ -1,10 +1,9 @@
-//! What clients do to the versions of a bucket that keeps them, and what has to be true of it: a version
-//! whose write was acknowledged can be read by its id, with its bytes, and is listed, until it is removed;
-//! versions of a key are listed in the order in which they were written; a write goes by the versioning
-//! that the bucket has while it runs.
+//! Client operations on a versioned bucket, and their invariants. An acknowledged version is listed
+//! and readable by its id, with the right bytes, until it is deleted. A key's versions are listed
+//! in write order. A write follows the versioning state that the bucket has while the write runs.
 //!
-//! Each version is a register of its own, which its write sets and its removal clears. A write whose
-//! outcome is unknown has no id; where its version shows up all the same, it is told by its ETag.
+//! Each version is a register of its own, which its write sets and its removal clears. A write
+//! whose outcome is unknown has no id; if its version appears anyway, it is identified by its ETag.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! What clients send and expect: bodies drawn from a number, so that every byte of an answer can be checked.
+//! Object bodies generated from a number, so that every byte of a response can be checked.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Listings, and what they say of each key.
+//! Listings, recorded as an observation of each key.
 
 use basalt_engine::seam::{Clock, Moment};
 use basalt_store::{List, ListFrom, Listed};

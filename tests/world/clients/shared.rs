@@ -1,4 +1,4 @@
-//! What all clients of a run share: what they are to do, the nodes that serve, and what they write down.
+//! State shared by all clients of a run: the workload, the serving nodes and the recorded history.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Uploads in parts, as clients make them and forget them.
+//! Multipart uploads, including abandoned ones.
 
 use md5::Digest;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What goes wrong with what stands on a disk: it rots, cannot be read, or was never written where it should be.
+//! Disk faults: bit rot, read errors, and writes that never reached their location.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! A certificate authority made for one run, and the certificate it gives to the server under test.
-//! Its key is dropped once that is signed, so nobody can make another one.
+//! A CA created for one run, and the certificate it issues to the server under test. The CA key is
+//! dropped after signing, so no other certificate can be issued.
 
 use std::fs;
 use std::net::IpAddr;

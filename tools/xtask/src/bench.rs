@@ -1,9 +1,9 @@
-//! `cargo xtask bench`: what the server does a second, what CPU that costs it, and what the same
-//! volume does without it, in one run.
+//! `cargo xtask bench`: measures the server's throughput and CPU cost, and the volume's raw
+//! throughput, in one run.
 //!
-//! Each round runs every kind of work on every layout; odd rounds in the opposite order, so that
-//! drift of the machine favours none. Reported are medians over the rounds. CPU is the server's
-//! own, user and system, over all its threads; the client's is shown beside it.
+//! Each round runs every workload on every layout. Odd rounds reverse the order to cancel machine
+//! drift. Results are medians over the rounds. CPU is the server's user and system time over all
+//! threads; the client's is shown next to it.
 
 mod beside;
 mod cluster;
@@ -39,7 +39,7 @@ use work::{Target, Work};
     "record", "memory", "profile", "drives", "work", "beside", "rebuild", "identities", "healing",
 ]))]
 pub(crate) struct Options {
-    /// Fewer keys, shorter rounds: to see that it works, not for figures to keep
+    /// Use fewer keys and shorter rounds, as a smoke test
     #[arg(long)]
     short: bool,
     /// Append the figures to benches/history.ndjson; with --beside also write the tables of
@@ -49,20 +49,21 @@ pub(crate) struct Options {
     /// Only 4 directories (2+2) or only 16 (12+4)
     #[arg(long, value_name = "4|16")]
     drives: Option<Layout>,
-    /// Another server program of the same command line, or the address of a running server
+    /// Another server binary with a compatible command line, or the URL of a running server
     #[arg(long, value_name = "PROGRAM|URL")]
     server: Option<String>,
-    /// The process of a server given by address, for its CPU
+    /// Process id of a server given by URL, to measure its CPU time
     #[arg(long)]
     pid: Option<u32>,
     #[arg(long, env = "AWS_ACCESS_KEY_ID")]
     access_key: Option<String>,
     #[arg(long, env = "AWS_SECRET_ACCESS_KEY", hide_env_values = true)]
     secret_key: Option<String>,
-    /// [default: 3, with --beside alone: 5]
+    /// Number of rounds [default: 3, with --beside alone: 5]
     #[arg(long)]
     rounds: Option<u32>,
-    /// Connections, but for listing and the one stream; the history is of the default
+    /// Number of connections, except for listing and single-stream workloads; the history uses the
+    /// default
     #[arg(long, default_value_t = work::CONNECTIONS, conflicts_with = "record")]
     connections: usize,
     /// Length of each measurement [default: 8, short: 2, with --beside alone: 1.5]
@@ -72,53 +73,54 @@ pub(crate) struct Options {
     /// --healing: objects that the node misses [default: 10000, short: 2000]
     #[arg(long)]
     keys: Option<u64>,
-    /// Instead, requests, memory and a restart at each of these numbers of objects on four drives (with --nodes: on
-    /// four nodes), and what is left once all are deleted
+    /// Instead, measure requests, memory and a restart at each of these object counts on four
+    /// drives (with --nodes: on four nodes), and the remaining usage after deleting all objects
     #[arg(long, value_name = "N", value_delimiter = ',', group = "crowd")]
     objects: Vec<u64>,
-    /// Instead, what objects of several sizes take on four drives, and what once they are deleted
+    /// Instead, measure the space that objects of several sizes use on four drives, before and
+    /// after deletion
     #[arg(long, group = "crowd", conflicts_with = "nodes")]
     space: bool,
     /// With --objects and --space: the memory of each node
     #[arg(long, env = "BASALT_MEMORY", default_value = "1GiB")]
     budget: String,
-    /// With --objects and --space: how long deleted keys are given to go from the drives
+    /// With --objects and --space: how long to wait for deleted keys to be purged
     #[arg(long, default_value_t = 300)]
     purge_seconds: u64,
-    /// Only these kinds of work
+    /// Run only these workloads
     #[arg(long, value_enum, value_delimiter = ',')]
     work: Vec<Work>,
-    /// Where the drives' directories are made [default: a folder under target]
+    /// Parent directory of the drives [default: a folder under target]
     #[arg(long)]
     folder: Option<PathBuf>,
-    /// Instead, all kinds of work for so many minutes, and whether the server's memory grows
+    /// Instead, run all workloads for this many minutes and check for memory growth
     #[arg(long, value_name = "MINUTES", conflicts_with_all = ["record", "work", "profile"])]
     memory: Option<u64>,
-    /// Instead, four nodes with four drives each next to one with sixteen: whole, with a node dead, and
-    /// with a node that hardly runs
+    /// Instead, compare four nodes of four drives with one node of sixteen: healthy, with a dead
+    /// node, and with a slow node
     #[arg(long, group = "own_servers")]
     #[arg(conflicts_with_all = ["record", "memory", "profile", "drives"])]
     nodes: bool,
-    /// Another server program of the same command line, or several: all do the same work by turns on 16
-    /// directories, and are compared. With --nodes: one, on as many nodes and drives. With --rebuild:
-    /// another build of this server. With --identities: in place of this build
+    /// Other server binaries with a compatible command line, compared by turns on 16 directories.
+    /// With --nodes: one binary, on the same layout. With --rebuild: another build of this server.
+    /// With --identities: replaces this build
     #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["memory", "pid"])]
     beside: Vec<PathBuf>,
-    /// Instead, how fast a drive is filled that replaces a lost one
+    /// Instead, measure how fast a replacement drive heals
     #[arg(long, group = "own_servers")]
     #[arg(conflicts_with_all = ["record", "memory", "profile", "server"])]
     rebuild: bool,
-    /// Instead, how long four nodes take to heal what one has missed, idle and under load, and the clients'
-    /// p99 with and without healing
+    /// Instead, measure how long four nodes take to heal what one has missed, idle and under load,
+    /// and the clients' p99 with and without healing
     #[arg(long, group = "own_servers")]
     #[arg(conflicts_with_all = ["record", "memory", "profile", "drives", "work", "beside", "pid"])]
     healing: bool,
-    /// Instead, what requests and administration take with 100,000 users and their access keys
+    /// Instead, measure requests and admin calls with 100,000 users and their access keys
     #[arg(long, group = "own_servers")]
     #[arg(conflicts_with_all = ["record", "memory", "profile", "server", "drives"])]
     identities: bool,
-    /// Run `perf record` on the server during each kind of work and print where its time goes; with
-    /// --beside: on ours, in the last round
+    /// Profile the server with `perf record` during each workload; with --beside: only this server,
+    /// in the last round
     #[arg(long)]
     profile: bool,
 }

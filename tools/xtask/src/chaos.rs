@@ -1,8 +1,8 @@
-//! `cargo xtask chaos`: a server under load loses drives and is killed, a cluster loses nodes as well
-//! and is cut apart, and nothing that was acknowledged may be lost, nothing that is returned may be wrong.
+//! `cargo xtask chaos`: fails drives, kills nodes and partitions clusters under load. No
+//! acknowledged write may be lost, and no response may be wrong.
 //!
-//! The bytes of every version follow from its key and number, so a register of what was
-//! acknowledged, and of what may or may not have happened, is enough to judge every answer.
+//! A version's bytes are derived from its key and number, so a register of acknowledged writes and
+//! writes of unknown outcome is enough to check every response.
 
 mod chain;
 mod content;
@@ -42,11 +42,12 @@ pub(crate) struct Options {
     /// Clusters of several nodes in place of a single server
     #[arg(long)]
     nodes: bool,
-    /// 2+2 only and few cycles; of clusters fewer shapes and one fault of each kind; for every change
+    /// Short run for CI: 2+2 only and few cycles; for clusters, fewer layouts and one fault of each
+    /// kind
     #[arg(long)]
     short: bool,
-    /// How often the server is killed, for each layout [default: 100, short: 8]; of a cluster, how many
-    /// faults it meets [default: 200, short: one of each kind]
+    /// Number of kills per layout [default: 100, short: 8]; for a cluster, number of faults
+    /// [default: 200, short: one of each kind]
     #[arg(long)]
     cycles: Option<u32>,
     /// Repeats a run's choices (not its timing)
@@ -55,7 +56,7 @@ pub(crate) struct Options {
     /// Only one of the phases
     #[arg(long, value_enum)]
     phase: Option<Phase>,
-    /// Only this fault of nodes (may be repeated)
+    /// Inject only this node fault (may be repeated)
     #[arg(long, value_enum, value_name = "FAULT")]
     fault: Vec<Fault>,
     /// Leave out the fault of the phases heal, restore, space, damage and restart, and keep their checks
@@ -64,7 +65,7 @@ pub(crate) struct Options {
     /// Only 4 directories (2+2) or only 16 (12+4) [default: both, short: 4]
     #[arg(long, value_name = "4|16")]
     drives: Option<Layout>,
-    /// Another server program of the same command line, instead of this repository's
+    /// Test another server binary with a compatible command line
     #[arg(long, value_name = "PROGRAM")]
     server: Option<PathBuf>,
     /// Keep the drives and the server's log of a run that failed
@@ -88,7 +89,8 @@ enum Phase {
     Quorum,
     /// Two clusters on one machine, and nodes that do not belong to theirs
     Neighbours,
-    /// Clusters of several shapes are formed, started by halves, and drives exchanged between nodes
+    /// Clusters of several layouts are formatted and started half at a time, and drives are swapped
+    /// between nodes
     Layouts,
     /// A node misses objects and returns while clients keep writing
     Heal,

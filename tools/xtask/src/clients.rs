@@ -1,9 +1,9 @@
-//! `cargo xtask clients`: programs that others wrote, each doing a little of its daily work against
-//! the server, every byte compared. A client that fails is the server's fault until shown otherwise.
-//! At the end the server's drives are inspected.
+//! `cargo xtask clients`: runs typical operations of third-party S3 clients against the server and
+//! compares every byte. A client that fails is the server's fault until shown otherwise. At the end
+//! the server's drives are inspected.
 //!
 //! The clients are installed under `target/clients`, at pinned versions. Each runs against servers
-//! of several layouts, over HTTP and over HTTPS with an authority made for the run.
+//! of several layouts, over HTTP and over HTTPS with a CA created for the run.
 
 mod aws;
 mod catalogue;
@@ -44,7 +44,7 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(30);
 
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Only clients that are installed fast, and smaller objects; for every change
+    /// Short run for CI: only clients that install quickly, and smaller objects
     #[arg(long)]
     short: bool,
     /// Only this client (may be repeated); an unknown name lists them all
@@ -57,7 +57,7 @@ pub(crate) struct Options {
     access_key: Option<String>,
     #[arg(long, env = "AWS_SECRET_ACCESS_KEY", hide_env_values = true)]
     secret_key: Option<String>,
-    /// Another server program of the same command line, instead of this repository's
+    /// Test another server binary with a compatible command line
     #[arg(long, value_name = "PROGRAM", conflicts_with = "endpoint")]
     server: Option<PathBuf>,
     /// Only 4 directories (2+2) or only 16 (12+4)

@@ -1,4 +1,4 @@
-//! Runs other programs: to their end with a time limit, the output shown or kept.
+//! Runs other programs to completion with a timeout, and shows or captures their output.
 
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::CommandExt;

@@ -18,13 +18,13 @@ pub(crate) struct Options {
     /// The server to test, in place of the one that is built here
     #[arg(long, value_name = "PROGRAM")]
     server: Option<PathBuf>,
-    /// Format the sources and write the embedded files anew, and test nothing
+    /// Format the sources and regenerate the embedded files, without testing
     #[arg(long)]
     write: bool,
-    /// Tell how large and how quick the first view is, and test nothing
+    /// Report the size and load time of the first view, without testing
     #[arg(long, conflicts_with_all = ["write", "screenshots"])]
     first_view: bool,
-    /// Keep pictures of every view in this folder: light and dark, phone and wide
+    /// Save screenshots of every view in this folder: light and dark, phone and wide
     #[arg(long, value_name = "FOLDER")]
     screenshots: Option<PathBuf>,
 }

@@ -1,4 +1,5 @@
-//! `cargo xtask dashboards`: Prometheus scrapes two nodes under load, and is asked what Grafana would ask it.
+//! `cargo xtask dashboards`: Prometheus scrapes two nodes under load, and evaluates the Grafana
+//! dashboards' queries.
 //!
 //! Every query of a dashboard has to have data, every series that MinIO's dashboards need has to be there with its
 //! labels, figures have to be those of the load, and alerts have to notice a node that is killed.

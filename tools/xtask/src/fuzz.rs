@@ -1,8 +1,8 @@
 //! `cargo xtask fuzz`: the fuzz targets of the server, each for a while, with fresh seeds.
 //!
-//! A target is a test of the server's library that states what holds for every input. The inputs are
-//! good ones spoiled by a seeded generator: no coverage steers them, so the stable toolchain is enough,
-//! a failure is told by two numbers, and every test run sees the first few thousand of each target.
+//! A target is a library test that asserts a property of every input. A seeded generator mutates
+//! valid inputs without coverage guidance, so the stable toolchain is enough and two numbers
+//! identify a failure. Every test run covers the first few thousand inputs of each target.
 
 use std::process::Command;
 use std::time::Duration;
@@ -28,10 +28,10 @@ pub(crate) struct Options {
     /// How many inputs each target sees, however long that takes [default: as many as there is time for]
     #[arg(long, conflicts_with = "seconds")]
     inputs: Option<u64>,
-    /// Where the inputs begin; a failure tells its own [default: fresh]
+    /// Seed for the inputs; a failure prints its seed [default: random]
     #[arg(long)]
     seed: Option<u64>,
-    /// Do not optimise the server, which takes longer than a short run does
+    /// Build without optimisation, since an optimised build takes longer than a short run
     #[arg(long)]
     unoptimised: bool,
     /// Only these; an unknown name lists them all [default: all]

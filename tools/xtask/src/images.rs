@@ -1,11 +1,12 @@
-//! `cargo xtask images`: drives as a released server leaves them, for the tests of all later ones.
+//! `cargo xtask images`: creates drive images with a released server, for the compatibility tests
+//! of later releases.
 //!
-//! A pool is added and a drive replaced on the way. The server is killed with a drive behind the others, so that
-//! the images hold what a checkpoint and what the journal says, and something to settle. Beside them stands what
-//! they have to answer, as that server did.
+//! The run adds a pool and replaces a drive. The server is killed while one drive lags, so the
+//! images contain a checkpoint, journal entries and unsettled records. That server's responses are
+//! stored with the images as the expected results.
 //!
-//! The drives lie on a small file system in memory, within namespaces of this tool: their regions follow from
-//! the space that they find, and small ones say as much as large ones.
+//! The drives are on a small in-memory file system in this tool's namespaces. Their region sizes
+//! follow from the available space, and small regions test as much as large ones.
 
 mod answers;
 mod story;
@@ -37,10 +38,10 @@ pub(crate) struct Options {
     /// The released server
     #[arg(long, value_name = "PROGRAM")]
     server: PathBuf,
-    /// A folder for the images, as server/tests/images/format-1
+    /// Output folder, such as server/tests/images/format-1
     #[arg(long, value_name = "FOLDER")]
     into: PathBuf,
-    /// The largest data file, as 16MiB, for drives with several
+    /// Maximum size of a data file, such as 16MiB, to create drives with several files
     #[arg(long, value_name = "SIZE")]
     file_size_max: Option<String>,
 }

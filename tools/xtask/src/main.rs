@@ -1,7 +1,8 @@
-//! The one tool of the project: `cargo xtask ci | clients | chaos | upgrade | fuzz | sim | images | bench | package`.
+//! The project's development tool. `cargo xtask --help` lists its tasks.
 //!
 //! It drives the server from outside only: command line, S3, health endpoints, log lines, signals.
-//! So it depends on none of the project's crates, and judges any server of the same command line.
+//! So it depends on none of the project's crates, and can test any server with a compatible command
+//! line.
 #![expect(clippy::print_stdout, reason = "a tool for the terminal: its output is its product")]
 #![expect(
     clippy::disallowed_methods,
@@ -58,13 +59,13 @@ enum Task {
     Upgrade(upgrade::Options),
     /// Have Prometheus evaluate dashboards and alerts against nodes under load
     Dashboards(dashboards::Options),
-    /// Give the server's parsers and its evaluator of policies inputs that nobody would write
+    /// Fuzz the server's parsers and policy evaluator
     Fuzz(fuzz::Options),
     /// Run many seeds of the simulation, on all cores
     Sim(sim::Options),
-    /// Make drives of a released server, which all later ones have to read
+    /// Create drive images with a released server, which later releases must read
     Images(images::Options),
-    /// Measure throughput, latency and the server's CPU beside what the volume can do
+    /// Measure throughput, latency and server CPU, compared with the raw volume
     Bench(bench::Options),
     /// Make the Debian package, the rpm and archives, with checksums and the list of dependencies
     Package(package::Options),

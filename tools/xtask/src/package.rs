@@ -1,7 +1,8 @@
-//! `cargo xtask package`: all that a release consists of, in `target/package`.
+//! `cargo xtask package`: builds all release artifacts in `target/package`.
 //!
-//! The same commit and program give the same bytes: every time is the commit's, every owner root, every order that of
-//! names, and no path or name of the machine gets in.
+//! The output is reproducible for a given commit and binary: timestamps are the commit's, files
+//! belong to root, entries are sorted by name, and no path or name of the build machine is
+//! included.
 
 mod dependencies;
 mod formats;

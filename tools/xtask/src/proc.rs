@@ -1,4 +1,4 @@
-//! What Linux says about processes and this machine. CPU is in seconds, sizes in bytes.
+//! Process and machine statistics from Linux. CPU is in seconds, sizes in bytes.
 
 use std::fs;
 

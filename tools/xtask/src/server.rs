@@ -1,7 +1,7 @@
 //! A server under test: started as a child process on a loopback port, watched by its log lines
 //! and health endpoints, killed when dropped.
 //!
-//! Any program of the same command line will do: `PROGRAM server --address HOST:PORT DRIVES`.
+//! Any program with this command line works: `PROGRAM server --address HOST:PORT DRIVES`.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{BufRead, BufReader, Read, Write};

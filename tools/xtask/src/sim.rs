@@ -1,7 +1,7 @@
-//! `cargo xtask sim`: more seeds of the simulation than every change can wait for, on all cores.
+//! `cargo xtask sim`: runs more simulation seeds than CI has time for, on all cores.
 //!
-//! The tests do the work and tell how far they are. A failing seed is named with the command that repeats
-//! it, and ends nothing.
+//! The tests run the seeds and report progress. A failing seed is printed with the command that
+//! reproduces it, and the run continues.
 
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
@@ -14,13 +14,13 @@ pub(crate) struct Options {
     /// How many seeds to run
     #[arg(long, default_value_t = 100_000)]
     seeds: u64,
-    /// The first of them: where a run was ended, it has said how far it was
+    /// The first seed; to resume an interrupted run, use the progress that it printed
     #[arg(long, default_value_t = 0)]
     first: u64,
-    /// Begin no seed after so many minutes [default: run all]
+    /// Start no new seed after this many minutes [default: run all]
     #[arg(long)]
     minutes: Option<u64>,
-    /// What the seeds are of
+    /// The kind of simulation
     #[arg(long, value_enum, default_value_t = Of::Clusters)]
     of: Of,
 }
@@ -31,9 +31,9 @@ enum Of {
     Node,
     /// Two to four nodes
     Clusters,
-    /// Clusters that are struck without a pause
+    /// Clusters under continuous faults
     Besieged,
-    /// Deployments to which sets are added, and whose keys move
+    /// Deployments that gain erasure sets and rebalance
     Growing,
 }
 

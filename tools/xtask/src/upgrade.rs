@@ -1,7 +1,9 @@
-//! `cargo xtask upgrade`: four nodes of the released server are replaced by this one under load, first to last, as
-//! docs/operating/upgrades.md tells operators to. No request may fail ([`load`]), and nothing may be lost or come back.
+//! `cargo xtask upgrade`: four nodes of the released server are replaced by this one under load,
+//! first to last, as docs/operating/upgrades.md describes. No request may fail ([`load`]), and
+//! nothing may be lost or come back.
 //!
-//! The story goes on when the writers have done all kinds of work in the state that it has reached, not after a time.
+//! The upgrade advances when the writers have run every kind of operation in the current state, not
+//! after a fixed time.
 //!
 //! With `--from`, the nodes start with any other program. Then nothing is assumed about its format, no node goes
 //! back, and no request is sent again.
@@ -43,7 +45,7 @@ pub(crate) struct Options {
     /// Upgrade from this later release instead, and allow no failed request at all
     #[arg(long, value_name = "PROGRAM", conflicts_with = "released")]
     from: Option<PathBuf>,
-    /// Of what the writers choose
+    /// Seed for the writers' random choices
     #[arg(long)]
     seed: Option<u64>,
 }

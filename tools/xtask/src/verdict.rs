@@ -1,4 +1,4 @@
-//! Counts of what passed and failed, and the one form in which every task of the tool states them.
+//! Counts of passed and failed checks, and the output format that all tasks share.
 
 use std::fmt;
 use std::ops::AddAssign;

@@ -1,9 +1,9 @@
-//! `cargo xtask bench --beside PROGRAM`: the same work on this server and on others of its command
-//! line, on sixteen directories as 12+4.
+//! `cargo xtask bench --beside PROGRAM`: runs the same workloads on this server and on others with
+//! a compatible command line, on sixteen directories as 12+4.
 //!
-//! What is compared is measured by turns, odd rounds in the opposite order, so that drift of the
-//! machine favours nobody. Work comes in groups, each on new servers whose drives are removed
-//! afterwards: no group pays for what another has left, and the space that a run needs is that of one.
+//! The servers take turns, and odd rounds reverse the order to cancel machine drift. Each group of
+//! workloads gets new servers whose drives are removed afterwards, so groups do not affect each
+//! other and a run needs space for only one.
 
 mod report;
 mod stage;

@@ -1,11 +1,11 @@
-//! `cargo xtask bench --nodes`: what several nodes cost next to one, and what a dead or a slow one does
-//! to the others.
+//! `cargo xtask bench --nodes`: the cost of several nodes compared with one, and the effect of a
+//! dead or slow node on the others.
 //!
-//! All nodes, their drives and the client share this machine: two cores and one volume. What a node is
-//! spared another has to do on the same cores, so rates say nothing of a cluster; CPU is that of all
-//! nodes together, and tells what the way between them costs. A node that hardly runs is frozen for 90
-//! of every 100 ms: it stands for one whose drives are slow. Another program of the same command line can
-//! be measured beside, on drives of its own in the same layout.
+//! All nodes, their drives and the client share one machine's cores and volume, so the rates do not
+//! predict those of a real cluster. CPU is summed over all nodes and shows the cost of
+//! communication between them. The slow node is frozen for 90 of every 100 ms to imitate slow
+//! drives. Another server with a compatible command line can be compared, on its own drives in the
+//! same layout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -1,5 +1,6 @@
-//! A deployment of four drives with one bucket of many objects, whose names follow from their numbers and are spread
-//! evenly. What goes wrong is counted and the work goes on: a long run tells all of its figures.
+//! A four-drive deployment with one bucket of many objects, whose evenly spread names are derived
+//! from their numbers. Errors are counted without stopping the work, so a long run still reports
+//! all its figures.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

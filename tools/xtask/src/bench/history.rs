@@ -1,8 +1,8 @@
 //! Figures of a run, the history they are appended to, and the pages that show them.
 //!
 //! `benches/history.ndjson` holds one line per metric and run; lines are only ever appended. Those
-//! of another program name it as `server`. The tables of a page stand between two markers; the text
-//! around them is by hand.
+//! of another program name it as `server`. The tables of a page are between two markers; the text
+//! around them is not generated.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};

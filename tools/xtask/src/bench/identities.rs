@@ -1,8 +1,9 @@
-//! `cargo xtask bench --identities`: what requests and administration take with very many users, each with an access key,
-//! a policy and a group, next to the same with a few.
+//! `cargo xtask bench --identities`: the cost of requests and admin calls with very many users,
+//! each with an access key, a policy and a group, compared with a few users.
 //!
-//! What it costs that somebody is kept in the store is the difference to a user of the file who has the same policy. What
-//! it costs to be anybody but root shows in a call that asks no drive; a GET reads its bucket's policy besides.
+//! The cost of the IAM store is the difference from a file-defined user with the same policy. The
+//! cost of not being root shows in a call that accesses no drive; a GET also reads the bucket
+//! policy.
 
 use std::fs::File;
 use std::io::{self, Cursor, Write};

@@ -1,5 +1,5 @@
-//! Whether anything depends on how many keys a server has, or had: the same figures at each number of objects, and what
-//! is left when all of them are deleted.
+//! Scaling with the number of keys: takes the same measurements at each object count, and again
+//! after all objects are deleted.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

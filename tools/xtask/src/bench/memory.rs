@@ -1,5 +1,5 @@
-//! Whether the server keeps to its memory: all kinds of work for some minutes on names that are used over
-//! and over, and how much of it is resident meanwhile. What grows under such work is a leak.
+//! Checks the server's memory use: runs all workloads for some minutes on a fixed set of names and
+//! samples resident memory. Growth under this load is a leak.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

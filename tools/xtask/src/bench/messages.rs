@@ -1,7 +1,7 @@
 //! How many frames the nodes of a cluster send each other for one small request.
 //!
-//! The protocol asks each node once a round and wants one answer: two frames. What the nodes say to each
-//! other anyway is measured before, and taken off.
+//! The protocol needs two frames per node and round: a request and a reply. Background traffic is
+//! measured first and subtracted.
 
 use std::thread;
 use std::time::{Duration, Instant};

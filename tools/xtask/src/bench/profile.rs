@@ -1,4 +1,4 @@
-//! Where the server's time goes, by `perf` where it is installed.
+//! Profiles the server with `perf`, if it is installed.
 
 use std::io::{Read, Write};
 use std::path::PathBuf;

@@ -1,5 +1,5 @@
-//! What the volume does without a server: sequential O_DIRECT writes and reads of large blocks, and small
-//! writes each of which is flushed, as a journal's are. And the same large blocks as a neighbour's load.
+//! Raw volume performance: sequential O_DIRECT writes and reads of large blocks, and small flushed
+//! writes like a journal's. The large-block I/O also serves as a competing load.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};

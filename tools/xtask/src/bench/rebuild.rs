@@ -1,9 +1,9 @@
-//! `cargo xtask bench --rebuild`: how fast a drive is filled that was replaced by an empty directory: with large
-//! objects, next to what the volume writes, and with small ones, of which the count matters.
+//! `cargo xtask bench --rebuild`: how fast a drive heals after replacement by an empty directory.
+//! Large objects are compared with the volume's write rate; small ones are measured by count.
 //!
-//! All drives share one volume here. For every byte that the new drive gets, k are read from others on the
-//! same volume; where each drive has its own, reading does not take from writing. So the share is a lower
-//! bound, and smaller the more data shards there are.
+//! All drives share one volume here. For every byte that the new drive gets, k are read from others
+//! on the same volume; on separate devices, these reads would not slow the writes. So the share is
+//! a lower bound, and smaller the more data shards there are.
 
 use std::fs;
 use std::path::{Path, PathBuf};

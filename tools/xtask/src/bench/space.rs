@@ -1,7 +1,8 @@
-//! What an object takes on four drives, and what stays of it when it is deleted: the live bytes of segments, as the
-//! program itself tells them of stopped drives, beyond those of a deployment without objects.
+//! The space an object uses on four drives, before and after deletion. The figure is the live
+//! segment bytes that the server program reports for stopped drives, minus those of an empty
+//! deployment.
 //!
-//! The ideal is that of 2+2: twice its bytes.
+//! The ideal for 2+2 is twice the object's size.
 
 use std::path::Path;
 use std::process::Command;

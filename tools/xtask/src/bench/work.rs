@@ -1,4 +1,4 @@
-//! The kinds of work that are measured.
+//! The benchmark workloads.
 
 use std::net::SocketAddr;
 use std::sync::LazyLock;
@@ -40,14 +40,14 @@ static STREAM: LazyLock<Vec<u8>> = LazyLock::new(|| random::bytes(4, STREAM_BYTE
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub(crate) enum Work {
-    /// 10 MiB objects, the signature covers the head only
+    /// 10 MiB objects, unsigned payload
     PutLarge,
-    /// 10 MiB objects, the signature covers the body
+    /// 10 MiB objects, signed payload
     PutLargeSigned,
-    /// 1 GiB objects on one connection, the signature covers the head only
+    /// 1 GiB objects on one connection, unsigned payload
     PutStream,
     GetLarge,
-    /// 1 MiB objects, the signature covers the head only
+    /// 1 MiB objects, unsigned payload
     PutMedium,
     GetMedium,
     /// 4 KiB objects, new names
@@ -55,7 +55,7 @@ pub(crate) enum Work {
     GetSmall,
     Head,
     List,
-    /// 40 KiB to 10 MiB from anywhere in 10 MiB objects, each doubling of the length as often
+    /// Random ranges of 10 MiB objects, with log-uniform lengths from 40 KiB to 10 MiB
     GetRanges,
     /// A 1 GiB object on one connection
     GetStream,

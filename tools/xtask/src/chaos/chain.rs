@@ -1,10 +1,10 @@
-//! Keys that many clients change at once, each by "if it is still what I read": such writes of a key
-//! form a chain, in which each names the one before it.
+//! Keys that many clients update concurrently with conditional writes. A key's writes form a chain
+//! in which each names its predecessor.
 //!
-//! Checked at the end, from everything that was asked and answered: there is one chain; every write that
-//! was acknowledged is in it, and none that was refused; and its order fits real time, for writes and
-//! for reads. That is linearizability, in time linear in the length of the history: the chain is the
-//! order, so nothing has to be searched.
+//! Checked at the end, from all requests and responses: there is one chain; every write that was
+//! acknowledged is in it, and none that was refused; and its order fits real time, for writes and
+//! for reads. That is linearizability, in time linear in the length of the history: the chain is
+//! the order, so nothing has to be searched.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

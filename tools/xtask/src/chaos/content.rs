@@ -1,7 +1,6 @@
-//! What a version's bytes are: they follow from the run's seed, the key and the version's number.
+//! Generates a version's bytes from the run's seed, the key and the version number.
 //!
-//! The first 16 bytes name key and version, so that bytes which should not be there tell whose
-//! they are.
+//! The first 16 bytes identify the key and version, so unexpected data can be traced to its source.
 
 use crate::random::{self, Random, mix};
 

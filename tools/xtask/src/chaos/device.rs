@@ -1,9 +1,9 @@
 //! A drive on a device of its own, which can be made slow: a small file system in a file, mounted by a loop
 //! device. The kernel throttles what a group of processes does on that device alone.
 //!
-//! The mount lies in the namespace of this tool, the loop device ends with its mount, and the file has no
-//! name any more once it is mounted: nothing of it outlives the tool, however that ends. What may is a group
-//! without processes, named after the device; the next one to use that takes it over.
+//! The mount is in this tool's namespace, the loop device is released with the mount, and the file
+//! is unlinked once mounted, so none of them outlives the tool, however it exits. An empty cgroup
+//! named after the device may remain; the next run on that device reuses it.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;

@@ -1,16 +1,16 @@
 //! Drives are lost one by one, in three ways, under load, and come back.
 //!
-//! What holds of a server with D drives, N of them parity and W the write quorum:
+//! Checks for a server with D drives, parity N and write quorum W:
 //! - A lost drive is fenced within five seconds, and the log says so.
 //! - Settled objects are read without one failure while at most N drives are lost.
-//! - Writes go on while W drives live; below that they are refused by a text that names the set
-//!   and how many drives are missing.
-//! - A directory that was renamed back serves again; an empty one in its place is refilled; one
-//!   with foreign bytes is refused until it is emptied. No restart is needed.
+//! - Writes continue while W drives are online. Below that they fail with a message that names the
+//!   set and the shortfall of drives.
+//! - A directory that was renamed back serves again; an empty one in its place is healed; one with
+//!   foreign bytes is refused until it is emptied. No restart is needed.
 //!
-//! The log lines relied upon hold the drive's directory and one of these phrases: `drive fenced`,
-//! `drive is back`, `drive healed`, `drive stays offline`. That nothing is unsettled is read from the
-//! metric `basalt_unsettled_records`.
+//! The checks match log lines with the drive's directory and one of these phrases: `drive fenced`,
+//! `drive is back`, `drive healed`, `drive stays offline`. The number of unsettled records is read
+//! from the metric `basalt_unsettled_records`.
 
 use std::fs;
 use std::io::{Seek, SeekFrom, Write};

@@ -1,10 +1,11 @@
-//! Four nodes with four drives each under load meet one fault after the other: killed, all at once or
-//! one; frozen, for good or in beats; cut off, in one direction or both; a drive destroyed.
+//! Injects a series of faults into four nodes of four drives each under load: one or all nodes
+//! killed, a node frozen continuously or intermittently, a one-way or two-way partition, and a
+//! destroyed drive.
 //!
-//! After each fault is over, the cluster is whole within [`WHOLE_LIMIT`]: every node answers, and sees
-//! every drive. While one node is at fault, no other pauses for longer than [`GAP_LIMIT`]. What is
-//! answered at any time is judged by the register and the chains; at the end everything settles, and all
-//! is read through every node, before and after all of them are killed once more.
+//! After each fault is over, the cluster is healthy within [`WHOLE_LIMIT`]: every node answers, and
+//! sees every drive. While one node is faulty, no other pauses for longer than [`GAP_LIMIT`]. Every
+//! response is checked against the register and the chains; at the end everything settles, and all
+//! data is read through every node, before and after all of them are killed once more.
 
 use std::fs;
 use std::path::Path;
@@ -44,19 +45,19 @@ const TAIL: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub(crate) enum Fault {
-    /// One is killed, and starts again
+    /// One node is killed and restarted
     KillNode,
-    /// All are killed at once
+    /// All nodes are killed at once
     KillAll,
-    /// Stopped, and let go on
+    /// A node is paused and resumed
     Freeze,
-    /// Stopped nine tenths of the time: every request takes its turn
+    /// A node is paused 90% of the time, which delays every request
     Stutter,
-    /// Nothing of a node reaches its peers
+    /// A node's traffic to its peers is dropped
     CutOut,
-    /// Nothing reaches a node from its peers
+    /// A node's traffic from its peers is dropped
     CutIn,
-    /// Both
+    /// A node's peer traffic is dropped in both directions
     CutOff,
     /// Two nodes do not reach each other; all others reach both
     CutPair,

@@ -1,12 +1,11 @@
-//! Where the nodes of a cluster run: each in a network of its own, or all on loopback ports.
+//! The cluster's network: one network namespace per node, or loopback ports for all.
 //!
-//! A node's own network is a namespace with one address, joined to the others by a bridge. What a node
-//! sends to a peer can be made to vanish there, silently and in one direction, by giving the peer a
-//! hardware address that nobody has: no packet filter is needed. All of it lies in a namespace of
-//! networks and processes that this tool enters first, so that nothing of it is seen on the machine,
-//! and nothing of it outlives the tool, however that ends.
+//! Each node's namespace has one address and is bridged to the others. Giving a peer an unused
+//! hardware address drops traffic to it silently and in one direction, without a packet filter. The
+//! tool first enters its own network and PID namespaces, so the setup is invisible to the host and
+//! never outlives the tool.
 //!
-//! Where such namespaces are not permitted, nodes are ports, and nothing can be cut off.
+//! Without permission for namespaces, nodes use loopback ports and cannot be partitioned.
 
 use std::fs;
 use std::net::SocketAddr;

@@ -1,9 +1,9 @@
 //! One drive of four hangs under load, each on a file system of its own: the file system is frozen, so
 //! that every write to it waits in the kernel, as on a device whose firmware hangs.
 //!
-//! What holds: that drive alone is fenced, and comes back by itself when it is thawed; the others and all
-//! connections go on. No read fails, and no write that begins after the fence; and no request takes longer
-//! than the drive is given.
+//! Checks: only that drive is fenced, and it returns automatically when thawed. The other drives
+//! and all connections keep working. No read fails, no write that begins after the fence fails, and
+//! no request outlasts the drive timeout.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};

@@ -1,5 +1,5 @@
-//! Clusters of several shapes: formed by a first start, started again by halves, and with the drives of
-//! two nodes exchanged, which are refused by name until they are back in their places.
+//! Formats clusters of several layouts, restarts them half at a time, and swaps the drives of two
+//! nodes. Swapped drives must be rejected by name until they are moved back.
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! What the servers of a phase that failed have complained of. Their logs go with the scratch folder, and a race may not
-//! come again, so this is printed at once.
+//! Prints the problems that the servers logged during a failed phase. They are printed at once,
+//! because the logs are deleted with the scratch folder and a race may not recur.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,10 +1,12 @@
-//! The server starts before the file systems of some drives are mounted: it finds empty directories, of sixteen
-//! six, which is more than the set has parity. None may be taken for a new drive, and everything is there once they are mounted.
+//! The server starts before some drives are mounted: six of sixteen directories are empty, more
+//! than the set's parity. None may be treated as a new drive, and all data must be present once
+//! they are mounted.
 //!
-//! Then one drive is given up by the operator's word, filled anew, and comes back all the same.
+//! Then the operator marks one drive as lost, its replacement is healed, and the old drive returns
+//! anyway.
 //!
-//! The log lines relied upon hold the drive's directory and one of these phrases: `basalt replace`, `drive is
-//! back`, `drive healed`.
+//! The checks match log lines with the drive's directory and one of these phrases:
+//! `basalt replace`, `drive is back`, `drive healed`.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
-//! Eight nodes with one drive each, half of which may be lost: with four down every object is read, with
-//! five up new ones are taken, and with four up those are refused by a text that names the set and how
-//! many drives are missing.
+//! Quorum checks on eight nodes with one drive each. With four nodes down, every object is
+//! readable. With five up, writes succeed. With four up, writes fail with a message that names the
+//! set and the shortfall of drives.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! What is known of every key: what was acknowledged, what may or may not have happened, and
-//! hence what an answer may show.
+//! Tracks each key's acknowledged writes and writes of unknown outcome, which determine the valid
+//! responses.
 //!
 //! Each key has one writer, so its writes have an order. Invariants checked:
 //! - An answer shows the last acknowledged write that ended before the request began, or a later

@@ -1,6 +1,7 @@
 //! The lines of a step's output that say what failed and how to run it again.
 //!
-//! They are repeated at the very end of a run: that is all that is kept, or read, of a log of an hour.
+//! They are repeated at the end of the run, because often only the tail of a long log is kept or
+//! read.
 
 /// Of one step. What fails first is the cause of the rest, mostly.
 const LINES_MAX: usize = 24;

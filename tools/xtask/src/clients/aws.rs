@@ -1,4 +1,4 @@
-//! The AWS command line: copies of many sizes, a folder kept in step, listing, presigned addresses.
+//! The AWS CLI: copies of many sizes, folder sync, listing and presigned URLs.
 
 use std::fs;
 use std::process::Command;

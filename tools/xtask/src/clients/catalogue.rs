@@ -1,4 +1,4 @@
-//! The clients: what each is called, where it comes from, and who does its work.
+//! The list of clients: each one's name, source and test driver.
 
 use anyhow::{Result, ensure};
 

@@ -1,5 +1,5 @@
-//! `basalt inspect` on the drives that a server has used and left: what it shows of objects that are
-//! there, and that it notices one changed byte.
+//! Runs `basalt inspect` on a stopped server's drives: checks its output for existing objects, and
+//! that it detects a single changed byte.
 
 use std::fs;
 use std::os::unix::fs::FileExt;

@@ -1,7 +1,7 @@
 //! Installs clients at pinned versions under `target/clients`: once, then they are reused.
 //!
-//! The versions stand in `tools/xtask/clients` (requirements and lock files), those of Go programs in
-//! the catalogue. What needs a tool that is not on this machine, or modules that are not to be had, is absent, with
+//! Versions are pinned in `tools/xtask/clients` (requirements and lock files), and for Go programs
+//! in the catalogue. A client whose tools or modules are unavailable is reported as absent, with
 //! the reason.
 
 use std::ffi::OsString;

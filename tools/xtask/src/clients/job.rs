@@ -1,4 +1,4 @@
-//! One client at one server: its program, its folder, its bucket, and what it is told about both.
+//! One client's run against one server: its program, folder, bucket and configuration.
 
 use std::fs;
 use std::path::{Path, PathBuf};

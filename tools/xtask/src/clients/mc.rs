@@ -1,5 +1,5 @@
-//! MinIO's `mc`: alias, readiness and what an administrator sees first, bucket, copies, a mirrored folder,
-//! listing, reading, removing; then users and what belongs to them, and what happens on the server.
+//! MinIO's `mc`: alias, readiness, server info, buckets, copying, mirroring, listing, reading and
+//! deleting; then IAM and monitoring.
 
 mod identities;
 mod keeping;

@@ -1,4 +1,4 @@
-//! rclone: folders kept in step and compared byte by byte, an upload in parts, reading, moving.
+//! rclone: folder sync with byte-by-byte comparison, a multipart upload, reading and moving.
 
 use std::fs;
 

@@ -1,5 +1,5 @@
-//! What the clients came to: checks as they happen, then a table with a row for each client and a
-//! column for each server, on the terminal and in `docs/clients/clients.md`.
+//! Reports the clients' results: checks as they happen, then a table with a row for each client and
+//! a column for each server, on the terminal and in `docs/clients/clients.md`.
 
 use std::fmt::Write as _;
 use std::fs;

@@ -1,4 +1,5 @@
-//! s3cmd: a configuration file, copies intact and in parts, folders kept in step, listing, removing.
+//! s3cmd: a configuration file, single-part and multipart copies, folder sync, listing and
+//! deleting.
 
 use std::fs;
 

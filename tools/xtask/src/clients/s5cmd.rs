@@ -1,4 +1,4 @@
-//! s5cmd: many copies at a time, folders kept in step, wildcards, reading, moving, removing.
+//! s5cmd: concurrent copies, folder sync, wildcards, reading, moving and deleting.
 
 use std::fs;
 

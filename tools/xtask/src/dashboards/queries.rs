@@ -1,4 +1,5 @@
-//! What is asked: the queries in Grafana's files, and the list of series that stands in for MinIO's own.
+//! The queries to evaluate: those in the Grafana files, and a list of series that represents
+//! MinIO's dashboards.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,4 @@
-//! What can be read, and what a server answers to it: one request a line, with its answer.
+//! The read requests and a server's responses to them, one pair per line.
 
 use std::collections::BTreeMap;
 

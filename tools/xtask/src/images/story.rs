@@ -1,4 +1,4 @@
-//! What is put on the drives: something of every kind that a client can leave there.
+//! Populates the drives with every kind of data that a client can store.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

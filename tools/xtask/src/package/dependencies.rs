@@ -1,5 +1,5 @@
-//! What the server is made of beside its own code: the crates that it is built with, and the packages of npm that its
-//! console bundles. As a bill of materials for scanners, and as the notices that their licences ask for.
+//! Lists the server's crates and the console's bundled npm packages, as a bill of materials for
+//! scanners and as licence notices.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

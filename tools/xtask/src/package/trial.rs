@@ -1,5 +1,5 @@
-//! The packages in a Debian 12 that is made for this and booted, with a systemd of its own and no network. What is done
-//! there stands in `tools/package/trial/trial.sh`.
+//! Tests the packages in a freshly booted Debian 12 with its own systemd and no network. The steps
+//! are in `tools/package/trial/trial.sh`.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;

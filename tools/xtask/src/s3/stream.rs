@@ -1,4 +1,4 @@
-//! What a connection runs over: TCP, or TLS above it.
+//! A connection's transport: TCP or TLS.
 
 use std::io::{self, BufReader, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};

@@ -1,5 +1,5 @@
-//! Reads single elements out of S3's small, flat answers. Not a parser: it is used on answers of
-//! the server under test only, and what it does not find fails the check that asked.
+//! Extracts single elements from small, flat S3 responses. It is not a full parser: it reads only
+//! the server under test, and a missing element fails the calling check.
 
 /// The texts of all elements of this name, in order, entities resolved.
 pub(crate) fn text_of(body: &[u8], name: &str) -> Vec<String> {

@@ -1,9 +1,10 @@
 //! The load of an upgrade: writers that each have keys of their own, and so know what every answer has to be.
 //!
-//! Each request goes to any node that is not drained, the steps of one upload included. None may fail, but for one
-//! weakness of the first release, which it has without any upgrade too: it goes on without a drive that is milliseconds
-//! late, and answers 503 if another drive of that payload goes before the write is decided. Such a write is sent again,
-//! as SDKs do, and counted.
+//! Each request goes to any node that is not drained, the steps of one upload included. None may
+//! fail, except for a weakness that format 1 builds have even without an upgrade: such a build
+//! continues without a drive that is milliseconds late, and answers 503 if another drive of that
+//! payload goes offline before the write is decided. Such a write is retried, as SDKs do, and
+//! counted.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;

@@ -1,8 +1,8 @@
 //! The released server, built from the history of this repository.
 //!
-//! Its three crates are compiled as they were, without optimisation, and with today's dependencies beside theirs: cargo
-//! then finds those built already. Nothing that today's build leaves in the same folder is overwritten, since crates
-//! and program go by the commit.
+//! Its three crates are compiled as they were, without optimisation, and with today's dependencies
+//! beside theirs: cargo then finds those built already. Nothing that today's build leaves in the
+//! same folder is overwritten, since the crates and the binary are named after the commit.
 
 use std::collections::BTreeSet;
 use std::fs;

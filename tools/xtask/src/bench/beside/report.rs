@@ -1,5 +1,5 @@
-//! The figures of servers that took turns, as Markdown. Figures are medians over the rounds, and
-//! ratios are those of medians: ours, which is the first server, divided by the other's.
+//! Formats the comparison of servers as Markdown. Figures are medians over the rounds, and ratios
+//! are those of medians: ours, which is the first server, divided by the other's.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! `mc admin` for users, groups, policies and access keys, and what they may do afterwards. What set-up scripts
-//! decide by, as those of MinIO's Helm chart do, is the exit status.
+//! `mc admin` for users, groups, policies and access keys, and the resulting permissions. Exit
+//! statuses matter, because setup scripts such as those of MinIO's Helm chart depend on them.
 
 use std::fs::{self, File};
 

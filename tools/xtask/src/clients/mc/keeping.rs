@@ -1,4 +1,4 @@
-//! How objects are kept, and for how long: encryption, object lock and lifecycle rules, set at one node and seen at another.
+//! Encryption, object lock and lifecycle rules, set on one node and checked on another.
 
 use std::time::Duration;
 use std::{fs, thread};

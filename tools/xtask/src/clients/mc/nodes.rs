@@ -1,5 +1,5 @@
-//! `mc admin` on four nodes: what one of them was told holds at the others as soon as it is answered, and each tells of
-//! all.
+//! `mc admin` on four nodes: a change on one node applies on all once it is acknowledged, and each
+//! node reports on the whole cluster.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

@@ -1,4 +1,5 @@
-//! What operators look at while a server runs: its requests, its log, accounts of requests at a webhook, events.
+//! Monitoring a running server: request traces, the log, audit entries sent to a webhook, and
+//! events.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpListener;

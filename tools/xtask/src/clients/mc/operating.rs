@@ -1,5 +1,5 @@
-//! What operators set and ask beside identities: settings and their history, Prometheus, pools,
-//! providers, and a webhook for the log.
+//! Administration other than IAM: settings and their history, Prometheus, pools, providers, and a
+//! webhook for the log.
 
 use std::fs::{self, File};
 use std::net::TcpListener;

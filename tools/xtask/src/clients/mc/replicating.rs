@@ -1,5 +1,6 @@
-//! `mc replicate` between four nodes and a single one: there and back, by a user with the rights that the manual names,
-//! and across the death of the target and of the node that sends. Then the single one is a tier of the four.
+//! `mc replicate` between a four-node cluster and a single node: in both directions, as a user with
+//! the documented permissions, and across crashes of the target and the sender. The single node
+//! then serves as a tier of the cluster.
 
 use std::fs;
 use std::thread;

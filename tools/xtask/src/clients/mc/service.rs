@@ -1,4 +1,4 @@
-//! `mc admin service` on four nodes, and what their logs have of all that was asked before.
+//! `mc admin service` on four nodes, and checks of their logs for the preceding requests.
 
 use std::fs;
 use std::thread;
