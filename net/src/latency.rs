@@ -291,7 +291,7 @@ mod tests {
         let drive = DriveIndex(3);
         for (from, until) in [(10, 11), (11, 13), (13, 17), (17, 25), (25, 41), (41, 57)] {
             pace.failed(drive, at(from));
-            // What is told of it while it rests was asked before.
+            // A failure reported during the drive's backoff belongs to an earlier request.
             pace.failed(drive, at(until - 1));
             assert_eq!(pace.backed_off(at(until - 1)), only(3), "from {from} s on");
             assert_eq!(pace.backed_off(at(until)), DriveSet::EMPTY, "{until} s");

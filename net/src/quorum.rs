@@ -212,7 +212,8 @@ mod tests {
         }
         for drives in 1..=SET_DRIVES_MAX {
             let Quorums { read, accept, fast, .. } = Quorums::of(drives);
-            // Whoever is left of the promises of a classic ballot keeps ballot 0 from being decided.
+            // After one loss, a classic ballot's remaining promises still keep ballot 0 from being
+            // decided.
             assert!(drives == 1 || accept - 1 > drives - fast, "{drives} drives");
             let left = read.max(drives.saturating_sub(LOSSES));
             assert!(2 * fast + left > 2 * drives, "{drives} drives, {left} of them left");

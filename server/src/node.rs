@@ -100,7 +100,7 @@ pub struct NodeConfig {
     pub address: SocketAddr,
     /// HTTPS in place of HTTP.
     pub certificates: Option<Certificates>,
-    /// Whom errands trust.
+    /// The CAs that outbound requests trust.
     pub authorities: TrustRoots,
     pub cores: u16,
     /// The budget of the process.
@@ -139,7 +139,7 @@ pub enum StartFailure {
     Signals(std::io::Error),
 }
 
-/// Runs a node until it is told to stop. `ready` is called once it serves.
+/// Runs a node until a stop is requested. `ready` is called once it serves.
 pub fn run(
     config: NodeConfig,
     ready: impl Fn(&Plan) + Send + Sync + 'static,
@@ -243,9 +243,9 @@ fn check_address(address: SocketAddr) -> Result<(), StartFailure> {
     }
 }
 
-/// Examines the drives and forms what is new, on a core of its own; with the other nodes, where there are
-/// any. `None` when the node was told to stop before that was done. The configuration comes back with each path at
-/// the seat of its drive.
+/// Examines the drives and formats new ones on a separate core, together with any other nodes.
+/// Returns the configuration with each path at its drive's position, or `None` if a stop was
+/// requested first.
 fn form(
     config: &NodeConfig,
     signals: &Arc<Signals>,

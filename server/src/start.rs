@@ -103,7 +103,7 @@ pub fn seats(topology: &Topology, this: NodeIndex, drives: Vec<Drive>) -> Vec<Ve
     topology.sets().map(|set| set.iter().map(&mut seat).collect()).collect()
 }
 
-/// Serves until it is told to stop.
+/// Serves until a stop is requested.
 pub fn serve(config: ServerConfig) -> Result<ExitAction, CommandError> {
     // Cores share the processors, if these are fewer.
     let number = |text: &str| text.parse().ok().filter(|cores: &u16| *cores > 0);

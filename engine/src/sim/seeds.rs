@@ -166,7 +166,7 @@ mod tests {
                 assert!(seed != 3, "as wanted");
             });
         }));
-        // Whoever asked for other seeds by the environment gets those.
+        // Seeds requested through the environment take precedence.
         let asked = std::env::vars().any(|(name, _)| name.starts_with("BASALT_"));
         assert!((ran.is_err() && last.get() == Some(3)) || asked);
     }

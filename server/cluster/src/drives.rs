@@ -496,8 +496,8 @@ fn refuse_unmounted(drives: &mut [Drive], root_device: u64) {
     }
 }
 
-/// A drive that is on the root file system now may be so later; of one that cannot be told, if
-/// others are.
+/// Allows a drive on the root file system later if it is there now. An unusable drive is allowed
+/// there if any usable drive is.
 fn set_terms(drives: &mut [Drive], root_device: u64) {
     let on_root = |drive: &Drive| drive.is_usable() && drive.device == root_device;
     let any_on_root = drives.iter().any(on_root);

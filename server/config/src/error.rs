@@ -6,8 +6,8 @@ use std::process::ExitCode;
 /// The error category, which determines the exit code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// The machine is not as the command line says: a drive, a port, a file. Trying again after
-    /// mending it may succeed. Exit code 1.
+    /// The machine does not match the command line: a drive, port or file is unusable. A retry may
+    /// succeed once that is fixed. Exit code 1.
     Machine,
     /// The command line or the environment is wrong, and will be until it is changed. Exit code 2,
     /// the same as for an unknown flag.

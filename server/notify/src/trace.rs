@@ -1,7 +1,7 @@
 //! The record of a completed request, for `mc admin trace` and the audit log.
 //!
-//! A trace is made only where somebody wants it: a request looks at one flag of its core ([`TraceSubscribers`]). What could
-//! sign, open or prove anything is never in it ([`redact`]).
+//! A trace is built only if it has a subscriber: a request checks one flag of its core
+//! ([`TraceSubscribers`]). What could sign, open or prove anything is never in it ([`redact`]).
 
 mod api_names;
 mod audit_entry;

@@ -123,7 +123,7 @@ pub struct TestRequest {
     pub query: String,
     pub headers: Vec<(String, String)>,
     pub scope: Scope,
-    /// Access key and secret of whoever signs.
+    /// The access key and secret key that sign requests.
     pub signer: (&'static str, &'static str),
 }
 

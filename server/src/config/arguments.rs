@@ -33,7 +33,8 @@ pub(super) fn decide(
         warnings
             .push(format!("{} is set and overrides the drives on the command line", variable.name));
     }
-    // The first release made directories of quotes and comments. What it stored there is not left behind.
+    // Format 1 builds treated quotes and comments as directory names. Data stored there must stay
+    // in use.
     let is_in_use = |word: &String| !meant.contains(word) && names_a_drive(word, working_directory);
     if literal.iter().any(is_in_use) { literal } else { meant }
 }

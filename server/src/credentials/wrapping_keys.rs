@@ -78,7 +78,7 @@ impl WrappingKeyConfig {
     }
 }
 
-/// What is not understood is told and stops no start: the first release started with any value.
+/// An invalid value causes only a warning, because format 1 builds started with any value.
 fn encrypts_all(environment: &Environment, has_key: bool, warnings: &mut Vec<String>) -> bool {
     let Some(variable) = environment.get("KMS_AUTO_ENCRYPTION") else { return false };
     let why = match variable.value.to_ascii_lowercase().as_str() {

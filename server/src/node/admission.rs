@@ -1,8 +1,9 @@
 //! Decides which connections a core serves.
 //!
-//! A client address gets at most four fifths of a core's connections. A connection beyond a limit is *pending*: it is told
-//! to retry, unless it proves to be a peer. Pending connections are bounded too, but a new one is never refused. It evicts
-//! the oldest one of the address that has most, so a flood from some addresses cannot keep a peer out.
+//! A client address gets at most four fifths of a core's connections. A connection beyond a limit
+//! is *pending*: it is asked to retry, unless it proves to be a peer. Pending connections are
+//! bounded too, but a new one is never refused. It evicts the oldest one of the address that has
+//! most, so a flood from some addresses cannot keep a peer out.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};

@@ -95,7 +95,8 @@ pub(super) fn serve_s3(
         let (pages, seen, store) = (pages.clone(), seen.clone(), counting.clone());
         let told = async move {
             let used = match page {
-                // While too few drives answer, these figures are left out, not told to be zero.
+                // While too few drives reply, these metrics are omitted rather than reported as
+                // zero.
                 metrics::MetricsPage::Cluster | metrics::MetricsPage::Bucket => {
                     store.buckets().list_with_usage().await.ok()
                 }

@@ -26,9 +26,9 @@ pub(crate) fn target() -> PathBuf {
 pub(crate) fn cargo() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(repository());
-    // `cargo run` describes this package in the environment; a child is another program, and
-    // some subcommands of cargo tell from these names how they were called. And ring is built anew,
-    // with all that depends on it, whenever one of them differs from the last time.
+    // `cargo run` describes this package in the environment; a child is another program, and some
+    // subcommands of cargo infer from these names how they were called. And ring is rebuilt, with
+    // all that depends on it, whenever one of them differs from the last time.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {

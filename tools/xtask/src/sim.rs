@@ -60,7 +60,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     if let Some(minutes) = options.minutes {
         command.env("BASALT_MINUTES", minutes.to_string());
     }
-    // It shares the terminal, so that whoever ends this ends the seeds.
+    // The child shares the terminal, so interrupting this tool also stops the simulation.
     let status = command.status().context("starting cargo")?;
     Ok(Verdict::of(status.success()))
 }

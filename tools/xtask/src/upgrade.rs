@@ -121,12 +121,13 @@ fn upgrade(fleet: &mut Fleet, programs: Programs<'_>, seed: u64) -> Result<Strin
 struct Programs<'a> {
     old: &'a Path,
     new: &'a Path,
-    /// The old one is the first release, which has format 1.
+    /// Whether the old server is a format 1 build.
     is_from_first: bool,
 }
 
 impl Programs<'_> {
-    /// Which node is restarted, and whether with the old program. Only the way back to the first release is promised.
+    /// Which node is restarted, and whether with the old program. Rollback is guaranteed only to
+    /// format 1 builds.
     fn changes(self) -> &'static [(usize, bool)] {
         if self.is_from_first {
             &[(0, false), (1, false), (0, true), (0, false), (2, false), (3, false)]

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 /// The name is stored in the record of each version on the tier.
 const NAME_BYTES_MAX: usize = 64;
-/// So that the name of a parcel is one that S3 takes.
+/// Keeps a tier chunk's name within S3's key length limit.
 const PREFIX_BYTES_MAX: usize = 512;
 /// Those of this store.
 const STORAGE_CLASSES: [&str; 2] = ["STANDARD", "REDUCED_REDUNDANCY"];

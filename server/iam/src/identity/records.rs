@@ -103,7 +103,7 @@ pub struct Tier {
     pub bucket: String,
     pub prefix: String,
     pub region: String,
-    /// Of its parcels there; empty for the usual one.
+    /// The storage class of the tier's chunks; empty for the remote default.
     pub storage_class: String,
 }
 

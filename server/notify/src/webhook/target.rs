@@ -45,7 +45,7 @@ pub fn targets(name: &str, environment: &Environment) -> Result<Vec<Target>, Com
     let subsystem = subsystem(name).expect("it is there");
     let mut targets = Vec::new();
     for target in Stored::default().targets(subsystem, environment) {
-        // The first release passed over the variables for events: they keep no node from starting.
+        // Format 1 builds ignored the event variables, so they must not prevent startup.
         if name == catalog::SUBSYSTEM
             && let Err(CommandError { cause, remedy, .. }) =
                 named(name, &target, &environment.over(std::iter::empty()))

@@ -48,7 +48,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(60);
 /// Between two lines about the same thing that is waited for.
 const TELL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What clients are told meanwhile.
+/// The response to clients until the node is initialised.
 const NOT_INITIALIZED_RESPONSE: &[u8] =
     b"HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/xml\r\n\
     Retry-After: 2\r\nConnection: close\r\nContent-Length: 118\r\n\r\n\

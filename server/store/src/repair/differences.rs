@@ -51,7 +51,7 @@ pub(crate) struct Differences {
     after: Option<Key>,
     /// Keys of the next range.
     limit: u32,
-    /// Most keys differ here: they are told without a hash before.
+    /// Most keys in this range differ, so they are listed without comparing hashes first.
     is_dense: bool,
     is_over: bool,
 }
@@ -100,7 +100,7 @@ impl Differences {
         let first = said.values().next();
         let same = said.values().all(|hash| Some(hash.hash) == first.map(|first| first.hash));
         let ends = said.values().all(|hash| Some(&hash.next) == first.map(|first| &first.next));
-        // The learner has to have what is not settled as well: that is told key by key.
+        // The learner also needs unsettled records, which are listed key by key.
         let is_all = self.learner.is_none() || said.values().all(|hash| hash.is_settled);
         same && ends && is_all
     }
@@ -208,7 +208,7 @@ impl Repair {
         Ok((settled, walk.after))
     }
 
-    /// What the drives that `told` something tell now.
+    /// The key's current state on the drives in `told`.
     async fn current_key_states(
         &self,
         set: SetIndex,

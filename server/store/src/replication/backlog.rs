@@ -212,7 +212,8 @@ impl Replication {
         self.change_status(bucket, key, pending_version.name, note).await
     }
 
-    /// `change` is told the operation of the record that it follows. Succeeds as well where the version is gone.
+    /// `change` receives the operation of the preceding record. Also succeeds if the version no
+    /// longer exists.
     pub(crate) async fn change_status(
         &self,
         bucket: &Bucket,

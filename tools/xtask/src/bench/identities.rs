@@ -90,8 +90,8 @@ impl Site {
         Ok(site)
     }
 
-    /// Anew for each measurement: the checkpoint that follows a long import would push it out of memory on one server and
-    /// not on the other.
+    /// Rewrites the object for each measurement: the checkpoint that follows a long import would
+    /// push it out of memory on one server and not on the other.
     fn put_object(&self) -> Result<()> {
         ask(&mut self.launch.client(READY), &Request::new("PUT", "bucket", "key").body(b"data"))
     }

@@ -63,7 +63,7 @@ fn measure(
     let taken = each(stop_and_inspect(&mut crowd, program)?);
     crowd.start_again()?;
     crowd.delete(count)?;
-    // The first release, which is measured too, purges nothing.
+    // Format 1 builds, which are also measured, do not purge.
     let purged = crowd.await_purge(keys_before, Duration::from_secs(options.purge_seconds));
     let purged = purged.unwrap_or_else(|error| error.to_string());
     let left = each(what_stays(&mut crowd, program)?);

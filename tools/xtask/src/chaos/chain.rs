@@ -90,7 +90,7 @@ impl Chains {
         })
     }
 
-    /// Reads keys and changes them until told to stop.
+    /// Reads and updates keys until stopped.
     fn change_until(
         &self,
         stop: &AtomicBool,

@@ -207,7 +207,7 @@ impl Field<'_> {
         self.client_through(0)
     }
 
-    /// Numbers beyond the nodes begin anew.
+    /// Numbers beyond the node count wrap around.
     pub(crate) fn client_through(&self, way: usize) -> Via {
         let way = way % self.ways.len();
         Via { way, client: self.ways[way].client(PATIENCE) }

@@ -237,7 +237,7 @@ impl Register {
         self.finish_read(&reading);
     }
 
-    /// Judges what a read showed; what is lost or wrong is counted, and told.
+    /// Checks a read's result, and counts and reports lost or wrong data.
     pub(crate) fn end_read(&self, reading: Reading, seen: Seen<'_>) -> Result<(), String> {
         let candidates = self.finish_read(&reading);
         count(&self.tally.verified);

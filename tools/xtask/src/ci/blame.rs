@@ -9,7 +9,7 @@ const LINES_MAX: usize = 24;
 #[derive(Default)]
 pub(super) struct Blame {
     lines: Vec<String>,
-    /// The last one that a step told.
+    /// The last rerun command that a step printed.
     rerun: Option<String>,
     left_out: usize,
     /// The line before named a panic, so this one is its message.

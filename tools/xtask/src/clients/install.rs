@@ -32,7 +32,7 @@ pub(crate) enum Origin {
         project: &'static str,
         client: &'static Origin,
     },
-    /// A program of ours in Go that uses `package`; it is told which `part` of it to run.
+    /// Our Go test program for `package`; `part` selects the part to run.
     GoLibrary {
         package: &'static str,
         part: &'static str,
@@ -282,8 +282,8 @@ fn sources() -> PathBuf {
     command::repository().join("tools/xtask/clients")
 }
 
-/// Fills a folder. The stamp is written last and names the versions, so that an installation that
-/// was cut off, or is of other versions, is made anew.
+/// Installs into a folder. The stamp is written last and names the versions, so an interrupted or
+/// outdated installation is redone.
 fn once(place: &Path, wanted: &str, fill: impl FnOnce() -> Result<()>) -> Result<()> {
     let stamp = place.join("installed");
     if fs::read_to_string(&stamp).is_ok_and(|found| found == wanted) {

@@ -18,7 +18,7 @@ const PASSING: [&str; 8] = [
     "x-amz-id-2",
     "x-amz-request-id",
 ];
-/// Longer bodies are told by their hash.
+/// Longer bodies are recorded as their hash.
 const TEXT_BYTES_MAX: usize = 8 << 10;
 /// What an object is asked for beside its bytes.
 const ATTRIBUTES: (&str, &str) =

@@ -42,7 +42,7 @@ impl Story {
     pub(super) fn go_on(&mut self) -> Result<()> {
         self.parts()?;
         self.put("objects", "after-a-replacement", &[], 100_000)?;
-        // Its key is wrapped with one that stands under the drives' veils.
+        // This object's key is wrapped with a key that the drive keys protect.
         self.put("objects", "encrypted", &[("x-amz-server-side-encryption", "AES256")], 3_000)?;
         // What drives are rid of again.
         for number in 0..8 {

@@ -75,7 +75,8 @@ impl Stage {
         let mut servers = Vec::new();
         for launch in &mut launches {
             launch.environment.extend(ENVIRONMENT.map(|(name, value)| (name, value.to_owned())));
-            // In a container MinIO has to be told which of the nodes on loopback it is.
+            // In a container, MinIO needs this variable to identify itself among the loopback
+            // nodes.
             launch.environment.push(("_MINIO_SERVER_LOCAL", launch.address.to_string()));
             servers.push(launch.start()?);
         }
@@ -89,8 +90,8 @@ impl Stage {
         Ok(Self { target, setup, first, servers, is_basalt })
     }
 
-    /// Takes away the drives that its setup is without. A file stands in the place of each, so that no
-    /// server can make the directory anew and fill it.
+    /// Removes the drives that the setup marks as lost. Each is replaced by a file, so that no
+    /// server can recreate the directory and heal it.
     pub(super) fn lose_drives(&self) -> Result<()> {
         let Setup::Lost(count) = self.setup else { return Ok(()) };
         if self.is_basalt {
