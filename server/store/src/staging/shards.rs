@@ -43,7 +43,8 @@ const LATE_SHARDS: Duration = Duration::from_secs(1);
 /// How long a drive that is late for once is waited for before it is left behind.
 const BEFORE_LEAVING: Duration = Duration::from_millis(200);
 
-/// One run of every shard: a checksum block, then up to [`RUN_BLOCKS`] data blocks.
+/// One run of every shard: a checksum block, then up to [`basalt_engine::checksum::RUN_BLOCKS`]
+/// data blocks.
 pub(crate) struct Window {
     pub run: u64,
     pub shards: Vec<SharedBuffer>,
