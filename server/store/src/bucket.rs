@@ -124,22 +124,33 @@ impl Buckets {
 
     /// Enables versioning (except for excluded keys) or suspends it. The change applies to every
     /// write that starts after this returns, because each write reads the register.
-    pub async fn set_versioning(
-        &self,
-        name: &str,
+    pub fn set_versioning<'a>(
+        &'a self,
+        name: &'a str,
         versioning: Versioning,
         exempt: VersioningExclusions,
-    ) -> Result<()> {
-        assert!(versioning != Versioning::Unset, "versions that are there cannot be made unseen");
-        self.change_bucket(name, &|value| Value { versioning, exempt: exempt.clone(), ..value })
-            .await
-            .map(drop)
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            assert!(
+                versioning != Versioning::Unset,
+                "versions that are there cannot be made unseen"
+            );
+            self.change_bucket(name, &|value| Value { versioning, exempt: exempt.clone(), ..value })
+                .await
+                .map(drop)
+        })
     }
 
     /// Sets the quota in bytes; `None` removes it. It applies to every write that starts after this
     /// returns.
-    pub async fn set_quota(&self, name: &str, quota_bytes: Option<u64>) -> Result<()> {
-        self.change_bucket(name, &|value| Value { quota_bytes, ..value }).await.map(drop)
+    pub fn set_quota<'a>(
+        &'a self,
+        name: &'a str,
+        quota_bytes: Option<u64>,
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            self.change_bucket(name, &|value| Value { quota_bytes, ..value }).await.map(drop)
+        })
     }
 
     /// Has these replication rules count. Returns the bucket as it was.
@@ -197,8 +208,8 @@ impl Buckets {
         })
     }
 
-    pub async fn create(&self, name: &str) -> Result<Bucket> {
-        self.create_with(name, None).await
+    pub fn create<'a>(&'a self, name: &'a str) -> LocalBoxFuture<'a, Result<Bucket>> {
+        Box::pin(async move { self.create_with(name, None).await })
     }
 
     /// Creates a bucket. With object lock, versioning is enabled from the start.
@@ -300,12 +311,14 @@ impl Buckets {
     }
 
     /// Finishes an apparently abandoned closing or opening of the bucket.
-    pub(crate) async fn finish(&self, name: &str) -> Result<()> {
-        let (before, value) = self.registers().bucket_value(name).await?;
-        match value.filter(|value| value.state != State::Open) {
-            Some(left) => self.finish_stale(name, &before, left).await,
-            None => Ok(()),
-        }
+    pub(crate) fn finish<'a>(&'a self, name: &'a str) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let (before, value) = self.registers().bucket_value(name).await?;
+            match value.filter(|value| value.state != State::Open) {
+                Some(left) => self.finish_stale(name, &before, left).await,
+                None => Ok(()),
+            }
+        })
     }
 
     /// Finishes a closing or opening of the bucket if it is stale.

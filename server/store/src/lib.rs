@@ -89,7 +89,6 @@ pub use replication_queue::{PendingRemoval, ReplicaOrigin, ReplicationQueue};
 pub use sets::maps::proposer_of_map;
 pub use sets::{ClassParity, Deployment, ErasureSets, watermark};
 pub use span::Span;
-#[cfg(any(test, feature = "testing"))]
 pub use staging::stage::BytesSource;
 pub use store::Store;
 pub use tiering::Tiering;

@@ -18,10 +18,9 @@ use std::rc::Rc;
 
 use basalt_engine::request::ListAfter;
 use basalt_engine::units::{Key, Keyspace};
-use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
-use crate::api::{List, ListFrom, Listed, ListedObject, Listing, Metadata, StorageClass, Tags};
+use crate::api::{List, ListFrom, Listed, ListedObject, Listing, Metadata, Tags};
 use crate::error::Result;
 use crate::format::metadata::decode_metadata;
 use crate::handle::Handle;
@@ -127,8 +126,8 @@ fn least(sets: &[Range]) -> Option<usize> {
 
 impl ListedObject {
     #[cfg(any(test, feature = "testing"))]
-    pub fn new(key: Bytes, etag: basalt_engine::record::Etag) -> Self {
-        let (class, checksums) = (StorageClass::Standard, Vec::new());
+    pub fn new(key: bytes::Bytes, etag: basalt_engine::record::Etag) -> Self {
+        let (class, checksums) = (crate::api::StorageClass::Standard, Vec::new());
         Self {
             tier: None,
             key,
@@ -137,7 +136,7 @@ impl ListedObject {
             modified_ms: 0,
             class,
             checksums,
-            kept: Bytes::new(),
+            kept: bytes::Bytes::new(),
             is_lost: false,
             is_pending: false,
             operation: basalt_engine::units::OperationId(0),

@@ -20,6 +20,7 @@ use basalt_engine::units::{
     Ballot, DriveId, DriveIndex, Epoch, Incarnation, Key, Keyspace, SetIndex,
 };
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use futures_util::future::LocalBoxFuture;
 
 use crate::api::StorageClass;
 use crate::error::{Error, Result};
@@ -106,62 +107,70 @@ impl SetMembership {
 
     /// Removes offline drives from the map, if a write quorum of voting drives remains. A drive that returns joins like
     /// one that was replaced.
-    pub async fn vacate(&self, set: SetIndex, positions: DriveSet) -> Result<()> {
-        let needed = self.sets().quorums(set).accept;
-        let vacate = |map: &mut SetMap| {
-            positions.iter().for_each(|at| map.drives[usize::from(at.0)] = Member::VACANT);
-            let voting = map.drives.iter().filter(|member| member.voting).count();
-            match needed.saturating_sub(voting) as u32 {
-                0 => Ok(()),
-                short_by => Err(Error::Unavailable { set, action: "remove a drive", short_by }),
-            }
-        };
-        let map = self.change_map(set, vacate).await?;
-        self.sets().install(set, &map).await.map(drop)
+    pub fn vacate(&self, set: SetIndex, positions: DriveSet) -> LocalBoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let needed = self.sets().quorums(set).accept;
+            let vacate = |map: &mut SetMap| {
+                positions.iter().for_each(|at| map.drives[usize::from(at.0)] = Member::VACANT);
+                let voting = map.drives.iter().filter(|member| member.voting).count();
+                match needed.saturating_sub(voting) as u32 {
+                    0 => Ok(()),
+                    short_by => Err(Error::Unavailable { set, action: "remove a drive", short_by }),
+                }
+            };
+            let map = self.change_map(set, vacate).await?;
+            self.sets().install(set, &map).await.map(drop)
+        })
     }
 
     /// Decides a map with `drive` as a learner at `position`. The drive now at that position no
     /// longer counts as voting, regardless of the current map: it may only accept the new map.
-    pub async fn join(
+    pub fn join(
         &self,
         set: SetIndex,
         position: DriveIndex,
         drive: DriveId,
-    ) -> Result<SetMap> {
-        self.sets().set_candidate(set, position, true);
-        let join = |map: &mut SetMap| {
-            map.drives[usize::from(position.0)] = Member { drive, voting: false };
-            Ok(())
-        };
-        let joined = self.change_map(set, join).await;
-        self.sets().set_candidate(set, position, false);
-        joined
+    ) -> LocalBoxFuture<'_, Result<SetMap>> {
+        Box::pin(async move {
+            self.sets().set_candidate(set, position, true);
+            let join = |map: &mut SetMap| {
+                map.drives[usize::from(position.0)] = Member { drive, voting: false };
+                Ok(())
+            };
+            let joined = self.change_map(set, join).await;
+            self.sets().set_candidate(set, position, false);
+            joined
+        })
     }
 
     /// Decides a map in which the drive at `position` votes. To be called after a full compare that found nothing
     /// lacking, and began with the members `compared`.
-    pub async fn admit(
-        &self,
+    pub fn admit<'a>(
+        &'a self,
         set: SetIndex,
         position: DriveIndex,
-        compared: &[Member],
-    ) -> Result<SetMap> {
-        let admit = |map: &mut SetMap| {
-            if !have_stayed(compared, &map.drives) {
-                return Err(Error::Conflict);
-            }
-            map.drives[usize::from(position.0)].voting = true;
-            Ok(())
-        };
-        let map = self.change_map(set, admit).await?;
-        self.sets().install(set, &map).await?;
-        Ok(map)
+        compared: &'a [Member],
+    ) -> LocalBoxFuture<'a, Result<SetMap>> {
+        Box::pin(async move {
+            let admit = |map: &mut SetMap| {
+                if !have_stayed(compared, &map.drives) {
+                    return Err(Error::Conflict);
+                }
+                map.drives[usize::from(position.0)].voting = true;
+                Ok(())
+            };
+            let map = self.change_map(set, admit).await?;
+            self.sets().install(set, &map).await?;
+            Ok(map)
+        })
     }
 
     /// The newest map that was decided, whether or not any drive has installed it.
-    pub async fn decided_map(&self, set: SetIndex) -> Result<Option<SetMap>> {
-        let read = self.registers().read_key(set, &map_key(set)).await?;
-        Ok(read.live().and_then(|record| decode_map(record.metadata())))
+    pub fn decided_map(&self, set: SetIndex) -> LocalBoxFuture<'_, Result<Option<SetMap>>> {
+        Box::pin(async move {
+            let read = self.registers().read_key(set, &map_key(set)).await?;
+            Ok(read.live().and_then(|record| decode_map(record.metadata())))
+        })
     }
 
     /// Decides a map of the same members, one epoch on, and makes it durable: what was begun before
@@ -204,14 +213,20 @@ impl SetMembership {
     }
 
     /// Must be called before freeing a payload that a writer may still reference.
-    pub async fn fence_writers(&self, set: SetIndex, renewal: &mut MapRenewal) -> Result<()> {
-        let now = self.runtime().now();
-        if renewal.0.is_none_or(|renewed| now.since(renewed) >= FENCE_LASTS) {
-            self.renew_map(set).await?;
-            // What was asked for since the map was there counts from then on, not from now.
-            renewal.0 = Some(now);
-        }
-        Ok(())
+    pub fn fence_writers<'a>(
+        &'a self,
+        set: SetIndex,
+        renewal: &'a mut MapRenewal,
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let now = self.runtime().now();
+            if renewal.0.is_none_or(|renewed| now.since(renewed) >= FENCE_LASTS) {
+                self.renew_map(set).await?;
+                // What was asked for since the map was there counts from then on, not from now.
+                renewal.0 = Some(now);
+            }
+            Ok(())
+        })
     }
 }
 

@@ -19,6 +19,7 @@ use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Random;
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
+use futures_util::future::LocalBoxFuture;
 
 use crate::error::Result;
 use crate::handle::Handle;
@@ -96,32 +97,34 @@ impl Purge {
 
     /// Runs one round, which needs every drive in the map. The map is unchanged if no key is
     /// purgeable.
-    pub async fn round(&mut self) -> Result<Purged> {
-        let (purger, set) = (self.purger.clone(), self.set);
-        let mut purged = Purged::default();
-        if is_turning(purger.sets().generation(set)) {
-            return purger.finish_advance(set).await.map(|()| purged);
-        }
-        let generation = purger.sets().generation(set);
-        if generation == 0 || purger.may_move().await? {
-            return Ok(purged);
-        }
-        purger.sets().require_current(set).await?;
-        // What a round has left that did not come to its end.
-        purged.keys += self.purge_expired().await?;
-        for space in 0..SPACES.len() {
-            purged.has_more |= self.note(space, generation).await?;
-        }
-        self.note_buckets(generation).await?;
-        if !self.noted.is_empty() || !self.buckets.is_empty() {
-            let epoch = purger.sets().epoch(set);
-            // A move that begins from now on renews the map, and so comes after this turn or ends it.
-            if !purger.may_move().await? {
-                purger.advance_generation(set, epoch).await?;
-                purged.keys += self.purge_expired().await?;
+    pub fn round(&mut self) -> LocalBoxFuture<'_, Result<Purged>> {
+        Box::pin(async move {
+            let (purger, set) = (self.purger.clone(), self.set);
+            let mut purged = Purged::default();
+            if is_turning(purger.sets().generation(set)) {
+                return purger.finish_advance(set).await.map(|()| purged);
             }
-        }
-        Ok(purged)
+            let generation = purger.sets().generation(set);
+            if generation == 0 || purger.may_move().await? {
+                return Ok(purged);
+            }
+            purger.sets().require_current(set).await?;
+            // What a round has left that did not come to its end.
+            purged.keys += self.purge_expired().await?;
+            for space in 0..SPACES.len() {
+                purged.has_more |= self.note(space, generation).await?;
+            }
+            self.note_buckets(generation).await?;
+            if !self.noted.is_empty() || !self.buckets.is_empty() {
+                let epoch = purger.sets().epoch(set);
+                // A move that begins from now on renews the map, and so comes after this turn or ends it.
+                if !purger.may_move().await? {
+                    purger.advance_generation(set, epoch).await?;
+                    purged.keys += self.purge_expired().await?;
+                }
+            }
+            Ok(purged)
+        })
     }
 
     /// Notes what is purgeable in the next range of a keyspace. Returns whether the next round should come early: there was more

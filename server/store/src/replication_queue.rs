@@ -17,6 +17,7 @@ use basalt_engine::record::{ExternalVersionId, Fields, Kind, Record};
 use basalt_engine::seam::{Clock, Moment, Random, Spawn};
 use basalt_engine::units::{Key, SetIndex};
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 
 use crate::api::bucket_config::RulesRevision;
 use crate::api::{Bucket, Tags, Versioning};
@@ -170,32 +171,41 @@ impl ReplicationQueue {
     }
 
     /// Sets the replication rules for every write that starts after this returns.
-    pub async fn set_rules(&self, bucket: &str, rules: Option<&Rules>) -> Result<()> {
-        let new = rules.map(|_| RulesRevision(self.runtime().random_u64()));
-        if let Some((revision, rules)) = new.zip(rules) {
-            self.sets().require_sets_upgraded("replication").await?;
-            let stored = serde_json::to_vec(rules).expect("texts, numbers and lists");
-            self.buckets().set_setting(bucket, &setting_of(revision), Some(stored.into())).await?;
-        }
-        let sending_existing = new.filter(|_| rules.is_some_and(Rules::send_existing));
-        if let Some(revision) = sending_existing {
-            self.begin_catching_up(
-                self.registers().read_bucket(bucket).await?.incarnation,
-                Some(revision),
-            )
-            .await?;
-        }
-        let before = self.buckets().name_replication(bucket, new).await?;
-        // Other rules may have been set in between, and caught up with.
-        if sending_existing.is_some() {
-            self.begin_catching_up(before.incarnation, None).await?;
-        }
-        if let Some(former) = before.replication.filter(|former| Some(*former) != new)
-            && let Err(error) = self.buckets().set_setting(bucket, &setting_of(former), None).await
-        {
-            tracing::debug!(bucket, %error, "could not remove the previous replication rules; they have no effect");
-        }
-        Ok(())
+    pub fn set_rules<'a>(
+        &'a self,
+        bucket: &'a str,
+        rules: Option<&'a Rules>,
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let new = rules.map(|_| RulesRevision(self.runtime().random_u64()));
+            if let Some((revision, rules)) = new.zip(rules) {
+                self.sets().require_sets_upgraded("replication").await?;
+                let stored = serde_json::to_vec(rules).expect("texts, numbers and lists");
+                self.buckets()
+                    .set_setting(bucket, &setting_of(revision), Some(stored.into()))
+                    .await?;
+            }
+            let sending_existing = new.filter(|_| rules.is_some_and(Rules::send_existing));
+            if let Some(revision) = sending_existing {
+                self.begin_catching_up(
+                    self.registers().read_bucket(bucket).await?.incarnation,
+                    Some(revision),
+                )
+                .await?;
+            }
+            let before = self.buckets().name_replication(bucket, new).await?;
+            // Other rules may have been set in between, and caught up with.
+            if sending_existing.is_some() {
+                self.begin_catching_up(before.incarnation, None).await?;
+            }
+            if let Some(former) = before.replication.filter(|former| Some(*former) != new)
+                && let Err(error) =
+                    self.buckets().set_setting(bucket, &setting_of(former), None).await
+            {
+                tracing::debug!(bucket, %error, "could not remove the previous replication rules; they have no effect");
+            }
+            Ok(())
+        })
     }
 
     /// The replication rules of the bucket as read, or newer rules that have replaced them.

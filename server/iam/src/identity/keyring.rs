@@ -239,14 +239,16 @@ impl Identities {
         self.publish().await
     }
 
-    async fn reencrypt_all(&self) -> Result<usize> {
-        Ok(self.reencrypt::<User>().await?
-            + self.reencrypt::<AccessKey>().await?
-            + self.reencrypt::<super::records::RemoteTarget>().await?
-            + self.reencrypt::<super::records::Tier>().await?
-            + self.reencrypt::<super::sites::Site>().await?
-            + self.reencrypt::<super::sites::EncryptedSiteEntry>().await?
-            + self.seal_settings_anew().await?)
+    fn reencrypt_all(&self) -> LocalBoxFuture<'_, Result<usize>> {
+        Box::pin(async move {
+            Ok(self.reencrypt::<User>().await?
+                + self.reencrypt::<AccessKey>().await?
+                + self.reencrypt::<super::records::RemoteTarget>().await?
+                + self.reencrypt::<super::records::Tier>().await?
+                + self.reencrypt::<super::sites::Site>().await?
+                + self.reencrypt::<super::sites::EncryptedSiteEntry>().await?
+                + self.seal_settings_anew().await?)
+        })
     }
 
     /// Seals what an older key has sealed, and says how many secrets that were.

@@ -2,6 +2,7 @@
 //! anyway. Whether the bucket blocks SSE-C is a separate setting, which only SSE-C writes read.
 
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 
 use super::Buckets;
 use crate::api::bucket_config::DefaultEncryption;
@@ -42,20 +43,22 @@ impl Buckets {
 
     /// Sets the default encryption for writes that start after this returns. Existing objects do
     /// not change. `named` is the expected name of the master key.
-    pub async fn set_encryption(
-        &self,
-        bucket: &str,
+    pub fn set_encryption<'a>(
+        &'a self,
+        bucket: &'a str,
         encryption: Option<DefaultEncryption>,
-        named: Option<&str>,
-    ) -> Result<()> {
-        if encryption.is_some() {
-            self.get(bucket).await?;
-            self.keyring().master_key(named)?;
-            self.sets().require_sets_upgraded("encryption").await?;
-            // Nothing is set by which no write could go.
-            self.keyring().kek_for_write().await?;
-        }
-        let change = |value| Value { encryption: encryption.clone(), ..value };
-        self.change_bucket(bucket, &change).await.map(drop)
+        named: Option<&'a str>,
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            if encryption.is_some() {
+                self.get(bucket).await?;
+                self.keyring().master_key(named)?;
+                self.sets().require_sets_upgraded("encryption").await?;
+                // Nothing is set by which no write could go.
+                self.keyring().kek_for_write().await?;
+            }
+            let change = |value| Value { encryption: encryption.clone(), ..value };
+            self.change_bucket(bucket, &change).await.map(drop)
+        })
     }
 }

@@ -4,6 +4,8 @@
 //! Invariants: object lock cannot be disabled, and a bucket with object lock keeps every version of
 //! every key.
 
+use futures_util::future::LocalBoxFuture;
+
 use super::Buckets;
 use crate::api::bucket_config::Lock;
 use crate::error::Result;
@@ -12,9 +14,11 @@ use crate::format::bucket::Value;
 impl Buckets {
     /// Enables object lock on a fully versioned bucket, or changes its default retention. Existing
     /// versions do not change.
-    pub async fn set_lock(&self, name: &str, lock: Lock) -> Result<()> {
-        self.sets().require_sets_upgraded("object lock").await?;
-        self.change_bucket(name, &|value| Value { lock: Some(lock), ..value }).await.map(drop)
+    pub fn set_lock<'a>(&'a self, name: &'a str, lock: Lock) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            self.sets().require_sets_upgraded("object lock").await?;
+            self.change_bucket(name, &|value| Value { lock: Some(lock), ..value }).await.map(drop)
+        })
     }
 }
 

@@ -51,8 +51,12 @@ type Lookup<'a, T> = LocalBoxFuture<'a, Result<Option<T>>>;
 
 impl Buckets {
     /// Replaces the lifecycle rules. No deletion under the old rules starts after this returns.
-    pub async fn set_rules(&self, bucket: &str, rules: Option<&Rules>) -> Result<()> {
-        self.set_presented_rules(bucket, rules, None).await
+    pub fn set_rules<'a>(
+        &'a self,
+        bucket: &'a str,
+        rules: Option<&'a Rules>,
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move { self.set_presented_rules(bucket, rules, None).await })
     }
 
     /// As [`Self::set_rules`], and stores how the client wrote them.

@@ -43,16 +43,21 @@ impl Buckets {
     }
 
     /// The usage of each bucket on one set.
-    pub async fn usage_of_set(&self, set: SetIndex) -> Result<BTreeMap<Incarnation, Usage>> {
-        let (mut usages, mut after) = (BTreeMap::new(), None);
-        loop {
-            let (page, more) = self.usage_on_drives(set, after, PAGE_BUCKETS).await?;
-            after = page.last().map(|(bucket, _)| *bucket);
-            usages.extend(page);
-            if !more {
-                return Ok(usages);
+    pub fn usage_of_set(
+        &self,
+        set: SetIndex,
+    ) -> LocalBoxFuture<'_, Result<BTreeMap<Incarnation, Usage>>> {
+        Box::pin(async move {
+            let (mut usages, mut after) = (BTreeMap::new(), None);
+            loop {
+                let (page, more) = self.usage_on_drives(set, after, PAGE_BUCKETS).await?;
+                after = page.last().map(|(bucket, _)| *bucket);
+                usages.extend(page);
+                if !more {
+                    return Ok(usages);
+                }
             }
-        }
+        })
     }
 
     /// The usage of one bucket over all sets.

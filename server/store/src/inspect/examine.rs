@@ -11,6 +11,7 @@ use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex};
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 
 use super::Inspector;
 use crate::error::Result;
@@ -55,31 +56,33 @@ pub struct ExamineOptions {
 }
 
 impl Inspector {
-    pub async fn examine(
-        &self,
-        bucket: &str,
-        key: &Bytes,
+    pub fn examine<'a>(
+        &'a self,
+        bucket: &'a str,
+        key: &'a Bytes,
         version: Option<VersionName>,
         care: ExamineOptions,
-    ) -> Result<ExamineReport> {
-        let object = self.objects().object(bucket, key, version, false).await?;
-        let (set, this) = (self.registers().place(bucket, key).set, self.for_records());
-        let payloads = this.payload_io().payloads_of(&object.key, &object.record).await?;
-        let before = this.examine_payloads(&object.key, &payloads, care).await;
-        let mut after = before.clone();
-        if care.mends && before.values().any(|health| *health >= Health::Missing) {
-            if let Err(error) = this.repair().settle_key(set, &object.key).await {
-                tracing::warn!(bucket, ?key, %error, "an inspected version is not fully healed yet");
+    ) -> LocalBoxFuture<'a, Result<ExamineReport>> {
+        Box::pin(async move {
+            let object = self.objects().object(bucket, key, version, false).await?;
+            let (set, this) = (self.registers().place(bucket, key).set, self.for_records());
+            let payloads = this.payload_io().payloads_of(&object.key, &object.record).await?;
+            let before = this.examine_payloads(&object.key, &payloads, care).await;
+            let mut after = before.clone();
+            if care.mends && before.values().any(|health| *health >= Health::Missing) {
+                if let Err(error) = this.repair().settle_key(set, &object.key).await {
+                    tracing::warn!(bucket, ?key, %error, "an inspected version is not fully healed yet");
+                }
+                after = this.examine_payloads(&object.key, &payloads, care).await;
             }
-            after = this.examine_payloads(&object.key, &payloads, care).await;
-        }
-        let shards = |count: fn(&Layout) -> u8| payloads.first().map_or(0, count);
-        Ok(ExamineReport {
-            size: object.record.size(),
-            data_shards: shards(|layout| layout.data_shards),
-            parity_shards: shards(|layout| layout.parity_shards),
-            before,
-            after,
+            let shards = |count: fn(&Layout) -> u8| payloads.first().map_or(0, count);
+            Ok(ExamineReport {
+                size: object.record.size(),
+                data_shards: shards(|layout| layout.data_shards),
+                parity_shards: shards(|layout| layout.parity_shards),
+                before,
+                after,
+            })
         })
     }
 

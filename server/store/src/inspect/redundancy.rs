@@ -10,7 +10,7 @@ use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::Inspector;
 use crate::error::{Error, Result};
@@ -142,26 +142,35 @@ impl Inspector {
     }
 
     /// What a version lacks; `None` if it has full redundancy, or was deleted or overwritten meanwhile.
-    pub async fn assess(&self, bucket: &str, key: &Bytes, version: VersionName) -> Option<Finding> {
-        let read = async || self.objects().object(bucket, key, Some(version), false).await;
-        let object = match read().await {
-            Ok(object) => object,
-            Err(error) => return finding_of(error),
-        };
-        let (shards, error) = self.for_records().shards_of(&object.key, &object.record).await;
-        let worst = shards.into_iter().max_by_key(Shards::redundancy)?;
-        let at_least = if error.is_some() { Redundancy::Unavailable } else { Redundancy::Full };
-        let redundancy = worst.redundancy().max(at_least);
-        let finding = Finding { redundancy, shards: Some(worst), error };
-        match redundancy {
-            Redundancy::Full => None,
-            Redundancy::Degraded => Some(finding),
-            // The shards of a version that has just been superseded are freed.
-            Redundancy::Unavailable | Redundancy::Unrecoverable => match read().await {
-                Ok(now) => (now.record.operation() == object.record.operation()).then_some(finding),
-                Err(error) => finding_of(error),
-            },
-        }
+    pub fn assess<'a>(
+        &'a self,
+        bucket: &'a str,
+        key: &'a Bytes,
+        version: VersionName,
+    ) -> LocalBoxFuture<'a, Option<Finding>> {
+        Box::pin(async move {
+            let read = async || self.objects().object(bucket, key, Some(version), false).await;
+            let object = match read().await {
+                Ok(object) => object,
+                Err(error) => return finding_of(error),
+            };
+            let (shards, error) = self.for_records().shards_of(&object.key, &object.record).await;
+            let worst = shards.into_iter().max_by_key(Shards::redundancy)?;
+            let at_least = if error.is_some() { Redundancy::Unavailable } else { Redundancy::Full };
+            let redundancy = worst.redundancy().max(at_least);
+            let finding = Finding { redundancy, shards: Some(worst), error };
+            match redundancy {
+                Redundancy::Full => None,
+                Redundancy::Degraded => Some(finding),
+                // The shards of a version that has just been superseded are freed.
+                Redundancy::Unavailable | Redundancy::Unrecoverable => match read().await {
+                    Ok(now) => {
+                        (now.record.operation() == object.record.operation()).then_some(finding)
+                    }
+                    Err(error) => finding_of(error),
+                },
+            }
+        })
     }
 
     /// The shards of each payload of a record. Where its manifest cannot be read: those of the manifest, and the error.

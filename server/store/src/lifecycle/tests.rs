@@ -47,13 +47,11 @@ fn keeping(newer: u32) -> Rule {
 impl Tested {
     async fn set(&self, versioning: Versioning) {
         if versioning != Versioning::Unset {
-            Box::pin(self.0.buckets().set_versioning(
-                BUCKET,
-                versioning,
-                VersioningExclusions::default(),
-            ))
-            .await
-            .unwrap();
+            self.0
+                .buckets()
+                .set_versioning(BUCKET, versioning, VersioningExclusions::default())
+                .await
+                .unwrap();
         }
     }
 

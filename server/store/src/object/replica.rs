@@ -156,35 +156,37 @@ impl Objects {
         })
     }
 
-    pub async fn update_replica(
-        &self,
-        bucket: &str,
-        key: &Bytes,
+    pub fn update_replica<'a>(
+        &'a self,
+        bucket: &'a str,
+        key: &'a Bytes,
         id: ExternalVersionId,
-        amendment: &ReplicaUpdate,
-    ) -> Result<()> {
-        let name = name_of(id)?;
-        let object = Key::new(
-            Keyspace::Objects,
-            self.registers().read_bucket(bucket).await?.incarnation,
-            key,
-        );
-        let change = |fields: &mut Fields| {
-            if let Some(tags) = &amendment.tags {
-                fields.metadata = with_tags(fields.metadata.clone(), tags)?;
-            }
-            if let Some(is_held) = amendment.is_held {
-                fields.metadata = with_hold(fields.metadata.clone(), is_held);
-            }
-            fields.extension.protection =
-                amendment.protection(fields.extension.protection, self.runtime().wall().0);
-            Ok(())
-        };
-        let amend = async |home: RoutedKey| {
-            home.update_version(&object, true, Some(name), change).await?;
-            home.objects().fence_removals(home.place.set, &object, name).await
-        };
-        self.write_routed(bucket, key, amend).await
+        amendment: &'a ReplicaUpdate,
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let name = name_of(id)?;
+            let object = Key::new(
+                Keyspace::Objects,
+                self.registers().read_bucket(bucket).await?.incarnation,
+                key,
+            );
+            let change = |fields: &mut Fields| {
+                if let Some(tags) = &amendment.tags {
+                    fields.metadata = with_tags(fields.metadata.clone(), tags)?;
+                }
+                if let Some(is_held) = amendment.is_held {
+                    fields.metadata = with_hold(fields.metadata.clone(), is_held);
+                }
+                fields.extension.protection =
+                    amendment.protection(fields.extension.protection, self.runtime().wall().0);
+                Ok(())
+            };
+            let amend = async |home: RoutedKey| {
+                home.update_version(&object, true, Some(name), change).await?;
+                home.objects().fence_removals(home.place.set, &object, name).await
+            };
+            self.write_routed(bucket, key, amend).await
+        })
     }
 
     /// Replicas come in any order. Where one is current and another version of the key has a later time, the latest

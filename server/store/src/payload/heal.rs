@@ -10,7 +10,7 @@ use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex};
 use futures_channel::oneshot;
-use futures_util::future::select;
+use futures_util::future::{LocalBoxFuture, select};
 
 use super::PayloadIo;
 use super::rebuild::rebuild_shards;
@@ -39,28 +39,31 @@ struct MissingShards {
 
 impl PayloadIo {
     /// Rebuilds the shards that drives lack.
-    pub(crate) async fn complete_shards(
-        &self,
+    pub(crate) fn complete_shards<'a>(
+        &'a self,
         set: SetIndex,
-        key: &Key,
-        record: &Record,
-        payloads: &[Layout],
-        drives: &BTreeSet<DriveIndex>,
-    ) -> ShardHealOutcome {
-        let MissingShards { mut complete, shards } = self.missing_on(set, drives, payloads).await;
-        let (mut is_readable, mut is_full) = (true, false);
-        for (payload, lacking) in shards {
-            let layout = &payloads[payload];
-            for (drive, rebuilt) in rebuild_shards(self, key, record, layout, &lacking).await {
-                if let Err(error) = rebuilt {
-                    tracing::debug!(set = set.0, drive = drive.0, %error, "shard not rebuilt");
-                    complete.remove(&drive);
-                    is_readable &= !matches!(error, Error::Unreadable { .. });
-                    is_full |= matches!(error, Error::Full { .. });
+        key: &'a Key,
+        record: &'a Record,
+        payloads: &'a [Layout],
+        drives: &'a BTreeSet<DriveIndex>,
+    ) -> LocalBoxFuture<'a, ShardHealOutcome> {
+        Box::pin(async move {
+            let MissingShards { mut complete, shards } =
+                self.missing_on(set, drives, payloads).await;
+            let (mut is_readable, mut is_full) = (true, false);
+            for (payload, lacking) in shards {
+                let layout = &payloads[payload];
+                for (drive, rebuilt) in rebuild_shards(self, key, record, layout, &lacking).await {
+                    if let Err(error) = rebuilt {
+                        tracing::debug!(set = set.0, drive = drive.0, %error, "shard not rebuilt");
+                        complete.remove(&drive);
+                        is_readable &= !matches!(error, Error::Unreadable { .. });
+                        is_full |= matches!(error, Error::Full { .. });
+                    }
                 }
             }
-        }
-        ShardHealOutcome { drives: complete.into_iter().collect(), is_readable, is_full }
+            ShardHealOutcome { drives: complete.into_iter().collect(), is_readable, is_full }
+        })
     }
 
     /// Asks drives which shards of the payloads they have.

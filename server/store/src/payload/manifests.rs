@@ -3,6 +3,7 @@
 use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
 use basalt_engine::units::{Key, SetIndex};
 use bytes::{Bytes, BytesMut};
+use futures_util::future::LocalBoxFuture;
 
 use super::PayloadIo;
 use super::read::{PayloadReader, ReadAdmission};
@@ -16,9 +17,15 @@ impl PayloadIo {
         Ok(self.whole_manifest(key, layout).await?.payloads)
     }
 
-    pub(crate) async fn whole_manifest(&self, key: &Key, layout: &Layout) -> Result<Manifest> {
-        let unreadable = Error::Unreadable { set: SetIndex(layout.set), short_by: 1 };
-        manifest::decode(&self.whole_payload(key, layout).await?).ok_or(unreadable)
+    pub(crate) fn whole_manifest<'a>(
+        &'a self,
+        key: &'a Key,
+        layout: &'a Layout,
+    ) -> LocalBoxFuture<'a, Result<Manifest>> {
+        Box::pin(async move {
+            let unreadable = Error::Unreadable { set: SetIndex(layout.set), short_by: 1 };
+            manifest::decode(&self.whole_payload(key, layout).await?).ok_or(unreadable)
+        })
     }
 
     /// The bytes of a short payload, as they are stored.

@@ -104,7 +104,7 @@ impl Registers {
         let here = async || self.read_key_here(set, key).await;
         match self.read_certainly(set, key, here).await? {
             (read, None) => Ok(read),
-            (read, Some(source)) => Box::pin(self.take_over(&source, key, read)).await,
+            (read, Some(source)) => self.take_over(&source, key, read).await,
         }
     }
 

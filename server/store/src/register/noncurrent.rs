@@ -17,6 +17,7 @@ use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex, Slot};
 use basalt_net::reader::Head;
 use basalt_net::update::WriteIntent;
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 
 use super::Registers;
 use super::head::KeyRead;
@@ -114,26 +115,29 @@ impl Registers {
     }
 
     /// The archived version, if it is alive in its archive.
-    pub(crate) async fn noncurrent_version(
-        &self,
+    pub(crate) fn noncurrent_version<'a>(
+        &'a self,
         set: SetIndex,
-        key: &Key,
+        key: &'a Key,
         generation: u32,
         which: VersionSelector,
         copy: bool,
-    ) -> Result<Option<Version>> {
-        let archive = which.archive(key, generation);
-        if generation_of(&archive) != generation {
-            return Ok(None);
-        }
-        let drives = self.sets().mailbox().drive_count(set) as u64;
-        let start = DriveIndex((self.runtime().random_u64() % drives) as u8);
-        let read = self.read_head(set, &archive, start, copy).await?;
-        let Some((_, record)) = read.head().filter(|(_, record)| record.kind().is_version()) else {
-            return Ok(None);
-        };
-        let (record, copy) = (record.clone(), read.copy.clone());
-        Ok(Some(Version { which, generation, record, archived: Some(read), copy }))
+    ) -> LocalBoxFuture<'a, Result<Option<Version>>> {
+        Box::pin(async move {
+            let archive = which.archive(key, generation);
+            if generation_of(&archive) != generation {
+                return Ok(None);
+            }
+            let drives = self.sets().mailbox().drive_count(set) as u64;
+            let start = DriveIndex((self.runtime().random_u64() % drives) as u8);
+            let read = self.read_head(set, &archive, start, copy).await?;
+            let Some((_, record)) = read.head().filter(|(_, record)| record.kind().is_version())
+            else {
+                return Ok(None);
+            };
+            let (record, copy) = (record.clone(), read.copy.clone());
+            Ok(Some(Version { which, generation, record, archived: Some(read), copy }))
+        })
     }
 
     /// The version of that name, wherever it is, given the head of its key.
@@ -464,26 +468,29 @@ impl Registers {
     }
 
     /// Ends the archived null version if a newer null version is the head of the key, decided in `slot`.
-    pub(crate) async fn end_replaced_null(
-        &self,
+    pub(crate) fn end_replaced_null<'a>(
+        &'a self,
         set: SetIndex,
-        key: &Key,
+        key: &'a Key,
         slot: Slot,
-    ) -> Result<()> {
-        let archive = VersionSelector::Null.archive(key, slot.generation);
-        let read = self.read_key(set, &archive).await?;
-        let older = |(at, record): &&Head| *at < archive_slot(slot) && record.kind().is_version();
-        if read.head().filter(older).is_none() {
-            return Ok(());
-        }
-        let wish = move |head: Option<&Head>| match head {
-            Some((at, record)) if *at < archive_slot(slot) && record.kind().is_version() => {
-                WriteIntent::Write
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let archive = VersionSelector::Null.archive(key, slot.generation);
+            let read = self.read_key(set, &archive).await?;
+            let older =
+                |(at, record): &&Head| *at < archive_slot(slot) && record.kind().is_version();
+            if read.head().filter(older).is_none() {
+                return Ok(());
             }
-            _ => WriteIntent::Nothing,
-        };
-        self.schedule_part_release(read.head());
-        self.write_after(set, &archive, self.tombstone(), read.found().clone(), wish).await
+            let wish = move |head: Option<&Head>| match head {
+                Some((at, record)) if *at < archive_slot(slot) && record.kind().is_version() => {
+                    WriteIntent::Write
+                }
+                _ => WriteIntent::Nothing,
+            };
+            self.schedule_part_release(read.head());
+            self.write_after(set, &archive, self.tombstone(), read.found().clone(), wish).await
+        })
     }
 
     /// Ends a version in its archive, if it is alive there as it was read. Fails where `check` does by then.

@@ -7,6 +7,7 @@ use basalt_engine::request::{ListAfter, ListEntry, ListPage};
 use basalt_engine::units::{Key, Keyspace, SetIndex, Slot};
 use basalt_net::reader::Head;
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 
 use super::Registers;
 use super::skipped::{SkippedItems, or_skip};
@@ -225,39 +226,44 @@ impl Range {
     }
 
     /// Takes pages until there is an entry, or no more pages.
-    pub(crate) async fn fill(&mut self, registers: &Registers) -> Result<()> {
-        let registers = &registers.for_records();
-        while self.found.is_empty() {
-            let Some(after) = self.next.take() else { return Ok(()) };
-            if let Some(page) = self.agreed_page(registers, after.clone()).await? {
-                self.next = page.fingerprint.next.map(Some);
-                for entry in page.entries {
-                    let key = entry.key.clone();
-                    let taken = self.take_agreed(registers, entry).await;
-                    or_skip((registers, self.skip_log.as_ref()), &key, taken).await?;
-                }
-                self.narrowed_to = PAGE_KEYS.min(2 * self.narrowed_to);
-                continue;
-            }
-            let pages = match self.pages(registers, after.clone()).await {
-                Ok(pages) => pages,
-                Err(error) => {
-                    Box::pin(self.skip_failure(registers, after, error)).await?;
+    pub(crate) fn fill<'a>(
+        &'a mut self,
+        registers: &'a Registers,
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let registers = &registers.for_records();
+            while self.found.is_empty() {
+                let Some(after) = self.next.take() else { return Ok(()) };
+                if let Some(page) = self.agreed_page(registers, after.clone()).await? {
+                    self.next = page.fingerprint.next.map(Some);
+                    for entry in page.entries {
+                        let key = entry.key.clone();
+                        let taken = self.take_agreed(registers, entry).await;
+                        or_skip((registers, self.skip_log.as_ref()), &key, taken).await?;
+                    }
+                    self.narrowed_to = PAGE_KEYS.min(2 * self.narrowed_to);
                     continue;
                 }
-            };
-            self.narrowed_to = PAGE_KEYS.min(2 * self.narrowed_to);
-            // What is certain ends where the shortest page does.
-            let ends = pages.iter().filter_map(|page| page.fingerprint.next.clone());
-            let bound = ends.min_by(by_position);
-            let merged = merge(pages, bound.as_ref());
-            for (position, entries) in merged {
-                let settled = self.settle_entry(registers, position.clone(), entries).await;
-                or_skip((registers, self.skip_log.as_ref()), &position, settled).await?;
+                let pages = match self.pages(registers, after.clone()).await {
+                    Ok(pages) => pages,
+                    Err(error) => {
+                        Box::pin(self.skip_failure(registers, after, error)).await?;
+                        continue;
+                    }
+                };
+                self.narrowed_to = PAGE_KEYS.min(2 * self.narrowed_to);
+                // What is certain ends where the shortest page does.
+                let ends = pages.iter().filter_map(|page| page.fingerprint.next.clone());
+                let bound = ends.min_by(by_position);
+                let merged = merge(pages, bound.as_ref());
+                for (position, entries) in merged {
+                    let settled = self.settle_entry(registers, position.clone(), entries).await;
+                    or_skip((registers, self.skip_log.as_ref()), &position, settled).await?;
+                }
+                self.next = bound.map(Some);
             }
-            self.next = bound.map(Some);
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Takes an entry that R voting drives agree on.

@@ -15,6 +15,7 @@ use ahash::AHashMap;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
 use basalt_net::proposer::ProposalContext;
+use futures_util::future::LocalBoxFuture;
 
 use super::Registers;
 use super::head::KeyRead;
@@ -219,8 +220,10 @@ impl Registers {
     }
 
     /// Reads the current assignment, bypassing the cache.
-    pub async fn current_assignment(&self) -> Result<std::rc::Rc<Assignment>> {
-        self.read_assignment().await?;
-        Ok(self.assignment_cache().known())
+    pub fn current_assignment(&self) -> LocalBoxFuture<'_, Result<std::rc::Rc<Assignment>>> {
+        Box::pin(async move {
+            self.read_assignment().await?;
+            Ok(self.assignment_cache().known())
+        })
     }
 }

@@ -15,7 +15,7 @@ use basalt_engine::seam::Random;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, OperationId, SetIndex};
 use basalt_net::lookup::FoundHead;
 use basalt_net::reader::Head;
-use futures_util::future::join_all;
+use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::Registers;
 use super::head::KeyRead;
@@ -115,47 +115,51 @@ impl Registers {
 
     /// The head of a key that was `read` as absent at home, which has its log from now on. Where `read` has a head,
     /// the log at the source is only sealed.
-    pub(crate) async fn take_over(
-        &self,
-        source: &Source,
-        key: &Key,
+    pub(crate) fn take_over<'a>(
+        &'a self,
+        source: &'a Source,
+        key: &'a Key,
         read: KeyRead,
-    ) -> Result<KeyRead> {
-        if !source.is_open {
-            // Writers have already waited for the move to open.
-            return self.look_elsewhere(source, key, read, false).await;
-        }
-        if let Some((object, _)) = archived_in(key).filter(|_| key.space() == Keyspace::Versions) {
-            // Archives follow their object: where its log is not sealed, they are all there.
-            Box::pin(self.read_key(source.home, &object)).await?;
-        }
-        let at_source = self.for_records();
-        for _ in 0..ATTEMPTS {
-            let there = at_source.read_key_here(source.from, key).await?;
-            if read.head().is_none() {
-                // If it is absent again, it may be purged: what is brought over expires with the first read.
-                let now = self.read_key_here(source.home, key).await?;
-                if now.head().is_some() {
-                    return Ok(now);
+    ) -> LocalBoxFuture<'a, Result<KeyRead>> {
+        Box::pin(async move {
+            if !source.is_open {
+                // Writers have already waited for the move to open.
+                return self.look_elsewhere(source, key, read, false).await;
+            }
+            if let Some((object, _)) =
+                archived_in(key).filter(|_| key.space() == Keyspace::Versions)
+            {
+                // Archives follow their object: where its log is not sealed, they are all there.
+                Box::pin(self.read_key(source.home, &object)).await?;
+            }
+            let at_source = self.for_records();
+            for _ in 0..ATTEMPTS {
+                let there = at_source.read_key_here(source.from, key).await?;
+                if read.head().is_none() {
+                    // If it is absent again, it may be purged: what is brought over expires with the first read.
+                    let now = self.read_key_here(source.home, key).await?;
+                    if now.head().is_some() {
+                        return Ok(now);
+                    }
                 }
+                let Some(found) = there.head() else { return Ok(read) };
+                let head = match sealed(&found.1) {
+                    Some(ForwardingRecord { head, .. }) => head,
+                    None => match at_source.end_log(source, key, &there).await {
+                        Ok(()) => found.clone(),
+                        // Somebody wrote there, or sealed it.
+                        Err(Error::Busy | Error::Moved) => continue,
+                        Err(error) => return Err(error),
+                    },
+                };
+                if read.head().is_some() {
+                    return Ok(read);
+                }
+                self.bring_over(source.home, key, &head, &read).await?;
+                return Ok(read.with_head(head));
             }
-            let Some(found) = there.head() else { return Ok(read) };
-            let head = match sealed(&found.1) {
-                Some(ForwardingRecord { head, .. }) => head,
-                None => match at_source.end_log(source, key, &there).await {
-                    Ok(()) => found.clone(),
-                    // Somebody wrote there, or sealed it.
-                    Err(Error::Busy | Error::Moved) => continue,
-                    Err(error) => return Err(error),
-                },
-            };
-            if read.head().is_some() {
-                return Ok(read);
-            }
-            self.bring_over(source.home, key, &head, &read).await?;
-            return Ok(read.with_head(head));
-        }
-        Err(Error::Busy)
+            Err(Error::Busy)
+        })
     }
 
     /// Before a key is settled on `set`: where its partition is moving away and its log has not gone, it goes

@@ -14,6 +14,7 @@ use std::time::Duration;
 use basalt_engine::request::{Digest, RangeHash, Reply, Request, ScanEntry};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
+use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{self, StreamExt};
 
 use super::Repair;
@@ -176,36 +177,38 @@ impl Differences {
 impl Repair {
     /// Settles the keys after `after` that the drives hold differently although none lists them as unsettled, for about
     /// a minute. Returns how many there were, and the key after which to continue; `None` at the end.
-    pub async fn compare_for_a_while(
+    pub fn compare_for_a_while(
         &self,
         set: SetIndex,
         after: Option<Key>,
-    ) -> Result<(usize, Option<Key>)> {
-        let (mut walk, mut settled) = (Differences { after, ..Differences::new(set, None) }, 0);
-        let end = self.runtime().now().plus(COMPARE_FOR);
-        while self.runtime().now() < end {
-            let began = self.runtime().now();
-            let Some(mut keys) = walk.next(self).await? else { break };
-            let took = self.runtime().now().since(began);
-            if !keys.is_empty() {
-                self.runtime().clone().sleep(LOOK_AGAIN).await;
-            }
-            let mut lasting = Vec::new();
-            while let Some((key, told)) = keys.pop_first() {
-                if self.current_key_states(set, &key, &told).await == told {
-                    lasting.push(key);
+    ) -> LocalBoxFuture<'_, Result<(usize, Option<Key>)>> {
+        Box::pin(async move {
+            let (mut walk, mut settled) = (Differences { after, ..Differences::new(set, None) }, 0);
+            let end = self.runtime().now().plus(COMPARE_FOR);
+            while self.runtime().now() < end {
+                let began = self.runtime().now();
+                let Some(mut keys) = walk.next(self).await? else { break };
+                let took = self.runtime().now().since(began);
+                if !keys.is_empty() {
+                    self.runtime().clone().sleep(LOOK_AGAIN).await;
                 }
-            }
-            settled += lasting.len();
-            let settle = |key| async move {
-                if let Err(error) = self.settle_key(set, &key).await {
-                    tracing::warn!(set = set.0, ?key, %error, "drives disagree on a key; not healed yet");
+                let mut lasting = Vec::new();
+                while let Some((key, told)) = keys.pop_first() {
+                    if self.current_key_states(set, &key, &told).await == told {
+                        lasting.push(key);
+                    }
                 }
-            };
-            stream::iter(lasting).for_each_concurrent(IN_FLIGHT, settle).await;
-            self.runtime().clone().sleep(took * MAKE_WAY).await;
-        }
-        Ok((settled, walk.after))
+                settled += lasting.len();
+                let settle = |key| async move {
+                    if let Err(error) = self.settle_key(set, &key).await {
+                        tracing::warn!(set = set.0, ?key, %error, "drives disagree on a key; not healed yet");
+                    }
+                };
+                stream::iter(lasting).for_each_concurrent(IN_FLIGHT, settle).await;
+                self.runtime().clone().sleep(took * MAKE_WAY).await;
+            }
+            Ok((settled, walk.after))
+        })
     }
 
     /// The key's current state on the drives in `told`.

@@ -35,6 +35,7 @@ use basalt_net::loss::{
     self, LossVerdict, NewestRecord, ShardCensus, SuspectedLoss, found_record, lost_record,
 };
 use basalt_net::reader::{Head, QuorumRead};
+use futures_util::future::LocalBoxFuture;
 
 use super::Repair;
 use crate::error::{Error, Result};
@@ -97,38 +98,44 @@ impl LossCandidates {
 impl Repair {
     /// Finds out whether the newest record of the key is lost, and does what follows from it. Returns whether
     /// another record is the newest one now, or this one is decided.
-    pub(crate) async fn consider_loss(&self, set: SetIndex, key: &Key) -> Result<bool> {
-        let epoch = self.sets().map(set).epoch;
-        let Some(newest) = self.newest(set, key).await else {
-            return Ok(false);
-        };
-        let (slot, record) = &newest.head;
-        let left = self.left_of(set, key, record).await.unwrap_or(RemainingShards::Enough);
-        if left == RemainingShards::Enough {
-            self.state.loss_candidates.borrow_mut().forget(set, key);
-            return Ok(false);
-        }
-        let now = self.runtime().now();
-        let what = SuspectedLoss::of(&newest.head, epoch);
-        let miss = LossCandidate { what, since: now, is_gone: left == RemainingShards::TooFew };
-        let known = self.state.loss_candidates.borrow_mut().note((set, key.clone()), miss);
-        let known = known.filter(|_| self.sets().map(set).epoch == epoch).unwrap_or(miss);
-        let is_fenced = known.what.is_certain(&what);
-        let has_lasted = now.since(known.since) >= self.state.lost_after;
-        match loss::judge(newest.decided, miss.is_gone, is_fenced, has_lasted) {
-            LossVerdict::Wait => return Ok(false),
-            LossVerdict::Decide => {
-                let operation = record.operation();
-                self.registers()
-                    .decide_without_payload(set, key, *slot, newest.base, operation)
-                    .await?;
-            }
-            LossVerdict::Lost => {
-                self.decide_lost(set, key, newest).await?;
+    pub(crate) fn consider_loss<'a>(
+        &'a self,
+        set: SetIndex,
+        key: &'a Key,
+    ) -> LocalBoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            let epoch = self.sets().map(set).epoch;
+            let Some(newest) = self.newest(set, key).await else {
+                return Ok(false);
+            };
+            let (slot, record) = &newest.head;
+            let left = self.left_of(set, key, record).await.unwrap_or(RemainingShards::Enough);
+            if left == RemainingShards::Enough {
                 self.state.loss_candidates.borrow_mut().forget(set, key);
+                return Ok(false);
             }
-        }
-        Ok(true)
+            let now = self.runtime().now();
+            let what = SuspectedLoss::of(&newest.head, epoch);
+            let miss = LossCandidate { what, since: now, is_gone: left == RemainingShards::TooFew };
+            let known = self.state.loss_candidates.borrow_mut().note((set, key.clone()), miss);
+            let known = known.filter(|_| self.sets().map(set).epoch == epoch).unwrap_or(miss);
+            let is_fenced = known.what.is_certain(&what);
+            let has_lasted = now.since(known.since) >= self.state.lost_after;
+            match loss::judge(newest.decided, miss.is_gone, is_fenced, has_lasted) {
+                LossVerdict::Wait => return Ok(false),
+                LossVerdict::Decide => {
+                    let operation = record.operation();
+                    self.registers()
+                        .decide_without_payload(set, key, *slot, newest.base, operation)
+                        .await?;
+                }
+                LossVerdict::Lost => {
+                    self.decide_lost(set, key, newest).await?;
+                    self.state.loss_candidates.borrow_mut().forget(set, key);
+                }
+            }
+            Ok(true)
+        })
     }
 
     /// Whether that record of the key cannot be had back from the drives that are there: its shards are missing, or
@@ -244,28 +251,35 @@ impl Repair {
 
     /// Rebuilds what was lost, if enough of it has turned up, and has it decided that it is there. Returns
     /// whether it is.
-    pub(crate) async fn take_back(&self, set: SetIndex, key: &Key, head: &Head) -> Result<bool> {
-        let (slot, lost) = head;
-        if lost.kind() != Kind::Lost || lost.payload_count() == 0 {
-            return Ok(false);
-        }
-        let found = found_record(lost, OperationId(self.runtime().random_u128()));
-        let Ok(payloads) = self.payload_io().payloads_of(key, &found).await else {
-            return Ok(false);
-        };
-        let drives = (0..self.sets().drive_count(set) as u8).map(DriveIndex).collect();
-        self.payload_io().complete_shards(set, key, &found, &payloads, &drives).await;
-        if !self.sets().are_within_reach(payloads.into_iter()).await {
-            return Ok(false);
-        }
-        let read = self.registers().read_key_here(set, key).await?;
-        let (operation, slot) = (lost.operation(), *slot);
-        let wish = move |head: Option<&Head>| loss::loss_write_intent(operation, slot, head);
-        let version = found.version();
-        let found = after_update(key, slot, found);
-        self.registers().write_after(set, key, found, read.found().clone(), wish).await?;
-        tracing::warn!(set = set.0, ?key, %version, "a lost version is readable again");
-        Ok(true)
+    pub(crate) fn take_back<'a>(
+        &'a self,
+        set: SetIndex,
+        key: &'a Key,
+        head: &'a Head,
+    ) -> LocalBoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            let (slot, lost) = head;
+            if lost.kind() != Kind::Lost || lost.payload_count() == 0 {
+                return Ok(false);
+            }
+            let found = found_record(lost, OperationId(self.runtime().random_u128()));
+            let Ok(payloads) = self.payload_io().payloads_of(key, &found).await else {
+                return Ok(false);
+            };
+            let drives = (0..self.sets().drive_count(set) as u8).map(DriveIndex).collect();
+            self.payload_io().complete_shards(set, key, &found, &payloads, &drives).await;
+            if !self.sets().are_within_reach(payloads.into_iter()).await {
+                return Ok(false);
+            }
+            let read = self.registers().read_key_here(set, key).await?;
+            let (operation, slot) = (lost.operation(), *slot);
+            let wish = move |head: Option<&Head>| loss::loss_write_intent(operation, slot, head);
+            let version = found.version();
+            let found = after_update(key, slot, found);
+            self.registers().write_after(set, key, found, read.found().clone(), wish).await?;
+            tracing::warn!(set = set.0, ?key, %version, "a lost version is readable again");
+            Ok(true)
+        })
     }
 
     /// The record as it is read: one that is lost is no obstacle where enough of it has turned up.

@@ -15,6 +15,7 @@ use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
 use basalt_net::proposer::copy_for;
+use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{self, StreamExt};
 
 use super::Repair;
@@ -64,25 +65,31 @@ impl Repair {
     /// A key that stays incomplete on the learner, because it is being written or a drive did not
     /// reply, is retried before the end. Under load such keys always exist, so restarting the scan
     /// for them would never finish.
-    pub async fn compare(&self, set: SetIndex, learner: DriveIndex) -> Result<CompareProgress> {
-        let mut compared = CompareProgress::default();
-        let mut lacking = Vec::new();
-        let mut differences = Differences::new(set, Some(learner));
-        while let Some(keys) = differences.next(self).await? {
-            compared.brought += keys.len() as u64;
-            let unsettled = self.copy_settled(set, learner, keys).await;
-            lacking.extend(self.bring(set, learner, unsettled).await);
-            // Keys that cannot be brought now do not keep the drive from getting those behind them.
-            compared.lacking += lacking.len().saturating_sub(LACKING_MAX) as u64;
-            lacking.truncate(LACKING_MAX);
-        }
-        let give_up = self.runtime().now().plus(LOOK_AGAIN_FOR);
-        while !lacking.is_empty() && self.runtime().now() < give_up {
-            self.runtime().clone().sleep(LOOK_AGAIN).await;
-            lacking = self.bring(set, learner, lacking).await;
-        }
-        compared.lacking += lacking.len() as u64;
-        Ok(compared)
+    pub fn compare(
+        &self,
+        set: SetIndex,
+        learner: DriveIndex,
+    ) -> LocalBoxFuture<'_, Result<CompareProgress>> {
+        Box::pin(async move {
+            let mut compared = CompareProgress::default();
+            let mut lacking = Vec::new();
+            let mut differences = Differences::new(set, Some(learner));
+            while let Some(keys) = differences.next(self).await? {
+                compared.brought += keys.len() as u64;
+                let unsettled = self.copy_settled(set, learner, keys).await;
+                lacking.extend(self.bring(set, learner, unsettled).await);
+                // Keys that cannot be brought now do not keep the drive from getting those behind them.
+                compared.lacking += lacking.len().saturating_sub(LACKING_MAX) as u64;
+                lacking.truncate(LACKING_MAX);
+            }
+            let give_up = self.runtime().now().plus(LOOK_AGAIN_FOR);
+            while !lacking.is_empty() && self.runtime().now() < give_up {
+                self.runtime().clone().sleep(LOOK_AGAIN).await;
+                lacking = self.bring(set, learner, lacking).await;
+            }
+            compared.lacking += lacking.len() as u64;
+            Ok(compared)
+        })
     }
 
     /// Gives the learner the keys that are at rest on all others. Returns the keys for which that was not

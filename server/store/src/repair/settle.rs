@@ -14,6 +14,7 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex, Slot};
 use basalt_net::proposer::copy_for;
 use basalt_net::quorum::shards_to_acknowledge_degraded;
+use futures_util::future::LocalBoxFuture;
 
 use super::Repair;
 use crate::error::{Error, Result};
@@ -55,19 +56,25 @@ fn concurrency_at(response: Duration) -> usize {
 
 impl Repair {
     /// Settles one key as far as the responding drives allow. Works in any key scope.
-    pub async fn settle_key(&self, set: SetIndex, key: &Key) -> Result<SettleOutcome> {
-        let this = self.for_records();
-        let settled = match this.settle_head(set, key).await {
-            Err(Error::BucketClosing) => {
-                this.settle_in_closed_bucket(set, key).await?;
-                this.settle_head(set, key).await
+    pub fn settle_key<'a>(
+        &'a self,
+        set: SetIndex,
+        key: &'a Key,
+    ) -> LocalBoxFuture<'a, Result<SettleOutcome>> {
+        Box::pin(async move {
+            let this = self.for_records();
+            let settled = match this.settle_head(set, key).await {
+                Err(Error::BucketClosing) => {
+                    this.settle_in_closed_bucket(set, key).await?;
+                    this.settle_head(set, key).await
+                }
+                settled => settled,
+            };
+            if matches!(settled, Ok(SettleOutcome::Fully)) {
+                self.note_settled();
             }
-            settled => settled,
-        };
-        if matches!(settled, Ok(SettleOutcome::Fully)) {
-            self.note_settled();
-        }
-        settled
+            settled
+        })
     }
 
     /// How many keys a node heals at the same time.
@@ -75,55 +82,61 @@ impl Repair {
         self.sets().response_time(set).map_or(IN_FLIGHT, concurrency_at)
     }
 
-    async fn settle_head(&self, set: SetIndex, key: &Key) -> Result<SettleOutcome> {
-        self.registers().hand_over(set, key).await?;
-        if key.space() == Keyspace::Versions {
-            self.registers().reconcile_noncurrent(set, key).await?;
-        }
-        let seen = self.sets().generation(set);
-        let head = match self.registers().decide_head(set, key).await {
-            Err(Error::Unreadable { .. }) if self.consider_loss(set, key).await? => {
-                self.registers().decide_head(set, key).await?
+    fn settle_head<'a>(
+        &'a self,
+        set: SetIndex,
+        key: &'a Key,
+    ) -> LocalBoxFuture<'a, Result<SettleOutcome>> {
+        Box::pin(async move {
+            self.registers().hand_over(set, key).await?;
+            if key.space() == Keyspace::Versions {
+                self.registers().reconcile_noncurrent(set, key).await?;
             }
-            head => head?,
-        };
-        let digests = self.sets().digests(set, key).await;
-        self.end_stale_proposals(set, key, head.as_ref(), &digests).await?;
-        let Some((slot, record)) = head else { return Ok(SettleOutcome::Absent) };
-        if key.space() == Keyspace::Objects {
-            self.registers().end_what_is_gone(set, key, slot, &record).await?;
-        }
-        let drives = self.sets().mailbox().drive_count(set);
-        let taught = self.send_record(set, key, slot, &record, &digests, seen).await;
-        if self.take_back(set, key, &(slot, record.clone())).await? {
-            return Box::pin(self.settle_head(set, key)).await;
-        }
-        let payloads = match self.payload_io().payloads_of(key, &record).await {
-            // A manifest that cannot be read may be lost, too.
-            Err(Error::Unreadable { .. }) => None,
-            payloads => Some(payloads?),
-        };
-        let (mut is_readable, mut is_full) = (false, false);
-        if let Some(payloads) = payloads {
-            let completed =
-                self.payload_io().complete_shards(set, key, &record, &payloads, &taught).await;
-            let certificate = Certificate { slot, operation: record.operation() };
-            let needed = self.sets().drives_to_settle(set, &record);
-            if needed.is_subset(completed.drives) {
-                let listed = payloads.get(record.payload_count()..).unwrap_or_default();
-                self.sets().certify_settled(set, needed, key, certificate, listed).await?;
-                return Ok(SettleOutcome::Fully);
+            let seen = self.sets().generation(set);
+            let head = match self.registers().decide_head(set, key).await {
+                Err(Error::Unreadable { .. }) if self.consider_loss(set, key).await? => {
+                    self.registers().decide_head(set, key).await?
+                }
+                head => head?,
+            };
+            let digests = self.sets().digests(set, key).await;
+            self.end_stale_proposals(set, key, head.as_ref(), &digests).await?;
+            let Some((slot, record)) = head else { return Ok(SettleOutcome::Absent) };
+            if key.space() == Keyspace::Objects {
+                self.registers().end_what_is_gone(set, key, slot, &record).await?;
             }
-            if self.is_durable_on(set, completed.drives, &payloads) {
-                self.sets().trim(set, key, certificate).await;
+            let drives = self.sets().mailbox().drive_count(set);
+            let taught = self.send_record(set, key, slot, &record, &digests, seen).await;
+            if self.take_back(set, key, &(slot, record.clone())).await? {
+                return self.settle_head(set, key).await;
             }
-            (is_readable, is_full) = (completed.is_readable, completed.is_full);
-        }
-        // What could not be read although every drive answers may be lost.
-        if !is_readable && taught.len() == drives && self.consider_loss(set, key).await? {
-            return Box::pin(self.settle_head(set, key)).await;
-        }
-        if is_full { Err(Error::Full { set }) } else { Ok(SettleOutcome::OnLiveDrives) }
+            let payloads = match self.payload_io().payloads_of(key, &record).await {
+                // A manifest that cannot be read may be lost, too.
+                Err(Error::Unreadable { .. }) => None,
+                payloads => Some(payloads?),
+            };
+            let (mut is_readable, mut is_full) = (false, false);
+            if let Some(payloads) = payloads {
+                let completed =
+                    self.payload_io().complete_shards(set, key, &record, &payloads, &taught).await;
+                let certificate = Certificate { slot, operation: record.operation() };
+                let needed = self.sets().drives_to_settle(set, &record);
+                if needed.is_subset(completed.drives) {
+                    let listed = payloads.get(record.payload_count()..).unwrap_or_default();
+                    self.sets().certify_settled(set, needed, key, certificate, listed).await?;
+                    return Ok(SettleOutcome::Fully);
+                }
+                if self.is_durable_on(set, completed.drives, &payloads) {
+                    self.sets().trim(set, key, certificate).await;
+                }
+                (is_readable, is_full) = (completed.is_readable, completed.is_full);
+            }
+            // What could not be read although every drive answers may be lost.
+            if !is_readable && taught.len() == drives && self.consider_loss(set, key).await? {
+                return self.settle_head(set, key).await;
+            }
+            if is_full { Err(Error::Full { set }) } else { Ok(SettleOutcome::OnLiveDrives) }
+        })
     }
 
     /// Whether a write of these payloads would be acknowledged if only `drives` had its record and shards.
@@ -258,42 +271,54 @@ impl Repair {
     }
 
     /// The payloads staged on `drive` that none of its records references.
-    pub async fn orphans(&self, set: SetIndex, drive: DriveIndex) -> Result<Vec<Orphan>> {
-        let mut orphans: Vec<Orphan> = Vec::new();
-        loop {
-            let after = orphans.last().map(|orphan| orphan.payload);
-            let request = Request::Orphans { after, limit: ORPHANS_PAGE };
-            let mut replies = self.sets().mailbox().send(set, vec![(drive, request)]);
-            let Some((_, Reply::Orphans { entries, more })) = replies.next().await else {
-                return Err(Error::Unavailable {
-                    set,
-                    action: "list orphaned shards",
-                    short_by: 1,
-                });
-            };
-            orphans.extend(entries);
-            if !more {
-                return Ok(orphans);
+    pub fn orphans(
+        &self,
+        set: SetIndex,
+        drive: DriveIndex,
+    ) -> LocalBoxFuture<'_, Result<Vec<Orphan>>> {
+        Box::pin(async move {
+            let mut orphans: Vec<Orphan> = Vec::new();
+            loop {
+                let after = orphans.last().map(|orphan| orphan.payload);
+                let request = Request::Orphans { after, limit: ORPHANS_PAGE };
+                let mut replies = self.sets().mailbox().send(set, vec![(drive, request)]);
+                let Some((_, Reply::Orphans { entries, more })) = replies.next().await else {
+                    return Err(Error::Unavailable {
+                        set,
+                        action: "list orphaned shards",
+                        short_by: 1,
+                    });
+                };
+                orphans.extend(entries);
+                if !more {
+                    return Ok(orphans);
+                }
             }
-        }
+        })
     }
 
     /// Whether the payload of an apparently abandoned operation is still needed once its key is
     /// settled.
-    pub async fn is_needed(&self, set: SetIndex, orphan: &Orphan) -> Result<bool> {
-        match self.settle_key(set, &orphan.key).await {
-            // It may be orphans that take the room.
-            Err(Error::Full { .. }) => self.end_pending(set, &orphan.key).await?,
-            settled => settled.map(drop)?,
-        }
-        if self.needs_orphan(set, orphan).await? {
-            return Ok(true);
-        }
-        // If the key has moved, its new set knows its state.
-        match self.registers().moved_to(set, &orphan.key).await? {
-            Some(home) => self.needs_orphan(home, orphan).await,
-            None => Ok(false),
-        }
+    pub fn is_needed<'a>(
+        &'a self,
+        set: SetIndex,
+        orphan: &'a Orphan,
+    ) -> LocalBoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            match self.settle_key(set, &orphan.key).await {
+                // It may be orphans that take the room.
+                Err(Error::Full { .. }) => self.end_pending(set, &orphan.key).await?,
+                settled => settled.map(drop)?,
+            }
+            if self.needs_orphan(set, orphan).await? {
+                return Ok(true);
+            }
+            // If the key has moved, its new set knows its state.
+            match self.registers().moved_to(set, &orphan.key).await? {
+                Some(home) => self.needs_orphan(home, orphan).await,
+                None => Ok(false),
+            }
+        })
     }
 
     /// Whether a version of the orphan's object is lost, in which case it may have referenced the

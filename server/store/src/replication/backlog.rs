@@ -9,6 +9,7 @@ use basalt_engine::record::{Fields, Kind, Record};
 use basalt_engine::request::ListAfter;
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, SetIndex, Slot};
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 
 use super::Replication;
 use crate::api::Bucket;
@@ -173,43 +174,47 @@ impl Replication {
     }
 
     /// A key's pending versions, oldest first. They may include a version that was just deleted.
-    pub async fn pending_versions(
-        &self,
-        bucket: &Bucket,
-        key: &Bytes,
-    ) -> Result<Vec<PendingVersion>> {
-        let object = Key::new(Keyspace::Objects, bucket.incarnation, key);
-        let find = async |home: RoutedKey| home.pending_versions(&object).await;
-        self.objects().write_routed(&bucket.name, key, find).await
+    pub fn pending_versions<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        key: &'a Bytes,
+    ) -> LocalBoxFuture<'a, Result<Vec<PendingVersion>>> {
+        Box::pin(async move {
+            let object = Key::new(Keyspace::Objects, bucket.incarnation, key);
+            let find = async |home: RoutedKey| home.pending_versions(&object).await;
+            self.objects().write_routed(&bucket.name, key, find).await
+        })
     }
 
     /// Records which targets have received the version, and which no longer need it.
-    pub async fn record_replication(
-        &self,
-        (bucket, key): (&Bucket, &Bytes),
-        pending_version: &PendingVersion,
-        (arrived, void): (&Targets, &Targets),
+    pub fn record_replication<'a>(
+        &'a self,
+        (bucket, key): (&'a Bucket, &'a Bytes),
+        pending_version: &'a PendingVersion,
+        (arrived, void): (&'a Targets, &'a Targets),
         has_failed: bool,
-    ) -> Result<()> {
-        if arrived.is_empty()
-            && void.is_empty()
-            && (pending_version.has_failed || pending_version.is_replica || !has_failed)
-        {
-            return Ok(());
-        }
-        let note = |replication_state: &mut VersionReplication, operation| {
-            if !replication_state.is_replica {
-                replication_state.arrived.retain(|target| !void.contains(target));
-                replication_state.arrived.extend(arrived);
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            if arrived.is_empty()
+                && void.is_empty()
+                && (pending_version.has_failed || pending_version.is_replica || !has_failed)
+            {
+                return Ok(());
             }
-            if operation == pending_version.operation {
-                replication_state
-                    .owed
-                    .retain(|target| !arrived.contains(target) && !void.contains(target));
-            }
-            replication_state.has_failed = has_failed;
-        };
-        self.change_status(bucket, key, pending_version.name, note).await
+            let note = |replication_state: &mut VersionReplication, operation| {
+                if !replication_state.is_replica {
+                    replication_state.arrived.retain(|target| !void.contains(target));
+                    replication_state.arrived.extend(arrived);
+                }
+                if operation == pending_version.operation {
+                    replication_state
+                        .owed
+                        .retain(|target| !arrived.contains(target) && !void.contains(target));
+                }
+                replication_state.has_failed = has_failed;
+            };
+            self.change_status(bucket, key, pending_version.name, note).await
+        })
     }
 
     /// `change` receives the operation of the preceding record. Also succeeds if the version no
@@ -272,45 +277,54 @@ impl RoutedKey {
         (range, Some(last.clone()))
     }
 
-    async fn pending_versions(&self, key: &Key) -> Result<Vec<PendingVersion>> {
-        let set = self.place.set;
-        let read = self.registers().read_key(set, key).await?;
-        let (head, slot) = (Version::of_head(&read), read.slot());
-        let of_head = head.as_ref().and_then(|head| PendingVersion::of(head.which, &head.record));
-        let is_head_pending = of_head.is_some();
-        let mut pending_versions: VecDeque<(Slot, PendingVersion)> = of_head
-            .map(|pending_version| (archive_slot(slot), pending_version))
-            .into_iter()
-            .collect();
-        if slot.sequence > 1 {
-            self.registers().take_over_all(set, &archives_of(key)).await?;
-            let (mut archives, last) = self.pending_noncurrent(key, slot).await;
-            while let Some((archive, at, record)) = archives.next_slot(&self.registers()).await?
-                && last.as_ref().is_none_or(|last| archive <= *last)
-            {
-                let Some((_, which)) = archived_in(&archive) else { continue };
-                let Some(pending_version) = PendingVersion::of(which, &record) else { continue };
-                if head.as_ref().is_some_and(|head| head.which == which) {
-                    if !is_head_pending {
-                        // A write that came to nothing has left it, as it was then.
-                        self.registers().reconcile_noncurrent(set, &archive).await?;
+    fn pending_versions<'a>(
+        &'a self,
+        key: &'a Key,
+    ) -> LocalBoxFuture<'a, Result<Vec<PendingVersion>>> {
+        Box::pin(async move {
+            let set = self.place.set;
+            let read = self.registers().read_key(set, key).await?;
+            let (head, slot) = (Version::of_head(&read), read.slot());
+            let of_head =
+                head.as_ref().and_then(|head| PendingVersion::of(head.which, &head.record));
+            let is_head_pending = of_head.is_some();
+            let mut pending_versions: VecDeque<(Slot, PendingVersion)> = of_head
+                .map(|pending_version| (archive_slot(slot), pending_version))
+                .into_iter()
+                .collect();
+            if slot.sequence > 1 {
+                self.registers().take_over_all(set, &archives_of(key)).await?;
+                let (mut archives, last) = self.pending_noncurrent(key, slot).await;
+                while let Some((archive, at, record)) =
+                    archives.next_slot(&self.registers()).await?
+                    && last.as_ref().is_none_or(|last| archive <= *last)
+                {
+                    let Some((_, which)) = archived_in(&archive) else { continue };
+                    let Some(pending_version) = PendingVersion::of(which, &record) else {
+                        continue;
+                    };
+                    if head.as_ref().is_some_and(|head| head.which == which) {
+                        if !is_head_pending {
+                            // A write that came to nothing has left it, as it was then.
+                            self.registers().reconcile_noncurrent(set, &archive).await?;
+                        }
+                        continue;
                     }
-                    continue;
-                }
-                let place = match which {
-                    VersionSelector::Of(of) => archive_slot(of),
-                    VersionSelector::Null => at,
-                };
-                // What came after the head that was read would overtake it.
-                if generation_of(&archive) == slot.generation && place < archive_slot(slot) {
-                    pending_versions.push_back((place, pending_version));
-                }
-                if pending_versions.len() > PENDING_VERSIONS_MAX {
-                    pending_versions.pop_front();
+                    let place = match which {
+                        VersionSelector::Of(of) => archive_slot(of),
+                        VersionSelector::Null => at,
+                    };
+                    // What came after the head that was read would overtake it.
+                    if generation_of(&archive) == slot.generation && place < archive_slot(slot) {
+                        pending_versions.push_back((place, pending_version));
+                    }
+                    if pending_versions.len() > PENDING_VERSIONS_MAX {
+                        pending_versions.pop_front();
+                    }
                 }
             }
-        }
-        pending_versions.make_contiguous().sort_by_key(|(place, _)| *place);
-        Ok(pending_versions.into_iter().map(|(_, pending_version)| pending_version).collect())
+            pending_versions.make_contiguous().sort_by_key(|(place, _)| *place);
+            Ok(pending_versions.into_iter().map(|(_, pending_version)| pending_version).collect())
+        })
     }
 }

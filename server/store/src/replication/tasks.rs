@@ -4,7 +4,7 @@
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Key, Keyspace};
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::Replication;
 use crate::api::bucket_config::RulesRevision;
@@ -82,54 +82,61 @@ impl Replication {
 
     /// Marks the next page of existing versions as pending under rules that are newer than they
     /// are. Returns whether the scan can continue.
-    pub async fn catch_up_with_rules(&self, bucket: &Bucket) -> Result<bool> {
-        let key = task_key(bucket.incarnation, CATCHING_UP);
-        let before = self.registers().read_key(SYSTEM_SET, &key).await?;
-        let Some(task) = before.live() else { return Ok(false) };
-        let (bookmark, has_skipped) =
-            match serde_json::from_slice::<AfterSkipping>(&task.metadata()) {
-                Ok((key, name, _)) if !key.is_empty() => (Some((key, name)), true),
-                Ok(_) if self.runtime().wall().0 < task.modified_ms() + REPEAT_AFTER_MS => {
-                    return Ok(false);
-                }
-                _ => (
-                    serde_json::from_slice::<Bookmark>(&task.metadata()).unwrap_or_default(),
-                    false,
-                ),
+    pub fn catch_up_with_rules<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+    ) -> LocalBoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            let key = task_key(bucket.incarnation, CATCHING_UP);
+            let before = self.registers().read_key(SYSTEM_SET, &key).await?;
+            let Some(task) = before.live() else { return Ok(false) };
+            let (bookmark, has_skipped) =
+                match serde_json::from_slice::<AfterSkipping>(&task.metadata()) {
+                    Ok((key, name, _)) if !key.is_empty() => (Some((key, name)), true),
+                    Ok(_) if self.runtime().wall().0 < task.modified_ms() + REPEAT_AFTER_MS => {
+                        return Ok(false);
+                    }
+                    _ => (
+                        serde_json::from_slice::<Bookmark>(&task.metadata()).unwrap_or_default(),
+                        false,
+                    ),
+                };
+            // In this order: rules are named before their task is written.
+            let bucket = self.registers().read_bucket(&bucket.name).await?;
+            if let Ok(awaited) = serde_json::from_slice(&task.metadata())
+                && bucket.replication != Some(RulesRevision(awaited))
+                && self.runtime().wall().0 < task.modified_ms() + NAMING_TAKES_MS
+            {
+                return Ok(false);
+            }
+            if bookmark.is_none() {
+                self.runtime().sleep(2 * QUICK_WRITE).await;
+            }
+            let skip_log = SkippedItems::new("replication of existing versions");
+            let next = match self
+                .replication_queue()
+                .rules(&bucket)
+                .await?
+                .filter(|rules| rules.send_existing())
+            {
+                Some(rules) => self.catch_up_behind(&bucket, &rules, bookmark, &skip_log).await?,
+                None => None,
             };
-        // In this order: rules are named before their task is written.
-        let bucket = self.registers().read_bucket(&bucket.name).await?;
-        if let Ok(awaited) = serde_json::from_slice(&task.metadata())
-            && bucket.replication != Some(RulesRevision(awaited))
-            && self.runtime().wall().0 < task.modified_ms() + NAMING_TAKES_MS
-        {
-            return Ok(false);
-        }
-        if bookmark.is_none() {
-            self.runtime().sleep(2 * QUICK_WRITE).await;
-        }
-        let skip_log = SkippedItems::new("replication of existing versions");
-        let next = match self
-            .replication_queue()
-            .rules(&bucket)
-            .await?
-            .filter(|rules| rules.send_existing())
-        {
-            Some(rules) => self.catch_up_behind(&bucket, &rules, bookmark, &skip_log).await?,
-            None => None,
-        };
-        let after = (&before, before.condition());
-        let written = if has_skipped || skip_log.count() > 0 {
-            let (behind, name) = next.clone().unwrap_or_default();
-            self.replication_queue().write_task(key, after, Some(&(behind, name, true))).await
-        } else {
-            self.replication_queue().write_task(key, after, next.is_some().then_some(&next)).await
-        };
-        match written {
-            // It has begun again.
-            Err(Error::PreconditionFailed | Error::NoSuchKey) => Ok(true),
-            written => written.map(|()| next.is_some()),
-        }
+            let after = (&before, before.condition());
+            let written = if has_skipped || skip_log.count() > 0 {
+                let (behind, name) = next.clone().unwrap_or_default();
+                self.replication_queue().write_task(key, after, Some(&(behind, name, true))).await
+            } else {
+                self.replication_queue()
+                    .write_task(key, after, next.is_some().then_some(&next))
+                    .await
+            };
+            match written {
+                // It has begun again.
+                Err(Error::PreconditionFailed | Error::NoSuchKey) => Ok(true),
+                written => written.map(|()| next.is_some()),
+            }
+        })
     }
 
     pub(crate) async fn catch_up_behind(

@@ -11,6 +11,7 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
+use futures_util::future::LocalBoxFuture;
 
 use super::ErasureSets;
 use super::query::STEP_DEADLINE;
@@ -40,8 +41,8 @@ impl ErasureSets {
     }
 
     /// Fails while there may be a node that would not honour `what`.
-    pub async fn require_all_upgraded(&self, what: &'static str) -> Result<()> {
-        self.require_upgraded(SYSTEM_SET, what).await
+    pub fn require_all_upgraded(&self, what: &'static str) -> LocalBoxFuture<'_, Result<()>> {
+        Box::pin(async move { self.require_upgraded(SYSTEM_SET, what).await })
     }
 
     /// Whether the set has a generation, or gets one shortly. After one timeout it no longer waits:

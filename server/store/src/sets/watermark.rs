@@ -20,7 +20,7 @@ use basalt_engine::units::{
     DriveIndex, Epoch, Incarnation, Key, Keyspace, OperationId, SetIndex, Slot, VersionId,
 };
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::ErasureSets;
 use super::query::STEP_DEADLINE;
@@ -205,28 +205,39 @@ impl ErasureSets {
     /// Fails unless a write quorum of the set answers and no voting drive is behind its watermark. Background work calls
     /// this before the reads by which it deletes anything: half of the drives are enough for a read, and they may all
     /// have been restored from a snapshot.
-    pub async fn require_current(&self, set: SetIndex) -> Result<()> {
-        let now = self.runtime().now();
-        if self.confirmed_current(set).get().is_some_and(|at| now.since(at) < CONFIRMATION_LASTS) {
-            return Ok(());
-        }
-        let all = DriveSet::all(self.drive_count(set));
-        let compare = |position| {
-            self.compare_watermark(set, position, all - DriveSet::one(position), STEP_DEADLINE)
-        };
-        let (mut answered, mut behind) = (DriveSet::EMPTY, 0);
-        for comparison in join_all(self.voting_drives(set).iter().map(compare)).await {
-            match comparison {
-                Comparison::NotBehind(others) => answered |= others,
-                Comparison::Behind { .. } => behind += 1,
+    pub fn require_current(&self, set: SetIndex) -> LocalBoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let now = self.runtime().now();
+            if self
+                .confirmed_current(set)
+                .get()
+                .is_some_and(|at| now.since(at) < CONFIRMATION_LASTS)
+            {
+                return Ok(());
             }
-        }
-        let short_by = self.quorums(set).accept.saturating_sub(answered.len()).max(behind) as u32;
-        if short_by > 0 && all.len() > 1 {
-            return Err(Error::Unavailable { set, action: "confirm that it is current", short_by });
-        }
-        self.confirmed_current(set).set(Some(now));
-        Ok(())
+            let all = DriveSet::all(self.drive_count(set));
+            let compare = |position| {
+                self.compare_watermark(set, position, all - DriveSet::one(position), STEP_DEADLINE)
+            };
+            let (mut answered, mut behind) = (DriveSet::EMPTY, 0);
+            for comparison in join_all(self.voting_drives(set).iter().map(compare)).await {
+                match comparison {
+                    Comparison::NotBehind(others) => answered |= others,
+                    Comparison::Behind { .. } => behind += 1,
+                }
+            }
+            let short_by =
+                self.quorums(set).accept.saturating_sub(answered.len()).max(behind) as u32;
+            if short_by > 0 && all.len() > 1 {
+                return Err(Error::Unavailable {
+                    set,
+                    action: "confirm that it is current",
+                    short_by,
+                });
+            }
+            self.confirmed_current(set).set(Some(now));
+            Ok(())
+        })
     }
 }
 

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use basalt_engine::units::{Key, Keyspace};
-use futures_util::future::join_all;
+use futures_util::future::{LocalBoxFuture, join_all};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 
@@ -76,52 +76,59 @@ impl Sweep {
 
     /// Processes one page and returns whether it was the last. The sweep must not be used after an
     /// error.
-    pub async fn step(&mut self) -> Result<bool> {
-        let mut page = Vec::new();
-        while page.len() < PAGE
-            && let Some((_, bytes)) = self.references.next(&self.tiering.values()).await?
-        {
-            page.extend(TierReference::decode(bytes));
-        }
-        let outcomes =
-            join_all(page.iter().map(|tier_reference| self.see_to(tier_reference))).await;
-        for (TierReference { stub, bucket, key, .. }, outcome) in page.iter().zip(outcomes) {
-            match outcome {
-                Ok(ReferenceState::Held { bytes, is_head }) => {
-                    let usage = self.usage.entry(stub.tier.clone()).or_default();
-                    usage.bytes += bytes;
-                    usage.versions += 1;
-                    usage.objects += u64::from(is_head);
-                }
-                Ok(ReferenceState::Open) => {}
-                Ok(ReferenceState::None) => self.outages.note_success(&stub.tier),
-                Err(error)
-                    if self.outages.is_of_one_item(&self.tiering.payload_io(), &error).await =>
-                {
-                    self.tiering.registers().report_skipped(JOB, (bucket, key), &error);
-                }
-                Err(Error::Tier { tier, reason }) => {
-                    if self.outages.note_down(&tier) {
-                        tracing::warn!(
-                            tier,
-                            reason,
-                            "could not remove deleted data from a tier; the next sweep retries"
-                        );
+    pub fn step(&mut self) -> LocalBoxFuture<'_, Result<bool>> {
+        Box::pin(async move {
+            let mut page = Vec::new();
+            while page.len() < PAGE
+                && let Some((_, bytes)) = self.references.next(&self.tiering.values()).await?
+            {
+                page.extend(TierReference::decode(bytes));
+            }
+            let outcomes =
+                join_all(page.iter().map(|tier_reference| self.see_to(tier_reference))).await;
+            for (TierReference { stub, bucket, key, .. }, outcome) in page.iter().zip(outcomes) {
+                match outcome {
+                    Ok(ReferenceState::Held { bytes, is_head }) => {
+                        let usage = self.usage.entry(stub.tier.clone()).or_default();
+                        usage.bytes += bytes;
+                        usage.versions += 1;
+                        usage.objects += u64::from(is_head);
+                    }
+                    Ok(ReferenceState::Open) => {}
+                    Ok(ReferenceState::None) => self.outages.note_success(&stub.tier),
+                    Err(error)
+                        if self
+                            .outages
+                            .is_of_one_item(&self.tiering.payload_io(), &error)
+                            .await =>
+                    {
+                        self.tiering.registers().report_skipped(JOB, (bucket, key), &error);
+                    }
+                    Err(Error::Tier { tier, reason }) => {
+                        if self.outages.note_down(&tier) {
+                            tracing::warn!(
+                                tier,
+                                reason,
+                                "could not remove deleted data from a tier; the next sweep retries"
+                            );
+                        }
+                    }
+                    Err(error) => {
+                        self.tiering.registers().report_skipped(JOB, (bucket, key), &error)
                     }
                 }
-                Err(error) => self.tiering.registers().report_skipped(JOB, (bucket, key), &error),
             }
-        }
-        if page.len() == PAGE {
-            return Ok(false);
-        }
-        let before = self.tiering.values().get_for_update(USAGE).await?;
-        let counted = serde_json::to_vec(&self.usage).expect("texts and numbers");
-        let counted = (!self.usage.is_empty()).then(|| counted.into());
-        if before.bytes != counted {
-            self.tiering.values().update(before, counted).await?;
-        }
-        Ok(true)
+            if page.len() == PAGE {
+                return Ok(false);
+            }
+            let before = self.tiering.values().get_for_update(USAGE).await?;
+            let counted = serde_json::to_vec(&self.usage).expect("texts and numbers");
+            let counted = (!self.usage.is_empty()).then(|| counted.into());
+            if before.bytes != counted {
+                self.tiering.values().update(before, counted).await?;
+            }
+            Ok(true)
+        })
     }
 
     async fn see_to(&self, tier_reference: &TierReference) -> Result<ReferenceState> {

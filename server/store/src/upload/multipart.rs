@@ -54,8 +54,13 @@ struct PreparedPart {
 
 impl Uploads {
     /// Returns the upload id (text for clients).
-    pub async fn create(&self, bucket: &str, key: &Bytes, new: NewUpload) -> Result<String> {
-        Ok(self.begin(bucket, key, new).await?.0)
+    pub fn create<'a>(
+        &'a self,
+        bucket: &'a str,
+        key: &'a Bytes,
+        new: NewUpload,
+    ) -> LocalBoxFuture<'a, Result<String>> {
+        Box::pin(async move { Ok(self.begin(bucket, key, new).await?.0) })
     }
 
     /// As [`Self::create`], and also returns the envelope if the object will be encrypted.

@@ -12,6 +12,7 @@ use basalt_engine::record::Record;
 use basalt_engine::request::ListAfter;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, SetIndex, Slot};
+use futures_util::future::LocalBoxFuture;
 
 use super::{UploadLocation, Uploads, is_of_store};
 use crate::error::{Error, Result};
@@ -39,28 +40,35 @@ impl UploadSweepCounts {
 
 impl Uploads {
     /// Sweeps the uploads of one set that have been idle for longer than `age`.
-    pub async fn sweep(&self, set: SetIndex, age: Duration) -> Result<UploadSweepCounts> {
-        self.registers().assignment().await?;
-        // In this order: an upload begins after its bucket.
-        let found = self.sets().incarnations(set, &[Keyspace::Uploads, Keyspace::Parts]).await?;
-        let buckets: BTreeMap<Incarnation, String> = self
-            .registers()
-            .read_buckets()
-            .await?
-            .into_iter()
-            .map(|bucket| (bucket.incarnation, bucket.name))
-            .collect();
-        let (mut swept, skip_log) =
-            (UploadSweepCounts::default(), &SkippedItems::new("upload sweep"));
-        for incarnation in found {
-            let bucket = buckets.get(&incarnation).map(String::as_str);
-            // Of a bucket that is gone nothing has to rest.
-            let age = if bucket.is_some() { age } else { Duration::ZERO };
-            let sweep = Sweep { uploads: self, set, bucket, incarnation, age, skip_log };
-            sweep.registers(&mut swept).await?;
-            sweep.parts_without_register(&mut swept).await?;
-        }
-        Ok(swept)
+    pub fn sweep(
+        &self,
+        set: SetIndex,
+        age: Duration,
+    ) -> LocalBoxFuture<'_, Result<UploadSweepCounts>> {
+        Box::pin(async move {
+            self.registers().assignment().await?;
+            // In this order: an upload begins after its bucket.
+            let found =
+                self.sets().incarnations(set, &[Keyspace::Uploads, Keyspace::Parts]).await?;
+            let buckets: BTreeMap<Incarnation, String> = self
+                .registers()
+                .read_buckets()
+                .await?
+                .into_iter()
+                .map(|bucket| (bucket.incarnation, bucket.name))
+                .collect();
+            let (mut swept, skip_log) =
+                (UploadSweepCounts::default(), &SkippedItems::new("upload sweep"));
+            for incarnation in found {
+                let bucket = buckets.get(&incarnation).map(String::as_str);
+                // Of a bucket that is gone nothing has to rest.
+                let age = if bucket.is_some() { age } else { Duration::ZERO };
+                let sweep = Sweep { uploads: self, set, bucket, incarnation, age, skip_log };
+                sweep.registers(&mut swept).await?;
+                sweep.parts_without_register(&mut swept).await?;
+            }
+            Ok(swept)
+        })
     }
 }
 
