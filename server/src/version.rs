@@ -9,7 +9,10 @@ pub(crate) const DRIVE_FORMAT: u16 = SEVERAL_FILES_FORMAT;
 
 pub(crate) fn full() -> &'static str {
     static FULL: LazyLock<String> = LazyLock::new(|| {
-        format!("{} (commit {COMMIT}, drive format {DRIVE_FORMAT})", env!("CARGO_PKG_VERSION"))
+        format!(
+            "{} (commit {COMMIT}, drive formats up to {DRIVE_FORMAT})",
+            env!("CARGO_PKG_VERSION")
+        )
     });
     &FULL
 }

@@ -19,7 +19,10 @@ fn help_is_as_reviewed() {
     );
     let version = text(&basalt(place.path(), &["--version"], &[]).stdout);
     let (release, commit) = (env!("CARGO_PKG_VERSION"), env!("BASALT_COMMIT"));
-    assert_eq!(version.trim(), format!("basalt {release} (commit {commit}, drive format 4)"));
+    assert_eq!(
+        version.trim(),
+        format!("basalt {release} (commit {commit}, drive formats up to 4)")
+    );
 }
 
 #[test]

@@ -550,7 +550,7 @@ fn root_warning(drives: &[Drive], root_device: u64) -> Option<String> {
         .collect();
     (!on_root.is_empty()).then(|| {
         format!(
-            "on the root file system: {}. When they fill up, so does the system; give drives file \
+            "these drives are on the root file system: {}. When they fill up, so does the system; give drives file \
              systems of their own",
             on_root.join(", ")
         )

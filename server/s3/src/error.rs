@@ -453,7 +453,10 @@ mod tests {
             basalt_store::Error::Unavailable { set: SetIndex(3), action: "write", short_by: 2 };
         let failure = S3Error::from(error);
         assert_eq!(failure.code.status().as_u16(), 503);
-        assert_eq!(failure.message, "Erasure set 4 cannot write: 2 more drive(s) needed.");
+        assert_eq!(
+            failure.message,
+            "Erasure set 4 cannot write: no quorum, 2 more drive(s) must be online."
+        );
         assert_eq!(failure.code.name(), "ServiceUnavailable");
     }
 

@@ -55,7 +55,7 @@ pub enum Error {
     #[error("a conflicting operation is in progress; try again")]
     Conflict,
     /// Too few drives answer.
-    #[error("erasure {} cannot {action}: {short_by} more drive(s) needed", set_name::of(*set))]
+    #[error("erasure {} cannot {action}: no quorum, {short_by} more drive(s) must be online", set_name::of(*set))]
     Unavailable { set: SetIndex, action: &'static str, short_by: u32 },
     #[error("the write would exceed the bucket's quota of {bytes_max} bytes")]
     QuotaExceeded { bytes_max: u64 },

@@ -242,7 +242,7 @@ async fn tunnel(stream: &TcpStream, proxy: &Proxy, origin: &Origin) -> io::Resul
                 500.. => io::ErrorKind::Other,
                 _ => io::ErrorKind::PermissionDenied,
             };
-            Err(io::Error::new(kind, format!("it answers {status} to CONNECT {origin}")))
+            Err(io::Error::new(kind, format!("it returned {status} to CONNECT {origin}")))
         }
         None => Err(io::Error::new(io::ErrorKind::InvalidData, "its response is not HTTP")),
     }

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use basalt_engine::subset::DriveSet;
+use basalt_store::set_name;
 
 use super::state::{DriveState, SetState, State};
 use crate::layout::DeploymentInventory;
@@ -84,6 +85,7 @@ fn log(state: &SetState, message: &str, missing: &str) {
     let to_read = state.read_quorum().saturating_sub(state.voting());
     let to_write = state.write_quorum().saturating_sub(answering).max(to_read);
     let missing = Some(missing).filter(|names| !names.is_empty());
+    let message = format!("{}: {message}", set_name::of(state.set));
     match state.state() {
         State::Healthy => tracing::info!(set, drives, "{message}"),
         State::Degraded => {
@@ -98,7 +100,7 @@ fn log(state: &SetState, message: &str, missing: &str) {
             to_read,
             to_write,
             missing,
-            "{message}"
+            "{message}. Bring the missing drives online; see docs/runbooks/read-only-set.md"
         ),
     }
 }

@@ -506,7 +506,9 @@ impl Sender {
         match sent {
             Ok(ReplicationOutcome::Arrived(_)) => self.reporter.add_processed(1),
             Ok(ReplicationOutcome::Void) => {}
-            Err(error) => self.reporter.error(error),
+            Err(error) => {
+                self.reporter.error(&format!("bucket {}, target {id}: {error}", bucket.name))
+            }
         }
         let mut more = ReplicationCounts::default();
         match (sent, task) {

@@ -154,7 +154,7 @@ impl Registers {
                 Ok(())
             }
             ProposalError::BucketClosing => Box::pin(self.reopen_bucket(key)).await,
-            ended => self.sets().take_newer_map(set, ended, "write new versions").await,
+            ended => self.sets().take_newer_map(set, ended, "write").await,
         }
     }
 
@@ -472,9 +472,7 @@ impl Registers {
                 Outcome::Busy => break,
                 // The read waits for drives that may be back in a moment.
                 Outcome::Ended(ProposalError::Short(_)) if !has_waited => has_waited = true,
-                Outcome::Ended(ended) => {
-                    self.sets().take_newer_map(set, ended, "write new versions").await?
-                }
+                Outcome::Ended(ended) => self.sets().take_newer_map(set, ended, "write").await?,
             }
             found = self.read_key_here(set, key).await?.found;
             if is_forwarded(found.head.as_ref()) {

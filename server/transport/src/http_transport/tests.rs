@@ -258,6 +258,6 @@ fn a_probe_goes_through_the_proxy_and_reports_its_refusal() {
     });
     let fault = |reason| Err(Fault::new(Cause::Final, format!("proxy {address}: {reason}")));
     let too_long = fault("its response is longer than 16384 bytes");
-    assert_eq!(outcomes, [fault("it answers 407 to CONNECT hook.test:443"), Ok(()), too_long]);
+    assert_eq!(outcomes, [fault("it returned 407 to CONNECT hook.test:443"), Ok(()), too_long]);
     proxy.join().expect("served");
 }
