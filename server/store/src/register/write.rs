@@ -16,6 +16,7 @@ use basalt_net::proposer::{ProposalError, Value};
 use basalt_net::reader::Head;
 use basalt_net::update::{Outcome, RereadOutcome, Update, WriteIntent};
 use futures_channel::oneshot;
+use futures_util::future::LocalBoxFuture;
 
 use super::Registers;
 use super::expired_write::{CountedMachine, PossibleAccepts};
@@ -136,6 +137,8 @@ impl Write {
         UncommittedPayloads::new(staged.collect(), self.before.epoch)
     }
 }
+
+type SharedIntent = Rc<dyn Fn(Option<&Head>) -> WriteIntent>;
 
 impl Registers {
     /// Recovers from the error that ended a proposal. A lack of drives is tolerated once: the next
@@ -452,34 +455,50 @@ impl Registers {
         set: SetIndex,
         key: &Key,
         record: Record,
-        mut found: FoundHead,
+        found: FoundHead,
         wish: impl Fn(Option<&Head>) -> WriteIntent + 'static,
     ) -> Result<()> {
-        let (own, wish) = (Value { record, copy: None }, Rc::new(wish));
-        let mut has_waited = false;
-        for _ in 0..MAPS_MAX {
-            let (context, wish) = (self.proposal_context(set, key).await?, Rc::clone(&wish));
-            let wish = move |head: Option<&Head>| wish(head);
-            let mut update = Update::new(context, key.clone(), own.clone(), &found, wish);
-            let (outcome, asked) =
-                self.run_write(set, key, &mut update, &mut UncommittedPayloads::nothing()).await?;
-            match outcome {
-                Outcome::Written(_) => {
-                    self.spread_certificate(set, key.clone(), own.record, update, asked);
-                    return Ok(());
+        self.propose_after(set, key, Value { record, copy: None }, found, Rc::new(wish)).await
+    }
+
+    /// The part of [`Self::write_after`] that is compiled once for all callers.
+    fn propose_after<'a>(
+        &'a self,
+        set: SetIndex,
+        key: &'a Key,
+        own: Value,
+        mut found: FoundHead,
+        wish: SharedIntent,
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let mut has_waited = false;
+            for _ in 0..MAPS_MAX {
+                let (context, wish) = (self.proposal_context(set, key).await?, Rc::clone(&wish));
+                let wish = move |head: Option<&Head>| wish(head);
+                let mut update = Update::new(context, key.clone(), own.clone(), &found, wish);
+                let (outcome, asked) = self
+                    .run_write(set, key, &mut update, &mut UncommittedPayloads::nothing())
+                    .await?;
+                match outcome {
+                    Outcome::Written(_) => {
+                        self.spread_certificate(set, key.clone(), own.record, update, asked);
+                        return Ok(());
+                    }
+                    Outcome::Nothing | Outcome::Refused(_) => return Ok(()),
+                    Outcome::Busy => break,
+                    // The read waits for drives that may be back in a moment.
+                    Outcome::Ended(ProposalError::Short(_)) if !has_waited => has_waited = true,
+                    Outcome::Ended(ended) => {
+                        self.sets().take_newer_map(set, ended, "write").await?
+                    }
                 }
-                Outcome::Nothing | Outcome::Refused(_) => return Ok(()),
-                Outcome::Busy => break,
-                // The read waits for drives that may be back in a moment.
-                Outcome::Ended(ProposalError::Short(_)) if !has_waited => has_waited = true,
-                Outcome::Ended(ended) => self.sets().take_newer_map(set, ended, "write").await?,
+                found = self.read_key_here(set, key).await?.found;
+                if is_forwarded(found.head.as_ref()) {
+                    return Err(Error::Moved);
+                }
             }
-            found = self.read_key_here(set, key).await?.found;
-            if is_forwarded(found.head.as_ref()) {
-                return Err(Error::Moved);
-            }
-        }
-        Err(Error::Busy)
+            Err(Error::Busy)
+        })
     }
 
     /// Waits for the remaining drives, then sends the certificate to all. If only backed-off drives
