@@ -59,7 +59,7 @@ test("a policy, a group and a user are made, take effect, and are removed", asyn
 
   const ada = await Person.at(browser, peer.console);
   await ada.signIn({ name: "ada", secret: "secret of ada" });
-  await ada.sees("Read-only");
+  await ada.sees("Read only");
   assert.deepEqual(await ada.role("navigation", "Main").getByRole("link").allTextContents(), [
     "Buckets",
     "Access keys",

@@ -277,7 +277,7 @@ test("documents, the keys of a zip and the zips at once have their limits", asyn
     ["archive", 8 << 20],
   ]) {
     const [answer] = await once(announce(call, limit + 1), "response");
-    assert.equal((await json(answer)).Message, `It has more than ${limit} bytes.`);
+    assert.equal((await json(answer)).Message, `The request body exceeds ${limit} bytes.`);
   }
   const zip = async (names) => {
     const wanted = JSON.stringify({ bucket: "files", prefix: "", names });
@@ -336,7 +336,7 @@ test("OpenID lets in the browser that began, with the guest's rights", async () 
   await person.open("buckets", { bucket: "files", key: "open" });
   await person.press("Continue with Acme");
   const other = await Person.at(browser, await person.role("link", "Allow").getAttribute("href"));
-  await other.sees("begun in another browser");
+  await other.sees("started in another browser");
   await person.follow("Allow");
   assert.equal(await person.role("group", "Content").textContent(), "open");
   assert.equal((await person.page.context().cookies()).length, 2);

@@ -4,7 +4,7 @@ use std::fs;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 use super::Mc;
 use crate::clients::job::Job;
@@ -46,8 +46,12 @@ fn restart(mc: &Mc<'_>, fleet: &Fleet) -> Result<String> {
     thread::scope(|scope| {
         let ordered = scope.spawn(|| {
             mc.line("admin service restart site --wait --json")?;
-            let is_over = fleet.nodes().all(|node| stops(&node) == 1 && serves(&node));
-            ensure!(is_over, "--wait has returned before all nodes were restarted");
+            for node in fleet.nodes() {
+                let stops = stops(&node);
+                ensure!(stops == 1, "--wait returned after node {node} had stopped {stops} times");
+                let listed = fleet.launches[node].client(LIMIT).list_page(&mc.job.bucket, None);
+                listed.with_context(|| format!("--wait returned before node {node} served"))?;
+            }
             Ok(())
         });
         let (began, mut before) = (Instant::now(), Vec::new());
