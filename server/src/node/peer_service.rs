@@ -58,10 +58,7 @@ impl Service for RunningPeerService {
                 std::future::ready(description).boxed_local()
             }
             Call::End { restarts } => {
-                tracing::info!(
-                    restarts,
-                    "stopping: an administrator requested it through another node"
-                );
+                tracing::info!(restarts, "an administrator requested a stop through another node");
                 self.ending.end(restarts);
                 std::future::ready(CallAnswer::Done).boxed_local()
             }
