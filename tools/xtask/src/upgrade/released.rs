@@ -44,6 +44,9 @@ pub(super) fn program() -> Result<PathBuf> {
     write_manifests(&workspace, &name)?;
     let mut build = command::cargo();
     build.args(["build", "--quiet", "--release", "--bin", &name, "--target-dir"]).arg(&target);
+    for name in CRATES {
+        build.arg(format!("--config=profile.release.package.basalt-{name}.opt-level=0"));
+    }
     command::output(build.arg("--manifest-path").arg(workspace.join("Cargo.toml")), LIMIT)?;
     Ok(program)
 }
@@ -73,11 +76,9 @@ fn write_manifests(workspace: &Path, program: &str) -> Result<()> {
     };
     let (own, patches) =
         (table(&root, "workspace.dependencies")?, table(&root, "patch.crates-io")?);
-    let mut root =
+    let root =
         root.replace(own, &based(own, Path::new(COMMIT))).replace(patches, &based(patches, &today));
     for name in CRATES {
-        root +=
-            &format!("\n[profile.release.package.basalt-{name}]\nopt-level = 0\ndebug = false\n");
         let folder = workspace.join(COMMIT).join(name);
         let (then, now) = (read(&folder)?, read(&today.join(name))?);
         let had = table(&then, "dependencies")?;
