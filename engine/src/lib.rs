@@ -9,6 +9,7 @@
 
 pub mod abort_guard;
 pub mod acceptor;
+pub mod boxing;
 pub mod buffer;
 mod checkpoint;
 pub mod checksum;

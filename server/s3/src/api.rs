@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use basalt_engine::boxing::pin_in_place;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use http::{HeaderMap, Method, StatusCode};
@@ -46,7 +47,7 @@ impl S3Api {
         watch: &'a ConnectionWatchdog,
     ) -> LocalBoxFuture<'a, Result<S3Response, S3Error>> {
         // Boxed, so that the handlers are compiled in this crate and not in the caller's.
-        Box::pin(self.authorize_and_perform(head, body_sha256, arrival, body, watch))
+        pin_in_place(|| self.authorize_and_perform(head, body_sha256, arrival, body, watch))
     }
 
     async fn authorize_and_perform(

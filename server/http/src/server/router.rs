@@ -7,6 +7,7 @@ use std::pin::pin;
 use std::rc::Rc;
 
 use basalt_admin::monitoring::MonitoringRequest;
+use basalt_engine::boxing::pin_in_place;
 use basalt_engine::seam::{Clock, Random};
 use basalt_notify::trace::redact;
 use basalt_s3::auth::{self, Arrival, AuthHead};
@@ -44,7 +45,7 @@ impl Server {
         watch: &'a Rc<ConnectionWatchdog>,
     ) -> LocalBoxFuture<'a, S3Response> {
         // Boxed, so that the request path is compiled once and an idle connection does not hold its state.
-        Box::pin(self.handle(parts, body, peer, watch))
+        pin_in_place(|| self.handle(parts, body, peer, watch))
     }
 
     async fn handle(
@@ -172,8 +173,12 @@ impl Server {
     }
 
     fn complete_headers(&self, answer: &mut S3Response, request_id: &str) {
-        response::set(answer, HeaderName::from_static("x-amz-request-id"), request_id);
-        response::set(answer, HeaderName::from_static("x-amz-id-2"), &self.inner.endpoint.host_id);
+        response::set(answer, const { HeaderName::from_static("x-amz-request-id") }, request_id);
+        response::set(
+            answer,
+            const { HeaderName::from_static("x-amz-id-2") },
+            &self.inner.endpoint.host_id,
+        );
         answer.headers_mut().insert(SERVER, HeaderValue::from_static("Basalt"));
         response::set(answer, DATE, &date::http(self.inner.runtime.wall().0));
     }

@@ -204,7 +204,14 @@ fn add_condition(facts: &mut ConditionValues, request: &Request) {
 /// Adds condition values from headers. Repeated headers are rejected, because other code might read
 /// the other value.
 pub(super) fn add_headers(facts: &mut ConditionValues, headers: &HeaderMap) -> Result<(), S3Error> {
-    for (name, header) in HEADERS {
+    // A lookup by text validates and hashes the name, and most of these headers are absent.
+    let mut is_present = [false; HEADERS.len()];
+    for sent in headers.keys().map(http::HeaderName::as_str) {
+        if let Some(index) = HEADERS.iter().position(|(_, header)| *header == sent) {
+            is_present[index] = true;
+        }
+    }
+    for ((name, header), _) in HEADERS.into_iter().zip(is_present).filter(|(_, is)| *is) {
         let mut values = headers.get_all(header).iter();
         let Some(value) = values.next() else { continue };
         if values.next().is_some() {

@@ -135,7 +135,12 @@ impl SignedPartsV4<'_> {
             canonical_header(name, self.headers, &mut out);
         }
         out.push(b'\n');
-        out.extend_from_slice(self.header_names.join(";").as_bytes());
+        for (index, name) in self.header_names.iter().enumerate() {
+            if index > 0 {
+                out.push(b';');
+            }
+            out.extend_from_slice(name.as_bytes());
+        }
         out.push(b'\n');
         out.extend_from_slice(self.payload.as_bytes());
         out
@@ -149,6 +154,9 @@ impl SignedPartsV4<'_> {
 }
 
 fn canonical_path(raw: &[u8], out: &mut Vec<u8>) {
+    if !raw.contains(&b'%') {
+        return encode_into(raw, true, out);
+    }
     let mut rest = raw;
     while let Some((&byte, after)) = rest.split_first() {
         let encoded = match (byte, after) {
