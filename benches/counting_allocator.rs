@@ -1,4 +1,4 @@
-//! The server's allocator, with allocation counters. Only benchmarks use it.
+//! The server's allocator, with allocation counters. Only benchmarks and tests use it.
 //!
 //! `unsafe` is needed only because the allocator trait is unsafe. Every call is forwarded unchanged
 //! to mimalloc.

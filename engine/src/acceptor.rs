@@ -18,7 +18,7 @@
 
 mod compact;
 
-use bytes::{BufMut, BytesMut};
+use bytes::BufMut;
 use smallvec::SmallVec;
 
 use crate::encoding::{read_u32, read_u64};
@@ -193,17 +193,19 @@ impl KeyState {
 
     /// The key's highest certified slot and all slots above it. The drive fills in the epoch.
     pub fn digest(&self, generation: u32, has_shards: impl Fn(&Record) -> bool) -> Digest {
-        let slots = self
-            .newest()
-            .map(|state| SlotDigest {
-                slot: state.slot,
-                promised: state.promised,
-                accepted: state.accepted.clone(),
-                certified: state.certified,
-                settled: state.settled,
-                has_shards: state.accepted.as_ref().is_some_and(|(_, record)| has_shards(record)),
-            })
-            .collect();
+        let of_slot = |state: &SlotState| SlotDigest {
+            slot: state.slot,
+            promised: state.promised,
+            accepted: state.accepted.clone(),
+            certified: state.certified,
+            settled: state.settled,
+            has_shards: state.accepted.as_ref().is_some_and(|(_, record)| has_shards(record)),
+        };
+        let slots = match &self.slots[..] {
+            [] => SmallVec::new(),
+            [only] => SmallVec::from_buf([of_slot(only)]),
+            _ => self.newest().map(of_slot).collect(),
+        };
         Digest { slots, copy: None, generation, epoch: Epoch::default() }
     }
 
@@ -222,6 +224,7 @@ impl KeyState {
     }
 
     /// The highest slot that is known to be decided, and its record.
+    #[inline]
     pub fn head(&self) -> Option<(Slot, &Record)> {
         self.certified().map(|head| (head.slot, head.record()))
     }
@@ -241,6 +244,7 @@ impl KeyState {
         })
     }
 
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }
@@ -287,6 +291,7 @@ impl KeyState {
 
     /// Whether nothing is left to do for this key: everything held is settled. A promise that nothing
     /// followed is no work.
+    #[inline]
     pub fn is_settled(&self) -> bool {
         self.slots.iter().filter(|state| state.accepted.is_some()).all(|state| state.settled)
     }
@@ -322,11 +327,13 @@ impl KeyState {
     }
 
     /// Length of what [`Self::encode`] appends.
+    #[inline]
     pub fn encoded_bytes(&self) -> usize {
         let records = self.records().map(|record| record.bytes().len()).sum::<usize>();
         self.slots.len() * SLOT_BYTES + records
     }
 
+    #[inline]
     fn certified(&self) -> Option<&SlotState> {
         self.slots.iter().rev().find(|state| state.certified)
     }
@@ -379,7 +386,7 @@ impl KeyState {
 
     /// Drops what the head makes irrelevant.
     fn trim(&mut self) {
-        let Some(head) = self.certified() else { return };
+        let Some(head) = self.certified().filter(|_| self.slots.len() > 1) else { return };
         let (head, settled, lost) = (head.slot, head.settled, head.record().kind() == Kind::Lost);
         let superseded = |state: &SlotState| state.slot < head && state.certified;
         let last = |wanted: fn(&SlotState) -> bool| {
@@ -407,7 +414,7 @@ const SLOT_BYTES: usize = 40;
 impl KeyState {
     /// For each slot: generation, sequence (u32 each), promised and accepted ballot (round u32,
     /// proposer u64 each), flags (u32: 1 accepted, 2 certified, 4 settled), record length (u32), record.
-    pub fn encode(&self, out: &mut BytesMut) {
+    pub fn encode(&self, out: &mut impl BufMut) {
         for state in &self.slots {
             let accepted = state.accepted.as_ref();
             let ballot = accepted.map_or(Ballot::FAST, |(ballot, _)| *ballot);

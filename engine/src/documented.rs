@@ -236,7 +236,7 @@ fn each_kind_of_entry() {
     for (name, entry) in entries {
         let mut written = BytesMut::new();
         entry.encode_into(&mut written);
-        written.put_slice(&entry.trailing());
+        written.put_slice(entry.trailing().map_or(&[], |bytes| bytes));
         assert_eq!(Entry::decode(&mut &check(name, &written)[..]), Ok(entry));
     }
 }

@@ -160,10 +160,11 @@ impl State {
     }
 
     /// The digest of `key`, and the mutation that must be durable before it is sent.
+    #[inline]
     fn digest(&self, key: &Key) -> (Digest, u64) {
-        let (digest, wait_for) = self.index.digest(key);
-        let SetMap { epoch, generation, .. } = self.superblock.map;
-        (Digest { epoch, generation, ..digest }, wait_for)
+        let (mut digest, wait_for) = self.index.digest(key);
+        SetMap { epoch: digest.epoch, generation: digest.generation, .. } = self.superblock.map;
+        (digest, wait_for)
     }
 }
 
@@ -323,6 +324,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.storage.give_up();
     }
 
+    #[inline]
     fn check_open(&self) -> Result<()> {
         self.journal.check()?;
         if self.state.borrow().closing {
@@ -332,9 +334,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Fails where nothing may change any more.
+    #[inline]
     fn check_writable(&self) -> Result<()> {
         self.check_open()?;
-        self.damaged().map_or(Ok(()), Err)
+        self.state.borrow().damage.as_ref().map_or(Ok(()), |error| Err(error.clone()))
     }
 
     fn reader(&self) -> Reader<'_, S, impl AsyncFn()> {

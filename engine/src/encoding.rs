@@ -4,6 +4,7 @@
 use crate::units::BlockIndex;
 
 /// Appends a number: seven bits in each byte, the lowest first; the eighth says that another byte follows.
+#[inline]
 pub fn put_number(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
@@ -13,12 +14,14 @@ pub fn put_number(out: &mut Vec<u8>, mut number: u64) {
 }
 
 /// Appends bytes behind their length.
+#[inline]
 pub fn put_length_prefixed(out: &mut Vec<u8>, bytes: &[u8]) {
     put_number(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }
 
 /// Appends an id without its leading zeros. Callers that know a similar id store the difference.
+#[inline]
 pub fn put_id(out: &mut Vec<u8>, id: u128) {
     put_length_prefixed(out, &id.to_le_bytes()[..16 - id.leading_zeros() as usize / 8]);
 }
@@ -118,18 +121,22 @@ impl<'a> Fields<'a> {
     }
 }
 
+#[inline]
 pub(crate) fn read_u16(bytes: &[u8], at: usize) -> u16 {
     u16::from_le_bytes(bytes[at..at + 2].try_into().expect("two bytes"))
 }
 
+#[inline]
 pub(crate) fn read_u32(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
 }
 
+#[inline]
 pub(crate) fn read_u64(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
 }
 
+#[inline]
 pub(crate) fn read_u128(bytes: &[u8], at: usize) -> u128 {
     u128::from_le_bytes(bytes[at..at + 16].try_into().expect("sixteen bytes"))
 }

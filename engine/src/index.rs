@@ -25,6 +25,7 @@
 pub mod audit;
 pub mod counts;
 pub mod journal_overlay;
+mod key_rows;
 pub mod list;
 pub mod memory;
 pub mod range;
@@ -49,12 +50,13 @@ use crate::tree::memtable::Memtable;
 use crate::tree::{Table, Tree};
 use crate::units::{BLOCK_BYTES, Incarnation, Key, Keyspace, PayloadId, SetIndex};
 use counts::Counts;
+use key_rows::{DeferredKeys, KeyRows};
 use references::{may_be_kept, names, superseding};
 use row_cache::RowCache;
-use rows::{SecondaryRows, marks_of_key, payload_name, table_of};
+use rows::{SecondaryRows, payload_name};
 use state_encryption::StateEncryption;
 
-pub use references::{marks_relocated, payloads_here};
+pub use references::marks_relocated;
 pub use rows::{Payload, PayloadLocation, StoredPayload};
 
 struct KeyEntry {
@@ -62,6 +64,15 @@ struct KeyEntry {
     state: KeyState,
     /// The last mutation of the state that a reply has to wait for.
     mutation: u64,
+    /// The rows that the tree has, while those of `state` are deferred ([`key_rows`]).
+    outdated_rows: Option<KeyRows>,
+}
+
+impl KeyEntry {
+    /// A durable state that the tree has.
+    fn stored(state: KeyState) -> Self {
+        Self { state, mutation: 0, outdated_rows: None }
+    }
 }
 
 /// Payloads that a change removed from the index and whose space must be freed.
@@ -83,6 +94,7 @@ pub struct Index {
     pub counts: Counts,
     pub encryption: StateEncryption,
     keys: RowCache<Key, KeyEntry>,
+    deferred: DeferredKeys,
     payloads: RowCache<PayloadId, Payload>,
     /// Payloads whose only place is the journal, with the mutations that put them there; and their bytes.
     in_journal: BTreeMap<PayloadId, (u64, SmallShard)>,
@@ -113,6 +125,7 @@ impl Index {
             counts: Counts::default(),
             encryption: StateEncryption::default(),
             keys: RowCache::new(tree.salt()),
+            deferred: DeferredKeys::default(),
             payloads: RowCache::new(tree.salt()),
             tree,
             in_journal: BTreeMap::new(),
@@ -124,6 +137,7 @@ impl Index {
         }
     }
 
+    #[inline]
     pub fn key(&self, key: &Key) -> Option<&KeyState> {
         Some(&self.keys.recalled(key).state).filter(|state| !state.is_empty())
     }
@@ -169,6 +183,13 @@ impl Index {
             return FreedPayloads::new();
         }
         self.encryption.note_other_records(key);
+        if old.is_empty() {
+            // A new key drops no references.
+            let added: SmallVec<[PayloadId; 2]> = self.named_by(&state).collect();
+            self.set_key(key, state);
+            self.add_references(key, &added);
+            return FreedPayloads::new();
+        }
         let before = names(old, self.set, self.position);
         let after = names(&state, self.set, self.position);
         // A completion may have chosen a part that is overwritten after that: whether anything needs
@@ -189,30 +210,14 @@ impl Index {
                 }
             }
         }
-        for payload in added {
-            self.change_payload(payload, |entry| entry.names.push(key.clone()));
-        }
+        self.add_references(key, &added);
         freed
     }
 
-    fn set_key(&mut self, key: &Key, state: KeyState) {
-        let KeyEntry { state: old, mutation } = self.keys.recalled(key);
-        let (from, to) = (table_of(old), table_of(&state));
-        if let Some(table) = from.filter(|_| from != to) {
-            self.tree.set(&table.subject(key.as_bytes()), true, None);
+    fn add_references(&mut self, key: &Key, payloads: &[PayloadId]) {
+        for payload in payloads {
+            self.change_payload(*payload, |entry| entry.names.push(key.clone()));
         }
-        if let Some(table) = to {
-            self.value.clear();
-            self.encryption.encode(key, &state, &mut self.value);
-            self.tree.set(&table.subject(key.as_bytes()), from == to, Some(&self.value));
-        }
-        for ((table, was), (_, is)) in marks_of_key(old).into_iter().zip(marks_of_key(&state)) {
-            if was != is {
-                self.tree.set(&table.subject(key.as_bytes()), was, is.then_some(&[]));
-            }
-        }
-        self.counts.change_key(key, old, &state);
-        self.keep_key(key, KeyEntry { state, mutation: *mutation });
     }
 
     /// Changes what is known of `payload` and everything that follows from it.
@@ -377,8 +382,9 @@ impl Index {
 
     /// The digest of `key` without the map's fields, and the mutation that must be durable before
     /// it is sent.
+    #[inline]
     pub fn digest(&self, key: &Key) -> (Digest, u64) {
-        let KeyEntry { state, mutation } = self.keys.recalled(key);
+        let KeyEntry { state, mutation, .. } = self.keys.recalled(key);
         let wait_for = Cell::new(*mutation);
         let digest = state.digest(0, |record| match state.is_settled() {
             true => self.still_has_shards(record, &wait_for),
@@ -390,21 +396,20 @@ impl Index {
     /// Whether every shard that `record` asks of this drive is here; raises `wait_for` to the
     /// mutations that put them here.
     pub fn has_shards(&self, record: &Record, wait_for: &Cell<u64>) -> bool {
-        self.wanted_by(record).all(|payload| self.has_shard(payload, wait_for))
+        self.has_each_payload(record, |payload| self.has_shard(payload, wait_for))
     }
 
     /// Like [`Self::has_shards`] for a settled record, whose uncached payloads are unchanged since
     /// it settled.
     fn still_has_shards(&self, record: &Record, wait_for: &Cell<u64>) -> bool {
-        self.wanted_by(record).all(|payload| match self.payloads.get(&payload) {
+        self.has_each_payload(record, |payload| match self.payloads.get(&payload) {
             Some(_) => self.has_shard(payload, wait_for),
             None => !self.is_marked_corrupt(payload),
         })
     }
 
-    fn wanted_by(&self, record: &Record) -> impl Iterator<Item = PayloadId> {
-        let wanted = record.needs_payload().then(|| payloads_here(record, self.set, self.position));
-        wanted.into_iter().flatten()
+    fn has_each_payload(&self, record: &Record, has: impl Fn(PayloadId) -> bool) -> bool {
+        !record.needs_payload() || record.payloads_on(self.set, self.position).all(has)
     }
 
     fn has_shard(&self, payload: PayloadId, wait_for: &Cell<u64>) -> bool {
@@ -426,6 +431,7 @@ impl Index {
     /// Sets aside all that has changed, for a checkpoint: with the runs it is the index of this very moment.
     pub fn freeze(&mut self) -> Rc<Memtable> {
         self.is_within_limit = false;
+        self.write_deferred_rows();
         self.counts.write_to(&mut self.tree);
         self.tree.freeze()
     }

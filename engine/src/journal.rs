@@ -14,15 +14,13 @@
 //! - Blocks from `tail` to `head` are not overwritten until a checkpoint frees them.
 //! - The first failed write stops the journal, and nothing is acknowledged after it.
 
+mod mutation;
 pub(crate) mod replay;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
-
-use bytes::{Bytes, BytesMut};
-use smallvec::SmallVec;
 
 use crate::abort_guard::AbortGuard;
 use crate::buffer::Buffer;
@@ -35,48 +33,14 @@ use crate::format::{
 use crate::progress::Progress;
 use crate::seam::{Runtime, Storage, WriteSync};
 use crate::units::{BlockCount, BlockIndex};
+use mutation::SpareBuffers;
+
+pub(crate) use mutation::Mutation;
 
 /// Longest batch.
 pub(crate) const BATCH_BLOCKS_MAX: BlockCount = BlockCount(256);
-/// Most mutations are shorter, without their payload.
-const USUAL_BYTES: usize = 512;
 /// How long a certificate, or the mark that closes a burst, waits for company.
 const IDLE: Duration = Duration::from_millis(500);
-
-/// Entries that become durable together.
-#[derive(Default, Debug)]
-pub(crate) struct Mutation {
-    encoded: BytesMut,
-    /// Small payloads, and where they belong in that: they are copied once, into the batch.
-    trailing: SmallVec<[(usize, Bytes); 1]>,
-}
-
-impl Mutation {
-    pub(crate) fn push(&mut self, entry: &Entry) {
-        if self.is_empty() {
-            self.encoded = BytesMut::with_capacity(USUAL_BYTES);
-        }
-        entry.encode_into(&mut self.encoded);
-        let trailing = entry.trailing();
-        if !trailing.is_empty() {
-            self.trailing.push((self.encoded.len(), trailing));
-        }
-    }
-    pub(crate) fn is_empty(&self) -> bool {
-        self.encoded.is_empty()
-    }
-    pub(crate) fn bytes(&self) -> usize {
-        self.encoded.len() + self.trailing.iter().map(|(_, bytes)| bytes.len()).sum::<usize>()
-    }
-
-    fn parts(&self) -> impl Iterator<Item = &[u8]> + Clone {
-        let mut from = 0;
-        let pairs = self.trailing.iter().flat_map(move |(at, bytes)| {
-            [&self.encoded[std::mem::replace(&mut from, *at)..*at], &bytes[..]]
-        });
-        pairs.chain([&self.encoded[self.trailing.last().map_or(0, |(at, _)| *at)..]])
-    }
-}
 
 /// Room for a mutation. Dropping it gives the room back.
 pub(crate) struct Reservation<R: Runtime, S: Storage> {
@@ -145,6 +109,7 @@ pub(crate) struct Journal<R: Runtime, S: Storage> {
     /// The total size of the mutations that are waiting for space.
     waiting_bytes: Cell<u64>,
     idle_timer: Cell<bool>,
+    spares: RefCell<SpareBuffers>,
 }
 
 impl<R: Runtime, S: Storage> Journal<R, S> {
@@ -177,6 +142,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
             room: Progress::default(),
             waiting_bytes: Cell::new(0),
             idle_timer: Cell::new(false),
+            spares: RefCell::default(),
         })
     }
 
@@ -250,6 +216,11 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
     /// Wakes all tasks that wait for journal space.
     pub(crate) fn notify_space_freed(&self) {
         self.room.advance(self.room.reached() + 1);
+    }
+
+    /// An empty mutation that usually needs no allocation.
+    pub(crate) fn new_mutation(&self) -> Mutation {
+        self.spares.borrow_mut().new_mutation()
     }
 
     /// Appends a mutation and says its number. `urgent`: someone waits for it.
@@ -414,6 +385,8 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
         assert_eq!(batch[0].number, due, "mutations become durable one after the other");
         let parts = batch.iter().flat_map(|waiting| waiting.mutation.parts());
         let buffer = encode_frame(self.owner, FrameKind::Batch, at, sequence, 0, parts);
+        let mut spares = self.spares.borrow_mut();
+        batch.into_iter().for_each(|written| spares.reuse(written.mutation));
         Some((at, buffer, last))
     }
 

@@ -24,6 +24,7 @@ struct State {
 }
 
 impl Progress {
+    #[inline]
     pub fn reached(&self) -> u64 {
         self.0.borrow().reached
     }
@@ -33,8 +34,9 @@ impl Progress {
     }
 
     /// Fails where [`Self::fail`] was called.
+    #[inline]
     pub fn check(&self) -> Result<()> {
-        self.failure().map_or(Ok(()), Err)
+        self.0.borrow().failure.as_ref().map_or(Ok(()), |error| Err(error.clone()))
     }
 
     pub fn advance(&self, reached: u64) {

@@ -12,7 +12,7 @@ mod layout;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::encoding::{read_u16, read_u32, read_u64, read_u128};
-use crate::units::{Incarnation, OperationId, Slot, VersionId};
+use crate::units::{Incarnation, OperationId, PayloadId, SetIndex, Slot, VersionId};
 
 pub use self::layout::Layout;
 pub use extension::{
@@ -270,12 +270,14 @@ impl Record {
     pub fn bytes(&self) -> &Bytes {
         &self.0
     }
+    #[inline]
     pub fn operation(&self) -> OperationId {
         OperationId(read_u128(&self.0, 8))
     }
     pub fn version(&self) -> VersionId {
         VersionId(read_u128(&self.0, 24))
     }
+    #[inline]
     pub fn kind(&self) -> Kind {
         Kind::from_stored(self.0[1]).expect("checked when the record was made")
     }
@@ -330,11 +332,13 @@ impl Record {
     pub fn incarnation(&self) -> Incarnation {
         Incarnation(read_u64(&self.0, 80))
     }
+    #[inline]
     pub fn payload_count(&self) -> usize {
         usize::from(read_u16(&self.0, 76))
     }
     /// Whether the record is worth nothing without its payloads. One that says that they are lost, or belong to
     /// another key, asks for none.
+    #[inline]
     pub fn needs_payload(&self) -> bool {
         self.payload_count() > 0 && !matches!(self.kind(), Kind::Lost | Kind::Relocated)
     }
@@ -344,6 +348,13 @@ impl Record {
     }
     pub fn payloads(&self) -> impl Iterator<Item = Layout> + '_ {
         (0..self.payload_count()).map(|index| self.payload(index))
+    }
+    /// The payloads of which the drive at `position` of `set` holds a shard for this record.
+    #[inline]
+    pub fn payloads_on(&self, set: SetIndex, position: u8) -> impl Iterator<Item = PayloadId> {
+        let count = if self.kind() == Kind::Relocated { 0 } else { self.payload_count() };
+        let layouts = self.0[payloads_start(&self.0)..].as_chunks().0;
+        layouts[..count].iter().filter_map(move |layout| Layout::payload_on(layout, set, position))
     }
     pub fn checksums(&self) -> Bytes {
         let start = payloads_start(&self.0) + self.payload_count() * PAYLOAD_BYTES;
@@ -366,6 +377,7 @@ impl Record {
     }
     /// Whether the record has pending work. For a forwarding record, that work is done where the
     /// log continues.
+    #[inline]
     pub fn is_pending(&self) -> bool {
         self.0[94] != 0 && self.kind() != Kind::Moved
     }
@@ -389,6 +401,7 @@ impl Record {
         }
     }
 
+    #[inline]
     fn payload_slice(&self, index: usize) -> &[u8] {
         let start = payloads_start(&self.0) + index * PAYLOAD_BYTES;
         &self.0[start..start + PAYLOAD_BYTES]
@@ -428,6 +441,7 @@ fn metadata_range(record: &[u8]) -> std::ops::Range<usize> {
 }
 
 /// Where the payloads begin in an encoded record.
+#[inline]
 fn payloads_start(record: &[u8]) -> usize {
     HEADER_BYTES + if record[92] & LINEAGE_ORIGIN != 0 { ORIGIN_BYTES } else { 0 }
 }

@@ -21,8 +21,11 @@ pub struct Superseded(VecDeque<(Key, Slot, Record)>);
 pub type DecidedRecords = SmallVec<[(Slot, Record); 2]>;
 
 pub fn before(state: &KeyState) -> DecidedRecords {
-    let held = state.held().filter(|(_, certified, _)| *certified);
-    held.map(|(slot, _, record)| (slot, record.clone())).collect()
+    let mut decided = DecidedRecords::new();
+    for (slot, _, record) in state.held().filter(|(_, certified, _)| *certified) {
+        decided.push((slot, record.clone()));
+    }
+    decided
 }
 
 impl Superseded {

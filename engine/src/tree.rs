@@ -204,7 +204,7 @@ impl Tree {
         }
         let hash = filter::hash(self.salt, subject);
         for piece in self.runs.iter().rev().filter_map(|run| run.piece_of(subject)) {
-            if piece.may_have(hash, lent)?
+            if piece.may_have(self.salt, hash, lent)?
                 && let Some(row) = piece.seek(subject, lent)?.row()
                 && row.subject == subject
             {

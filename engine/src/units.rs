@@ -4,6 +4,7 @@
 //! the index orders keys.
 
 use std::fmt;
+use std::hash::{Hash, Hasher};
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -183,8 +184,22 @@ pub enum Keyspace {
 
 /// A key as the index orders it: keyspace (1 byte), bucket incarnation (8 bytes, big-endian),
 /// then the name's bytes as they are. Names are bytes, never paths.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Eq, PartialOrd, Ord)]
 pub struct Key(Bytes);
+
+impl PartialEq for Key {
+    /// Most comparisons are between clones of one key, which share their bytes.
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        std::ptr::eq(self.as_bytes(), other.as_bytes()) || self.0 == other.0
+    }
+}
+
+impl Hash for Key {
+    fn hash<H: Hasher>(&self, into: &mut H) {
+        self.as_bytes().hash(into);
+    }
+}
 
 /// Bytes of a [`Key`] before its name.
 pub const KEY_PREFIX_BYTES: usize = 9;
@@ -225,6 +240,7 @@ impl Key {
     pub fn name_bytes(&self) -> Bytes {
         self.0.slice(KEY_PREFIX_BYTES..)
     }
+    #[inline]
     pub fn space(&self) -> Keyspace {
         match self.0[0] {
             0 => Keyspace::System,
@@ -234,6 +250,7 @@ impl Key {
             _ => Keyspace::Versions,
         }
     }
+    #[inline]
     pub fn bucket(&self) -> Incarnation {
         let bytes: [u8; 8] = self.0[1..KEY_PREFIX_BYTES].try_into().expect("eight bytes");
         Incarnation(u64::from_be_bytes(bytes))

@@ -1,6 +1,6 @@
 //! The acceptor rule by rule, and its stored form.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use super::*;
 use crate::record::{Etag, Fields, PayloadForm};

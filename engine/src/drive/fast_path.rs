@@ -41,30 +41,23 @@ impl PendingReply {
     fn new(reply: Reply, wait_for: u64) -> Self {
         Self { wait_for, reply, lacking: None }
     }
+
+    /// Whether the reply is final once its mutation is durable.
+    pub fn waits_only_for_journal(&self) -> bool {
+        self.lacking.is_none()
+    }
 }
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
-    /// Does as much of a request as needs no waiting.
-    pub(super) fn begin_uncontained(self: &Rc<Self>, request: Request) -> FastPathResult {
-        if self.check_writable().is_err() {
-            return FastPathResult::Later(request);
-        }
-        let pending = match request {
-            Request::Digest { ref key, payload } => match self.try_digest(key, payload) {
-                Some(pending) => pending,
-                None => return FastPathResult::Later(request),
-            },
+    /// Executes a request in memory. `None` if it needs the slow path.
+    pub(super) fn try_execute(self: &Rc<Self>, request: &Request) -> Option<PendingReply> {
+        self.check_writable().ok()?;
+        match request {
+            Request::Digest { key, payload } => self.try_digest(key, *payload),
             Request::Accept { .. } | Request::StageSmall { .. } | Request::Certify { .. } => {
-                match self.try_reserve_for(&request) {
-                    Some(room) => self.apply_reserved(room, request),
-                    None => return FastPathResult::Later(request),
-                }
+                Some(self.apply_reserved(self.try_reserve_for(request)?, request))
             }
-            request => return FastPathResult::Later(request),
-        };
-        match pending.wait_for <= self.journal.durable_reached() {
-            true => FastPathResult::Answered(pending.reply),
-            false => FastPathResult::Until(pending),
+            _ => None,
         }
     }
 
@@ -93,23 +86,23 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Does what `request` asks, in memory and at once. There is `room` for what it appends.
-    fn apply_reserved(self: &Rc<Self>, room: Reservation<R, S>, request: Request) -> PendingReply {
-        match request {
-            Request::Accept { epoch, key, slot, ballot, base, record, copy, fresh } => {
-                self.accept(room, epoch, key, slot, ballot, base, record, copy, fresh)
+    fn apply_reserved(self: &Rc<Self>, room: Reservation<R, S>, request: &Request) -> PendingReply {
+        match *request {
+            Request::Accept { epoch, ref key, slot, ballot, base, ref record, ref copy, fresh } => {
+                self.accept(room, epoch, key, slot, ballot, base, record, copy.as_ref(), fresh)
             }
-            Request::StageSmall { payload, key, operation, shard } => {
-                match self.stage_small(room, payload, key, operation, shard) {
+            Request::StageSmall { payload, ref key, operation, ref shard } => {
+                match self.stage_small(room, payload, key.clone(), operation, shard.clone()) {
                     Ok(wait_for) => PendingReply::new(Reply::Done, wait_for),
                     Err(error) => PendingReply::new(Reply::Failed(error), 0),
                 }
             }
-            Request::Certify { key, certificate, settled, listed } => {
-                self.certify(room, key, certificate, settled, &listed);
+            Request::Certify { ref key, certificate, settled, ref listed } => {
+                self.certify(room, key, certificate, settled, listed);
                 // True whether or not this drive remembers it.
                 PendingReply::new(Reply::Done, 0)
             }
-            other => unreachable!("{other:?} takes no room"),
+            ref other => unreachable!("{other:?} takes no room"),
         }
     }
 
@@ -117,7 +110,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     pub(super) async fn reserve_and_apply(self: &Rc<Self>, request: Request) -> Result<Reply> {
         let request = self.without_doubt(request).await?;
         let room = self.reserve(&needs_of(&request), |state| state.bound_of(&request)).await?;
-        let pending = self.apply_reserved(room, request);
+        let pending = self.apply_reserved(room, &request);
         Ok(self.finish_uncontained(pending).await)
     }
 

@@ -228,10 +228,16 @@ impl State {
 
     /// Blocks with which a merge of all runs comes to its end, and those of the changes that it lets in.
     fn room_to_merge(&self) -> BlockCount {
+        self.index_reserves().0
+    }
+
+    /// [`Self::room_to_merge`] and [`Self::room_to_grow`], which every new object is checked against.
+    fn index_reserves(&self) -> (BlockCount, BlockCount) {
         let segment = self.segments.segment_length().0;
         let index = self.index.tree.runs().blocks().0;
         let taken = index.min(MERGE_SEGMENTS * segment + index / GROWTH);
-        BlockCount(self.merge_reserve().0 + taken + segment)
+        let common = self.merge_reserve().0 + segment;
+        (BlockCount(common + taken), BlockCount(common + index / 2))
     }
 
     /// Whether less than `wanted` is free, and the index is long enough for a merge to change that.
@@ -255,8 +261,7 @@ impl State {
 
     /// What compaction must leave. It gives back more than it takes, and is the way out for a drive that lacks the rest.
     pub(super) fn room_to_grow(&self) -> BlockCount {
-        let index = self.index.tree.runs().blocks();
-        BlockCount(self.merge_reserve().0 + index.0 / 2 + self.segments.segment_length().0)
+        self.index_reserves().1
     }
 
     /// Whether the storage should grow ahead of need. What is kept for checkpoints has to exist: others may take
@@ -268,7 +273,8 @@ impl State {
 
     /// Blocks kept free for deletes and repair as well: what a new object must leave.
     pub(crate) fn put_reserve(&self) -> BlockCount {
-        let beyond = self.room_to_grow().0 / 2 + self.segments.segment_length().0;
-        BlockCount(self.checkpoint_reserve().0 + beyond)
+        let (to_merge, to_grow) = self.index_reserves();
+        let beyond = to_grow.0 / 2 + self.segments.segment_length().0;
+        BlockCount(to_merge.max(to_grow).0 + beyond)
     }
 }

@@ -71,6 +71,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
             scan.at_once = scan.at_once.min(self.state.borrow().index.rows_at_once());
         }
         loop {
+            self.state.borrow_mut().index.write_deferred_rows();
             let gone_on = {
                 let index = &self.state.borrow().index;
                 index.tree.go_on(scan, &mut |row| visit(index, row))
@@ -100,6 +101,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
     pub(super) async fn knows(&self, subject: &[u8]) -> Result<bool> {
         let mut lent = PinnedPages::default();
         loop {
+            self.state.borrow_mut().index.write_deferred_rows();
             let found = self.state.borrow().index.tree.get(subject, &lent, |_| Ok(()));
             let Err(lack) = found else { return Ok(true) };
             let page = lack.page().cloned();

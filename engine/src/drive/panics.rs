@@ -43,10 +43,21 @@ pub(super) async fn contained<T>(
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Does as much of a request as needs no waiting.
+    #[inline]
     pub fn begin(self: &Rc<Self>, request: Request) -> FastPathResult {
-        catch_unwind(AssertUnwindSafe(|| self.begin_uncontained(request))).unwrap_or_else(|panic| {
-            FastPathResult::Answered(Reply::Failed(self.fence_after(panic)))
-        })
+        // Requests and replies are large, and `catch_unwind` would copy each of them several times.
+        let mut executed = None;
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| executed = self.try_execute(&request)))
+        {
+            return FastPathResult::Answered(Reply::Failed(self.fence_after(panic)));
+        }
+        match executed {
+            Some(pending) if pending.wait_for <= self.journal.durable_reached() => {
+                FastPathResult::Answered(pending.reply)
+            }
+            Some(pending) => FastPathResult::Until(pending),
+            None => FastPathResult::Later(request),
+        }
     }
 
     /// Waits until what [`Self::begin`] did is durable, and answers.

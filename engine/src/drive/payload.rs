@@ -352,7 +352,7 @@ impl State {
         for key in needed_by {
             let updated = self.index.update(key, |state| state.unsettle());
             if updated.changed {
-                mutation.push(&self.index.key_entry(key));
+                self.index.push_key_entry(key, &mut mutation);
                 self.index.set_mutation(key, number);
             }
         }

@@ -12,7 +12,7 @@ use crate::acceptor::KeyState;
 use crate::error::Result;
 use crate::format::{Entry, Origin};
 use crate::index::memory::RequiredRows;
-use crate::index::{FreedPayloads, KeyUpdate, PayloadLocation, StoredPayload, payloads_here};
+use crate::index::{FreedPayloads, KeyUpdate, PayloadLocation, StoredPayload};
 use crate::journal::{Mutation, Reservation};
 use crate::record::{Kind, Layout, Record};
 use crate::request::{Certificate, Digest, Refusal, Reply, SmallShard};
@@ -55,24 +55,24 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self: &Rc<Self>,
         room: Reservation<R, S>,
         epoch: Epoch,
-        key: Key,
+        key: &Key,
         slot: Slot,
         ballot: Ballot,
         base: Option<Certificate>,
-        record: Record,
-        copy: Option<SmallShard>,
+        record: &Record,
+        copy: Option<&SmallShard>,
         fresh: bool,
     ) -> PendingReply {
-        let step = Step { key: &key, epoch, record: Some(&record), copy: copy.as_ref() };
-        let admit = |state: &State| state.refuse_new(&key, slot, ballot, fresh, &record);
-        let accept = |state: &mut KeyState| state.accept(slot, ballot, base, &record);
+        let step = Step { key, epoch, record: Some(record), copy };
+        let admit = |state: &State| state.refuse_new(key, slot, ballot, fresh, record);
+        let accept = |state: &mut KeyState| state.accept(slot, ballot, base, record);
         match self.step_in(room, step, admit, accept) {
             Ok(()) => {
                 let state = self.state.borrow();
-                let wait_for = Cell::new(state.index.mutation_of(&key));
-                let has_shards = state.index.has_shards(&record, &wait_for);
+                let wait_for = Cell::new(state.index.mutation_of(key));
+                let has_shards = state.index.has_shards(record, &wait_for);
                 drop(state);
-                let lacking = (!has_shards).then_some(record);
+                let lacking = (!has_shards).then(|| record.clone());
                 PendingReply {
                     wait_for: wait_for.get(),
                     reply: Reply::Accepted { has_shards },
@@ -83,8 +83,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 if refusal == Refusal::Full {
                     self.measure_soon();
                 }
-                let (refused, wait_for) = self.refused(refusal, &key);
-                let reply = self.name_winner(refused, &key, slot).reply();
+                let (refused, wait_for) = self.refused(refusal, key);
+                let reply = self.name_winner(refused, key, slot).reply();
                 PendingReply { wait_for, reply, lacking: None }
             }
         }
@@ -126,23 +126,23 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     pub(super) fn certify(
         self: &Rc<Self>,
         room: Reservation<R, S>,
-        key: Key,
+        key: &Key,
         certificate: Certificate,
         settled: bool,
         listed: &[PayloadId],
     ) {
-        let mut mutation = Mutation::default();
+        let mut mutation = self.journal.new_mutation();
         let number = self.journal.last() + 1;
         let row_bytes = {
             let mut state = self.state.borrow_mut();
-            let settled = settled && state.has_all(&key, certificate, listed);
+            let settled = settled && state.has_all(key, certificate, listed);
             let updated =
-                state.update(&key, &self.runtime, |state| state.certify(certificate, settled));
+                state.update(key, &self.runtime, |state| state.certify(certificate, settled));
             if !updated.changed {
                 return;
             }
-            let row_bytes = state.index.key(&key).map_or(0, KeyState::encoded_bytes);
-            mutation.push(&Entry::Certified { key, certificate, settled });
+            let row_bytes = state.index.key(key).map_or(0, KeyState::encoded_bytes);
+            mutation.push(&Entry::Certified { key: key.clone(), certificate, settled });
             push_freed(&mut mutation, &updated.freed);
             state.release(updated.freed, number);
             row_bytes
@@ -164,7 +164,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             if !updated.changed {
                 return Ok(Reply::Done);
             }
-            mutation.push(&state.index.key_entry(&key));
+            state.index.push_key_entry(&key, &mut mutation);
             push_freed(&mut mutation, &updated.freed);
             state.release(updated.freed, number);
         }
@@ -228,7 +228,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             return Err(refusal);
         }
         let number = self.journal.last() + 1;
-        let (result, mutation) = state.apply(&step, change, (number, &self.runtime));
+        let mut mutation = self.journal.new_mutation();
+        let result = state.apply(&step, change, (&mut mutation, number), &self.runtime);
         drop(state);
         self.append_if_any(room, mutation, number);
         result
@@ -341,33 +342,34 @@ impl State {
         self.index.key(key).map_or(0, names_at_most)
     }
 
-    /// Applies a step as the mutation `number`, and says what the journal has to hold of it.
+    /// Applies a step as the mutation `number`, and adds its journal entries to `mutation`.
     fn apply<T>(
         &mut self,
         step: &Step<'_>,
         change: impl FnOnce(&mut KeyState) -> std::result::Result<T, Refusal>,
-        (number, clock): (u64, &impl Clock),
-    ) -> (std::result::Result<T, Refusal>, Mutation) {
-        let mut mutation = Mutation::default();
+        (mutation, number): (&mut Mutation, u64),
+        clock: &impl Clock,
+    ) -> std::result::Result<T, Refusal> {
         let updated = self.update(step.key, clock, change);
         if updated.result.is_ok() {
-            self.take_copy(step, &mut mutation, number);
+            self.take_copy(step, mutation, number);
         }
         if updated.changed {
             self.index.set_mutation(step.key, number);
-            mutation.push(&self.index.key_entry(step.key));
-            push_freed(&mut mutation, &updated.freed);
+            self.index.push_key_entry(step.key, mutation);
+            push_freed(mutation, &updated.freed);
             self.release(updated.freed, number);
         }
-        (updated.result, mutation)
+        updated.result
     }
 
     /// Takes over the copy that came with a record, if the record wants one here.
     fn take_copy(&mut self, step: &Step<'_>, mutation: &mut Mutation, number: u64) {
         let (Some(copy), Some(record)) = (step.copy, step.record) else { return };
         let Some(payload) = co_staged(record) else { return };
-        let is_wanted =
-            payloads_here(record, self.superblock.set, self.superblock.position).contains(&payload);
+        let is_wanted = record
+            .payloads_on(self.superblock.set, self.superblock.position)
+            .any(|it| it == payload);
         let missing =
             is_wanted && self.index.sound(payload).is_none() && self.index.is_named(payload);
         if missing && !copy.is_copy_of(&record.payload(0)) {

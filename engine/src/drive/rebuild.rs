@@ -31,11 +31,11 @@ use crate::acceptor::KeyState;
 use crate::error::{Error, Result};
 use crate::format::{Entry, FORMAT};
 use crate::generation::is_left_behind;
+use crate::index::Index;
 use crate::index::counts::CounterKey;
 use crate::index::journal_overlay::JournalOverlay;
 use crate::index::memory::RequiredRows;
 use crate::index::rows::payload_of;
-use crate::index::{Index, payloads_here};
 use crate::journal::Boundary;
 use crate::journal::replay::{ReplayReport, replay};
 use crate::record::Record;
@@ -308,7 +308,7 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
             (superblock.set, superblock.position)
         };
         let named = records.filter(|record| record.needs_payload()).flat_map(|record| {
-            let here = payloads_here(record, set, position);
+            let here = Vec::from_iter(record.payloads_on(set, position));
             let layouts = record.payloads().filter(move |it| here.contains(&it.payload));
             layouts.map(|layout| (layout.payload, Some(usize::from(layout.data_shards))))
         });

@@ -1,7 +1,8 @@
 //! The encoding of journal entries; see [`super`].
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 
+use crate::acceptor::KeyState;
 use crate::encoding::{Fields, MalformedEntry, read_u32};
 use crate::request::{Certificate, Member, SetMap};
 use crate::units::{
@@ -133,6 +134,8 @@ pub enum Entry {
     Mark,
 }
 
+const KEY_SET: u8 = 2;
+
 const RUNS: u8 = 0;
 const PACKED: u8 = 1;
 
@@ -140,7 +143,7 @@ impl Entry {
     fn kind(&self) -> u8 {
         match self {
             Self::Start { .. } => 1,
-            Self::KeySet { .. } => 2,
+            Self::KeySet { .. } => KEY_SET,
             Self::Certified { .. } => 3,
             Self::Placed { .. } => 4,
             Self::Small { .. } => 5,
@@ -155,11 +158,21 @@ impl Entry {
 
     /// Appends the entry. The bytes of a small payload are left out, for the caller to put behind
     /// it without a copy: see [`Entry::trailing`].
-    pub fn encode_into(&self, out: &mut BytesMut) {
-        let start = out.len();
-        out.put_u32_le(0);
-        out.put_u8(self.kind());
-        out.put_bytes(0, 3);
+    pub fn encode_into(&self, out: &mut (impl BufMut + AsMut<[u8]>)) {
+        put_entry(out, self.kind(), self.trailing().map_or(0, Bytes::len), |out| {
+            self.put_fields(out)
+        });
+    }
+
+    /// Appends an [`Entry::KeySet`] without building it first.
+    pub fn encode_key_set(key: &Key, state: &KeyState, out: &mut Vec<u8>) {
+        put_entry(out, KEY_SET, 0, |out| {
+            put_key(out, key);
+            state.encode(out);
+        });
+    }
+
+    fn put_fields(&self, out: &mut impl BufMut) {
         match self {
             Self::Start { life } => out.put_u64_le(*life),
             Self::KeySet { key, state } | Self::KeyVeiled { key, covered: state } => {
@@ -195,16 +208,13 @@ impl Entry {
             }
             Self::Mark => {}
         }
-        let length = out.len() - start + self.trailing().len();
-        let length = u32::try_from(length).expect("an entry fits a frame");
-        out[start..start + 4].copy_from_slice(&length.to_le_bytes());
     }
 
     /// What is stored behind the bytes of [`Entry::encode_into`].
-    pub fn trailing(&self) -> Bytes {
+    pub fn trailing(&self) -> Option<&Bytes> {
         match self {
-            Self::Small { bytes, .. } => bytes.clone(),
-            _ => Bytes::new(),
+            Self::Small { bytes, .. } => Some(bytes),
+            _ => None,
         }
     }
 
@@ -213,7 +223,9 @@ impl Entry {
         let (kind, mut fields) = Fields::open(bytes)?;
         let entry = match kind {
             1 => Self::Start { life: fields.u64()? },
-            2 => Self::KeySet { key: fields.key()?, state: Bytes::copy_from_slice(fields.rest()) },
+            KEY_SET => {
+                Self::KeySet { key: fields.key()?, state: Bytes::copy_from_slice(fields.rest()) }
+            }
             3 => Self::Certified {
                 key: fields.key()?,
                 certificate: Certificate {
@@ -255,18 +267,33 @@ impl Entry {
     }
 }
 
-fn put_key(out: &mut BytesMut, key: &Key) {
+/// Appends an entry's header and fields. The length in the header includes `trailing_bytes`.
+fn put_entry<B: BufMut + AsMut<[u8]>>(
+    out: &mut B,
+    kind: u8,
+    trailing_bytes: usize,
+    put_fields: impl FnOnce(&mut B),
+) {
+    let start = out.as_mut().len();
+    out.put_slice(&[0, 0, 0, 0, kind, 0, 0, 0]);
+    put_fields(out);
+    let entry = &mut out.as_mut()[start..];
+    let length = u32::try_from(entry.len() + trailing_bytes).expect("an entry fits a frame");
+    entry[..4].copy_from_slice(&length.to_le_bytes());
+}
+
+fn put_key(out: &mut impl BufMut, key: &Key) {
     out.put_u16_le(u16::try_from(key.as_bytes().len()).expect("keys are short"));
     out.put_slice(key.as_bytes());
 }
 
-fn put_origin(out: &mut BytesMut, origin: &Origin) {
+fn put_origin(out: &mut impl BufMut, origin: &Origin) {
     put_key(out, &origin.key);
     out.put_u128_le(origin.operation.0);
     out.put_u64_le(origin.life);
 }
 
-fn put_stored(out: &mut BytesMut, stored: &StoredLocation) {
+fn put_stored(out: &mut impl BufMut, stored: &StoredLocation) {
     match stored {
         StoredLocation::Runs { data_blocks, extents } => {
             out.put_u8(RUNS);
@@ -380,6 +407,8 @@ pub fn byte_position(start: BlockIndex, bytes: u64) -> (BlockIndex, u16) {
 
 #[cfg(test)]
 mod tests {
+    use bytes::BytesMut;
+
     use super::*;
     use crate::units::Keyspace;
 
@@ -435,7 +464,7 @@ mod tests {
         let mut out = BytesMut::new();
         for entry in entries {
             entry.encode_into(&mut out);
-            out.put_slice(&entry.trailing());
+            out.extend(entry.trailing().cloned());
         }
         out.to_vec()
     }

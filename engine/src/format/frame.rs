@@ -70,10 +70,10 @@ pub fn encode_frame<'a>(
     assert!(length <= FRAME_BLOCKS_MAX, "a frame of {length:?}");
     let mut buffer = Buffer::unwritten(length);
     let mut end = FRAME_HEADER_BYTES;
-    for part in parts {
+    parts.for_each(|part| {
         buffer[end..end + part.len()].copy_from_slice(part);
         end += part.len();
-    }
+    });
     buffer[end..].fill(0);
     let body_crc = body_crc(owner, &buffer[FRAME_HEADER_BYTES..end]);
     let head = &mut buffer[..FRAME_HEADER_BYTES];

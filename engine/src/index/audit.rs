@@ -3,7 +3,7 @@
 
 use super::counts::Counts;
 use super::rows::{marks_of_key, payload_name, table_of};
-use super::{Index, Payload, payloads_here};
+use super::{Index, Payload};
 use crate::acceptor::KeyState;
 use crate::encoding::MalformedEntry;
 use crate::format::{Extent, Span, StoredLocation};
@@ -34,8 +34,8 @@ impl Audit {
                     self.expect(&table.subject(key.as_bytes()));
                 }
                 for record in state.records() {
-                    let named = payloads_here(record, index.set, index.position);
-                    named.iter().for_each(|payload| self.expect(&naming(*payload, &key)));
+                    let named = record.payloads_on(index.set, index.position);
+                    named.for_each(|payload| self.expect(&naming(payload, &key)));
                 }
                 self.counts.change_key(&key, &KeyState::default(), &state);
             }

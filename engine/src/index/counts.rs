@@ -46,6 +46,8 @@ pub struct Totals {
 
 #[derive(Default)]
 pub struct Counts {
+    /// [`CounterKey::All`] changes with every step, so it is copied to `numbers` only for a checkpoint.
+    all: CounterValues,
     numbers: BTreeMap<CounterKey, CounterValues>,
     /// Since the last checkpoint, and whether there was a row then.
     changed: BTreeMap<CounterKey, bool>,
@@ -53,7 +55,10 @@ pub struct Counts {
 
 impl Counts {
     fn get(&self, counted: CounterKey) -> CounterValues {
-        self.numbers.get(&counted).copied().unwrap_or_default()
+        match counted {
+            CounterKey::All => self.all,
+            _ => self.numbers.get(&counted).copied().unwrap_or_default(),
+        }
     }
 
     fn change(&mut self, counted: CounterKey, change: impl FnOnce(CounterValues) -> CounterValues) {
@@ -66,11 +71,15 @@ impl Counts {
     }
 
     /// Something that added `before` adds `now`. A damaged drive may not have read what it had counted.
+    #[inline]
     fn exchange(&mut self, counted: CounterKey, before: CounterValues, now: CounterValues) {
-        if before != now {
-            self.change(counted, |sum| {
-                std::array::from_fn(|at| (sum[at] + now[at]).saturating_sub(before[at]))
-            });
+        let exchanged = |sum: CounterValues| {
+            std::array::from_fn(|at| (sum[at] + now[at]).saturating_sub(before[at]))
+        };
+        match counted {
+            CounterKey::All => self.all = exchanged(self.all),
+            _ if before != now => self.change(counted, exchanged),
+            _ => {}
         }
     }
 
@@ -107,7 +116,7 @@ impl Counts {
     }
 
     pub fn totals(&self) -> Totals {
-        let [keys, unsettled, held, stored_bytes] = self.get(CounterKey::All);
+        let [keys, unsettled, held, stored_bytes] = self.all;
         Totals { keys, unsettled, held, stored_bytes }
     }
 
@@ -144,7 +153,8 @@ impl Counts {
 
     /// Something of which `recounted`, which has seen all keys and payloads, says otherwise.
     pub(super) fn differs_from(&self, recounted: &Self) -> Option<CounterKey> {
-        let mut all = self.numbers.keys().chain(recounted.numbers.keys()).copied();
+        let others = self.numbers.keys().chain(recounted.numbers.keys()).copied();
+        let mut all = std::iter::once(CounterKey::All).chain(others);
         all.find(|counted| match (counted, self.get(*counted), recounted.get(*counted)) {
             (CounterKey::Closed(_), ..) => false,
             (CounterKey::Segment(_), kept, found) => kept[0] != found[0] || kept[1] < found[1],
@@ -157,6 +167,10 @@ impl Counts {
     }
 
     pub(super) fn write_to(&mut self, tree: &mut Tree) {
+        let all = self.all;
+        if all != self.numbers.get(&CounterKey::All).copied().unwrap_or_default() {
+            self.change(CounterKey::All, |_| all);
+        }
         for (counted, had) in std::mem::take(&mut self.changed) {
             let mut value = Vec::new();
             let numbers = self.numbers.get(&counted);
@@ -168,7 +182,11 @@ impl Counts {
     pub fn read_back(&mut self, row: Row<'_>) -> Result<(), MalformedEntry> {
         let Some(mut fields) = row.value.map(Fields::of) else { return Ok(()) };
         let numbers = [fields.number()?, fields.number()?, fields.number()?, fields.number()?];
-        self.numbers.insert(CounterKey::of(row)?, numbers);
+        let counted = CounterKey::of(row)?;
+        if counted == CounterKey::All {
+            self.all = numbers;
+        }
+        self.numbers.insert(counted, numbers);
         Ok(())
     }
 }

@@ -71,8 +71,9 @@ impl Index {
         for table in [Table::Keys, Table::Spent] {
             self.tree.set(&table.subject(key.as_bytes()), true, None);
         }
-        self.keep_key(key, KeyEntry { state: KeyState::default(), mutation: 0 });
+        self.keep_key(key, KeyEntry::stored(KeyState::default()));
         self.set_key(key, state);
+        self.write_deferred_rows();
     }
 
     pub fn overlay_payload(&mut self, payload: PayloadId, entry: Entry) {

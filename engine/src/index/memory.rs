@@ -7,9 +7,11 @@
 //! | pieces being built, borrowed pages | 1/8 |
 //! | page cache | the remainder |
 
+use smallvec::SmallVec;
+
 use super::counts::Totals;
 use super::rows::{payload_name, payload_of};
-use super::{Index, KeyEntry, Payload, PayloadLocation, StoredPayload, payloads_here};
+use super::{Index, KeyEntry, Payload, PayloadLocation, StoredPayload};
 use crate::acceptor::KeyState;
 use crate::encoding::MalformedEntry;
 use crate::record::Record;
@@ -74,17 +76,23 @@ impl Index {
         lent: &PinnedPages,
     ) -> Vec<TreeLookupError> {
         let (set, position, mut lacks) = (self.set, self.position, Vec::new());
-        let named = |record: &Record| payloads_here(record, set, position);
-        let mut payloads = needs.record.map(named).unwrap_or_default();
-        for (number, key) in needs.keys.iter().chain(needs.digests).enumerate() {
-            match self.load_key_row(key, lent) {
-                Ok(state) if number >= needs.keys.len() && state.is_settled() => {}
-                Ok(state) => state.records().for_each(|it| payloads.extend_from_slice(&named(it))),
-                Err(lack) => lacks.push(lack),
+        let mut named: SmallVec<[PayloadId; 4]> = SmallVec::new();
+        let mut name =
+            |record: &Record| record.payloads_on(set, position).for_each(|it| named.push(it));
+        needs.record.into_iter().for_each(&mut name);
+        for (keys, is_digest) in [(needs.keys, false), (needs.digests, true)] {
+            for key in keys {
+                match self.load_key_row(key, lent) {
+                    Ok(state) if is_digest && state.is_settled() => {}
+                    Ok(state) => state.records().for_each(&mut name),
+                    Err(lack) => lacks.push(lack),
+                }
             }
         }
-        for payload in payloads.iter().chain(needs.payloads) {
-            lacks.extend(self.load_payload_row(*payload, lent).err());
+        for payload in named.iter().chain(needs.payloads) {
+            if let Err(lack) = self.load_payload_row(*payload, lent) {
+                lacks.push(lack);
+            }
         }
         lacks
     }
@@ -106,7 +114,7 @@ impl Index {
                 Some(state) => state,
                 None => get(Table::Spent)?.unwrap_or_default(),
             };
-            self.keep_key(key, KeyEntry { state, mutation: 0 });
+            self.keep_key(key, KeyEntry::stored(state));
         }
         Ok(&self.keys.recalled(key).state)
     }
@@ -165,8 +173,13 @@ impl Index {
         }
         let Totals { keys, held, .. } = self.counts.totals();
         let recent = ((self.memory_limit / 16).min(RECENT_BYTES_MAX), keys.max(held) + ABSENT_MAX);
-        let mut is_beyond =
-            self.keys.shrink_to(recent, LOOKED_AT_ONCE, |entry| entry.mutation <= durable);
+        let mut is_beyond = self.keys.shrink_to(recent, LOOKED_AT_ONCE, |entry| {
+            entry.mutation <= durable && entry.outdated_rows.is_none()
+        });
+        if is_beyond {
+            // The next call can then evict these keys.
+            self.write_deferred_rows();
+        }
         is_beyond |= self.payloads.shrink_to(recent, LOOKED_AT_ONCE, |entry| {
             entry.held.as_ref().is_none_or(|held| held.mutation <= durable)
         });
@@ -194,21 +207,27 @@ impl Index {
     }
 
     /// Memory of what a checkpoint has yet to write, which takes no more on the drive.
+    #[inline]
     pub fn changed_bytes(&self) -> u64 {
         let small = self.in_journal_bytes + self.in_journal.len() as u64 * BYTES_OF_SMALL;
-        small + self.tree.memtables().map(Memtable::memory_bytes).sum::<u64>()
+        small
+            + self.deferred.bytes()
+            + self.tree.memtables().map(Memtable::memory_bytes).sum::<u64>()
     }
 
+    #[inline]
     fn changed_bytes_due(&self) -> u64 {
         (self.memory_limit / 4).max(self.regions.journal.length.bytes() / 8)
     }
 
+    #[inline]
     pub fn wants_checkpoint(&self) -> bool {
         self.changed_bytes() > self.changed_bytes_due()
             || self.tree.memtable().memory_bytes() > MEMTABLE_BYTES_MAX
     }
 
     /// Whether nothing more should change before a checkpoint.
+    #[inline]
     pub fn is_overfull(&self) -> bool {
         self.changed_bytes() > self.changed_bytes_due() / 2 * 5
     }

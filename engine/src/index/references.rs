@@ -4,7 +4,7 @@
 use smallvec::SmallVec;
 
 use crate::acceptor::KeyState;
-use crate::record::{Kind, PayloadForm, Record};
+use crate::record::{Kind, PayloadForm};
 use crate::units::{Key, Keyspace, OperationId, PayloadId, SetIndex, Slot};
 
 /// The payload references of one record.
@@ -25,19 +25,6 @@ pub fn marks_relocated(state: &KeyState, operation: OperationId) -> bool {
     })
 }
 
-/// The payloads that `record` names, of which a shard belongs to `position` of set `set`.
-pub fn payloads_here(record: &Record, set: SetIndex, position: u8) -> SmallVec<[PayloadId; 2]> {
-    let mut here = SmallVec::new();
-    if record.kind() != Kind::Relocated {
-        for layout in record.payloads() {
-            if layout.set == set.0 && layout.shard_of(position).is_some() {
-                here.push(layout.payload);
-            }
-        }
-    }
-    here
-}
-
 pub(super) fn names(
     state: &KeyState,
     set: SetIndex,
@@ -49,7 +36,7 @@ pub(super) fn names(
             slot,
             certified,
             keeps: record.lineage().map(|lineage| lineage.keeps_predecessor),
-            payloads: payloads_here(record, set, position),
+            payloads: record.payloads_on(set, position).collect(),
         })
         .collect()
 }

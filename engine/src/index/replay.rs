@@ -6,7 +6,7 @@
 
 use std::cell::Cell;
 
-use super::{Index, PayloadLocation, StoredPayload, payloads_here};
+use super::{Index, PayloadLocation, StoredPayload};
 use crate::acceptor::KeyState;
 use crate::format::Entry;
 use crate::record::{PayloadForm, Record};
@@ -39,7 +39,7 @@ impl Index {
     }
 
     pub fn named_by(&self, state: &KeyState) -> impl Iterator<Item = PayloadId> {
-        state.records().flat_map(|record| payloads_here(record, self.set, self.position))
+        state.records().flat_map(|record| record.payloads_on(self.set, self.position))
     }
 
     /// Applies an entry that was read back from the drive. Returns whether it made sense.

@@ -58,29 +58,32 @@ impl<K: Hash + Eq + Clone + Debug, V> RowCache<K, V> {
         self.hasher.hash_one(key) as u32
     }
 
-    fn is_at(&self, key: &K, number: u32) -> bool {
-        self.queue.get(number).is_some_and(|kept| kept.key == *key)
+    #[inline]
+    fn at(&self, key: &K, number: u32) -> Option<&CachedRow<K, V>> {
+        self.queue.get(number).filter(|kept| kept.key == *key)
     }
 
-    fn seek(&self, key: &K) -> Option<u32> {
+    #[inline(never)]
+    fn seek(&self, key: &K) -> Option<&CachedRow<K, V>> {
         let hash = self.hash(key);
-        let is_it = |ticket: &RowHandle| ticket.hash == hash && self.is_at(key, ticket.number);
-        self.last.set(self.table.find(widened(hash), is_it)?.number);
-        Some(self.last.get())
-    }
-
-    fn number_of(&self, key: &K) -> Option<u32> {
-        Some(self.last.get()).filter(|last| self.is_at(key, *last)).or_else(|| self.seek(key))
+        let mut alike = self.table.iter_hash(widened(hash)).filter(|handle| handle.hash == hash);
+        alike.find_map(|handle| {
+            self.at(key, handle.number).inspect(|_| self.last.set(handle.number))
+        })
     }
 
     pub(super) fn get(&self, key: &K) -> Option<&V> {
-        self.queue.get(self.number_of(key)?).map(|kept| &kept.value)
+        self.at(key, self.last.get()).or_else(|| self.seek(key)).map(|kept| &kept.value)
+    }
+
+    fn row_mut(&mut self, key: &K) -> Option<&mut CachedRow<K, V>> {
+        self.get(key)?;
+        self.queue.get_mut(self.last.get())
     }
 
     /// Whether it is here. Then it stays a while longer.
     pub(super) fn renew(&self, key: &K) -> bool {
-        let kept = self.seek(key).and_then(|number| self.queue.get(number));
-        kept.map(|kept| kept.used.set(true)).is_some()
+        self.seek(key).inspect(|kept| kept.used.set(true)).is_some()
     }
 
     pub(super) fn recalled(&self, key: &K) -> &V {
@@ -88,17 +91,18 @@ impl<K: Hash + Eq + Clone + Debug, V> RowCache<K, V> {
     }
 
     pub(super) fn recalled_mut(&mut self, key: &K) -> &mut V {
-        let kept = self.number_of(key).and_then(|number| self.queue.get_mut(number));
-        &mut kept.expect("it was recalled").value
+        &mut self.row_mut(key).expect("it was recalled").value
     }
 
     /// Keeps a value that points to `bytes` more.
     pub(super) fn keep(&mut self, key: &K, value: V, bytes: usize) {
         let bytes = (Self::PLACE_BYTES + bytes) as u32;
         self.bytes += u64::from(bytes);
-        if let Some(kept) = self.number_of(key).and_then(|number| self.queue.get_mut(number)) {
-            self.bytes -= u64::from(kept.bytes);
-            (kept.value, kept.bytes, kept.used) = (value, bytes, Cell::new(false));
+        if let Some(kept) = self.row_mut(key) {
+            kept.value = value;
+            kept.used.set(false);
+            let before = std::mem::replace(&mut kept.bytes, bytes);
+            self.bytes -= u64::from(before);
             return;
         }
         let (hash, used) = (self.hash(key), Cell::new(false));
@@ -120,6 +124,9 @@ impl<K: Hash + Eq + Clone + Debug, V> RowCache<K, V> {
         may_go: impl Fn(&V) -> bool,
     ) -> bool {
         let is_beyond = |it: &Self| it.bytes > bytes || it.table.len() as u64 > things;
+        if !is_beyond(self) {
+            return false;
+        }
         for _ in 0..count.min(2 * self.table.len()) {
             if !is_beyond(self) {
                 break;
@@ -159,7 +166,7 @@ impl<T> Queue<T> {
     }
 
     fn place(&self, number: u32) -> (usize, usize) {
-        let at = number.wrapping_sub(self.first) as usize + self.first as usize % TOGETHER;
+        let at = number.wrapping_sub(self.first - self.first % TOGETHER as u32) as usize;
         (at / TOGETHER, at % TOGETHER)
     }
 

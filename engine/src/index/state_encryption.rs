@@ -1,14 +1,13 @@
 //! Converts a key's state to and from rows and journal entries, encrypting it with the drive key if
 //! the key requires that.
 
-use bytes::BytesMut;
-
 use super::Index;
 use super::rows::{key_of, table_of};
 use crate::acceptor::KeyState;
 use crate::drive_key::{DriveKeys, encrypted_keys};
 use crate::encoding::MalformedEntry;
 use crate::format::Entry;
+use crate::journal::Mutation;
 use crate::tree::Row;
 use crate::units::Key;
 
@@ -78,17 +77,16 @@ impl Index {
         Ok(Some(self.encryption.decode(&key, value)?).map(|state| (key, state)))
     }
 
-    /// The entry that says what is known of `key`.
-    pub fn key_entry(&self, key: &Key) -> Entry {
+    /// Adds the entry with the whole state of `key` to `mutation`.
+    pub(crate) fn push_key_entry(&self, key: &Key, mutation: &mut Mutation) {
         let state = self.key(key).expect("the key is in the index");
-        let mut encoded = BytesMut::with_capacity(state.encoded_bytes());
-        state.encode(&mut encoded);
         let Some(drive_key) = self.encryption.drive_keys.of(key) else {
-            return Entry::KeySet { key: key.clone(), state: encoded.freeze() };
+            return mutation.push_key_set(key, state);
         };
-        let mut covered = Vec::new();
-        drive_key.encrypt(key, &encoded, &mut covered);
-        Entry::KeyVeiled { key: key.clone(), covered: covered.into() }
+        let (mut plain, mut covered) = (Vec::new(), Vec::new());
+        state.encode(&mut plain);
+        drive_key.encrypt(key, &plain, &mut covered);
+        mutation.push(&Entry::KeyVeiled { key: key.clone(), covered: covered.into() });
     }
 
     /// Rewrites all encrypted keys, which must be cached, under the current drive key.

@@ -81,6 +81,7 @@ fn hold(index: &mut Index, payload: u128, key: &Key) {
 fn learn(index: &mut Index, key: &Key, slot: Slot, record: &Record) -> Vec<u128> {
     assert!(index.load_cached_rows(&RequiredRows::key(key)));
     let updated = index.update(key, |state| state.learn(slot, record));
+    index.write_deferred_rows();
     updated.freed.iter().map(|(payload, _)| payload.0).collect()
 }
 
@@ -312,6 +313,30 @@ fn a_key_is_found_by_what_is_left_to_do_and_leaves_nothing_behind() {
     assert_eq!(tables(&index), [Table::Spent]);
     index.purge(&key);
     assert_eq!((index.freeze().memory_bytes(), index.key(&key)), (0, None));
+}
+
+#[test]
+fn rows_of_an_unsettled_object_are_deferred_until_something_needs_them() {
+    let after = |event: fn(&mut Index)| {
+        let mut index = index();
+        index.update(&key("k"), |state| state.learn(ONE, &record(Kind::Data, 1, &[], 0)));
+        assert_eq!(tables(&index), []);
+        assert!(index.changed_bytes() > 0, "deferred rows count against the budget");
+        event(&mut index);
+        assert_eq!(index.deferred.bytes(), 0);
+        let rows = index.tree.memtables().flat_map(Memtable::rows);
+        rows.map(|row| Table::ALL[usize::from(row.subject[0])]).collect::<Vec<_>>()
+    };
+    let unsettled = [Table::Keys, Table::Unsettled];
+    assert_eq!(after(|index| drop(settle(index, &key("k"), ONE, 1))), [Table::Keys]);
+    assert_eq!(after(|index| drop(index.purge(&key("k")))), []);
+    assert_eq!(after(|index| drop(index.freeze()))[..2], unsettled);
+    let evicted = after(|index| {
+        index.memory_limit = 0;
+        (0..2).for_each(|_| index.make_room(0));
+        assert!(index.keys.get(&key("k")).is_none());
+    });
+    assert_eq!(evicted, unsettled);
 }
 
 fn place(index: &mut Index, payload: u128, offset: u16) {

@@ -1,5 +1,7 @@
 //! The journal over a simulated disk: order, durability, wrapping around, replay.
 
+use bytes::Bytes;
+
 use super::replay::{ReplayReport, replay};
 use super::*;
 use crate::seam::Clock;

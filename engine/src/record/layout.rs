@@ -7,7 +7,7 @@ use bytes::{BufMut, BytesMut};
 use super::{COPY_BYTES_MAX, Malformed, PAYLOAD_BYTES, SMALL_SHARD_BYTES_MAX};
 use crate::encoding::{read_u16, read_u32, read_u64, read_u128};
 use crate::subset::{DriveSet, ShardSet};
-use crate::units::{BlockCount, DriveIndex, PayloadId, SET_DRIVES_MAX};
+use crate::units::{BlockCount, DriveIndex, PayloadId, SET_DRIVES_MAX, SetIndex};
 
 /// How one payload is spread over the drives of its set. Everything that is needed to read it is
 /// stored here; nothing is derived from configuration.
@@ -35,6 +35,7 @@ impl Layout {
         usize::from(self.data_shards) + usize::from(self.parity_shards)
     }
     /// The shard that the drive at `position` holds, if it holds one.
+    #[inline]
     pub fn shard_of(&self, position: u8) -> Option<usize> {
         self.order[..self.shards()].iter().position(|&drive| drive == position)
     }
@@ -43,7 +44,7 @@ impl Layout {
     }
     /// The drives that hold its shards.
     pub fn drives(&self) -> DriveSet {
-        ShardSet::all(self.shards()).iter().map(|shard| self.drive_of(shard)).collect()
+        self.order[..self.shards()].iter().map(|&drive| DriveIndex(drive)).collect()
     }
     /// The shards that `drives` hold.
     pub fn shards_on(&self, drives: DriveSet) -> ShardSet {
@@ -94,7 +95,7 @@ impl Layout {
     }
 
     /// The layout in bytes that were decoded before.
-    #[inline]
+    #[inline(always)]
     pub(super) fn read(bytes: &[u8]) -> Self {
         Self {
             payload: PayloadId(read_u128(bytes, 0)),
@@ -107,6 +108,17 @@ impl Layout {
             part: read_u16(bytes, 34),
             order: bytes[40..56].try_into().expect("sixteen bytes"),
         }
+    }
+
+    /// The payload of an encoded layout, if it has a shard at `position` of `set`.
+    #[inline]
+    pub(super) fn payload_on(
+        bytes: &[u8; PAYLOAD_BYTES],
+        set: SetIndex,
+        position: u8,
+    ) -> Option<PayloadId> {
+        let layout = Self::read(bytes);
+        (layout.set == set.0 && layout.shard_of(position).is_some()).then_some(layout.payload)
     }
 
     /// The layout in `bytes`, or what is wrong with it.

@@ -78,7 +78,7 @@ impl Bundle {
             Ordering::Equal => {}
         }
         let own = initials(rest);
-        let from = self.spots.iter().take_while(|spot| spot.initials < own).count();
+        let from = self.spots.partition_point(|spot| spot.initials < own);
         let alike = self.spots[from..].iter().take_while(|spot| spot.initials == own).count();
         let order = |spot: &RowPosition| spot.row(&self.bytes).subject.cmp(subject);
         let found = self.spots[from..from + alike].binary_search_by(order);

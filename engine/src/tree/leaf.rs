@@ -114,6 +114,25 @@ fn balance_of(rows: &[u8]) -> Result<i64, MalformedEntry> {
     Ok(sum)
 }
 
+/// Stands in for the filter that a piece of one leaf does not store. Without it, every new key would
+/// be compared with the rows of every such piece.
+pub(super) fn may_have(leaf: &Rc<Page>, salt: u64, hash: u64) -> Result<bool, MalformedEntry> {
+    let hashes = match leaf.hashes.get() {
+        Some(hashes) => hashes,
+        None => {
+            let (mut cursor, mut hashes) = (Cursor::seek(Rc::clone(leaf), &[])?, Vec::new());
+            cursor.row().ok_or(WRONG)?;
+            while let Some(row) = cursor.row() {
+                hashes.push(super::filter::hash(salt, row.subject) as u16);
+                cursor.pass()?;
+            }
+            hashes.sort_unstable();
+            leaf.hashes.get_or_init(|| hashes.into())
+        }
+    };
+    Ok(hashes.binary_search(&(hash as u16)).is_ok())
+}
+
 /// A place among the rows of a page.
 pub struct Cursor {
     page: Rc<Page>,

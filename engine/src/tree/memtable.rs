@@ -10,7 +10,7 @@ use super::bundle::Bundle;
 use super::{Row, Subject, Table};
 
 /// Memory of a row beside its bytes: its spot, room to grow, its share of the bundle, and what allocations round up.
-const ROW_BYTES: u64 = 112;
+pub const ROW_BYTES: u64 = 112;
 
 #[derive(Default)]
 pub struct Memtable {

@@ -5,7 +5,7 @@
 //! disk location. A piece can therefore be moved unchanged, and stale data at its location is
 //! rejected.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 
 use crate::checksum::crc64;
 use crate::encoding::{read_u32, read_u64};
@@ -37,11 +37,13 @@ pub struct Page {
     pub(super) used: Cell<bool>,
     /// The balance of its rows, if computed when the page was built.
     pub(super) balance: Option<i16>,
+    /// The sorted hashes of its subjects, if it is a leaf without a filter and has been searched.
+    pub(super) hashes: OnceCell<Box<[u16]>>,
 }
 
 impl Page {
     pub fn of(body: &[u8]) -> Self {
-        Self { body: body.into(), used: Cell::new(false), balance: None }
+        Self { body: body.into(), used: Cell::new(false), balance: None, hashes: OnceCell::new() }
     }
 
     /// The page at the front of `blocks`, if it is the one that belongs there, and whole.

@@ -192,9 +192,14 @@ impl Piece {
     /// Whether it may have the subject with this hash.
     pub(super) fn may_have(
         self: &Rc<Self>,
+        salt: u64,
         hash: u64,
         lent: &PinnedPages,
     ) -> Result<bool, TreeLookupError> {
+        if !self.has_index_block() {
+            let only_leaf = self.page_at(0..self.leaves_end, &self.last, false, lent)?;
+            return Ok(leaf::may_have(&only_leaf, salt, hash)?);
+        }
         if self.index_block_end == self.end {
             return Ok(true);
         }
