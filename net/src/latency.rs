@@ -86,6 +86,8 @@ pub struct SetLatency {
     queueing_delay: Duration,
     /// Answers since it was looked at what is usual.
     answers: u32,
+    /// The classes with new measurements since then.
+    is_changed: [bool; LatencyClass::COUNT],
 }
 
 #[derive(Clone, Copy, Default, Debug)]
@@ -105,6 +107,7 @@ impl SetLatency {
             usual: Default::default(),
             queueing_delay: Duration::ZERO,
             answers: 0,
+            is_changed: Default::default(),
         }
     }
 
@@ -114,13 +117,13 @@ impl SetLatency {
 
     /// The drive has answered.
     pub fn answered(&mut self, drive: DriveIndex, work: LatencyClass, took: Duration, now: Moment) {
-        self.drives[usize::from(drive.0)].takes[work as usize].add(took);
+        self.estimate_mut(drive, work).add(took);
         self.answers += 1;
         if self.answers >= LOOK_AFTER {
             self.look();
         }
         let usual = self.usual[work as usize];
-        if !work.is_read() && took >= SLOW_MIN && took > usual.duration().mul_f32(SLOW_FACTOR) {
+        if !work.is_read() && took >= SLOW_MIN && P95::of(took) > usual.times(SLOW_FACTOR) {
             self.judge(drive, work, now);
         }
     }
@@ -133,7 +136,7 @@ impl SetLatency {
             return;
         }
         for drive in (drives - self.backed_off(now)).iter() {
-            self.drives[usize::from(drive.0)].takes[work as usize].add_late(waited);
+            self.estimate_mut(drive, work).add_late(waited);
             self.judge(drive, work, now);
         }
     }
@@ -145,6 +148,9 @@ impl SetLatency {
 
     /// The drives that are backed off.
     pub fn backed_off(&self, now: Moment) -> DriveSet {
+        if self.drives.iter().all(|drive| drive.backoff_until <= now) {
+            return DriveSet::EMPTY;
+        }
         let rests = |(_, pace): &(DriveIndex, &DriveLatency)| now < pace.backoff_until;
         let paces = (0..).map(DriveIndex).zip(&self.drives);
         paces.filter(rests).map(|(drive, _)| drive).collect()
@@ -172,12 +178,21 @@ impl SetLatency {
         if drive.takes[work as usize] > limit && drive.rest_from(now) {
             // Of what it does after its rest, little is enough to judge by.
             drive.takes[work as usize] = limit;
+            self.is_changed[work as usize] = true;
         }
+    }
+
+    fn estimate_mut(&mut self, drive: DriveIndex, work: LatencyClass) -> &mut P95 {
+        self.is_changed[work as usize] = true;
+        &mut self.drives[usize::from(drive.0)].takes[work as usize]
     }
 
     fn look(&mut self) {
         self.answers = 0;
         for (work, usual) in self.usual.iter_mut().enumerate() {
+            if !std::mem::take(&mut self.is_changed[work]) {
+                continue;
+            }
             let mut takes: SmallVec<[P95; SET_DRIVES_MAX]> = self
                 .drives
                 .iter()

@@ -12,6 +12,7 @@
 
 pub mod budget;
 pub mod cores;
+pub mod drive_map;
 pub mod exchange;
 pub mod lag;
 pub mod latency;

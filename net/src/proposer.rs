@@ -17,9 +17,9 @@
 //!   until the outcome of its slot is known, the record must not be proposed in another one;
 //! - nothing is abandoned unless every drive of the set promised.
 
+mod answers;
 mod evaluation;
 
-use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
 use basalt_engine::record::{Layout, Record};
@@ -29,6 +29,7 @@ use basalt_engine::units::{Ballot, DriveIndex, Epoch, Key, OperationId, SetIndex
 
 use crate::exchange::{self, Exchange, Parts};
 use crate::quorum::{self, Quorums};
+use answers::{Answer, Answers, HeldRecord};
 
 /// Classic rounds after which a proposal gives up for now.
 pub const ROUNDS_MAX: u32 = 16;
@@ -117,33 +118,12 @@ pub struct Proposal {
     rounds: u32,
     /// The drives that the present sending went to, and what they answered.
     asked: DriveSet,
-    answers: BTreeMap<DriveIndex, Answer>,
+    answers: Answers,
     /// Some drive accepted `own` in an earlier phase, or may have.
     accepted_once: bool,
     /// The record decided instead, in this slot or a later one.
     passed: Option<(Slot, Record)>,
     decided: bool,
-}
-
-/// A drive's reply in the current phase.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-enum Answer {
-    Promised(Option<(Ballot, Record)>, Option<SmallShard>),
-    Staged,
-    Accepted {
-        has_shards: bool,
-    },
-    Refused(Refused),
-    /// It may have done what it was asked.
-    Failed,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-enum Refused {
-    Ballot,
-    Passed,
-    Closing,
-    Full,
 }
 
 impl Exchange for Proposal {
@@ -164,8 +144,8 @@ impl Exchange for Proposal {
     }
 
     fn on_deadline(&mut self) -> Step {
-        for drive in self.asked.iter() {
-            self.answers.entry(drive).or_insert(Answer::Failed);
+        for drive in self.open().iter() {
+            self.answers.insert(drive, Answer::Failed);
         }
         self.judge(true)
     }
@@ -213,7 +193,7 @@ impl Parts for Proposal {
         match drive {
             Some(drive) => {
                 let to = [asked, then].map(|drives| drives.contains(drive));
-                (to, answers.get(&drive)).hash(into);
+                (to, answers.part(drive)).hash(into);
             }
             None => {
                 (key, slot, base, own, bridge, value, phase, ballot).hash(into);
@@ -251,7 +231,7 @@ impl Proposal {
             round_met: 0,
             rounds: 0,
             asked: DriveSet::EMPTY,
-            answers: BTreeMap::new(),
+            answers: Answers::default(),
             accepted_once: false,
             passed: None,
             decided: false,
@@ -283,9 +263,8 @@ impl Proposal {
 
     /// Whether any drive may hold the record that this proposal was made for.
     pub fn may_be_accepted(&self) -> bool {
-        let refused = |drive| matches!(self.answers.get(&drive), Some(Answer::Refused(_)));
         let proposing = matches!(self.phase, Phase::Fast | Phase::Accept) && self.proposes_own();
-        self.accepted_once || (proposing && !self.asked.iter().all(refused))
+        self.accepted_once || (proposing && !self.asked.is_subset(self.answers.refused()))
     }
 
     /// The decided record.
@@ -307,18 +286,17 @@ impl Proposal {
 
     /// The drives that have accepted, with their shards.
     pub fn complete_on(&self) -> DriveSet {
-        let has = |answer: &Answer| matches!(answer, Answer::Accepted { has_shards: true });
-        self.answers.iter().filter(|(_, answer)| has(answer)).map(|(drive, _)| *drive).collect()
+        self.answers.of(Answer::AcceptedWithShards)
     }
 
     /// Whether a drive takes the key's bucket for one that is closing or gone.
     pub fn met_closed(&self) -> bool {
-        self.answers.values().any(|answer| *answer == Answer::Refused(Refused::Closing))
+        self.answers.any(Answer::BucketClosing)
     }
 
     /// Whether too few drives have room for the record.
     pub fn met_full(&self) -> bool {
-        let full = self.count(|answer| *answer == Answer::Refused(Refused::Full));
+        let full = self.answers.of(Answer::Full).len();
         self.context.quorums.drives - full < self.context.quorums.accept
     }
 
@@ -326,7 +304,7 @@ impl Proposal {
     /// and only if every drive of the set promised.
     pub fn abandonment(&self) -> Option<Vec<(DriveIndex, Request)>> {
         let all =
-            self.phase == Phase::Prepare && self.count(promised) == self.context.quorums.drives;
+            self.phase == Phase::Prepare && self.promised().len() == self.context.quorums.drives;
         let (epoch, slot, ballot) = (self.context.epoch, self.slot, self.ballot);
         let request = |_| Request::Abandon { epoch, key: self.key.clone(), slot, ballot };
         all.then(|| self.all().iter().map(|drive| (drive, request(drive))).collect())
@@ -346,6 +324,7 @@ impl Proposal {
         let value = self.value.clone().expect("there is something to propose");
         let (epoch, slot, ballot, base) = (self.context.epoch, self.slot, self.ballot, self.base);
         let (key, fresh) = (self.key.clone(), self.fresh);
+        let with_copy = drives_with_copy(&value.record);
         self.send(asked, |drive| Request::Accept {
             epoch,
             key: key.clone(),
@@ -353,7 +332,7 @@ impl Proposal {
             ballot,
             base,
             record: value.record.clone(),
-            copy: copy_for(&value.record, drive, value.copy.as_ref()),
+            copy: value.copy.as_ref().filter(|_| with_copy.contains(drive)).cloned(),
             fresh,
         })
     }
@@ -366,8 +345,7 @@ impl Proposal {
     }
 
     fn promised_or_open(&self) -> DriveSet {
-        let open = |drive: &DriveIndex| self.answers.get(drive).is_none_or(promised);
-        self.asked.iter().filter(open).collect()
+        (self.asked & self.promised()) | self.open()
     }
 
     /// Proposes `own` to the drives `to`. Where a quorum of them could do without any copy of it, the
@@ -391,7 +369,7 @@ impl Proposal {
         // Only a drive that promised keeps its copy whatever else it accepts.
         let at = match self.phase {
             Phase::Fast => named,
-            _ => named & self.who(promised),
+            _ => named & self.promised(),
         };
         if !quorum::payload_rule(&own.record, self.context.set, at, true) {
             return if last { self.give_up(needed) } else { Step::Linger };
@@ -415,7 +393,7 @@ impl Proposal {
 
     fn judge_staged(&mut self, last: bool) -> Step {
         let record = &self.own.as_ref().expect("its copies were staged").record;
-        let durable = self.who(|answer| *answer == Answer::Staged);
+        let durable = self.answers.of(Answer::Staged);
         match () {
             () if quorum::payload_rule(record, self.context.set, durable, last) => {
                 self.propose_to(self.then)
@@ -428,17 +406,23 @@ impl Proposal {
     fn take(&mut self, drive: DriveIndex, reply: Reply) -> Result<(), ProposalError> {
         let answer = match reply {
             Reply::Promised { accepted, copy } if self.phase == Phase::Prepare => {
-                if let Some((ballot, _)) = &accepted {
+                if let Some((ballot, record)) = accepted {
                     self.round_met = self.round_met.max(ballot.round);
+                    self.answers.insert_promise(drive, HeldRecord { ballot, record, copy });
+                    return Ok(());
                 }
-                Answer::Promised(accepted, copy)
+                Answer::Promised
             }
             Reply::Done if self.phase == Phase::Stage => Answer::Staged,
             Reply::Accepted { has_shards } if matches!(self.phase, Phase::Fast | Phase::Accept) => {
-                Answer::Accepted { has_shards }
+                if has_shards {
+                    Answer::AcceptedWithShards
+                } else {
+                    Answer::AcceptedWithoutShards
+                }
             }
             Reply::Refused { refusal, .. } => self.take_refusal(refusal)?,
-            Reply::Failed(basalt_engine::Error::Full { .. }) => Answer::Refused(Refused::Full),
+            Reply::Failed(basalt_engine::Error::Full { .. }) => Answer::Full,
             // A drive that failed in the middle may find the record in its journal again.
             _ => Answer::Failed,
         };
@@ -447,12 +431,12 @@ impl Proposal {
     }
 
     fn take_refusal(&mut self, refusal: Refusal) -> Result<Answer, ProposalError> {
-        let refused = match refusal {
+        Ok(match refusal {
             Refusal::Promised(ballot) => {
                 self.round_met = self.round_met.max(ballot.round);
-                Refused::Ballot
+                Answer::Outbid
             }
-            Refusal::Taken => Refused::Ballot,
+            Refusal::Taken => Answer::Outbid,
             Refusal::Passed(slot, record) => {
                 let better = self.passed.as_ref().is_none_or(|(known, _)| {
                     *known != self.slot && (slot == self.slot || slot > *known)
@@ -460,15 +444,14 @@ impl Proposal {
                 if better {
                     self.passed = Some((slot, record));
                 }
-                Refused::Passed
+                Answer::Passed
             }
             Refusal::OldEpoch(map) => return Err(ProposalError::OtherMap(map)),
             Refusal::NewEpoch(_) => return Err(ProposalError::NewerEpoch),
-            Refusal::BucketClosing => Refused::Closing,
-            Refusal::Full => Refused::Full,
-            Refusal::BaseUnknown => return Ok(Answer::Failed),
-        };
-        Ok(Answer::Refused(refused))
+            Refusal::BucketClosing => Answer::BucketClosing,
+            Refusal::Full => Answer::Full,
+            Refusal::BaseUnknown => Answer::Failed,
+        })
     }
 
     fn proposes_own(&self) -> bool {
@@ -479,25 +462,16 @@ impl Proposal {
     }
 }
 
-fn promised(answer: &Answer) -> bool {
-    matches!(answer, Answer::Promised(..))
-}
-
-fn accepted(answer: &Answer) -> bool {
-    matches!(answer, Answer::Accepted { .. })
-}
-
-fn refused_for_ballot(answer: &Answer) -> bool {
-    *answer == Answer::Refused(Refused::Ballot)
-}
-
 /// The copy that goes to `drive` with the record, where the record is co-staged and names the drive.
 pub fn copy_for(
     record: &Record,
     drive: DriveIndex,
     copy: Option<&SmallShard>,
 ) -> Option<SmallShard> {
-    let layout = record.payloads().next().filter(Layout::is_co_staged)?;
-    layout.shard_of(drive.0)?;
-    copy.cloned()
+    copy.filter(|_| drives_with_copy(record).contains(drive)).cloned()
+}
+
+fn drives_with_copy(record: &Record) -> DriveSet {
+    let layout = record.payloads().next().filter(Layout::is_co_staged);
+    layout.map_or(DriveSet::EMPTY, |layout| layout.drives())
 }

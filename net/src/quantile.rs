@@ -42,6 +42,11 @@ impl P95 {
         self.add(waited.max(self.duration().mul_f32(FAR)));
     }
 
+    #[must_use]
+    pub fn times(self, factor: f32) -> Self {
+        Self(self.0 * factor)
+    }
+
     pub fn is_known(self) -> bool {
         self.0 > 0.0
     }

@@ -3,7 +3,6 @@
 //! The head is the highest certified slot, unless a higher slot may be decided but not yet
 //! certified. `docs/internals/protocol.md`, "Reading", has the proof.
 
-use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
 use basalt_engine::record::Record;
@@ -11,6 +10,7 @@ use basalt_engine::request::{Digest, SlotDigest};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Epoch, Slot};
 
+use crate::drive_map::DriveMap;
 use crate::exchange::Parts;
 use crate::quorum::{Candidate, Holders, Quorums};
 
@@ -20,9 +20,7 @@ pub struct QuorumRead {
     quorums: Quorums,
     /// The drives that vote.
     voting: DriveSet,
-    digests: BTreeMap<DriveIndex, Digest>,
-    /// Whose these are: it is asked for with each answer.
-    answered: DriveSet,
+    digests: DriveMap<Digest>,
     /// A slot that was found to be decided meanwhile.
     known: Option<Head>,
     /// A generation in which nothing was chosen above the head, as a classic round has shown.
@@ -47,9 +45,9 @@ pub enum Verdict {
 
 impl Parts for QuorumRead {
     fn hash_part(&self, drive: Option<DriveIndex>, into: &mut impl Hasher) {
-        let Self { quorums, voting, digests, answered: _, known, ruled_out } = self;
+        let Self { quorums, voting, digests, known, ruled_out } = self;
         match drive {
-            Some(drive) => (voting.contains(drive), digests.get(&drive)).hash(into),
+            Some(drive) => (voting.contains(drive), digests.get(drive)).hash(into),
             None => (quorums, known, ruled_out).hash(into),
         }
     }
@@ -60,15 +58,14 @@ impl QuorumRead {
         Self {
             quorums,
             voting,
-            digests: BTreeMap::new(),
-            answered: DriveSet::EMPTY,
+            digests: DriveMap::with_capacity(quorums.read),
             known: None,
             ruled_out: None,
         }
     }
 
+    #[inline]
     pub fn add(&mut self, drive: DriveIndex, digest: Digest) {
-        self.answered.insert(drive);
         self.digests.insert(drive, digest);
     }
 
@@ -84,18 +81,18 @@ impl QuorumRead {
         self.ruled_out = Some(slot.generation);
     }
 
-    pub fn digests(&self) -> &BTreeMap<DriveIndex, Digest> {
+    pub fn digests(&self) -> &DriveMap<Digest> {
         &self.digests
     }
 
     /// The drives that answered.
     pub fn answered(&self) -> DriveSet {
-        self.answered
+        self.digests.drives()
     }
 
     /// The newest map that any of the drives has, and that drive.
     pub fn newest_epoch(&self) -> Option<(DriveIndex, Epoch)> {
-        let epochs = self.digests.iter().map(|(&drive, digest)| (drive, digest.epoch));
+        let epochs = self.digests.iter().map(|(drive, digest)| (drive, digest.epoch));
         epochs.max_by_key(|(_, epoch)| *epoch)
     }
 
@@ -164,7 +161,7 @@ impl QuorumRead {
 
     fn holders(&self, slot: Slot) -> Holders<'_> {
         let mut holders = Holders::new(self.quorums, self.voting);
-        for &drive in self.digests.keys() {
+        for drive in self.answered().iter() {
             holders.answered(drive);
         }
         for (drive, state) in self.slots().filter(|(_, state)| state.slot == slot) {
@@ -178,7 +175,7 @@ impl QuorumRead {
     fn slots(&self) -> impl Iterator<Item = (DriveIndex, &SlotDigest)> {
         self.digests
             .iter()
-            .flat_map(|(&drive, digest)| digest.slots.iter().map(move |state| (drive, state)))
+            .flat_map(|(drive, digest)| digest.slots.iter().map(move |state| (drive, state)))
     }
 }
 

@@ -3,18 +3,14 @@
 use basalt_engine::record::Layout;
 use basalt_engine::request::SmallShard;
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::DriveIndex;
 
-use super::{
-    Answer, Phase, Proposal, ProposalError, Refused, Step, Value, accepted, promised,
-    refused_for_ballot,
-};
+use super::{Answer, Phase, Proposal, ProposalError, Step, Value};
 use crate::exchange::Exchange;
 use crate::quorum::{self, Candidate, Holders};
 
 impl Proposal {
     pub(super) fn judge(&mut self, last: bool) -> Step {
-        let last = last || self.answers.len() == self.asked.len();
+        let last = last || self.open().is_empty();
         match self.phase {
             Phase::Prepare => self.judge_promises(last),
             Phase::Stage => self.judge_staged(last),
@@ -24,10 +20,8 @@ impl Proposal {
     }
 
     pub(super) fn judge_accepts(&mut self, needed: usize, counting: DriveSet, last: bool) -> Step {
-        let counted = |(drive, answer): &(&DriveIndex, &Answer)| {
-            counting.contains(**drive) && accepted(answer)
-        };
-        let count = self.answers.iter().filter(counted).count();
+        let accepted = self.answers.accepted();
+        let count = (accepted & counting).len();
         self.decided |= count >= needed;
         if self.decided {
             return match self.payload_rule(last) || !self.proposes_own() {
@@ -39,18 +33,16 @@ impl Proposal {
         if self.passed.is_some() {
             return self.judge_passed(last);
         }
-        if count + self.open(counting) >= needed {
+        if count + (self.open() & counting).len() >= needed {
             // A classic round needs fewer drives than ballot 0.
-            let is_enough = self.count(accepted) >= self.context.quorums.accept;
+            let is_enough = accepted.len() >= self.context.quorums.accept;
             return if is_enough { Step::Linger } else { Step::Wait };
         }
         // This ballot cannot win any more. A classic one may, if enough drives are there at all.
-        let may_win = |answer: &Answer| accepted(answer) || refused_for_ballot(answer);
-        if self.count(may_win) + self.open(self.all()) < self.context.quorums.accept {
+        let may_win = accepted | self.answers.of(Answer::Outbid) | self.open();
+        if may_win.len() < self.context.quorums.accept {
             // If the others are full as well, it is certain that nothing was written.
-            if !last
-                && self.answers.values().any(|answer| *answer == Answer::Refused(Refused::Full))
-            {
+            if !last && self.answers.any(Answer::Full) {
                 return Step::Linger;
             }
             return self.give_up(self.context.quorums.accept);
@@ -62,26 +54,25 @@ impl Proposal {
         if self.passed.is_some() {
             return self.judge_passed(last);
         }
-        let votes =
-            |(drive, answer): &(&DriveIndex, &Answer)| self.votes(**drive) && promised(answer);
-        let voting = self.answers.iter().filter(votes).count();
+        let voting = (self.promised() & self.context.voting).len();
+        let possible_votes = voting + (self.open() & self.context.voting).len();
         let read = self.context.quorums.read;
         if voting < read {
-            return self.wait_for_promises(voting + self.open(self.context.voting), read);
+            return self.wait_for_promises(possible_votes, read);
         }
         let (chosen, is_only) = self.possibly_chosen();
-        if !is_only && self.count(promised) < self.context.quorums.drives {
+        if !is_only && self.promised().len() < self.context.quorums.drives {
             // One more drive may tell. Where every member has promised, those that could are gone for good.
-            return self.wait_for_promises(voting + self.open(self.context.voting), voting + 1);
+            return self.wait_for_promises(possible_votes, voting + 1);
         }
         if chosen.is_none() && self.own.is_none() {
             // Nothing was chosen. With the promises of all it can be abandoned.
             return if last { Step::Done(Err(ProposalError::Nothing)) } else { Step::Linger };
         }
         let needed = self.context.quorums.accept;
-        let promises = self.count(promised);
+        let promises = self.promised().len();
         if promises < needed {
-            return self.wait_for_promises(promises + self.open(self.all()), needed);
+            return self.wait_for_promises(promises + self.open().len(), needed);
         }
         match chosen {
             Some(value) => self.take_over(value, last),
@@ -100,7 +91,7 @@ impl Proposal {
     pub(super) fn wait_for_promises(&mut self, possible: usize, needed: usize) -> Step {
         match possible >= needed {
             true => Step::Wait,
-            false if self.answers.values().any(refused_for_ballot) => Step::Pause,
+            false if self.answers.any(Answer::Outbid) => Step::Pause,
             false => self.give_up(needed),
         }
     }
@@ -118,13 +109,9 @@ impl Proposal {
     /// What may have been chosen below this ballot, as far as the promises tell, and whether nothing else may.
     pub(super) fn possibly_chosen(&self) -> (Option<Value>, bool) {
         let mut holders = Holders::new(self.context.quorums, self.context.voting);
-        for (drive, answer) in &self.answers {
-            if let Answer::Promised(accepted, _) = answer {
-                holders.answered(*drive);
-                if let Some((ballot, record)) = accepted {
-                    holders.holds(*drive, *ballot, record);
-                }
-            }
+        self.promised().iter().for_each(|drive| holders.answered(drive));
+        for (drive, held) in self.answers.held() {
+            holders.holds(*drive, held.ballot, &held.record);
         }
         let Some(Candidate { record, is_only }) = holders.possibly_chosen() else {
             return (None, true);
@@ -133,12 +120,8 @@ impl Proposal {
         // A copy that was read wrong is none: with the record it would take the place of sound ones.
         let layout = record.payloads().next().filter(Layout::is_co_staged);
         let is_sound = |copy: &&SmallShard| layout.as_ref().is_some_and(|l| copy.is_copy_of(l));
-        let copy = self.answers.values().find_map(|answer| match answer {
-            Answer::Promised(Some((_, held)), copy) if *held == record => {
-                copy.as_ref().filter(is_sound).cloned()
-            }
-            _ => None,
-        });
+        let same = self.answers.held().values().filter(|held| held.record == record);
+        let copy = same.filter_map(|held| held.copy.as_ref()).find(is_sound).cloned();
         (Some(Value { record, copy }), is_only)
     }
 
@@ -177,41 +160,27 @@ impl Proposal {
 
     /// Ends the proposal for lack of a quorum, and reports whether its outcome is unknown.
     pub(super) fn give_up(&self, needed: usize) -> Step {
-        let any = |wanted: Refused| {
-            self.answers.values().any(|answer| *answer == Answer::Refused(wanted))
-        };
-        let working = self.count(|answer| *answer != Answer::Failed);
+        let working = (self.answers.answered() - self.answers.of(Answer::Failed)).len();
         Step::Done(Err(match () {
             () if self.may_be_accepted() => ProposalError::Unknown,
-            () if any(Refused::Closing) => ProposalError::BucketClosing,
-            () if any(Refused::Full) => ProposalError::Full,
+            () if self.answers.any(Answer::BucketClosing) => ProposalError::BucketClosing,
+            () if self.answers.any(Answer::Full) => ProposalError::Full,
             () => ProposalError::Short(needed.saturating_sub(working).max(1)),
         }))
     }
 
     pub(super) fn payload_rule(&self, last: bool) -> bool {
-        let holders = self.who(|answer| *answer == Answer::Accepted { has_shards: true });
+        let holders = self.complete_on();
         let value = self.value.as_ref().expect("what was decided was proposed");
         quorum::payload_rule(&value.record, self.context.set, holders, last)
     }
 
-    /// The drives that answered so.
-    pub(super) fn who(&self, wanted: impl Fn(&Answer) -> bool) -> DriveSet {
-        let drives = self.answers.iter().filter(|(_, answer)| wanted(answer));
-        drives.map(|(drive, _)| *drive).collect()
+    pub(super) fn promised(&self) -> DriveSet {
+        self.answers.of(Answer::Promised)
     }
 
-    pub(super) fn count(&self, wanted: impl Fn(&Answer) -> bool) -> usize {
-        self.answers.values().filter(|answer| wanted(answer)).count()
-    }
-
-    /// How many of `among` were asked and have not answered.
-    pub(super) fn open(&self, among: DriveSet) -> usize {
-        let open = |drive: &DriveIndex| !self.answers.contains_key(drive);
-        (self.asked & among).iter().filter(open).count()
-    }
-
-    pub(super) fn votes(&self, drive: DriveIndex) -> bool {
-        self.context.voting.contains(drive)
+    /// The drives that were asked and have not answered.
+    pub(super) fn open(&self) -> DriveSet {
+        self.asked - self.answers.answered()
     }
 }

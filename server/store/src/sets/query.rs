@@ -328,6 +328,12 @@ impl ErasureSets {
         let away = |drive: &DriveIndex| self.mailbox().remote_node(set, *drive);
         let around = (0..drives).map(|step| DriveIndex((start.0 + step) % drives));
         let around = around.filter(|drive| voting.contains(*drive));
+        // As a rule on a single node, the first drives around the set need no ranking.
+        let mut nearest = around.clone().take(count);
+        let first: DriveSet = nearest.clone().collect();
+        if first.is_disjoint(backed_off) && first.iter().all(|drive| away(&drive).is_none()) {
+            return (first, nearest.next());
+        }
         let by_rest = around.clone().filter(|drive| !rests(drive)).chain(around.filter(rests));
         let mut nodes: SmallVec<[Option<NodeIndex>; SET_DRIVES_MAX]> = smallvec![None];
         let mut turn = |node| {
