@@ -1,19 +1,25 @@
 //! The production mailbox, which routes drive requests to other cores and nodes.
 //!
-//! One message per owner carries the requests for all its drives. Immediate replies return in one
-//! message, and the others follow as they complete, so a slow drive delays no other. Requests for
-//! this core's drives stay on the core. A request that has to wait may be overtaken by a later one.
+//! A core sends each other core one envelope per turn of its runnable tasks, with all its requests
+//! and replies for that core. Replies return as they complete, so a slow drive delays no other.
+//! Requests for this core's drives stay on the core. A request that has to wait may be overtaken by
+//! a later one.
 //!
 //! Every queue is bounded. On a full queue, a request fails as unavailable and a reply waits.
 
+mod envelopes;
+
 use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
 use std::rc::Rc;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use basalt_engine::Error;
+use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::runtime::{CoreId, GlommioRuntime, Outbox};
-use basalt_engine::seam::{Clock, Moment, Spawn};
+use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::{DriveIndex, SetIndex};
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -22,44 +28,55 @@ use futures_util::{FutureExt, StreamExt};
 use crate::mailbox::{Mailbox, Replies, ReplySender};
 use crate::node::NodeIndex;
 use crate::queueing_delay::QueueingDelay;
+use envelopes::{Message, OpenEnvelopes};
+
+pub use envelopes::Envelope;
 
 thread_local! {
     static MESSAGES: Cell<u64> = const { Cell::new(0) };
 }
 
-/// How many messages for or from drives this core got from other cores.
+/// How many envelopes for or from drives this core got from other cores.
 pub fn messages_received() -> u64 {
     MESSAGES.get()
-}
-
-/// What one core sends another.
-pub struct Envelope {
-    ticket: u32,
-    set: SetIndex,
-    sent: Moment,
-    content: Content,
-}
-
-enum Content {
-    Ask {
-        from: CoreId,
-        requests: Vec<(DriveIndex, Request)>,
-    },
-    /// To requests that have `waited` so long for their core.
-    Answers {
-        waited: Duration,
-        replies: Vec<(DriveIndex, Reply)>,
-    },
 }
 
 /// A drive's immediate or deferred reply.
 pub enum DriveResponse {
     Now(Reply),
     Later(LocalBoxFuture<'static, Reply>),
+    /// The drive has kept the [`ReplyTo`], and will send its reply there.
+    Queued,
 }
 
+/// The destination of a drive's reply.
+#[derive(Clone)]
+pub struct ReplyTo(Destination);
+
+#[derive(Clone)]
+enum Destination {
+    ThisCore(ReplySender),
+    OtherCore { mailbox: CoreMailbox, core: CoreId, batch: Option<u32>, waited: Duration },
+}
+
+impl ReplyTo {
+    #[inline]
+    pub fn send(&self, drive: DriveIndex, reply: Reply) {
+        match self.0 {
+            Destination::ThisCore(ref answers) => answers.send(drive, reply),
+            Destination::OtherCore { ref mailbox, core, batch: Some(batch), waited } => {
+                mailbox.enclose(core, Message::Reply { batch, waited, drive, reply });
+            }
+            Destination::OtherCore { batch: None, .. } => {}
+        }
+    }
+}
+
+/// The requests that still have work to do on this core.
+type Unfinished = Vec<(DriveIndex, LocalBoxFuture<'static, Reply>, ReplyTo)>;
+
 /// Serves the requests to a drive that this core owns. It may do so within the call.
-pub type Serve = Rc<dyn Fn(SetIndex, DriveIndex, Request) -> DriveResponse>;
+pub type Serve = Rc<dyn Fn(SetIndex, DriveIndex, Request, &ReplyTo) -> DriveResponse>;
 
 /// Sends requests for the drives that another node has of a set.
 pub type Forward = Rc<dyn Fn(NodeIndex, SetIndex, Vec<(DriveIndex, Request)>, ReplySender)>;
@@ -101,7 +118,10 @@ struct Shared {
     outbox: Outbox<Envelope>,
     serve: Serve,
     forward: Forward,
-    tickets: RefCell<PendingBatches>,
+    envelopes: RefCell<OpenEnvelopes>,
+    /// Whether the open envelopes will be posted without a further call.
+    will_post: Cell<bool>,
+    batches: RefCell<PendingBatches>,
     /// Requests to drives, wherever they are.
     asked: Cell<u64>,
 }
@@ -118,7 +138,9 @@ impl CoreMailbox {
             core: runtime.core(),
             is_divided: owners.iter().map(|owners| cores_among(owners).len() > 1).collect(),
             queueing_delay: Rc::default(),
-            tickets: RefCell::default(),
+            envelopes: RefCell::new(OpenEnvelopes::new(runtime.core())),
+            will_post: Cell::new(false),
+            batches: RefCell::default(),
             asked: Cell::new(0),
             runtime,
             owners,
@@ -159,84 +181,69 @@ impl CoreMailbox {
     }
 
     /// Takes what another core sent here.
-    pub fn receive(&self, Envelope { ticket, set, sent, content }: Envelope) {
+    pub fn receive(&self, Envelope { from, opened, mut messages }: Envelope) {
         MESSAGES.set(MESSAGES.get() + 1);
-        match content {
-            Content::Ask { from, requests } => self.answer(from, ticket, set, sent, requests),
-            Content::Answers { waited, replies } => {
-                if self.shared.is_divided[usize::from(set.0)] {
-                    let now = self.shared.runtime.now();
-                    self.shared.queueing_delay.note(waited + now.since(sent), now);
+        let now = self.shared.runtime.now();
+        let (mut unfinished, in_transit) = (Unfinished::new(), now.since(opened));
+        let mut longest_wait = None;
+        let _posting = self.post_on_drop();
+        for message in messages.drain(..) {
+            match message {
+                Message::Request { batch, set, drive, request } => {
+                    let mailbox = self.clone();
+                    let to =
+                        Destination::OtherCore { mailbox, core: from, batch, waited: in_transit };
+                    self.serve(set, drive, request, &ReplyTo(to), &mut unfinished);
                 }
-                let mut tickets = self.shared.tickets.borrow_mut();
-                for (drive, reply) in replies {
-                    tickets.answer(ticket, drive, reply);
+                Message::Reply { batch, waited, drive, reply } => {
+                    let mut batches = self.shared.batches.borrow_mut();
+                    let is_divided = self.shared.is_divided[usize::from(batches.set_of(batch).0)];
+                    if is_divided && longest_wait < Some(waited) {
+                        longest_wait = Some(waited);
+                        self.shared.queueing_delay.note(waited + in_transit, now);
+                    }
+                    batches.answer(batch, drive, reply);
                 }
             }
         }
+        self.shared.envelopes.borrow_mut().reuse(messages);
+        self.finish(unfinished);
     }
 
-    /// Serves requests that came from core `from`, all at the same time.
-    fn answer(
+    #[inline]
+    fn serve(
         &self,
-        from: CoreId,
-        ticket: u32,
         set: SetIndex,
-        sent: Moment,
-        requests: Vec<(DriveIndex, Request)>,
+        drive: DriveIndex,
+        request: Request,
+        to: &ReplyTo,
+        unfinished: &mut Unfinished,
     ) {
-        let waited = self.shared.runtime.now().since(sent);
-        let back = move |runtime: &GlommioRuntime, replies| {
-            let content = Content::Answers { waited, replies };
-            Envelope { ticket, set, sent: runtime.now(), content }
-        };
-        let (count, mut at_once) = (requests.len(), Vec::new());
-        let later = self.serve_all(set, requests, &mut |drive, reply| {
-            at_once.reserve_exact(count - at_once.len());
-            at_once.push((drive, reply));
-        });
-        let Shared { runtime, outbox, .. } = &*self.shared;
-        let unsent = match at_once.is_empty() {
-            true => None,
-            false => outbox.post(from, back(runtime, at_once)).err(),
-        };
-        // Only what has to wait takes a task.
-        if unsent.is_none() && later.is_none() {
-            return;
+        match (self.shared.serve)(set, drive, request, to) {
+            DriveResponse::Now(reply) => to.send(drive, reply),
+            DriveResponse::Later(reply) => unfinished.push((drive, reply, to.clone())),
+            DriveResponse::Queued => {}
         }
-        let shared = Rc::clone(&self.shared);
-        runtime.spawn(async move {
-            let Shared { runtime, outbox, .. } = &*shared;
-            if let Some(envelope) = unsent {
-                outbox.post_or_wait(runtime, from, envelope).await;
-            }
-            let mut later = later.unwrap_or_default().ready_chunks(count);
-            while let Some(replies) = later.next().await {
-                outbox.post_or_wait(runtime, from, back(runtime, replies)).await;
-            }
-        });
     }
 
-    /// Hands requests to their drives. What is answered at once goes to `now`; `None` where that is all.
-    fn serve_all(
-        &self,
-        set: SetIndex,
-        requests: Vec<(DriveIndex, Request)>,
-        now: &mut dyn FnMut(DriveIndex, Reply),
-    ) -> Option<FuturesUnordered<impl Future<Output = (DriveIndex, Reply)> + use<>>> {
-        let mut later = None;
-        for (drive, request) in requests {
-            match (self.shared.serve)(set, drive, request) {
-                DriveResponse::Now(reply) => now(drive, reply),
-                DriveResponse::Later(reply) => later
-                    .get_or_insert_with(FuturesUnordered::new)
-                    .push(reply.map(move |reply| (drive, reply))),
-            }
-        }
-        later
+    /// Runs requests to their end in one task, even if their callers have stopped waiting.
+    fn finish(&self, unfinished: Unfinished) {
+        let Some((.., ReplyTo(to))) = unfinished.first() else { return };
+        let is_for_other_core = matches!(to, Destination::OtherCore { .. });
+        let mut running: FuturesUnordered<_> = unfinished
+            .into_iter()
+            .map(|(drive, reply, to)| reply.map(move |reply| to.send(drive, reply)))
+            .collect();
+        let this = self.clone();
+        self.shared.runtime.spawn(poll_fn(move |task| {
+            // These replies carry shards, and do not wait for the end of the turn.
+            let _posting = is_for_other_core.then(|| this.post_on_drop());
+            while ready!(running.poll_next_unpin(task)).is_some() {}
+            Poll::Ready(())
+        }));
     }
 
-    /// Gives each request to the owner of its drive, with all others that go there.
+    /// Gives each request to the owner of its drive.
     fn hand_out(
         &self,
         set: SetIndex,
@@ -244,57 +251,84 @@ impl CoreMailbox {
         answers: &ReplySender,
     ) {
         let owners = &self.shared.owners[usize::from(set.0)];
-        while let Some((first, _)) = requests.first() {
-            let owner = owners[usize::from(first.0)];
-            let is_its = |(drive, _): &(DriveIndex, Request)| owners[usize::from(drive.0)] == owner;
-            let now = match requests.iter().all(is_its) {
-                true => std::mem::take(&mut requests),
-                false => requests.extract_if(.., |one| is_its(one)).collect(),
-            };
-            match owner {
-                Owner::Core(core) if core == self.shared.core => {
-                    self.send_here(set, now, answers.clone());
+        let owner = |(drive, _): &(DriveIndex, Request)| owners[usize::from(drive.0)];
+        let is_node = |owner: &Owner| matches!(owner, Owner::Node(_));
+        while let Some(Owner::Node(node)) = requests.iter().map(owner).find(is_node) {
+            let of_node = requests.extract_if(.., |one| owner(one) == Owner::Node(node)).collect();
+            (self.shared.forward)(node, set, of_node, answers.clone());
+        }
+        let this_core = Owner::Core(self.shared.core);
+        let elsewhere = requests.iter().filter(|one| owner(one) != this_core).count();
+        let batch = (elsewhere > 0 && !answers.is_abandoned())
+            .then(|| self.shared.batches.borrow_mut().issue(set, answers.clone(), elsewhere));
+        let is_urgent = elsewhere > 0 && !may_wait_for_turn(&requests[0].1);
+        let _posting = is_urgent.then(|| self.post_on_drop());
+        let (to, mut unfinished) =
+            (ReplyTo(Destination::ThisCore(answers.clone())), Unfinished::new());
+        for (drive, request) in requests {
+            match owners[usize::from(drive.0)] {
+                Owner::Core(core) if core != self.shared.core => {
+                    self.enclose(core, Message::Request { batch, set, drive, request });
                 }
-                Owner::Core(core) => self.send_there(core, set, now, answers.clone()),
-                Owner::Node(node) => (self.shared.forward)(node, set, now, answers.clone()),
+                _ => self.serve(set, drive, request, &to, &mut unfinished),
             }
+        }
+        self.finish(unfinished);
+    }
+
+    /// Adds a message to the envelope for core `to`, which is posted after the tasks that are runnable now.
+    fn enclose(&self, to: CoreId, message: Message) {
+        let full = self.shared.envelopes.borrow_mut().add(to, message, &self.shared.runtime);
+        if let Some(envelope) = full {
+            self.post(to, envelope);
+        } else if !self.shared.will_post.replace(true) {
+            let this = self.clone();
+            self.shared.runtime.spawn(async move {
+                this.shared.will_post.set(false);
+                this.post_all();
+            });
         }
     }
 
-    fn send_here(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>, answers: ReplySender) {
-        let later = self.serve_all(set, requests, &mut |drive, reply| answers.send(drive, reply));
-        let Some(mut later) = later else { return };
-        self.shared.runtime.spawn(async move {
-            // Should nobody listen any more, the requests still run to their end.
-            while let Some((drive, reply)) = later.next().await {
-                answers.send(drive, reply);
+    /// Posts all open envelopes when the guard is dropped. Messages until then need no task.
+    fn post_on_drop(&self) -> impl Sized {
+        let will_post = self.shared.will_post.replace(true);
+        AbortGuard::new(move || {
+            self.shared.will_post.set(will_post);
+            self.post_all();
+        })
+    }
+
+    fn post_all(&self) {
+        let next = || self.shared.envelopes.borrow_mut().take_next();
+        while let Some((to, envelope)) = next() {
+            self.post(to, envelope);
+        }
+    }
+
+    fn post(&self, to: CoreId, envelope: Envelope) {
+        let Err(mut envelope) = self.shared.outbox.post(to, envelope) else { return };
+        envelope.messages.retain(|message| {
+            if let Message::Request { batch: Some(batch), drive, .. } = *message {
+                let error =
+                    Error::Unavailable { reason: "the request queue of its worker thread is full" };
+                self.shared.batches.borrow_mut().answer(batch, drive, Reply::Failed(error));
             }
+            matches!(message, Message::Reply { .. })
         });
-    }
-
-    fn send_there(
-        &self,
-        owner: CoreId,
-        set: SetIndex,
-        requests: Vec<(DriveIndex, Request)>,
-        answers: ReplySender,
-    ) {
-        let expected = requests.len();
-        let ticket = self.shared.tickets.borrow_mut().issue(answers, expected);
-        let content = Content::Ask { from: self.shared.core, requests };
-        let ask = Envelope { ticket, set, sent: self.shared.runtime.now(), content };
-        let Err(Envelope { content: Content::Ask { requests, .. }, .. }) =
-            self.shared.outbox.post(owner, ask)
-        else {
-            return;
-        };
-        let mut tickets = self.shared.tickets.borrow_mut();
-        for (drive, _) in requests {
-            let error =
-                Error::Unavailable { reason: "the request queue of its worker thread is full" };
-            tickets.answer(ticket, drive, Reply::Failed(error));
+        if !envelope.messages.is_empty() {
+            let shared = Rc::clone(&self.shared);
+            self.shared.runtime.spawn(async move {
+                shared.outbox.post_or_wait(&shared.runtime, to, envelope).await;
+            });
         }
     }
+}
+
+/// Whether the request is so cheap that sharing an envelope gains more than an early start. Shard
+/// I/O is not: it has to overlap with the coding that fills the rest of the turn.
+fn may_wait_for_turn(request: &Request) -> bool {
+    matches!(request, Request::Digest { .. } | Request::Accept { .. } | Request::Certify { .. })
 }
 
 impl Mailbox for CoreMailbox {
@@ -323,6 +357,12 @@ impl Mailbox for CoreMailbox {
         replies
     }
 
+    fn notify(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) {
+        self.count(&requests);
+        let (answers, _) = Replies::expect(0);
+        self.hand_out(set, requests, &answers);
+    }
+
     fn queueing_delay(&self) -> Rc<QueueingDelay> {
         Rc::clone(&self.shared.queueing_delay)
     }
@@ -336,18 +376,19 @@ struct PendingBatches {
 }
 
 struct PendingBatch {
+    set: SetIndex,
     answers: ReplySender,
     outstanding: usize,
 }
 
 impl PendingBatches {
-    fn issue(&mut self, answers: ReplySender, outstanding: usize) -> u32 {
+    fn issue(&mut self, set: SetIndex, answers: ReplySender, outstanding: usize) -> u32 {
         assert!(outstanding > 0, "a question asks something");
-        let waiting = Some(PendingBatch { answers, outstanding });
+        let waiting = Some(PendingBatch { set, answers, outstanding });
         match self.free.pop() {
-            Some(ticket) => {
-                self.waiting[ticket as usize] = waiting;
-                ticket
+            Some(batch) => {
+                self.waiting[batch as usize] = waiting;
+                batch
             }
             None => {
                 self.waiting.push(waiting);
@@ -356,15 +397,22 @@ impl PendingBatches {
         }
     }
 
-    fn answer(&mut self, ticket: u32, drive: DriveIndex, reply: Reply) {
-        let place = &mut self.waiting[ticket as usize];
-        let waiting = place.as_mut().expect("answers come for open tickets only");
+    fn set_of(&self, batch: u32) -> SetIndex {
+        self.waiting[batch as usize].as_ref().expect("answers come for pending batches only").set
+    }
+
+    fn answer(&mut self, batch: u32, drive: DriveIndex, reply: Reply) {
+        let place = &mut self.waiting[batch as usize];
+        let waiting = place.as_mut().expect("answers come for pending batches only");
         // The caller may be gone. The batch stays pending until its last reply.
         waiting.answers.send(drive, reply);
         waiting.outstanding -= 1;
         if waiting.outstanding == 0 {
             *place = None;
-            self.free.push(ticket);
+            self.free.push(batch);
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -34,6 +34,11 @@ pub trait Mailbox: Any {
     /// node that has only just become silent or disconnected.
     fn send_required(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies;
 
+    /// Like [`Self::send`], for a caller that needs no replies. Other cores then send none.
+    fn notify(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) {
+        drop(self.send(set, requests));
+    }
+
     /// The delay that busy cores add to only some drives of a set.
     fn queueing_delay(&self) -> Rc<QueueingDelay> {
         Rc::default()
@@ -101,6 +106,7 @@ pub struct ReplySender(Rc<ReplyChannel>);
 
 impl ReplySender {
     /// Delivers a reply, unless the receiver was dropped.
+    #[inline]
     pub fn send(&self, drive: DriveIndex, reply: Reply) {
         let mut arrived = self.0.0.borrow_mut();
         arrived.notify_observer(drive, &reply);
@@ -111,6 +117,11 @@ impl ReplySender {
         let waiting = arrived.waiting.take();
         drop(arrived);
         waiting.into_iter().for_each(Waker::wake);
+    }
+
+    /// Whether the receiver was dropped.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.0.0.borrow().abandoned
     }
 
     /// Whether a waiting caller requires these replies; see [`Mailbox::send_required`].
@@ -195,6 +206,7 @@ impl Replies {
     }
 
     /// A reply that has come already.
+    #[inline]
     pub fn try_next(&mut self) -> Option<(DriveIndex, Reply)> {
         self.arrivals.iter().find_map(|arrivals| arrivals.0.borrow_mut().replies.pop_front())
     }

@@ -7,6 +7,7 @@
 //! that returns is reopened; another drive may join the set ([`joining`]). An opened drive serves
 //! only after a check that it is not an old copy ([`rollback`]).
 
+mod accept_queue;
 mod damage;
 mod index_repair;
 mod joining;
@@ -22,21 +23,21 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use basalt_engine::Error;
-use basalt_engine::drive::{Drive, FastPathResult};
+use basalt_engine::drive::{Drive, FastPathResult, PendingReply};
 use basalt_engine::request::{Reply, Request, SetMap};
 use basalt_engine::seam::{Moment, Runtime, Storage};
 use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{BlockCount, DeploymentId, DriveId, DriveIndex, SetIndex};
-use basalt_net::cores::DriveResponse;
 use basalt_store::Store;
 use basalt_store::membership::{is_treated_as_voting, map_key};
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, LocalBoxFuture, select};
 
 use crate::format::{Identity, LocationContents};
 use liveness::{DRIVE_CHECK_INTERVAL, RESPONSE_POLL_STEP, StallDetector};
 use metrics::{Kind, Meter};
 use rollback::{Freshness, RollbackCheck, Screened};
 
+pub use accept_queue::AcceptQueue;
 pub use metrics::MeterSnapshot;
 
 /// Naps for which what a drive has in memory is kept after it fell silent: a minute.
@@ -102,6 +103,14 @@ pub struct DriveSupervisor<B: DriveLocation, R: Runtime> {
     is_reporting: Cell<bool>,
     index_repair: index_repair::IndexRepair,
     meter: Meter,
+}
+
+/// How far a request got within the call.
+enum Served<R: Runtime, S: Storage> {
+    Now(Reply),
+    /// The drive has voted on a record, and its reply waits only for the journal.
+    Accepted(Rc<Drive<R, S>>, PendingReply),
+    Later(LocalBoxFuture<'static, Reply>),
 }
 
 enum State<R: Runtime, S: Storage> {
@@ -209,20 +218,24 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     }
 
     pub async fn handle(self: Rc<Self>, request: Request) -> Reply {
-        match self.serve(request) {
-            DriveResponse::Now(reply) => reply,
-            DriveResponse::Later(reply) => reply.await,
+        match Rc::clone(&self).serve(request) {
+            Served::Now(reply) => reply,
+            Served::Accepted(drive, pending) => {
+                let _waits = self.meter.waits(Kind::Journal, &self.runtime);
+                self.finish(&drive, pending).await
+            }
+            Served::Later(reply) => reply.await,
         }
     }
 
     /// Answers a request within the call, where nothing has to be waited for.
-    pub fn serve(self: Rc<Self>, mut request: Request) -> DriveResponse {
-        let unavailable = |reason| {
-            DriveResponse::Now(self.meter.answered(Reply::Failed(Error::Unavailable { reason })))
-        };
+    #[inline]
+    fn serve(self: Rc<Self>, mut request: Request) -> Served<R, B::Storage> {
+        let unavailable =
+            |reason| Served::Now(self.meter.answered(Reply::Failed(Error::Unavailable { reason })));
         let Some(drive) = self.drive() else {
             return match self.holds(&request) {
-                true => DriveResponse::Later(Box::pin(self.handle_after_rebuild(request))),
+                true => Served::Later(Box::pin(self.handle_after_rebuild(request))),
                 false => unavailable("the drive is offline"),
             };
         };
@@ -233,7 +246,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             Screened::Serve => {}
             Screened::Refuse(reason) => return unavailable(reason),
             Screened::Wait(checked) => {
-                return DriveResponse::Later(Box::pin(async move {
+                return Served::Later(Box::pin(async move {
                     let _ = checked.await;
                     self.handle(request).await
                 }));
@@ -244,14 +257,15 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             self.rollback.note_change();
         }
         match drive.begin(request) {
-            FastPathResult::Answered(reply) => DriveResponse::Now(self.meter.answered(reply)),
-            FastPathResult::Until(pending) => DriveResponse::Later(Box::pin(async move {
+            FastPathResult::Answered(reply) => Served::Now(self.meter.answered(reply)),
+            FastPathResult::Until(pending) if is_change && pending.waits_only_for_journal() => {
+                Served::Accepted(drive, pending)
+            }
+            FastPathResult::Until(pending) => Served::Later(Box::pin(async move {
                 let _waits = self.meter.waits(kind, &self.runtime);
-                let reply = self.meter.answered(drive.finish(pending).await);
-                self.fence_if_failed(&drive);
-                reply
+                self.finish(&drive, pending).await
             })),
-            FastPathResult::Later(request) => DriveResponse::Later(Box::pin(async move {
+            FastPathResult::Later(request) => Served::Later(Box::pin(async move {
                 let _waits = self.meter.waits(kind, &self.runtime);
                 let reply = self.meter.answered(drive.handle_later(request).await);
                 // The watermark may have been raised while the request waited for its turn.
@@ -262,6 +276,12 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 reply
             })),
         }
+    }
+
+    async fn finish(&self, drive: &Rc<Drive<R, B::Storage>>, pending: PendingReply) -> Reply {
+        let reply = self.meter.answered(drive.finish(pending).await);
+        self.fence_if_failed(drive);
+        reply
     }
 
     pub fn measured(&self) -> MeterSnapshot {

@@ -12,7 +12,7 @@ use basalt_cluster::local_drives::{self, CoreSupervisors, LocalSupervisor};
 use basalt_cluster::peers::connection::NodePeers;
 use basalt_cluster::positions::SetPositions;
 use basalt_cluster::runner::{Runner, Setting};
-use basalt_cluster::supervisor::{DriveSupervisor, Sizes};
+use basalt_cluster::supervisor::{AcceptQueue, DriveSupervisor, Sizes};
 use basalt_cluster::workers::{SetWorkers, map_refresh};
 use basalt_engine::Error;
 use basalt_engine::request::Reply;
@@ -63,8 +63,12 @@ pub(super) fn own_supervisors(runtime: &GlommioRuntime, shared: &Shared) -> Core
 }
 
 pub(super) fn serve(hosts: CoreSupervisors) -> Serve {
-    Rc::new(move |set, drive, request| match hosts.get(&(set, drive)) {
-        Some(host) => host.clone().serve(request),
+    let queues: BTreeMap<_, _> = hosts
+        .iter()
+        .map(|(position, host)| (*position, AcceptQueue::start(host.clone())))
+        .collect();
+    Rc::new(move |set, drive, request, to| match queues.get(&(set, drive)) {
+        Some(queue) => queue.serve(request, to),
         None => {
             let error = Error::Unavailable { reason: "no core of this node owns the drive" };
             DriveResponse::Now(Reply::Failed(error))

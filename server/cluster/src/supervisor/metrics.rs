@@ -72,8 +72,21 @@ pub struct MeterSnapshot {
 impl Meter {
     /// Counts a request as waiting until the returned guard is dropped.
     pub(super) fn waits(&self, kind: Kind, clock: &impl Clock) -> impl Sized {
-        let began = clock.now();
+        self.end_wait_on_drop(kind, self.begin_wait(clock), clock)
+    }
+
+    /// The first half of [`Self::waits`], for a request that waits in a queue.
+    pub(super) fn begin_wait(&self, clock: &impl Clock) -> Moment {
         self.waiting.update(|count| count + 1);
+        clock.now()
+    }
+
+    pub(super) fn end_wait_on_drop(
+        &self,
+        kind: Kind,
+        began: Moment,
+        clock: &impl Clock,
+    ) -> impl Sized {
         AbortGuard::new(move || {
             self.waiting.update(|count| count - 1);
             let now = clock.now();
@@ -87,6 +100,7 @@ impl Meter {
         })
     }
 
+    #[inline]
     pub(super) fn answered(&self, reply: Reply) -> Reply {
         if let Reply::Failed(error) = &reply
             && (error.class() == Class::Drive || matches!(error, Error::Unavailable { .. }))

@@ -51,7 +51,20 @@ impl ErasureSets {
         if record.form() == PayloadForm::Manifest {
             self.certify(set, key, certificate, false).await;
         } else if self.drives_to_settle(set, record).is_subset(complete) {
-            self.certify(set, key, certificate, true).await;
+            let request = |drive| {
+                (
+                    drive,
+                    Request::Certify {
+                        key: key.clone(),
+                        certificate,
+                        settled: true,
+                        listed: Vec::new(),
+                    },
+                )
+            };
+            // A drive that misses the request lists the key for healing.
+            self.mailbox()
+                .notify(set, DriveSet::all(self.drive_count(set)).iter().map(request).collect());
         } else {
             self.trim(set, key, certificate).await;
         }
