@@ -9,6 +9,7 @@
 //! An arena stays mapped for the life of the process, because a buffer may outlive its core. Unused
 //! pages at the end of the arena are returned to the kernel.
 
+mod shared;
 mod slabs;
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
@@ -19,15 +20,15 @@ use std::io;
 use std::ops::{Deref, DerefMut};
 use std::ptr::NonNull;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Poll, Waker};
 
-use bytes::Bytes;
 use crossbeam_queue::ArrayQueue;
 
 use crate::units::{BLOCK_BYTES, BlockCount};
 use slabs::{SLAB_BLOCKS, Slabs};
+
+pub use shared::SharedBuffer;
 
 /// Memory is given back in whole huge pages, so that it comes again as such; and of so many slabs in one go.
 const HUGE_PAGE_BYTES: usize = 2 << 20;
@@ -106,40 +107,6 @@ impl DerefMut for Buffer {
 }
 
 impl AsRef<[u8]> for Buffer {
-    fn as_ref(&self) -> &[u8] {
-        self
-    }
-}
-
-/// An immutable buffer with several readers, such as a drive write and a concurrent hash.
-#[derive(Clone, Debug)]
-pub struct SharedBuffer(Arc<Buffer>);
-
-impl SharedBuffer {
-    pub fn length_blocks(&self) -> BlockCount {
-        self.0.length_blocks()
-    }
-
-    /// The contents, as bytes that keep the buffer alive.
-    pub fn bytes(&self) -> Bytes {
-        Bytes::from_owner(self.clone())
-    }
-}
-
-impl From<Buffer> for SharedBuffer {
-    fn from(buffer: Buffer) -> Self {
-        Self(Arc::new(buffer))
-    }
-}
-
-impl Deref for SharedBuffer {
-    type Target = [u8];
-    fn deref(&self) -> &[u8] {
-        &self.0
-    }
-}
-
-impl AsRef<[u8]> for SharedBuffer {
     fn as_ref(&self) -> &[u8] {
         self
     }

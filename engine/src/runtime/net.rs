@@ -5,7 +5,11 @@
 //! task per listener runs for ever: an `accept` of glommio that is dropped loses a connection.
 //!
 //! glommio is used to wait for readiness. Writing is `sendmsg` on the descriptor itself, because
-//! glommio's stream cannot write several slices at once.
+//! glommio's stream cannot write several slices at once. Large buffers go to other hosts without a
+//! copy ([`zero_copy`]).
+
+mod syscalls;
+pub mod zero_copy;
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -30,8 +34,6 @@ use crate::seam::{Clock, Spawn};
 
 /// Connections that may wait to be accepted, per core. The kernel lowers it to its own limit.
 const BACKLOG: i32 = 4096;
-/// Slices that one call can write; the kernel takes no more.
-const SLICES_MAX: usize = 1024;
 /// What the kernel takes of a connection beyond what it has sent. It would take megabytes, which have left every cache when their turn comes, and so have
 /// the pages that it takes for the next ones.
 const UNSENT_BYTES_MAX: u32 = 512 << 10;
@@ -175,7 +177,9 @@ pub async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
 /// A connection. Reading and writing take `&self`, so that one task reads while another writes;
 /// at most one task may wait in each direction.
 pub struct TcpStream {
-    stream: RefCell<GlommioStream>,
+    stream: Rc<RefCell<GlommioStream>>,
+    /// `None` on loopback, where the kernel copies anyway.
+    zero_copy: Option<zero_copy::Sender>,
     peer: SocketAddr,
     /// Only held: it counts the stream for its core.
     _count_guard: Option<ConnectionCountGuard>,
@@ -191,7 +195,11 @@ impl TcpStream {
     fn new(stream: GlommioStream) -> io::Result<Self> {
         stream.set_nodelay(true)?;
         let peer = stream.peer_addr()?;
-        let stream = Self { stream: RefCell::new(stream), peer, _count_guard: None };
+        let is_loopback =
+            peer.ip().to_canonical().is_loopback() || peer.ip() == stream.local_addr()?.ip();
+        let stream = Rc::new(RefCell::new(stream));
+        let zero_copy = if is_loopback { None } else { zero_copy::Sender::new(&stream) };
+        let stream = Self { stream, zero_copy, peer, _count_guard: None };
         stream.borrowed(|socket| SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX))?;
         Ok(stream)
     }
@@ -236,7 +244,14 @@ impl TcpStream {
         buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
         let mut stream = self.stream.borrow_mut();
-        Pin::new(&mut *stream).poll_read(context, buffer)
+        self.release_if_pending(Pin::new(&mut *stream).poll_read(context, buffer))
+    }
+
+    fn release_if_pending<T>(&self, poll: Poll<T>) -> Poll<T> {
+        if let (Poll::Pending, Some(sender)) = (&poll, &self.zero_copy) {
+            sender.release_completed();
+        }
+        poll
     }
 
     /// As [`Self::poll_read`] for memory that need not be initialised; the bytes that the answer
@@ -265,7 +280,11 @@ impl TcpStream {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let mut stream = self.stream.borrow_mut();
-        match send(stream.as_raw_fd(), slices) {
+        let sent = match &self.zero_copy {
+            Some(sender) => sender.send(slices),
+            None => syscalls::send(stream.as_raw_fd(), slices, 0),
+        };
+        match sent {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             done => return Poll::Ready(done),
         }
@@ -273,7 +292,7 @@ impl TcpStream {
         let Some(first) = slices.iter().find(|slice| !slice.is_empty()) else {
             return Poll::Ready(Ok(0));
         };
-        Pin::new(&mut *stream).poll_write(context, first)
+        self.release_if_pending(Pin::new(&mut *stream).poll_write(context, first))
     }
 
     /// Ends the writing half: the peer reads the end of the stream.
@@ -319,26 +338,6 @@ impl TcpStream {
             IoSlice::advance_slices(&mut slices, written);
         }
         Ok(())
-    }
-}
-
-fn send(descriptor: libc::c_int, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-    // SAFETY: an all-zero message header is a valid, empty one.
-    let mut header: libc::msghdr = unsafe { std::mem::zeroed() };
-    // An `IoSlice` has the layout of an iovec, and the kernel only reads what it points to.
-    header.msg_iov = slices.as_ptr().cast_mut().cast();
-    header.msg_iovlen = slices.len().min(SLICES_MAX);
-    let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
-    loop {
-        // SAFETY: the header names `slices`, which are valid for reading during the call.
-        let sent = unsafe { libc::sendmsg(descriptor, &raw const header, flags) };
-        if let Ok(sent) = usize::try_from(sent) {
-            return Ok(sent);
-        }
-        let error = io::Error::last_os_error();
-        if error.kind() != io::ErrorKind::Interrupted {
-            return Err(error);
-        }
     }
 }
 

@@ -11,7 +11,7 @@ use basalt_cluster::peers::connection::Caller;
 use basalt_engine::runtime::GlommioRuntime;
 use basalt_engine::runtime::balancer::{ConnectionBalancer, ConnectionHandoff};
 use basalt_engine::runtime::core_queue::CoreReceiver;
-use basalt_engine::runtime::net::{Listener, TcpStream};
+use basalt_engine::runtime::net::{Listener, TcpStream, zero_copy};
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_http::console::Console;
 use basalt_http::server::Server;
@@ -74,6 +74,10 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
         let limits = Limits::of_clients(config.connections_bytes, files / u64::from(config.cores));
         let (runtime, clients) = (runtime.clone(), Admissions::new(limits));
         let buffers = Allowance::of(config.connections_bytes);
+        // Under a low limit, the sends could use up the locked memory that a new drive's ring needs.
+        if zero_copy::may_lock(config.connections_bytes * u64::from(config.cores)) {
+            zero_copy::enable(&runtime, buffers.zero_copy_limits(files / u64::from(config.cores)));
+        }
         let (serves_peers, peers_closed) = oneshot::channel();
         let (serves_peers, peers_closed) =
             (Rc::new(Cell::new(Some(serves_peers))), peers_closed.shared());

@@ -1,11 +1,12 @@
 //! Enforces the memory budget (`basalt_config::memory`) where clients control demand. A core's connection
-//! buffers share an allowance, and the node logs when the process exceeds its budget.
+//! buffers and zero-copy sends share an allowance, and the node logs when the process exceeds its budget.
 
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_admin::metrics::process;
+use basalt_engine::runtime::net::zero_copy::{self, Charge};
 use basalt_engine::seam::Clock;
 
 /// Of a connection. Measured: smaller buffers cost reads, larger ones page faults and waiting neighbours. The least
@@ -16,6 +17,11 @@ const BUFFER_BYTES_MIN: u64 = 32 << 10;
 const PART_OF_REST: u64 = 16;
 /// While a buffer is filled, the one before may still be in use, and the allocator rounds both up.
 const TAKEN_PER_BYTE: u64 = 3;
+
+/// Sockets with zero-copy sends in flight may use a core's descriptors divided by this.
+const ZERO_COPY_FILES_DIVISOR: u64 = 16;
+/// Enough for a client to receive a socket's 512 KiB of unsent bytes at the minimum rate of 1 KiB/s.
+const ZERO_COPY_LINGER: Duration = Duration::from_secs(600);
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
@@ -38,6 +44,26 @@ impl Allowance {
     pub(super) fn grant(&self) -> Grant {
         let buffer = (BUFFER_BYTES_MIN + self.0.get() / PART_OF_REST).min(BUFFER_BYTES_MAX);
         let bytes = (1 << buffer.ilog2()) - BUFFER_BYTES_MIN;
+        self.take(bytes)
+    }
+
+    /// The limits for zero-copy sends on a core that may open `files` descriptors. The sends leave
+    /// a quarter of the present allowance to new connections.
+    pub(super) fn zero_copy_limits(&self, files: u64) -> zero_copy::Limits {
+        let (allowance, reserve) = (self.clone(), self.0.get() / 4);
+        let charge = move |memory_bytes: u64| {
+            let bytes = memory_bytes.div_ceil(TAKEN_PER_BYTE);
+            let fits = allowance.0.get() >= reserve + bytes;
+            fits.then(|| Box::new(allowance.take(bytes)) as Charge)
+        };
+        zero_copy::Limits {
+            charge: Box::new(charge),
+            sockets_max: (files / ZERO_COPY_FILES_DIVISOR) as usize,
+            linger: ZERO_COPY_LINGER,
+        }
+    }
+
+    fn take(&self, bytes: u64) -> Grant {
         self.0.set(self.0.get() - bytes);
         Grant { from: self.clone(), bytes }
     }
@@ -75,6 +101,16 @@ pub(super) async fn watch(clock: impl Clock, budget_bytes: u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn zero_copy_sends_use_the_allowance_and_leave_a_quarter() {
+        let allowance = Allowance::of(96 << 20);
+        let charge = allowance.zero_copy_limits(1024).charge;
+        let held: Vec<Charge> = std::iter::from_fn(|| charge(3 << 20)).collect();
+        assert_eq!((held.len(), allowance.grant().buffer_bytes()), (24, 512 << 10));
+        drop(held);
+        assert_eq!(allowance.grant().buffer_bytes(), 1 << 20);
+    }
 
     #[test]
     fn buffers_shrink_with_what_is_left_and_grow_again() {

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use basalt_engine::Error;
-use basalt_engine::buffer::Buffer;
+use basalt_engine::buffer::{Buffer, SharedBuffer};
 use basalt_engine::request as engine;
 use basalt_engine::units::{
     BLOCK_BYTES, BlockIndex, DriveId, Epoch, Incarnation, OperationId, PayloadId,
@@ -176,7 +176,7 @@ impl Reply {
             From::Run(run) => {
                 let blocks = run.checksums.len();
                 let start = run.data_start_blocks as usize * BLOCK_BYTES;
-                let data = Bytes::from_owner(run.buffer);
+                let data = SharedBuffer::from(run.buffer).bytes();
                 payload.push(data.slice(start..start + blocks * BLOCK_BYTES));
                 let blocks = u32::try_from(blocks).expect("a run is short");
                 Self::Run { blocks, checksums: run.checksums.into_vec() }

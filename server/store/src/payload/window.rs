@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use basalt_engine::buffer::Buffer;
+use basalt_engine::buffer::{Buffer, SharedBuffer};
 use basalt_engine::checksum::{self, RUN_BLOCKS};
 use basalt_engine::codec;
 use basalt_engine::record::Layout;
@@ -202,7 +202,7 @@ impl Window {
                 {
                     return Err(ShardFault::Wrong);
                 }
-                let bytes = Bytes::from_owner(read.buffer).slice(from..);
+                let bytes = SharedBuffer::from(read.buffer).bytes().slice(from..);
                 Ok(Unverified { start, bytes, checksums: Some(read.checksums), crcs: read.crcs })
             }
             Reply::Failed(basalt_engine::Error::Io { .. })
@@ -247,6 +247,6 @@ pub(crate) fn rebuild(
         .expect("the caller has k shards");
     rebuilt
         .into_iter()
-        .map(|(shard, bytes)| (shard, Bytes::from_owner(bytes).slice(..length)))
+        .map(|(shard, bytes)| (shard, SharedBuffer::from(bytes).bytes().slice(..length)))
         .collect()
 }
