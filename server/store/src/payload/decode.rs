@@ -4,6 +4,9 @@
 //! on arrival. It is thus loaded from memory once and is still in the CPU cache when sent. A shard
 //! that is corrupt in one stripe remains usable in the next.
 //!
+//! A range first reads only the blocks that it covers. A rebuild needs the same blocks of k shards,
+//! so such trimmed shards are then read again.
+//!
 //! Invariant: unverified bytes are never returned or used for a rebuild.
 
 use basalt_engine::record::Layout;
@@ -19,6 +22,9 @@ pub(super) struct WindowShards {
     pub wanted: ShardSet,
     /// Those of which anything was rebuilt.
     pub rebuilt: ShardSet,
+    /// The shards of which less than the window is read. Empty before any other than the wanted
+    /// shards is read.
+    pub trimmed: ShardSet,
     shards: Vec<Option<Unverified>>,
     /// The next byte of the payload to give out.
     at: u64,
@@ -43,11 +49,33 @@ impl WindowShards {
             window,
             wanted: window.data_shards(layout),
             rebuilt: ShardSet::EMPTY,
+            trimmed: ShardSet::EMPTY,
             shards: (0..layout.shards()).map(|_| None).collect(),
             at: window.span.start,
             stripe: Span { start: 0, end: 0 },
             sound: vec![None; layout.shards()],
             wrong: ShardSet::EMPTY,
+        }
+    }
+
+    /// Limits the wanted shards to the blocks that hold the window's bytes.
+    pub(super) fn trim(&mut self, layout: &Layout) {
+        let is_shorter = |shard: &usize| self.window.trimmed_to(layout, *shard) != self.window;
+        self.trimmed = self.wanted.iter().filter(is_shorter).collect();
+    }
+
+    /// Undoes [`Self::trim`], and returns the received shards that it had to discard.
+    pub(super) fn untrim(&mut self) -> ShardSet {
+        let discarded = std::mem::replace(&mut self.trimmed, ShardSet::EMPTY) & self.came();
+        discarded.iter().for_each(|shard| self.shards[shard] = None);
+        discarded
+    }
+
+    /// The part of the window that is read of `shard`.
+    pub(super) fn window_of(&self, layout: &Layout, shard: usize) -> Window {
+        match self.trimmed.contains(shard) {
+            true => self.window.trimmed_to(layout, shard),
+            false => self.window,
         }
     }
 
@@ -66,7 +94,10 @@ impl WindowShards {
 
     /// The next piece; `None` at the window's end.
     pub(super) fn next(&mut self, layout: &Layout) -> Result<Option<Bytes>, DecodeBlocker> {
-        let Some(piece) = self.window.piece_at(layout, self.at) else { return Ok(None) };
+        let piece = self.window.piece_at(layout, self.at);
+        let piece =
+            piece.and_then(|piece| self.window_of(layout, piece.shard).piece_at(layout, self.at));
+        let Some(piece) = piece else { return Ok(None) };
         if piece.stripe != self.stripe {
             (self.stripe, self.wrong) = (piece.stripe, ShardSet::EMPTY);
             self.sound.fill(None);
@@ -98,6 +129,7 @@ impl WindowShards {
         if usable.len() < needed {
             return Err(DecodeBlocker::Short);
         }
+        assert!(self.trimmed.is_empty(), "a rebuild needs the same blocks of all shards");
         usable.iter().take(needed).try_for_each(|shard| self.verify(layout, shard))?;
         let missing = (self.wanted - usable).iter().filter(|shard| self.sound[*shard].is_none());
         let missing: ShardSet = missing.collect();

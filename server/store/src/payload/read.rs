@@ -219,8 +219,12 @@ impl PayloadReader {
     fn begin(&mut self, window: Window, _room: Option<Permit>) -> Box<WindowRead> {
         self.ahead.start = window.span.end;
         self.payload_io.count_windows(|counts| counts.read += 1);
-        let gathered = WindowShards::new(&self.layout, window);
-        let asked = self.ask(window, self.first_choice(gathered.wanted));
+        let mut gathered = WindowShards::new(&self.layout, window);
+        let shards = self.first_choice(gathered.wanted);
+        if shards == gathered.wanted {
+            gathered.trim(&self.layout);
+        }
+        let asked = self.ask(&gathered, shards);
         Box::new(WindowRead {
             gathered,
             asked,
@@ -263,20 +267,18 @@ impl PayloadReader {
         SetIndex(self.layout.set)
     }
 
-    fn ask(&self, window: Window, shards: ShardSet) -> DriveQuery {
+    fn ask(&self, window: &WindowShards, shards: ShardSet) -> DriveQuery {
         self.payload_io.sets().ask(self.set(), self.requests(window, shards))
     }
 
-    fn requests(&self, window: Window, shards: ShardSet) -> Vec<(DriveIndex, Request)> {
-        shards
-            .iter()
-            .map(|shard| (self.layout.drive_of(shard), window.request(&self.layout)))
-            .collect()
+    fn requests(&self, window: &WindowShards, shards: ShardSet) -> Vec<(DriveIndex, Request)> {
+        let request = |shard| window.window_of(&self.layout, shard).request(&self.layout);
+        shards.iter().map(|shard| (self.layout.drive_of(shard), request(shard))).collect()
     }
 
     /// Waits until the wanted shards are there, or k of any.
     async fn gather(&mut self, reading: &mut WindowRead) -> Result<()> {
-        let WindowShards { window, wanted, .. } = reading.gathered;
+        let wanted = reading.gathered.wanted;
         let needed = usize::from(self.layout.data_shards);
         let began = self.payload_io.runtime().now();
         let ends = began.plus(DEADLINE);
@@ -299,9 +301,7 @@ impl PayloadReader {
             let others = self.every() - reading.gathered.came() - reading.failed - coming;
             // Of the wanted shards alone fewer than k may have been asked for.
             if !wanted.is_subset(expected) && expected.len() < needed && !others.is_empty() {
-                reading
-                    .asked
-                    .add(self.ask(window, self.likeliest(others, needed - expected.len())));
+                self.ask_for_rebuild(reading, self.likeliest(others, needed - expected.len()));
                 since = self.payload_io.runtime().now();
                 continue;
             }
@@ -311,8 +311,8 @@ impl PayloadReader {
                 }
                 // Without the drives that could not be reached it fails: they may be back in a moment.
                 let away = std::mem::replace(&mut reading.away, ShardSet::EMPTY);
-                reading.asked =
-                    self.payload_io.sets().send_required(self.set(), self.requests(window, away));
+                let requests = self.requests(&reading.gathered, away);
+                reading.asked = self.payload_io.sets().send_required(self.set(), requests);
                 continue;
             }
             let until = since.plus(patience.min(LAST_RESORT)).min(ends);
@@ -341,9 +341,19 @@ impl PayloadReader {
         }
     }
 
+    /// Requests `more` shards, and the whole window of those that were trimmed.
+    fn ask_for_rebuild(&self, reading: &mut WindowRead, more: ShardSet) {
+        if reading.gathered.trimmed.is_empty() {
+            return reading.asked.add(self.ask(&reading.gathered, more));
+        }
+        // Outstanding requests are replaced, because a reply does not say which blocks it holds.
+        let again = reading.gathered.untrim() | self.layout.shards_on(reading.asked.open);
+        reading.asked = self.ask(&reading.gathered, again | more);
+    }
+
     fn take(&mut self, reading: &mut WindowRead, drive: DriveIndex, reply: Reply) {
         let Some(shard) = self.layout.shard_of(drive.0) else { return };
-        match reading.gathered.window.take(&self.layout, shard, reply) {
+        match reading.gathered.window_of(&self.layout, shard).take(&self.layout, shard, reply) {
             Ok(came) => reading.gathered.add(shard, came),
             Err(fault) => self.fail(reading, shard, fault),
         }

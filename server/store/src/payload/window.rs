@@ -137,6 +137,29 @@ impl Window {
         Span { start: shard_base + from, end: shard_base + to }
     }
 
+    /// The window reduced to the blocks of `shard` that hold bytes of the span. The shard must be
+    /// one of [`Self::data_shards`].
+    pub(super) fn trimmed_to(self, layout: &Layout, shard: usize) -> Self {
+        if layout.is_small() {
+            return self;
+        }
+        // The number of the shard's bytes that precede byte `at` of the payload.
+        let before = |at: u64| {
+            let (stripe, offset) = (at / layout.stripe_bytes(), at % layout.stripe_bytes());
+            let piece =
+                layout.piece_bytes_of((layout.bytes - (at - offset)).min(layout.stripe_bytes()));
+            let within = offset.saturating_sub(shard as u64 * piece).min(piece);
+            stripe * u64::from(layout.unit_bytes) + within
+        };
+        let block = BLOCK_BYTES as u64;
+        // Padding is not trimmed: a drive keeps a payload for a reader that stops before its end.
+        let end = match self.span.end == layout.bytes {
+            true => self.shard.end,
+            false => before(self.span.end).next_multiple_of(block).min(self.shard.end),
+        };
+        Self { shard: Span { start: before(self.span.start) / block * block, end }, ..self }
+    }
+
     /// The data shards that hold bytes of the span.
     pub(super) fn data_shards(&self, layout: &Layout) -> ShardSet {
         let mut at = self.span.start;
