@@ -96,8 +96,9 @@ async fn stage_once<'a>(
     let (durable, (sums, checksums)) = if layout.is_small() {
         let (whole, _room) = small_shards(stager, &layout, &mut intake).await?;
         push_data(&mut hash, &layout, &whole, None, layout.bytes);
-        let checked = intake.finish(hash).await?;
-        (shards.write_small(whole).await?, checked)
+        intake.end().await?;
+        // Bodies that share a journal write resume together, and then share the lanes of the hash.
+        (shards.write_small(whole).await?, intake.finish(hash).await?)
     } else {
         write_windows(&target, &mut shards, &mut intake, &mut hash).await?;
         hash.go_ahead_if_alone().await;
