@@ -17,6 +17,7 @@
 mod checkpointing;
 mod compaction;
 mod deferred_segments;
+mod direct_shards;
 mod dispatch;
 mod fast_path;
 mod files;
@@ -103,6 +104,8 @@ pub struct Drive<R: Runtime, S: Storage> {
     superblock_lock: futures_util::lock::Mutex<()>,
     /// A checkpoint will come, if none does by itself.
     will_tidy: Cell<bool>,
+    /// Small shards that are being written to segments ([`direct_shards`]).
+    direct_writes: Cell<u32>,
     merges: JobAttempts,
     merge_steps: Progress,
     /// How far changes are ahead of the merge that must free space for them.
@@ -388,6 +391,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             && !self.discards.running.get()
             && !self.growth.running.get()
             && !self.compactions.running.get()
+            && self.direct_writes.get() == 0
             && self.state.borrow().staging.values().all(|staging| staging.in_flight == 0)
     }
 

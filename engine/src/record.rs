@@ -32,8 +32,8 @@ pub const FORWARDING_BYTES_MAX: usize = 64;
 
 /// Objects up to this size are stored as whole copies that travel with the record ("co-staged").
 pub const COPY_BYTES_MAX: u64 = 8 * 1024;
-/// Shards up to this size are stored in the journal and are packed later; larger ones go to an
-/// extent at once.
+/// Shards up to this size are packed into segments, most of them by way of the journal; larger ones
+/// get an extent of their own.
 pub const SMALL_SHARD_BYTES_MAX: u64 = 64 * 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use super::direct_shards::is_direct;
 use super::{Drive, FastPathResult, Selection};
 use crate::error::Result;
 use crate::request::{Reply, Request};
@@ -53,6 +54,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             Request::Digest { .. } | Request::ReadSmall { .. } => unreachable!("it was answered"),
             Request::Prepare { epoch, key, slot, ballot, base } => {
                 self.prepare(epoch, key, slot, ballot, base).await
+            }
+            Request::StageSmall { payload, key, operation, shard } if is_direct(&shard) => {
+                self.stage_direct(payload, key, operation, shard).await
             }
             Request::Accept { .. } | Request::Certify { .. } | Request::StageSmall { .. } => {
                 self.reserve_and_apply(request).await

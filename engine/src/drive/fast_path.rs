@@ -6,6 +6,7 @@
 
 use std::rc::Rc;
 
+use super::direct_shards::is_direct;
 use super::protocol::{co_staged, newest};
 use super::{Drive, State};
 use crate::error::Result;
@@ -15,7 +16,7 @@ use crate::journal::Reservation;
 use crate::record::Record;
 use crate::request::{Reply, Request, SmallShard};
 use crate::seam::{Runtime, Storage};
-use crate::units::Key;
+use crate::units::{Key, PayloadId};
 use crate::yielding::ITEMS_PER_YIELD;
 
 /// The result of the fast path for a request.
@@ -54,6 +55,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.check_writable().ok()?;
         match request {
             Request::Digest { key, payload } => self.try_digest(key, *payload),
+            Request::ReadSmall { payload } => self.try_read_small(*payload),
+            Request::StageSmall { shard, .. } if is_direct(shard) => None,
             Request::Accept { .. } | Request::StageSmall { .. } | Request::Certify { .. } => {
                 Some(self.apply_reserved(self.try_reserve_for(request)?, request))
             }
@@ -74,6 +77,13 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             }
         }
         Some(PendingReply::new(Reply::Digest(digest), wait_for))
+    }
+
+    /// Returns a shard that is not packed yet, and therefore in memory.
+    fn try_read_small(&self, payload: PayloadId) -> Option<PendingReply> {
+        let state = self.state.borrow();
+        let (mutation, shard) = state.index.in_journal().get(&payload)?;
+        Some(PendingReply::new(Reply::Small(shard.clone()), *mutation))
     }
 
     /// Waits until what was done is durable, and answers.

@@ -185,6 +185,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             checkpoints: JobAttempts::default(),
             superblock_lock: Default::default(),
             will_tidy: Cell::default(),
+            direct_writes: Cell::default(),
             merges: JobAttempts::default(),
             merge_steps: Progress::default(),
             ahead_bytes: Cell::default(),

@@ -2,6 +2,8 @@
 
 use std::rc::Rc;
 
+use bytes::Bytes;
+
 use super::{Drive, Selection, State};
 use crate::acceptor::KeyState;
 use crate::buffer::Buffer;
@@ -11,6 +13,7 @@ use crate::format::{Entry, Extent, StoredLocation};
 use crate::index::memory::RequiredRows;
 use crate::index::{Index, PayloadLocation, marks_relocated};
 use crate::journal::Mutation;
+use crate::record::COPY_BYTES_MAX;
 use crate::request::{Reply, RunRead, SmallShard};
 use crate::seam::{Runtime, Storage};
 use crate::tree::Row;
@@ -203,7 +206,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let length = BlockCount::covering((offset + bytes).max(1) as u64);
         let (buffer, result) = self.storage.read(at, Buffer::unwritten(length)).await;
         result?;
-        let bytes = bytes::Bytes::copy_from_slice(&buffer[offset..offset + bytes]);
+        // A short shard is copied: it may be cached, and would keep a much longer buffer alive.
+        let bytes = match bytes as u64 <= COPY_BYTES_MAX {
+            true => Bytes::copy_from_slice(&buffer[offset..offset + bytes]),
+            false => Bytes::from_owner(buffer).slice(offset..offset + bytes),
+        };
         Ok(SmallShard { checksum, bytes })
     }
 

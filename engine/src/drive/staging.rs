@@ -2,7 +2,8 @@
 //!
 //! A large shard takes three steps: open, write, and seal, which finalises it. Before the seal it
 //! is not durable and only [`Staging`] tracks its extents, so a restart discards it. The seal
-//! flushes the data and then journals its location. A small shard is stored inline in the journal.
+//! flushes the data and then journals its location. A small shard is stored inline in the journal,
+//! unless [`super::direct_shards`] applies.
 //!
 //! A segment write runs to completion in its own task even if its caller is gone, and the extent is
 //! not freed earlier. A written run is readable before the seal, so the writer can use it to

@@ -5,6 +5,7 @@ mod calls;
 mod client;
 mod compaction;
 mod crash;
+mod direct_shards;
 mod drive_key;
 mod faults;
 mod files;

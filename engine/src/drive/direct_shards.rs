@@ -1,0 +1,105 @@
+//! Writes the longer small shards straight into a segment, so that they are written only once.
+//!
+//! The result is the packed shard that a checkpoint would have produced. The write is flushed before
+//! its location is journalled, so a crash in between leaves only unused space.
+
+use std::rc::Rc;
+
+use super::verify::small_is_intact;
+use super::{Drive, State};
+use crate::abort_guard::AbortGuard;
+use crate::error::{Error, Result};
+use crate::format::{Origin, StoredLocation};
+use crate::index::memory::RequiredRows;
+use crate::index::{PayloadLocation, StoredPayload};
+use crate::journal::Mutation;
+use crate::record::SMALL_SHARD_BYTES_MAX;
+use crate::request::{Reply, Request, SmallShard};
+use crate::seam::{Runtime, Storage};
+use crate::units::{BlockCount, Key, OperationId, PayloadId};
+
+/// For shorter shards, a second write in a batch costs less than a write and a flush of their own.
+const DIRECT_BYTES_MIN: u64 = 48 << 10;
+/// The unused rest of a shard's last block may be its length divided by this.
+const PADDING_DIVISOR: u64 = 16;
+
+/// Whether `shard` bypasses the journal.
+pub(super) fn is_direct(shard: &SmallShard) -> bool {
+    let bytes = shard.bytes.len() as u64;
+    (DIRECT_BYTES_MIN..=SMALL_SHARD_BYTES_MAX).contains(&bytes)
+        && BlockCount::covering(bytes).bytes() - bytes <= bytes / PADDING_DIVISOR
+}
+
+impl<R: Runtime, S: Storage> Drive<R, S> {
+    /// Stages a shard for which [`is_direct`] holds. The journal's path refuses a corrupt shard,
+    /// and decides whether a full drive still accepts a shard for healing.
+    pub(super) async fn stage_direct(
+        self: &Rc<Self>,
+        payload: PayloadId,
+        key: Key,
+        operation: OperationId,
+        shard: SmallShard,
+    ) -> Result<Reply> {
+        self.load_payload_row(payload).await?;
+        let stored_by = self.state.borrow().index.sound(payload).map(|held| held.mutation);
+        if let Some(mutation) = stored_by {
+            return self.durable(mutation).await.map(|()| Reply::Done);
+        }
+        if small_is_intact(payload, &shard) {
+            match self.write_direct(payload, shard.clone()).await {
+                Ok(stored) => return self.commit_direct(payload, key, operation, stored).await,
+                Err(Error::Full { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.reserve_and_apply(Request::StageSmall { payload, key, operation, shard }).await
+    }
+
+    /// Counts the write, because a drive that closes has to wait for it.
+    async fn write_direct(
+        self: &Rc<Self>,
+        payload: PayloadId,
+        shard: SmallShard,
+    ) -> Result<StoredLocation> {
+        self.direct_writes.update(|count| count + 1);
+        let _ended = AbortGuard::new(|| self.direct_writes.update(|count| count - 1));
+        let mut written = self.write_packs(vec![(payload, (), shard)], State::put_reserve).await?;
+        let (.., stored) = written.pop().expect("one shard was written");
+        Ok(stored)
+    }
+
+    async fn commit_direct(
+        self: &Rc<Self>,
+        payload: PayloadId,
+        key: Key,
+        operation: OperationId,
+        stored: StoredLocation,
+    ) -> Result<Reply> {
+        let release = |_: &Error| self.state.borrow_mut().release_stored(&stored, 0);
+        self.flush().await.inspect_err(release)?;
+        let bound = |_: &State| (1, key.as_bytes().len());
+        let room =
+            self.reserve(&RequiredRows::payload(&payload), bound).await.inspect_err(release)?;
+        let (number, mut mutation) = (self.journal.last() + 1, Mutation::default());
+        let wait_for = {
+            let mut state = self.state.borrow_mut();
+            match state.index.sound(payload).map(|held| held.mutation) {
+                // A repeated request has stored it meanwhile.
+                Some(earlier) => {
+                    state.release_stored(&stored, 0);
+                    earlier
+                }
+                None => {
+                    let origin = Origin { key, operation, life: state.superblock.life };
+                    let place = PayloadLocation::Stored(stored);
+                    mutation.push(&place.entry(payload, origin.clone()));
+                    state.hold(payload, StoredPayload { origin, place, mutation: number });
+                    number
+                }
+            }
+        };
+        self.append_if_any(room, mutation, number);
+        self.durable(wait_for).await?;
+        Ok(Reply::Done)
+    }
+}
