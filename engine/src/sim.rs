@@ -21,7 +21,7 @@ mod runtime;
 mod seeds;
 mod storage;
 
-pub use disk::SimDisk;
+pub use disk::{IoCounts, SimDisk};
 pub use executor::{RunEnd, Simulation};
 pub use faults::{Faults, Latency};
 pub use prng::Prng;

@@ -58,7 +58,16 @@ pub(super) struct State {
     write_fates: VecDeque<(Range<u64>, WriteFault)>,
     parked: Vec<StalledOperation>,
     recorded: Option<(Medium, Vec<Step>)>,
-    reads: u64,
+    counts: IoCounts,
+}
+
+/// The transfers of a disk since it was created.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct IoCounts {
+    pub reads: u64,
+    pub read_bytes: u64,
+    pub writes: u64,
+    pub written_bytes: u64,
 }
 
 /// The faults that persist until a test clears them.
@@ -108,7 +117,7 @@ impl SimDisk {
             write_fates: VecDeque::new(),
             parked: Vec::new(),
             recorded: None,
-            reads: 0,
+            counts: IoCounts::default(),
         };
         Self { state: Rc::new(RefCell::new(state)) }
     }
@@ -277,7 +286,10 @@ impl SimDisk {
 
     /// How often the disk was read.
     pub fn reads(&self) -> u64 {
-        self.state.borrow().reads
+        self.counts().reads
+    }
+    pub fn counts(&self) -> IoCounts {
+        self.state.borrow().counts
     }
 
     /// What a read of the block would find, faults aside.
@@ -352,6 +364,8 @@ impl State {
         assert!(end <= length, "a write up to block {end} of a storage of {length} blocks");
         let id = self.writes;
         self.writes += 1;
+        self.counts.writes += 1;
+        self.counts.written_bytes += BlockCount(end - write.at).bytes();
         self.apply(Step::Submit { id, write });
         Some(id)
     }
@@ -389,7 +403,8 @@ impl State {
     }
 
     pub(super) fn end_read(&mut self, at: BlockIndex, buffer: &mut Buffer) -> Result<()> {
-        self.reads += 1;
+        self.counts.reads += 1;
+        self.counts.read_bytes += buffer.length_blocks().bytes();
         let blocks = at.0..at.0 + buffer.length_blocks().0;
         let failed = |at, errno| Err(Error::Io { operation: "read", at: BlockIndex(at), errno });
         if blocks.end > self.medium.length() {
