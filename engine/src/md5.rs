@@ -13,6 +13,8 @@
 
 mod chains;
 mod lanes;
+#[cfg(target_arch = "aarch64")]
+mod neon;
 mod sha256;
 mod steps;
 

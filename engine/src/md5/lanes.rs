@@ -1,5 +1,5 @@
-//! The compression function of MD5 on several states side by side: sixteen lanes with AVX-512,
-//! eight with AVX2, two [`chains`] at a time without. The variant is selected once, when a
+//! The compression function of MD5 on several states side by side: sixteen lanes with AVX-512 or
+//! NEON, eight with AVX2, two [`chains`] at a time without. The variant is selected once, when a
 //! [`Kernel`] is made. Up to eight lanes AVX-512 uses half of its registers' width, since
 //! transposing the words of eight blocks costs less than those of sixteen: full registers are a
 //! fifth slower with eight lanes filled.
@@ -13,6 +13,8 @@
 use std::arch::x86_64::*;
 
 use super::chains;
+#[cfg(target_arch = "aarch64")]
+use super::neon;
 use super::steps::{BLOCK, State};
 #[cfg(target_arch = "x86_64")]
 use super::steps::{Block, steps};
@@ -26,6 +28,8 @@ pub(super) enum Kernel {
     Avx512,
     #[cfg(target_arch = "x86_64")]
     Avx2,
+    #[cfg(target_arch = "aarch64")]
+    Neon,
     Scalar,
 }
 
@@ -45,6 +49,8 @@ impl Kernel {
             }),
             #[cfg(target_arch = "x86_64")]
             Some(Self::Avx2).filter(|_| is_x86_feature_detected!("avx2")),
+            #[cfg(target_arch = "aarch64")]
+            Some(Self::Neon),
             Some(Self::Scalar),
         ]
         .into_iter()
@@ -92,6 +98,15 @@ impl Kernel {
                 // SAFETY: this kernel is made only where the processor has AVX2.
                 unsafe { avx2(states, &all) }
             }
+            #[cfg(target_arch = "aarch64")]
+            Self::Neon => match inputs.len() {
+                // A vector instruction has twice the latency, so one register gains nothing over two pairs.
+                ..=4 => in_pairs(states, inputs),
+                // SAFETY: every aarch64 Linux target has NEON.
+                5..=8 => unsafe { neon::run::<2>(states, inputs) },
+                // SAFETY: as above.
+                _ => unsafe { neon::run::<4>(states, inputs) },
+            },
             Self::Scalar => in_pairs(states, inputs),
         }
     }
