@@ -19,6 +19,10 @@
 //! - A panic that leaves a task ends the executor, so every task runs under `catch_unwind`; and it
 //!   neither spawns nor ends tasks as one expects. See [`tasks`].
 //! - A task may have at most 32 767 wakers at a time.
+//!
+//! The fork glommio-ng 0.12 cannot replace it. The fork leaks a timer at each repeated poll (see the
+//! test in [`timer`]), scans all timers in each turn of its reactor, and cannot cancel timers once
+//! it has created 2^32 of them.
 
 mod affinity;
 pub mod balancer;

@@ -40,3 +40,38 @@ pub(super) async fn sleep(duration: Duration) {
         glommio::timer::sleep(duration.min(SLEEP_MAX)).await;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::task::{Context, Wake, Waker};
+
+    use super::*;
+    use crate::runtime::tests::on_one_core;
+
+    struct Woken(AtomicBool);
+
+    impl Wake for Woken {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// A timeout is polled whenever its connection makes progress. glommio-ng 0.12 fails this test:
+    /// it registers a timer at each poll and cancels only the last.
+    #[test]
+    fn a_dropped_sleep_leaves_no_timer_however_often_it_was_polled() {
+        on_one_core(|_| async {
+            let woken = Arc::new(Woken(AtomicBool::new(false)));
+            let waker = Waker::from(Arc::clone(&woken));
+            let mut sleeping = Box::pin(sleep(SLEEP_MAX));
+            for _ in 0..1000 {
+                assert!(sleeping.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+            }
+            drop((sleeping, waker));
+            assert!(!woken.0.load(Ordering::Relaxed));
+            assert_eq!(Arc::strong_count(&woken), 1, "timers still hold the waker");
+        });
+    }
+}
