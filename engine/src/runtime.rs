@@ -54,7 +54,7 @@ use crate::seam::{Clock, Moment, Random, Spawn, SpawnBlocking, WallMs};
 use event_loop::Core;
 use random::kernel_random;
 
-pub use affinity::CoreId;
+pub use affinity::{CoreId, allowed_processors};
 pub use core_queue::{CoreReceiver, Outbox, outbox};
 pub use cores::{CoreFailure, Options, RunningCores, StartError, start};
 pub use storage::DirectStorage;

@@ -51,6 +51,11 @@ pub struct GlobalFlags {
 pub enum Command {
     /// Serve objects from the drives of this node
     Server(Server),
+    /// Check this machine's network cards, drives and limits, and print commands that fix them
+    #[command(
+        after_help = "Changes nothing. Exit codes: 0 at most warnings, 1 errors, 2 invalid arguments."
+    )]
+    Doctor(Doctor),
     /// Show the contents of a drive that is not in use
     Inspect(Inspect),
     /// Mark drives as lost and heal onto their empty replacements
@@ -105,6 +110,13 @@ pub struct Server {
     /// Flags of [`WITHOUT_EFFECT`] that were given.
     #[arg(skip)]
     pub without_effect: Vec<&'static str>,
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct Doctor {
+    /// The drives, as given to the server [default: BASALT_VOLUMES]
+    #[arg(value_name = "DIR")]
+    pub drives: Vec<String>,
 }
 
 #[derive(Args, Clone, Debug)]

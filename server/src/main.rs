@@ -12,7 +12,7 @@ use basalt_notify::logging;
 use basalt_server::cli::{Cli, Command, GlobalFlags, Manual, Server};
 use basalt_server::config::Settings;
 use basalt_server::node::systemd;
-use basalt_server::{inspect, manual, replace, start};
+use basalt_server::{doctor, inspect, manual, replace, start};
 
 /// What one core frees was often taken by another (messages, records), and in all sizes: the system's
 /// allocator spends a sixth of a small GET on it.
@@ -46,6 +46,7 @@ fn run(cli: &Cli) -> Result<(), CommandError> {
                 systemd::notify_status(&format!("{} ({})", refusal.what, refusal.cause));
             })?;
         }
+        Command::Doctor(doctor) => doctor::run(doctor, &environment?)?,
         Command::Inspect(inspect) => inspect::run(inspect)?,
         Command::Replace(replace) => replace::run(replace)?,
         Command::Version => manual::print_version(),

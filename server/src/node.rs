@@ -160,8 +160,11 @@ pub fn run(
         cores.into(),
     );
     let spared = core_assignment::drive_only_cores(&owners, cores.into());
-    let (clients, client_inlets) = ConnectionBalancer::new(cores, &spared);
-    let (peers, peer_inlets) = ConnectionBalancer::new(cores, &spared);
+    let slots = config.sets.iter().flatten().zip(owners.iter().flatten());
+    let devices = slots.filter_map(|(slot, owner)| Some((slot.here()?.device, *owner)));
+    let placement = crate::machine::place_cores(cores, devices, &spared);
+    let (clients, client_inlets) = ConnectionBalancer::new(cores, &spared, &placement.queue_cores);
+    let (peers, peer_inlets) = ConnectionBalancer::new(cores, &spared, &placement.queue_cores);
     let guests = client_inlets.into_iter().zip(peer_inlets);
     let inlets = inlets.into_iter().zip(stop_inlets).zip(word_inlets).zip(look_inlets).zip(guests);
     let inlets = inlets.map(|((((envelopes, stop), words), looks), (clients, peers))| {
@@ -185,7 +188,7 @@ pub fn run(
         config,
         plan,
     });
-    let options = Options::new(cores, shared.config.arena_bytes);
+    let options = Options::new(cores, shared.config.arena_bytes).with_affinity(placement.affinity);
     let running = start(&options, move |runtime| core_main(runtime, Arc::clone(&shared)))?;
     running.join()?;
     Ok(ending.ended())

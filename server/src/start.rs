@@ -14,7 +14,7 @@ use basalt_config::topology::this_node::{self, Listening};
 use basalt_config::topology::{DriveEndpoint, Topology};
 use basalt_config::{confirmation, memory};
 use basalt_engine::Error;
-use basalt_engine::runtime::{Options, StartError};
+use basalt_engine::runtime::StartError;
 use basalt_http::server;
 use basalt_net::node::NodeIndex;
 use basalt_net::wire::handshake::Versions;
@@ -25,7 +25,7 @@ use sha2::{Digest, Sha256};
 
 use crate::config::{ServerConfig, Settings};
 use crate::node::{self, DriveSlot, NodeConfig, StartFailure};
-use crate::{banner, credentials};
+use crate::{banner, credentials, machine};
 
 /// Identifies this node, examines its drives and resolves the root credentials. Logs any warnings.
 pub fn prepare(settings: Settings) -> Result<ServerConfig, CommandError> {
@@ -107,8 +107,8 @@ pub fn seats(topology: &Topology, this: NodeIndex, drives: Vec<Drive>) -> Vec<Ve
 pub fn serve(config: ServerConfig) -> Result<ExitAction, CommandError> {
     // Cores share the processors, if these are fewer.
     let number = |text: &str| text.parse().ok().filter(|cores: &u16| *cores > 0);
-    let cores = parse_or_warn(&config.environment, "CORES", number)
-        .unwrap_or_else(|| Options::for_this_machine(0).cores);
+    let cores =
+        parse_or_warn(&config.environment, "CORES", number).unwrap_or_else(machine::default_cores);
     let here = config.sets.iter().flatten().filter(|seat| matches!(seat, DriveSlot::Here(_)));
     let memory = memory::Budget::of(memory::given(&config.environment)?, cores, here.count())?;
     if memory.cores < cores {

@@ -34,6 +34,24 @@ fn the_reference_of_settings_is_current() {
 }
 
 #[test]
+fn the_doctor_examines_drives_and_changes_nothing() {
+    let place = tempfile::tempdir().unwrap();
+    let volumes = format!("http://127.0.0.{{1...2}}{}/d{{1...2}}", place.path().display());
+    let output = basalt(place.path(), &["doctor"], &[("MINIO_VOLUMES", &volumes)]);
+    let report = text(&output.stdout);
+    assert!(output.status.success(), "{report}");
+    assert!(report.contains("io_uring: available"), "{report}");
+    assert_eq!(report.matches("it does not exist").count(), 2, "{report}");
+    assert_eq!(std::fs::read_dir(place.path()).unwrap().count(), 0);
+
+    std::fs::write(place.path().join("file"), "").unwrap();
+    let output = basalt(place.path(), &["doctor", "file"], &[]);
+    assert_eq!(output.status.code(), Some(1));
+    assert!(text(&output.stdout).contains("file: it is not a directory"));
+    assert_eq!(refusal(place.path(), &["doctor", "d{1..4}"], &[]).0, 2);
+}
+
+#[test]
 fn a_wrong_command_line_ends_with_two() {
     let place = tempfile::tempdir().unwrap();
     for (arguments, expected) in [

@@ -1,5 +1,6 @@
 //! Core numbers, and the CPU affinity of threads.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::thread::JoinHandleExt;
 
@@ -8,7 +9,7 @@ use std::os::unix::thread::JoinHandleExt;
 pub struct CoreId(pub u16);
 
 /// The processors that this process may run on, ascending.
-pub(super) fn allowed_processors() -> io::Result<Vec<usize>> {
+pub fn allowed_processors() -> io::Result<Vec<usize>> {
     // SAFETY: an all-zero set is a valid, empty one.
     let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
     // SAFETY: `set` is valid for its size.
@@ -34,12 +35,14 @@ pub(super) fn exclude_cpu(thread: &std::thread::JoinHandle<()>, cpu: usize) {
     }
 }
 
-/// Pins the calling thread.
-pub(super) fn pin_to(cpu: usize) -> io::Result<()> {
+/// Restricts the calling thread, and the threads that it starts, to `cpus`.
+pub(super) fn pin_to(cpus: &BTreeSet<usize>) -> io::Result<()> {
     // SAFETY: an all-zero set is a valid, empty one.
     let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
-    // SAFETY: `cpu` came from a set of this size.
-    unsafe { libc::CPU_SET(cpu, &mut set) };
+    for &cpu in cpus {
+        // SAFETY: `CPU_SET` checks the index against the size of the set.
+        unsafe { libc::CPU_SET(cpu, &mut set) };
+    }
     // SAFETY: `set` is valid for its size.
     let code = unsafe { libc::sched_setaffinity(0, size_of_val(&set), &raw const set) };
     if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }

@@ -5,10 +5,15 @@
 //! therefore keeps an accepted connection only while it has no more than its share, which avoids
 //! moving packets between CPUs. Otherwise it passes the connection to the core with the fewest.
 //!
+//! If the card has a queue for nearly every core, its hash already spreads the connections. Each
+//! then goes to the core of its queue, which may have up to twice as many as the core with the
+//! fewest. That bound keeps a few large transfers from sharing a core while others are idle.
+//!
 //! A *spared* core passes on every connection while any other core is serving.
 //!
 //! A connection counts towards its core until its stream is dropped, and never moves again.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
@@ -23,6 +28,8 @@ use super::net::{ConnectionCountGuard, Listener, ListenerHandle, TcpStream};
 
 /// A core keeps what it accepts while it has at most one in this many more than the core with the fewest.
 const SLACK: u32 = 8;
+/// The same for the core of a connection's receive queue.
+const QUEUE_CORE_SLACK: u32 = 1;
 /// Connections on their way to one core.
 const QUEUE: usize = 1024;
 /// In place of a count: the core does not serve yet.
@@ -33,6 +40,7 @@ const ABSENT: u32 = u32::MAX;
 pub struct ConnectionBalancer {
     open: Arc<[AtomicU32]>,
     is_spared: Arc<[bool]>,
+    queue_cores: Arc<BTreeMap<usize, usize>>,
     handoffs: Outbox<ConnectionHandoff>,
 }
 
@@ -43,12 +51,17 @@ pub struct ConnectionHandoff {
 }
 
 impl ConnectionBalancer {
-    /// Creates the balancer and each core's receiver.
-    pub fn new(cores: u16, spared: &[CoreId]) -> (Self, Vec<CoreReceiver<ConnectionHandoff>>) {
+    /// Creates the balancer and each core's receiver. `queue_cores` maps the CPUs of receive
+    /// queues to their cores, and is empty if there are too few queues to follow.
+    pub fn new(
+        cores: u16,
+        spared: &[CoreId],
+        queue_cores: &BTreeMap<usize, usize>,
+    ) -> (Self, Vec<CoreReceiver<ConnectionHandoff>>) {
         let (handoffs, receivers) = outbox(cores, QUEUE);
         let open = (0..cores).map(|_| AtomicU32::new(ABSENT)).collect();
         let is_spared = (0..cores).map(|core| spared.contains(&CoreId(core))).collect();
-        (Self { open, is_spared, handoffs }, receivers)
+        (Self { open, is_spared, queue_cores: Arc::new(queue_cores.clone()), handoffs }, receivers)
     }
 
     /// Connections of each core that serves.
@@ -92,9 +105,19 @@ impl ConnectionBalancer {
         if self.is_spared[core] { ABSENT } else { self.open[core].load(Ordering::Relaxed) }
     }
 
+    /// The core for a connection that `own` accepted. Older kernels choose the listener by hash, so
+    /// `own` need not be the core on `incoming_cpu`.
+    fn core_for(&self, own: usize, incoming_cpu: Option<usize>) -> usize {
+        let (preferred, slack) = match incoming_cpu.and_then(|cpu| self.queue_cores.get(&cpu)) {
+            Some(&core) if self.load(core) != ABSENT => (core, QUEUE_CORE_SLACK),
+            _ => (own, SLACK),
+        };
+        choose(preferred, slack, |core| self.load(core), self.open.len())
+    }
+
     /// Gives a connection that `own` accepted to its core, or back if that is `own`.
     fn hand_over(&self, own: usize, mut stream: TcpStream) -> Option<TcpStream> {
-        let core = choose(own, |core| self.load(core), self.open.len());
+        let core = self.core_for(own, stream.incoming_cpu().ok());
         if core != own
             && let Ok(socket) = stream.socket()
         {
@@ -110,12 +133,12 @@ impl ConnectionBalancer {
     }
 }
 
-/// The core for a connection that `own` accepted.
-fn choose(own: usize, open: impl Fn(usize) -> u32, cores: usize) -> usize {
+/// Returns `own`, or the core with the fewest connections if `own` has too many.
+fn choose(own: usize, slack: u32, open: impl Fn(usize) -> u32, cores: usize) -> usize {
     // Of several with the fewest, each core begins with its neighbour.
     let others = (own..own + cores).map(|core| core % cores);
     let least = others.min_by_key(|core| open(*core)).expect("there is a core");
-    if open(own) <= open(least).saturating_add(open(least) / SLACK) { own } else { least }
+    if open(own) <= open(least).saturating_add(open(least) / slack) { own } else { least }
 }
 
 #[cfg(test)]
@@ -124,7 +147,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::runtime::tests::{HANG_TIMEOUT, reserve_port};
+    use crate::runtime::tests::{HANG_TIMEOUT, on_one_core, reserve_port};
     use crate::runtime::{Options, start};
     use crate::seam::Clock;
 
@@ -135,7 +158,7 @@ mod tests {
                 let mut open = vec![0u32; cores];
                 for connection in 0..cores * 40 {
                     let own = connection * 7 % arriving;
-                    let core = choose(own, |core| open[core], cores);
+                    let core = choose(own, SLACK, |core| open[core], cores);
                     open[core] += 1;
                     let total: u32 = open.iter().sum();
                     let most = *open.iter().max().expect("a core");
@@ -151,20 +174,55 @@ mod tests {
     #[test]
     fn a_core_keeps_what_it_accepts_while_it_has_its_share() {
         let open = [17, 16, 16, 20];
-        assert_eq!(choose(0, |core| open[core], 4), 0);
-        assert_eq!(choose(3, |core| open[core], 4), 1);
+        assert_eq!(choose(0, SLACK, |core| open[core], 4), 0);
+        assert_eq!(choose(3, SLACK, |core| open[core], 4), 1);
         let absent = [3, ABSENT, ABSENT];
-        assert_eq!(choose(0, |core| absent[core], 3), 0);
+        assert_eq!(choose(0, SLACK, |core| absent[core], 3), 0);
     }
 
     #[test]
     fn a_spared_core_serves_only_while_no_other_does() {
-        let (balancer, _) = ConnectionBalancer::new(3, &[CoreId(0)]);
-        let chosen = |own| choose(own, |core| balancer.load(core), 3);
+        let (balancer, _) = ConnectionBalancer::new(3, &[CoreId(0)], &BTreeMap::new());
+        let chosen = |own| balancer.core_for(own, None);
         balancer.open[0].store(0, Ordering::Relaxed);
         assert_eq!(chosen(0), 0);
         balancer.open[2].store(500, Ordering::Relaxed);
         assert_eq!([chosen(0), chosen(2)], [2, 2]);
+    }
+
+    #[test]
+    fn a_connection_goes_to_the_core_of_its_queue_until_that_has_twice_the_fewest() {
+        let (balancer, _) = ConnectionBalancer::new(3, &[], &[(7, 1)].into());
+        for (loads, cpu, expected) in [
+            ([10, 20, 10], 7, 1),
+            ([11, 21, 10], 7, 2),
+            ([1, 1, 0], 7, 2),
+            ([12, 20, 10], 5, 2),
+            ([10, ABSENT, 10], 7, 0),
+        ] {
+            for (open, load) in balancer.open.iter().zip(loads) {
+                open.store(load, Ordering::Relaxed);
+            }
+            assert_eq!(balancer.core_for(0, Some(cpu)), expected, "{loads:?}, CPU {cpu}");
+        }
+    }
+
+    /// On loopback, the sender's CPU processes a packet.
+    #[test]
+    fn the_kernel_names_the_cpu_that_decides_the_hand_off() {
+        on_one_core(|runtime| async move {
+            let (balancer, _receivers) =
+                ConnectionBalancer::new(2, &[], &[(runtime.core.cpu, 1)].into());
+            balancer.open.iter().for_each(|open| open.store(0, Ordering::Relaxed));
+            let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+            let address = listener.local_addr().expect("an address");
+            let _client = std::net::TcpStream::connect(address).expect("connected");
+            let (socket, _) = listener.accept().expect("accepted");
+            let uncounted = ConnectionCountGuard::take(&Arc::from([AtomicU32::new(0)]), 0);
+            let stream = TcpStream::from_handoff(socket.into(), uncounted).expect("a stream");
+            assert!(balancer.hand_over(0, stream).is_none());
+            assert_eq!([balancer.load(0), balancer.load(1)], [0, 1]);
+        });
     }
 
     /// All connections come from one processor, as those of a network card with one queue do.
@@ -172,7 +230,7 @@ mod tests {
     fn connections_whose_packets_one_processor_handles_are_spread() {
         const CORES: u16 = 4;
         const CONNECTIONS: usize = 32;
-        let (balancer, receivers) = ConnectionBalancer::new(CORES, &[]);
+        let (balancer, receivers) = ConnectionBalancer::new(CORES, &[], &BTreeMap::new());
         let receivers: Vec<_> = receivers.into_iter().map(Some).collect();
         let receivers = Arc::new(Mutex::new(receivers));
         // Every core binds the same port, so it has to be known before.

@@ -1,12 +1,13 @@
 //! Starts and stops one executor per core.
 //!
-//! Each core is a thread pinned to one processor of the set that this process was given. All of
+//! Each core is a thread pinned to the CPUs that the caller chose for it, usually one. All of
 //! them make their rings, doorbells and arenas first; only when every one succeeded do they run, so
 //! a start either succeeds as a whole or leaves nothing behind.
 //!
 //! glommio's preempt timer stays at its default and no task queue has a latency goal: both make its
 //! lost wake-up (see [`super::watchdog`]) more likely.
 
+use std::collections::BTreeSet;
 use std::future::{Future, poll_fn};
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
@@ -34,6 +35,8 @@ pub struct Options {
     pub cores: u16,
     /// Buffers of each core.
     pub arena_bytes: u64,
+    /// The CPUs of each core. If it is empty, the cores take the allowed CPUs in turn.
+    pub(super) affinity: Vec<BTreeSet<usize>>,
     /// Only tests set it: glommio's default is the right one.
     pub(super) preempt_timer: Option<Duration>,
     /// Only tests switch it off.
@@ -42,13 +45,13 @@ pub struct Options {
 
 impl Options {
     pub fn new(cores: u16, arena_bytes: u64) -> Self {
-        Self { cores, arena_bytes, preempt_timer: None, watchdog: true }
+        Self { cores, arena_bytes, affinity: Vec::new(), preempt_timer: None, watchdog: true }
     }
 
-    /// One core per processor that this process may use.
-    pub fn for_this_machine(arena_bytes: u64) -> Self {
-        let processors = allowed_processors().map_or(1, |allowed| allowed.len());
-        Self::new(u16::try_from(processors).unwrap_or(u16::MAX), arena_bytes)
+    #[must_use]
+    pub fn with_affinity(self, affinity: Vec<BTreeSet<usize>>) -> Self {
+        assert_eq!(affinity.len(), usize::from(self.cores), "one set of CPUs for each core");
+        Self { affinity, ..self }
     }
 }
 
@@ -104,12 +107,13 @@ where
     let mut doorbells = Vec::new();
     for index in 0..options.cores {
         let core = CoreId(index);
-        let cpu = processors[usize::from(index) % processors.len()];
+        let in_turn = || [processors[usize::from(index) % processors.len()]].into();
+        let cpus = options.affinity.get(usize::from(index)).cloned().unwrap_or_else(in_turn);
         let doorbell =
             Doorbell::new().map_err(|error| start_error(core, "creating its eventfd", error))?;
         let doorbell = Arc::new(doorbell);
         doorbells.push((core, Arc::clone(&doorbell)));
-        let place = CorePlacement { core, cpu, doorbell, report_end: report_end.clone() };
+        let place = CorePlacement { core, cpus, doorbell, report_end: report_end.clone() };
         starting.push(StartingCore::spawn(place, options.clone(), main.clone())?);
     }
     // All must be ready before one may go; dropping the others' `go` makes them end.
@@ -129,7 +133,7 @@ where
 /// Where a core runs and how it is reached.
 struct CorePlacement {
     core: CoreId,
-    cpu: usize,
+    cpus: BTreeSet<usize>,
     doorbell: Arc<Doorbell>,
     report_end: mpsc::Sender<(CoreId, Result<(), String>)>,
 }
@@ -196,9 +200,11 @@ impl CorePlacement {
 
 /// Everything of a core that can fail, on its own thread.
 fn make(place: &CorePlacement, options: &Options) -> Result<(LocalExecutor, Core), StartError> {
-    let (core, cpu, doorbell) = (place.core, place.cpu, Arc::clone(&place.doorbell));
+    let (core, doorbell) = (place.core, Arc::clone(&place.doorbell));
     let failed = |what: &'static str| move |error: io::Error| start_error(core, what, error);
-    pin_to(cpu).map_err(failed("pinning its thread"))?;
+    pin_to(&place.cpus).map_err(failed("pinning its thread"))?;
+    // Only a hint for listeners and compute threads, so any one of several will do.
+    let cpu = *place.cpus.first().expect("the kernel rejects an empty affinity");
     let mut builder = LocalExecutorBuilder::new(Placement::Unbound).io_memory(IO_MEMORY_BYTES);
     if let Some(timer) = options.preempt_timer {
         builder = builder.preempt_timer(timer);

@@ -57,6 +57,11 @@ pub(super) fn prepare(cores: u16) -> Result<(), Refusal> {
             "the open file limit is low, and connections beyond it will wait. Raise it with `ulimit -n` or LimitNOFILE"
         );
     }
+    check_io_uring()
+}
+
+/// Checks that this process can create a ring.
+pub fn check_io_uring() -> Result<(), Refusal> {
     match IoUring::new(2) {
         Ok(_) => Ok(()),
         Err(error) => Err(explain(&error).unwrap_or_else(|| unknown("io_uring", &error))),

@@ -216,6 +216,11 @@ impl TcpStream {
         Ok(Self { _count_guard: Some(place), ..Self::new(stream)? })
     }
 
+    /// The CPU that processed the connection's latest packet.
+    pub(super) fn incoming_cpu(&self) -> io::Result<usize> {
+        self.borrowed(|socket| SockRef::from(&socket).cpu_affinity())
+    }
+
     /// From now on it counts for its core.
     pub(super) fn count(&mut self, place: ConnectionCountGuard) {
         self._count_guard = Some(place);

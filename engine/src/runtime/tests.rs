@@ -125,7 +125,7 @@ fn a_waiting_buffer_is_woken_from_another_thread() {
 fn cores_run_on_their_own_processors() {
     let seen = Arc::new(AtomicU32::new(0));
     let counted = Arc::clone(&seen);
-    let options = Options { arena_bytes: 1 << 20, ..Options::for_this_machine(0) };
+    let options = Options::new(allowed_processors().expect("a mask").len() as u16, 1 << 20);
     let running = start(&options, move |runtime| {
         let seen = Arc::clone(&counted);
         async move {
@@ -136,6 +136,18 @@ fn cores_run_on_their_own_processors() {
     });
     running.expect("cores start").join().expect("the cores ended well");
     assert_eq!(seen.load(Ordering::Relaxed), u32::from(options.cores));
+}
+
+#[test]
+fn cores_run_on_the_cpus_chosen_for_them() {
+    let all = allowed_processors().expect("a mask");
+    let chosen = [vec![*all.last().expect("a CPU")], all];
+    let affinity = chosen.iter().map(|cpus| cpus.iter().copied().collect()).collect();
+    let running = start(&Options::new(2, 1 << 20).with_affinity(affinity), move |runtime| {
+        let expected = chosen[usize::from(runtime.core().0)].clone();
+        async move { assert_eq!(allowed_processors().expect("a mask"), expected) }
+    });
+    running.expect("cores start").join().expect("the cores ended well");
 }
 
 /// The watchdog's questions are all that an idle core does.

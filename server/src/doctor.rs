@@ -1,0 +1,104 @@
+//! `basalt doctor`: runs the checks of [`basalt_machine::doctor`] and prints their findings. It
+//! writes nothing and locks no drive, so it can run beside a server.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{self, Write};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use basalt_cluster::drives::{self, DriveRequirements, State};
+use basalt_config::environment::Environment;
+use basalt_config::error::CommandError;
+use basalt_config::topology::{self, Topology};
+use basalt_engine::runtime::limits;
+use basalt_machine::doctor::{self, DriveFacts, Finding, Severity, count};
+use basalt_machine::{Limits, Mount, SystemFiles};
+
+use crate::cli::Doctor;
+use crate::machine;
+
+/// For drive URLs without a port. No host is contacted.
+const DEFAULT_PORT: u16 = 9000;
+
+pub fn run(arguments: &Doctor, environment: &Environment) -> Result<(), CommandError> {
+    let paths = drive_paths(arguments, environment)?;
+    let (files, machine) = (SystemFiles::of_this_machine(), machine::read());
+    let drives: Vec<_> = paths.iter().map(|path| examine(&files, path)).collect();
+    let findings = [
+        doctor::check_cpus(&machine),
+        doctor::check_network(&machine),
+        doctor::check_drives(&machine, &drives),
+        vec![check_io_uring()],
+        doctor::check_limits(&Limits::read(&files)),
+    ]
+    .concat();
+    let [errors, warnings] = [Severity::Error, Severity::Warning]
+        .map(|severity| findings.iter().filter(|finding| finding.severity == severity).count());
+    let report: String = findings.iter().map(Finding::to_string).collect();
+    let summary = format!("{}, {}", count(errors, "error"), count(warnings, "warning"));
+    // A closed pipe (`| head`) is not a failure.
+    let _ = writeln!(io::stdout().lock(), "{report}\n{summary}. Nothing was changed.");
+    if errors == 0 {
+        return Ok(());
+    }
+    Err(CommandError::machine(
+        "this machine is not ready for the server",
+        format!("the checks found {}", count(errors, "error")),
+        "follow the advice below each error, and run basalt doctor again",
+    ))
+}
+
+/// The drives on the command line or else in the environment. A URL stands for its path.
+fn drive_paths(
+    arguments: &Doctor,
+    environment: &Environment,
+) -> Result<Vec<PathBuf>, CommandError> {
+    let mut words = arguments.drives.clone();
+    if words.is_empty() {
+        let Some(variable) = environment.first_of(&["ARGS", "VOLUMES", "ENDPOINTS"]) else {
+            return Ok(Vec::new());
+        };
+        words.extend(variable.value.split_whitespace().map(str::to_owned));
+    }
+    let set_drives = topology::wanted_set_drives(environment.get("ERASURE_SET_DRIVE_COUNT"))?;
+    let working_directory = std::env::current_dir().unwrap_or_default();
+    let topology = Topology::parse(&words, set_drives, &working_directory, DEFAULT_PORT)?;
+    let mut seen = BTreeSet::new();
+    let paths = topology.drives().map(|drive| &drive.path);
+    Ok(paths.filter(|path| seen.insert(*path)).cloned().collect())
+}
+
+fn examine(files: &SystemFiles, path: &Path) -> DriveFacts {
+    let (mount, disks) = match fs::metadata(path) {
+        Ok(found) if found.file_type().is_block_device() => {
+            (None, machine::disks_behind(found.rdev()))
+        }
+        Ok(found) => {
+            let mount = path.canonicalize().ok().and_then(|path| Mount::containing(files, &path));
+            (mount, machine::disks_behind(found.dev()))
+        }
+        Err(_) => (None, Vec::new()),
+    };
+    DriveFacts { path: path.to_owned(), unusable: why_unusable(path), mount, disks }
+}
+
+fn why_unusable(path: &Path) -> Option<Finding> {
+    if let Ok(false) = path.try_exists() {
+        let finding =
+            Finding::new(Severity::Warning, path.display(), "it does not exist on this machine");
+        return Some(finding.advice("Mount or create it, unless it is a drive of another node."));
+    }
+    let requirements = DriveRequirements { allow_buffered: false, may_be_on_root: true };
+    let State::Refused(fault) = drives::current_state(path, requirements) else { return None };
+    Some(Finding::new(Severity::Error, path.display(), fault.cause).advice(&fault.remedy))
+}
+
+fn check_io_uring() -> Finding {
+    match limits::check_io_uring() {
+        Ok(()) => Finding::new(Severity::Ok, "io_uring", "available"),
+        Err(refusal) => {
+            Finding::new(Severity::Error, "io_uring", refusal.reason).advice(refusal.remedy)
+        }
+    }
+}

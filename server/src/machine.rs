@@ -1,0 +1,44 @@
+//! Connects this process and its drives to [`basalt_machine`], which makes the decisions.
+
+use basalt_engine::runtime::{CoreId, allowed_processors};
+use basalt_machine::placement::{self, CoreRole, Placement, majority_node};
+use basalt_machine::{CpuSet, DeviceNumber, Disk, Machine, SystemFiles};
+use basalt_net::cores::Owner;
+use rustix::fs::{major, minor};
+
+pub(crate) fn read() -> Machine {
+    // Starting the cores reports an affinity that cannot be read.
+    let allowed = allowed_processors().map_or(CpuSet::from([0]), CpuSet::from_iter);
+    Machine::read(&SystemFiles::of_this_machine(), &allowed)
+}
+
+/// The number of cores when `BASALT_CORES` is not set.
+pub(crate) fn default_cores() -> u16 {
+    u16::try_from(read().usable_cpus()).unwrap_or(u16::MAX)
+}
+
+/// Reads only sysfs, so a hung drive cannot block it.
+pub(crate) fn disks_behind(device: u64) -> Vec<Disk> {
+    let number = DeviceNumber { major: major(device), minor: minor(device) };
+    Disk::behind(&SystemFiles::of_this_machine(), number)
+}
+
+/// `drives` has the device number and the owner of each local drive.
+pub(crate) fn place_cores(
+    cores: u16,
+    drives: impl Iterator<Item = (u64, Owner)>,
+    drive_only: &[CoreId],
+) -> Placement {
+    let role =
+        |core| CoreRole { drives: Vec::new(), takes_connections: !drive_only.contains(&core) };
+    let mut roles: Vec<_> = (0..cores).map(CoreId).map(role).collect();
+    for (device, owner) in drives {
+        if let Owner::Core(core) = owner {
+            let node = majority_node(disks_behind(device).iter().map(|disk| disk.node));
+            roles[usize::from(core.0)].drives.push(node);
+        }
+    }
+    let placement = placement::place(&read(), &roles);
+    tracing::debug!(?placement, "chose the CPUs of the cores");
+    placement
+}
