@@ -1,5 +1,6 @@
 //! `cargo xtask ci`: runs every check, and reports the failed and the skipped ones. [`steps`] lists them.
 
+mod aarch64;
 mod blame;
 mod steps;
 

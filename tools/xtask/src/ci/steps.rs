@@ -4,6 +4,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
+use super::aarch64;
 use crate::workspace::Workspace;
 use crate::{command, console, package, upgrade};
 
@@ -91,6 +92,12 @@ pub(super) fn all(is_built: bool) -> Result<Vec<Step>> {
     }
     steps.extend([
         Step::cargo("drive", Background, &tests_of("basalt-engine")?),
+        Step {
+            name: "aarch64".to_owned(),
+            queue: Background,
+            command: aarch64::tests(),
+            missing: aarch64::missing(),
+        },
         Step::task("fuzz", Background, "fuzz --inputs 30000 --seed 2 --unoptimised")?,
         Step::cargo(
             "clippy",
