@@ -67,6 +67,8 @@ pub enum Command {
         #[arg(value_name = "FILE", required = true)]
         files: Vec<PathBuf>,
     },
+    /// Measure the drives, network and S3 speed of a running cluster
+    Bench(crate::bench::Bench),
     /// Print a shell completion script
     Completion { shell: Shell },
     /// Generate man pages or the settings reference

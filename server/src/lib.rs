@@ -4,6 +4,7 @@
 //! [`node`] runs the cores.
 
 pub mod banner;
+pub mod bench;
 pub mod cli;
 pub mod config;
 pub mod credentials;

@@ -24,6 +24,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Barrier, Mutex, mpsc};
 use std::time::Duration;
 
+use basalt_admin::bench::Probes;
 use basalt_admin::freeze::FreezeControl;
 use basalt_admin::metrics::gather::{self, CollectorMessage, CoreCollector, CoreQuery, CoreReport};
 use basalt_admin::metrics::{Gauges, MetricPages};
@@ -185,6 +186,7 @@ pub fn run(
         reach: Reachability::new(config.cluster.as_ref().map_or(1, |cluster| cluster.nodes.len())),
         ready: Box::new(ready),
         ending: ending.clone(),
+        probes: services::probes(&config),
         config,
         plan,
     });
@@ -215,6 +217,7 @@ struct Shared {
     reach: Reachability,
     ready: Box<dyn Fn(&Plan) + Send + Sync>,
     ending: ShutdownHandle,
+    probes: Probes,
 }
 
 /// The receiving ends of one core's queues.

@@ -43,6 +43,7 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::lock::Mutex;
 use http::{HeaderMap, Method, Uri};
 
+use crate::bench::Probes;
 use crate::calls::providers;
 use crate::calls::streams::StreamView;
 use crate::route::AdminRoute;
@@ -67,6 +68,7 @@ pub struct AdminApi {
     pub transport: Rc<dyn Transport>,
     pub admin: NodeQueries,
     pub poll_nodes: PollNodes,
+    pub probes: Probes,
     /// The scheme and host of every webhook target, by name.
     pub endpoints: RefCell<BTreeMap<String, String>>,
     pub usage_cache: UsageCache,
@@ -186,6 +188,11 @@ impl AdminApi {
             AdminRoute::HealSequence => {
                 let asked = heal::parse_heal_request(target, &body)?;
                 Ok(response::json((self.admin)(StatusQuery::Walk(asked)).await?))
+            }
+            AdminRoute::Bench(call) => {
+                asking.check(&[Action::HealthInfo])?;
+                let request = (call, &target.query, headers);
+                self.probes.serve(self.store.runtime(), request, &administrator).await
             }
             AdminRoute::OfSettings(call) => {
                 self.configure((call, &target.query, &body), secret).await

@@ -5,6 +5,7 @@
 //! Prometheus pages.
 
 pub mod api;
+pub mod bench;
 pub mod calls;
 pub mod freeze;
 pub mod metrics;

@@ -7,6 +7,7 @@
 use basalt_services::sites::calls;
 use basalt_wire::admin::paths::{KMS_PATH_PREFIX, PREFIX, VERSION, VERSION_OF_MASTER_KEYS};
 
+use crate::bench;
 use crate::calls::streams::StreamKind;
 use crate::calls::unsupported::UnsupportedCall;
 use crate::calls::{buckets, iam, kms, providers, settings, targets, tiers};
@@ -34,6 +35,8 @@ pub enum AdminRoute<'a> {
     OfService,
     /// A heal sequence, described by path, query and body.
     HealSequence,
+    /// A probe of `basalt bench`.
+    Bench(bench::Call),
     OfSettings(settings::Call),
     /// Bucket configuration.
     OfBuckets(buckets::Call),
@@ -93,6 +96,7 @@ impl<'a> AdminRoute<'a> {
                 let known = of_settings.or(of_identities).or(of_buckets).or(of_providers);
                 let known = known
                     .or(of_master_keys)
+                    .or(bench::Call::of(method, operation).map(Self::Bench))
                     .or(targets::Call::of(method, operation).map(Self::OfTargets))
                     .or(calls::Call::of(method, operation).map(Self::OfSites))
                     .or(tiers::Call::of(method, operation).map(Self::OfTiers));

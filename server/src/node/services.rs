@@ -1,12 +1,16 @@
 //! Assembles one core's S3 server, peer service and connections to peers.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
+use basalt_admin::bench::Probes;
 use basalt_admin::freeze::FreezeControl;
 use basalt_admin::metrics::{self, MetricPages};
 use basalt_admin::monitoring;
 use basalt_admin::status::ClusterStatus;
 use basalt_admin::stream_source::ActivityFeed;
+use basalt_bench::probe;
+use basalt_cluster::drives::DATA_FILE;
 use basalt_cluster::health::{self, Overview};
 use basalt_cluster::peers::config::Cluster;
 use basalt_cluster::peers::connection::{self, NodeDial, NodePeers};
@@ -22,10 +26,10 @@ use basalt_store::Store;
 use basalt_transport::{http_transport, tcp_dialer};
 use futures_util::FutureExt;
 
-use super::Shared;
 use super::bootstrap::distributed;
 use super::listener::PeerEndpoint;
 use super::peer_service::RunningPeerService;
+use super::{DriveSlot, NodeConfig, Shared, layout};
 
 /// Creates this core's connections to other nodes.
 pub(super) fn peers(runtime: &GlommioRuntime, shared: &Shared, cluster: &Cluster) -> NodePeers {
@@ -70,6 +74,19 @@ pub(super) fn for_peers(
             freeze: freeze.clone(),
         }),
     })
+}
+
+/// Creates the probes of `basalt bench`, which all cores share.
+pub(super) fn probes(config: &NodeConfig) -> Probes {
+    let addresses = layout::of(config).nodes.into_iter().map(|node| node.endpoint).collect();
+    let drives = config.sets.iter().flatten().filter_map(DriveSlot::here);
+    let drives = drives.map(|drive| probe::Drive::new(drive.path.clone(), DATA_FILE)).collect();
+    let node = probe::Node::new(addresses, config.this().0.into(), config.cores.into(), drives);
+    let has_secure_peers = config.cluster.is_some() && config.certificates.is_some();
+    Probes {
+        node: Arc::new(node),
+        peer_authorities: has_secure_peers.then(|| config.authorities.clone()),
+    }
 }
 
 pub(super) fn serve_s3(
@@ -132,6 +149,7 @@ pub(super) fn serve_s3(
         metrics,
         admin: Rc::new(admin),
         poll_nodes: Rc::new(look),
+        probes: shared.probes.clone(),
         transport: http_transport::transport(runtime, config.authorities.clone()),
         lines: tcp_dialer::dialer(config.authorities.clone()),
     };

@@ -1,8 +1,8 @@
 //! The project's development tool. `cargo xtask --help` lists its tasks.
 //!
 //! It drives the server from outside only: command line, S3, health endpoints, log lines, signals.
-//! So it depends on none of the project's crates, and can test any server with a compatible command
-//! line.
+//! So it can test any server with a compatible command line. Of the project's crates it uses only
+//! `basalt-bench`, for the S3 client and the load generator.
 #![expect(clippy::print_stdout, reason = "a tool for the terminal: its output is its product")]
 #![expect(
     clippy::disallowed_methods,
@@ -25,7 +25,6 @@ mod lint;
 mod package;
 mod proc;
 mod random;
-mod s3;
 mod server;
 mod sim;
 mod upgrade;
@@ -34,6 +33,7 @@ mod workspace;
 
 use std::process::ExitCode;
 
+use basalt_bench::s3;
 use clap::{Parser, Subcommand};
 
 #[derive(Parser)]

@@ -4,16 +4,9 @@ use std::fs;
 
 use anyhow::{Context, Result};
 
-/// Linux reports CPU time to user space in hundredths of a second, whatever its own tick is.
-const TICKS_PER_SECOND: f64 = 100.0;
-
 /// User and system time of all threads of a process since it started.
 pub(crate) fn cpu_seconds(pid: u32) -> Result<f64> {
-    let path = format!("/proc/{pid}/stat");
-    let text = fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
-    parse_cpu_ticks(&text)
-        .map(|ticks| ticks as f64 / TICKS_PER_SECOND)
-        .with_context(|| format!("parsing {path}"))
+    basalt_bench::probe::cpu::seconds(format!("/proc/{pid}").as_ref())
 }
 
 /// As [`cpu_seconds`], to the nanosecond, of the threads that are there now.
@@ -49,14 +42,6 @@ fn parse_bytes(status: &str, field: &str) -> Option<u64> {
     Some(kib * 1024)
 }
 
-/// The command name, field 2, is in parentheses and may hold anything; utime and stime are the
-/// fields 14 and 15.
-fn parse_cpu_ticks(stat: &str) -> Option<u64> {
-    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-    let ticks = |field: usize| fields.get(field - 3)?.parse::<u64>().ok();
-    Some(ticks(14)? + ticks(15)?)
-}
-
 /// The processor, the number of cores this process may use, and the kernel.
 pub(crate) fn machine() -> String {
     let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
@@ -72,10 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_past_an_odd_command_name() {
-        let stat = "17 (a) b (c)) S 1 1 1 0 -1 0 9 9 9 9 250 50 7 7 20 0 1 0 5 0 0";
-        assert_eq!(parse_cpu_ticks(stat), Some(300));
-        assert_eq!(parse_cpu_ticks("17 (cut"), None);
+    fn sizes_are_read_as_kibibytes() {
         assert_eq!(parse_bytes("VmPeak: 9 kB\nVmRSS:\t 12 kB\n", "VmRSS:"), Some(12_288));
     }
 

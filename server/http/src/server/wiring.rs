@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use basalt_admin::api::AdminApi;
+use basalt_admin::bench::Probes;
 use basalt_admin::monitoring::{Metrics, Monitoring};
 use basalt_admin::status::usage_cache::UsageCache;
 use basalt_admin::status::{self, NodeQueries};
@@ -83,6 +84,7 @@ pub struct NodeServices {
     /// Builds the status reports of the admin API.
     pub admin: NodeQueries,
     pub poll_nodes: PollNodes,
+    pub probes: Probes,
     /// Sends outbound HTTP requests.
     pub transport: Rc<dyn Transport>,
     /// Opens outbound connections for other protocols.
@@ -244,6 +246,7 @@ fn admin_api(api: &S3Api, settings: &basalt_settings::Settings, node: &NodeServi
         transport: Rc::clone(&node.transport),
         admin: Rc::clone(&node.admin),
         poll_nodes: Rc::clone(&node.poll_nodes),
+        probes: node.probes.clone(),
         endpoints: RefCell::default(),
         usage_cache: UsageCache::default(),
         key_derivation: Arc::default(),

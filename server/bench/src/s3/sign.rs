@@ -1,25 +1,32 @@
-//! AWS signature version 4 for a request header: the one signer of the tool.
+//! AWS signature version 4 for a request header.
 //!
 //! The key of a day is derived once and kept, so that a small request costs a few SHA-256 blocks.
 
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 use time::OffsetDateTime;
 
-/// The region does not matter to the servers under test unless one is configured.
-const REGION: &str = "us-east-1";
+/// A server without a configured region accepts any.
+const DEFAULT_REGION: &str = "us-east-1";
 
-#[derive(Clone, Debug)]
-pub(crate) struct Credentials {
-    pub(crate) access: String,
-    pub(crate) secret: String,
+#[derive(Clone)]
+pub struct Credentials {
+    pub access: String,
+    pub secret: String,
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Credentials of {}", self.access)
+    }
 }
 
 #[derive(Debug)]
 pub(crate) struct Signer {
     credentials: Credentials,
+    region: String,
     day: String,
     day_key: [u8; 32],
 }
@@ -46,15 +53,16 @@ pub(crate) struct Signature {
 }
 
 impl Signer {
-    pub(crate) fn new(credentials: Credentials) -> Self {
-        Self { credentials, day: String::new(), day_key: [0; 32] }
+    pub(crate) fn new(credentials: Credentials, region: Option<&str>) -> Self {
+        let region = region.unwrap_or(DEFAULT_REGION).to_owned();
+        Self { credentials, region, day: String::new(), day_key: [0; 32] }
     }
 
     pub(crate) fn sign(&mut self, request: &Signed<'_>, now: OffsetDateTime) -> Signature {
         let day = format!("{:04}{:02}{:02}", now.year(), u8::from(now.month()), now.day());
         let date = format!("{day}T{:02}{:02}{:02}Z", now.hour(), now.minute(), now.second());
         if self.day != day {
-            self.day_key = derive_key(&self.credentials.secret, &day);
+            self.day_key = derive_key(&self.credentials.secret, &day, &self.region);
             self.day.clone_from(&day);
         }
         let Signed { method, path, query, host, payload_hash, headers } = request;
@@ -72,7 +80,7 @@ impl Signer {
             let _infallible = writeln!(canonical, "{name}:{value}");
         }
         let _infallible = write!(canonical, "\n{names}\n{payload_hash}");
-        let scope = format!("{day}/{REGION}/s3/aws4_request");
+        let scope = format!("{day}/{}/s3/aws4_request", self.region);
         let digest = sha256_hex(canonical.as_bytes());
         let to_sign = format!("AWS4-HMAC-SHA256\n{date}\n{scope}\n{digest}");
         let signature = hex(&hmac(&self.day_key, to_sign.as_bytes()));
@@ -85,9 +93,9 @@ impl Signer {
     }
 }
 
-fn derive_key(secret: &str, day: &str) -> [u8; 32] {
+fn derive_key(secret: &str, day: &str, region: &str) -> [u8; 32] {
     let mut key = hmac(format!("AWS4{secret}").as_bytes(), day.as_bytes());
-    for part in [REGION, "s3", "aws4_request"] {
+    for part in [region, "s3", "aws4_request"] {
         key = hmac(&key, part.as_bytes());
     }
     key
@@ -99,7 +107,7 @@ fn hmac(key: &[u8], message: &[u8]) -> [u8; 32] {
     mac.finalize().into_bytes().into()
 }
 
-pub(crate) fn sha256_hex(bytes: &[u8]) -> String {
+pub fn sha256_hex(bytes: &[u8]) -> String {
     hex(&Sha256::digest(bytes))
 }
 
@@ -126,7 +134,7 @@ mod tests {
             key = hmac(&key, part.as_bytes());
         }
         assert_eq!(hex(&key), "c4afb1cc5771d871763a393e44b703571b55cc28424d1a5e86da6ed3c154a4b9");
-        assert_ne!(derive_key(secret, "20150830"), derive_key(secret, "20150831"));
+        assert_ne!(derive_key(secret, "20150830", "r"), derive_key(secret, "20150831", "r"));
     }
 
     #[test]

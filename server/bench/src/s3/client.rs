@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use time::OffsetDateTime;
 
+use super::access::Access;
 use super::connection::{Answer, Connection, Unanswered};
 use super::sign::{Credentials, Signed, Signer, sha256_hex};
 use super::stream::Trust;
@@ -15,7 +16,7 @@ use super::xml::text_of;
 const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Payload<'a> {
+pub enum Payload<'a> {
     /// The signature does not cover the body.
     Unsigned(&'a [u8]),
     /// The signature covers this SHA-256, computed by the caller (once for many sendings).
@@ -23,33 +24,33 @@ pub(crate) enum Payload<'a> {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Request<'a> {
-    pub(crate) method: &'static str,
-    pub(crate) bucket: &'a str,
-    pub(crate) key: &'a str,
+pub struct Request<'a> {
+    pub method: &'static str,
+    pub bucket: &'a str,
+    pub key: &'a str,
     /// Plain names and values, sorted by name.
-    pub(crate) query: &'a [(&'a str, &'a str)],
-    pub(crate) headers: &'a [(&'a str, &'a str)],
-    pub(crate) payload: Payload<'a>,
+    pub query: &'a [(&'a str, &'a str)],
+    pub headers: &'a [(&'a str, &'a str)],
+    pub payload: Payload<'a>,
 }
 
 impl<'a> Request<'a> {
-    pub(crate) fn new(method: &'static str, bucket: &'a str, key: &'a str) -> Self {
+    pub fn new(method: &'static str, bucket: &'a str, key: &'a str) -> Self {
         let payload = Payload::Unsigned(&[]);
         Self { method, bucket, key, query: &[], headers: &[], payload }
     }
-    pub(crate) fn query(self, query: &'a [(&'a str, &'a str)]) -> Self {
+    pub fn query(self, query: &'a [(&'a str, &'a str)]) -> Self {
         Self { query, ..self }
     }
-    pub(crate) fn headers(self, headers: &'a [(&'a str, &'a str)]) -> Self {
+    pub fn headers(self, headers: &'a [(&'a str, &'a str)]) -> Self {
         Self { headers, ..self }
     }
-    pub(crate) fn body(self, body: &'a [u8]) -> Self {
+    pub fn body(self, body: &'a [u8]) -> Self {
         Self { payload: Payload::Unsigned(body), ..self }
     }
 
     /// Path and query, as they are sent and signed.
-    pub(crate) fn target(&self) -> (String, String) {
+    pub fn target(&self) -> (String, String) {
         let path = match (self.bucket, self.key) {
             ("", _) => "/".to_owned(),
             (bucket, "") => format!("/{bucket}"),
@@ -60,42 +61,57 @@ impl<'a> Request<'a> {
 }
 
 #[derive(Debug)]
-pub(crate) struct Client {
+pub struct Client {
     host: String,
     signer: Signer,
+    session_token: Option<String>,
     connection: Connection,
     head: Vec<u8>,
 }
 
 /// A key as a listing shows it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct ListedKey {
-    pub(crate) key: String,
-    pub(crate) size: u64,
+pub struct ListedKey {
+    pub key: String,
+    pub size: u64,
 }
 
 impl Client {
-    pub(crate) fn new(address: SocketAddr, credentials: &Credentials, timeout: Duration) -> Self {
-        Self {
-            host: address.to_string(),
-            signer: Signer::new(credentials.clone()),
-            connection: Connection::new(address, timeout),
+    pub fn new(address: SocketAddr, credentials: &Credentials, timeout: Duration) -> Self {
+        Self::with_access(&address.to_string(), &Access::new(credentials.clone()), timeout)
+    }
+
+    /// `address` is `host:port`. The first request opens the connection.
+    pub fn with_access(address: &str, access: &Access, timeout: Duration) -> Self {
+        let client = Self {
+            host: address.to_owned(),
+            signer: Signer::new(access.credentials.clone(), access.region.as_deref()),
+            session_token: access.session_token.clone(),
+            connection: Connection::new(address.to_owned(), timeout),
             head: Vec::new(),
+        };
+        match &access.trust {
+            Some(trust) => client.trusting(trust.clone()),
+            None => client,
         }
     }
 
+    pub fn address(&self) -> &str {
+        &self.host
+    }
+
     /// From now on, over the same connection.
-    pub(crate) fn sign_as(&mut self, credentials: &Credentials) {
-        self.signer = Signer::new(credentials.clone());
+    pub fn sign_as(&mut self, credentials: &Credentials) {
+        self.signer = Signer::new(credentials.clone(), None);
     }
 
     /// Speaks TLS, to a server that this authority vouches for.
-    pub(crate) fn trusting(self, trust: Trust) -> Self {
+    pub fn trusting(self, trust: Trust) -> Self {
         Self { connection: self.connection.trusting(trust), ..self }
     }
 
     /// Sends a request and keeps the body of the answer.
-    pub(crate) fn call(&mut self, request: &Request<'_>) -> Result<Answer, Unanswered> {
+    pub fn call(&mut self, request: &Request<'_>) -> Result<Answer, Unanswered> {
         let mut body = Vec::new();
         let mut answer = self.stream(request, &mut |piece| body.extend_from_slice(piece))?;
         answer.body = body;
@@ -103,7 +119,7 @@ impl Client {
     }
 
     /// Sends a request and hands the body of the answer to `sink`, piece by piece.
-    pub(crate) fn stream(
+    pub fn stream(
         &mut self,
         request: &Request<'_>,
         sink: &mut dyn FnMut(&[u8]),
@@ -113,17 +129,17 @@ impl Client {
     }
 
     /// Sends only the head of a request. The caller sends its body by [`Client::send`] and [`Client::finish`].
-    pub(crate) fn begin(&mut self, request: &Request<'_>) -> Result<(), Unanswered> {
+    pub fn begin(&mut self, request: &Request<'_>) -> Result<(), Unanswered> {
         self.prepare_head(request);
         self.connection.send(&self.head)
     }
 
-    pub(crate) fn send(&mut self, piece: &[u8]) -> std::io::Result<()> {
+    pub fn send(&mut self, piece: &[u8]) -> std::io::Result<()> {
         Ok(self.connection.send(piece)?)
     }
 
     /// Sends the rest of the body, and keeps the body of the answer.
-    pub(crate) fn finish(&mut self, rest: &[u8]) -> Result<Answer, Unanswered> {
+    pub fn finish(&mut self, rest: &[u8]) -> Result<Answer, Unanswered> {
         let mut body = Vec::new();
         let mut sink = |piece: &[u8]| body.extend_from_slice(piece);
         let answer = self.connection.exchange(&mut Vec::new(), rest, true, &mut sink)?;
@@ -137,13 +153,15 @@ impl Client {
             Payload::Hashed(body, hash) => (body, hash),
         };
         let (path, query) = request.target();
+        let token = self.session_token.as_deref().map(|token| ("x-amz-security-token", token));
+        let headers = [request.headers, token.as_slice()].concat();
         let signed = Signed {
             method: request.method,
             path: &path,
             query: &query,
             host: &self.host,
             payload_hash: hash,
-            headers: request.headers,
+            headers: &headers,
         };
         let signature = self.signer.sign(&signed, OffsetDateTime::now_utc());
         let mut head = String::with_capacity(512);
@@ -158,7 +176,7 @@ impl Client {
             signature.authorization,
             body.len()
         );
-        for (name, value) in request.headers {
+        for (name, value) in headers {
             let _infallible = write!(head, "{name}: {value}\r\n");
         }
         head.push_str("\r\n");
@@ -167,7 +185,7 @@ impl Client {
         body
     }
 
-    pub(crate) fn make_bucket(&mut self, bucket: &str) -> Result<()> {
+    pub fn make_bucket(&mut self, bucket: &str) -> Result<()> {
         let answer = self.call(&Request::new("PUT", bucket, "")).map_err(std::io::Error::from)?;
         ensure!(
             matches!(answer.status, 200 | 409),
@@ -179,7 +197,7 @@ impl Client {
     }
 
     /// One unsigned request outside S3: health and metrics.
-    pub(crate) fn probe(&mut self, path: &str) -> Result<Answer, Unanswered> {
+    pub fn probe(&mut self, path: &str) -> Result<Answer, Unanswered> {
         self.head.clear();
         let head = format!("GET {path} HTTP/1.1\r\nhost: {}\r\n\r\n", self.host);
         self.head.extend_from_slice(head.as_bytes());
@@ -191,7 +209,7 @@ impl Client {
     }
 
     /// Every key of a bucket, page by page.
-    pub(crate) fn list_all(&mut self, bucket: &str) -> Result<Vec<ListedKey>> {
+    pub fn list_all(&mut self, bucket: &str) -> Result<Vec<ListedKey>> {
         let mut listed = Vec::new();
         let mut token = None;
         loop {
@@ -215,7 +233,7 @@ impl Client {
     }
 
     /// One page of a version 2 listing, as it came.
-    pub(crate) fn list_page(&mut self, bucket: &str, token: Option<&str>) -> Result<Vec<u8>> {
+    pub fn list_page(&mut self, bucket: &str, token: Option<&str>) -> Result<Vec<u8>> {
         let plain = [("encoding-type", "url"), ("list-type", "2")];
         let paged = [
             ("continuation-token", token.unwrap_or_default()),
@@ -235,7 +253,7 @@ impl Client {
     }
 
     /// A whole object in parts; the answer is that of its completion, or of the step that failed.
-    pub(crate) fn multipart(
+    pub fn multipart(
         &mut self,
         bucket: &str,
         key: &str,

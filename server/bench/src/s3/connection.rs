@@ -1,7 +1,6 @@
 //! One keep-alive HTTP/1.1 connection. Bodies are handed out in pieces of one reused buffer.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::stream::{Stream, Trust};
@@ -13,33 +12,33 @@ const ONE_WRITE_BYTES: usize = 64 << 10;
 
 /// Status and the few headers that anybody asks for.
 #[derive(Debug, Default)]
-pub(crate) struct Answer {
-    pub(crate) status: u16,
+pub struct Answer {
+    pub status: u16,
     /// All of the head, as it came.
-    pub(crate) head: String,
-    pub(crate) etag: String,
-    pub(crate) body_bytes: u64,
+    pub head: String,
+    pub etag: String,
+    pub body_bytes: u64,
     /// What the head says of the body's length; of HEAD, the object's.
-    pub(crate) length: Option<u64>,
+    pub length: Option<u64>,
     /// The body, where the caller asked to keep it.
-    pub(crate) body: Vec<u8>,
+    pub body: Vec<u8>,
 }
 
 impl Answer {
     /// Name and value of each header, in the order in which they came.
-    pub(crate) fn headers(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub fn headers(&self) -> impl Iterator<Item = (&str, &str)> {
         let lines = self.head.split("\r\n").skip(1);
         lines.filter_map(|line| line.split_once(':')).map(|(name, value)| (name, value.trim()))
     }
 
-    pub(crate) fn header(&self, wanted: &str) -> Option<&str> {
+    pub fn header(&self, wanted: &str) -> Option<&str> {
         self.headers().find(|(name, _)| name.eq_ignore_ascii_case(wanted)).map(|(_, value)| value)
     }
 }
 
 /// How far a request got that has no answer.
 #[derive(Debug)]
-pub(crate) enum Unanswered {
+pub enum Unanswered {
     /// Nothing reached the server: the request did not happen.
     NotSent(io::Error),
     /// It may or may not have happened.
@@ -56,7 +55,8 @@ impl From<Unanswered> for io::Error {
 
 #[derive(Debug)]
 pub(crate) struct Connection {
-    address: SocketAddr,
+    /// `host:port`.
+    address: String,
     timeout: Duration,
     /// Whose certificate the server has to show; without, it is spoken to in the open.
     trust: Option<Trust>,
@@ -80,7 +80,7 @@ struct Head {
 }
 
 impl Connection {
-    pub(crate) fn new(address: SocketAddr, timeout: Duration) -> Self {
+    pub(crate) fn new(address: String, timeout: Duration) -> Self {
         let buffer = vec![0; BUFFER_BYTES];
         Self { address, timeout, trust: None, stream: None, buffer, start: 0, end: 0 }
     }
@@ -122,7 +122,7 @@ impl Connection {
 
     fn open(&mut self) -> Result<(), Unanswered> {
         if self.stream.is_none() {
-            let stream = Stream::open(self.address, self.timeout, self.trust.as_ref());
+            let stream = Stream::open(&self.address, self.timeout, self.trust.as_ref());
             self.stream = Some(stream.map_err(Unanswered::NotSent)?);
             (self.start, self.end) = (0, 0);
         }
@@ -336,7 +336,7 @@ mod tests {
                 stream.write_all(answer).expect("sent");
             }
         });
-        Connection::new(address, Duration::from_secs(5))
+        Connection::new(address.to_string(), Duration::from_secs(5))
     }
 
     fn get(connection: &mut Connection) -> (Answer, Vec<u8>) {

@@ -1,8 +1,7 @@
-//! Extracts single elements from small, flat S3 responses. It is not a full parser: it reads only
-//! the server under test, and a missing element fails the calling check.
+//! Extracts single elements from small, flat S3 responses. It is not a full parser.
 
 /// The texts of all elements of this name, in order, entities resolved.
-pub(crate) fn text_of(body: &[u8], name: &str) -> Vec<String> {
+pub fn text_of(body: &[u8], name: &str) -> Vec<String> {
     let body = String::from_utf8_lossy(body);
     let (open, close) = (format!("<{name}>"), format!("</{name}>"));
     let mut found = Vec::new();

@@ -1,7 +1,7 @@
 //! A connection's transport: TCP or TLS.
 
 use std::io::{self, BufReader, Read, Write};
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,13 +10,14 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 const READ_AHEAD_BYTES: usize = 128 << 10;
+const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 
-/// The authority whose certificates a client takes; it takes no others.
+/// The TLS configuration, which decides the certificates that a client accepts.
 #[derive(Clone, Debug)]
-pub(crate) struct Trust(Arc<ClientConfig>);
+pub struct Trust(pub Arc<ClientConfig>);
 
 impl Trust {
-    pub(crate) fn in_authority(certificate: &CertificateDer<'_>) -> Result<Self> {
+    pub fn in_authority(certificate: &CertificateDer<'_>) -> Result<Self> {
         let mut roots = RootCertStore::empty();
         roots.add(certificate.clone().into_owned())?;
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -27,8 +28,10 @@ impl Trust {
         Ok(Self(Arc::new(config)))
     }
 
-    fn connection(&self, server: IpAddr) -> io::Result<ClientConnection> {
-        let name = ServerName::IpAddress(server.into());
+    fn connection(&self, address: &str) -> io::Result<ClientConnection> {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
+            .map_err(io::Error::other)?;
         ClientConnection::new(self.0.clone(), name).map_err(io::Error::other)
     }
 }
@@ -65,19 +68,31 @@ impl Write for ReadAhead {
 
 impl Stream {
     pub(crate) fn open(
-        address: SocketAddr,
+        address: &str,
         timeout: Duration,
         trust: Option<&Trust>,
     ) -> io::Result<Self> {
-        let stream = TcpStream::connect_timeout(&address, timeout)?;
+        let stream = connect(address, timeout.min(CONNECT_TIMEOUT_MAX))?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(timeout))?;
         stream.set_write_timeout(Some(timeout))?;
         let Some(trust) = trust else { return Ok(Self::Plain(stream)) };
-        let connection = trust.connection(address.ip())?;
+        let connection = trust.connection(address)?;
         let stream = ReadAhead(BufReader::with_capacity(READ_AHEAD_BYTES, stream));
         Ok(Self::Tls(Box::new(StreamOwned::new(connection, stream))))
     }
+}
+
+/// Tries each IP address of `host:port` in turn.
+fn connect(address: &str, timeout: Duration) -> io::Result<TcpStream> {
+    let mut last_error = io::Error::other("the host has no IP address");
+    for resolved in address.to_socket_addrs()? {
+        match TcpStream::connect_timeout(&resolved, timeout) {
+            Ok(stream) => return Ok(stream),
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
 }
 
 impl Read for Stream {

@@ -1,0 +1,191 @@
+//! The steps of a run: check the cluster, delete leftovers, probe, send S3 load, and clean up.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::flag;
+
+use crate::bucket::{self, Owner};
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+use crate::probe::{self, Probe, network};
+use crate::progress::Progress;
+use crate::report::{Method, Report};
+use crate::workload::{self, Generator};
+use crate::{limit, units};
+
+pub struct Plan {
+    pub probes_drives: bool,
+    pub probes_network: bool,
+    /// Object sizes in bytes; empty for no S3 workloads.
+    pub sizes: Vec<u64>,
+    pub connections: usize,
+    /// Of each step.
+    pub duration: Duration,
+    pub shows_progress: bool,
+}
+
+/// Measures the cluster. After a failure, `report` holds the results of the completed steps.
+pub fn run(mut cluster: Cluster, plan: &Plan, report: &mut Report) -> Result<(), Failure> {
+    let others = connect(&mut cluster)?;
+    report.connections = plan.connections;
+    match cluster.layout(plan.connections) {
+        Ok(layout) => report.cluster = Some(layout),
+        Err(error) if plan.probes_drives || plan.probes_network => {
+            return Err(Failure::of_admin("cannot use the cluster's probes", &error));
+        }
+        Err(error) => report.notes.push(format!("CPU time and limits are unknown: {error:#}.")),
+    }
+    let has_peers = report.cluster.as_ref().is_some_and(|layout| 1 < layout.nodes);
+    let probes = [plan.probes_drives, plan.probes_network, plan.probes_network && has_peers];
+    let steps = probes.into_iter().map(usize::from).sum::<usize>() + 3 * plan.sizes.len();
+    let progress = Progress::new(plan.shows_progress, steps);
+    let owner = Owner::this_run().map_err(|error| Failure {
+        what: "cannot identify this process".to_owned(),
+        cause: format!("{error:#}"),
+        remedy: "mount /proc",
+    })?;
+    let mut run = Run { cluster: &cluster, plan, owner, progress, report };
+    run.delete_leftovers(&others);
+    run.probe(has_peers).map_err(|error| Failure::of_admin("a probe failed", &error))?;
+    if plan.sizes.is_empty() { Ok(()) } else { run.measure_s3() }
+}
+
+/// Deletes the buckets of all other runs, whether or not they have ended. Returns their number.
+pub fn clean(mut cluster: Cluster) -> Result<usize, Failure> {
+    let owners = connect(&mut cluster)?;
+    // One bucket's failure does not spare the others.
+    owners.iter().map(|owner| delete(&cluster, owner)).fold(Ok(()), Result::and)?;
+    Ok(owners.len())
+}
+
+/// Returns the runs that have a bucket in the cluster.
+fn connect(cluster: &mut Cluster) -> Result<Vec<Owner>, Failure> {
+    let buckets = cluster.connect().and_then(|()| cluster.buckets());
+    let buckets =
+        buckets.map_err(|error| Failure::of_s3("cannot connect to the cluster", &error))?;
+    Ok(buckets.iter().filter_map(|bucket| Owner::of(bucket)).collect())
+}
+
+fn delete(cluster: &Cluster, owner: &Owner) -> Result<(), Failure> {
+    let what = format!("cannot delete the test bucket {}; --clean tries again", owner.bucket());
+    bucket::delete(cluster, owner).map_err(|error| Failure::of_s3(&what, &error))
+}
+
+struct Run<'a> {
+    cluster: &'a Cluster,
+    plan: &'a Plan,
+    owner: Owner,
+    progress: Progress,
+    report: &'a mut Report,
+}
+
+impl Run<'_> {
+    fn delete_leftovers(&mut self, others: &[Owner]) {
+        for other in others {
+            let name = other.bucket();
+            if !other.has_ended(&self.owner) {
+                self.report
+                    .notes
+                    .push(format!("Another run may be using {name}. If not, --clean deletes it."));
+                continue;
+            }
+            self.progress.say(&format!("Deleting {name}, which an earlier run left behind"));
+            if let Err(error) = bucket::delete(self.cluster, other) {
+                self.report.notes.push(format!("The bucket {name} was not deleted: {error:#}."));
+            }
+        }
+    }
+
+    fn probe(&mut self, has_peers: bool) -> Result<()> {
+        let Self { cluster, plan, progress, report, .. } = self;
+        let duration = plan.duration.min(probe::DURATION_MAX);
+        if plan.probes_drives {
+            report.drives = progress.step("Drives", |_| cluster.probe(Probe::Drives(duration)))?;
+        }
+        if plan.probes_network && has_peers {
+            report.node_network = progress
+                .step("Network between nodes", |_| cluster.probe(Probe::Network(duration)))?;
+        }
+        if plan.probes_network {
+            report.client_network = progress.step("Network to this client", |_| {
+                network::measure(&cluster.addresses, &cluster.access, duration)
+            });
+        }
+        Ok(())
+    }
+
+    fn measure_s3(&mut self) -> Result<(), Failure> {
+        // Up to here a signal may end the process, because the probes leave nothing behind.
+        let is_interrupted = Arc::default();
+        catch_signals(&is_interrupted)
+            .and_then(|()| bucket::create(self.cluster, &self.owner))
+            .map_err(|error| Failure::of_s3("cannot create a test bucket", &error))?;
+        let measured = self.run_workloads(&is_interrupted);
+        if let Err(error) = &measured {
+            self.progress.say(&format!("Deleting the test bucket ({error:#})"));
+        }
+        delete(self.cluster, &self.owner)?;
+        measured.map_err(|error| Failure::of_s3("the S3 workloads did not finish", &error))?;
+        self.note_caveats();
+        Ok(())
+    }
+
+    fn run_workloads(&mut self, is_interrupted: &AtomicBool) -> Result<()> {
+        let Self { cluster, plan, owner, progress, report } = self;
+        bucket::check(cluster, owner)?;
+        let generator = Generator {
+            cluster,
+            bucket: owner.bucket(),
+            connections: plan.connections,
+            duration: plan.duration,
+            has_probes: report.cluster.is_some(),
+            is_interrupted,
+        };
+        for &size in &plan.sizes {
+            let mut keys = workload::key_count(size, plan.connections, report.cluster.as_ref())
+                .with_context(|| units::size(size))?;
+            for method in [Method::Put, Method::Get] {
+                let title = format!("{} {}", method.name(), units::size(size));
+                let measured =
+                    progress.step(&title, |started| generator.run(method, size, keys, started));
+                let (mut workload, cpu) = measured.context(title)?;
+                // GET reads only the keys that PUT has reached.
+                keys = keys.min(workload.requests);
+                workload.limits = limit::of(&workload, &cpu, report);
+                report.workloads.push(workload);
+            }
+            progress
+                .step("Deleting the test objects", |_| bucket::delete_objects(cluster, owner))?;
+        }
+        Ok(())
+    }
+
+    fn note_caveats(&mut self) {
+        let Some(layout) = &self.report.cluster else { return };
+        let (used, all) = (layout.entry_nodes.len(), layout.nodes);
+        if used < all {
+            self.report.notes.push(format!(
+                "Requests went to {used} of {all} nodes. Give every node's URL to use them all."
+            ));
+        }
+        if !self.report.has_all_probes() {
+            self.report.notes.push(
+                "The limits leave out the drive and network figures that were not measured."
+                    .to_owned(),
+            );
+        }
+    }
+}
+
+/// The first signal sets the flag, and the second one ends the process.
+fn catch_signals(is_interrupted: &Arc<AtomicBool>) -> Result<()> {
+    for signal in [SIGINT, SIGTERM] {
+        flag::register_conditional_default(signal, Arc::clone(is_interrupted))?;
+        flag::register(signal, Arc::clone(is_interrupted))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,18 @@
+//! The smallest signed S3 client that serves as a load generator: one connection per client, no
+//! parsing beyond what is asked for, large bodies neither copied nor kept.
+
+mod access;
+mod checked;
+mod client;
+mod connection;
+mod sign;
+mod stream;
+mod xml;
+
+pub use access::Access;
+pub(crate) use checked::Rejection;
+pub use client::{Client, ListedKey, Payload, Request};
+pub use connection::{Answer, Unanswered};
+pub use sign::{Credentials, sha256_hex};
+pub use stream::Trust;
+pub use xml::text_of;

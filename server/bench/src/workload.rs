@@ -1,0 +1,125 @@
+//! Runs one S3 workload, and measures its rate, latency and CPU time.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+
+use crate::bucket::KEY_PREFIX;
+use crate::cluster::{Cluster, Layout};
+use crate::failure::Abort;
+use crate::limit::CpuTimes;
+use crate::load;
+use crate::probe::cpu::Sample;
+use crate::probe::{Outcome, Outcomes, Probe};
+use crate::report::{Latency, Method, Workload};
+use crate::s3::Request;
+
+/// PUTs overwrite their own objects beyond these limits, which bound the space and the time to clean up.
+const STORED_BYTES_MAX: u64 = 4 << 30;
+const KEYS_MAX: u64 = 100_000;
+
+pub(crate) struct Generator<'a> {
+    pub(crate) cluster: &'a Cluster,
+    pub(crate) bucket: String,
+    pub(crate) connections: usize,
+    pub(crate) duration: Duration,
+    pub(crate) has_probes: bool,
+    pub(crate) is_interrupted: &'a AtomicBool,
+}
+
+/// The number of keys for objects of one size: at least one for each connection.
+pub(crate) fn key_count(
+    object_bytes: u64,
+    connections: usize,
+    layout: Option<&Layout>,
+) -> Result<u64> {
+    let allowed_bytes = layout
+        .map_or(u64::MAX, |layout| (layout.free_bytes as f64 / layout.expansion()) as u64 / 10);
+    ensure!(object_bytes * connections as u64 <= allowed_bytes, Abort::NoSpace);
+    Ok((allowed_bytes.min(STORED_BYTES_MAX) / object_bytes).min(KEYS_MAX).max(connections as u64))
+}
+
+impl Generator<'_> {
+    /// PUT writes the first `keys` keys in order, and GET reads them at random.
+    pub(crate) fn run(
+        &self,
+        method: Method,
+        object_bytes: u64,
+        keys: u64,
+        started: &AtomicU64,
+    ) -> Result<(Workload, CpuTimes)> {
+        let (body, response_bytes) = match method {
+            Method::Put => (load::random_bytes(object_bytes as usize), 0),
+            Method::Get => (Vec::new(), object_bytes),
+        };
+        let mut clients = self.cluster.clients(self.connections);
+        // Handshakes are not part of the measurement.
+        load::run(&mut clients, Duration::ZERO, &|client, _, _| {
+            client.fetch(&Request::new("HEAD", &self.bucket, "")).map(|_| None)
+        })?;
+        let retries = AtomicU64::new(0);
+        let (nodes_before, client_before) = (self.sample_nodes()?, self.sample_client()?);
+        let load = load::run(&mut clients, self.duration, &|client, _, _| {
+            ensure!(!self.is_interrupted.load(Ordering::Relaxed), Abort::Interrupted);
+            let number = started.fetch_add(1, Ordering::Relaxed);
+            let index = if method == Method::Put { number % keys } else { fastrand::u64(..keys) };
+            let key = format!("{KEY_PREFIX}{object_bytes}/{index}");
+            let request = Request::new(method.name(), &self.bucket, &key).body(&body);
+            retries.fetch_add(client.transfer(&request, response_bytes)?.into(), Ordering::Relaxed);
+            Ok(Some(1))
+        })?;
+        let client = self.sample_client()?.since(&client_before);
+        let nodes = self.sample_nodes()?.into_iter().filter_map(|(node, after)| {
+            let Outcome::Result(after) = after else { return None };
+            let used = after.since(nodes_before.get(&node)?.result()?)?;
+            Some((node, used))
+        });
+        let nodes: BTreeMap<String, Sample> = nodes.collect();
+        let has_all_nodes = self.has_probes && nodes.len() == nodes_before.len();
+        let workload = Workload {
+            method,
+            object_bytes,
+            requests: load.amount,
+            retries: retries.into_inner(),
+            seconds: load.elapsed.as_secs_f64(),
+            requests_per_second: load.per_second(),
+            bytes_per_second: load.per_second() * object_bytes as f64,
+            latency_ms: Latency::of(&load.latencies),
+            server_cpu_seconds: has_all_nodes
+                .then(|| nodes.values().map(|node| node.seconds).sum()),
+            limits: Vec::new(),
+        };
+        Ok((workload, CpuTimes { client, nodes }))
+    }
+
+    fn sample_nodes(&self) -> Result<Outcomes<Sample>> {
+        if self.has_probes { self.cluster.probe(Probe::Cpu) } else { Ok(Outcomes::new()) }
+    }
+
+    fn sample_client(&self) -> Result<Sample> {
+        Sample::take(std::thread::available_parallelism()?.get().min(self.connections))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn objects_take_at_most_a_tenth_of_the_free_space() {
+        let layout = Layout {
+            nodes: 1,
+            drives: 4,
+            data_shards: 2,
+            parity_shards: 2,
+            free_bytes: 2000 << 20,
+            entry_nodes: [].into(),
+        };
+        assert_eq!(key_count(1 << 20, 32, Some(&layout)).unwrap(), 100);
+        assert_eq!(key_count(1, 32, Some(&layout)).unwrap(), KEYS_MAX);
+        assert!(key_count(4 << 20, 32, Some(&layout)).is_err());
+        assert_eq!(key_count(1 << 30, 32, None).unwrap(), 32);
+    }
+}
