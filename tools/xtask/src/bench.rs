@@ -16,9 +16,12 @@ mod load;
 mod memory;
 mod messages;
 mod profile;
+mod program;
 mod raw;
 mod rebuild;
+mod sizes;
 mod space;
+mod user;
 mod work;
 
 use std::path::{Path, PathBuf};
@@ -42,8 +45,8 @@ pub(crate) struct Options {
     /// Use fewer keys and shorter rounds, as a smoke test
     #[arg(long)]
     short: bool,
-    /// Append the figures to benches/history.ndjson; with --beside also write the tables of
-    /// docs/reference/performance.md and README.md
+    /// Append the figures to benches/history.ndjson; with --beside also write the chart and
+    /// tables of docs/reference/performance.md and README.md
     #[arg(long, conflicts_with_all = ["short", "server"])]
     record: bool,
     /// Only 4 directories (2+2) or only 16 (12+4)
@@ -59,17 +62,17 @@ pub(crate) struct Options {
     access_key: Option<String>,
     #[arg(long, env = "AWS_SECRET_ACCESS_KEY", hide_env_values = true)]
     secret_key: Option<String>,
-    /// Number of rounds [default: 3, with --beside alone: 5]
-    #[arg(long)]
+    /// Number of rounds [default: 3]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: Option<u32>,
     /// Number of connections, except for listing and single-stream workloads; the history uses the
     /// default
     #[arg(long, default_value_t = work::CONNECTIONS, conflicts_with = "record")]
     connections: usize,
-    /// Length of each measurement [default: 8, short: 2, with --beside alone: 1.5]
+    /// Length of each measurement [default: 8, short: 2, with --beside alone: 6, short: 1.5]
     #[arg(long, value_parser = seconds)]
     seconds: Option<Duration>,
-    /// Keys in the bucket that is listed [default: 100000, short: 5000, with --beside alone: 3000]; with
+    /// Keys in the bucket that is listed [default: 100000, short: 5000, with --scenarios: 3000]; with
     /// --healing: objects that the node misses [default: 10000, short: 2000]
     #[arg(long)]
     keys: Option<u64>,
@@ -101,11 +104,19 @@ pub(crate) struct Options {
     #[arg(long, group = "own_servers")]
     #[arg(conflicts_with_all = ["record", "memory", "profile", "drives"])]
     nodes: bool,
-    /// Other server binaries with a compatible command line, compared by turns on 16 directories.
+    /// Programs to compare by turns: minio, weed (SeaweedFS), nginx, or other builds of this server.
     /// With --nodes: one binary, on the same layout. With --rebuild: another build of this server.
     /// With --identities: replaces this build
     #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["memory", "pid"])]
     beside: Vec<PathBuf>,
+    /// With --beside: the object sizes; 4KiB is also read over one connection
+    #[arg(long, value_delimiter = ',', value_parser = basalt_bench::units::parse_size)]
+    #[arg(default_value = "4KiB,256KiB,10MiB", requires = "beside")]
+    #[arg(conflicts_with_all = ["work", "scenarios", "own_servers"])]
+    sizes: Vec<u64>,
+    /// With --beside: instead of sizes, compare the workloads of --work, such as TLS and lost drives
+    #[arg(long, requires = "beside", conflicts_with = "own_servers")]
+    scenarios: bool,
     /// Instead, measure how fast a replacement drive heals
     #[arg(long, group = "own_servers")]
     #[arg(conflicts_with_all = ["record", "memory", "profile", "server"])]
@@ -187,7 +198,10 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     }
     if !options.beside.is_empty() {
         ensure!(options.drives != Some(Layout::FOUR), "--beside compares on 16 directories");
-        return beside::run(options, folder.path());
+        return match options.scenarios || !options.work.is_empty() {
+            true => beside::run(options, folder.path()),
+            false => sizes::run(options, folder.path()),
+        };
     }
     for kind in &options.work {
         ensure!(kind.plain() == *kind, "\"{}\" is measured with --beside only", kind.title());

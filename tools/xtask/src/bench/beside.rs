@@ -1,5 +1,5 @@
-//! `cargo xtask bench --beside PROGRAM`: runs the same workloads on this server and on others with
-//! a compatible command line, on sixteen directories as 12+4.
+//! `cargo xtask bench --beside PROGRAM --scenarios`: runs the same workloads on this server and on
+//! others with a compatible command line, on sixteen directories as 12+4.
 //!
 //! The servers take turns, and odd rounds reverse the order to cancel machine drift. Each group of
 //! workloads gets new servers whose drives are removed afterwards, so groups do not affect each
@@ -10,17 +10,18 @@ mod stage;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
+use super::program::{Kind, Program};
 use super::work::{Plan, Work};
 use super::{Options, history, raw};
-use crate::server;
 use crate::verdict::Verdict;
 use report::{Report, Sample};
-use stage::{Setup, Stage};
+pub(super) use stage::{Setup, Stage};
 
 /// In the order of the table. Sets that have lost drives take turns with the whole one.
 const GROUPS: [&[Work]; 10] = [
@@ -36,32 +37,60 @@ const GROUPS: [&[Work]; 10] = [
     &[Work::GetSmall, Work::Head, Work::List],
 ];
 const ON_REQUEST: [Work; 2] = [Work::PutMedium, Work::GetMedium];
-const ROUNDS: u32 = 5;
-const WINDOW: Duration = Duration::from_millis(1500);
+/// Shorter turns overstate the cost of MinIO's small PUTs.
+const WINDOW: Duration = Duration::from_secs(6);
+const SMOKE_WINDOW: Duration = Duration::from_millis(1500);
 /// Before each turn, for a server to take the memory that it has given back while others had theirs.
-const WARMING: Duration = Duration::from_millis(300);
+pub(super) const WARMING: Duration = Duration::from_millis(300);
 const LISTED_KEYS: u64 = 3_000;
 
+/// How many turns each server gets for a workload, and their length.
+#[derive(Clone, Copy)]
+pub(super) struct Schedule {
+    pub(super) rounds: u32,
+    pub(super) window: Duration,
+}
+
+impl Schedule {
+    pub(super) fn of(options: &Options) -> Result<Self> {
+        let (rounds, window) = if options.short { (1, SMOKE_WINDOW) } else { (3, WINDOW) };
+        let window = options.seconds.unwrap_or(window);
+        ensure!(
+            options.short || WINDOW <= window,
+            "a turn lasts at least {WINDOW:?}; add --short for a smoke test"
+        );
+        Ok(Self { rounds: options.rounds.unwrap_or(rounds), window })
+    }
+}
+
+impl fmt::Display for Schedule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "medians of {} turns of {} s", self.rounds, self.window.as_secs_f64())
+    }
+}
+
 pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
+    let schedule @ Schedule { rounds, window } = Schedule::of(options)?;
     if options.record {
         ensure!(options.work.is_empty(), "the pages take the whole table: leave out --work");
         // Now, and not after minutes of measuring.
-        history::Page::open(history::PERFORMANCE)?;
-        history::Page::open(history::README)?;
+        history::Page::open(history::PERFORMANCE, history::SCENARIOS)?;
     }
-    let mut programs = vec![options.program()?];
-    let mut names = vec!["Basalt".to_owned()];
-    for other in &options.beside {
-        programs.push(server::program(Some(other))?);
-        names.push(other.file_name().unwrap_or_default().to_string_lossy().into_owned());
+    let (mut programs, mut names) = (Vec::new(), Vec::new());
+    for Program { path, name, kind } in Program::all(options)? {
+        ensure!(
+            kind == Kind::ErasureCoded,
+            "{name} is compared only by size: leave out --scenarios and --work"
+        );
+        programs.push(path);
+        names.push(name);
     }
     let plan = Plan {
-        window: options.seconds.unwrap_or(WINDOW),
+        window,
         listed_keys: options.keys.unwrap_or(LISTED_KEYS),
         profile: options.profile,
         connections: options.connections,
     };
-    let rounds = options.rounds.unwrap_or(if options.short { 1 } else { ROUNDS });
     let mut report = Report::new(names);
     let mut failed = 0;
     for group in GROUPS {
@@ -76,7 +105,7 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
     println!("\n{}", report.tables());
     if options.record {
         ensure!(failed == 0, "nothing is recorded of a run in which work failed");
-        report.record(rounds, plan.window)?;
+        report.record(schedule)?;
     }
     Ok(Verdict { passed: report.len(), failed })
 }

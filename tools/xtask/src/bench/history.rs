@@ -1,8 +1,8 @@
 //! Figures of a run, the history they are appended to, and the pages that show them.
 //!
 //! `benches/history.ndjson` holds one line per metric and run; lines are only ever appended. Those
-//! of another program name it as `server`. The tables of a page are between two markers; the text
-//! around them is not generated.
+//! of another program name it as `server`, and those of an ordinary user have `root: false`. The
+//! tables of a page are between two markers; the text around them is not generated.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
@@ -13,7 +13,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use serde_json::json;
+pub(super) use basalt_bench::units::number;
+use serde_json::{Value, json};
 use time::OffsetDateTime;
 
 use crate::command::{self, repository};
@@ -22,7 +23,9 @@ use crate::proc;
 const HISTORY: &str = "benches/history.ndjson";
 pub(super) const PERFORMANCE: &str = "docs/reference/performance.md";
 pub(super) const README: &str = "README.md";
-const BEGIN: &str = "<!-- tables: written by `cargo xtask bench --record` -->";
+pub(super) const SIZES: &str = "<!-- tables: written by `cargo xtask bench --record` -->";
+pub(super) const SCENARIOS: &str =
+    "<!-- tables: written by `cargo xtask bench --record --scenarios` -->";
 const END: &str = "<!-- end of tables -->";
 
 #[derive(Clone, Copy, Debug)]
@@ -107,7 +110,7 @@ struct Entry {
 pub(crate) fn record(figures: &Figures) -> Result<()> {
     let rows = figures.medians().into_iter();
     Run::now()?.append(
-        None,
+        &json!({}),
         rows.map(|(metric, unit, drives, value)| (drives, Row { metric, unit, value })),
     )
 }
@@ -138,10 +141,10 @@ impl Run {
         Ok(Self { commit, date, machine: proc::machine() })
     }
 
-    /// Appends rows, each with its number of drives, to the history: ours, or those of an `other` program.
+    /// Appends rows, each with its number of drives, to the history. Every line gets the fields of `labels`.
     pub(super) fn append(
         &self,
-        other: Option<&str>,
+        labels: &Value,
         rows: impl Iterator<Item = (Option<usize>, Row)>,
     ) -> Result<()> {
         let mut lines = String::new();
@@ -152,8 +155,8 @@ impl Run {
                 "commit": self.commit, "date": self.date, "machine": self.machine,
                 "drives": drives, "metric": metric, "unit": unit, "value": value,
             });
-            if let Some(other) = other {
-                line["server"] = other.into();
+            for (name, label) in labels.as_object().into_iter().flatten() {
+                line[name] = label.clone();
             }
             writeln!(lines, "{line}")?;
         }
@@ -177,18 +180,18 @@ pub(super) struct Page {
 }
 
 impl Page {
-    pub(super) fn open(name: &str) -> Result<Self> {
+    pub(super) fn open(name: &str, marker: &str) -> Result<Self> {
         let path = repository().join(name);
         let page = fs::read_to_string(&path).with_context(|| format!("reading {name}"))?;
         let (before, rest) =
-            page.split_once(BEGIN).with_context(|| format!("{name} lacks {BEGIN}"))?;
+            page.split_once(marker).with_context(|| format!("{name} lacks {marker}"))?;
         let (_, after) = rest.split_once(END).with_context(|| format!("{name} lacks {END}"))?;
-        Ok(Self { path, before: before.to_owned(), after: after.to_owned() })
+        Ok(Self { path, before: format!("{before}{marker}"), after: after.to_owned() })
     }
 
     pub(super) fn write(self, tables: &str) -> Result<()> {
         let Self { path, before, after } = self;
-        fs::write(&path, format!("{before}{BEGIN}\n\n{tables}\n{END}{after}"))
+        fs::write(&path, format!("{before}\n\n{tables}\n{END}{after}"))
             .with_context(|| format!("writing {}", path.display()))
     }
 }
@@ -227,16 +230,6 @@ fn table(entries: &[Entry]) -> String {
     out
 }
 
-/// Three significant digits, at least the whole part.
-pub(super) fn number(value: f64) -> String {
-    let decimals = match value.abs() {
-        size if size >= 100.0 => 0,
-        size if size >= 10.0 => 1,
-        _ => 2,
-    };
-    format!("{value:.decimals$}")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -263,9 +256,9 @@ mod tests {
     fn only_what_stands_between_the_markers_is_written() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let name = file.path().to_str().unwrap();
-        assert!(Page::open(name).is_err());
-        fs::write(name, format!("a\n{BEGIN}old{END}\nb")).unwrap();
-        Page::open(name).unwrap().write("new\n").unwrap();
-        assert_eq!(fs::read_to_string(name).unwrap(), format!("a\n{BEGIN}\n\nnew\n\n{END}\nb"));
+        assert!(Page::open(name, SIZES).is_err());
+        fs::write(name, format!("a\n{SIZES}old{END}\nb")).unwrap();
+        Page::open(name, SIZES).unwrap().write("new\n").unwrap();
+        assert_eq!(fs::read_to_string(name).unwrap(), format!("a\n{SIZES}\n\nnew\n\n{END}\nb"));
     }
 }

@@ -6,17 +6,16 @@
 //! policy.
 
 use std::fs::File;
-use std::io::{self, Cursor, Write};
+use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use serde_json::{Map, Value, json};
-use zip::ZipWriter;
-use zip::write::SimpleFileOptions;
 
 use super::Options;
+use super::user::iam_archive;
 use crate::proc;
 use crate::s3::{Client, Credentials, Request};
 use crate::server::{self, Launch, Layout, Server};
@@ -229,10 +228,5 @@ fn archive(count: usize) -> Result<Vec<u8>> {
             }),
         ),
     ];
-    let mut archive = ZipWriter::new(Cursor::new(Vec::new()));
-    for (name, document) in documents {
-        archive.start_file(format!("iam-assets/{name}.json"), SimpleFileOptions::default())?;
-        archive.write_all(document.to_string().as_bytes())?;
-    }
-    Ok(archive.finish()?.into_inner())
+    iam_archive(&documents)
 }

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::work::Work;
 use crate::command;
 
 const SHOWN: usize = 25;
@@ -54,7 +53,7 @@ impl Recording {
         Ok(Some(Self { perf, file }))
     }
 
-    pub(crate) fn finish(mut self, work: Work) -> Result<()> {
+    pub(crate) fn finish(mut self, workload: &str) -> Result<()> {
         self.perf.wait().context("waiting for perf")?;
         let mut report = Command::new("perf");
         report.args([
@@ -67,7 +66,7 @@ impl Recording {
             "--input",
         ]);
         let output = command::output(report.arg(&self.file), REPORT_LIMIT)?;
-        println!("  {work:?}, where the server's time goes:");
+        println!("  {workload}, where the server's time goes:");
         let output = String::from_utf8_lossy(&output);
         let lines = output.lines().filter(|line| line.contains('%') && !line.starts_with('#'));
         for line in lines.take(SHOWN) {

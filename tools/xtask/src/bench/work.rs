@@ -26,7 +26,7 @@ const STREAM_BYTES: usize = 1 << 30;
 const LARGE_NAMES: u64 = 48;
 const SMALL_NAMES: u64 = 2_000;
 const LISTED_BYTES: usize = 4;
-const BUCKET: &str = "bench";
+pub(super) const BUCKET: &str = "bench";
 const LISTED_BUCKET: &str = "bench-listed";
 const FILL_LIMIT: Duration = Duration::from_secs(3600);
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -130,12 +130,20 @@ impl Target {
         trust: Option<Trust>,
         pids: Vec<u32>,
     ) -> Result<Self> {
-        let (large, small) = (Body::new(1, LARGE_BYTES), Body::new(2, SMALL_BYTES));
-        let target = Self { address, credentials, pids, trust, large, small, prepared: Vec::new() };
+        let target = Self { trust, ..Self::without_buckets(address, credentials, pids) };
         for bucket in [BUCKET, LISTED_BUCKET] {
             target.client().make_bucket(bucket)?;
         }
         Ok(target)
+    }
+
+    pub(super) fn without_buckets(
+        address: SocketAddr,
+        credentials: Credentials,
+        pids: Vec<u32>,
+    ) -> Self {
+        let (large, small) = (Body::new(1, LARGE_BYTES), Body::new(2, SMALL_BYTES));
+        Self { address, credentials, pids, trust: None, large, small, prepared: Vec::new() }
     }
 
     pub(crate) fn client(&self) -> Client {
@@ -192,7 +200,7 @@ impl Work {
         let measured = self.measure(target, plan, round).with_context(|| format!("{self:?}"))?;
         self.tell(&measured);
         if let Some(recording) = recording {
-            recording.finish(self)?;
+            recording.finish(self.title())?;
         }
         Ok(measured)
     }
@@ -483,7 +491,13 @@ pub(super) fn fill_small(target: &Target, count: u64) -> Result<()> {
 }
 
 /// Writes `count` objects and reads one back.
-fn fill(target: &Target, bucket: &str, prefix: &str, count: u64, body: &[u8]) -> Result<()> {
+pub(super) fn fill(
+    target: &Target,
+    bucket: &str,
+    prefix: &str,
+    count: u64,
+    body: &[u8],
+) -> Result<()> {
     let next = AtomicU64::new(0);
     let name = |index: u64| {
         if bucket == LISTED_BUCKET {

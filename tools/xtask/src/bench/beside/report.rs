@@ -1,18 +1,15 @@
 //! Formats the comparison of servers as Markdown. Figures are medians over the rounds, and ratios
 //! are those of medians: ours, which is the first server, divided by the other's.
 
-use std::time::Duration;
-
 use anyhow::Result;
+use serde_json::json;
 
-use super::Setup;
+use super::{Schedule, Setup};
 use crate::bench::history::{self, Page, Row, Run, median, number};
 use crate::bench::work::Work;
 use crate::server::Layout;
 
 const OURS: usize = 0;
-const IN_README: [Work; 5] =
-    [Work::PutLarge, Work::GetLarge, Work::PutSmall, Work::GetSmall, Work::List];
 
 /// One turn, or what stands for several.
 #[derive(Clone, Copy)]
@@ -88,27 +85,20 @@ impl Report {
         [all, lost, hedged].into_iter().flatten().collect::<Vec<_>>().join("\n")
     }
 
-    /// The first of the others, and ours.
-    fn short_table(&self) -> String {
-        let servers = [OURS + 1, OURS];
-        let heads = servers.map(|server| self.names[server].clone());
-        let cpu = |kind, column: usize| Some(self.of(kind, servers[column])?.cpu.to_string());
-        table("CPU of the server", &IN_README, &heads, cpu).unwrap_or_default()
-    }
-
-    pub(super) fn record(&self, rounds: u32, window: Duration) -> Result<()> {
+    pub(super) fn record(&self, schedule: Schedule) -> Result<()> {
         let run = Run::now()?;
         for (server, name) in self.names.iter().enumerate() {
             let samples = self.kinds.iter().filter_map(|kind| self.of(*kind, server));
             let rows = samples.flat_map(|sample| [sample.cpu, sample.rate]);
-            let other = (server != OURS).then_some(name.as_str());
-            run.append(other, rows.map(|row| (Some(Layout::SIXTEEN.drives), row)))?;
+            let mut labels = json!({"root": false});
+            if server != OURS {
+                labels["server"] = name.as_str().into();
+            }
+            run.append(&labels, rows.map(|row| (Some(Layout::SIXTEEN.drives), row)))?;
         }
-        let seconds = window.as_secs_f64();
-        let how =
-            format!("{run}.\n16 directories, 12+4; medians of {rounds} turns of {seconds} s.");
-        Page::open(history::PERFORMANCE)?.write(&format!("{}\n{how}\n", self.tables()))?;
-        Page::open(history::README)?.write(&format!("{}\n{how}\n", self.short_table()))
+        let how = format!("{run}.\nA non-root user; 16 directories, 12+4; {schedule}.");
+        Page::open(history::PERFORMANCE, history::SCENARIOS)?
+            .write(&format!("{}\n{how}\n", self.tables()))
     }
 }
 
@@ -165,6 +155,5 @@ mod tests {
             | windows rebuilt for a slow drive | a |\n|---|---:|\n\
             | GET 10 MiB | 3 of 600, 0.50 % |\n";
         assert_eq!(report.tables(), expected);
-        assert!(report.short_table().ends_with("| GET 10 MiB | 8.00 us | 2.00 us |\n"));
     }
 }

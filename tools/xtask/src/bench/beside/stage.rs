@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
+use crate::bench::user;
 use crate::bench::work::{Target, Work};
 use crate::chaos::{Ground, sum_of};
 use crate::fleet::{Fleet, Shape};
@@ -25,7 +26,7 @@ const ENVIRONMENT: [(&str, &str); 4] = [
 const UNSETTLED: &str = "basalt_unsettled_records";
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Setup {
+pub(crate) enum Setup {
     Plain,
     Tls,
     /// Four of them with four drives each; clients are at the first.
@@ -46,8 +47,8 @@ impl Setup {
     }
 }
 
-pub(super) struct Stage {
-    pub(super) target: Target,
+pub(crate) struct Stage {
+    pub(crate) target: Target,
     setup: Setup,
     first: Launch,
     servers: Vec<Server>,
@@ -63,7 +64,7 @@ pub(super) struct Windows {
 }
 
 impl Stage {
-    pub(super) fn start(program: &Path, folder: &Path, setup: Setup) -> Result<Self> {
+    pub(crate) fn start(program: &Path, folder: &Path, setup: Setup) -> Result<Self> {
         let alone = || Launch::new(program, folder, Layout::SIXTEEN);
         let mut launches = match setup {
             Setup::Plain | Setup::Lost(_) => vec![alone()?],
@@ -86,7 +87,8 @@ impl Stage {
         let first = launches.swap_remove(0);
         await_metric(&first, "minio_cluster_drive_online_total", first.layout.drives as f64)?;
         let is_basalt = sum_of(&metrics(&first, "cluster")?, UNSETTLED).is_some();
-        let target = Target::launched(&first, servers.iter().map(Server::pid).collect())?;
+        let mut target = Target::launched(&first, servers.iter().map(Server::pid).collect())?;
+        target.credentials = user::create(&mut target.client())?;
         Ok(Self { target, setup, first, servers, is_basalt })
     }
 

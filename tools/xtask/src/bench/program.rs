@@ -1,0 +1,68 @@
+//! The programs of a comparison. A program's file name decides how it is started.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+
+use super::Options;
+use crate::server;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Kind {
+    /// Basalt or MinIO, which have the same command line.
+    ErasureCoded,
+    SeaweedFs,
+    Nginx,
+}
+
+pub(super) struct Program {
+    pub(super) path: PathBuf,
+    pub(super) name: String,
+    pub(super) kind: Kind,
+}
+
+impl Program {
+    /// This build, then the programs of `--beside`.
+    pub(super) fn all(options: &Options) -> Result<Vec<Self>> {
+        let mut all = vec![Self {
+            path: options.program()?,
+            name: "Basalt".to_owned(),
+            kind: Kind::ErasureCoded,
+        }];
+        for path in &options.beside {
+            let other = Self::of(std::path::absolute(server::program(Some(path))?)?);
+            ensure!(
+                all.iter().all(|known| known.name != other.name),
+                "two programs are named {}; rename one",
+                other.name
+            );
+            all.push(other);
+        }
+        Ok(all)
+    }
+
+    /// The name and the first line of the program's version text.
+    pub(super) fn version(&self) -> Result<String> {
+        let argument = match self.kind {
+            Kind::ErasureCoded => "--version",
+            Kind::SeaweedFs => "version",
+            Kind::Nginx => "-v",
+        };
+        let output = Command::new(&self.path).arg(argument).output()?;
+        let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+        Ok(format!("{}: `{}`", self.name, text.lines().next().unwrap_or_default()))
+    }
+
+    fn of(path: PathBuf) -> Self {
+        let file = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let (name, kind) = match file.as_str() {
+            "minio" => ("MinIO", Kind::ErasureCoded),
+            "weed" => ("SeaweedFS", Kind::SeaweedFs),
+            name if name.starts_with("weed") => (name, Kind::SeaweedFs),
+            name if name.starts_with("nginx") => (name, Kind::Nginx),
+            name => (name, Kind::ErasureCoded),
+        };
+        Self { path, name: name.to_owned(), kind }
+    }
+}
