@@ -73,7 +73,14 @@ impl ErasureSets {
                     done.push(drive);
                 }
             }
-            let voting = done.iter().filter(|&&drive| self.is_voting(set, drive)).count();
+            // These requests carry no epoch, so no reply replaces a placeholder map.
+            if !self.knows_map(set) {
+                for drive in &done {
+                    self.fetch_map(set, *drive).await;
+                }
+            }
+            let votes = |drive: &&DriveIndex| self.knows_map(set) && self.is_voting(set, **drive);
+            let voting = done.iter().filter(votes).count();
             short_by = self.quorums(set).read.saturating_sub(voting);
             if short_by == 0 {
                 return Ok(done);

@@ -3,7 +3,7 @@
 use basalt_engine::request::{Reply, Request, SetMap};
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{DriveIndex, SET_DRIVES_MAX, SetIndex};
+use basalt_engine::units::{DriveIndex, Epoch, SET_DRIVES_MAX, SetIndex};
 use basalt_net::proposer::ProposalError;
 
 use super::ErasureSets;
@@ -13,12 +13,25 @@ use crate::error::{Error, Result};
 /// What the names of the registers of maps begin with.
 pub(crate) const MAPS: &str = "map/";
 
+/// The epoch of the map of a set of which no drive was found at the start. Real maps begin at 1.
+const PLACEHOLDER: Epoch = Epoch(0);
+
 impl ErasureSets {
+    /// Whether this core has a map of the set that came from a drive.
+    pub fn knows_map(&self, set: SetIndex) -> bool {
+        self.epoch(set) != PLACEHOLDER
+    }
+
     /// Makes `map` durable on every drive that answers, at least on W of them. Returns which.
     pub async fn install(&self, set: SetIndex, map: &SetMap) -> Result<DriveSet> {
         let drives = self.mailbox().drive_count(set) as u8;
         let request = |drive| (drive, Request::InstallMap { map: map.clone() });
         let (mut done, needed) = (DriveSet::EMPTY, self.quorums(set).accept);
+        // Drives ignore an older map but acknowledge it, which callers would take for a fence.
+        if map.epoch == PLACEHOLDER {
+            let short_by = needed as u32;
+            return Err(Error::Unavailable { set, action: "update its membership", short_by });
+        }
         for send in self.tries() {
             let others = (0..drives).map(DriveIndex).filter(|drive| !done.contains(*drive));
             let mut replies = send(self.mailbox(), set, others.map(request).collect());
@@ -113,3 +126,29 @@ pub fn proposer_of_map(random: u64, voting: DriveSet) -> u64 {
 
 /// How often one read, listing or write is retried because the map of its set changed.
 pub(crate) const MAPS_MAX: u32 = 16;
+
+#[cfg(test)]
+mod tests {
+    use basalt_engine::units::{DriveId, Incarnation};
+
+    use super::*;
+    use crate::testing::{TestStore, WALL_START_MS};
+
+    #[test]
+    fn a_placeholder_map_is_not_installed_and_gives_no_drive_a_vote() {
+        let test = TestStore::new(1, WALL_START_MS);
+        let (store, late, set) = (test.store.for_records(), test.other_core(), SetIndex(0));
+        late.sets().state.maps.borrow_mut()[0].epoch = PLACEHOLDER;
+        test.simulation.block_on(&test.runtime, async move {
+            let map = store.membership().join(set, DriveIndex(0), DriveId(1)).await.unwrap();
+            store.sets().install(set, &map).await.unwrap();
+
+            let sets = late.sets();
+            assert!(sets.install(set, &sets.map(set)).await.is_err());
+            let close = Request::CloseBucket { incarnation: Incarnation(1) };
+            let learner_and_voter = vec![DriveIndex(0), DriveIndex(1)];
+            assert!(sets.on_quorum(set, learner_and_voter, &close).await.is_err());
+            assert_eq!(sets.map(set), map);
+        });
+    }
+}
