@@ -29,9 +29,10 @@ const BUCKETS_REMEMBERED_MAX: usize = 10_000;
 #[derive(Clone, Default)]
 pub(crate) struct QuotaCache(Rc<RefCell<AHashMap<Incarnation, QuotaUsage>>>);
 
-#[derive(Clone, Copy, Default)]
+#[derive(Default)]
 struct QuotaUsage {
-    reported_bytes: u64,
+    /// The last report of each set.
+    reported_bytes: Vec<u64>,
     /// When the last question began, and when the last one ended.
     asked: Option<Moment>,
     answered: Option<Moment>,
@@ -44,16 +45,21 @@ struct QuotaUsage {
 
 impl QuotaUsage {
     /// Drives had `reported_bytes` when so much had ended. Of questions that meet the later one counts.
-    fn tell(&mut self, reported_bytes: u64, ended: u64) {
-        if ended >= self.ended_at_report {
-            self.reported_bytes = reported_bytes;
+    /// A set without a report keeps its previous one.
+    fn tell(&mut self, reported_bytes: &[Option<u64>], ended: u64) {
+        if ended >= self.ended_at_report && reported_bytes.iter().any(Option::is_some) {
+            self.reported_bytes.resize(reported_bytes.len(), 0);
+            for (known, reported) in self.reported_bytes.iter_mut().zip(reported_bytes) {
+                *known = reported.unwrap_or(*known);
+            }
             // It may have been forgotten meanwhile, and counts again.
             self.ended_at_report = ended.min(self.ended);
         }
     }
 
     fn bytes(&self) -> u64 {
-        self.reported_bytes + self.under_way + (self.ended - self.ended_at_report)
+        let reported: u64 = self.reported_bytes.iter().sum();
+        reported + self.under_way + (self.ended - self.ended_at_report)
     }
 }
 
@@ -122,7 +128,8 @@ impl Buckets {
         }
         let now = self.runtime().now();
         let is_within = |limit, then: Option<Moment>| then.is_some_and(|at| now.since(at) < limit);
-        let QuotaUsage { asked, answered, .. } = self.state.quotas.with(quota.bucket, |used| *used);
+        let (asked, answered) =
+            self.state.quotas.with(quota.bucket, |used| (used.asked, used.answered));
         if !is_within(STALE, answered) {
             self.ask_for_usage(quota.bucket).await;
         } else if !is_within(FRESH, asked) {
@@ -142,12 +149,11 @@ impl Buckets {
     async fn ask_for_usage(&self, bucket: Incarnation) {
         let known = &self.state.quotas;
         let ended = known.ask(bucket, self.runtime().now());
-        let usage = self.usage(bucket).await;
+        let sets = self.usage_by_set(bucket).await.into_iter();
+        let bytes: Vec<_> = sets.map(|usage| Some(usage.ok()?.bytes)).collect();
         known.with(bucket, |used| {
             used.answered = Some(self.runtime().now());
-            if let Ok(usage) = usage {
-                used.tell(usage.bytes, ended);
-            }
+            used.tell(&bytes, ended);
         });
     }
 }
@@ -167,12 +173,22 @@ mod tests {
         let mut used = QuotaUsage { ended: 100, ..QuotaUsage::default() };
         // Two ask now, and 50 more bytes are written before they are answered.
         used.ended += 50;
-        used.tell(100, 100);
+        used.tell(&[Some(100)], 100);
         assert_eq!(used.bytes(), 150);
-        used.tell(100, 100);
+        used.tell(&[Some(100)], 100);
         assert_eq!(used.bytes(), 150);
-        used.tell(150, 150);
-        used.tell(100, 100);
+        used.tell(&[Some(150)], 150);
+        used.tell(&[Some(100)], 100);
         assert_eq!(used.bytes(), 150, "the earlier question was answered last");
+    }
+
+    #[test]
+    fn an_offline_set_keeps_its_last_count_while_the_others_are_refreshed() {
+        let mut used = QuotaUsage::default();
+        used.tell(&[None, Some(20)], 0);
+        assert_eq!(used.bytes(), 20);
+        used.tell(&[Some(100), Some(20)], 0);
+        used.tell(&[None, Some(5)], 0);
+        assert_eq!(used.bytes(), 105);
     }
 }

@@ -62,15 +62,19 @@ impl Buckets {
 
     /// The usage of one bucket over all sets.
     pub async fn usage(&self, bucket: Incarnation) -> Result<Usage> {
+        let mut sets = self.usage_by_set(bucket).await.into_iter();
+        sets.try_fold(Usage::default(), |sum, usage| Ok(sum.plus(usage?)))
+    }
+
+    /// The usage of one bucket on each set.
+    pub(super) async fn usage_by_set(&self, bucket: Incarnation) -> Vec<Result<Usage>> {
         let before = bucket.0.checked_sub(1).map(Incarnation);
-        let asked = self.sets().indexes().map(|set| self.usage_on_drives(set, before, 1));
-        let mut sum = Usage::default();
-        for told in join_all(asked).await {
-            let (found, _) = told?;
+        let on_set = async |set| {
+            let (found, _) = self.usage_on_drives(set, before, 1).await?;
             let own = found.into_iter().find(|(found, _)| *found == bucket);
-            sum = own.map_or(sum, |(_, usage)| sum.plus(usage));
-        }
-        Ok(sum)
+            Ok(own.map(|(_, usage)| usage).unwrap_or_default())
+        };
+        join_all(self.sets().indexes().map(on_set)).await
     }
 
     async fn usage_on_drives(
