@@ -149,6 +149,14 @@ pub fn run(
     basalt_store::set_name::init(&config.pool_sets);
     check_address(config.address)?;
     let Some((config, plan)) = form(&config, &signals)? else { return Ok(ExitAction::ForGood) };
+    for set in plan.sets_without_quorum() {
+        tracing::warn!(
+            set = set.0,
+            "starting without erasure {}: fewer than half of its drives were found. Requests for \
+             its keys return 503 until you bring its nodes and drives online",
+            basalt_store::set_name::of(set)
+        );
+    }
     let ending = ShutdownHandle::default();
     let cores = config.cores;
     let (outbox, inlets) = outbox::<Envelope>(cores, QUEUE_MESSAGES);

@@ -8,6 +8,7 @@ mod delayed;
 mod durability;
 mod generation_changes;
 mod many_versions;
+mod missing_set;
 mod paused_nodes;
 mod purge;
 mod restarts;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_cluster::core_assignment;
-use basalt_cluster::format::{LayoutMismatch, Plan, Step};
+use basalt_cluster::format::{LayoutMismatch, Plan};
 use basalt_cluster::positions::SetPositions;
 use basalt_cluster::runner::{Runner, Setting};
 use basalt_cluster::supervisor::liveness::StallDetector;
@@ -154,7 +154,9 @@ impl Node {
             hosts.insert((set, position), (owner, host));
         }
         let hosts: Hosts = Rc::new(hosts);
-        open(&hosts, &plan).await;
+        for (_, host) in hosts.values() {
+            host.start(&plan).await;
+        }
         let is_first = process.hosts.set(hosts.clone()).is_ok();
         assert!(is_first, "a process starts once");
         let is_first = process.serving.set((plan.deployment, cores.clone())).is_ok();
@@ -265,20 +267,6 @@ fn host(
         position,
         machine.sizes_at(position),
     )
-}
-
-async fn open(hosts: &Hosts, plan: &Plan) {
-    for ((set, position), (_, host)) in hosts.iter() {
-        match &plan.steps[usize::from(set.0)][usize::from(position.0)] {
-            Step::Open(_) | Step::Found(_) => {
-                if let Err(error) = host.open().await {
-                    host.note_down(error.to_string());
-                }
-            }
-            Step::Refuse(reason) => host.note_down(reason.clone()),
-            Step::Join | Step::Leave => {}
-        }
-    }
 }
 
 /// Room for hardly more than one window, so that clients have to wait for each other.

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_cluster::format::grace::GracePeriod;
 use basalt_cluster::format::initialize::{BootstrapRejection, BootstrapRound};
 use basalt_cluster::format::{self, Decision, LayoutMismatch, LocationContents, Plan};
 use basalt_cluster::supervisor::{DriveLocation, DriveSupervisor};
@@ -68,9 +69,10 @@ pub async fn agree(
 impl Starting {
     async fn plan(&self) -> Result<Plan, LayoutMismatch> {
         let group = &self.process.group;
+        let mut grace = GracePeriod::default();
         loop {
             let ticket = group.random_u128();
-            match self.decide(ticket).await? {
+            match self.decide(ticket, &mut grace).await? {
                 Decision::Start(plan) => {
                     if self.process.ground.borrow_mut().close().is_ok() {
                         return Ok(plan);
@@ -87,7 +89,11 @@ impl Starting {
         }
     }
 
-    async fn decide(&self, ticket: BootstrapRound) -> Result<Decision, LayoutMismatch> {
+    async fn decide(
+        &self,
+        ticket: BootstrapRound,
+        grace: &mut GracePeriod,
+    ) -> Result<Decision, LayoutMismatch> {
         let nodes = (0..self.machine.nodes()).map(|node| NodeIndex(node as u16));
         let told = self.order_all(nodes, &Call::Identify { ticket }).await;
         let (machine, seats) = (&self.machine, self.machine.wires.fleet.seats);
@@ -106,7 +112,8 @@ impl Starting {
         let sets = (0..machine.places.len()).map(|set| SetIndex(set as u16));
         let nodes: Vec<_> = sets.map(|set| seats.of_set(set)).collect();
         let this = NodeIndex(self.here as u16);
-        format::decide(&found, &nodes, this, || self.process.group.random_u128())
+        let decision = format::decide(&found, &nodes, this, || self.process.group.random_u128())?;
+        Ok(grace.apply(decision, &found, self.process.group.now()))
     }
 
     /// Forms the sets that the plan wants formed.

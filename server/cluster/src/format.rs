@@ -13,15 +13,16 @@
 //! request. Trailing sets are formed only if none of their drives is formed, R drives of every
 //! earlier set are present, and none of those records them. That never holds for a set of the first
 //! start, because every drive was formatted with a count that includes it. An added set stores
-//! nothing until the layout assigns it partitions. W drives of set 0 decide that, all opened with
+//! nothing until the layout assigns it partitions. That takes W drives of every set, opened with
 //! the higher count, and any R drives include one of them (R + W > D). So an unrecorded set is
 //! empty, and a recorded set whose drives are all blank is reported and left untouched.
 //!
 //! A cluster node polls its peers and calls [`decide`] until the decision is not to wait. A single
-//! node decides at once ([`plan`]).
+//! node decides at once ([`plan`]). [`grace`] limits the wait for sets whose nodes are down.
 
 pub mod arrangement;
 mod error;
+pub mod grace;
 pub mod initialize;
 
 use std::collections::BTreeSet;
@@ -124,7 +125,8 @@ pub struct Plan {
     pub founded_sets: u16,
     /// The first set that is formed by this start; so are all behind it.
     pub forms: Option<SetIndex>,
-    /// The newest map of each set that any superblock holds.
+    /// The newest map of each set that any superblock holds. A set without any drive gets a
+    /// placeholder of epoch 0, which is older than every real map.
     pub maps: Vec<SetMap>,
     /// By set, then by position.
     pub steps: Vec<Vec<Step>>,
@@ -134,6 +136,17 @@ impl Plan {
     /// The set count that drives record once the plan is carried out.
     pub fn set_count(&self) -> SetCount {
         SetCount { founded: self.founded_sets, formed: count(self.maps.len()) }
+    }
+
+    /// Whether R members of the set were found. Otherwise its map may be outdated.
+    pub fn has_quorum(&self, set: SetIndex) -> bool {
+        let steps = &self.steps[usize::from(set.0)];
+        let members = steps.iter().filter(|step| matches!(step, Step::Open(_) | Step::Found(_)));
+        members.count() >= Quorums::of(steps.len()).read
+    }
+
+    pub fn sets_without_quorum(&self) -> impl Iterator<Item = SetIndex> {
+        (0..count(self.steps.len())).map(SetIndex).filter(|set| !self.has_quorum(*set))
     }
 }
 
@@ -433,19 +446,19 @@ fn resume(
     Ok(Plan { deployment, founded_sets, forms: None, maps, steps })
 }
 
-/// The deployment of the formed drives. Where there are several, the one that has most positions of each of its
-/// sets: the others' drives are strays.
+/// The deployment of the formed drives. Of several, it is the one that has the majority in enough of
+/// its sets to start, if no other has the majority in any of them. The others' drives are strays.
 fn deployment(found: &[Vec<LocationContents>]) -> Result<DeploymentId, LayoutMismatch> {
     let formed = identities(found).filter(|(_, _, identity)| identity.is_of_formed_set());
     let all: BTreeSet<DeploymentId> = formed.map(|(_, _, i)| i.deployment).collect();
+    let majorities = |deployment: DeploymentId, sets: usize| {
+        let is_own = |drive: &&LocationContents| matches!(drive, LocationContents::Ours(it) if it.deployment == deployment && !it.forming);
+        found[..sets].iter().filter(|set| 2 * set.iter().filter(is_own).count() > set.len()).count()
+    };
     let has_most = |deployment: &DeploymentId| {
-        let sets = reported_sets(found, |of| of == *deployment).formed;
-        found.iter().zip(0..sets).all(|(drives, set)| {
-            let own = identities(found).filter(|(seat, _, identity)| {
-                seat.0 == set && identity.deployment == *deployment && !identity.forming
-            });
-            2 * own.count() > drives.len()
-        })
+        let sets = found.len().min(reported_sets(found, |of| of == *deployment).formed.into());
+        majorities(*deployment, sets) >= grace::sets_needed(sets)
+            && all.iter().all(|other| other == deployment || majorities(*other, sets) == 0)
     };
     let mut deployments = all.iter();
     match (deployments.next(), deployments.next()) {

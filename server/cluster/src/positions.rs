@@ -1,4 +1,4 @@
-//! Which drives of an erasure set are on this node, and which node owns the set's background work.
+//! Which drives of an erasure set are on this node, and which node owns background work.
 
 use basalt_engine::checksum::crc64;
 use basalt_engine::request::{Reply, Request};
@@ -69,6 +69,38 @@ async fn owns_first_online_drive(store: &Store, set: SetIndex, positions: &SetPo
     if positions.are_all_here() {
         return true;
     }
+    first_online_drive(store, set).await.is_some_and(|first| positions.drives().contains(first))
+}
+
+/// Gives work for the whole deployment to the node that has its first online drive. `nodes` has the
+/// node of each drive, by set and then by position.
+pub fn deployment_ownership(
+    store: &Store,
+    nodes: Vec<Vec<NodeIndex>>,
+    here: NodeIndex,
+) -> Ownership {
+    if nodes.iter().flatten().all(|node| *node == here) {
+        return Ownership::Local;
+    }
+    let store = store.clone();
+    Ownership::when(async move || {
+        let first = first_online_drive_of_deployment(&store).await;
+        first.is_some_and(|(set, drive)| nodes[usize::from(set.0)][usize::from(drive.0)] == here)
+    })
+}
+
+pub(crate) async fn first_online_drive_of_deployment(
+    store: &Store,
+) -> Option<(SetIndex, DriveIndex)> {
+    for set in store.sets().indexes() {
+        if let Some(drive) = first_online_drive(store, set).await {
+            return Some((set, drive));
+        }
+    }
+    None
+}
+
+async fn first_online_drive(store: &Store, set: SetIndex) -> Option<DriveIndex> {
     let drives = DriveSet::all(store.sets().mailbox().drive_count(set));
     let requests = drives.iter().map(|drive| (drive, Request::Status)).collect();
     let mut replies = store.sets().mailbox().send(set, requests);
@@ -78,12 +110,13 @@ async fn owns_first_online_drive(store: &Store, set: SetIndex, positions: &SetPo
             answering.insert(drive);
         }
     }
-    answering.iter().next().is_some_and(|first| positions.drives().contains(first))
+    answering.iter().next()
 }
 
 #[cfg(test)]
 mod tests {
     use basalt_engine::units::{Incarnation, Keyspace};
+    use basalt_store::testing::TestStore;
 
     use super::*;
 
@@ -113,6 +146,21 @@ mod tests {
                 keys.map(|name| Key::new(Keyspace::Objects, Incarnation(1), name.as_bytes()));
             let own = keys.filter(|key| positions(0).has_first(key, drives)).count();
             assert!(own.abs_diff(share) < 150, "{own} keys of {drives:?}");
+        }
+    }
+
+    #[test]
+    fn one_node_owns_the_deployments_work_whichever_sets_are_offline() {
+        let test = TestStore::grown(1);
+        let nodes = [[0; 4], [1, 2, 1, 2], [3; 4]].map(|set| set.map(NodeIndex).to_vec());
+        for (offline, owner) in [(0, 0), (3, 0), (4, 1), (5, 2), (8, 3)] {
+            test.mailbox.off.replace((0..offline).map(DriveIndex).collect());
+            for here in 0..4 {
+                let ownership = deployment_ownership(&test.store, nodes.to_vec(), NodeIndex(here));
+                let check = async move { ownership.is_owner().await };
+                let is_owner = test.simulation.block_on(&test.runtime, check);
+                assert_eq!(is_owner, here == owner, "node {here}, {offline} drives offline");
+            }
         }
     }
 

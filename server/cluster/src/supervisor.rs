@@ -5,7 +5,8 @@
 //! the location once a second. It takes the drive offline if the directory was renamed, deleted or
 //! overwritten, or if the drive stops responding for no shared cause ([`liveness`]). A drive
 //! that returns is reopened; another drive may join the set ([`joining`]). An opened drive serves
-//! only after a check that it is not an old copy ([`rollback`]).
+//! only after a check that it is not an old copy ([`rollback`]). If the node starts without a read
+//! quorum of the set, both checks wait for one ([`quorum_wait`]).
 
 mod accept_queue;
 mod damage;
@@ -13,6 +14,7 @@ mod index_repair;
 mod joining;
 pub mod liveness;
 mod metrics;
+mod quorum_wait;
 pub mod replacement;
 mod rollback;
 mod scrub;
@@ -32,7 +34,7 @@ use basalt_store::Store;
 use basalt_store::membership::{is_treated_as_voting, map_key};
 use futures_util::future::{Either, LocalBoxFuture, select};
 
-use crate::format::{Identity, LocationContents};
+use crate::format::{Identity, LocationContents, Plan, Step};
 use liveness::{DRIVE_CHECK_INTERVAL, RESPONSE_POLL_STEP, StallDetector};
 use metrics::{Kind, Meter};
 use rollback::{Freshness, RollbackCheck, Screened};
@@ -86,6 +88,8 @@ pub struct DriveSupervisor<B: DriveLocation, R: Runtime> {
     position: DriveIndex,
     sizes: Sizes,
     state: RefCell<State<R, B::Storage>>,
+    /// The set has had no read quorum since the node started.
+    awaits_quorum: Cell<bool>,
     /// A compare of this drive is under way.
     comparing: Cell<bool>,
     /// A drive was open here since the node started.
@@ -140,6 +144,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             position,
             sizes,
             state,
+            awaits_quorum: Cell::new(false),
             comparing: Cell::new(false),
             was_open: Cell::new(false),
             has_warned: Cell::new(false),
@@ -161,6 +166,21 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     /// Formats the drive as one of the first members of its set, still forming.
     pub async fn found(&self, drive: DriveId, map: SetMap) -> Result<(), Error> {
         self.format(drive, map).await
+    }
+
+    /// Carries out this position's step of the node's start.
+    pub async fn start(&self, plan: &Plan) {
+        self.awaits_quorum.set(!plan.has_quorum(self.set));
+        match &plan.steps[usize::from(self.set.0)][usize::from(self.position.0)] {
+            Step::Open(_) | Step::Found(_) => {
+                if let Err(error) = self.open().await {
+                    self.note_down(error.to_string());
+                }
+            }
+            Step::Refuse(reason) => self.note_down(reason.clone()),
+            // `watch` examines the location.
+            Step::Join | Step::Leave => {}
+        }
     }
 
     /// Opens the drive. The caller knows that the deployment is formed, so a drive that a crash
@@ -331,6 +351,9 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         grace_period: Duration,
         stalls: StallDetector,
     ) {
+        if self.awaits_quorum.get() {
+            Box::pin(self.await_quorum(&store, grace_period, &stalls)).await;
+        }
         self.runtime.spawn(self.clone().guard_against_rollback(store.clone()));
         loop {
             self.runtime.sleep(DRIVE_CHECK_INTERVAL).await;

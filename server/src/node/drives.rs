@@ -7,23 +7,22 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use basalt_cluster::drives::location::LocalDriveLocation;
-use basalt_cluster::format::{Plan, Step};
+use basalt_cluster::format::Plan;
 use basalt_cluster::local_drives::{self, CoreSupervisors, LocalSupervisor};
 use basalt_cluster::peers::connection::NodePeers;
-use basalt_cluster::positions::SetPositions;
+use basalt_cluster::positions::{SetPositions, deployment_ownership};
 use basalt_cluster::runner::{Runner, Setting};
 use basalt_cluster::supervisor::{AcceptQueue, DriveSupervisor, Sizes};
 use basalt_cluster::workers::{SetWorkers, map_refresh};
 use basalt_engine::Error;
 use basalt_engine::request::Reply;
-use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::{CoreId, GlommioRuntime};
 use basalt_engine::seam::Spawn;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_http::server::Server;
 use basalt_net::cores::{DriveResponse, Owner, Serve, cores_among};
 use basalt_services::lifecycle;
 use basalt_settings::dynamic::LiveSettings;
-use basalt_store::SYSTEM_SET;
 use basalt_store::Store;
 use futures_util::future::join_all;
 
@@ -77,19 +76,7 @@ pub(super) fn serve(hosts: CoreSupervisors) -> Serve {
 }
 
 pub(super) async fn open_supervised_drives(hosts: &CoreSupervisors, plan: &Plan) {
-    let opening = hosts.iter().map(|((set, position), host)| async move {
-        match &plan.steps[usize::from(set.0)][usize::from(position.0)] {
-            Step::Open(_) | Step::Found(_) => {
-                if let Err(error) = host.open().await {
-                    host.note_down(error.to_string());
-                }
-            }
-            Step::Refuse(reason) => host.note_down(reason.clone()),
-            // The watch finds out what stands there.
-            Step::Join | Step::Leave => {}
-        }
-    });
-    join_all(opening).await;
+    join_all(hosts.values().map(|host| host.start(plan))).await;
 }
 
 /// Starts the background tasks for this core's drives.
@@ -140,8 +127,8 @@ pub(super) fn start_drive_workers(
     local_drives::start(hosts, runner, store, &shared.silences, &scrub_rate);
 }
 
-/// Starts lifecycle, replication, site sync and LDAP sync, if this core is responsible for the
-/// first erasure set.
+/// Starts lifecycle, replication, site sync and LDAP sync on the first core. They run on one node
+/// at a time and stand by on the others.
 pub(super) fn start_bucket_workers(
     runner: &Runner,
     server: &Server,
@@ -149,12 +136,11 @@ pub(super) fn start_bucket_workers(
     shared: &Shared,
     adjusted: &LiveSettings,
 ) {
-    let (set, here) = (usize::from(SYSTEM_SET.0), shared.config.this());
-    if cores_among(&shared.owners[set]).first() != Some(&store.runtime().core()) {
+    if store.runtime().core() != CoreId(0) {
         return;
     }
-    let seats = SetPositions::new(distributed::nodes(&shared.config, here).swap_remove(set), here);
-    let ownership = seats.ownership(store, SYSTEM_SET);
+    let here = shared.config.this();
+    let ownership = deployment_ownership(store, distributed::nodes(&shared.config, here), here);
     let ldap = ownership.clone();
     store
         .runtime()

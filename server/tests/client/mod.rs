@@ -74,6 +74,18 @@ impl Client {
         headers: &[(&str, &str)],
         body: &[u8],
     ) -> Answer {
+        self.exchange_as((USER, SECRET), method, target, headers, body)
+    }
+
+    /// As [`Self::exchange`], with another user's credentials.
+    pub(crate) fn exchange_as(
+        &self,
+        (user, secret): (&str, &str),
+        method: &str,
+        target: &str,
+        headers: &[(&str, &str)],
+        body: &[u8],
+    ) -> Answer {
         let now = OffsetDateTime::now_utc();
         let date = now.format(format_description!("[year][month][day]T[hour][minute][second]Z"));
         let date = date.expect("a date");
@@ -94,18 +106,23 @@ impl Client {
         let canonical = hex(&Sha256::digest(canonical));
         let key = [day, "us-east-1", "s3", "aws4_request"]
             .iter()
-            .fold(format!("AWS4{SECRET}").into_bytes(), |key, part| sign(&key, part));
+            .fold(format!("AWS4{secret}").into_bytes(), |key, part| sign(&key, part));
         let signature =
             hex(&sign(&key, &format!("AWS4-HMAC-SHA256\n{date}\n{scope}\n{canonical}")));
         let head = format!(
-            "{method} {target} HTTP/1.1\r\n{}authorization: AWS4-HMAC-SHA256 Credential={USER}/{scope}, \
+            "{method} {target} HTTP/1.1\r\n{}authorization: AWS4-HMAC-SHA256 Credential={user}/{scope}, \
              SignedHeaders={names}, Signature={signature}\r\ncontent-length: {}\r\n\
              connection: close\r\n\r\n",
             lines("\r\n"),
             body.len()
         );
-        let mut stream = TcpStream::connect(address).expect("it listens");
-        stream.write_all(&[head.as_bytes(), body].concat()).expect("it reads");
+        self.send(&[head.as_bytes(), body].concat())
+    }
+
+    /// Sends a request as it is.
+    pub(crate) fn send(&self, request: &[u8]) -> Answer {
+        let mut stream = TcpStream::connect(&self.address).expect("it listens");
+        stream.write_all(request).expect("it reads");
         let mut answer = Vec::new();
         stream.read_to_end(&mut answer).expect("it answers");
         Answer::parse(answer)

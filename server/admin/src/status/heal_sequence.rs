@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use basalt_cluster::layout::DeploymentInventory;
 use basalt_engine::seam::{Clock, Random};
-use basalt_store::SYSTEM_SET;
 use basalt_store::examine::{Drives, ExamineOptions, ExamineReport, Health};
 use basalt_store::version::VersionName;
 use basalt_store::{Error, ListVersions, ListedVersion, Result, Store, VersionsFrom};
 use basalt_wire::date::iso;
 use bytes::Bytes;
+use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -259,10 +259,12 @@ impl HealSequences<'_> {
         Ok(buckets.filter(|one| is_meant(one) && **one > *name).min())
     }
 
-    /// Reports on the bucket itself: the drives that hold its record.
+    /// Reports on the bucket itself: the drives of all sets.
     async fn enter(&self, walk: &mut HealSequence, bucket: String, items: &mut Vec<Value>) {
         walk.told += 1;
-        let found = self.store.inspector().probe_set_drives(SYSTEM_SET).await;
+        let inspector = self.store.inspector();
+        let probes = self.store.sets().indexes().map(|set| inspector.probe_set_drives(set));
+        let found: Drives = join_all(probes).await.into_iter().flatten().collect();
         let drives = drives(self.places, &found);
         items.push(json!({
             "resultId": walk.told,

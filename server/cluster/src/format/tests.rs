@@ -282,4 +282,5 @@ fn a_stray_of_another_deployment_is_refused_and_the_others_go_on() {
     assert!(matches!(&plan.steps[0][1], Step::Refuse(reason) if reason.contains(&told)));
 }
 
+mod missing_sets;
 mod pools;

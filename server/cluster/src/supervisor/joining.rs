@@ -18,7 +18,7 @@ use basalt_engine::error::Class;
 use basalt_engine::generation::is_left_behind;
 use basalt_engine::request::{Member, SetMap};
 use basalt_engine::seam::Runtime;
-use basalt_engine::units::{DriveId, Epoch};
+use basalt_engine::units::DriveId;
 use basalt_store::Store;
 use basalt_store::membership::QuorumCount;
 
@@ -43,6 +43,11 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         // A drive installs decided maps only; this one may be the first to show a newer one.
         store.sets().learn_map(self.set, identity.map.clone());
         let text = |error: &dyn std::fmt::Display| error.to_string();
+        if self.awaits_quorum.get() {
+            self.open().await.map_err(|error| text(&error))?;
+            tracing::info!(drive = self.location.name(), set = self.set.0, "drive is back online");
+            return Ok(());
+        }
         if self.salvage(identity.drive, store).await.map_err(|error| text(&error))? {
             // It is another one now, which joins at the next look.
             return Ok(());
@@ -105,7 +110,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         grace_period: Duration,
         store: &Store,
     ) -> Result<(), String> {
-        if store.sets().map(self.set).epoch == Epoch(0) {
+        if !store.sets().knows_map(self.set) {
             return Err("no drive of its erasure set is available to heal it from".to_owned());
         }
         let QuorumCount { missing, spare, deciding_without, majority_without } =

@@ -23,7 +23,7 @@ use basalt_store::{Error, Store};
 use futures_channel::oneshot;
 use futures_util::future::select;
 
-use super::{DriveLocation, DriveSupervisor, asks_a_candidate};
+use super::{DriveLocation, DriveSupervisor, asks_a_candidate, quorum_wait};
 
 /// How long an unchecked drive waits for other nodes: once a read quorum of other drives has answered, and before.
 /// Both are below the time for which a request waits for a drive.
@@ -123,6 +123,12 @@ pub(super) fn reads_watermark(request: &Request) -> bool {
 impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     pub(super) fn screen(&self, drive: &Drive<R, B::Storage>, request: &mut Request) -> Screened {
         const OUT_OF_DATE: Screened = Screened::Refuse("the drive is out of date");
+        if self.awaits_quorum.get() {
+            return match quorum_wait::is_served(request) {
+                true => Screened::Serve,
+                false => Screened::Refuse("too few drives of its set are online"),
+            };
+        }
         match (self.rollback.freshness.get(), &*request) {
             // Taking its own watermark from another drive would hide the difference.
             (Freshness::Current, Request::Learn { key, .. })

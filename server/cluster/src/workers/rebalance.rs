@@ -14,6 +14,7 @@ use basalt_store::placement::assignment::Move;
 use basalt_store::{LogMoveProgress, PayloadMoveProgress, Result, Store};
 use futures_util::future::join;
 
+use crate::positions::first_online_drive_of_deployment;
 use crate::runner::{
     Context, Next, Ownership, Reporter, Runner, Schedule, Scope, StepResult, Worker,
 };
@@ -100,8 +101,9 @@ impl SetRebalancer {
     /// Does what is next for the set. Answers whether there may be more soon.
     async fn advance(&mut self, reporter: &Reporter) -> Result<bool> {
         let set = self.set;
-        // Moves begin where the assignment is.
-        if set == SetIndex(0) {
+        // Writes wait for a move that was begun and not opened, so this must not depend on one set.
+        let first = first_online_drive_of_deployment(&self.store).await;
+        if first.is_some_and(|(first, _)| first == set) {
             self.store.rebalancer().begin_moves().await?;
             self.open_moves().await?;
         }

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use basalt_cluster::drives::location::LocalDriveLocation;
 use basalt_cluster::drives::{self, Drive};
+use basalt_cluster::format::grace::GracePeriod;
 use basalt_cluster::format::initialize::{BootstrapRejection, BootstrapRound, BootstrapState};
 use basalt_cluster::format::{self, Decision, LocationContents, Plan, Step};
 use basalt_cluster::peers::config::Cluster;
@@ -159,10 +160,13 @@ impl ClusterBootstrap {
     async fn agree(self, config: &NodeConfig) -> Result<Plan, StartFailure> {
         let runtime = &self.here.runtime;
         let mut told = None;
+        let mut grace = GracePeriod::default();
         loop {
             let ticket = runtime.random_u128();
             let found = self.find(ticket).await;
-            match format::decide(&found, &self.nodes, self.this, || runtime.random_u128())? {
+            let decision =
+                format::decide(&found, &self.nodes, self.this, || runtime.random_u128())?;
+            match grace.apply(decision, &found, runtime.now()) {
                 Decision::Start(plan) => {
                     if self.here.ground.borrow_mut().close().is_ok() {
                         log_misplaced(config, &found, &plan);

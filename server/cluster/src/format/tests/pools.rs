@@ -7,7 +7,7 @@ const OURS: DeploymentId = DeploymentId(7);
 /// What drives know of (founded, formed).
 type Known = (u16, u16);
 
-fn drive(set: u16, position: u8, (founded, formed): Known) -> Identity {
+pub(super) fn drive(set: u16, position: u8, (founded, formed): Known) -> Identity {
     let id = |position: u8| DriveId(u128::from(set) * 16 + u128::from(position) + 1);
     let drives = (0..4).map(|at| Member { drive: id(at), voting: true }).collect();
     Identity {

@@ -1,0 +1,85 @@
+//! Postpones the start of a drive whose erasure set had no read quorum when the node started.
+//!
+//! Fewer than R drives may all have an outdated map, so the drive may have been replaced or
+//! restored without knowing it. It is opened so that other nodes can count it, but it takes part in
+//! no decision and installs no map. Once R members report, it is checked as at any other start.
+
+use std::time::Duration;
+
+use basalt_engine::request::{Reply, Request, SetMap};
+use basalt_engine::seam::Runtime;
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveId, DriveIndex};
+use basalt_net::quorum::Quorums;
+use basalt_store::Store;
+
+use super::liveness::StallDetector;
+use super::rollback::reads_watermark;
+use super::{DriveLocation, DriveSupervisor};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Longer than a newly opened drive holds requests for its rollback check.
+const STATUS_DEADLINE: Duration = Duration::from_secs(5);
+
+impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
+    /// Returns once a read quorum of the set is online. Until then the drive is opened when it
+    /// appears, and taken offline when it fails.
+    pub(super) async fn await_quorum(
+        &self,
+        store: &Store,
+        grace_period: Duration,
+        stalls: &StallDetector,
+    ) {
+        while !self.finds_read_quorum(store).await {
+            if let Some(drive) = self.drive() {
+                if let Err(reason) = self.probe(&drive, stalls).await {
+                    stalls.leave(self.seat());
+                    self.fence(&drive, &reason);
+                }
+            } else {
+                self.watch_down(store, grace_period).await;
+            }
+            self.runtime.sleep(POLL_INTERVAL).await;
+        }
+        if let Some(drive) = self.drive()
+            && !is_member(&store.sets().map(self.set), self.position, drive.id())
+        {
+            // The next check of the location has the drive join under the current map.
+            self.retire(&drive, "the drive was replaced while it was offline");
+        }
+        self.awaits_quorum.set(false);
+    }
+
+    /// Learns the newest map from the set's drives, and returns whether R of its members replied.
+    async fn finds_read_quorum(&self, store: &Store) -> bool {
+        let sets = store.sets();
+        let all = DriveSet::all(sets.mailbox().drive_count(self.set));
+        let replies = sets.poll(self.set, all, STATUS_DEADLINE, || Request::Status).await;
+        let mut online = Vec::new();
+        for (position, reply) in replies {
+            if let Reply::Status(status) = reply {
+                online.push((position, status.drive));
+                sets.learn_map(self.set, status.map);
+            }
+        }
+        let map = sets.map(self.set);
+        online.retain(|(position, drive)| is_member(&map, *position, *drive));
+        online.len() >= Quorums::of(all.len()).read
+    }
+}
+
+fn is_member(map: &SetMap, position: DriveIndex, drive: DriveId) -> bool {
+    map.drives[usize::from(position.0)].drive == drive
+}
+
+/// Whether a drive that waits for its set serves `request`.
+pub(super) fn is_served(request: &Request) -> bool {
+    match request {
+        Request::Status => true,
+        // Shards have checksums, and their object's key may have moved to another set.
+        Request::ReadRun { .. } | Request::ReadSmall { .. } => true,
+        // The health probe, so that operators see which drives are online.
+        Request::Holds { payloads } => payloads.is_empty(),
+        request => reads_watermark(request),
+    }
+}
