@@ -32,18 +32,31 @@ impl Workspace {
     /// `cargo test` for the server and its crates. Optimising them takes longer than their tests do. The release profile
     /// lets them share the compiled dependencies with the other build.
     pub(crate) fn server_tests(&self, optimised: bool) -> String {
-        let folder = command::repository().join("server");
         let mut arguments = "test --release --no-fail-fast".to_owned();
-        for package in &self.packages {
-            if std::path::Path::new(text(&package["manifest_path"])).starts_with(&folder) {
-                let name = text(&package["name"]);
-                arguments += &format!(" -p {name}");
-                if !optimised {
-                    arguments += &format!(" --config profile.release.package.{name}.opt-level=0");
-                }
+        for name in self.server_packages() {
+            arguments += &format!(" -p {name}");
+            if !optimised {
+                arguments += &format!(" --config profile.release.package.{name}.opt-level=0");
             }
         }
         arguments
+    }
+
+    /// The arguments that select the integration tests of the crates in `server/`, without the binary's.
+    pub(crate) fn server_crate_tests(&self) -> Result<String> {
+        let mut targets = std::collections::BTreeSet::new();
+        for name in self.server_packages().filter(|name| *name != "basalt-server") {
+            targets.extend(self.test_targets(name)?);
+        }
+        Ok(format!("--test {}", Vec::from_iter(targets).join(" --test ")))
+    }
+
+    fn server_packages(&self) -> impl Iterator<Item = &str> {
+        let folder = command::repository().join("server");
+        let is_inside = move |package: &&Value| {
+            std::path::Path::new(text(&package["manifest_path"])).starts_with(&folder)
+        };
+        self.packages.iter().filter(is_inside).map(|package| text(&package["name"]))
     }
 
     /// The integration tests of a package. They come from cargo, so that a new one cannot be forgotten.

@@ -52,13 +52,14 @@ pub(super) fn all(is_built: bool) -> Result<Vec<Step>> {
         Ok(format!("{optimised} --test {}", workspace.test_targets(package)?.join(" --test ")))
     };
     let harness = "-p basalt-tests --config profile.release.package.basalt-tests.opt-level=0";
+    let crate_tests = workspace.server_crate_tests()?;
     let mut steps = vec![
         Step::cargo("fmt", First, "fmt --all --check"),
         Step::cargo("build", First, &format!("{optimised} --no-run --test *")),
         Step::cargo(
             "unit",
             First,
-            &format!("{server} -p basalt-engine -p basalt-net {harness} --lib --test http"),
+            &format!("{server} -p basalt-engine -p basalt-net {harness} --lib {crate_tests}"),
         ),
         Step::cargo("programs", RealTime, &tests_of("basalt-server")?),
         Step::cargo(
