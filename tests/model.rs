@@ -16,6 +16,8 @@
 mod canaries;
 #[path = "model/client.rs"]
 mod client;
+#[path = "model/cluster_records.rs"]
+mod cluster_records;
 #[path = "model/data_loss.rs"]
 mod data_loss;
 #[path = "model/delivery.rs"]

@@ -136,6 +136,7 @@ fn run(state: State) -> Latencies {
         frames: false,
         mends: false,
         purge_pause: None,
+        syncs_records: false,
         compare_interval: basalt_cluster::workers::comparison::INTERVAL,
         eviction: Default::default(),
         lost_after: Duration::from_secs(3600),

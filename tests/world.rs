@@ -31,6 +31,7 @@ pub mod pools;
 pub mod processes;
 pub mod revocation;
 pub mod scripted;
+pub mod set_outages;
 pub mod start;
 pub mod streams;
 pub mod versions;
@@ -258,6 +259,7 @@ fn machine(
         mends: true,
         compare_interval: basalt_cluster::workers::comparison::INTERVAL,
         purge_pause: options.purge_pause,
+        syncs_records: options.purge_pause.is_some(),
         eviction: options.eviction,
         lost_after: options.lost_after,
         upload_expiry: options.workload.upload_expiry,

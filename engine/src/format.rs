@@ -23,7 +23,9 @@ pub use frame::{
 
 /// The format in which drives are made.
 pub const FORMAT: u16 = 3;
-/// The newest supported format. It differs only in having several data files.
+/// The newest supported format. Its system keys may be copies of cluster records.
+pub const CLUSTER_RECORDS_FORMAT: u16 = 5;
+/// The format that differs only in having several data files.
 pub const SEVERAL_FILES_FORMAT: u16 = 4;
 /// The format that differs only in having no drive key.
 pub const FORMAT_WITHOUT_DRIVE_KEY: u16 = 2;

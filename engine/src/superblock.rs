@@ -11,8 +11,8 @@ use crate::drive_key::{DRIVE_KEY_BYTES, DriveKey, DriveKeys};
 use crate::encoding::{Fields, read_u16, read_u32, read_u64, read_u128};
 use crate::error::{Error, Result};
 use crate::format::{
-    Extent, FORMAT, FrameOwner, LEGACY_FORMAT, SEVERAL_FILES_FORMAT, Span, StoredLocation,
-    map_bytes, put_map,
+    CLUSTER_RECORDS_FORMAT, Extent, FORMAT, FrameOwner, LEGACY_FORMAT, SEVERAL_FILES_FORMAT, Span,
+    StoredLocation, map_bytes, put_map,
 };
 use crate::request::SetMap;
 use crate::seam::{Storage, WriteSync};
@@ -39,8 +39,10 @@ const LENGTH_AT: usize = 1024;
 const TRUNCATED_AT: usize = LENGTH_AT + 8;
 /// The first frame of the manifest's second copy; ignored likewise.
 const MANIFEST_COPY_AT: usize = TRUNCATED_AT + 8;
-/// With several files: the format that the drive would have with one.
+/// From format 4 on: the format that describes the rest of the drive.
 const BASE_FORMAT_AT: usize = MANIFEST_COPY_AT + 24;
+/// In format 5: whether the drive has several data files.
+const SEVERAL_FILES_AT: usize = BASE_FORMAT_AT + 2;
 /// No block number or length reaches this, so that none overflows as a number of bytes.
 const BLOCKS_MAX: u64 = 1 << 50;
 const CRC_AT: usize = BLOCK_BYTES - 8;
@@ -92,6 +94,8 @@ fn holds_its_runs(stored: &StoredLocation) -> bool {
 pub struct Files {
     /// The drive has further data files, or is about to get the first of them.
     pub are_several: bool,
+    /// The drive may hold copies of cluster records, which release 0.1.0 would misread.
+    pub have_cluster_records: bool,
     /// Length of the storage at the last checkpoint; 0 where it is not recorded.
     pub length: BlockCount,
     /// The storage was found to end here, and not all that it lost is healed yet.
@@ -161,7 +165,11 @@ impl Superblock {
 
     /// The format that a release has to know to open the drive.
     pub fn stored_format(&self) -> u16 {
-        if self.files.are_several { SEVERAL_FILES_FORMAT } else { self.format }
+        match self.files {
+            Files { have_cluster_records: true, .. } => CLUSTER_RECORDS_FORMAT,
+            Files { are_several: true, .. } => SEVERAL_FILES_FORMAT,
+            _ => self.format,
+        }
     }
 
     /// Whether `map` has the drive's position.
@@ -174,8 +182,11 @@ impl Superblock {
         let mut put = |at: usize, bytes: &[u8]| buffer[at..at + bytes.len()].copy_from_slice(bytes);
         put(0, MAGIC);
         put(8, &self.stored_format().to_le_bytes());
-        if self.files.are_several {
+        if self.stored_format() > FORMAT {
             put(BASE_FORMAT_AT, &self.format.to_le_bytes());
+        }
+        if self.files.have_cluster_records {
+            put(SEVERAL_FILES_AT, &[self.files.are_several.into()]);
         }
         put(10, &[copy as u8, if self.forming { FORMING } else { 0 }]);
         put(12, &(LENGTH as u32).to_le_bytes());
@@ -233,8 +244,13 @@ impl Superblock {
         if !sound {
             return None;
         }
-        let are_several = read_u16(block, 8) == SEVERAL_FILES_FORMAT;
-        let format = read_u16(block, if are_several { BASE_FORMAT_AT } else { 8 });
+        let (format, are_several, have_cluster_records) = match read_u16(block, 8) {
+            CLUSTER_RECORDS_FORMAT => {
+                (read_u16(block, BASE_FORMAT_AT), block[SEVERAL_FILES_AT] != 0, true)
+            }
+            SEVERAL_FILES_FORMAT => (read_u16(block, BASE_FORMAT_AT), true, false),
+            format => (format, false, false),
+        };
         if !(LEGACY_FORMAT..=FORMAT).contains(&format) {
             return None;
         }
@@ -285,6 +301,7 @@ impl Superblock {
             scrub_at: read_u64(block, 168),
             files: Files {
                 are_several,
+                have_cluster_records,
                 length: BlockCount(read_u64(block, LENGTH_AT)),
                 truncated_at: Some(BlockIndex(read_u64(block, TRUNCATED_AT))).filter(|at| at.0 > 0),
             },
@@ -366,7 +383,7 @@ impl Copies {
 /// Magic, format version and checksum stand where they do in every format to come.
 fn refuse_later_format(block: &[u8]) -> Result<()> {
     let format = read_u16(block, 8);
-    let is_later = format > SEVERAL_FILES_FORMAT
+    let is_later = format > CLUSTER_RECORDS_FORMAT
         && &block[..8] == MAGIC
         && read_u64(block, CRC_AT) == crc64(&block[..CRC_AT]);
     if is_later { Err(Error::LaterFormat { format }) } else { Ok(()) }
@@ -466,6 +483,7 @@ mod tests {
             scrub_at: 10,
             files: Files {
                 are_several: true,
+                have_cluster_records: false,
                 length: BlockCount(640),
                 truncated_at: Some(BlockIndex(400)),
             },
@@ -494,6 +512,20 @@ mod tests {
             ..sample(1)
         };
         assert_eq!(Superblock::decode(&none.encode(0), 0), Some(none));
+    }
+
+    #[test]
+    fn format_5_keeps_the_base_format_and_the_number_of_files() {
+        for are_several in [false, true] {
+            let files = Files { are_several, have_cluster_records: true, ..sample(1).files };
+            let superblock = Superblock { files, ..sample(1) };
+            let block = superblock.encode(0);
+            assert_eq!(
+                (&block[8..10], &block[1064..1067]),
+                (&[5, 0][..], &[3, 0, are_several.into()][..])
+            );
+            assert_eq!(Superblock::decode(&block, 0), Some(superblock));
+        }
     }
 
     #[test]

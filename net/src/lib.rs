@@ -6,12 +6,13 @@
 //! build on both; [`loss`] decides whether a payload is permanently lost. All are pure state
 //! machines ([`exchange`]) that the model checker also explores. [`mailbox`] is a core's interface
 //! to the local and remote drives of an erasure set, whose latency is tracked with [`quantile`]
-//! estimates.
+//! estimates. [`cross_set`] has the rules for records that all erasure sets share.
 //!
 //! `net` never parses S3 and never touches a file.
 
 pub mod budget;
 pub mod cores;
+pub mod cross_set;
 pub mod drive_map;
 pub mod exchange;
 pub mod lag;

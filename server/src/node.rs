@@ -33,6 +33,7 @@ use basalt_cluster::core_assignment;
 use basalt_cluster::drives::Drive;
 use basalt_cluster::format::{self, Plan};
 use basalt_cluster::health::{self, Overview, SetsSnapshot};
+use basalt_cluster::local_drives;
 use basalt_cluster::peers::config::Cluster;
 use basalt_cluster::peers::nodes::Nodes;
 use basalt_cluster::runner::Runner;
@@ -58,7 +59,7 @@ use basalt_transport::certificates::{Certificates, TrustRoots};
 use futures_util::future::{Either, join_all, select};
 
 use bootstrap::{distributed, drive_paths, standalone};
-use drives::{open_supervised_drives, own_supervisors, serve, start_drive_workers};
+use drives::{own_supervisors, start_drive_workers};
 use listener::CoreListener;
 use services::{for_peers, forward, peers, serve_s3};
 use shutdown::{CoreShutdown, Stop};
@@ -304,13 +305,13 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let outbox = shared.outbox.clone();
     let peers = shared.config.cluster.as_ref().map(|of| peers(&runtime, &shared, of));
     let forward = forward(peers.clone());
-    let (owners, serve) = (shared.owners.clone(), serve(hosts.clone()));
+    let (owners, serve) = (shared.owners.clone(), local_drives::serve(hosts.clone()));
     let mailbox = CoreMailbox::new(runtime.clone(), owners, outbox, serve, forward);
     inlets.envelopes.attach(&runtime, {
         let mailbox = mailbox.clone();
         move |envelope| mailbox.receive(envelope)
     });
-    open_supervised_drives(&hosts, &shared.plan).await;
+    local_drives::open(&hosts, &shared.plan).await;
     shared.opened.wait();
     let deployment = Deployment {
         id: shared.plan.deployment,
@@ -355,7 +356,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     }
     let seen = (overview.clone(), witness, freeze);
     let server = serve_s3(&runtime, &shared, store.clone(), seen, pages);
-    drives::start_bucket_workers(&runner, &server, &store, &shared, &adjusted);
+    drives::start_deployment_workers(&runner, &server, &store, &shared, peers.as_ref(), &adjusted);
     let telling = systemd::notify_forever(gathering.clone(), overview.clone());
     let sampled = (gathering.clone(), overview.clone());
     runtime.spawn(settings::follow(store, overview, server.clone(), adjusted));
@@ -413,13 +414,12 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     stopped.await;
     last.freeze(false);
     // Other nodes go on writing to these drives meanwhile.
-    let drives = hosts.values().filter_map(|host| host.drive());
-    let shards = join_all(drives.map(|drive| drive.drain_staging()));
+    let shards = local_drives::drain(&hosts);
     futures_util::join!(shards, join_all(door.iter().map(CoreListener::drain)));
     last.settle_webhooks().await;
     stopping.await_others().await;
     door.iter().for_each(CoreListener::close_to_peers);
-    join_all(hosts.values().map(|host| host.close())).await;
+    local_drives::close(&hosts).await;
 }
 
 fn open_door<F: Future<Output = ()> + Clone + 'static>(

@@ -23,9 +23,7 @@ use sha2::{Digest, Sha256};
 
 /// The format in which this release leaves a drive. A release with a new format converts older
 /// drives while it serves: then this number changes, and so does docs/internals/format.md.
-const FORMAT: u16 = 3;
-/// That of a drive with several data files.
-const SEVERAL_FILES_FORMAT: u16 = 4;
+const FORMAT: u16 = 5;
 /// Between two looks at the format of the drives, and how many there are: for far longer than it takes.
 const LOOKS: (Duration, usize) = (Duration::from_millis(50), 1200);
 const DRIVES: [&str; 8] = ["d1", "d2", "d3", "d4", "e1", "e2", "e3", "e4"];
@@ -111,7 +109,7 @@ impl Image {
             let data = File::open(self.place.path().join(drive).join("basalt.data"));
             let mut format = [0; 2];
             data.expect("a drive").read_exact_at(&mut format, 8).expect("a superblock");
-            [FORMAT, SEVERAL_FILES_FORMAT].contains(&u16::from_le_bytes(format))
+            u16::from_le_bytes(format) == FORMAT
         };
         let mut looks = (0..LOOKS.1).map(|_| std::thread::sleep(LOOKS.0));
         assert!(looks.any(|()| DRIVES.iter().all(has_it)), "a drive is not in format {FORMAT}");

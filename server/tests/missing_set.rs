@@ -3,6 +3,8 @@
 //!
 //! Objects are versioned and encrypted. Their user has only a bucket policy, and never retries.
 
+#![cfg(test)]
+
 mod client;
 #[expect(dead_code, reason = "no start is refused here")]
 mod process;
@@ -55,6 +57,7 @@ impl Cluster {
         cluster.await_health(200);
         cluster.create_bucket();
         cluster.create_objects();
+        cluster.await_replicated_records();
         cluster
     }
 
@@ -130,6 +133,14 @@ impl Cluster {
     fn await_health(&self, status: u16) {
         for node in self.running.keys() {
             await_status(&self.clients[*node], "/minio/health/cluster", status);
+        }
+    }
+
+    fn await_replicated_records(&self) {
+        const LINE: &str = "cluster records are replicated";
+        for node in self.running.keys() {
+            let log = self.path("log", *node);
+            await_that(LINE, || fs::read_to_string(&log).unwrap().contains(LINE));
         }
     }
 
@@ -266,4 +277,23 @@ fn a_cluster_serves_without_the_last_of_two_sets() {
 #[test]
 fn a_single_node_serves_without_its_last_set() {
     Cluster::new(1, 4).lose_drives(3);
+}
+
+#[test]
+fn a_cluster_serves_without_the_first_of_four_sets() {
+    let mut cluster = Cluster::new(4, 4);
+    cluster.kill_node(0);
+    cluster.lose_drives(0);
+}
+
+#[test]
+fn a_cluster_serves_without_the_first_of_two_sets() {
+    let mut cluster = Cluster::new(2, 2);
+    cluster.kill_node(0);
+    cluster.lose_drives(0);
+}
+
+#[test]
+fn a_single_node_serves_without_its_first_set() {
+    Cluster::new(1, 4).lose_drives(0);
 }

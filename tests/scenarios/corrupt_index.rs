@@ -22,6 +22,8 @@ use futures_channel::oneshot;
 const SECOND: Duration = Duration::from_secs(1);
 const OBJECTS: usize = 1000;
 const BYTES: usize = 9_000;
+/// The shortest rows are those of payloads: a random id, a checksum, a name and a location.
+const ROWS_PER_PAGE_MAX: usize = 4096 / 36;
 
 fn name(number: usize) -> String {
     format!("object {number:04}")
@@ -332,7 +334,9 @@ fn a_single_drive_serves_reads_when_its_journal_needs_a_lost_page() {
                 let blocks = corrupt_and_crash(story, OBJECTS, &[nth]).await;
                 story.pass(60 * SECOND).await;
                 let errors = read_errors(story, OBJECTS).await;
-                assert!((1..OBJECTS / 10).contains(&errors.len()), "{errors:?}");
+                let drive = story.shared.hosts()[&(SetIndex(0), DriveIndex(0))].1.drive();
+                assert_eq!(drive.expect("it is open").unreadable_pages(), 1);
+                assert!((1..=ROWS_PER_PAGE_MAX).contains(&errors.len()), "{errors:?}");
                 let is_wrong = ["wrong bytes", "too short", "does not exist"];
                 assert!(!errors.iter().any(|error| is_wrong.iter().any(|it| error.contains(it))));
                 assert!(story.put("written afterwards", BYTES).await.is_err());

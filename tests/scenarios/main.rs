@@ -1,6 +1,8 @@
 //! Scripted scenarios in the simulator: their faults are written down, not drawn from a seed. They share one test
 //! binary to save build time.
 
+#![cfg(test)]
+
 mod busy;
 mod corrupt_index;
 mod degraded;

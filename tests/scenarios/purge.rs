@@ -268,8 +268,8 @@ fn a_put_may_take_longer_than_the_purge_of_its_key_or_its_bucket() {
                     store.buckets().delete(BUCKET).await.expect("it is empty");
                 }
                 story.pass(30 * SECOND).await;
-                // The map, and the bucket.
-                assert_eq!(counts(story).await, [(2 - u64::from(bucket_goes), 0, 0); 4]);
+                // The map, the record membership and the bucket.
+                assert_eq!(counts(story).await, [(3 - u64::from(bucket_goes), 0, 0); 4]);
             };
             let (written, ()) =
                 join(store.objects().put(put_of("key", 4), &mut body), meanwhile).await;
@@ -349,14 +349,14 @@ fn keys_that_have_moved_leave_nothing_on_either_set() {
         }
         story.restart().await;
         story.pass(100 * SECOND).await;
-        assert!(counts(story).await[4].0 > 5, "hardly anything has moved");
+        assert!(counts(story).await[4].0 > 10, "hardly anything has moved");
         for size in 0..30 {
             assert!(!is_absent(story, &size.to_string()).await);
             delete(story, &size.to_string(), None).await;
         }
         story.pass(100 * SECOND).await;
-        // Maps, the bucket, the assignment, and of each set how much has moved.
-        assert_eq!(counts(story).await, [[(5, 0, 0); 4], [(1, 0, 0); 4]].concat());
+        // The map, the record membership, the bucket, the assignment and both rebalance totals.
+        assert_eq!(counts(story).await, [(6, 0, 0); 8]);
     });
 }
 

@@ -206,7 +206,12 @@ fn replication_of_existing_versions_goes_on_and_returns_to_the_key() {
         let bucket = store.buckets().get(BUCKET).await.expect("it is there");
         let walk = async || {
             let store = store.for_records();
-            while store.replication().catch_up_with_rules(&bucket).await.expect("a page is done") {}
+            while store
+                .replication()
+                .catch_up_with_rules(SetIndex(0), &bucket)
+                .await
+                .expect("a page is done")
+            {}
             corrupt.keys.take();
             let mut unmarked = Vec::new();
             for key in (0..KEYS).map(name).map(Bytes::from) {

@@ -92,7 +92,7 @@ pub(super) async fn write_to_every_bucket(
 }
 
 /// Whether keys still have to move to sets that were added.
-async fn unmoved(runtime: &SimRuntime, shared: &Rc<Shared>) -> Option<String> {
+pub(super) async fn unmoved(runtime: &SimRuntime, shared: &Rc<Shared>) -> Option<String> {
     let store = |store: node::SimStore| async move {
         let assignment =
             store.registers().current_assignment().await.map_err(|error| error.to_string())?;

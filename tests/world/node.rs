@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use basalt_cluster::core_assignment;
 use basalt_cluster::format::{LayoutMismatch, Plan};
-use basalt_cluster::positions::SetPositions;
+use basalt_cluster::positions::{SetPositions, deployment_ownership};
 use basalt_cluster::runner::{Runner, Setting};
 use basalt_cluster::supervisor::liveness::StallDetector;
 use basalt_cluster::supervisor::{DriveSupervisor, Sizes};
-use basalt_cluster::workers::{SetWorkers, eviction, map_refresh};
+use basalt_cluster::workers::{SetWorkers, eviction, map_refresh, record_sync};
 use basalt_config::pacing::UploadExpiry;
 use basalt_engine::drive::ScrubRate;
 use basalt_engine::request::SetMap;
@@ -54,6 +54,8 @@ pub struct Machine {
     pub compare_interval: Duration,
     /// Between two rounds of the purge; `None`: sets get no generation, as during an upgrade.
     pub purge_pause: Option<Duration>,
+    /// Whether the cluster records are copied to all sets, which needs generations.
+    pub syncs_records: bool,
     /// When offline drives are removed from their set's map.
     pub eviction: eviction::Limits,
     /// For how long a version is out of reach until it counts as lost.
@@ -188,7 +190,17 @@ impl Node {
         let stores: Vec<SimStore> = cores.iter().map(store).collect();
         let node = Self { number, cores, stores, hosts };
         node.start_workers(machine, &owners);
+        if machine.syncs_records {
+            node.start_record_sync(nodes, reach);
+        }
         Ok(node)
+    }
+
+    fn start_record_sync(&self, nodes: Vec<Vec<NodeIndex>>, reach: Reachability) {
+        let (core, store) = (&self.cores[0], self.stores[0].for_records());
+        let ownership = deployment_ownership(&store, nodes, NodeIndex(self.number as u16));
+        let runner = Runner::new(core.clone());
+        core.spawn(record_sync::task((&runner, ownership), &store, reach, Box::new(|_| true)));
     }
 
     fn start_workers(&self, machine: &Machine, owners: &Owners) {

@@ -17,13 +17,11 @@ use basalt_iam::identity::{
 use basalt_iam::policy::{AccessRequest, Action, Caller, Resource, Verdict, decide};
 use basalt_store::wrapping::WrappingKeys;
 use basalt_wire::secret::Secret;
-use futures_channel::oneshot;
-use futures_util::future::{Either, select};
 
 use super::clients::Shared;
 use super::node::{Machine, Node};
 use super::processes;
-use super::scripted::{ScriptedCluster, Setting, tell};
+use super::scripted::{ScriptedCluster, Setting, run_on, tell};
 
 const NODES: usize = 3;
 const DRIVES: usize = 6;
@@ -33,8 +31,6 @@ const KEY: &str = "key-of-alice";
 const GROUP: &str = "staff";
 const POLICY: &str = "of-staff";
 const LOOKERS: u64 = 4;
-/// Nobody waits longer for a node that may be gone.
-const PATIENCE: Duration = Duration::from_secs(60);
 const START_MAX: Duration = Duration::from_secs(60);
 
 /// What a run came to.
@@ -173,25 +169,7 @@ impl Door {
         let changing = async move {
             write(&known, bar).await && (!publishes || known.publish().await.is_ok())
         };
-        on(world, &core, changing).await == Some(true)
-    }
-}
-
-/// Runs `work` on a core of a node; `None` where that dies, or takes too long.
-async fn on<T: 'static>(
-    world: &SimRuntime,
-    core: &SimRuntime,
-    work: impl Future<Output = T> + 'static,
-) -> Option<T> {
-    let (sender, receiver) = oneshot::channel();
-    core.spawn(async move {
-        // Whoever asked may have given up.
-        let _ = sender.send(work.await);
-    });
-    let patience = std::pin::pin!(world.sleep(PATIENCE));
-    match select(receiver, patience).await {
-        Either::Left((done, _)) => done.ok(),
-        Either::Right(_) => None,
+        run_on(world, &core, changing).await == Some(true)
     }
 }
 
@@ -201,7 +179,7 @@ async fn look_forever(world: SimRuntime, shared: Rc<Shared>, door: Rc<Door>, mut
         world.sleep(prng.duration(Duration::ZERO..Duration::from_millis(60))).await;
         let Some((core, known)) = door.any(&shared, &mut prng) else { continue };
         let (began, name) = (world.now(), if prng.coin() { USER } else { KEY });
-        let found = on(&world, &core, async move { known.subject(name).await }).await;
+        let found = run_on(&world, &core, async move { known.subject(name).await }).await;
         let Some((Ok(found), (is_let_in, since))) = found.zip(door.stands.get()) else { continue };
         if began <= since {
             continue;

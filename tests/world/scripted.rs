@@ -6,15 +6,17 @@ use std::time::Duration;
 
 use basalt_cluster::supervisor::Sizes;
 use basalt_cluster::workers::eviction::Limits;
-use basalt_engine::seam::Clock;
+use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{Latency, SimRuntime, Simulation, WallSkew};
 use basalt_net::quorum::Quorums;
 use basalt_store::error::SourceError;
 use basalt_store::{
     Body, BodyDigests, Checksum, CompletionClaims, Condition, NewUpload, PartName, Put, Source,
-    Span, StorageClass,
+    Span, StorageClass, Written,
 };
 use bytes::Bytes;
+use futures_channel::oneshot;
+use futures_util::future::{Either, select};
 use futures_util::stream::{self, StreamExt};
 
 use super::clients::{Shared, Workload};
@@ -26,6 +28,8 @@ use super::processes::{self, Fleet, Spread};
 pub const BUCKET: &str = "bucket";
 /// All nodes serve within this.
 const START_MAX: Duration = Duration::from_secs(60);
+/// The longest wait for a node that may be gone.
+const PATIENCE: Duration = Duration::from_secs(60);
 /// Parts that are uploaded at the same time.
 const PARTS_IN_FLIGHT: usize = 16;
 
@@ -35,6 +39,8 @@ pub struct Setting {
     pub cores: usize,
     /// Nodes talk by the product's frames, and not by the model of its links.
     pub frames: bool,
+    /// The number of erasure sets at the first start.
+    pub sets: usize,
     pub drives: usize,
     pub parity: u8,
     /// Segments that a drive has room for.
@@ -42,6 +48,7 @@ pub struct Setting {
     pub latency: Latency,
     pub lost_after: Duration,
     pub purge_pause: Option<Duration>,
+    pub syncs_records: bool,
     pub eviction: Limits,
     pub tamper: Option<Rc<dyn Tamper>>,
     /// Sets that are added later.
@@ -54,12 +61,14 @@ impl Default for Setting {
             nodes: 1,
             cores: 1,
             frames: false,
+            sets: 1,
             drives: 4,
             parity: 2,
             segments: 100,
             latency: Latency::default(),
             lost_after: Duration::from_secs(6 * 3600),
             purge_pause: Some(basalt_cluster::workers::purge::PAUSE),
+            syncs_records: true,
             eviction: Limits::default(),
             tamper: None,
             growth: Growth::default(),
@@ -83,7 +92,7 @@ pub fn tell<T: 'static>(
     let world = simulation.group();
     let Setting { nodes, drives, parity, growth, .. } = setting;
     let shared = Shared::new(Workload::none(), nodes);
-    let sets = 1 + growth.sets;
+    let sets = setting.sets + growth.sets;
     let wires = Rc::new(Wires {
         fleet: Fleet::new(world.clone(), Spread { nodes, drives }),
         drives: vec![drives; sets],
@@ -112,6 +121,7 @@ pub fn tell<T: 'static>(
         mends: true,
         compare_interval: basalt_cluster::workers::comparison::INTERVAL,
         purge_pause: setting.purge_pause,
+        syncs_records: setting.syncs_records && setting.purge_pause.is_some(),
         eviction: setting.eviction,
         lost_after: setting.lost_after,
         upload_expiry: None,
@@ -153,16 +163,7 @@ impl ScriptedCluster {
     }
 
     pub async fn put(&self, key: &str, bytes: usize) -> Result<(), String> {
-        let put = Put {
-            bucket: BUCKET.to_owned(),
-            key: Bytes::copy_from_slice(key.as_bytes()),
-            size: bytes as u64,
-            class: StorageClass::Standard,
-            metadata: Vec::new(),
-            tags: Vec::new(),
-            condition: Condition::None,
-        };
-        let written = self.store().objects().put(put, &mut Whole::new(body(1, bytes))).await;
+        let written = put_on(&self.store(), BUCKET, key, bytes).await;
         written.map(drop).map_err(|error| error.to_string())
     }
 
@@ -217,6 +218,42 @@ impl ScriptedCluster {
         }
         if expected.next().is_some() { Err("too short".to_owned()) } else { Ok(()) }
     }
+}
+
+/// Runs `work` on a core of a node; `None` where that dies, or takes too long.
+pub async fn run_on<T: 'static>(
+    world: &SimRuntime,
+    core: &SimRuntime,
+    work: impl Future<Output = T> + 'static,
+) -> Option<T> {
+    let (sender, receiver) = oneshot::channel();
+    core.spawn(async move {
+        // Whoever asked may have given up.
+        let _ = sender.send(work.await);
+    });
+    let patience = std::pin::pin!(world.sleep(PATIENCE));
+    match select(receiver, patience).await {
+        Either::Left((done, _)) => done.ok(),
+        Either::Right(_) => None,
+    }
+}
+
+pub async fn put_on(
+    store: &SimStore,
+    bucket: &str,
+    key: &str,
+    bytes: usize,
+) -> basalt_store::Result<Written> {
+    let put = Put {
+        bucket: bucket.to_owned(),
+        key: Bytes::copy_from_slice(key.as_bytes()),
+        size: bytes as u64,
+        class: StorageClass::Standard,
+        metadata: Vec::new(),
+        tags: Vec::new(),
+        condition: Condition::None,
+    };
+    store.objects().put(put, &mut Whole::new(body(1, bytes))).await
 }
 
 /// The bytes of a part of that number, which tell every place in it from any other.

@@ -77,6 +77,17 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         });
     }
 
+    /// Starts the upgrade to format 5, which release 0.1.0 refuses. A running checkpoint may undo
+    /// the request, so the caller repeats it.
+    pub fn allow_cluster_records(self: &Rc<Self>) {
+        let is_due = !self.keeps_legacy_format()
+            && !self.state.borrow().superblock.files.have_cluster_records;
+        if is_due && self.check_writable().is_ok() {
+            self.state.borrow_mut().superblock.files.have_cluster_records = true;
+            self.start_checkpoint();
+        }
+    }
+
     /// Begins a checkpoint, unless one has just failed.
     pub(super) fn try_checkpoint(self: &Rc<Self>) {
         if self.checkpoints.recent_failure(self.runtime.now()).is_none() {

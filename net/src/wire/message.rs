@@ -31,8 +31,10 @@ use basalt_engine::request::{Reply, Request};
 /// ballot 0. Since 3, a node that reopens a bucket claims its closing first. Since 4, nodes
 /// exchange traces and logs. Since 5, drives report bucket usage. Since 6, maps have generations.
 /// Since 7, nodes exchange events. Since 8, drives free superseded payloads while their set is
-/// degraded.
-pub const VERSION: u8 = 8;
+/// degraded. Since 9, nodes keep the cluster records on all sets, and cache bucket policies.
+pub const VERSION: u8 = 9;
+/// The version that all nodes support once the cluster records have a stored membership.
+pub const VERSION_OF_CLUSTER_RECORDS: u8 = 9;
 /// What all nodes speak once a map has a generation.
 pub const VERSION_OF_GENERATIONS: u8 = 6;
 pub const VERSION_OLDEST: u8 = 2;

@@ -381,6 +381,9 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         stalls: &StallDetector,
     ) {
         self.write_format_notice(drive);
+        if store.sets().has_record_members() {
+            drive.allow_cluster_records();
+        }
         match self.probe(drive, stalls).await {
             Ok(()) if drive.damaged().is_some() => self.recover_damaged(drive, store, grace_period),
             Ok(()) if self.rollback.is_out_of_date() => {

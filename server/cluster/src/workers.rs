@@ -8,6 +8,7 @@ pub mod map_refresh;
 mod orphans;
 pub mod purge;
 pub mod rebalance;
+pub mod record_sync;
 mod relocation;
 pub mod upgrade;
 mod uploads;

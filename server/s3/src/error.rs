@@ -283,7 +283,7 @@ impl From<basalt_store::Error> for S3Error {
             E::Unavailable { .. } | E::Unreadable { .. } | E::Lost { .. } => {
                 with_text(Code::ServiceUnavailable)
             }
-            E::NotUpgraded { .. } => with_text(Code::ServiceUnavailable),
+            E::NotUpgraded { .. } | E::NotLoaded { .. } => with_text(Code::ServiceUnavailable),
             E::Transformed { .. } => with_text(Code::NotImplemented),
             E::Tier { tier, reason } => {
                 tracing::warn!(tier, reason, "request to a remote tier failed");

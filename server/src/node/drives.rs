@@ -1,4 +1,4 @@
-//! Opens one core's drives concurrently, serves their requests and starts their background tasks.
+//! Creates the supervisors of one core's drives, and starts the core's background tasks.
 //!
 //! Invariant: on each node, tasks for a whole erasure set run only on the first core that owns a
 //! drive of it.
@@ -12,19 +12,16 @@ use basalt_cluster::local_drives::{self, CoreSupervisors, LocalSupervisor};
 use basalt_cluster::peers::connection::NodePeers;
 use basalt_cluster::positions::{SetPositions, deployment_ownership};
 use basalt_cluster::runner::{Runner, Setting};
-use basalt_cluster::supervisor::{AcceptQueue, DriveSupervisor, Sizes};
-use basalt_cluster::workers::{SetWorkers, map_refresh};
-use basalt_engine::Error;
-use basalt_engine::request::Reply;
+use basalt_cluster::supervisor::{DriveSupervisor, Sizes};
+use basalt_cluster::workers::{SetWorkers, map_refresh, record_sync};
 use basalt_engine::runtime::{CoreId, GlommioRuntime};
 use basalt_engine::seam::Spawn;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_http::server::Server;
-use basalt_net::cores::{DriveResponse, Owner, Serve, cores_among};
+use basalt_net::cores::{Owner, cores_among};
 use basalt_services::lifecycle;
 use basalt_settings::dynamic::LiveSettings;
 use basalt_store::Store;
-use futures_util::future::join_all;
 
 use super::bootstrap::distributed;
 use super::{NodeConfig, Shared};
@@ -61,24 +58,6 @@ pub(super) fn own_supervisors(runtime: &GlommioRuntime, shared: &Shared) -> Core
     Rc::new(hosts)
 }
 
-pub(super) fn serve(hosts: CoreSupervisors) -> Serve {
-    let queues: BTreeMap<_, _> = hosts
-        .iter()
-        .map(|(position, host)| (*position, AcceptQueue::start(host.clone())))
-        .collect();
-    Rc::new(move |set, drive, request, to| match queues.get(&(set, drive)) {
-        Some(queue) => queue.serve(request, to),
-        None => {
-            let error = Error::Unavailable { reason: "no core of this node owns the drive" };
-            DriveResponse::Now(Reply::Failed(error))
-        }
-    })
-}
-
-pub(super) async fn open_supervised_drives(hosts: &CoreSupervisors, plan: &Plan) {
-    join_all(hosts.values().map(|host| host.start(plan))).await;
-}
-
 /// Starts the background tasks for this core's drives.
 pub(super) fn start_drive_workers(
     runner: &Runner,
@@ -102,11 +81,9 @@ pub(super) fn start_drive_workers(
             continue;
         }
         let seats = SetPositions::new(nodes[usize::from(set.0)].clone(), here);
-        let (peers, reach) = (peers.cloned(), shared.reach.clone());
-        let all_support_version =
-            move |version| peers.as_ref().is_none_or(|peers| peers.all_support_version(version));
+
         let workers = SetWorkers::new(runner, store, set, seats);
-        let finish = workers.finish_upgrade(reach, Box::new(all_support_version));
+        let finish = workers.finish_upgrade(shared.reach.clone(), all_support_version(peers));
         // A set that this start formatted also gets its first generation, but that is no upgrade.
         let was_formatted = config.sets[usize::from(set.0)]
             .iter()
@@ -127,13 +104,20 @@ pub(super) fn start_drive_workers(
     local_drives::start(hosts, runner, store, &shared.silences, &scrub_rate);
 }
 
-/// Starts lifecycle, replication, site sync and LDAP sync on the first core. They run on one node
-/// at a time and stand by on the others.
-pub(super) fn start_bucket_workers(
+/// Tells whether all other nodes are connected with at least a given protocol version.
+fn all_support_version(peers: Option<&NodePeers>) -> Box<dyn Fn(u8) -> bool> {
+    let peers = peers.cloned();
+    Box::new(move |version| peers.as_ref().is_none_or(|peers| peers.all_support_version(version)))
+}
+
+/// Starts record sync, lifecycle, replication, site sync and LDAP sync on the first core. They run
+/// on one node at a time and stand by on the others.
+pub(super) fn start_deployment_workers(
     runner: &Runner,
     server: &Server,
     store: &Store,
     shared: &Shared,
+    peers: Option<&NodePeers>,
     adjusted: &LiveSettings,
 ) {
     if store.runtime().core() != CoreId(0) {
@@ -141,6 +125,12 @@ pub(super) fn start_bucket_workers(
     }
     let here = shared.config.this();
     let ownership = deployment_ownership(store, distributed::nodes(&shared.config, here), here);
+    store.runtime().spawn(record_sync::task(
+        (runner, ownership.clone()),
+        &store.for_records(),
+        shared.reach.clone(),
+        all_support_version(peers),
+    ));
     let ldap = ownership.clone();
     store
         .runtime()

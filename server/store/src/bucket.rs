@@ -1,5 +1,4 @@
-//! Bucket creation, lookup and deletion. Each bucket is a register in the system keyspace of the
-//! first erasure set.
+//! Bucket creation, lookup and deletion. Each bucket is a cluster record.
 //!
 //! A bucket gets a new incarnation each time it is created. Object keys include the incarnation, so
 //! a late PUT to a deleted bucket cannot land in its successor.
@@ -28,21 +27,21 @@ use futures_util::future::LocalBoxFuture;
 
 use crate::api::bucket_config::{Lock, RulesRevision};
 use crate::api::versioning_exclusions::VersioningExclusions;
-use crate::api::{Bucket, Condition, Versioning};
+use crate::api::{Bucket, Versioning};
 use crate::error::{Error, Result};
 use crate::format::bucket::{State, Value};
 use crate::handle::Handle;
 use crate::keyring::{Keyring, KeyringState};
 use crate::list::{Lister, ListerState};
-use crate::placement::SYSTEM_SET;
-use crate::register::bucket_record::{bucket_key, conflict};
-use crate::register::head::KeyRead;
-use crate::register::write::Write;
+use crate::register::bucket_record::{bucket_key, writer_of};
+use crate::register::cluster::{Consistency, RecordRead};
 use crate::register::{RegisterState, Registers};
 use crate::sets::ErasureSets;
+use crate::shared_read::PerBucket;
 use crate::value::{SystemValues, ValuesState};
 use quota::QuotaCache;
 use rules::LifecycleRulesCache;
+use setting::CachedSettings;
 
 /// How often a change is retried because another came in between.
 const ATTEMPTS: u32 = 16;
@@ -63,6 +62,7 @@ pub struct BucketsState {
     keyring: Rc<KeyringState>,
     lister: Rc<ListerState>,
 
+    settings: PerBucket<CachedSettings>,
     quotas: QuotaCache,
     lifecycle_rules: LifecycleRulesCache,
 }
@@ -81,6 +81,7 @@ impl BucketsState {
             values: values.clone(),
             keyring: keyring.clone(),
             lister: lister.clone(),
+            settings: PerBucket::default(),
             quotas: QuotaCache::default(),
             lifecycle_rules: LifecycleRulesCache::default(),
         })
@@ -119,7 +120,7 @@ impl Buckets {
 
     /// All buckets, ordered by name.
     pub fn list(&self) -> LocalBoxFuture<'_, Result<Vec<Bucket>>> {
-        Box::pin(async move { self.registers().read_buckets().await })
+        Box::pin(async move { self.registers().read_buckets(Consistency::Acknowledged).await })
     }
 
     /// Enables versioning (except for excluded keys) or suspends it. The change applies to every
@@ -178,6 +179,10 @@ impl Buckets {
                 }
                 let changed = change(value.clone());
                 if changed == value {
+                    // An earlier attempt at this change may have been interrupted.
+                    let stored =
+                        self.registers().cluster_records().complete(&bucket_key(name)).await?;
+                    self.registers().publish_bucket(stored).await;
                     return Ok(value);
                 }
                 let exempts = changed.exempt != VersioningExclusions::default();
@@ -189,17 +194,11 @@ impl Buckets {
                     return Err(Error::ReplicationNeedsVersions);
                 }
                 if changed.quota_bytes.is_some() || exempts {
-                    self.sets()
-                        .require_upgraded(SYSTEM_SET, "a quota or versioning exclusion")
-                        .await?;
+                    self.sets().require_all_upgraded("a quota or versioning exclusion").await?;
                 }
-                match self
-                    .registers()
-                    .write_bucket(name, &changed, before.condition(), &before)
-                    .await
-                {
-                    Err(Error::PreconditionFailed) => continue,
-                    written => written.map_err(conflict)?,
+                match self.registers().write_bucket(name, &changed, &before).await {
+                    Err(Error::Conflict) => continue,
+                    written => written?,
                 };
                 self.registers().cache_bucket(name, Some(&changed.bucket(name)));
                 return Ok(value);
@@ -251,9 +250,9 @@ impl Buckets {
                 replication: None,
                 encryption: None,
             };
-            match self.registers().write_bucket(name, &value, Condition::Absent, &before).await {
+            match self.registers().write_bucket(name, &value, &before).await {
                 Ok(_) => Ok(value.bucket(name)),
-                Err(Error::PreconditionFailed) => Err(Error::BucketExists),
+                Err(Error::Conflict) => Err(Error::BucketExists),
                 Err(error) => Err(error),
             }
         })
@@ -273,8 +272,8 @@ impl Buckets {
             }
             let closing = Value { state: State::Closing, ..value };
             let registers = self.registers();
-            let write = registers.write_bucket(name, &closing, before.condition(), &before);
-            let operation = write.await.map_err(conflict)?;
+            let write = registers.write_bucket(name, &closing, &before);
+            let operation = write.await?;
             self.close(name, closing, operation).await
         })
     }
@@ -292,14 +291,11 @@ impl Buckets {
             emptied => emptied,
         };
         if let Ok(true) = emptied {
+            self.await_settings_expiry(incarnation).await;
             let before = self.registers().held_by(name, operation).await?;
-            let write = Write::tombstone(
-                bucket_key(name),
-                self.registers().tombstone(),
-                before.condition(),
-                &before,
-            );
-            self.registers().write_key(SYSTEM_SET, write).await.map_err(conflict)?;
+            let records = self.registers().cluster_records();
+            let stored = records.write(&bucket_key(name), before.unchanged(), None).await?;
+            self.registers().publish_bucket(stored).await;
             // Nothing reads them any more; the deletion does not fail with them.
             if let Err(error) = self.remove_settings(incarnation).await {
                 tracing::warn!(bucket = name, %error, "could not remove the settings of a deleted bucket");
@@ -322,16 +318,16 @@ impl Buckets {
     }
 
     /// Finishes a closing or opening of the bucket if it is stale.
-    async fn finish_stale(&self, name: &str, seen: &KeyRead, left: Value) -> Result<()> {
+    async fn finish_stale(&self, name: &str, seen: &RecordRead, left: Value) -> Result<()> {
         let Some(record) =
             seen.live().filter(|record| self.registers().is_stale(left.incarnation, record))
         else {
             return Ok(());
         };
-        tracing::debug!(bucket = name, operation = %record.operation(), state = ?left.state, "found an unfinished bucket operation");
+        tracing::debug!(bucket = name, operation = %writer_of(record), state = ?left.state, "found an unfinished bucket operation");
         // Take the operation over first, so that its previous owner can decide nothing more.
-        let takeover = self.registers().write_bucket(name, &left, seen.condition(), seen).await;
-        let operation = match takeover.map_err(conflict) {
+        let takeover = self.registers().write_bucket(name, &left, seen).await;
+        let operation = match takeover {
             Ok(operation) => operation,
             Err(Error::Conflict) => return Ok(()),
             Err(error) => return Err(error),
@@ -383,10 +379,7 @@ mod tests {
             let (before, value) =
                 store.registers().bucket_value("bucket").await.expect("all is well");
             let opening = Value { state: State::Opening, ..value.expect("it is there") };
-            let written = store
-                .registers()
-                .write_bucket("bucket", &opening, before.condition(), &before)
-                .await;
+            let written = store.registers().write_bucket("bucket", &opening, &before).await;
             written.expect("nobody else is at it");
             let (read, value) =
                 store.registers().bucket_value("bucket").await.expect("all is well");

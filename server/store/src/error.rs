@@ -104,6 +104,8 @@ pub enum Error {
     InvalidAnnex(&'static str),
     #[error("{what} is unavailable until every node is online and upgraded; try again then")]
     NotUpgraded { what: &'static str },
+    #[error("this node has not been able to read {what} since it started; try again")]
+    NotLoaded { what: &'static str },
     /// The body ended early, or a check of it failed; nothing became visible.
     #[error("request body: {0}")]
     Body(#[from] SourceError),

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | [`ErasureSets`] | set maps, quorums, requests to drives |
 //! | [`PayloadIo`] | reading and rebuilding payloads |
-//! | [`Registers`] | consensus on keys, routing, range scans |
+//! | [`Registers`] | consensus on keys, routing, range scans; [`ClusterRecords`] across sets |
 //! | `Stager` | hashing, encrypting and writing payloads |
 //! | [`SystemValues`], [`Keyring`] | deployment-wide values; encryption keys |
 //! | [`Lister`], [`Buckets`] | listings; buckets and their settings |
@@ -43,6 +43,7 @@ mod replication_queue;
 pub mod rules;
 pub mod set_name;
 mod sets;
+mod shared_read;
 mod span;
 mod staging;
 mod store;
@@ -74,13 +75,14 @@ pub use payload::PayloadIo;
 pub use payload::body::ObjectBody;
 pub use payload::read::WindowCounts;
 pub use payload::tier::{TierRequest, TierTransport};
-pub use placement::{KeyLocation, SYSTEM_SET};
+pub use placement::KeyLocation;
 pub use purge::{Purge, Purged, Purger};
 pub use rebalance::Rebalancer;
 pub use rebalance::partitions::LogMoveProgress;
 pub use rebalance::payloads::PayloadMoveProgress;
 pub use register::Registers;
 pub use register::bucket_record::bucket_key;
+pub use register::cluster::{ClusterRecords, SyncCounts};
 pub use repair::Repair;
 pub use repair::lost::LOST_AFTER;
 pub use replication::Replication;

@@ -24,11 +24,11 @@ use futures_util::future::LocalBoxFuture;
 
 use crate::api::StorageClass;
 use crate::error::{Error, Result};
+use crate::format::set_keys::MAPS;
 use crate::handle::Handle;
 use crate::register::write::Write;
 use crate::register::{RegisterState, Registers};
 use crate::sets::ErasureSets;
-use crate::sets::maps::MAPS;
 use crate::sets::query::STEP_DEADLINE;
 
 /// How many drives of a set are online, and how many are required.

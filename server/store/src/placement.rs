@@ -59,8 +59,8 @@ fn hash(deployment: DeploymentId, bucket: &str, key: &[u8]) -> u64 {
     hasher.finish()
 }
 
-/// The set that holds the system keyspace.
-pub const SYSTEM_SET: SetIndex = SetIndex(0);
+/// The only set on which nodes of release 0.1.0 look for cluster records and replication tasks.
+pub(crate) const LEGACY_RECORD_SET: SetIndex = SetIndex(0);
 
 /// Where a key lives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

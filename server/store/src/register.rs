@@ -1,21 +1,25 @@
 //! Keys as consensus registers, decided slot by slot: [`head`] reads a key, [`mod@write`] decides its
 //! next slot, and [`range`] scans keys.
 //!
-//! Routing, bucket records and noncurrent versions belong to this layer because they and the
+//! Routing, cluster records and noncurrent versions belong to this layer because they and the
 //! register operations call each other. A read checks the partition assignment, a write confirms
 //! its bucket and preserves the version that it replaces, and all three are stored in registers.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use ahash::AHashMap;
 use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::Moment;
 
 use crate::handle::Handle;
 use crate::payload::{PayloadIo, PayloadState};
 use crate::sets::ErasureSets;
+use crate::shared_read::PerBucket;
 use bucket_confirmation::BucketConfirmations;
+use bucket_lookup::BucketLookups;
 use bucket_record::{CachedBucket, UnfinishedBucketOps};
+use cluster::ClusterRecords;
 use part_groups::PartGroupsToCheck;
 use routing::AssignmentCache;
 use skipped::SkipWarnings;
@@ -23,7 +27,9 @@ use takeover::TakenOver;
 use version_cache::VersionCache;
 
 pub(crate) mod bucket_confirmation;
+mod bucket_lookup;
 pub(crate) mod bucket_record;
+pub(crate) mod cluster;
 mod expired_write;
 pub(crate) mod head;
 pub(crate) mod noncurrent;
@@ -52,6 +58,11 @@ pub struct RegisterState {
     buckets: RefCell<AHashMap<String, CachedBucket>>,
     bucket_confirmations: RefCell<BucketConfirmations>,
     unfinished_bucket_ops: RefCell<UnfinishedBucketOps>,
+    bucket_lookups: PerBucket<BucketLookups>,
+    /// When the membership of the cluster records was last read.
+    members_read_at: Cell<Option<Moment>>,
+    /// For each set, when a writer's read last found all drives online.
+    all_online_at: Vec<Cell<Option<Moment>>>,
     version_cache: VersionCache,
     part_groups: RefCell<PartGroupsToCheck>,
     skip_warnings: SkipWarnings,
@@ -71,6 +82,9 @@ impl RegisterState {
             buckets: RefCell::default(),
             bucket_confirmations: RefCell::default(),
             unfinished_bucket_ops: RefCell::default(),
+            bucket_lookups: PerBucket::default(),
+            members_read_at: Cell::default(),
+            all_online_at: vec![Cell::default(); sets.count().into()],
             version_cache: VersionCache::default(),
             part_groups: RefCell::default(),
             skip_warnings: SkipWarnings::default(),
@@ -89,6 +103,11 @@ impl Registers {
 
     fn payload_io(&self) -> PayloadIo {
         self.layer(&self.state.payload_io)
+    }
+
+    /// For bucket records and the assignment, whose values are never payloads.
+    pub(crate) fn cluster_records(&self) -> ClusterRecords {
+        ClusterRecords::new(self, None)
     }
 
     pub(crate) fn assignment_cache(&self) -> &AssignmentCache {

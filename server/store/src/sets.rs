@@ -10,6 +10,7 @@ use basalt_engine::request::{Request, SetMap};
 use basalt_engine::seam::Moment;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DeploymentId, DriveIndex, Epoch, Key, PayloadId, SetIndex};
+use basalt_net::cross_set::Members;
 use basalt_net::mailbox::Mailbox;
 use basalt_net::quorum::Quorums;
 
@@ -75,6 +76,8 @@ struct SetsState {
     /// When the drives of each set were last found not to be out of date.
     confirmed_current: Vec<Cell<Option<Moment>>>,
     upgrade_wait_timed_out: Cell<bool>,
+    /// The latest membership of the cluster records that this core has learned.
+    record_members: Cell<Members>,
 }
 
 impl ErasureSets {
@@ -101,6 +104,7 @@ impl ErasureSets {
             candidates: RefCell::new(vec![DriveSet::EMPTY; sets]),
             confirmed_current: vec![Cell::new(None); sets],
             upgrade_wait_timed_out: Cell::new(false),
+            record_members: Cell::new(Members::LEGACY),
         };
         Self { state: Rc::new(state) }
     }
@@ -129,8 +133,11 @@ impl ErasureSets {
     }
 
     pub fn indexes(&self) -> impl Iterator<Item = SetIndex> + use<> {
-        let count = u16::try_from(self.state.quorums.len()).expect("fewer than 2^16 sets");
-        (0..count).map(SetIndex)
+        (0..self.count()).map(SetIndex)
+    }
+
+    pub fn count(&self) -> u16 {
+        u16::try_from(self.state.quorums.len()).expect("fewer than 2^16 sets")
     }
 
     pub fn deployment(&self) -> DeploymentId {
@@ -252,6 +259,6 @@ impl ErasureSets {
 
     /// Whether sets were added after the deployment was formatted.
     pub fn has_grown(&self) -> bool {
-        self.indexes().count() > usize::from(self.state.founded_sets)
+        self.count() > self.state.founded_sets
     }
 }

@@ -62,7 +62,6 @@ impl Layers {
             StagerState::new(&sets, &payload_io, &registers, deployment.admitted_bytes_max);
         let values = Rc::new(ValuesState {
             sets: sets.clone(),
-            payload_io: payload_io.clone(),
             registers: registers.clone(),
             stager: stager.clone(),
         });

@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -42,6 +43,8 @@ pub struct TestMailbox {
     pub way: Rc<Cell<Duration>>,
     /// Pages of listings that drives were asked for.
     pub pages: Rc<Cell<usize>>,
+    /// The number of requests sent to each set.
+    pub requests: Rc<RefCell<BTreeMap<SetIndex, usize>>>,
 }
 
 impl Store {
@@ -66,6 +69,7 @@ impl Mailbox for TestMailbox {
 
     fn send(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies {
         let (sender, replies) = Replies::expect(requests.len());
+        *self.requests.borrow_mut().entry(set).or_default() += requests.len();
         for (index, request) in requests {
             let number = DriveIndex(set.0 as u8 * DRIVES + index.0);
             self.pages.update(|pages| pages + usize::from(matches!(request, Request::List(_))));
@@ -108,6 +112,7 @@ pub struct TestStore {
     pub runtime: SimRuntime,
     pub mailbox: TestMailbox,
     pub store: Store,
+    pub disks: Vec<SimDisk>,
     deployment: Deployment,
 }
 
@@ -133,6 +138,18 @@ impl TestStore {
         Self::of_sets(seed, now_ms, PART_BYTES_MIN, BlockCount(1 << 18), (1, 1), id)
     }
 
+    /// Several initial sets, with the cluster records on the first one until [`Self::upgraded`].
+    pub fn with_sets(seed: u64, sets: u8) -> Self {
+        Self::of_sets(
+            seed,
+            WALL_START_MS,
+            PART_BYTES_MIN,
+            BlockCount(1 << 18),
+            (sets.into(), sets),
+            DEPLOYMENT,
+        )
+    }
+
     /// Two initial sets, and an added set to which nothing has moved yet.
     pub fn grown(seed: u64) -> Self {
         Self::of_sets(seed, WALL_START_MS, PART_BYTES_MIN, BlockCount(1 << 18), (2, 3), DEPLOYMENT)
@@ -154,11 +171,13 @@ impl TestStore {
         let members = |set: u8| (set * DRIVES..(set + 1) * DRIVES).map(member).collect();
         let map = |set| SetMap { epoch: Epoch(1), generation: 0, drives: members(set) };
         let maps: Vec<SetMap> = (0..sets).map(map).collect();
-        let (formatting, formed_maps) = (runtime.clone(), maps.clone());
+        let disks = Vec::from_iter(
+            (0..sets * DRIVES).map(|number| SimDisk::new(seed ^ u64::from(number), length)),
+        );
+        let (formatting, formed_maps, blank) = (runtime.clone(), maps.clone(), disks.clone());
         let drives = simulation.block_on(&runtime, async move {
             let mut drives = Vec::new();
-            for number in 0..sets * DRIVES {
-                let disk = SimDisk::new(seed ^ u64::from(number), length);
+            for (number, disk) in (0..).zip(blank) {
                 drives.push(form(&formatting, &disk, number, &formed_maps, id).await);
             }
             drives
@@ -170,6 +189,7 @@ impl TestStore {
             wrong: Rc::default(),
             way: Rc::default(),
             pages: Rc::default(),
+            requests: Rc::default(),
         };
         let parity = ClassParity { standard: 2, reduced_redundancy: 1 };
         let deployment = Deployment {
@@ -182,7 +202,7 @@ impl TestStore {
             admitted_bytes_max: 64 << 20,
         };
         let store = Store::new(mailbox.clone(), runtime.clone(), deployment.clone());
-        Self { simulation, runtime, mailbox, store, deployment }
+        Self { simulation, runtime, mailbox, store, disks, deployment }
     }
 
     /// A store over the same drives that knows the maps which this one knows now, and nothing else.
@@ -208,6 +228,10 @@ impl TestStore {
             let begin = async move { store.membership().begin_generations(set).await };
             self.simulation.block_on(&self.runtime, begin).expect("all drives answer");
         }
+        let records = self.store.values().records();
+        let counts =
+            self.simulation.block_on(&self.runtime, async move { records.grow(&|_| ()).await });
+        assert_eq!(counts.map(|counts| counts.last_failure), Ok(None));
         self
     }
 }

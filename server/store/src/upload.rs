@@ -206,12 +206,12 @@ impl Uploads {
         key: &Bytes,
         id: u128,
     ) -> Result<(Self, UploadLocation)> {
-        let found = self.registers().read_bucket(bucket).await?;
+        let found = self.registers().bucket_for_key(bucket, key).await?;
         let home = self.objects().route_to_write(bucket, key).await?;
         let names = UploadLocation::new(home.place, found.incarnation, key, id);
         let (versioning, quota) = (found.versioning_of(key), found.quota());
         let replication = self.replication_queue().rules_for_key(&found, key).await?;
-        let (lock, encryption) = (found.lock.unwrap_or_default(), found.encryption);
+        let (lock, encryption) = (found.lock.unwrap_or_default(), found.encryption.clone());
         let names = UploadLocation { revision: found.replication, ..names };
         let routed = self.with_scope(home.objects().scope());
         Ok((routed, UploadLocation { versioning, quota, lock, replication, encryption, ..names }))

@@ -189,9 +189,7 @@ impl Story<'_> {
             fleet.await_whole(LIMIT)?;
             self.await_round()?;
         }
-        if programs.is_from_first {
-            self.await_that("all drives have format 3", || all_have_format(fleet, 3))?;
-        }
+        self.await_that("all drives have format 5", || all_have_format(fleet, 5))?;
         self.await_round()?;
         fleet.ensure_alive()
     }

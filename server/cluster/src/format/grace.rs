@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use basalt_engine::seam::Moment;
+use basalt_net::cross_set::Members;
 
 use super::{BootstrapWait, Decision, LocationContents, Plan, count_sets, deployment, resume};
 
@@ -45,7 +46,7 @@ impl GracePeriod {
 
 /// How many of a deployment's `sets` are needed to read the cluster-wide records.
 pub(super) fn sets_needed(sets: usize) -> usize {
-    sets.div_ceil(2).min(3)
+    Members::stable(sets as u16).read_quorum()
 }
 
 /// A mismatch is not reported here, because the drives that have yet to report may resolve it.

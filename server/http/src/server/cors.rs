@@ -129,7 +129,7 @@ impl Server {
     async fn rules(&self, page: &CorsRequest) -> Result<Option<Rules>, S3Error> {
         let Some(bucket) = &page.bucket else { return Ok(None) };
         let which = Configuration::Cors;
-        match self.store().buckets().setting(bucket, which.setting()).await {
+        match self.store().buckets().cached_setting(bucket, which.setting()).await {
             Ok(None) => Ok(None),
             Ok(Some(kept)) => Rules::parse(&kept).map(Some).map_err(|_| which.unreadable()),
             Err(Error::NoSuchBucket) => Ok(None),

@@ -11,7 +11,7 @@ impl Authorizer {
     /// Nothing is blocked where nothing is set.
     pub(crate) async fn public_access(&self, bucket: &str) -> Result<PublicAccess, S3Error> {
         let which = Configuration::PublicAccess;
-        match self.store.buckets().setting(bucket, which.setting()).await? {
+        match self.store.buckets().cached_setting(bucket, which.setting()).await? {
             None => Ok(PublicAccess::default()),
             Some(kept) => PublicAccess::parse(&kept).map_err(|_| which.unreadable()),
         }
@@ -19,7 +19,7 @@ impl Authorizer {
 
     pub(crate) async fn ownership(&self, bucket: &str) -> Result<Option<Ownership>, S3Error> {
         let which = Configuration::Ownership;
-        let kept = self.store.buckets().setting(bucket, which.setting()).await?;
+        let kept = self.store.buckets().cached_setting(bucket, which.setting()).await?;
         kept.map(|kept| Ownership::parse(&kept).map_err(|_| which.unreadable())).transpose()
     }
 

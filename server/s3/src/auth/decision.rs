@@ -1,7 +1,7 @@
 //! Evaluates policies for the permissions that a request requires, and creates an [`Authorized`] if
 //! all are granted.
 //!
-//! Policies are read for every request that is not root's. A policy that cannot be read fails the
+//! Policies apply to every request that is not root's. A policy that cannot be read fails the
 //! request. A policy that cannot be parsed denies it.
 
 use std::borrow::Cow;
@@ -453,7 +453,7 @@ impl Authorizer {
         if requester.policies.contains_key(bucket) {
             return Ok(());
         }
-        let policy = match self.store.buckets().setting(bucket, POLICY).await? {
+        let policy = match self.store.buckets().cached_setting(bucket, POLICY).await? {
             None => None,
             Some(text) => Some(self.policies.read(bucket, text)?),
         };

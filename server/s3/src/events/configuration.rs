@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment, Spawn};
-use basalt_store::SYSTEM_SET;
+
 use bytes::Bytes;
 use futures_channel::oneshot;
 use futures_util::future::{FutureExt, Shared};
@@ -91,9 +91,9 @@ impl Notifier {
     /// Fails while this core does not know the stored targets.
     async fn require_targets(&self) -> basalt_store::Result<()> {
         self.settings.await_first_load().await;
-        let (set, action) = (SYSTEM_SET, "read the notification targets");
+
         match self.settings.are_unread() {
-            true => Err(basalt_store::Error::Unavailable { set, action, short_by: 1 }),
+            true => Err(basalt_store::Error::NotLoaded { what: "the notification targets" }),
             false => Ok(()),
         }
     }

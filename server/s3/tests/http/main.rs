@@ -7,6 +7,7 @@ mod bucket_policy;
 mod configuration;
 mod conformance;
 mod defaults;
+mod drive_requests;
 mod encryption;
 mod events;
 mod lifecycle;

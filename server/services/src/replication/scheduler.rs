@@ -16,6 +16,7 @@ use basalt_cluster::runner::{
 use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::units::Incarnation;
+use basalt_engine::units::SetIndex;
 use basalt_iam::identity::{Identities, RemoteTarget};
 use basalt_s3::bucket::replication::config::ReplicationConfig;
 use basalt_s3::bucket::replication::stats::UnsavedStatistics;
@@ -222,7 +223,7 @@ impl Sender {
         incarnation: Incarnation,
         names: &mut BTreeMap<Incarnation, String>,
     ) -> Option<Rc<SourceBucket>> {
-        // The health monitor already logs that the first set is unreadable.
+        // The health monitor already logs which sets are unreadable.
         let store = &self.replicator.store;
         if !names.contains_key(&incarnation) {
             let buckets = store.buckets().list().await.ok()?;
@@ -240,16 +241,21 @@ impl Sender {
             PendingSubject::Versions(key) => {
                 self.alone(bucket, key, self.send_versions(source, key)).await
             }
-            PendingSubject::Removal(task_name) => self.send_removal(source, task_name).await,
-            PendingSubject::CatchingUp => {
-                self.alone(bucket, &Bytes::new(), store.replication().catch_up_with_rules(bucket))
-                    .await
+            PendingSubject::Removal(set, name) => self.send_removal(source, (*set, name)).await,
+            PendingSubject::CatchingUp(set) => {
+                self.alone(
+                    bucket,
+                    &Bytes::new(),
+                    store.replication().catch_up_with_rules(*set, bucket),
+                )
+                .await
             }
         };
         let (mut pauses, now) = (self.pauses.borrow_mut(), self.now());
         match &outcome {
             Err(error)
-                if item.subject == PendingSubject::CatchingUp && !pauses.contains_key(&item) =>
+                if matches!(item.subject, PendingSubject::CatchingUp(_))
+                    && !pauses.contains_key(&item) =>
             {
                 tracing::warn!(bucket = bucket.name, %error, "replication of existing versions is delayed and \
                     will be retried; lifecycle rules wait for it");
@@ -257,8 +263,8 @@ impl Sender {
             Err(error) => {
                 let name = match &item.subject {
                     PendingSubject::Versions(key) => &key[..],
-                    PendingSubject::Removal(task_name) => task_name.as_bytes(),
-                    PendingSubject::CatchingUp => b"",
+                    PendingSubject::Removal(_, task_name) => task_name.as_bytes(),
+                    PendingSubject::CatchingUp(_) => b"",
                 };
                 store.registers().report_skipped("replication", (&bucket.name, name), error);
             }
@@ -341,10 +347,13 @@ impl Sender {
         Ok(has_progressed)
     }
 
-    async fn send_removal(&self, source: &SourceBucket, task_name: &str) -> Result<Option<bool>> {
+    async fn send_removal(
+        &self,
+        source: &SourceBucket,
+        task: (SetIndex, &str),
+    ) -> Result<Option<bool>> {
         let (store, bucket) = (&self.replicator.store, &source.bucket);
-        let Some(removal) = store.replication_queue().pending_removal(bucket, task_name).await?
-        else {
+        let Some(removal) = store.replication_queue().pending_removal(bucket, task).await? else {
             return Ok(Some(false));
         };
         let key = Bytes::from(removal.key.clone());
@@ -371,7 +380,7 @@ impl Sender {
             }
             store
                 .replication()
-                .note_removal(bucket, task_name, &PendingRemoval { owed, ..removal })
+                .note_removal(bucket, task, &PendingRemoval { owed, ..removal })
                 .await
                 .map(|()| true)
         };

@@ -37,7 +37,9 @@ impl Buckets {
     pub(crate) async fn check_not_blocked(&self, bucket: &str) -> Result<()> {
         let is_blocked =
             matches!(self.requested_encryption(), Some(RequestedEncryption::Customer(_)))
-                && Box::pin(self.blocks_customer_keys(bucket)).await? == Some(true);
+                && Box::pin(self.cached_setting(bucket, BLOCKED))
+                    .await?
+                    .is_some_and(|stored| stored != "NONE");
         if is_blocked { Err(EncryptionError::Blocked.into()) } else { Ok(()) }
     }
 

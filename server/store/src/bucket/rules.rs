@@ -15,7 +15,6 @@ use super::{ATTEMPTS, Buckets};
 use crate::api::bucket_config::RulesRevision;
 use crate::error::{Error, Result};
 use crate::format::bucket::Value;
-use crate::placement::SYSTEM_SET;
 use crate::rules::lifecycle::{Presentation, Rules};
 
 /// How long responses use cached rules without reading the bucket.
@@ -69,7 +68,7 @@ impl Buckets {
         Box::pin(async move {
             let new = rules.map(|_| RulesRevision(self.runtime().random_u64()));
             if let Some((revision, rules)) = new.zip(rules) {
-                self.sets().require_upgraded(SYSTEM_SET, "a lifecycle rule").await?;
+                self.sets().require_all_upgraded("a lifecycle rule").await?;
                 let stored = serde_json::to_vec(rules).expect("texts, numbers and lists");
                 self.set_setting(bucket, &revision.setting(), Some(stored.into())).await?;
                 if let Some(presentation) = presentation {

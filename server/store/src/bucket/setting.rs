@@ -1,34 +1,72 @@
-//! Named per-bucket settings. Each is a system key that includes the bucket's incarnation, so it
-//! does not outlive the bucket. Values are stored as payloads because they may not fit in a record.
+//! Named per-bucket settings. Each is a cluster record whose key includes the bucket's incarnation,
+//! so it does not outlive the bucket.
+//!
+//! Cores cache the settings that object requests consult. Invariant: a change of such a setting,
+//! or the deletion of its bucket, is acknowledged only after those caches have expired.
 
+use std::rc::Rc;
+
+use basalt_engine::seam::Clock;
 use basalt_engine::units::{Incarnation, Key, Keyspace};
+use basalt_net::cross_set::Expected;
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
+use futures_util::FutureExt;
+use futures_util::future::{LocalBoxFuture, try_join_all};
 
 use super::Buckets;
 use crate::api::Condition;
 use crate::error::Result;
-use crate::placement::SYSTEM_SET;
+use crate::register::cluster::{Consistency, Content};
 use crate::register::range::Range;
 use crate::register::write::Write;
-use crate::value::setting_place;
+use crate::shared_read::{Fetched, LEASE_EXPIRY, Leased};
+
+const CACHED: [&str; 5] = ["policy", "public-access", "ownership", "cors", "blocked-encryption"];
+
+/// One core's cache of a bucket's [`CACHED`] settings.
+pub(super) type CachedSettings = [Rc<Leased<Option<Bytes>>>; CACHED.len()];
+
+fn setting_key(bucket: Incarnation, name: &str) -> Key {
+    Key::new(Keyspace::System, bucket, name.as_bytes())
+}
 
 impl Buckets {
+    /// Reads a setting from the drives.
     pub fn setting<'a>(
         &'a self,
         bucket: &'a str,
         name: &'a str,
     ) -> LocalBoxFuture<'a, Result<Option<Bytes>>> {
+        Box::pin(async move { Ok(self.fetch_setting(bucket, name).await?.value) })
+    }
+
+    /// A setting that object requests consult, with every change that was acknowledged before this call.
+    pub async fn cached_setting(&self, bucket: &str, name: &'static str) -> Result<Option<Bytes>> {
+        let index =
+            CACHED.iter().position(|cached| *cached == name).expect("the setting is cached");
+        let cache = &self.state.settings.of(bucket)[index];
+        let fetch = || {
+            let (this, bucket) = (self.clone(), bucket.to_owned());
+            async move { this.fetch_setting(&bucket, name).await }.boxed_local()
+        };
+        match cache.get(self.runtime(), fetch) {
+            Some(value) => Ok(value),
+            None => cache.read(self.runtime(), fetch).await,
+        }
+    }
+
+    fn fetch_setting<'a>(
+        &'a self,
+        bucket: &'a str,
+        name: &'a str,
+    ) -> LocalBoxFuture<'a, Result<Fetched<Option<Bytes>>>> {
         Box::pin(async move {
-            let key = self.setting_key(bucket, name).await?;
-            let place = setting_place();
-            let read = self.registers().read_head(place.set, &key, place.first_drive, true).await?;
-            match read.live() {
-                Some(record) => {
-                    self.values().long_value(&key, record, read.copy.clone()).await.map(Some)
-                }
-                None => Ok(None),
-            }
+            // Nodes of release 0.1.0 acknowledge a change without waiting for caches.
+            let all_nodes_wait = self.sets().has_record_members();
+            let read = self.registers().read_bucket_record(bucket).await?;
+            let key = setting_key(read.bucket.incarnation, name);
+            let (_, value) = self.values().records().read_value(&key).await?;
+            Ok(Fetched { value, may_cache: all_nodes_wait && read.is_open })
         })
     }
 
@@ -40,38 +78,44 @@ impl Buckets {
         value: Option<Bytes>,
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            let key = self.setting_key(bucket, name).await?;
-            match value {
-                Some(value) => {
-                    let before = self.registers().read_key(SYSTEM_SET, &key).await?;
-                    self.values().write_long_value(key, value, Condition::None, &before).await
-                }
-                None => self.remove_setting(&key).await,
-            }
+            let key = setting_key(self.get(bucket).await?.incarnation, name);
+            let records = self.values().records();
+            let content = value.map(|value| Content { is_payload: true, ..records.content(value) });
+            records.write(&key, Expected::Anything, content).await?;
+            self.await_cache_expiry(key.bucket(), &[name]).await;
+            Ok(())
         })
     }
 
-    async fn remove_setting(&self, key: &Key) -> Result<()> {
-        let before = self.registers().read_key(SYSTEM_SET, key).await?;
-        if before.live().is_none() {
-            return Ok(());
-        }
-        let write =
-            Write::tombstone(key.clone(), self.registers().tombstone(), Condition::None, &before);
-        self.registers().write_key(SYSTEM_SET, write).await
+    /// Waits until no core has cached a setting of a bucket that is closing.
+    pub(super) async fn await_settings_expiry(&self, bucket: Incarnation) {
+        self.await_cache_expiry(bucket, &CACHED).await;
     }
 
-    /// For a bucket that nothing can be added to any more.
-    pub(crate) async fn remove_settings(&self, incarnation: Incarnation) -> Result<()> {
-        let mut range = Range::all(SYSTEM_SET, Key::new(Keyspace::System, incarnation, b""));
-        while let Some((key, _)) = range.next(&self.registers()).await? {
-            self.remove_setting(&key).await?;
+    /// A setting that was never written needs no wait.
+    async fn await_cache_expiry(&self, bucket: Incarnation, names: &[&str]) {
+        let records = self.values().records();
+        let read = async |name: &&str| {
+            records.read(&setting_key(bucket, name), Consistency::Linearizable).await
+        };
+        let reads = try_join_all(names.iter().filter(|name| CACHED.contains(name)).map(read)).await;
+        if !reads.is_ok_and(|reads| reads.iter().all(|read| !read.was_written())) {
+            self.runtime().sleep(LEASE_EXPIRY).await;
         }
-        Ok(())
     }
 
-    async fn setting_key(&self, bucket: &str, name: &str) -> Result<Key> {
-        let incarnation = self.get(bucket).await?.incarnation;
-        Ok(Key::new(Keyspace::System, incarnation, name.as_bytes()))
+    /// Removes a deleted bucket's system keys. Nothing reads them any more, so each set is on its own.
+    pub(crate) async fn remove_settings(&self, bucket: Incarnation) -> Result<()> {
+        let registers = self.registers();
+        let remove_from = async |set| {
+            let mut range = Range::all(set, setting_key(bucket, ""));
+            while let Some((key, _)) = range.next(&registers).await? {
+                let before = registers.read_key(set, &key).await?;
+                let write = Write::tombstone(key, registers.tombstone(), Condition::None, &before);
+                registers.write_key(set, write).await?;
+            }
+            Ok(())
+        };
+        try_join_all(self.sets().indexes().map(remove_from)).await.map(drop)
     }
 }

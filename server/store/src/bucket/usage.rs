@@ -14,6 +14,7 @@ use futures_util::future::{LocalBoxFuture, join_all};
 use super::Buckets;
 use crate::api::Bucket;
 use crate::error::{Error, Result};
+use crate::register::cluster::Consistency;
 use crate::sets::query::STEP_DEADLINE;
 
 /// Buckets per page of a drive's usage report.
@@ -26,7 +27,7 @@ impl Buckets {
     /// All buckets with their usage.
     pub fn list_with_usage(&self) -> LocalBoxFuture<'_, Result<Vec<(Bucket, Usage)>>> {
         Box::pin(async move {
-            let buckets = self.registers().read_buckets().await?;
+            let buckets = self.registers().read_buckets(Consistency::Acknowledged).await?;
             let mut usages = BTreeMap::<Incarnation, Usage>::new();
             for set in self.sets().indexes() {
                 for (bucket, usage) in self.usage_of_set(set).await? {

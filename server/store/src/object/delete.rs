@@ -40,8 +40,10 @@ impl Objects {
         deletion: &'a Deletion,
     ) -> LocalBoxFuture<'a, Result<Deleted>> {
         Box::pin(async move {
-            let (begun, bucket) =
-                (self.runtime().now(), self.registers().read_bucket(bucket).await?);
+            let (begun, bucket) = (
+                self.runtime().now(),
+                self.registers().bucket_for_key(bucket, &deletion.key).await?,
+            );
             let deleted = self.delete_in(&bucket, deletion, DeleteOrigin::Client).await?;
             self.replication_queue().catch_up_behind_write(&bucket.name, bucket.replication, begun);
             Ok(deleted)
@@ -249,8 +251,13 @@ impl RoutedKey {
                 };
                 check(&version.record)?;
                 if let Some(rules) = rules.take() {
-                    Box::pin(self.replication_queue().queue_removal(key, &version, rules, deleter))
-                        .await?;
+                    Box::pin(self.replication_queue().queue_removal(
+                        (self.place.set, key),
+                        &version,
+                        rules,
+                        deleter,
+                    ))
+                    .await?;
                 }
                 let marker = version.record.kind() == Kind::Marker;
                 let is_current = self.is_current(key, &read, &version).await?;

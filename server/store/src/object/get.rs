@@ -120,7 +120,7 @@ impl Objects {
                     outcome => return outcome,
                 }
             }
-            let found = self.registers().read_bucket(bucket).await?;
+            let found = self.registers().bucket_for_key(bucket, key).await?;
             if let (Some(known), Some(missing)) = (remembered, missing)
                 && known.incarnation == found.incarnation
             {

@@ -7,7 +7,7 @@ use basalt_engine::record::{Etag, Fields, Kind, PayloadForm, Record, RecordExten
 use basalt_engine::seam::{Clock, Moment, Random};
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, Slot, VersionId};
 use bytes::Bytes;
-use futures_util::future::{LocalBoxFuture, join};
+use futures_util::future::{LocalBoxFuture, OptionFuture, join};
 
 use super::Objects;
 use super::extension::check_extension;
@@ -19,6 +19,7 @@ use crate::encryption::envelope::ObjectKey;
 use crate::error::Result;
 use crate::format::envelope::enveloped;
 use crate::format::metadata::{check_length, encode_metadata, stored_checksums};
+use crate::placement::KeyLocation;
 use crate::register::head::KeyRead;
 use crate::register::write::Write;
 use crate::replication_queue::{ReplicaOrigin, mark_new_pending};
@@ -26,11 +27,14 @@ use crate::rules::replication::Rules;
 use crate::staging::stage::Staged;
 use crate::version::{VersionName, VersionSelector};
 
+/// A larger PUT always asks all drives whether they are online: encoding it again would cost more.
+const SHORT_READ_BYTES_MAX: u64 = 1 << 20;
+
 /// The state of a PUT that has passed its checks and may read its body.
 struct PreparedPut {
     begun: Moment,
     home: RoutedKey,
-    bucket: Bucket,
+    bucket: Rc<Bucket>,
     key: Key,
     before: KeyRead,
     metadata: Bytes,
@@ -85,7 +89,7 @@ impl Objects {
             let metadata = encode_metadata(&put.metadata, &put.tags);
             check_length(&metadata)?;
             let read = async |home: RoutedKey| {
-                let (bucket, key, before) = home.read_bucket_and_key(&put.bucket, &put.key).await?;
+                let (bucket, key, before) = home.read_bucket_and_key(put).await?;
                 home.registers()
                     .check_condition(home.place.set, &key, &before, &put.condition)
                     .await?;
@@ -198,29 +202,25 @@ impl Objects {
 
 impl RoutedKey {
     /// Reads a bucket and the head of a key in it: concurrently, if the bucket's incarnation is cached.
-    async fn read_bucket_and_key(
-        &self,
-        bucket: &str,
-        name: &[u8],
-    ) -> Result<(Bucket, Key, KeyRead)> {
-        let set = self.place.set;
-        let key_in = |incarnation: Incarnation| Key::new(Keyspace::Objects, incarnation, name);
-        let Some(known) = self.registers().cached_bucket(bucket) else {
-            let bucket = self.registers().read_bucket(bucket).await?;
-            let key = key_in(bucket.incarnation);
-            let read = self.registers().read_key(set, &key).await?;
-            return Ok((bucket, key, read));
+    async fn read_bucket_and_key(&self, put: &Put) -> Result<(Rc<Bucket>, Key, KeyRead)> {
+        let (registers, KeyLocation { set, first_drive }) = (self.registers(), self.place);
+        let read_in = async |incarnation: Incarnation| {
+            let key = Key::new(Keyspace::Objects, incarnation, &put.key);
+            let read = match put.size <= SHORT_READ_BYTES_MAX {
+                true => registers.read_key_to_put(set, &key, first_drive).await,
+                false => Box::pin(registers.read_key(set, &key)).await,
+            };
+            (key, read)
         };
-        let key = key_in(known.incarnation);
-        let (found, read) =
-            join(self.registers().read_bucket(bucket), self.registers().read_key(set, &key)).await;
-        let found = found?;
-        if found.incarnation == known.incarnation {
-            return Ok((found, key, read?));
-        }
-        let key = key_in(found.incarnation);
-        let read = self.registers().read_key(set, &key).await?;
-        Ok((found, key, read))
+        let early = registers.cached_bucket(&put.bucket).map(|known| read_in(known.incarnation));
+        let (bucket, early) =
+            join(registers.bucket_on(set, &put.bucket), OptionFuture::from(early)).await;
+        let bucket = bucket?;
+        let (key, read) = match early.filter(|(key, _)| key.bucket() == bucket.incarnation) {
+            Some(early) => early,
+            None => Box::pin(read_in(bucket.incarnation)).await,
+        };
+        Ok((bucket, key, read?))
     }
 }
 

@@ -18,6 +18,7 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 use super::scan::scanned;
 use super::{IN_FLIGHT, Purge, SPACES, done, start_of};
 use crate::error::Result;
+use crate::register::cluster::Consistency;
 use crate::register::range::Range;
 
 /// Marks that one round asks of a drive.
@@ -46,7 +47,7 @@ impl Purge {
             return Ok(());
         }
         // In this order: a bucket is closed after it was made.
-        for bucket in purger.registers().read_buckets().await? {
+        for bucket in purger.registers().read_buckets(Consistency::Linearizable).await? {
             gone.remove(&bucket.incarnation);
         }
         // No drive was in a later generation while they were still there.

@@ -12,11 +12,9 @@ use super::Rebalancer;
 use crate::api::StorageClass;
 use crate::error::{Error, Result};
 use crate::format::forwarding::sealed;
-use crate::placement::SYSTEM_SET;
 use crate::placement::assignment::{Assignment, Move};
-use crate::register::head::KeyRead;
+use crate::register::cluster::Consistency;
 use crate::register::routing::assignment_key;
-use crate::register::write::Write;
 
 /// Logs that are taken over at the same time.
 const IN_FLIGHT: usize = 16;
@@ -108,6 +106,8 @@ impl Rebalancer {
     /// Opens a pending move of `seen`, announcing it to all cores through newer maps of both sets.
     /// Cancels the move if the maps cannot be renewed.
     pub async fn open_move(&self, seen: &Assignment, one: &Move) -> Result<()> {
+        // A core that learns the maps must find the move, whichever sets it can reach.
+        self.registers().cluster_records().complete(&assignment_key()).await?;
         let mut renewed = Ok(());
         for set in [one.to, one.from] {
             if renewed.is_ok() {
@@ -141,7 +141,7 @@ impl Rebalancer {
         mut progress: impl FnMut(LogMoveProgress),
     ) -> Result<LogMoveProgress> {
         let fenced = self.sets().install(one.from, &self.sets().map(one.from)).await?;
-        let buckets = self.registers().read_buckets().await?.into_iter();
+        let buckets = self.registers().read_buckets(Consistency::Linearizable).await?.into_iter();
         let buckets: BTreeMap<Incarnation, String> =
             buckets.map(|bucket| (bucket.incarnation, bucket.name)).collect();
         let unheard = self.sets().voting_drives(one.from) - fenced;
@@ -233,28 +233,23 @@ impl Rebalancer {
         &self,
         change: impl Fn(&Assignment) -> Option<Assignment>,
     ) -> Result<bool> {
-        let before = self.registers().read_key(SYSTEM_SET, &assignment_key()).await?;
+        let (records, key) = (self.registers().cluster_records(), assignment_key());
+        let before = records.read(&key, Consistency::Linearizable).await?;
         self.registers().learn_assignment(&before)?;
         let Some(next) = change(&self.registers().assignment_cache().known()) else {
             return Ok(false);
         };
         let value = next.encode().map_err(|error| {
             tracing::error!(%error, "cannot rebalance onto the added erasure sets");
-            Error::Full { set: SYSTEM_SET }
+            Error::Full { set: before.set() }
         })?;
-        match self.write_assignment(&before, value).await {
-            Ok(()) => {
+        match records.write(&key, before.unchanged(), Some(records.content(value))).await {
+            Ok(_) => {
                 self.registers().assignment_cache().learn(next);
                 Ok(true)
             }
-            Err(Error::PreconditionFailed | Error::NoSuchKey) => Ok(false),
+            Err(Error::Conflict) => Ok(false),
             Err(error) => Err(error),
         }
-    }
-
-    async fn write_assignment(&self, before: &KeyRead, value: bytes::Bytes) -> Result<()> {
-        let record = self.registers().system_record(value);
-        let write = Write::staged(assignment_key(), record, before.condition(), before, None);
-        self.registers().write_key(SYSTEM_SET, write).await
     }
 }

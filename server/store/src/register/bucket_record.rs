@@ -4,20 +4,19 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use basalt_engine::record::{Fields, Record};
+use basalt_engine::record::Record;
 use basalt_engine::request::Request;
-use basalt_engine::seam::{Clock, Moment, Random};
-use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, OperationId};
+use basalt_engine::seam::{Clock, Moment};
+use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId};
+use basalt_net::cross_set::Ballot;
 
 use super::Registers;
-use super::head::KeyRead;
-use super::range::Range;
-use super::write::Write;
+use super::cluster::{Consistency, Content, RecordRead, RecordScan, Stored};
 use crate::api::bucket_config::RulesRevision;
-use crate::api::{Bucket, Condition, Versioning};
+use crate::api::{Bucket, Versioning};
 use crate::error::{Error, Result};
 use crate::format::bucket::{OPENING_CLASS, State, Value};
-use crate::placement::SYSTEM_SET;
+use crate::shared_read::LEASE_EXPIRY;
 
 pub(crate) const NAME_PREFIX: &[u8] = b"bucket/";
 
@@ -47,28 +46,39 @@ pub fn bucket_key(name: &str) -> Key {
     Key::new(Keyspace::System, Incarnation::default(), &[NAME_PREFIX, name.as_bytes()].concat())
 }
 
+/// The operation that wrote a bucket's record. All copies share its version id.
+pub(crate) fn writer_of(record: &Record) -> OperationId {
+    OperationId(record.version().0)
+}
+
+pub(crate) struct BucketRead {
+    pub bucket: Bucket,
+    pub ballot: Ballot,
+    pub is_open: bool,
+}
+
 impl Registers {
     pub(crate) async fn read_bucket(&self, name: &str) -> Result<Bucket> {
-        let drives = self.sets().quorums(SYSTEM_SET).drives as u64;
-        // The looks at one bucket are spread over the drives.
-        let start = DriveIndex((self.runtime().random_u64() % drives) as u8);
-        let begun = self.sets().generations_learned();
-        let read = self.read_head(SYSTEM_SET, &bucket_key(name), start, false).await?;
-        let bucket = read.live().and_then(Value::of).map(|value| value.bucket(name));
-        self.cache_bucket(name, bucket.as_ref());
-        if let Some(bucket) = &bucket {
-            self.state.bucket_confirmations.borrow_mut().note_bucket(bucket, begun);
-        }
-        bucket.ok_or(Error::NoSuchBucket)
+        Ok(self.read_bucket_record(name).await?.bucket)
     }
 
-    pub(crate) async fn read_buckets(&self) -> Result<Vec<Bucket>> {
-        let mut buckets = Vec::new();
-        let prefix = Key::new(Keyspace::System, Incarnation::default(), NAME_PREFIX);
-        let mut range = Range::all(SYSTEM_SET, prefix);
-        while let Some((key, record)) = range.next(self).await? {
+    pub(crate) async fn read_bucket_record(&self, name: &str) -> Result<BucketRead> {
+        let begun = self.sets().generations_learned();
+        let (read, value) = self.bucket_value(name).await?;
+        let is_open = value.as_ref().is_some_and(|value| value.state == State::Open);
+        let bucket = value.map(|value| value.bucket(name));
+        self.cache_bucket(name, bucket.as_ref());
+        let bucket = bucket.ok_or(Error::NoSuchBucket)?;
+        self.state.bucket_confirmations.borrow_mut().note_bucket(&bucket, begun);
+        Ok(BucketRead { bucket, ballot: read.ballot(), is_open })
+    }
+
+    pub(crate) async fn read_buckets(&self, consistency: Consistency) -> Result<Vec<Bucket>> {
+        let (mut buckets, records) = (Vec::new(), self.cluster_records());
+        let mut scan = RecordScan::new(bucket_key(""), consistency);
+        while let Some((key, read)) = scan.next(&records).await? {
             let name = String::from_utf8_lossy(&key.name()[NAME_PREFIX.len()..]).into_owned();
-            buckets.extend(Value::of(&record).map(|value| value.bucket(&name)));
+            buckets.extend(read.live().and_then(Value::of).map(|value| value.bucket(&name)));
         }
         Ok(buckets)
     }
@@ -97,16 +107,15 @@ impl Registers {
         }
         let before = self.held_by(name, operation).await?;
         let open = Value { state: State::Open, ..value };
-        let write = self.write_bucket(name, &open, before.condition(), &before);
-        write.await.map_err(conflict).map(drop)
+        self.write_bucket(name, &open, &before).await.map(drop)
     }
 
     /// Reads the register of a bucket that `operation` closes or opens, if it still holds that
     /// operation's record. An operation that was taken over must decide nothing, because its
     /// observations are out of date.
-    pub(crate) async fn held_by(&self, name: &str, operation: OperationId) -> Result<KeyRead> {
+    pub(crate) async fn held_by(&self, name: &str, operation: OperationId) -> Result<RecordRead> {
         let (read, _) = self.bucket_value(name).await?;
-        let is_held = read.live().is_some_and(|record| record.operation() == operation);
+        let is_held = read.live().is_some_and(|record| writer_of(record) == operation);
         if is_held { Ok(read) } else { Err(Error::Conflict) }
     }
 
@@ -124,8 +133,7 @@ impl Registers {
         }
         // Nobody closes it meanwhile.
         let opening = Value { state: State::Opening, ..value };
-        let write = self.write_bucket(&name, &opening, before.condition(), &before);
-        let operation = write.await.map_err(conflict)?;
+        let operation = self.write_bucket(&name, &opening, &before).await?;
         self.open_bucket(&name, opening, operation).await?;
         tracing::info!(bucket = name, "bucket reopened on drives that had marked it as deleted");
         Ok(())
@@ -133,9 +141,13 @@ impl Registers {
 
     /// The bucket of an incarnation; `None` where it was deleted.
     pub(crate) async fn name_of_bucket(&self, incarnation: Incarnation) -> Result<Option<String>> {
-        let buckets = self.read_buckets().await?;
-        let found = buckets.into_iter().find(|bucket| bucket.incarnation == incarnation);
-        Ok(found.map(|bucket| bucket.name))
+        for consistency in [Consistency::Acknowledged, Consistency::Linearizable] {
+            let mut buckets = self.read_buckets(consistency).await?.into_iter();
+            if let Some(bucket) = buckets.find(|bucket| bucket.incarnation == incarnation) {
+                return Ok(Some(bucket.name));
+            }
+        }
+        Ok(None)
     }
 
     /// Whether a bucket has been closing or opening for long: by the initiator's clock or, since
@@ -143,29 +155,43 @@ impl Registers {
     pub(crate) fn is_stale(&self, bucket: Incarnation, record: &Record) -> bool {
         let age = self.runtime().wall().0.saturating_sub(record.modified_ms());
         let now = self.runtime().now();
-        let met = self.unfinished_bucket_ops().borrow_mut().met(bucket, record.operation(), now);
+        let met = self.unfinished_bucket_ops().borrow_mut().met(bucket, writer_of(record), now);
         now.since(met).max(Duration::from_millis(age)) >= STALE_AFTER
     }
 
-    pub(crate) async fn bucket_value(&self, name: &str) -> Result<(KeyRead, Option<Value>)> {
-        let read = self.read_key(SYSTEM_SET, &bucket_key(name)).await?;
+    /// A bucket is reported as absent only by a linearizable read, because background jobs then
+    /// delete what is left of it.
+    pub(crate) async fn bucket_value(&self, name: &str) -> Result<(RecordRead, Option<Value>)> {
+        let (records, key) = (self.cluster_records(), bucket_key(name));
+        let mut read = records.read(&key, Consistency::Acknowledged).await?;
+        if read.live().is_none() && read.consistency != Consistency::Linearizable {
+            read = records.read(&key, Consistency::Linearizable).await?;
+        }
         let value = read.live().and_then(Value::of);
         Ok((read, value))
     }
 
+    /// Fails with [`Error::Conflict`] if the record has changed since `before`.
     pub(crate) async fn write_bucket(
         &self,
         name: &str,
         value: &Value,
-        condition: Condition,
-        before: &KeyRead,
+        before: &RecordRead,
     ) -> Result<OperationId> {
+        let records = self.cluster_records();
         let class = if value.state == State::Opening { OPENING_CLASS } else { 0 };
-        let record =
-            Record::encode(&Fields { class, ..self.system_record(value.encode()).fields() });
-        let operation = record.operation();
-        let write = Write::staged(bucket_key(name), record, condition, before, None);
-        self.write_key(SYSTEM_SET, write).await.map(|()| operation)
+        let content = Content { class, ..records.content(value.encode()) };
+        let operation = OperationId(content.version.0);
+        let stored = records.write(&bucket_key(name), before.unchanged(), Some(content)).await?;
+        self.publish_bucket(stored).await;
+        Ok(operation)
+    }
+
+    /// Returns when every new request sees a change of a bucket's record.
+    pub(crate) async fn publish_bucket(&self, stored: Stored) {
+        if !stored.is_everywhere {
+            self.runtime().sleep(LEASE_EXPIRY).await;
+        }
     }
 
     /// What a bucket was when this core looked last; it may be gone by now.
@@ -188,14 +214,6 @@ impl Registers {
 
     pub(crate) fn unfinished_bucket_ops(&self) -> &RefCell<UnfinishedBucketOps> {
         &self.state.unfinished_bucket_ops
-    }
-}
-
-/// Somebody else changed the bucket in between.
-pub(crate) fn conflict(error: Error) -> Error {
-    match error {
-        Error::PreconditionFailed | Error::NoSuchKey => Error::Conflict,
-        other => other,
     }
 }
 

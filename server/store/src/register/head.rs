@@ -1,6 +1,8 @@
 //! Reads a key's head and derives the state that a writer needs. This is the I/O shell around the
 //! protocol's pure state machines: it only carries their requests and replies.
 
+use std::time::Duration;
+
 use basalt_engine::generation;
 use basalt_engine::record::Record;
 use basalt_engine::request::{Certificate, SmallShard};
@@ -18,6 +20,9 @@ use crate::api::Condition;
 use crate::error::{Error, Result};
 use crate::sets::maps::MAPS_MAX;
 use crate::sets::query::{STEP_DEADLINE, Waiter};
+
+/// How long a writer assumes that drives which replied are still online.
+const ONLINE_LASTS: Duration = Duration::from_millis(100);
 
 /// A key's head as it was read.
 #[derive(Clone, Debug)]
@@ -38,8 +43,13 @@ pub(crate) struct KeyRead {
 impl KeyRead {
     /// A head that was read with others.
     pub(crate) fn of_head(head: Head) -> Self {
+        Self::listed(Some(head))
+    }
+
+    /// A head from a listing, or its absence.
+    pub(super) fn listed(head: Option<Head>) -> Self {
         // Generation 0, so that no write relies on this read.
-        Self::of_found(FoundHead { head: Some(head), generation: 0, answered: DriveSet::EMPTY })
+        Self::of_found(FoundHead { head, generation: 0, answered: DriveSet::EMPTY })
     }
 
     pub(super) fn of_found(found: FoundHead) -> Self {
@@ -106,6 +116,33 @@ impl Registers {
             (read, None) => Ok(read),
             (read, Some(source)) => self.take_over(&source, key, read).await,
         }
+    }
+
+    /// As [`Self::read_key`], but asks only R drives from `start` on while the set is known to be
+    /// healthy. To the write, a drive that has just failed is one that fails during the write.
+    pub(crate) async fn read_key_to_put(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        start: DriveIndex,
+    ) -> Result<KeyRead> {
+        let (all, all_online_at) = (
+            DriveSet::all(self.sets().drive_count(set)),
+            &self.state.all_online_at[usize::from(set.0)],
+        );
+        let is_healthy = || self.sets().voting_drives(set) - self.sets().backed_off(set) == all;
+        let is_recent = |at| self.runtime().now().since(at) < ONLINE_LASTS;
+        if all_online_at.get().is_some_and(is_recent) && is_healthy() {
+            let mut read = self.read_head(set, key, start, false).await?;
+            if is_healthy() && self.assignment_cache().known().moves().is_empty() {
+                (read.answered, read.found.answered) = (all, all);
+                return Ok(read);
+            }
+        }
+        let read = Box::pin(self.read_key(set, key)).await;
+        all_online_at
+            .set(read.as_ref().ok().filter(|read| read.answered == all).and_then(|read| read.at));
+        read
     }
 
     /// Reads a key until it is certain where its log is: here, or, if it is absent, perhaps at a source.

@@ -145,6 +145,10 @@ impl Range {
         Self { next: None, ..self }
     }
 
+    pub(crate) fn has_more(&self) -> bool {
+        self.next.is_some()
+    }
+
     pub(crate) fn in_pages_of(self, keys: u32) -> Self {
         Self { page_keys: keys.min(PAGE_KEYS), ..self }
     }

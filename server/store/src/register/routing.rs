@@ -18,13 +18,14 @@ use basalt_net::proposer::ProposalContext;
 use futures_util::future::LocalBoxFuture;
 
 use super::Registers;
-use super::head::KeyRead;
+use super::cluster::{Consistency, RecordRead};
 use crate::error::{Error, Result};
+use crate::format::set_keys::MAPS;
 use crate::format::upload::object_key;
 use crate::handle::KeyScope;
 use crate::placement::assignment::Assignment;
-use crate::placement::{self, KeyLocation, Partition, SYSTEM_SET};
-use crate::sets::maps::{MAPS, proposer_of_map};
+use crate::placement::{self, KeyLocation, Partition};
+use crate::sets::maps::proposer_of_map;
 use crate::version::archived_in;
 
 /// Times that the assignment is read again because maps changed meanwhile.
@@ -167,9 +168,8 @@ impl Registers {
         for _ in 0..READS_MAX {
             let homes = self.assignment_cache();
             let maps = self.sets().maps_learned();
-            let (reader, key) = (self.for_records(), assignment_key());
-            // Every read of a key may come here.
-            let read = Box::pin(reader.read_key(SYSTEM_SET, &key)).await?;
+            let read =
+                self.cluster_records().read(&assignment_key(), Consistency::Acknowledged).await?;
             self.learn_assignment(&read)?;
             homes.maps_then.set(homes.maps_then.get().max(Some(maps)));
             if !homes.is_due(self.sets().maps_learned()) {
@@ -180,10 +180,10 @@ impl Registers {
     }
 
     /// Takes note of what the register held when it was `read`.
-    pub(crate) fn learn_assignment(&self, read: &KeyRead) -> Result<()> {
+    pub(crate) fn learn_assignment(&self, read: &RecordRead) -> Result<()> {
         let Some(record) = read.live() else { return Ok(()) };
         let assignment = Assignment::decode(record.metadata());
-        let unreadable = Error::Unreadable { set: SYSTEM_SET, short_by: 1 };
+        let unreadable = Error::Unreadable { set: read.set(), short_by: 1 };
         self.assignment_cache().learn(assignment.ok_or(unreadable)?);
         Ok(())
     }

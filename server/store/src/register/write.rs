@@ -92,8 +92,12 @@ impl Write {
     /// A record that other writers may propose too. It is valid only in the slot after `before`; if
     /// that is taken, the write fails with [`Error::Busy`].
     pub(crate) fn shared(key: Key, record: Record, before: &KeyRead) -> Self {
-        let condition = Condition::None;
-        Self { next_slot_only: true, ..Self::staged(key, record, condition, before, None) }
+        Self::staged(key, record, Condition::None, before, None).in_next_slot_only()
+    }
+
+    /// The write fails with [`Error::Busy`] instead of moving on to a later slot.
+    pub(crate) fn in_next_slot_only(self) -> Self {
+        Self { next_slot_only: true, ..self }
     }
 
     /// A metadata update of the version `former`. It reuses the payloads of `former`, which exist

@@ -1,13 +1,14 @@
-//! The schedule of a set's daily comparison, as a system key on that set.
+//! The progress of a set's daily comparison and relocation sweeps, as system keys on that set.
 
 use std::time::Duration;
 
-use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
+use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, PayloadId, SetIndex};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::Repair;
 use crate::api::Condition;
 use crate::error::Result;
+use crate::format::set_keys::{COMPARISON, SWEEP_POSITIONS};
 use crate::register::write::Write;
 
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
@@ -20,7 +21,7 @@ pub struct Schedule {
 
 impl Schedule {
     pub fn key() -> Key {
-        Key::new(Keyspace::System, Incarnation::default(), b"comparison")
+        Key::new(Keyspace::System, Incarnation::default(), COMPARISON.as_bytes())
     }
 
     /// A time far in the future comes from a wrong clock, and postpones nothing.
@@ -43,20 +44,53 @@ impl Schedule {
     }
 }
 
+fn sweep_key(drive: DriveIndex) -> Key {
+    let name = format!("{SWEEP_POSITIONS}{}", drive.0);
+    Key::new(Keyspace::System, Incarnation::default(), name.as_bytes())
+}
+
 impl Repair {
     pub async fn comparison_schedule(&self, set: SetIndex) -> Result<Schedule> {
-        let read = self.registers().read_key(set, &Schedule::key()).await?;
-        Ok(read.live().map(|record| Schedule::decode(record.metadata())).unwrap_or_default())
+        Ok(self
+            .load_progress(set, Schedule::key())
+            .await?
+            .map(Schedule::decode)
+            .unwrap_or_default())
     }
 
     pub async fn save_comparison_schedule(&self, set: SetIndex, schedule: &Schedule) -> Result<()> {
-        let (before, record) = (
-            self.registers().read_key(set, &Schedule::key()).await?,
-            self.registers().system_record(schedule.encode()),
-        );
-        self.registers()
-            .write_key(set, Write::staged(Schedule::key(), record, Condition::None, &before, None))
-            .await
+        self.save_progress(set, Schedule::key(), schedule.encode()).await
+    }
+
+    /// The payload after which the relocation sweep of the node with `drive` resumes.
+    pub async fn sweep_position(
+        &self,
+        set: SetIndex,
+        drive: DriveIndex,
+    ) -> Result<Option<PayloadId>> {
+        let stored = self.load_progress(set, sweep_key(drive)).await?;
+        Ok(stored.and_then(|mut bytes| bytes.try_get_u128_le().ok()).map(PayloadId))
+    }
+
+    pub async fn save_sweep_position(
+        &self,
+        set: SetIndex,
+        drive: DriveIndex,
+        after: Option<PayloadId>,
+    ) -> Result<()> {
+        let bytes = after.into_iter().flat_map(|payload| payload.0.to_le_bytes()).collect();
+        self.save_progress(set, sweep_key(drive), bytes).await
+    }
+
+    async fn load_progress(&self, set: SetIndex, key: Key) -> Result<Option<Bytes>> {
+        Ok(self.registers().read_key(set, &key).await?.live().map(|record| record.metadata()))
+    }
+
+    async fn save_progress(&self, set: SetIndex, key: Key, value: Bytes) -> Result<()> {
+        let registers = self.registers();
+        let (before, record) =
+            (registers.read_key(set, &key).await?, registers.system_record(value));
+        registers.write_key(set, Write::staged(key, record, Condition::None, &before, None)).await
     }
 }
 

@@ -15,11 +15,11 @@ use super::Replication;
 use crate::api::Bucket;
 use crate::error::{Error, Result};
 use crate::format::replication_status::VersionReplication;
+use crate::format::set_keys::{CATCHING_UP, REMOVALS};
 use crate::object::routed::RoutedKey;
 use crate::register::noncurrent::Version;
 use crate::register::range::Range;
 use crate::register::records::own_id;
-use crate::replication_queue::tasks::{CATCHING_UP, REMOVALS};
 use crate::rules::replication::Targets;
 use crate::version::{
     VersionName, VersionSelector, archive_slot, archived_in, archives_of, generation_of,
@@ -72,9 +72,9 @@ impl PendingVersion {
 pub enum PendingSubject {
     /// Versions of this key.
     Versions(Bytes),
-    /// The deletion that the named task holds.
-    Removal(String),
-    CatchingUp,
+    /// The deletion that the named task on this set holds.
+    Removal(SetIndex, String),
+    CatchingUp(SetIndex),
 }
 
 /// An item that a drive lists as pending. Any write to the item yields a different value.
@@ -86,13 +86,13 @@ pub struct PendingItem {
 }
 
 impl PendingItem {
-    fn of(key: &Key, slot: Slot) -> Option<Self> {
+    fn of(set: SetIndex, key: &Key, slot: Slot) -> Option<Self> {
         let subject = match (key.space(), str::from_utf8(key.name())) {
             (Keyspace::Objects, _) => PendingSubject::Versions(key.name_bytes()),
             (Keyspace::Versions, _) => PendingSubject::Versions(archived_in(key)?.0.name_bytes()),
-            (Keyspace::System, Ok(CATCHING_UP)) => PendingSubject::CatchingUp,
+            (Keyspace::System, Ok(CATCHING_UP)) => PendingSubject::CatchingUp(set),
             (Keyspace::System, Ok(name)) if name.starts_with(REMOVALS) => {
-                PendingSubject::Removal(name.to_owned())
+                PendingSubject::Removal(set, name.to_owned())
             }
             _ => return None,
         };
@@ -130,7 +130,8 @@ impl BacklogScan {
                 if let Some(last) = page.keys().last().filter(|_| has_more && others.is_empty()) {
                     self.places.insert((set, end.clone()), last.clone());
                 }
-                found.extend(page.iter().filter_map(|(key, slot)| PendingItem::of(key, *slot)));
+                found
+                    .extend(page.iter().filter_map(|(key, slot)| PendingItem::of(set, key, *slot)));
                 if is_last {
                     break;
                 }

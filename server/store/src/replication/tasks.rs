@@ -2,7 +2,7 @@
 //! change of rules.
 
 use basalt_engine::seam::Clock;
-use basalt_engine::units::{Key, Keyspace};
+use basalt_engine::units::{Key, Keyspace, SetIndex};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 
@@ -11,15 +11,14 @@ use crate::api::bucket_config::RulesRevision;
 use crate::api::{Bucket, Deletion, ListVersions, ListedVersion, Tags, Versioning, VersionsFrom};
 use crate::error::{Error, Result};
 use crate::format::replication_status::VersionReplication;
+use crate::format::set_keys::CATCHING_UP;
 use crate::object::routed::RoutedKey;
-use crate::placement::SYSTEM_SET;
 use crate::register::noncurrent::Version;
 use crate::register::records::own_id;
 use crate::register::skipped::SkippedItems;
 use crate::replication_queue::QUICK_WRITE;
 use crate::replication_queue::tasks::{
-    Bookmark, CATCHING_UP, KEYS_IN_FLIGHT, NAMING_TAKES_MS, PAGE, PendingRemoval, REPEAT_AFTER_MS,
-    task_key,
+    Bookmark, KEYS_IN_FLIGHT, NAMING_TAKES_MS, PAGE, PendingRemoval, REPEAT_AFTER_MS, task_key,
 };
 use crate::rules::replication::{ReplicatedChange, Rules, Targets};
 use crate::version::VersionName;
@@ -73,22 +72,23 @@ impl Replication {
     pub async fn note_removal(
         &self,
         bucket: &Bucket,
-        task: &str,
+        (set, task): (SetIndex, &str),
         left: &PendingRemoval,
     ) -> Result<()> {
         let left = Some(left).filter(|left| !left.owed.is_empty());
-        self.replication_queue().set_task(task_key(bucket.incarnation, task), left).await
+        self.replication_queue().set_task(set, task_key(bucket.incarnation, task), left).await
     }
 
     /// Marks the next page of existing versions as pending under rules that are newer than they
     /// are. Returns whether the scan can continue.
     pub fn catch_up_with_rules<'a>(
         &'a self,
+        set: SetIndex,
         bucket: &'a Bucket,
     ) -> LocalBoxFuture<'a, Result<bool>> {
         Box::pin(async move {
             let key = task_key(bucket.incarnation, CATCHING_UP);
-            let before = self.registers().read_key(SYSTEM_SET, &key).await?;
+            let before = self.registers().read_key(set, &key).await?;
             let Some(task) = before.live() else { return Ok(false) };
             let (bookmark, has_skipped) =
                 match serde_json::from_slice::<AfterSkipping>(&task.metadata()) {
@@ -125,10 +125,12 @@ impl Replication {
             let after = (&before, before.condition());
             let written = if has_skipped || skip_log.count() > 0 {
                 let (behind, name) = next.clone().unwrap_or_default();
-                self.replication_queue().write_task(key, after, Some(&(behind, name, true))).await
+                self.replication_queue()
+                    .write_task(set, key, after, Some(&(behind, name, true)))
+                    .await
             } else {
                 self.replication_queue()
-                    .write_task(key, after, next.is_some().then_some(&next))
+                    .write_task(set, key, after, next.is_some().then_some(&next))
                     .await
             };
             match written {

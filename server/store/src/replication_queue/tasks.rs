@@ -1,6 +1,7 @@
 //! Replication tasks that no version's record can hold: replicating a version's deletion, and
 //! scanning versions that predate the rules. Each task is a system key that includes the bucket's
 //! incarnation and is marked as pending replication, so drives list it like a pending version.
+//! A deletion's task is stored on the erasure set of its object.
 //!
 //! Invariant: a deletion's task is durable before the version is deleted. It records that the
 //! deletion was requested, not that it happened. A site that may have sent a version to another
@@ -8,7 +9,7 @@
 
 use basalt_engine::record::{Fields, Kind, PendingFlags, Record, RecordExtension};
 use basalt_engine::seam::{Clock, Random};
-use basalt_engine::units::{Incarnation, Key, Keyspace};
+use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
 use serde::{Deserialize, Serialize};
 
 use super::{ReplicationQueue, tags_of};
@@ -16,7 +17,8 @@ use crate::api::bucket_config::RulesRevision;
 use crate::api::{Bucket, Condition};
 use crate::error::Result;
 use crate::format::replication_status::VersionReplication;
-use crate::placement::SYSTEM_SET;
+use crate::format::set_keys::{CATCHING_UP, REMOVALS};
+use crate::placement::LEGACY_RECORD_SET;
 use crate::register::head::KeyRead;
 use crate::register::noncurrent::Version;
 use crate::register::range::Range;
@@ -25,8 +27,6 @@ use crate::register::write::Write;
 use crate::rules::lifecycle::succession::VersionPosition;
 use crate::rules::replication::{ReplicatedChange, Rules, TargetId, Targets};
 
-pub(crate) const REMOVALS: &str = "replication-removal/";
-pub(crate) const CATCHING_UP: &str = "replication-existing";
 pub(crate) const PAGE: u32 = 500;
 pub(crate) const KEYS_IN_FLIGHT: usize = 16;
 /// Rules that their bucket does not name after this have failed to be set.
@@ -56,13 +56,14 @@ impl ReplicationQueue {
     /// `None` ends it.
     pub(crate) async fn write_task(
         &self,
+        set: SetIndex,
         key: Key,
         (before, condition): (&KeyRead, Condition),
         task: Option<&impl Serialize>,
     ) -> Result<()> {
         let Some(task) = task else {
             let write = Write::tombstone(key, self.registers().tombstone(), condition, before);
-            return self.registers().write_key(SYSTEM_SET, write).await;
+            return self.registers().write_key(set, write).await;
         };
         let value = serde_json::to_vec(task).expect("texts and numbers");
         let extension =
@@ -71,21 +72,24 @@ impl ReplicationQueue {
             extension,
             ..self.registers().system_record(value.into()).fields()
         });
-        self.registers()
-            .write_key(SYSTEM_SET, Write::staged(key, record, condition, before, None))
-            .await
+        self.registers().write_key(set, Write::staged(key, record, condition, before, None)).await
     }
 
-    pub(crate) async fn set_task(&self, key: Key, task: Option<&impl Serialize>) -> Result<()> {
+    pub(crate) async fn set_task(
+        &self,
+        set: SetIndex,
+        key: Key,
+        task: Option<&impl Serialize>,
+    ) -> Result<()> {
         let this = self.for_records();
-        let before = this.registers().read_key(SYSTEM_SET, &key).await?;
-        this.write_task(key, (&before, Condition::None), task).await
+        let before = this.registers().read_key(set, &key).await?;
+        this.write_task(set, key, (&before, Condition::None), task).await
     }
 
     /// To be called before a version of `object` is removed.
     pub(crate) async fn queue_removal(
         &self,
-        object: &Key,
+        (set, object): (SetIndex, &Key),
         version: &Version,
         rules: &Rules,
         deleter: DeleteOrigin,
@@ -119,40 +123,58 @@ impl ReplicationQueue {
             return Ok(());
         }
         let name = format!("{REMOVALS}{:032x}", self.runtime().random_u128());
-        self.set_task(task_key(object.bucket(), &name), Some(&removal)).await
+        self.set_task(self.task_set(set), task_key(object.bucket(), &name), Some(&removal)).await
     }
 
     pub async fn pending_removal(
         &self,
         bucket: &Bucket,
-        task: &str,
+        (set, task): (SetIndex, &str),
     ) -> Result<Option<PendingRemoval>> {
-        let read =
-            self.registers().read_key(SYSTEM_SET, &task_key(bucket.incarnation, task)).await?;
+        let read = self.registers().read_key(set, &task_key(bucket.incarnation, task)).await?;
         Ok(read.live().and_then(|record| serde_json::from_slice(&record.metadata()).ok()))
     }
 
     pub async fn has_pending_removals(&self, bucket: &Bucket) -> Result<bool> {
-        let mut tasks = Range::all(SYSTEM_SET, task_key(bucket.incarnation, REMOVALS));
-        Ok(tasks.next(&self.registers()).await?.is_some())
+        self.has_task(task_key(bucket.incarnation, REMOVALS)).await
+    }
+
+    async fn has_task(&self, prefix: Key) -> Result<bool> {
+        for set in self.sets().indexes() {
+            if Range::all(set, prefix.clone()).next(&self.registers()).await?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// The task waits for the `awaited` rules, since their writer may be cut off right after
-    /// storing them.
+    /// storing them. It is stored on the first set that takes it.
     pub(super) async fn begin_catching_up(
         &self,
         bucket: Incarnation,
         awaited: Option<RulesRevision>,
     ) -> Result<()> {
         let awaited = awaited.map(|revision| revision.0);
-        self.set_task(task_key(bucket, CATCHING_UP), Some(&awaited)).await
+        let mut result = Ok(());
+        for set in self.sets().indexes().filter(|set| self.task_set(*set) == *set) {
+            result = self.set_task(set, task_key(bucket, CATCHING_UP), Some(&awaited)).await;
+            if result.is_ok() {
+                break;
+            }
+        }
+        result
     }
 
     /// Whether some existing versions may not be marked as pending yet.
     pub async fn is_catching_up(&self, bucket: &Bucket) -> Result<bool> {
-        let key = task_key(bucket.incarnation, CATCHING_UP);
         Ok(bucket.replication.is_some()
-            && self.registers().read_key(SYSTEM_SET, &key).await?.live().is_some())
+            && self.has_task(task_key(bucket.incarnation, CATCHING_UP)).await?)
+    }
+
+    /// The `preferred` set, unless a node of release 0.1.0 may have to run the task.
+    fn task_set(&self, preferred: SetIndex) -> SetIndex {
+        if self.sets().has_record_members() { preferred } else { LEGACY_RECORD_SET }
     }
 }
 

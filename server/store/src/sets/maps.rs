@@ -10,9 +10,6 @@ use super::ErasureSets;
 use super::query::STEP_DEADLINE;
 use crate::error::{Error, Result};
 
-/// What the names of the registers of maps begin with.
-pub(crate) const MAPS: &str = "map/";
-
 /// The epoch of the map of a set of which no drive was found at the start. Real maps begin at 1.
 const PLACEHOLDER: Epoch = Epoch(0);
 

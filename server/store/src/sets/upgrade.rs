@@ -11,12 +11,13 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
+use basalt_net::cross_set::Members;
 use futures_util::future::LocalBoxFuture;
 
 use super::ErasureSets;
 use super::query::STEP_DEADLINE;
 use crate::error::{Error, Result};
-use crate::placement::SYSTEM_SET;
+use crate::placement::LEGACY_RECORD_SET;
 
 /// For a set to get its first generation, when nothing stands in the way.
 const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -34,7 +35,7 @@ impl ErasureSets {
 
     /// As [`Self::require_upgraded`], of what may come to every set.
     pub(crate) async fn require_sets_upgraded(&self, what: &'static str) -> Result<()> {
-        for set in self.indexes() {
+        for set in self.indexes().filter(|_| !self.has_record_members()) {
             self.require_upgraded(set, what).await?;
         }
         Ok(())
@@ -42,7 +43,25 @@ impl ErasureSets {
 
     /// Fails while there may be a node that would not honour `what`.
     pub fn require_all_upgraded(&self, what: &'static str) -> LocalBoxFuture<'_, Result<()>> {
-        Box::pin(async move { self.require_upgraded(SYSTEM_SET, what).await })
+        Box::pin(async move {
+            match self.has_record_members() {
+                true => Ok(()),
+                false => self.require_upgraded(LEGACY_RECORD_SET, what).await,
+            }
+        })
+    }
+
+    /// Whether this core knows that no node of release 0.1.0 remains. Every set has a generation then.
+    pub fn has_record_members(&self) -> bool {
+        self.record_members() > Members::LEGACY
+    }
+
+    pub(crate) fn record_members(&self) -> Members {
+        self.state.record_members.get()
+    }
+
+    pub(crate) fn learn_record_members(&self, members: Members) {
+        self.state.record_members.update(|known| known.max(members));
     }
 
     /// Whether the set has a generation, or gets one shortly. After one timeout it no longer waits:

@@ -25,8 +25,8 @@ use futures_util::future::{LocalBoxFuture, join_all};
 use super::ErasureSets;
 use super::query::STEP_DEADLINE;
 use crate::error::{Error, Result};
+use crate::format::set_keys::WATERMARKS;
 
-const PREFIX: &str = "watermark/";
 /// Sets the operation ids of watermarks apart from the random ones of all other records.
 const OPERATION_TAG: u64 = u64::from_be_bytes(*b"watermrk");
 /// For how long [`ErasureSets::require_current`] relies on its last result.
@@ -42,14 +42,14 @@ pub struct Watermark {
 
 impl Watermark {
     pub fn key(position: DriveIndex) -> Key {
-        let name = format!("{PREFIX}{}", position.0);
+        let name = format!("{WATERMARKS}{}", position.0);
         Key::new(Keyspace::System, Incarnation::default(), name.as_bytes())
     }
 
     pub fn is_key(key: &Key) -> bool {
         key.space() == Keyspace::System
             && key.bucket() == Incarnation::default()
-            && key.name().starts_with(PREFIX.as_bytes())
+            && key.name().starts_with(WATERMARKS.as_bytes())
     }
 
     /// The value in a drive's digest of a watermark key; 0 if the drive has none.

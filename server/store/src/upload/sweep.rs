@@ -18,6 +18,7 @@ use super::{UploadLocation, Uploads, is_of_store};
 use crate::error::{Error, Result};
 use crate::format::upload::{State, names_in};
 use crate::placement::KeyLocation;
+use crate::register::cluster::Consistency;
 use crate::register::head::KeyRead;
 use crate::register::range::Range;
 use crate::register::skipped::SkippedItems;
@@ -52,7 +53,7 @@ impl Uploads {
                 self.sets().incarnations(set, &[Keyspace::Uploads, Keyspace::Parts]).await?;
             let buckets: BTreeMap<Incarnation, String> = self
                 .registers()
-                .read_buckets()
+                .read_buckets(Consistency::Linearizable)
                 .await?
                 .into_iter()
                 .map(|bucket| (bucket.incarnation, bucket.name))

@@ -1,0 +1,117 @@
+//! Keeps the cluster records on all erasure sets: after a first start, an upgrade from 0.1.0 or an
+//! added pool, and after a set has missed changes.
+//!
+//! Invariant: the records leave the first set only after some node has been connected to all
+//! others with a protocol version that supports this. A node that knows of it accepts no earlier
+//! version.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use basalt_engine::seam::Clock;
+use basalt_net::reachability::Reachability;
+use basalt_net::wire::message::VERSION_OF_CLUSTER_RECORDS;
+use basalt_store::{Store, SyncCounts};
+
+use crate::runner::{
+    Context, Next, Ownership, Runner, Schedule, Scope, StepResult, Worker, WorkerTask,
+};
+
+/// Between two checks, until the records are on all sets.
+const GROWTH_INTERVAL: Duration = Duration::from_millis(500);
+/// Between two passes: at least the interval, and this many times as long as a pass takes.
+const INTERVAL: Duration = Duration::from_secs(60);
+const REST_FACTOR: u32 = 50;
+const RETRY: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+struct RecordSync {
+    store: Store,
+    reach: Reachability,
+    all_support_version: Box<dyn Fn(u8) -> bool>,
+    is_replicated: bool,
+}
+
+/// The worker's task, for one core of every node.
+pub fn task(
+    (runner, ownership): (&Runner, Ownership),
+    store: &Store,
+    reach: Reachability,
+    all_support_version: Box<dyn Fn(u8) -> bool>,
+) -> WorkerTask {
+    let worker =
+        RecordSync { store: store.clone(), reach, all_support_version, is_replicated: false };
+    runner.task(Scope::Deployment, ownership, move |_| worker)
+}
+
+impl RecordSync {
+    /// Acts on the membership that this core has learned.
+    fn follow_members(&mut self) {
+        if self.store.sets().has_record_members() {
+            self.reach.require(VERSION_OF_CLUSTER_RECORDS);
+        }
+        if !self.is_replicated && self.store.values().records().are_on_all_sets() {
+            self.is_replicated = true;
+            if let sets @ 2.. = self.store.sets().count() {
+                tracing::info!(sets, "cluster records are replicated to all erasure sets");
+            }
+        }
+    }
+}
+
+impl Worker for RecordSync {
+    const NAME: &'static str = "record-sync";
+    const UNIT: &'static str = "records";
+
+    fn schedule(&self) -> Schedule {
+        Schedule { retry: RETRY, ..Schedule::now_and_every(INTERVAL) }
+    }
+
+    async fn should_run(&mut self, context: &Context) -> bool {
+        if !self.is_replicated && self.store.values().records().refresh_members().await.is_ok() {
+            self.follow_members();
+        }
+        let sets = self.store.sets();
+        let has_work = match self.is_replicated {
+            true => sets.count() > 1,
+            false => {
+                sets.has_record_members() || (self.all_support_version)(VERSION_OF_CLUSTER_RECORDS)
+            }
+        };
+        has_work && context.is_owner().await
+    }
+
+    async fn skip(&mut self) -> Next {
+        if self.is_replicated { Next::Interval } else { Next::After(GROWTH_INTERVAL) }
+    }
+
+    async fn step(&mut self, context: &Context) -> StepResult {
+        let (records, clock) = (self.store.values().records(), self.store.runtime().clone());
+        let began = clock.now();
+        let (reported, logged) = (Cell::new(0), Cell::new(began));
+        let progress = |&SyncCounts { checked, repaired, .. }: &SyncCounts| {
+            context.reporter().add_processed(checked.saturating_sub(reported.replace(checked)));
+            if repaired > 0 && clock.now().since(logged.get()) >= PROGRESS_INTERVAL {
+                logged.set(clock.now());
+                let per_second = checked / clock.now().since(began).as_secs();
+                tracing::info!(
+                    checked,
+                    repaired,
+                    per_second,
+                    "copying cluster records between erasure sets"
+                );
+            }
+        };
+        let pass =
+            if self.is_replicated { records.sync(&progress) } else { records.grow(&progress) };
+        let counts = pass.await;
+        self.follow_members();
+        let SyncCounts { failed, last_failure, .. } = counts?;
+        if let Some((record, error)) = last_failure {
+            tracing::warn!(failed, record, %error, "could not copy cluster records between erasure sets; will retry");
+            return Err(error.into());
+        }
+        context.reporter().finish_pass();
+        Ok(Next::After(INTERVAL.max(clock.now().since(began) * REST_FACTOR)))
+    }
+}

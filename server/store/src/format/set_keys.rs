@@ -1,0 +1,17 @@
+//! The names of the system keys that belong to one erasure set. All others are cluster records.
+
+use basalt_engine::units::Key;
+
+pub(crate) const MAPS: &str = "map/";
+pub(crate) const WATERMARKS: &str = "watermark/";
+pub(crate) const COMPARISON: &str = "comparison";
+pub(crate) const SWEEP_POSITIONS: &str = "sweep-position/";
+pub(crate) const RECORD_MEMBERS: &str = "record-members";
+pub(crate) const REMOVALS: &str = "replication-removal/";
+pub(crate) const CATCHING_UP: &str = "replication-existing";
+
+pub(crate) fn belongs_to_set(key: &Key) -> bool {
+    let prefixes =
+        [MAPS, WATERMARKS, COMPARISON, SWEEP_POSITIONS, RECORD_MEMBERS, REMOVALS, CATCHING_UP];
+    prefixes.iter().any(|prefix| key.name().starts_with(prefix.as_bytes()))
+}

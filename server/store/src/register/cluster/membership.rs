@@ -1,0 +1,109 @@
+//! Learns and announces which erasure sets hold the cluster records.
+//!
+//! Invariant: records are copied to new members only after every set stores the growing
+//! membership. An operation under an earlier membership is therefore valid if any one set still
+//! stores that membership afterwards.
+
+use std::time::Duration;
+
+use basalt_engine::seam::Clock;
+use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
+use basalt_net::cross_set::Members;
+use futures_util::future::{LocalBoxFuture, try_join_all};
+
+use super::ClusterRecords;
+use super::copy::SetCopy;
+use super::gather::Targets;
+use crate::error::{Error, Result};
+use crate::format::copy_state::{encode_members, take_members};
+use crate::format::set_keys::RECORD_MEMBERS;
+
+/// How often a core checks whether an upgrade has ended, if no operation needs to know sooner.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+fn members_key() -> Key {
+    Key::new(Keyspace::System, Incarnation::default(), RECORD_MEMBERS.as_bytes())
+}
+
+impl ClusterRecords {
+    /// Whether this core knows that every set is a member. That changes only with a restart.
+    pub fn are_on_all_sets(&self) -> bool {
+        self.sets().record_members() == Members::stable(self.sets().count())
+    }
+
+    /// The membership under which an operation starts.
+    pub(super) async fn members(&self) -> Result<Members> {
+        let read_at = self.registers.state.members_read_at.get();
+        if !self.are_on_all_sets()
+            && read_at.is_none_or(|at| self.runtime().now().since(at) >= REFRESH_INTERVAL)
+        {
+            self.refresh_members().await?;
+        }
+        Ok(self.sets().record_members())
+    }
+
+    /// Whether the operation that ran under `members` and saw `copies` is valid.
+    pub(super) async fn is_valid(&self, members: Members, copies: &[SetCopy]) -> Result<bool> {
+        if self.sets().count() == 1 {
+            return Ok(true);
+        }
+        copies
+            .iter()
+            .for_each(|copy| self.sets().learn_record_members(copy.state.promised.members));
+        if !self.are_on_all_sets() {
+            self.refresh_members().await?;
+        }
+        Ok(self.sets().record_members() == members)
+    }
+
+    /// Reads the membership from at least one set.
+    pub fn refresh_members(&self) -> LocalBoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let key = members_key();
+            // The end of a growth may have reached only some sets.
+            let targets = match self.sets().record_members().is_growing() {
+                true => Targets::all(self.sets().indexes()),
+                false => self.read_targets(Members::stable(self.sets().count())),
+            };
+            let query = |set| self.read_copy(set, &key);
+            let gathered = self.gather(targets, &query, &|copies| !copies.is_empty()).await;
+            if gathered.replies.is_empty() {
+                return Err(gathered.error());
+            }
+            for copy in &gathered.replies {
+                self.learn_stored_members(copy)?;
+            }
+            self.registers.state.members_read_at.set(Some(self.runtime().now()));
+            Ok(())
+        })
+    }
+
+    /// Makes every set store `members` or a later membership, and learns what they store.
+    pub(super) fn announce(&self, members: Members) -> LocalBoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            try_join_all(self.sets().indexes().map(|set| self.announce_to(set, members))).await?;
+            self.sets().learn_record_members(members);
+            Ok(())
+        })
+    }
+
+    async fn announce_to(&self, set: SetIndex, members: Members) -> Result<()> {
+        let key = members_key();
+        let before = self.read_copy_to_write(set, &key).await?;
+        self.require_writable(&before)?;
+        if self.learn_stored_members(&before)? >= members {
+            return Ok(());
+        }
+        let content = self.content(encode_members(members));
+        self.write_plain(&key, &before, before.unchanged(), Some(&content)).await
+    }
+
+    fn learn_stored_members(&self, copy: &SetCopy) -> Result<Members> {
+        let Some(record) = copy.record() else { return Ok(Members::LEGACY) };
+        let members = take_members(&mut record.metadata())
+            .filter(|members| members.target <= self.sets().count())
+            .ok_or(Error::Unreadable { set: copy.set, short_by: 1 })?;
+        self.sets().learn_record_members(members);
+        Ok(members)
+    }
+}

@@ -1,0 +1,134 @@
+//! Reads one cluster record.
+
+use basalt_engine::record::Record;
+use basalt_engine::units::{Key, SetIndex};
+use basalt_net::cross_set::{Ballot, CopyState, Expected};
+use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+
+use super::ClusterRecords;
+use super::copy::{SetCopy, states};
+use super::gather::Targets;
+use crate::error::{Error, Result};
+
+/// How often a read starts again because the record or the membership changed meanwhile.
+pub(super) const READS_MAX: usize = 16;
+
+/// What a read does if a change was interrupted and too few sets are online to finish it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Consistency {
+    /// It fails. Work that deletes data because a record is absent needs this.
+    Linearizable,
+    /// It returns a value that is no older than the last acknowledged one.
+    Acknowledged,
+}
+
+/// A cluster record as it was read.
+pub(crate) struct RecordRead {
+    copies: Vec<SetCopy>,
+    /// The index of a copy that has the value.
+    chosen: usize,
+    pub consistency: Consistency,
+}
+
+impl RecordRead {
+    pub(super) fn new(copies: &[SetCopy], state: &CopyState, consistency: Consistency) -> Self {
+        let chosen = copies.iter().position(|copy| copy.state == *state);
+        Self { copies: copies.to_vec(), chosen: chosen.expect("the state of a copy"), consistency }
+    }
+
+    /// The record, unless the value is absent or deleted. Its version id identifies the value.
+    pub(crate) fn live(&self) -> Option<&Record> {
+        self.copies[self.chosen].record()
+    }
+
+    /// The set that returned the record.
+    pub(crate) fn set(&self) -> SetIndex {
+        self.copies[self.chosen].set
+    }
+
+    pub(crate) fn ballot(&self) -> Ballot {
+        self.copies[self.chosen].state.accepted
+    }
+
+    /// The precondition that the value has not changed.
+    pub(crate) fn unchanged(&self) -> Expected {
+        Expected::Value(self.copies[self.chosen].state.history.value_id())
+    }
+
+    /// Whether the record exists, or its deletion has not been purged yet.
+    pub(crate) fn was_written(&self) -> bool {
+        self.copies.iter().any(|copy| copy.read.head().is_some())
+    }
+}
+
+impl ClusterRecords {
+    pub(crate) fn read<'a>(
+        &'a self,
+        key: &'a Key,
+        consistency: Consistency,
+    ) -> LocalBoxFuture<'a, Result<RecordRead>> {
+        Box::pin(async move {
+            for attempt in 0..READS_MAX {
+                let members = self.members().await?;
+                // The value may be complete on a quorum that the first attempt did not ask.
+                let targets = if attempt == 0 {
+                    self.read_targets(members)
+                } else {
+                    Targets::members(members)
+                };
+                let query = |set| self.read_copy(set, key);
+                let suffice = |copies: &[SetCopy]| {
+                    states(members, copies).current().is_some()
+                        || members.is_write_quorum(copies.iter().map(|copy| copy.set.0))
+                };
+                let gathered = self.gather(targets, &query, &suffice).await;
+                let copies = &gathered.replies;
+                if !self.is_valid(members, copies).await? {
+                    continue;
+                }
+                if let Some(current) = states(members, copies).current() {
+                    return Ok(RecordRead::new(copies, current, Consistency::Linearizable));
+                }
+                let error = match suffice(copies) {
+                    true => self.complete(key).await.err(),
+                    false => Some(gathered.error()),
+                };
+                let Some(error) = error else { continue };
+                return match (consistency, states(members, copies).acknowledged()) {
+                    (Consistency::Acknowledged, Some(state)) => {
+                        Ok(RecordRead::new(copies, state, consistency))
+                    }
+                    _ => Err(error),
+                };
+            }
+            Err(Error::Busy)
+        })
+    }
+
+    /// Reads a record and its value.
+    pub(crate) async fn read_value(&self, key: &Key) -> Result<(RecordRead, Option<Bytes>)> {
+        self.load_value(key, self.read(key, Consistency::Acknowledged).await?).await
+    }
+
+    /// Loads the value that was `read`, or a later one if a change has freed its payload meanwhile.
+    pub(crate) fn load_value<'a>(
+        &'a self,
+        key: &'a Key,
+        mut read: RecordRead,
+    ) -> LocalBoxFuture<'a, Result<(RecordRead, Option<Bytes>)>> {
+        Box::pin(async move {
+            let mut failed = Vec::new();
+            loop {
+                let Some(record) = read.live() else { return Ok((read, None)) };
+                let is_new = !failed.contains(&record.operation()) && failed.len() < READS_MAX;
+                match self.load_bytes(key, record, &read.copies).await {
+                    Ok(bytes) => return Ok((read, Some(bytes))),
+                    Err(Error::Unreadable { .. }) if is_new => failed.push(record.operation()),
+                    Err(error) => return Err(error),
+                }
+                read = self.read(key, Consistency::Acknowledged).await?;
+            }
+        })
+    }
+}

@@ -1,0 +1,146 @@
+//! Lists the cluster records under a prefix, by merging pages from several erasure sets.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use basalt_engine::request::ListAfter;
+use basalt_engine::units::{Key, SetIndex};
+use basalt_net::cross_set::Members;
+use basalt_net::reader::Head;
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
+
+use super::ClusterRecords;
+use super::copy::{SetCopy, states};
+use super::gather::Targets;
+use super::read::{Consistency, RecordRead};
+use crate::error::Result;
+use crate::format::set_keys::belongs_to_set;
+use crate::register::head::KeyRead;
+use crate::register::range::{ConfirmedEntry, Range};
+use crate::register::skipped::{SkippedItems, or_skip};
+
+/// Iterates over the live records in key order.
+pub(crate) struct RecordScan {
+    prefix: Key,
+    consistency: Consistency,
+    skip_log: Option<SkippedItems>,
+    /// The key after which the next page begins; `None` at the end.
+    next: Option<Option<Key>>,
+    /// Keys whose copies differ have no result yet.
+    found: VecDeque<(Key, Option<RecordRead>)>,
+}
+
+/// The copies of some consecutive keys.
+pub(super) struct MergedPage {
+    pub records: Vec<(Key, Vec<SetCopy>)>,
+    /// The key after which the next page begins.
+    pub next: Option<Key>,
+}
+
+struct SetPage {
+    set: SetIndex,
+    heads: BTreeMap<Key, Head>,
+    next: Option<Key>,
+}
+
+impl RecordScan {
+    pub(crate) fn new(prefix: Key, consistency: Consistency) -> Self {
+        Self { prefix, consistency, skip_log: None, next: Some(None), found: VecDeque::new() }
+    }
+
+    /// For a background job, which skips the records that cannot be read.
+    pub(crate) fn skipping_failures(self, skip_log: &SkippedItems) -> Self {
+        Self { skip_log: Some(skip_log.clone()), ..self }
+    }
+
+    pub(crate) fn next<'a>(
+        &'a mut self,
+        records: &'a ClusterRecords,
+    ) -> LocalBoxFuture<'a, Result<Option<(Key, RecordRead)>>> {
+        Box::pin(async move {
+            loop {
+                while let Some((key, mut read)) = self.found.pop_front() {
+                    if read.is_none() {
+                        let result = records.read(&key, self.consistency).await;
+                        read = or_skip((&records.registers, self.skip_log.as_ref()), &key, result)
+                            .await?;
+                    }
+                    if let Some(read) = read.filter(|read| read.live().is_some()) {
+                        return Ok(Some((key, read)));
+                    }
+                }
+                let Some(after) = self.next.clone() else { return Ok(None) };
+                self.fill(records, after).await?;
+            }
+        })
+    }
+
+    async fn fill(&mut self, records: &ClusterRecords, after: Option<Key>) -> Result<()> {
+        let members = records.members().await?;
+        // Among several sets, a skipped copy would count as an absent one.
+        let skip_log = self.skip_log.as_ref().filter(|_| members.count() == 1);
+        let targets = records.read_targets(members);
+        let page = records.merged_page((members, targets), &self.prefix, after, skip_log).await;
+        if !records.is_valid(members, &[]).await? {
+            return Ok(());
+        }
+        let page = page?;
+        self.next = page.next.map(Some);
+        self.found.extend(page.records.into_iter().map(|(key, copies)| {
+            let current = states(members, &copies).current();
+            (key, current.map(|state| RecordRead::new(&copies, state, Consistency::Linearizable)))
+        }));
+        Ok(())
+    }
+}
+
+impl ClusterRecords {
+    /// Lists one page on at least a read quorum of sets.
+    pub(super) fn merged_page<'a>(
+        &'a self,
+        (members, targets): (Members, Targets),
+        prefix: &'a Key,
+        after: Option<Key>,
+        skip_log: Option<&'a SkippedItems>,
+    ) -> LocalBoxFuture<'a, Result<MergedPage>> {
+        Box::pin(async move {
+            let query = |set| {
+                let range = Range::from(set, prefix.clone(), after.clone().map(ListAfter::Key));
+                self.set_page(set, range.skipping_failures(skip_log)).boxed_local()
+            };
+            let suffice =
+                |pages: &[SetPage]| members.is_read_quorum(pages.iter().map(|page| page.set.0));
+            let gathered = self.gather(targets, &query, &suffice).await;
+            if suffice(&gathered.replies) {
+                merge(&gathered.replies)
+            } else {
+                Err(gathered.error())
+            }
+        })
+    }
+
+    async fn set_page(&self, set: SetIndex, mut range: Range) -> Result<SetPage> {
+        let entries = range.next_page(&self.registers).await?;
+        let next = entries.back().filter(|_| range.has_more()).map(|entry| entry.key().clone());
+        let heads = entries.into_iter().filter_map(|entry| match entry {
+            ConfirmedEntry::Live(key, slot, record) if !belongs_to_set(&key) => {
+                Some((key, (slot, record)))
+            }
+            _ => None,
+        });
+        Ok(SetPage { set, heads: heads.collect(), next })
+    }
+}
+
+/// The merged page ends where the shortest page does.
+fn merge(pages: &[SetPage]) -> Result<MergedPage> {
+    let next = pages.iter().filter_map(|page| page.next.clone()).min();
+    let keys: BTreeSet<&Key> = pages.iter().flat_map(|page| page.heads.keys()).collect();
+    let mut records = Vec::new();
+    for key in keys.into_iter().take_while(|key| next.as_ref().is_none_or(|end| *key <= end)) {
+        let copy =
+            |page: &SetPage| SetCopy::of(page.set, KeyRead::listed(page.heads.get(key).cloned()));
+        records.push((key.clone(), pages.iter().map(copy).collect::<Result<_>>()?));
+    }
+    Ok(MergedPage { records, next })
+}

@@ -1,0 +1,180 @@
+//! Background work on cluster records: copies them to added sets, repairs the copies of sets that
+//! missed a change, and removes deleted records.
+
+use basalt_engine::record::{Kind, Record};
+use basalt_engine::seam::{Clock, Random};
+use basalt_engine::units::{Incarnation, Key, Keyspace};
+use basalt_net::cross_set::{CopyState, History, Members};
+use futures_util::future::{LocalBoxFuture, try_join_all};
+use futures_util::{StreamExt, stream};
+
+use super::ClusterRecords;
+use super::copy::{SetCopy, states};
+use super::gather::Targets;
+use super::read::Consistency;
+use super::write::is_contention;
+use crate::error::{Error, Result};
+
+const RECORDS_IN_FLIGHT: usize = 16;
+/// A deleted record keeps its history for much longer than any writer retries.
+pub(super) const DELETION_KEPT_MS: u64 = 10 * 60 * 1000;
+
+/// The work of one pass so far.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct SyncCounts {
+    pub checked: u64,
+    pub repaired: u64,
+    pub failed: u64,
+    /// The name of the last record that failed, and the reason.
+    pub last_failure: Option<(String, Error)>,
+}
+
+impl SyncCounts {
+    fn add(&mut self, key: &Key, repaired: Result<bool>) {
+        self.checked += 1;
+        match repaired {
+            Ok(repaired) => self.repaired += u64::from(repaired),
+            Err(Error::NoSuchBucket) => {}
+            Err(error) => {
+                self.failed += 1;
+                self.last_failure = Some((String::from_utf8_lossy(key.name()).into_owned(), error));
+            }
+        }
+    }
+}
+
+impl ClusterRecords {
+    /// Makes all sets members, unless a record fails. Every set must be writable, and no node of
+    /// release 0.1.0 may remain.
+    pub fn grow<'a>(
+        &'a self,
+        progress: &'a dyn Fn(&SyncCounts),
+    ) -> LocalBoxFuture<'a, Result<SyncCounts>> {
+        Box::pin(async move {
+            self.sets().require_sets_upgraded("the replication of cluster records").await?;
+            // An interrupted announcement may have reached a single set.
+            self.announce(Members::LEGACY).await?;
+            let mut counts = SyncCounts::default();
+            while !self.are_on_all_sets() && counts.failed == 0 {
+                let members = self.sets().record_members();
+                if members.is_growing() {
+                    self.announce(members).await?;
+                    counts = self.sync_all(members, progress).await?;
+                }
+                if counts.failed == 0 {
+                    self.announce(members.towards(self.sets().count())).await?;
+                }
+            }
+            Ok(counts)
+        })
+    }
+
+    /// Compares the copies of all records, and repairs those that differ.
+    pub fn sync<'a>(
+        &'a self,
+        progress: &'a dyn Fn(&SyncCounts),
+    ) -> LocalBoxFuture<'a, Result<SyncCounts>> {
+        Box::pin(async move {
+            let members = self.members().await?;
+            let counts = self.sync_all(members, progress).await?;
+            self.announce(members).await.map(|()| counts)
+        })
+    }
+
+    async fn sync_all(
+        &self,
+        members: Members,
+        progress: &dyn Fn(&SyncCounts),
+    ) -> Result<SyncCounts> {
+        let mut counts = SyncCounts::default();
+        self.sync_keys_of(Incarnation::default(), members, &mut counts, progress).await;
+        for bucket in self.registers.read_buckets(Consistency::Linearizable).await? {
+            self.sync_keys_of(bucket.incarnation, members, &mut counts, progress).await;
+        }
+        Ok(counts)
+    }
+
+    async fn sync_keys_of(
+        &self,
+        bucket: Incarnation,
+        members: Members,
+        counts: &mut SyncCounts,
+        progress: &dyn Fn(&SyncCounts),
+    ) {
+        let (prefix, mut next) = (Key::new(Keyspace::System, bucket, b""), Some(None));
+        while let Some(after) = next {
+            let sets = (members, Targets::members(members));
+            let page = match self.merged_page(sets, &prefix, after.clone(), None).await {
+                Ok(page) => page,
+                Err(error) => return counts.add(&after.unwrap_or(prefix), Err(error)),
+            };
+            let mut results =
+                stream::iter(&page.records)
+                    .map(|(key, copies)| async move {
+                        (key, self.sync_record(key, members, copies).await)
+                    })
+                    .buffer_unordered(RECORDS_IN_FLIGHT);
+            while let Some((key, result)) = results.next().await {
+                counts.add(key, result);
+            }
+            progress(counts);
+            next = page.next.clone().map(Some);
+        }
+    }
+
+    /// Returns whether the record needed repair.
+    async fn sync_record(&self, key: &Key, members: Members, copies: &[SetCopy]) -> Result<bool> {
+        if self.is_removable(copies) {
+            return match self.remove_deleted(key, members).await {
+                Err(error) if !is_contention(&error) => Err(error),
+                _ => Ok(false),
+            };
+        }
+        let is_lost =
+            |copy: &SetCopy| copy.record().is_some_and(|record| record.kind() == Kind::Lost);
+        let can_restore = copies.iter().any(is_lost) && !copies.iter().all(is_lost);
+        let states = states(members, copies);
+        if states.agree() && !can_restore && (states.is_complete() || !members.is_growing()) {
+            return Ok(false);
+        }
+        self.repair(key).await.map(|_| true)
+    }
+
+    fn is_removable(&self, copies: &[SetCopy]) -> bool {
+        let now_ms = self.runtime().wall().0;
+        let is_old = |record: &Record| now_ms.abs_diff(record.modified_ms()) >= DELETION_KEPT_MS;
+        self.are_on_all_sets()
+            && copies.len() == usize::from(self.sets().count())
+            && copies
+                .iter()
+                .all(|copy| copy.record().is_none() && copy.read.live().is_none_or(is_old))
+    }
+
+    /// Removes all copies of a deleted record. Ballots start again from zero afterwards, so no set
+    /// may keep an accepted ballot: each step must have reached every set before the next begins.
+    async fn remove_deleted(&self, key: &Key, members: Members) -> Result<()> {
+        let copies = self.read_all(key, members).await.replies;
+        if !self.is_removable(&copies) || members.is_growing() {
+            return Ok(());
+        }
+        let ballot = states(members, &copies).next_ballot(self.runtime().random_u64());
+        let loaded = self.load_contents(key, &copies).await;
+        let mut written = self.promise(key, ballot, &loaded).await?;
+        for state in [
+            CopyState::accepted(ballot, History::default()),
+            CopyState::default().promising(ballot),
+        ] {
+            if written.len() == copies.len() {
+                written = self.accept(key, &written, &state, None).await?;
+            }
+        }
+        if written.len() < copies.len() {
+            return Ok(());
+        }
+        let remove = async |set| {
+            let copy = self.read_own_copy(set, key, &written).await?;
+            self.write_plain(key, &copy, copy.unchanged(), None).await
+        };
+        try_join_all(self.sets().indexes().map(remove)).await.map(drop)
+    }
+}
