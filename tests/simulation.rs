@@ -15,7 +15,7 @@ use basalt_tests::world::degraded::{self, Scenario};
 use basalt_tests::world::nemesis::Fault;
 use basalt_tests::world::pools::{self, Left};
 use basalt_tests::world::revocation::{self, Came};
-use basalt_tests::world::{self, Ran, bit_rot, late_mounts};
+use basalt_tests::world::{self, Ran, bit_rot, late_mounts, set_outages};
 
 /// Seeds of a run without further orders: some two thousand with those of the tests below. A cluster
 /// takes twice the time of a node, which has the small sets, and the drives that all fail together, for itself.
@@ -35,6 +35,7 @@ const EVICTING: u64 = 100;
 const HEALING: u64 = 12;
 const RESTORED: u64 = 30;
 const OUTAGES: u64 = 4;
+const SET_OUTAGES: u64 = 40;
 /// Seeds that have failed once, and in which test.
 const FOUND: &str = include_str!("seeds.txt");
 /// One seed of so many is run twice, to see that nothing but the seed decides.
@@ -368,6 +369,33 @@ fn rights_end_and_begin_everywhere_when_that_is_acknowledged() {
 fn a_change_that_does_not_bind_yet_is_noticed() {
     let came = rights("a_change_that_does_not_bind_yet_is_noticed", false);
     assert!(!came.wrong.is_empty(), "nobody noticed");
+}
+
+#[test]
+fn no_erasure_set_is_needed_for_the_keys_of_others() {
+    trace();
+    let check = |seed| {
+        let report = set_outages::run(seed, None);
+        assert!(report.violations.is_empty(), "{:#?}", report.violations);
+        assert!(report.acknowledged >= 3 && report.checked > 50, "hardly anything was checked");
+    };
+    let name = "-p basalt-tests --test simulation no_erasure_set_is_needed";
+    check_seeds_on_all_cores(name, SET_OUTAGES, check, drop);
+}
+
+#[test]
+fn stale_caches_and_a_special_first_set_are_noticed() {
+    use set_outages::Canary::{IgnoresCaches, KeepsRecordsOnFirstSet};
+    for (canary, symptom) in [
+        (IgnoresCaches, "Policy is stale"),
+        (IgnoresCaches, "Versioning is stale"),
+        (IgnoresCaches, "Retention is stale"),
+        (KeepsRecordsOnFirstSet, "without"),
+    ] {
+        let mut violations =
+            (0..SET_OUTAGES).flat_map(|seed| set_outages::run(seed, Some(canary)).violations);
+        assert!(violations.any(|text| text.starts_with(symptom)), "{canary:?}: no {symptom:?}");
+    }
 }
 
 /// Payload rots and a drive forgets, and no client reads anything.
