@@ -9,6 +9,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
+use futures_util::future::LocalBoxFuture;
 
 use super::records::AccessKey;
 use super::{Identities, IdentityUpdateError, Result};
@@ -23,12 +24,17 @@ impl Identities {
         loop {
             self.store.runtime().sleep(ASKED_EVERY).await;
             if is_in_charge().await
-                && let Err(error) = self.follow_directory(client).await
+                && let Err(error) = self.sync_ldap(client).await
             {
                 tracing::warn!(%error, "LDAP sync failed: access keys and sessions of users removed from the directory \
                  stay valid until the next attempt");
             }
         }
+    }
+
+    /// Boxed, so that it is compiled in this crate only.
+    fn sync_ldap<'a>(&'a self, client: &'a Client) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(self.follow_directory(client))
     }
 
     async fn follow_directory(&self, client: &Client) -> Result<()> {

@@ -16,6 +16,7 @@ use basalt_cluster::drives::{self, Drive};
 use basalt_cluster::format::grace::GracePeriod;
 use basalt_cluster::format::initialize::{BootstrapRejection, BootstrapRound, BootstrapState};
 use basalt_cluster::format::{self, Decision, LocationContents, Plan, Step};
+use basalt_cluster::local_drives;
 use basalt_cluster::peers::config::Cluster;
 use basalt_cluster::peers::connection::{self, Caller, NodeDial};
 use basalt_cluster::supervisor::{DriveLocation, DriveSupervisor, Sizes};
@@ -407,7 +408,7 @@ impl LocalBootstrap {
             let member =
                 map.drives.get(usize::from(position.0)).ok_or("the plan lacks a drive position")?;
             let host = self.host(deployment, sets, *set, *position, drive);
-            let formatted = host.found(member.drive, map.clone()).await;
+            let formatted = local_drives::format(&host, member.drive, map.clone()).await;
             formatted.map_err(|error| format!("{}: {error}", host.name()))
         });
         let formatted: Result<Vec<()>, String> = join_all(formatting).await.into_iter().collect();
@@ -426,12 +427,9 @@ impl LocalBootstrap {
         let marking = self.seats_from(first).map(|(set, position, drive)| async move {
             // They know how many sets there are since they were formatted.
             let host = self.host(deployment, SetCount::default(), *set, *position, drive);
-            match host.open().await {
-                Ok(()) => host.close().await,
-                // It is marked when it is opened later.
-                Err(error) => {
-                    tracing::warn!(drive = host.name(), %error, "drive not marked as formatted yet")
-                }
+            // After a failure, the drive is marked when it is opened later.
+            if let Err(error) = local_drives::mark_formatted(&host).await {
+                tracing::warn!(drive = host.name(), %error, "drive not marked as formatted yet");
             }
         });
         join_all(marking).await;

@@ -3,6 +3,7 @@
 
 use basalt_cluster::drives::location::LocalDriveLocation;
 use basalt_cluster::format::{self, LocationContents, Plan, Step};
+use basalt_cluster::local_drives;
 use basalt_cluster::supervisor::{DriveLocation, DriveSupervisor};
 use basalt_engine::runtime::GlommioRuntime;
 use basalt_engine::seam::Random;
@@ -68,13 +69,11 @@ async fn found_drives(
         StartFailure::Drive { drive, error }
     };
     let format = founded.iter().map(|(host, drive, map)| async move {
-        host.found(*drive, map.clone()).await.map_err(|error| failure(host, error))
+        local_drives::format(host, *drive, map.clone()).await.map_err(|error| failure(host, error))
     });
     try_join_all(format).await?;
     let mark = founded.iter().map(|(host, _, _)| async move {
-        let marked = host.open().await.map_err(|error| failure(host, error));
-        host.close().await;
-        marked
+        local_drives::mark_formatted(host).await.map_err(|error| failure(host, error))
     });
     try_join_all(mark).await?;
     Ok(())
