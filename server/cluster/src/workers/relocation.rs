@@ -1,4 +1,5 @@
 //! Frees the relocated parts of deleted multipart objects on a set's local drives, one page per step.
+//! A pass can take days, so it resumes after a restart.
 
 use std::time::Duration;
 
@@ -21,11 +22,12 @@ pub(super) struct RelocationSweep {
     set: SetIndex,
     drives: DriveSet,
     after: Option<PayloadId>,
+    has_resumed: bool,
 }
 
 impl RelocationSweep {
     pub(super) fn new(store: Store, set: SetIndex, drives: DriveSet) -> Self {
-        Self { store, set, drives, after: None }
+        Self { store, set, drives, after: None, has_resumed: false }
     }
 }
 
@@ -34,18 +36,28 @@ impl Worker for RelocationSweep {
     const UNIT: &'static str = "shards";
 
     fn schedule(&self) -> Schedule {
-        Schedule::every(INTERVAL)
+        Schedule { is_durable: true, ..Schedule::every(INTERVAL) }
     }
 
     async fn step(&mut self, context: &Context) -> StepResult {
         let (store, set) = (&self.store, self.set);
+        let first_drive = self.drives.iter().next().expect("the node has a drive of the set");
+        if !std::mem::replace(&mut self.has_resumed, true) {
+            // Without the position, the pass only repeats work.
+            self.after = store.repair().sweep_position(set, first_drive).await.unwrap_or_default();
+        }
         let released = store.registers().release_relocated(set, self.drives, self.after).await;
         let released = released.inspect_err(|error| {
             tracing::warn!(set = set.0, %error, "scan for parts of deleted objects failed; will retry");
         })?;
         let freed = released.shards;
         context.reporter().add_processed(freed as u64);
-        self.after = released.next;
+        if std::mem::replace(&mut self.after, released.next) != released.next
+            && let Err(error) =
+                store.repair().save_sweep_position(set, first_drive, self.after).await
+        {
+            tracing::debug!(set = set.0, %error, "could not save the position of the relocation sweep");
+        }
         if self.after.is_none() {
             context.reporter().finish_pass();
         }

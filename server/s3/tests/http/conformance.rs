@@ -17,17 +17,6 @@ mod presigned;
 mod quotas;
 mod races;
 mod ranges;
-mod space;
 pub(crate) mod unknown_length;
 
-use basalt_fixture::requests::content_md5;
-use basalt_fixture::world::{Response, World};
-
-/// Deletes these keys in one request.
-fn delete_all(world: &World, keys: impl IntoIterator<Item = String>) -> Response {
-    let objects: String =
-        keys.into_iter().map(|key| format!("<Object><Key>{key}</Key></Object>")).collect();
-    let document = format!("<Delete>{objects}</Delete>");
-    let md5 = content_md5(document.as_bytes());
-    world.ask("POST", "/bucket?delete", &[("content-md5", &md5)], document.as_bytes())
-}
+use basalt_fixture::requests::delete_all;

@@ -8,12 +8,12 @@ use basalt_cluster::workers::SetWorkers;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Spawn;
 use basalt_engine::units::{BlockCount, DriveIndex, SetIndex};
-use basalt_fixture::requests::{begin, complete, put_part};
+use basalt_fixture::requests::{begin, complete, delete_all, put_part};
 use basalt_fixture::world::{World, payloads, refused};
 use basalt_s3::testing::NOW_MS;
 use basalt_store::testing::TestStore;
-
-use super::delete_all;
+use futures_util::FutureExt;
+use futures_util::future::abortable;
 
 const SET: SetIndex = SetIndex(0);
 const MINUTES: Duration = Duration::from_secs(180);
@@ -196,4 +196,22 @@ fn parts_go_with_their_version_and_no_sooner() {
     }
     world.simulation.run_for(MINUTES);
     assert_eq!(payloads(&world), 0);
+}
+
+#[test]
+fn the_relocation_sweep_resumes_after_a_restart() {
+    let world = world(1024);
+    put_in_parts(&world, "key", 3_000, b"part");
+    world.simulation.run_for(MINUTES);
+    let sweep_one_page = || {
+        let (sweep, process) = abortable(workers(&world).relocation_sweep());
+        world.runtime.spawn(sweep.map(drop));
+        world.simulation.run_for(Duration::from_millis(20_900));
+        process.abort();
+        let repair = world.store.repair();
+        let position = async move { repair.sweep_position(SET, DriveIndex(0)).await };
+        world.simulation.block_on(&world.runtime, position).unwrap()
+    };
+    let (first, second) = (sweep_one_page(), sweep_one_page());
+    assert!(first.is_some() && second > first, "{first:?}, then {second:?}");
 }
