@@ -52,7 +52,7 @@ impl Resource<'_> {
         match self {
             Self::Service => String::new(),
             Self::Bucket(bucket) => bucket.to_owned(),
-            Self::Object(bucket, key) => format!("{bucket}/{key}"),
+            Self::Object(bucket, key) => [bucket, "/", key].concat(),
             Self::MasterKey(name) => name.to_owned(),
         }
     }

@@ -140,7 +140,7 @@ impl FederatedUser {
         for (name, said) in &self.says {
             let Some(key) = Key::parse(name) else { continue };
             let fact = match (key.kind(), said) {
-                (Kind::Text, ClaimValue::Text(text)) => ConditionValue::Text(text.clone()),
+                (Kind::Text, ClaimValue::Text(text)) => ConditionValue::Text(text.clone().into()),
                 (Kind::Texts, ClaimValue::Texts(texts)) if !texts.is_empty() => {
                     ConditionValue::Texts(texts.clone())
                 }

@@ -32,6 +32,7 @@ use http::HeaderMap;
 use crate::error::{Code, S3Error};
 use crate::protocol::context::Identity;
 use crate::protocol::form::{self, Form};
+use crate::protocol::headers::HeaderLookup;
 use crate::protocol::payload::{Payload, SIGNED_CHUNKS};
 use crate::protocol::request::HEALTH_BUCKET;
 use crate::protocol::signature::sigv2;
@@ -475,7 +476,7 @@ fn anonymous(head: &AuthHead<'_>) -> Result<Authenticated, S3Error> {
     if head.target.bucket.as_deref() == Some(HEALTH_BUCKET) {
         return Err(denied("The request is not signed."));
     }
-    if head.headers.contains_key("x-amz-security-token") {
+    if head.headers.has("x-amz-security-token") {
         return Err(S3Error::new(Code::InvalidToken, "The session token is not valid."));
     }
     let content = single_header(head.headers, "x-amz-content-sha256")?;
@@ -504,7 +505,7 @@ pub fn is_unsigned(head: &AuthHead<'_>) -> bool {
 pub fn leaves_out_hash(headers: &HeaderMap) -> bool {
     let signed = headers.get(http::header::AUTHORIZATION);
     let signed = signed.is_some_and(|one| one.as_bytes().starts_with(sigv4::ALGORITHM.as_bytes()));
-    signed && !headers.contains_key("x-amz-content-sha256")
+    signed && !headers.has("x-amz-content-sha256")
 }
 
 /// For how many seconds a link says that it is good. One that never was good, or for too long, is forbidden like one

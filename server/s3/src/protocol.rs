@@ -14,6 +14,7 @@ pub mod encryption;
 pub mod endpoint;
 pub(crate) mod extensions;
 pub(crate) mod form;
+pub(crate) mod headers;
 pub mod incoming;
 pub mod lock;
 pub(crate) mod multipart;

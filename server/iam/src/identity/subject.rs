@@ -56,7 +56,7 @@ impl Owner {
     ) -> Subject {
         let kind = if matches!(self.rights, Rights::All) { "Account" } else { "AssumedRole" };
         let mut subject = Subject { bounds, expires_ms, ..self.by(secret) };
-        subject.facts.set(Key::TypeOfCredentials, ConditionValue::Text(kind.to_owned()));
+        subject.facts.set(Key::TypeOfCredentials, ConditionValue::Text(kind.into()));
         subject
     }
 }

@@ -1,7 +1,7 @@
 //! Condition keys, their value types, and their values for one request. The caller fills in
 //! [`ConditionValues`]. This module reads no headers, so a header cannot pose as a condition key.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
 use std::net::IpAddr;
 
 use time::OffsetDateTime;
@@ -158,7 +158,7 @@ impl Key {
 /// The value of a condition key in a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConditionValue {
-    Text(String),
+    Text(Cow<'static, str>),
     /// One at least.
     Texts(Vec<String>),
     Number(i64),
@@ -171,10 +171,16 @@ pub enum ConditionValue {
 /// The condition values of a request. A key without an entry is absent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ConditionValues {
-    facts: BTreeMap<Key, ConditionValue>,
+    /// Every request fills this list, and few policies read it. A key's last entry counts.
+    facts: Vec<(Key, ConditionValue)>,
 }
 
 impl ConditionValues {
+    /// With room for the values of a usual request.
+    pub fn for_request() -> Self {
+        Self { facts: Vec::with_capacity(16) }
+    }
+
     /// Sets a key's value. Panics if the type is wrong, because evaluation must not proceed with
     /// it.
     pub fn set(&mut self, key: Key, fact: ConditionValue) {
@@ -187,30 +193,34 @@ impl ConditionValues {
             ConditionValue::Address(_) => key.kind() == Kind::Address,
         };
         assert!(fits, "{key:?} cannot be {fact:?}");
-        self.facts.insert(key, fact);
+        self.facts.push((key, fact));
     }
 
     pub fn set_text(&mut self, name: Name, text: impl Into<String>) {
-        self.set(Key::Named(name), ConditionValue::Text(text.into()));
+        self.set(Key::Named(name), ConditionValue::Text(Cow::Owned(text.into())));
+    }
+
+    pub fn set_constant(&mut self, name: Name, text: &'static str) {
+        self.set(Key::Named(name), ConditionValue::Text(Cow::Borrowed(text)));
     }
 
     /// Adds all values of `others`.
     pub fn extend(&mut self, others: &Self) {
-        self.facts.extend(others.facts.iter().map(|(key, fact)| (key.clone(), fact.clone())));
+        self.facts.extend_from_slice(&others.facts);
     }
 
     pub fn remove(&mut self, name: Name) {
-        self.facts.remove(&Key::Named(name));
+        self.facts.retain(|(key, _)| *key != Key::Named(name));
     }
 
     pub fn get(&self, key: &Key) -> Option<&ConditionValue> {
-        self.facts.get(key)
+        self.facts.iter().rfind(|(other, _)| other == key).map(|(_, fact)| fact)
     }
 
     /// The value of the policy variable for this key; `None` for a multi-valued key.
     pub(crate) fn text_of(&self, key: &Key) -> Option<String> {
         Some(match self.get(key)? {
-            ConditionValue::Text(text) => text.clone(),
+            ConditionValue::Text(text) => text.to_string(),
             ConditionValue::Texts(_) => return None,
             ConditionValue::Number(number) => number.to_string(),
             ConditionValue::Moment(seconds) if *key == Key::Named(Name::EpochTime) => {

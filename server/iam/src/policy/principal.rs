@@ -18,7 +18,7 @@ impl Caller {
     pub fn arn(&self) -> Option<String> {
         match self {
             Self::Anonymous => None,
-            Self::User(name) => Some(format!("arn:aws:iam:::user/{name}")),
+            Self::User(name) => Some(["arn:aws:iam:::user/", name].concat()),
         }
     }
 }

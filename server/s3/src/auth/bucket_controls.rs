@@ -6,6 +6,7 @@ use http::HeaderMap;
 use super::authorizer::Authorizer;
 use crate::error::{Code, S3Error};
 use crate::protocol::configuration::{ACLS_OF_OTHERS, Configuration, Ownership, PublicAccess};
+use crate::protocol::headers::HeaderLookup;
 
 impl Authorizer {
     /// Nothing is blocked where nothing is set.
@@ -26,7 +27,7 @@ impl Authorizer {
     /// Rejects an unknown canned ACL, or one that grants access to others in a bucket that forbids
     /// it.
     pub(crate) async fn check_acl(&self, bucket: &str, headers: &HeaderMap) -> Result<(), S3Error> {
-        let Some(acl) = headers.get("x-amz-acl") else { return Ok(()) };
+        let Some(acl) = headers.value_of("x-amz-acl") else { return Ok(()) };
         let acl = acl.to_str().unwrap_or_default();
         if matches!(acl, "private" | "bucket-owner-full-control") {
             return Ok(());

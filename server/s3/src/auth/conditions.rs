@@ -63,17 +63,17 @@ const HEADERS: [(Name, &str); 14] = [
 impl Arrival {
     /// The condition values that are known before the request itself is examined.
     pub(super) fn facts(self, caller: &Caller) -> ConditionValues {
-        let mut facts = ConditionValues::default();
+        let mut facts = ConditionValues::for_request();
         let now = seconds(self.now_ms);
         facts.set(Key::Named(Name::CurrentTime), ConditionValue::Moment(now));
         facts.set(Key::Named(Name::EpochTime), ConditionValue::Moment(now));
         facts.set(Key::Named(Name::SecureTransport), ConditionValue::Flag(self.is_secure));
         facts.set(Key::Named(Name::SourceIp), ConditionValue::Address(self.peer.to_canonical()));
         match caller {
-            Caller::Anonymous => facts.set_text(Name::PrincipalType, "Anonymous"),
+            Caller::Anonymous => facts.set_constant(Name::PrincipalType, "Anonymous"),
             Caller::User(name) => {
-                facts.set_text(Name::PrincipalType, "User");
-                facts.set(Key::TypeOfCredentials, ConditionValue::Text("User".to_owned()));
+                facts.set_constant(Name::PrincipalType, "User");
+                facts.set(Key::TypeOfCredentials, ConditionValue::Text("User".into()));
                 facts.set_text(Name::PrincipalArn, caller.arn().expect("a user has one"));
                 facts.set_text(Name::UserName, name.as_str());
                 facts.set_text(Name::UserId, name.as_str());
@@ -111,8 +111,8 @@ impl Authenticated {
                 ("REST-QUERY-STRING", algorithm)
             }
         };
-        facts.set_text(Name::AuthType, auth_type);
-        facts.set_text(Name::SignatureVersion, algorithm);
+        facts.set_constant(Name::AuthType, auth_type);
+        facts.set_constant(Name::SignatureVersion, algorithm);
         facts
     }
 }
@@ -225,7 +225,7 @@ pub(super) fn add_headers(facts: &mut ConditionValues, headers: &HeaderMap) -> R
 
 pub(super) fn add_tags(facts: &mut ConditionValues, tags: &Tags) {
     for (key, value) in tags {
-        facts.set(Key::RequestObjectTag(key.clone()), ConditionValue::Text(value.clone()));
+        facts.set(Key::RequestObjectTag(key.clone()), ConditionValue::Text(value.clone().into()));
     }
     let keys: Vec<String> = tags.iter().map(|(key, _)| key.clone()).collect();
     if !keys.is_empty() {
@@ -247,6 +247,6 @@ pub(super) fn add_protection(facts: &mut ConditionValues, asked: RequestedLock, 
 
 pub(super) fn add_existing_tags(facts: &mut ConditionValues, tags: &Tags) {
     for (key, value) in tags {
-        facts.set(Key::ExistingObjectTag(key.clone()), ConditionValue::Text(value.clone()));
+        facts.set(Key::ExistingObjectTag(key.clone()), ConditionValue::Text(value.clone().into()));
     }
 }

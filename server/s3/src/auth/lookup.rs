@@ -10,6 +10,7 @@ use super::users::ClaimedIdentity;
 use super::{AuthHead, Kind};
 use crate::error::S3Error;
 use crate::protocol::form::Form;
+use crate::protocol::headers::HeaderLookup;
 
 pub(super) const TOKEN: &str = "x-amz-security-token";
 
@@ -113,7 +114,7 @@ fn named<'a>(head: &AuthHead<'a>) -> Option<ClaimedKey<'a>> {
 
 /// The session token of temporary credentials. Presigned URLs spell its parameter in two ways.
 pub(super) fn session_token<'a>(head: &AuthHead<'a>) -> Option<&'a str> {
-    let header = head.headers.get(TOKEN).and_then(|value| value.to_str().ok());
+    let header = head.headers.value_of(TOKEN).and_then(|value| value.to_str().ok());
     let mut parameters = head.target.query.iter();
     let mut parameter = || parameters.find(|one| one.name.eq_ignore_ascii_case(TOKEN));
     header.or_else(|| parameter().map(|one| one.value.as_str()))

@@ -8,6 +8,7 @@ use crate::error::{Code, S3Error};
 use crate::protocol::configuration::Configuration;
 use crate::protocol::copy_source::CopySourceObject;
 use crate::protocol::extensions::{FORCE, is_forced};
+use crate::protocol::headers::HeaderLookup;
 use crate::protocol::lock::{HOLD, MODE};
 use crate::protocol::operation::{Operation, UnsupportedConfiguration};
 use crate::protocol::replication::{self, REPLICA, STATUS, is_replication, names_version};
@@ -215,7 +216,7 @@ fn forcing(request: &Request) -> Result<Option<RequiredPermission>, S3Error> {
 }
 
 fn has_tags(request: &Request) -> bool {
-    request.headers.contains_key("x-amz-tagging")
+    request.headers.has("x-amz-tagging")
 }
 
 fn copying(request: &Request) -> Result<Vec<RequiredPermission>, S3Error> {

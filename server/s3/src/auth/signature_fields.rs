@@ -148,13 +148,15 @@ const FIELDS: [&str; 3] = ["Credential", "SignedHeaders", "Signature"];
 /// `Credential=..., SignedHeaders=..., Signature=...`, each exactly once, in any order.
 pub(super) fn header_fields(fields: &str) -> Result<[&str; 3], S3Error> {
     let malformed = |what: String| ClaimLocation::Header.malformed("", what);
-    if fields.split(',').count() != FIELDS.len() {
+    let mut fields = fields.split(',').map(str::trim);
+    let [Some(first), Some(second), Some(third), None] = std::array::from_fn(|_| fields.next())
+    else {
         let text = "the authorization header requires three components: Credential, SignedHeaders, and \
                     Signature.";
         return Err(malformed(text.to_owned()));
-    }
+    };
     let mut found: [Option<&str>; 3] = [None; 3];
-    for field in fields.split(',').map(str::trim) {
+    for field in [first, second, third] {
         let (name, value) = field.split_once('=').ok_or_else(|| {
             malformed(format!("the authorization component \"{field}\" is malformed."))
         })?;

@@ -8,7 +8,7 @@ use basalt_wire::date;
 use basalt_wire::xml::Writer;
 use bytes::Bytes;
 use http::header::{
-    ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, HeaderName, LAST_MODIFIED,
+    ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, HeaderName, LAST_MODIFIED,
 };
 use http::{HeaderValue, StatusCode};
 
@@ -395,7 +395,9 @@ impl<'a> ReadParameters<'a> {
             }
         }
         if !answer.headers().contains_key(CONTENT_TYPE) {
-            response::set(&mut answer, CONTENT_TYPE, "binary/octet-stream");
+            answer
+                .headers_mut()
+                .insert(CONTENT_TYPE, const { HeaderValue::from_static("binary/octet-stream") });
         }
         self.override_headers(&mut answer)?;
         set_validators(&mut answer, info);
@@ -467,7 +469,7 @@ impl<'a> ReadParameters<'a> {
 }
 
 fn set_validators(answer: &mut S3Response, info: &ObjectInfo) {
-    response::set(answer, ETAG, &format!("\"{}\"", info.etag));
+    response::set_etag(answer, info.etag);
     response::set(answer, LAST_MODIFIED, &date::http(info.modified_ms));
     set_version(answer, info.version);
 }

@@ -12,6 +12,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use super::encoded_word;
 use super::lock::HOLD;
 use crate::error::{Code, S3Error};
+use crate::protocol::headers::HeaderLookup;
 
 /// Content headers that are kept with an object.
 pub(crate) const CONTENT_HEADERS: [&str; 6] = [
@@ -131,7 +132,7 @@ pub fn response_header_value<'a>(name: &str, value: &'a str) -> Cow<'a, str> {
 }
 
 pub(crate) fn storage_class(headers: &HeaderMap) -> Result<StorageClass, S3Error> {
-    match headers.get("x-amz-storage-class").map(http::HeaderValue::as_bytes) {
+    match headers.value_of("x-amz-storage-class").map(http::HeaderValue::as_bytes) {
         None | Some(b"STANDARD") => Ok(StorageClass::Standard),
         Some(b"REDUCED_REDUNDANCY") => Ok(StorageClass::ReducedRedundancy),
         Some(other) => Err(S3Error::new(
@@ -156,7 +157,7 @@ pub fn storage_class_name(class: StorageClass) -> &'static str {
 
 /// The one text value of a header.
 fn text<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, S3Error> {
-    let mut values = headers.get_all(name).iter();
+    let mut values = headers.values_of(name);
     let Some(value) = values.next() else { return Ok(None) };
     if values.next().is_some() {
         let text = format!("The header {name} occurs more than once.");
@@ -207,7 +208,7 @@ pub(crate) fn write_condition(headers: &HeaderMap) -> Result<Condition, S3Error>
 
 /// Parses the precondition of a delete. `If-None-Match` is rejected.
 pub(crate) fn delete_condition(headers: &HeaderMap) -> Result<Condition, S3Error> {
-    match headers.contains_key("if-none-match") {
+    match headers.has("if-none-match") {
         true => Err(S3Error::not_implemented("The header if-none-match on a delete request")),
         false => write_condition(headers),
     }
@@ -288,7 +289,7 @@ pub fn failing_condition(headers: &HeaderMap) -> Option<&'static str> {
         ("if-unmodified-since", "If-Unmodified-Since"),
         ("if-none-match", "If-None-Match"),
     ];
-    let (_, named) = names.into_iter().find(|(name, _)| headers.contains_key(*name))?;
+    let (_, named) = names.into_iter().find(|(name, _)| headers.has(name))?;
     let mut others = headers.keys().map(HeaderName::as_str);
     (!others.any(|name| name.starts_with("x-amz-copy-source-if-"))).then_some(named)
 }

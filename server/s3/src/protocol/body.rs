@@ -23,6 +23,7 @@ use crate::error::{Code, S3Error};
 use crate::limits::memory::UNRESERVED_BYTES;
 use crate::limits::timeouts::ConnectionWatchdog;
 use crate::names;
+use crate::protocol::headers::HeaderLookup;
 use crate::xml::{DOCUMENT_BYTES_MAX, too_long};
 
 /// A request holds its document, what was parsed from it, and what it makes of that.
@@ -180,7 +181,7 @@ pub(crate) async fn document_within<B: Body<Data = Bytes> + Unpin>(
 /// The checksum that a trailer will carry.
 fn announced_trailer(headers: &HeaderMap) -> Result<Option<Algorithm>, S3Error> {
     let mut announced = None;
-    for value in headers.get_all("x-amz-trailer") {
+    for value in headers.values_of("x-amz-trailer") {
         for name in value.to_str().unwrap_or("?").split(',') {
             let name = name.trim().to_ascii_lowercase();
             let algorithm = checksum::algorithm_of_header(&name).ok_or_else(|| {

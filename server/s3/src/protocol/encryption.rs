@@ -9,6 +9,7 @@ use http::{HeaderMap, HeaderName};
 
 use super::response::{self, S3Response};
 use crate::error::{Code, S3Error};
+use crate::protocol::headers::HeaderLookup;
 use crate::xml::{self, Element, malformed};
 
 /// The algorithm header, and the prefix of the other encryption headers of a read or write.
@@ -52,7 +53,7 @@ pub(crate) fn has_encryption_headers(headers: &HeaderMap) -> bool {
 
 /// A policy is asked about one value, so there must be no other.
 pub fn one<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, S3Error> {
-    let mut values = headers.get_all(name).iter().map(http::HeaderValue::to_str);
+    let mut values = headers.values_of(name).map(http::HeaderValue::to_str);
     match (values.next().transpose(), values.next()) {
         (Ok(value), None) => Ok(value),
         _ => Err(S3Error::new(

@@ -8,6 +8,7 @@ use basalt_wire::xml::Writer;
 use http::{HeaderMap, HeaderName};
 
 use crate::error::{Code, S3Error};
+use crate::protocol::headers::HeaderLookup;
 use crate::xml::{self, malformed};
 
 pub const MODE: HeaderName = HeaderName::from_static("x-amz-object-lock-mode");
@@ -72,7 +73,7 @@ impl RequestedLock {
 /// The lock that the headers of CreateBucket ask for.
 pub(crate) fn of_new_bucket(headers: &HeaderMap) -> Result<Option<Lock>, S3Error> {
     let name = "x-amz-bucket-object-lock-enabled";
-    match headers.get(name).map(|value| value.as_bytes().to_ascii_lowercase()).as_deref() {
+    match headers.value_of(name).map(|value| value.as_bytes().to_ascii_lowercase()).as_deref() {
         None | Some(b"" | b"false") => Ok(None),
         Some(b"true") => Ok(Some(Lock::default())),
         Some(_) => {

@@ -9,6 +9,7 @@ use super::configuration::Configuration;
 use super::target::{Query, Target};
 use super::{extensions, replication};
 use crate::error::{Code, S3Error};
+use crate::protocol::headers::HeaderLookup;
 use unsupported::{check_part, check_version, refuse_unknown_subresource, refuse_zip_extract};
 
 pub(crate) use unsupported::refuse_headers;
@@ -250,7 +251,7 @@ impl Operation {
                 operation
             }
             (Some(_), Some(_)) => {
-                let copies = headers.contains_key(COPY_SOURCE);
+                let copies = headers.has(COPY_SOURCE);
                 let operation = match of_object(method, subresource, &target.query, copies) {
                     Some(Self::PutObject) if extensions::is_extract_request(headers) => {
                         Some(Self::PutTarball)

@@ -4,6 +4,7 @@ use http::HeaderMap;
 
 use super::operation::Operation;
 use super::request::Request;
+use crate::protocol::headers::HeaderLookup;
 
 /// Marks a replication request, whatever its value.
 pub const REQUEST: &str = "x-minio-source-replication-request";
@@ -31,7 +32,7 @@ const OWN_HEADERS: [&str; 7] = [
 ];
 
 pub(crate) fn is_replication(headers: &HeaderMap) -> bool {
-    headers.contains_key(REQUEST)
+    headers.has(REQUEST)
 }
 
 /// Whether a delete request replicates a delete marker. Its version ID is then the marker's.

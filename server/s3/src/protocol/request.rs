@@ -10,6 +10,7 @@ use super::copy_source::CopySourceObject;
 use super::operation::Operation;
 use super::target::Target;
 use crate::error::{Code, S3Error};
+use crate::protocol::headers::HeaderLookup;
 
 /// The id that this server shows as the owner of everything.
 pub const OWNER_ID: &str = "6261736c74000000000000000000000000000000000000000000000000000001";
@@ -75,7 +76,7 @@ impl Request {
         }
         // Every bucket has the same owner, that of a copy's source too.
         for name in ["x-amz-expected-bucket-owner", "x-amz-source-expected-bucket-owner"] {
-            if headers.get_all(name).iter().any(|owner| owner.as_bytes() != OWNER_ID.as_bytes()) {
+            if headers.values_of(name).any(|owner| owner.as_bytes() != OWNER_ID.as_bytes()) {
                 let reason = "The bucket's owner is not the expected one.";
                 return Err(S3Error::with_reason(Code::AccessDenied, "Access Denied.", reason));
             }
@@ -114,7 +115,7 @@ impl Request {
     }
 
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
-        self.headers.get(name).and_then(|value| value.to_str().ok())
+        self.headers.value_of(name).and_then(|value| value.to_str().ok())
     }
 }
 

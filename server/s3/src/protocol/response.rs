@@ -2,10 +2,12 @@
 //! aborted, so a truncated body never appears complete.
 
 use std::future::Future;
+use std::io::{Cursor, Write};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
+use basalt_engine::record::Etag;
 use basalt_store::{Checksum, ObjectBody, Written};
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -247,10 +249,17 @@ pub fn set<B>(answer: &mut Response<B>, name: HeaderName, value: &str) {
     }
 }
 
+pub(crate) fn set_etag(answer: &mut S3Response, etag: Etag) {
+    let mut quoted = Cursor::new([0; 48]);
+    write!(quoted, "\"{etag}\"").expect("32 digits, a number of parts and two quotes fit");
+    let value = HeaderValue::from_bytes(&quoted.get_ref()[..quoted.position() as usize]);
+    answer.headers_mut().insert(ETAG, value.expect("it is ASCII"));
+}
+
 /// The answer to a PUT of an object or part.
 pub(crate) fn write_response(written: &Written) -> S3Response {
     let mut answer = response::empty(StatusCode::OK);
-    response::set(&mut answer, ETAG, &format!("\"{}\"", written.etag));
+    set_etag(&mut answer, written.etag);
     set_checksums(&mut answer, &written.checksums, written.etag.parts);
     set_written_version(&mut answer, written.name);
     answer

@@ -7,6 +7,7 @@ use basalt_wire::xml::Writer;
 use http::HeaderMap;
 
 use crate::error::{Code, S3Error};
+use crate::protocol::headers::HeaderLookup;
 use crate::xml::{self, Element};
 
 pub(crate) const OBJECT_TAGS_MAX: usize = 10;
@@ -17,7 +18,7 @@ const VALUE_CHARACTERS_MAX: usize = 256;
 
 /// Parses x-amz-tagging, which uses query string syntax. A missing value is empty.
 pub(crate) fn of_headers(headers: &HeaderMap) -> Result<Tags, S3Error> {
-    let Some(value) = headers.get("x-amz-tagging") else { return Ok(Tags::new()) };
+    let Some(value) = headers.value_of("x-amz-tagging") else { return Ok(Tags::new()) };
     let invalid = || {
         let text = "The header 'x-amz-tagging' shall be encoded as UTF-8 then URLEncoded URL query \
                     parameters without tag name duplicates.";
@@ -40,7 +41,7 @@ pub(crate) fn of_headers(headers: &HeaderMap) -> Result<Tags, S3Error> {
 
 /// Whether a copy takes the tags of its request instead of those of its source.
 pub(crate) fn are_replaced(headers: &HeaderMap) -> Result<bool, S3Error> {
-    match headers.get("x-amz-tagging-directive").map(http::HeaderValue::as_bytes) {
+    match headers.value_of("x-amz-tagging-directive").map(http::HeaderValue::as_bytes) {
         None | Some(b"COPY") => Ok(false),
         Some(b"REPLACE") => Ok(true),
         Some(other) => {
