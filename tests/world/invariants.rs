@@ -35,7 +35,7 @@ pub struct InvariantChecker {
     said: BTreeMap<(DriveId, Key), Said>,
     /// Up to which slot drives were asked to purge a key, and under which map.
     purged: BTreeMap<(SetIndex, Key), (Slot, Epoch)>,
-    /// The steady generation in which each drive was asked last.
+    /// The latest steady generation that is durable on each drive.
     generations: BTreeMap<DriveId, u32>,
     /// The last epoch in which each drive was seen with unreadable pages, until it is seen without them in a later one.
     damaged_in: BTreeMap<DriveId, Epoch>,
@@ -159,8 +159,9 @@ impl InvariantChecker {
     /// Takes note of what a drive may forget, and sees that it does not come back.
     fn note_purge(&mut self, speaker: Speaker, request: &Request) {
         let generation = steady(speaker.generation);
-        if self.generations.insert(speaker.drive, generation) < Some(generation) && !speaker.voting
-        {
+        if speaker.voting {
+            self.generations.entry(speaker.drive).or_insert(generation);
+        } else if self.generations.insert(speaker.drive, generation) < Some(generation) {
             // It was left behind, and has joined without its keys.
             self.excuse(speaker.drive);
         }
@@ -184,6 +185,12 @@ impl InvariantChecker {
             }
             _ => {}
         }
+    }
+
+    /// The drive has confirmed a map. Until then, a failure can take it back to its previous one.
+    pub fn installed(&mut self, drive: DriveId, generation: u32) {
+        let known = self.generations.entry(drive).or_default();
+        *known = steady(generation).max(*known);
     }
 
     /// The drive has answered.

@@ -77,7 +77,14 @@ impl Observer {
             host.drive().is_some_and(|drive| drive.is_marked_corrupt(*payload))
         };
         let doubted = holds.iter().flat_map(|asked| &asked.1).copied().filter(doubts).collect();
+        let installs = match &request {
+            Request::InstallMap { map } => speaker.zip(Some(map.generation)),
+            _ => None,
+        };
         let reply = host.clone().handle(request).await;
+        if let (Some((speaker, generation)), Reply::Done) = (installs, &reply) {
+            self.judge.borrow_mut().installed(speaker.drive, generation);
+        }
         if let Some(asked) = holds {
             self.note_holders(host, &asked, &doubted, &reply);
         }
