@@ -28,6 +28,8 @@ use servers::Running;
 
 /// This size is also read over one connection, where a server cannot batch requests.
 const ONE_CONNECTION_BYTES: u64 = 4 << 10;
+/// These sizes are also read right after they were written.
+const JUST_WRITTEN_BYTES: [u64; 2] = [4 << 10, 256 << 10];
 /// PUTs overwrite their keys beyond this amount of data.
 const DATA_BYTES: u64 = 480 << 20;
 const READ_KEYS_MAX: u64 = 250;
@@ -38,13 +40,16 @@ const SYNC_LIMIT: Duration = Duration::from_secs(300);
 struct Case {
     method: &'static str,
     bytes: u64,
+    /// The objects are still in Basalt's journals, so all servers read them from memory.
+    is_just_written: bool,
     connections: usize,
 }
 
 impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let note = if self.connections == 1 { ", one connection" } else { "" };
-        write!(f, "{} {}{note}", self.method, size(self.bytes))
+        let age = if self.is_just_written { ", just written" } else { "" };
+        write!(f, "{} {}{age}{note}", self.method, size(self.bytes))
     }
 }
 
@@ -100,6 +105,9 @@ impl Comparison<'_> {
         }
         let rounds = self.schedule.rounds;
         for case in self.cases() {
+            for (server, _) in servers.iter().filter(|_| case.is_just_written) {
+                server.rewrite(self.keys("GET"), &self.body)?;
+            }
             let mut turns: Vec<_> = self.programs.iter().enumerate().collect();
             turns.retain(|(_, program)| case.method == "GET" || program.kind != Kind::Nginx);
             for round in 1..=rounds {
@@ -120,11 +128,14 @@ impl Comparison<'_> {
 
     fn cases(&self) -> Vec<Case> {
         let (bytes, connections) = (self.body.len() as u64, self.options.connections);
-        let get = Case { method: "GET", bytes, connections };
-        let mut cases = vec![get, Case { method: "PUT", ..get }];
+        let get = Case { method: "GET", bytes, is_just_written: false, connections };
+        let just_written = Case { is_just_written: true, ..get };
+        let mut cases = vec![get];
+        cases.extend(JUST_WRITTEN_BYTES.contains(&bytes).then_some(just_written));
         if bytes == ONE_CONNECTION_BYTES && connections != 1 {
-            cases.insert(1, Case { connections: 1, ..get });
+            cases.push(Case { connections: 1, ..just_written });
         }
+        cases.push(Case { method: "PUT", ..get });
         cases
     }
 

@@ -92,6 +92,18 @@ impl Stage {
         Ok(Self { target, setup, first, servers, is_basalt })
     }
 
+    /// Restarts a single Basalt node, which then reads small objects from its drives. Until a
+    /// checkpoint, it has them in memory.
+    pub(crate) fn empty_journals(&mut self) -> Result<()> {
+        if self.is_basalt {
+            self.servers.remove(0).stop()?;
+            self.servers.push(self.first.start()?);
+            self.servers[0].await_ready(PATIENCE)?;
+            self.target.pids = vec![self.servers[0].pid()];
+        }
+        Ok(())
+    }
+
     /// Removes the drives that the setup marks as lost. Each is replaced by a file, so that no
     /// server can recreate the directory and heal it.
     pub(super) fn lose_drives(&self) -> Result<()> {

@@ -95,7 +95,8 @@ impl Results {
             let cases = self
                 .turns
                 .keys()
-                .filter(|case| (case.method, case.connections) == (method, self.connections));
+                .filter(|case| (case.method, case.connections) == (method, self.connections))
+                .filter(|case| !case.is_just_written);
             let values = |case| {
                 (0..self.names.len()).map(|server| self.median(case, server, figure)).collect()
             };
@@ -145,7 +146,7 @@ impl Results {
     /// Says how the work of the servers differs.
     fn caveats(&self) -> String {
         let caveats = self.names.iter().map(|name| match name.as_str() {
-            "Basalt" => "Erasure coding is 12+4, on 16 directories.\n",
+            "Basalt" => "Erasure coding is 12+4, on 16 directories. Basalt reads from its drives, except for small objects that were just written; the others read from the page cache.\n",
             "SeaweedFS" => "SeaweedFS keeps one copy.\n",
             "nginx" => "nginx shows the least possible cost: one worker sends cached files and verifies nothing.\n",
             _ => "",
@@ -156,10 +157,11 @@ impl Results {
     fn append_history(&self, run: &Run) -> Result<()> {
         for (&case, servers) in &self.turns {
             for &server in servers.keys() {
-                let Case { method, bytes, connections } = case;
+                let Case { method, bytes, is_just_written, connections } = case;
                 let mut labels =
                     json!({"method": method, "bytes": bytes, "connections": connections});
                 labels["root"] = false.into();
+                labels["just_written"] = is_just_written.into();
                 if server != 0 {
                     labels["server"] = self.names[server].as_str().into();
                 }
@@ -189,7 +191,7 @@ mod tests {
             ("GET", 1, 0, 777.0),
         ] {
             results.add(
-                Case { method, bytes: 4096, connections },
+                Case { method, bytes: 4096, is_just_written: false, connections },
                 server,
                 Sample { cpu_us, per_second: 768.0 },
             );

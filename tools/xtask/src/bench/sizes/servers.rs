@@ -32,13 +32,22 @@ impl Running {
         let (path, folder) = (&program.path, &fs::canonicalize(folder)?);
         Ok(match program.kind {
             Kind::ErasureCoded => {
-                let stage = Stage::start(path, folder, Setup::Plain)?;
+                let mut stage = Stage::start(path, folder, Setup::Plain)?;
                 work::fill(&stage.target, BUCKET, READ_PREFIX, keys, body)?;
+                stage.empty_journals()?;
                 Self::ErasureCoded(stage.into())
             }
             Kind::SeaweedFs => Self::SeaweedFs(seaweedfs(path, folder, keys, body)?.into()),
             Kind::Nginx => Self::Nginx(nginx(path, folder, keys, body)?.into()),
         })
+    }
+
+    /// Writes the objects again, if that changes where the server reads them.
+    pub(super) fn rewrite(&self, keys: u64, body: &[u8]) -> Result<()> {
+        match self {
+            Self::ErasureCoded(stage) => work::fill(&stage.target, BUCKET, READ_PREFIX, keys, body),
+            Self::SeaweedFs(_) | Self::Nginx(_) => Ok(()),
+        }
     }
 
     /// How often a failed request is repeated. SeaweedFS fails some concurrent PUTs with status 500, which SDKs retry.
