@@ -249,3 +249,18 @@ fn a_body_of_unknown_length_survives_two_drives_that_drop_out_in_turn() {
         assert_eq!(written.err(), None);
     });
 }
+
+/// The stopped node has two drives, which is more than the parity and not in every read quorum.
+#[test]
+fn a_put_right_after_a_node_has_stopped_is_coded_for_the_remaining_drives() {
+    for seed in 0..12 {
+        let setting = Setting { nodes: 14, drives: 16, parity: 1, ..Setting::default() };
+        tell(seed, setting, async |story: &ScriptedCluster| {
+            story.pass(Duration::from_secs(5)).await;
+            story.put("before", 100).await.expect("all nodes are online");
+            processes::kill(&story.machine, &story.shared, 1, false);
+            story.pass(Duration::from_millis(20)).await;
+            story.put("after", 100_000).await.expect("14 drives are online");
+        });
+    }
+}

@@ -206,7 +206,9 @@ impl RoutedKey {
         let (registers, KeyLocation { set, first_drive }) = (self.registers(), self.place);
         let read_in = async |incarnation: Incarnation| {
             let key = Key::new(Keyspace::Objects, incarnation, &put.key);
-            let read = match put.size <= SHORT_READ_BYTES_MAX {
+            let read = match put.size <= SHORT_READ_BYTES_MAX
+                && self.sets().survives_a_node(set, put.class)
+            {
                 true => registers.read_key_to_put(set, &key, first_drive).await,
                 false => Box::pin(registers.read_key(set, &key)).await,
             };

@@ -368,6 +368,16 @@ impl ErasureSets {
         asked.iter().min_by_key(preference).into_iter().collect()
     }
 
+    /// Whether a payload can still be completed if one drive, or one other node, takes no shards.
+    pub(crate) fn survives_a_node(&self, set: SetIndex, class: StorageClass) -> bool {
+        let drives = DriveSet::all(self.drive_count(set)).iter();
+        let mut nodes: SmallVec<[NodeIndex; SET_DRIVES_MAX]> =
+            drives.filter_map(|drive| self.mailbox().remote_node(set, drive)).collect();
+        nodes.sort_unstable();
+        let most = nodes.chunk_by(NodeIndex::eq).map(<[_]>::len).max().unwrap_or(1);
+        usize::from(self.parity(set, class)) >= most
+    }
+
     /// The drives that a write relies on: those that answered, without backed-off ones if the rest
     /// suffice.
     pub(crate) fn to_write_to(&self, set: SetIndex, answered: DriveSet) -> DriveSet {
