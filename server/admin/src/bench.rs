@@ -16,6 +16,8 @@ use basalt_wire::duration::nanos;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::HeaderMap;
+use rustix::process::getpid;
+use rustix::thread::{sched_getaffinity, sched_setaffinity};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Call {
@@ -65,6 +67,10 @@ impl Probes {
         let scope = if query.get("local") == Some("true") { Scope::Local } else { Scope::Cluster };
         let (Self { node, peer_authorities }, mut access) = (self.clone(), access(caller, headers));
         let work = move || {
+            // The threads of the probe may use all CPUs of the process, as the cores together do.
+            sched_getaffinity(Some(getpid()))
+                .and_then(|cpus| sched_setaffinity(None, &cpus))
+                .map_err(|error| format!("cannot set the CPUs of the probe: {error}"))?;
             // Loading the authorities would count as CPU time of the workload.
             let contacts_peers = scope == Scope::Cluster || call == Call::Network;
             if let Some(authorities) = peer_authorities.filter(|_| contacts_peers) {
@@ -73,7 +79,7 @@ impl Probes {
             }
             Ok::<_, String>(node.run(probe, scope, &access))
         };
-        // With `spawn_blocking`, all threads of the probe would be pinned to this core's CPU.
+
         let json = runtime.spawn_compute(work).await.map_err(S3Error::no_thread)?;
         json.map(response::json).map_err(|error| S3Error::new(Code::InternalError, error))
     }

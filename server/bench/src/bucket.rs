@@ -75,6 +75,8 @@ fn checksum(text: &str) -> String {
 }
 
 pub(crate) fn create(cluster: &Cluster, owner: &Owner) -> Result<()> {
+    let health = cluster.client().probe("/minio/health/cluster");
+    ensure!(!health.is_ok_and(|health| health.status == 503), Abort::NoQuorum);
     cluster.client().fetch(&Request::new("PUT", &owner.bucket(), "")).map(drop)
 }
 

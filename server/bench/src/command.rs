@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag;
 
 use crate::bucket::{self, Owner};
@@ -183,7 +183,7 @@ impl Run<'_> {
 
 /// The first signal sets the flag, and the second one ends the process.
 fn catch_signals(is_interrupted: &Arc<AtomicBool>) -> Result<()> {
-    for signal in [SIGINT, SIGTERM] {
+    for signal in [SIGHUP, SIGINT, SIGTERM] {
         flag::register_conditional_default(signal, Arc::clone(is_interrupted))?;
         flag::register(signal, Arc::clone(is_interrupted))?;
     }

@@ -20,6 +20,10 @@ pub(crate) enum Abort {
     Versioned,
     #[error("one object for each connection would take more than a tenth of the free space")]
     NoSpace,
+    #[error(
+        "an erasure set has no write quorum, so the test bucket could not be deleted afterwards"
+    )]
+    NoQuorum,
 }
 
 impl Failure {
@@ -50,6 +54,7 @@ fn remedy(error: &anyhow::Error) -> &'static str {
             Abort::Interrupted => "run the command again; the test objects have been deleted",
             Abort::Versioned => "use --only drives,network",
             Abort::NoSpace => USE_LESS,
+            Abort::NoQuorum => "bring the offline drives back; `mc admin info` lists them",
         };
     }
     match error.downcast_ref::<Rejection>().map(|rejection| (rejection.status, &*rejection.code)) {
