@@ -36,7 +36,7 @@ pub fn run(replace: &Replace) -> Result<(), CommandError> {
         let _ = writeln!(
             io::stdout().lock(),
             "{}: the previous drive is marked as lost; the server heals its replacement from \
-             the other drives",
+             the other drives of its set, if at least half remain",
             place.display()
         );
     }

@@ -383,7 +383,7 @@ fn unreadable(path: &Path, error: &io::Error) -> Fault {
     let remedy = match error.kind() {
         ErrorKind::NotFound => {
             "mount the drive or put the directory back; an empty directory in its place is \
-             healed from the other drives"
+             healed from the other drives of its set, if at least half remain"
         }
         ErrorKind::PermissionDenied => &permission_remedy(path),
         _ => "check the drive and its file system; see dmesg for device errors",

@@ -77,6 +77,10 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
         // Under a low limit, the sends could use up the locked memory that a new drive's ring needs.
         if zero_copy::may_lock(config.connections_bytes * u64::from(config.cores)) {
             zero_copy::enable(&runtime, buffers.zero_copy_limits(files / u64::from(config.cores)));
+        } else if runtime.core().0 == 0 {
+            tracing::info!(
+                "zero-copy sending is off, because the limit of locked memory is low; LimitMEMLOCK=infinity or `ulimit -l unlimited` enables it"
+            );
         }
         let (serves_peers, peers_closed) = oneshot::channel();
         let (serves_peers, peers_closed) =

@@ -22,7 +22,24 @@ pub struct WrappingKeys {
     encrypts_all: bool,
 }
 
+/// Decides when to tell the operator that previous keys are still needed.
+#[derive(Default)]
+pub struct RewrapReminder {
+    is_pending: bool,
+}
+
+impl RewrapReminder {
+    /// True once. A conflict means that another node has done the work.
+    pub fn is_due(&mut self, error: &crate::Error) -> bool {
+        *error != crate::Error::Conflict && std::mem::take(&mut self.is_pending)
+    }
+}
+
 impl WrappingKeys {
+    pub fn reminder(&self) -> RewrapReminder {
+        RewrapReminder { is_pending: self.keys.len() > 1 }
+    }
+
     pub fn new(first: [u8; KEY_BYTES], former: Vec<[u8; KEY_BYTES]>) -> Self {
         Self { keys: [vec![first], former].concat(), name: None, encrypts_all: false }
     }

@@ -33,8 +33,13 @@ pub(super) async fn run(runner: Runner, store: Store, set: SetIndex, ownership: 
         return;
     }
     let moved = Rc::new(Cell::new(None));
-    let worker =
-        SetRebalancer { store: store.clone(), set, at_rest: None, moved: Rc::clone(&moved) };
+    let worker = SetRebalancer {
+        store: store.clone(),
+        set,
+        at_rest: None,
+        is_interrupted: false,
+        moved: Rc::clone(&moved),
+    };
     let task = runner.task(Scope::Set(set), ownership, |_| worker);
     join(task, save_totals_forever(&store, set, &moved)).await;
 }
@@ -59,6 +64,7 @@ struct SetRebalancer {
     set: SetIndex,
     /// The number of the assignment under which nothing was left to do for the set.
     at_rest: Option<u32>,
+    is_interrupted: bool,
     /// `None` while another node works.
     moved: Rc<Cell<Option<RebalanceTotals>>>,
 }
@@ -72,10 +78,13 @@ impl Worker for SetRebalancer {
     }
 
     async fn step(&mut self, context: &Context) -> StepResult {
-        let has_more = self.advance(context.reporter()).await.inspect_err(|error| {
+        let has_more = self.advance(context.reporter()).await;
+        if let (Err(error), false) =
+            (&has_more, std::mem::replace(&mut self.is_interrupted, has_more.is_err()))
+        {
             tracing::info!(set = self.set.0, %error, "rebalancing interrupted; will retry");
-        })?;
-        Ok(if has_more { Next::After(BUSY_INTERVAL) } else { Next::Interval })
+        }
+        Ok(if has_more? { Next::After(BUSY_INTERVAL) } else { Next::Interval })
     }
 
     async fn skip(&mut self) -> Next {

@@ -30,6 +30,7 @@ struct RecordSync {
     reach: Reachability,
     all_support_version: Box<dyn Fn(u8) -> bool>,
     is_replicated: bool,
+    has_warned: bool,
 }
 
 /// The worker's task, for one core of every node.
@@ -39,8 +40,13 @@ pub fn task(
     reach: Reachability,
     all_support_version: Box<dyn Fn(u8) -> bool>,
 ) -> WorkerTask {
-    let worker =
-        RecordSync { store: store.clone(), reach, all_support_version, is_replicated: false };
+    let worker = RecordSync {
+        store: store.clone(),
+        reach,
+        all_support_version,
+        is_replicated: false,
+        has_warned: false,
+    };
     runner.task(Scope::Deployment, ownership, move |_| worker)
 }
 
@@ -106,9 +112,18 @@ impl Worker for RecordSync {
             if self.is_replicated { records.sync(&progress) } else { records.grow(&progress) };
         let counts = pass.await;
         self.follow_members();
+        if let Err(error) = &counts
+            && !self.is_replicated
+            && self.store.sets().count() > 1
+            && !std::mem::replace(&mut self.has_warned, true)
+        {
+            tracing::warn!(%error, "buckets, users and keys are not on all erasure sets yet; they are copied once every set is writable");
+        }
         let SyncCounts { failed, last_failure, .. } = counts?;
         if let Some((record, error)) = last_failure {
-            tracing::warn!(failed, record, %error, "could not copy cluster records between erasure sets; will retry");
+            tracing::warn!(failed, record, %error, "could not copy cluster records between erasure sets; will retry. If the record stays unreadable, set or delete it again");
+            // A long pass rests before it is repeated.
+            clock.sleep(clock.now().since(began)).await;
             return Err(error.into());
         }
         context.reporter().finish_pass();

@@ -150,6 +150,7 @@ impl Identities {
     /// rotated when the upgrade ends. Returns when only the newest key remains, and logs any action
     /// required of the operator.
     pub async fn renew_keys_at_start(self) {
+        let mut reminder = self.wrapping.reminder();
         loop {
             let is_upgraded = self.store.values().uses_drive_keys();
             let renewal = async {
@@ -159,6 +160,9 @@ impl Identities {
             };
             match renewal.await {
                 Ok(true) => return,
+                Err(Error::Store(error)) if reminder.is_due(&error) => {
+                    tracing::warn!(%error, "user secrets cannot be checked or re-encrypted yet; if the root credentials or the master key changed, keep the _OLD variables until the log says that the secrets were re-encrypted");
+                }
                 Ok(false) | Err(Error::Store(_)) => {
                     self.store.runtime().sleep(RENEWAL_INTERVAL).await
                 }

@@ -90,20 +90,37 @@ impl Keyring {
     /// Once the drives respond, rewraps the key-encryption key with the current master key if it is
     /// wrapped with a previous one. Logs any action that the operator must take.
     pub async fn rewrap_at_start(self) {
+        let mut reminder = self
+            .state
+            .key_encryption_key
+            .wrapping()
+            .map(|keys| keys.reminder())
+            .unwrap_or_default();
         loop {
             match self.rewrap().await {
                 Ok(()) => return,
                 Err(Error::Encryption(fault)) => {
                     return tracing::error!("encrypted objects need their master key: {fault}");
                 }
-                Err(_) => self.runtime().sleep(WRAP_INTERVAL).await,
+                Err(error) => {
+                    if reminder.is_due(&error) {
+                        tracing::warn!(%error, "the key-encryption key cannot be checked or rewrapped yet; if the master key changed, keep BASALT_KMS_SECRET_KEY_OLD until the log says that it was rewrapped");
+                    }
+                    self.runtime().sleep(WRAP_INTERVAL).await;
+                }
             }
         }
     }
 
     async fn rewrap(&self) -> Result<()> {
         let before = self.values().get_for_update(NAME).await?;
-        let Some(wrapped) = &before.bytes else { return Ok(()) };
+        let Some(wrapped) = &before.bytes else {
+            // Every write will need the key, also while it cannot be created for lack of a set.
+            return match self.state.key_encryption_key.encrypts_all() {
+                true => self.kek_for_write().await.map(drop),
+                false => Ok(()),
+            };
+        };
         if let (key, true) = self.state.key_encryption_key.open(wrapped)? {
             self.master_key(None)?;
             self.values().update(before, Some(self.state.key_encryption_key.wrap(&key)?)).await?;
