@@ -141,12 +141,13 @@ impl<'a> Copies<'a> {
 
     /// The result of a linearizable read, if these copies prove it. A later value would have left
     /// a promise on one set of every read quorum, and itself on one set of every write quorum.
+    /// A copy with a lower ballot proves nothing: the record may have been removed during the read.
     pub fn current(&self) -> Option<&'a CopyState> {
         let newest = self.newest().filter(|state| self.is_of_members(state))?;
         let is_same = |state: &CopyState| state.accepted == newest.accepted;
         let undisturbed = self.sets(|state| is_same(state) && !state.is_pending());
         let is_latest = self.members.is_read_quorum(undisturbed)
-            || self.members.is_write_quorum(self.sets(|_| true));
+            || self.members.is_write_quorum(self.sets(is_same));
         // With two members one copy is a read quorum, but would not survive the loss of its set.
         let is_redundant = self.sets(is_same).count() >= self.states.len().min(2);
         (self.members.is_read_quorum(self.sets(is_same)) && is_latest && is_redundant)
@@ -193,8 +194,14 @@ impl<'a> Copies<'a> {
         (is_awaited && !is_accepted).then_some(highest)
     }
 
-    pub fn next_ballot(&self, proposer: u64) -> Ballot {
-        Ballot { members: self.members, round: self.highest_promise().round + 1, proposer }
+    /// Rounds follow the clock, so that a record that is created again outranks an old copy on a
+    /// restored set. Consensus does not depend on that.
+    pub fn next_ballot(&self, proposer: u64, now_ms: u64) -> Ballot {
+        Ballot {
+            members: self.members,
+            round: now_ms.max(self.highest_promise().round + 1),
+            proposer,
+        }
     }
 
     /// A ballot of fewer members has left no promises on the others.

@@ -196,7 +196,7 @@ impl Client<'_> {
                 }
                 continue;
             }
-            let ballot = seen.next_ballot(world.below(u64::MAX));
+            let ballot = seen.next_ballot(world.below(u64::MAX), world.below(4));
             let promised = world.swap(&copies, |state| state.promising(ballot)).await;
             if !members.is_write_quorum(sets(&promised)) {
                 continue;
@@ -233,7 +233,8 @@ impl Client<'_> {
         if is_live || self.members != Members::stable(count) || world.proposers.get() > 0 {
             return;
         }
-        let ballot = states(self.members, &copies).next_ballot(world.below(u64::MAX));
+        let ballot =
+            states(self.members, &copies).next_ballot(world.below(u64::MAX), world.below(4));
         for step in (0..4).filter(|step| *step != 2 || !self.has(Canary::RemovesAcceptedBallots)) {
             if copies.len() < count.into() {
                 return;

@@ -39,6 +39,8 @@ pub struct TestMailbox {
     pub off: Rc<RefCell<Vec<DriveIndex>>>,
     /// The one that gives back other bytes than it was given.
     pub wrong: Rc<Cell<Option<DriveIndex>>>,
+    /// Every read of a small shard fails.
+    pub has_corrupt_shards: Rc<Cell<bool>>,
     /// The longest that a request is on its way.
     pub way: Rc<Cell<Duration>>,
     /// Pages of listings that drives were asked for.
@@ -74,6 +76,7 @@ impl Mailbox for TestMailbox {
             let number = DriveIndex(set.0 as u8 * DRIVES + index.0);
             self.pages.update(|pages| pages + usize::from(matches!(request, Request::List(_))));
             let drive = Rc::clone(&self.drives[usize::from(number.0)]);
+            let is_corrupt = self.has_corrupt_shards.get();
             let is_off = self.off.borrow().contains(&number);
             let is_wrong = self.wrong.get() == Some(number);
             let sender = sender.clone();
@@ -91,6 +94,10 @@ impl Mailbox for TestMailbox {
                         let at = read.data_start_blocks as usize * BLOCK_BYTES;
                         read.buffer[at] ^= 1;
                         Reply::Run(read)
+                    }
+                    Reply::Small(mut shard) if is_corrupt => {
+                        shard.checksum ^= 1;
+                        Reply::Small(shard)
                     }
                     reply => reply,
                 };
@@ -150,6 +157,11 @@ impl TestStore {
         )
     }
 
+    /// As [`Self::with_sets`], on drives of that length.
+    pub fn with_small_sets(sets: u8, length: BlockCount) -> Self {
+        Self::of_sets(1, WALL_START_MS, PART_BYTES_MIN, length, (sets.into(), sets), DEPLOYMENT)
+    }
+
     /// Two initial sets, and an added set to which nothing has moved yet.
     pub fn grown(seed: u64) -> Self {
         Self::of_sets(seed, WALL_START_MS, PART_BYTES_MIN, BlockCount(1 << 18), (2, 3), DEPLOYMENT)
@@ -187,6 +199,7 @@ impl TestStore {
             drives: Rc::new(drives),
             off: Rc::new(RefCell::new(Vec::new())),
             wrong: Rc::default(),
+            has_corrupt_shards: Rc::default(),
             way: Rc::default(),
             pages: Rc::default(),
             requests: Rc::default(),

@@ -10,6 +10,9 @@ pub(crate) const RECORD_MEMBERS: &str = "record-members";
 pub(crate) const REMOVALS: &str = "replication-removal/";
 pub(crate) const CATCHING_UP: &str = "replication-existing";
 
+/// These are cluster records.
+pub(crate) const TIER_REFERENCES: &str = "tiered/";
+
 pub(crate) fn belongs_to_set(key: &Key) -> bool {
     let prefixes =
         [MAPS, WATERMARKS, COMPARISON, SWEEP_POSITIONS, RECORD_MEMBERS, REMOVALS, CATCHING_UP];

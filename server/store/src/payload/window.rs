@@ -37,7 +37,7 @@ pub(super) struct Unverified {
     /// Where it begins in the shard.
     start: u64,
     bytes: Bytes,
-    /// One for each block; `None` for a shard that rides in journals, which was verified whole.
+    /// One for each block; `None` for a small shard, which was verified whole.
     checksums: Option<Box<[u64]>>,
     /// What the blocks came to when they arrived from another node.
     crcs: Option<Box<[u64]>>,
@@ -74,7 +74,7 @@ pub(crate) enum ShardFault {
 }
 
 impl Window {
-    /// All of a shard that rides in journals.
+    /// All of a small shard.
     pub(crate) fn whole_shard(layout: &Layout) -> Self {
         assert!(layout.is_small());
         let span = Span { start: 0, end: layout.bytes };

@@ -17,7 +17,7 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::scan::scanned;
 use super::{IN_FLIGHT, Purge, SPACES, done, start_of};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::register::cluster::Consistency;
 use crate::register::range::Range;
 
@@ -47,7 +47,12 @@ impl Purge {
             return Ok(());
         }
         // In this order: a bucket is closed after it was made.
-        for bucket in purger.registers().read_buckets(Consistency::Linearizable).await? {
+        let existing = match purger.registers().read_buckets(Consistency::Linearizable).await {
+            // The keys of this set can be purged without the others.
+            Err(Error::Unavailable { set: other, .. }) if other != set => return Ok(()),
+            existing => existing?,
+        };
+        for bucket in existing {
             gone.remove(&bucket.incarnation);
         }
         // No drive was in a later generation while they were still there.

@@ -9,6 +9,7 @@ use basalt_engine::request::Request;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId};
 use basalt_net::cross_set::Ballot;
+use futures_util::future::join_all;
 
 use super::Registers;
 use super::cluster::{Consistency, Content, RecordRead, RecordScan, Stored};
@@ -92,19 +93,18 @@ impl Registers {
     ) -> Result<()> {
         let incarnation = value.incarnation;
         let claim = Request::ClaimClosing { incarnation, by: operation };
-        let mut claimed = Vec::new();
-        for set in self.sets().indexes() {
-            claimed.push((
-                set,
-                self.sets().on_quorum(set, self.sets().all_drives(set), &claim).await?,
-            ));
-        }
+        let sets = self.sets();
+        let claims =
+            join_all(sets.indexes().map(|set| sets.on_quorum(set, sets.all_drives(set), &claim)))
+                .await;
         // Any later closing of the bucket voids the claims.
         self.held_by(name, operation).await?;
         let reopen = Request::ReopenBucket { incarnation, by: Some(operation) };
-        for (set, drives) in claimed {
-            self.sets().on_quorum(set, drives, &reopen).await?;
-        }
+        let reopen_on =
+            async |(set, claimed): (_, Result<_>)| sets.on_quorum(set, claimed?, &reopen).await;
+        // A set that is offline is reopened by the first write that it rejects.
+        let reopened = join_all(sets.indexes().zip(claims).map(reopen_on)).await;
+        reopened.into_iter().reduce(Result::or).expect("there is a set")?;
         let before = self.held_by(name, operation).await?;
         let open = Value { state: State::Open, ..value };
         self.write_bucket(name, &open, &before).await.map(drop)

@@ -273,7 +273,7 @@ impl<'a, S: Source> IncomingBody<'a, S> {
     }
 }
 
-/// All shards of a payload whose shards ride in journals.
+/// All shards of a payload with small shards.
 async fn small_shards(
     stager: &Stager,
     layout: &Layout,

@@ -8,7 +8,7 @@ use bytes::{Buf, BufMut, Bytes};
 use crate::format::tier_stub::{Stub, put_text, take_text};
 use crate::version::VersionName;
 
-pub(crate) const FOLDER: &str = "tiered/";
+pub(crate) const FOLDER: &str = crate::format::set_keys::TIER_REFERENCES;
 
 pub(crate) struct TierReference {
     pub stub: Stub,

@@ -69,6 +69,20 @@ pub(crate) struct Content {
     pub kind: Kind,
 }
 
+impl Content {
+    /// The value that `record` describes, without its bytes.
+    pub(super) fn lost(record: &Record) -> Self {
+        Self {
+            bytes: Bytes::new(),
+            is_payload: record.metadata().is_empty(),
+            class: record.class(),
+            version: record.version(),
+            modified_ms: record.modified_ms(),
+            kind: Kind::Lost,
+        }
+    }
+}
+
 impl ClusterRecords {
     /// A new value that is stored in its record.
     pub(crate) fn content(&self, bytes: Bytes) -> Content {
@@ -171,14 +185,10 @@ impl ClusterRecords {
         copies: &[SetCopy],
     ) -> Result<Option<Content>> {
         let Some(record) = copy.record() else { return Ok(None) };
-        let (kind, bytes) = match self.load_bytes(key, record, copies).await {
-            Err(Error::Lost { .. }) => (Kind::Lost, Bytes::new()),
-            bytes => (Kind::Data, bytes?),
-        };
-        let is_payload = record.metadata().is_empty();
-        let (class, version, modified_ms) =
-            (record.class(), record.version(), record.modified_ms());
-        Ok(Some(Content { bytes, is_payload, class, version, modified_ms, kind }))
+        Ok(Some(match self.load_bytes(key, record, copies).await {
+            Err(Error::Lost { .. }) => Content::lost(record),
+            bytes => Content { bytes: bytes?, kind: Kind::Data, ..Content::lost(record) },
+        }))
     }
 
     /// Replaces a copy if it has not changed, and returns the operation id of the new one.
@@ -192,7 +202,19 @@ impl ClusterRecords {
         Box::pin(async move {
             assert!(state.promised >= before.state.promised, "a promise only rises");
             assert_eq!(state.history.value_id(), content.map(|content| change_id(content.version)));
-            let (fields, payload) = self.stage_content(key, before, content).await?;
+            let own = before
+                .record()
+                .filter(|_| before.state.history.value_id() == state.history.value_id());
+            let (fields, payload) = match (self.stage_content(key, before, content).await, own) {
+                (Err(Error::Full { .. }), Some(own)) => {
+                    return self.restate(key, before, state, own.kind()).await;
+                }
+                // The remaining shards may suffice again when a drive is put back.
+                (Ok((fields, _)), Some(_)) if fields.kind == Kind::Lost => {
+                    return self.restate(key, before, state, Kind::Lost).await;
+                }
+                (staged, _) => staged?,
+            };
             let record = Record::encode(&Fields { checksums: copy_state::encode(state), ..fields });
             let operation = record.operation();
             let write =
@@ -202,6 +224,22 @@ impl ClusterRecords {
                 if before.read.live().is_none() { write.in_next_slot_only() } else { write };
             self.registers.write_key(before.set, write).await.map(|()| operation)
         })
+    }
+
+    /// Changes the state of a copy, which keeps its payload.
+    async fn restate(
+        &self,
+        key: &Key,
+        before: &SetCopy,
+        state: &CopyState,
+        kind: Kind,
+    ) -> Result<OperationId> {
+        let former = before.record().expect("the copy has a value");
+        let (operation, checksums) =
+            (OperationId(self.runtime().random_u128()), copy_state::encode(state));
+        let record = Record::encode(&Fields { operation, kind, checksums, ..former.fields() });
+        let write = Write::restated(key.clone(), former, record, &before.read, None);
+        self.registers.write_key(before.set, write).await.map(|()| operation)
     }
 
     /// Stores a value without ballots, or removes the key from the set.

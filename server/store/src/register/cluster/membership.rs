@@ -17,6 +17,7 @@ use super::gather::Targets;
 use crate::error::{Error, Result};
 use crate::format::copy_state::{encode_members, take_members};
 use crate::format::set_keys::RECORD_MEMBERS;
+use crate::placement::LEGACY_RECORD_SET;
 
 /// How often a core checks whether an upgrade has ended, if no operation needs to know sooner.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -66,8 +67,10 @@ impl ClusterRecords {
                 false => self.read_targets(Members::stable(self.sets().count())),
             };
             let query = |set| self.read_copy(set, &key);
-            let gathered = self.gather(targets, &query, &|copies| !copies.is_empty()).await;
-            if gathered.replies.is_empty() {
+            // A set that was just added stores no membership, whatever the others do.
+            let knows = |copy: &SetCopy| copy.record().is_some() || copy.set == LEGACY_RECORD_SET;
+            let gathered = self.gather(targets, &query, &|copies| copies.iter().any(knows)).await;
+            if !gathered.replies.iter().any(knows) {
                 return Err(gathered.error());
             }
             for copy in &gathered.replies {

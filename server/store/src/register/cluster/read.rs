@@ -2,7 +2,7 @@
 
 use basalt_engine::record::Record;
 use basalt_engine::units::{Key, SetIndex};
-use basalt_net::cross_set::{Ballot, CopyState, Expected};
+use basalt_net::cross_set::{Ballot, CopyState, Expected, Members};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
@@ -21,6 +21,14 @@ pub(crate) enum Consistency {
     Linearizable,
     /// It returns a value that is no older than the last acknowledged one.
     Acknowledged,
+}
+
+impl Consistency {
+    /// Whether so many sets' replies can suffice. One of two sets may have been restored from before
+    /// a record existed.
+    pub(super) fn allows(self, members: Members, replies: usize) -> bool {
+        self == Self::Acknowledged || replies >= usize::from(members.count().min(2))
+    }
 }
 
 /// A cluster record as it was read.
@@ -71,6 +79,14 @@ impl ClusterRecords {
         Box::pin(async move {
             for attempt in 0..READS_MAX {
                 let members = self.members().await?;
+                if self.sets().count() == 1 {
+                    let copies = vec![self.read_copy(SetIndex(0), key).await?];
+                    return Ok(RecordRead {
+                        copies,
+                        chosen: 0,
+                        consistency: Consistency::Linearizable,
+                    });
+                }
                 // The value may be complete on a quorum that the first attempt did not ask.
                 let targets = if attempt == 0 {
                     self.read_targets(members)
@@ -80,6 +96,7 @@ impl ClusterRecords {
                 let query = |set| self.read_copy(set, key);
                 let suffice = |copies: &[SetCopy]| {
                     states(members, copies).current().is_some()
+                        && consistency.allows(members, copies.len())
                         || members.is_write_quorum(copies.iter().map(|copy| copy.set.0))
                 };
                 let gathered = self.gather(targets, &query, &suffice).await;
@@ -87,15 +104,18 @@ impl ClusterRecords {
                 if !self.is_valid(members, copies).await? {
                     continue;
                 }
-                if let Some(current) = states(members, copies).current() {
+                let states = states(members, copies);
+                if let Some(current) = states.current()
+                    && Consistency::Linearizable.allows(members, copies.len())
+                {
                     return Ok(RecordRead::new(copies, current, Consistency::Linearizable));
                 }
-                let error = match suffice(copies) {
+                let error = match members.is_write_quorum(copies.iter().map(|copy| copy.set.0)) {
                     true => self.complete(key).await.err(),
                     false => Some(gathered.error()),
                 };
                 let Some(error) = error else { continue };
-                return match (consistency, states(members, copies).acknowledged()) {
+                return match (consistency, states.acknowledged()) {
                     (Consistency::Acknowledged, Some(state)) => {
                         Ok(RecordRead::new(copies, state, consistency))
                     }

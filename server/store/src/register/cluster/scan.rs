@@ -80,7 +80,9 @@ impl RecordScan {
         // Among several sets, a skipped copy would count as an absent one.
         let skip_log = self.skip_log.as_ref().filter(|_| members.count() == 1);
         let targets = records.read_targets(members);
-        let page = records.merged_page((members, targets), &self.prefix, after, skip_log).await;
+        let page = records
+            .merged_page((members, targets, self.consistency), &self.prefix, after, skip_log)
+            .await;
         if !records.is_valid(members, &[]).await? {
             return Ok(());
         }
@@ -88,7 +90,7 @@ impl RecordScan {
         self.next = page.next.map(Some);
         self.found.extend(page.records.into_iter().map(|(key, copies)| {
             let current = states(members, &copies).current();
-            (key, current.map(|state| RecordRead::new(&copies, state, Consistency::Linearizable)))
+            (key, current.map(|state| RecordRead::new(&copies, state, self.consistency)))
         }));
         Ok(())
     }
@@ -98,7 +100,7 @@ impl ClusterRecords {
     /// Lists one page on at least a read quorum of sets.
     pub(super) fn merged_page<'a>(
         &'a self,
-        (members, targets): (Members, Targets),
+        (members, targets, consistency): (Members, Targets, Consistency),
         prefix: &'a Key,
         after: Option<Key>,
         skip_log: Option<&'a SkippedItems>,
@@ -108,8 +110,10 @@ impl ClusterRecords {
                 let range = Range::from(set, prefix.clone(), after.clone().map(ListAfter::Key));
                 self.set_page(set, range.skipping_failures(skip_log)).boxed_local()
             };
-            let suffice =
-                |pages: &[SetPage]| members.is_read_quorum(pages.iter().map(|page| page.set.0));
+            let suffice = |pages: &[SetPage]| {
+                members.is_read_quorum(pages.iter().map(|page| page.set.0))
+                    && consistency.allows(members, pages.len())
+            };
             let gathered = self.gather(targets, &query, &suffice).await;
             if suffice(&gathered.replies) {
                 merge(&gathered.replies)

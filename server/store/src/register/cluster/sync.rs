@@ -2,7 +2,7 @@
 //! missed a change, and removes deleted records.
 
 use basalt_engine::record::{Kind, Record};
-use basalt_engine::seam::{Clock, Random};
+use basalt_engine::seam::Clock;
 use basalt_engine::units::{Incarnation, Key, Keyspace};
 use basalt_net::cross_set::{CopyState, History, Members};
 use futures_util::future::{LocalBoxFuture, try_join_all};
@@ -13,11 +13,15 @@ use super::copy::{SetCopy, states};
 use super::gather::Targets;
 use super::read::Consistency;
 use super::write::is_contention;
+use crate::api::DAY_MS;
 use crate::error::{Error, Result};
+use crate::format::set_keys::TIER_REFERENCES;
 
 const RECORDS_IN_FLIGHT: usize = 16;
-/// A deleted record keeps its history for much longer than any writer retries.
-pub(super) const DELETION_KEPT_MS: u64 = 10 * 60 * 1000;
+/// How long a deletion outranks the record's copy on a set that is restored from a snapshot.
+pub(super) const DELETION_KEPT_MS: u64 = 30 * DAY_MS;
+/// Tier references are many, and one that returns is deleted again. No writer retries for this long.
+const TIER_DELETION_KEPT_MS: u64 = 10 * 60 * 1000;
 
 /// The work of one pass so far.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
@@ -77,7 +81,11 @@ impl ClusterRecords {
         Box::pin(async move {
             let members = self.members().await?;
             let counts = self.sync_all(members, progress).await?;
-            self.announce(members).await.map(|()| counts)
+            // A restored set may lack the membership. One that is offline gets it in a later pass.
+            if let Err(error) = self.announce(members).await {
+                tracing::debug!(%error, "could not check the record membership on every set");
+            }
+            Ok(counts)
         })
     }
 
@@ -88,7 +96,13 @@ impl ClusterRecords {
     ) -> Result<SyncCounts> {
         let mut counts = SyncCounts::default();
         self.sync_keys_of(Incarnation::default(), members, &mut counts, progress).await;
-        for bucket in self.registers.read_buckets(Consistency::Linearizable).await? {
+        // A growth must not miss a bucket; a repair finds it in the next pass.
+        let consistency = if members.is_growing() {
+            Consistency::Linearizable
+        } else {
+            Consistency::Acknowledged
+        };
+        for bucket in self.registers.read_buckets(consistency).await? {
             self.sync_keys_of(bucket.incarnation, members, &mut counts, progress).await;
         }
         Ok(counts)
@@ -103,7 +117,7 @@ impl ClusterRecords {
     ) {
         let (prefix, mut next) = (Key::new(Keyspace::System, bucket, b""), Some(None));
         while let Some(after) = next {
-            let sets = (members, Targets::members(members));
+            let sets = (members, Targets::members(members), Consistency::Acknowledged);
             let page = match self.merged_page(sets, &prefix, after.clone(), None).await {
                 Ok(page) => page,
                 Err(error) => return counts.add(&after.unwrap_or(prefix), Err(error)),
@@ -124,25 +138,30 @@ impl ClusterRecords {
 
     /// Returns whether the record needed repair.
     async fn sync_record(&self, key: &Key, members: Members, copies: &[SetCopy]) -> Result<bool> {
-        if self.is_removable(copies) {
+        if self.is_removable(key, copies) {
             return match self.remove_deleted(key, members).await {
                 Err(error) if !is_contention(&error) => Err(error),
                 _ => Ok(false),
             };
         }
-        let is_lost =
-            |copy: &SetCopy| copy.record().is_some_and(|record| record.kind() == Kind::Lost);
-        let can_restore = copies.iter().any(is_lost) && !copies.iter().all(is_lost);
-        let states = states(members, copies);
-        if states.agree() && !can_restore && (states.is_complete() || !members.is_growing()) {
+        if is_in_sync(members, copies) {
+            return Ok(false);
+        }
+        let mut writable = self.read_all(key, members).await.replies;
+        writable.retain(|copy| self.require_writable(copy).is_ok());
+        if is_in_sync(members, &writable) {
             return Ok(false);
         }
         self.repair(key).await.map(|_| true)
     }
 
-    fn is_removable(&self, copies: &[SetCopy]) -> bool {
+    fn is_removable(&self, key: &Key, copies: &[SetCopy]) -> bool {
         let now_ms = self.runtime().wall().0;
-        let is_old = |record: &Record| now_ms.abs_diff(record.modified_ms()) >= DELETION_KEPT_MS;
+        let kept_ms = match key.name().starts_with(TIER_REFERENCES.as_bytes()) {
+            true => TIER_DELETION_KEPT_MS,
+            false => DELETION_KEPT_MS,
+        };
+        let is_old = |record: &Record| now_ms.abs_diff(record.modified_ms()) >= kept_ms;
         self.are_on_all_sets()
             && copies.len() == usize::from(self.sets().count())
             && copies
@@ -154,10 +173,10 @@ impl ClusterRecords {
     /// may keep an accepted ballot: each step must have reached every set before the next begins.
     async fn remove_deleted(&self, key: &Key, members: Members) -> Result<()> {
         let copies = self.read_all(key, members).await.replies;
-        if !self.is_removable(&copies) || members.is_growing() {
+        if !self.is_removable(key, &copies) || members.is_growing() {
             return Ok(());
         }
-        let ballot = states(members, &copies).next_ballot(self.runtime().random_u64());
+        let ballot = self.next_ballot(&states(members, &copies));
         let loaded = self.load_contents(key, &copies).await;
         let mut written = self.promise(key, ballot, &loaded).await?;
         for state in [
@@ -177,4 +196,12 @@ impl ClusterRecords {
         };
         try_join_all(self.sets().indexes().map(remove)).await.map(drop)
     }
+}
+
+/// Whether writing the record again would change none of these copies.
+fn is_in_sync(members: Members, copies: &[SetCopy]) -> bool {
+    let is_lost = |copy: &SetCopy| copy.record().is_some_and(|record| record.kind() == Kind::Lost);
+    let can_restore = copies.iter().any(is_lost) && !copies.iter().all(is_lost);
+    let states = states(members, copies);
+    states.agree() && !can_restore && (states.is_complete() || !members.is_growing())
 }

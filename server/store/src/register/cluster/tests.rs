@@ -1,5 +1,7 @@
 //! Cluster records on simulated drives: lost sets, migration, contention, repair and removal.
 
+mod damage;
+
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
@@ -138,7 +140,7 @@ fn a_deleted_record_is_removed_from_all_sets_or_none() {
         assert_eq!([sync(&store).await.checked, sync(&store).await.checked], [1, 1]);
         store.runtime().sleep(Duration::from_millis(DELETION_KEPT_MS)).await;
         take_offline(&store, &[1]);
-        assert!(store.values().records().sync(&|_| ()).await.is_err());
+        sync(&store).await;
         take_offline(&store, &[]);
         assert_eq!([sync(&store).await.checked, sync(&store).await.checked], [1, 0]);
         set(&store, "word/a", Some("new".into())).await.unwrap();
@@ -154,7 +156,10 @@ fn an_interrupted_change_does_not_block_requests_when_one_of_two_sets_is_lost() 
         for key in [key("word/a"), key("bucket/new")] {
             let copies = records.read_all(&key, members).await.replies;
             let loaded = records.load_contents(&key, &copies).await;
-            records.promise(&key, states(members, &copies).next_ballot(1), &loaded).await.unwrap();
+            records
+                .promise(&key, states(members, &copies).next_ballot(1, 0), &loaded)
+                .await
+                .unwrap();
         }
         take_offline(&store, &[0]);
         assert_eq!(other.values().get("word/a").await, Ok(Some("old".into())));

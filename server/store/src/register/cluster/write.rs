@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment, Random, Spawn};
 use basalt_engine::units::{Key, OperationId, SetIndex};
-use basalt_net::cross_set::{Ballot, Change, CopyState, Expected, Members, Verdict};
+use basalt_net::cross_set::{Ballot, Change, Copies, CopyState, Expected, Members, Verdict};
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
@@ -86,6 +86,10 @@ impl ClusterRecords {
         let (sender, receiver) = oneshot::channel();
         self.runtime().spawn(async move { drop(sender.send(writer.run().await)) });
         receiver.map(|result| result.unwrap_or(Err(UNKNOWN))).boxed_local()
+    }
+
+    pub(super) fn next_ballot(&self, copies: &Copies<'_>) -> Ballot {
+        copies.next_ballot(self.runtime().random_u64(), self.runtime().wall().0)
     }
 
     /// Reads the copies of all members, waiting for a quorum of writable ones.
@@ -263,7 +267,7 @@ impl Writer {
         if states.unfinished_ballot().is_some_and(|ballot| self.waits_for(ballot)) {
             return Err(Error::Busy);
         }
-        self.own_ballot = states.next_ballot(self.records.runtime().random_u64());
+        self.own_ballot = self.records.next_ballot(&states);
         self.run_ballot(self.own_ballot, copies).await
     }
 
@@ -277,6 +281,15 @@ impl Writer {
 
     async fn run_ballot(&mut self, ballot: Ballot, copies: &[SetCopy]) -> Result<Attempt> {
         let mut loaded = self.records.load_contents(&self.key, copies).await;
+        // An unreadable value must not prevent its own replacement.
+        if matches!(&self.goal, Goal::Change(change, _) if change.expected == Expected::Anything && !change.was_proposed())
+        {
+            for (copy, content) in &mut loaded {
+                if matches!(content, Err(Error::Unreadable { .. })) {
+                    *content = Ok(copy.record().map(Content::lost));
+                }
+            }
+        }
         let promised = self.records.promise(&self.key, ballot, &loaded).await?;
         // Only a promise proves that a copy was still current when all had been read.
         loaded.retain(|(copy, _)| promised.iter().any(|(set, _)| *set == copy.set));
