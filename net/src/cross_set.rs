@@ -159,7 +159,10 @@ impl<'a> Copies<'a> {
     pub fn acknowledged(&self) -> Option<&'a CopyState> {
         let source = Members::stable(self.members.source);
         let qualifies = |copy: &&CopyState| {
-            source.is_read_quorum(self.sets(|state| state.accepted == copy.accepted))
+            // A value from before a growth was chosen by the previous members alone.
+            let is_older = copy.accepted.members.count() < self.members.count();
+            let choosers = if is_older { source } else { self.members };
+            choosers.is_read_quorum(self.sets(|state| state.accepted == copy.accepted))
                 && self.members.is_read_quorum(self.sets(|state| state.accepted <= copy.accepted))
         };
         let states = self.states.iter().map(|(_, state)| *state);

@@ -14,6 +14,8 @@ use basalt_net::cross_set::{Change, Copies, CopyState, Expected, History, Member
 use futures_util::FutureExt;
 
 const WALKS: u64 = 200_000;
+/// Seeds that have failed once.
+const FOUND: [u64; 2] = [186_998, 766_340];
 const ATTEMPTS: usize = 4;
 
 /// A deliberate mistake that the check must find.
@@ -366,7 +368,7 @@ fn walk(seed: u64, canary: Option<Canary>) -> Vec<Call> {
 #[test]
 fn cluster_records_are_linearizable() {
     let mut finished = 0;
-    for seed in 0..if super::is_long() { 50 * WALKS } else { WALKS } {
+    for seed in FOUND.into_iter().chain(0..if super::is_long() { 50 * WALKS } else { WALKS }) {
         let calls = walk(seed, None);
         assert!(is_correct(&calls), "seed {seed}: {calls:?}");
         finished += calls.iter().filter(|call| call.ended.is_some()).count() as u64;
