@@ -272,7 +272,7 @@ fn restarted(world: &World, meanwhile: impl FnOnce()) {
     meanwhile();
     let (server, stored) = (world.server().clone(), world.server().settings().clone());
     world.runtime.spawn(basalt_settings::follow_forever(stored, move |now| server.adjust(&now)));
-    world.simulation.run_for(Duration::from_millis(1));
+    world.simulation.run_until(|| world.server().settings().are_unread(), Duration::from_secs(1));
     assert!(world.server().settings().are_unread());
 }
 
