@@ -211,15 +211,18 @@ impl Tamper for TwoDropOut {
     }
 }
 
-fn while_two_drop_out(write: impl AsyncFnOnce(&ScriptedCluster, &Bytes) + 'static) {
-    let tamper = Rc::new(TwoDropOut::default());
-    let setting = Setting { tamper: Some(tamper.clone()), ..four_nodes(false) };
-    tell(5, setting, async |story: &ScriptedCluster| {
-        let bytes = content(9);
-        write(story, &bytes).await;
-        assert_stored(story, &bytes).await;
-    });
-    assert!(tamper.has_missed.get() && tamper.is_offline.get());
+fn while_two_drop_out(write: impl AsyncFnOnce(&ScriptedCluster, &Bytes) + Copy + 'static) {
+    // With about half of the seeds, a third drive is still backed off because its node started last.
+    for seed in 0..12 {
+        let tamper = Rc::new(TwoDropOut::default());
+        let setting = Setting { tamper: Some(tamper.clone()), ..four_nodes(false) };
+        tell(seed, setting, async move |story: &ScriptedCluster| {
+            let bytes = content(9);
+            write(story, &bytes).await;
+            assert_stored(story, &bytes).await;
+        });
+        assert!(tamper.has_missed.get() && tamper.is_offline.get());
+    }
 }
 
 #[test]

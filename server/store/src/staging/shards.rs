@@ -26,6 +26,7 @@ use bytes::Bytes;
 use super::Stager;
 use super::catch_up::{Recipients, Target};
 use super::hashing::BodyHash;
+use super::stage::RUN_DATA_BYTES;
 use crate::error::{Error, Result};
 use crate::payload::admission::Permit;
 use crate::payload::layout::checksum_shard;
@@ -268,8 +269,14 @@ impl<'a> Shards<'a> {
     async fn leave_behind(&mut self, start: Moment, mut sent: SentStep) {
         loop {
             let (late, others) = (self.alive() & sent.asked.open, self.alive() - sent.asked.open);
-            let all_rest = late.is_subset(self.stager.sets().backed_off(self.set));
-            let least = if all_rest { Duration::ZERO } else { BEFORE_LEAVING };
+            let least = match late.is_subset(self.stager.sets().backed_off(self.set)) {
+                false => BEFORE_LEAVING,
+                // The back-off may date from a restart, and a long write may need the drive later.
+                true if self.layout.shard_bytes() > RUN_DATA_BYTES as u64 => {
+                    self.stager.sets().hedge_delay(self.set, sent.asked.work)
+                }
+                true => Duration::ZERO,
+            };
             let until = start.plus(self.grace(others).max(least));
             if self.next(&mut sent, others, until).await.is_none() {
                 self.recipients.remove(sent.asked.open);

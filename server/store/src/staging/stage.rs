@@ -32,7 +32,7 @@ use crate::payload::admission::Permit;
 use crate::payload::layout::checksum_shard;
 
 /// Data bytes of one shard in a run.
-const RUN_DATA_BYTES: usize = RUN_BLOCKS as usize * BLOCK_BYTES;
+pub(super) const RUN_DATA_BYTES: usize = RUN_BLOCKS as usize * BLOCK_BYTES;
 
 /// A payload whose shards are durable on enough drives, but which no record names yet.
 pub(crate) struct Staged {
