@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use basalt_engine::record::ExternalVersionId;
 use basalt_engine::request::{Reply, Request};
+use basalt_engine::sim::Latency;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_store::rules::lifecycle::{NoncurrentExpiry, Rule, Rules};
 use basalt_store::rules::replication::{self, TargetId, Targets};
@@ -64,9 +65,11 @@ fn assert_linear_in<T: 'static>(
         let (counted, growth) =
             (Rc::new(Work::default()), Growth { sets: added_sets, after: 3600 * SECOND });
         let tamper: Option<Rc<dyn Tamper>> = Some(counted.clone());
+        // After a stall a drive is backed off, and each write takes a second round at any number of versions.
+        let latency = Latency { slow_ppm: 0, ..Latency::default() };
         tell(
             1,
-            Setting { growth, tamper, ..Setting::default() },
+            Setting { growth, tamper, latency, ..Setting::default() },
             async move |story: &ScriptedCluster| {
                 story.pass(10 * SECOND).await;
                 let store = story.store();
