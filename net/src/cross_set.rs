@@ -156,12 +156,16 @@ impl<'a> Copies<'a> {
 
     /// A value that is no older than any acknowledged one, for when too few sets are online to
     /// finish an interrupted change.
-    pub fn acknowledged(&self) -> Option<&'a CopyState> {
+    ///
+    /// A growth copies all records twice. `is_copied_once` says whether the first pass had ended after
+    /// these copies were read. A value that only the previous members have is then a late write, which
+    /// the second pass may miss.
+    pub fn acknowledged(&self, is_copied_once: bool) -> Option<&'a CopyState> {
         let source = Members::stable(self.members.source);
         let qualifies = |copy: &&CopyState| {
             // A value from before a growth was chosen by the previous members alone.
             let is_older = copy.accepted.members.count() < self.members.count();
-            let choosers = if is_older { source } else { self.members };
+            let choosers = if is_older && !is_copied_once { source } else { self.members };
             choosers.is_read_quorum(self.sets(|state| state.accepted == copy.accepted))
                 && self.members.is_read_quorum(self.sets(|state| state.accepted <= copy.accepted))
         };
@@ -353,6 +357,14 @@ mod tests {
             members = members.towards(sets);
             assert_eq!(members, Members { target, source });
         }
+    }
+
+    #[test]
+    fn a_late_write_to_the_previous_members_is_not_read() {
+        let (plain, absent) = (CopyState::plain(7), CopyState::default());
+        let members = Members { target: 4, source: 1 };
+        let copies = Copies { members, states: vec![(0, &plain), (2, &absent)] };
+        assert_eq!([copies.acknowledged(false), copies.acknowledged(true)], [Some(&plain), None]);
     }
 
     #[test]

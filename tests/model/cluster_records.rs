@@ -56,6 +56,8 @@ struct Call {
 struct World {
     copies: RefCell<Vec<SetCopy>>,
     stored_members: RefCell<Vec<Members>>,
+    /// Whether each set knows that the first pass of the growth has ended.
+    is_copied_once: RefCell<Vec<bool>>,
     prng: RefCell<Prng>,
     failure_ppm: u32,
     time: Cell<u64>,
@@ -157,13 +159,16 @@ impl Client<'_> {
                 continue;
             }
             let states = states(self.members, &copies);
-            let careless = states.acknowledged().filter(|_| self.has(Canary::ReadIgnoresPromises));
+            let careless =
+                states.acknowledged(false).filter(|_| self.has(Canary::ReadIgnoresPromises));
             if let Some(current) = states.current().or(careless) {
                 return Some(Operation::Read(current.history.value_id()));
             }
             if self.world.below(2) == 0 || self.write(&mut None).await.is_none() {
+                let set = self.world.below(self.world.count().into()) as usize;
+                let is_copied_once = self.world.is_copied_once.borrow()[set];
                 return states
-                    .acknowledged()
+                    .acknowledged(is_copied_once)
                     .map(|state| Operation::WeakRead(state.history.value_id()));
             }
         }
@@ -262,6 +267,13 @@ impl Client<'_> {
                 {
                     continue;
                 }
+                if !world.is_copied_once.borrow()[0] {
+                    for set in 0..count.into() {
+                        world.deliver().await;
+                        world.is_copied_once.borrow_mut()[set] = true;
+                    }
+                    continue;
+                }
             }
             self.members = self.members.towards(count);
             for set in 0..count.into() {
@@ -344,6 +356,7 @@ fn walk(seed: u64, canary: Option<Canary>) -> Vec<Call> {
     let world = &World {
         copies: RefCell::new((0..count).map(|set| SetCopy { set, ..SetCopy::default() }).collect()),
         stored_members: RefCell::new(vec![members; count.into()]),
+        is_copied_once: RefCell::new(vec![false; count.into()]),
         prng: RefCell::new(Prng::new(!seed)),
         failure_ppm: [0, 30_000, 100_000, 200_000][prng.index(4)],
         time: Cell::new(1),

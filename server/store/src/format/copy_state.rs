@@ -30,11 +30,22 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<CopyState> {
     is_valid.then_some(CopyState { promised, accepted, history })
 }
 
-pub(crate) fn encode_members(members: Members) -> Bytes {
+/// The members, and whether the first pass of their growth has ended. Later states sort higher.
+pub(crate) type StoredMembership = (Members, bool);
+
+pub(crate) fn encode_membership((members, is_copied_once): StoredMembership) -> Bytes {
+    encode_members(members).into_iter().chain(is_copied_once.then_some(1)).collect()
+}
+
+pub(crate) fn decode_membership(mut bytes: &[u8]) -> Option<StoredMembership> {
+    Some((take_members(&mut bytes)?, bytes == [1]))
+}
+
+fn encode_members(members: Members) -> Bytes {
     [members.target, members.source].map(u16::to_le_bytes).concat().into()
 }
 
-pub(crate) fn take_members(bytes: &mut impl Buf) -> Option<Members> {
+fn take_members(bytes: &mut impl Buf) -> Option<Members> {
     let (target, source) = (bytes.try_get_u16_le().ok()?, bytes.try_get_u16_le().ok()?);
     (source <= target).then_some(Members { target, source })
 }

@@ -15,7 +15,7 @@ use super::ClusterRecords;
 use super::copy::SetCopy;
 use super::gather::Targets;
 use crate::error::{Error, Result};
-use crate::format::copy_state::{encode_members, take_members};
+use crate::format::copy_state::{StoredMembership, decode_membership, encode_membership};
 use crate::format::set_keys::RECORD_MEMBERS;
 use crate::placement::LEGACY_RECORD_SET;
 
@@ -84,29 +84,43 @@ impl ClusterRecords {
     /// Makes every set store `members` or a later membership, and learns what they store.
     pub(super) fn announce(&self, members: Members) -> LocalBoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            try_join_all(self.sets().indexes().map(|set| self.announce_to(set, members))).await?;
+            try_join_all(self.sets().indexes().map(|set| self.announce_to(set, (members, false))))
+                .await?;
             self.sets().learn_record_members(members);
             Ok(())
         })
     }
 
-    async fn announce_to(&self, set: SetIndex, members: Members) -> Result<()> {
+    /// Records on every set that the first pass of the growth to `members` has ended.
+    pub(super) async fn announce_copied_once(&self, members: Members) -> Result<()> {
+        try_join_all(self.sets().indexes().map(|set| self.announce_to(set, (members, true))))
+            .await
+            .map(drop)
+    }
+
+    /// Whether `set` knows that the first pass of the growth to `members` has ended.
+    pub(super) async fn is_copied_once(&self, set: SetIndex, members: Members) -> Result<bool> {
+        Ok(self.learn_stored_members(&self.read_copy(set, &members_key()).await?)?
+            > (members, false))
+    }
+
+    async fn announce_to(&self, set: SetIndex, membership: StoredMembership) -> Result<()> {
         let key = members_key();
         let before = self.read_copy_to_write(set, &key).await?;
         self.require_writable(&before)?;
-        if self.learn_stored_members(&before)? >= members {
+        if self.learn_stored_members(&before)? >= membership {
             return Ok(());
         }
-        let content = self.content(encode_members(members));
+        let content = self.content(encode_membership(membership));
         self.write_plain(&key, &before, before.unchanged(), Some(&content)).await
     }
 
-    fn learn_stored_members(&self, copy: &SetCopy) -> Result<Members> {
-        let Some(record) = copy.record() else { return Ok(Members::LEGACY) };
-        let members = take_members(&mut record.metadata())
-            .filter(|members| members.target <= self.sets().count())
+    fn learn_stored_members(&self, copy: &SetCopy) -> Result<StoredMembership> {
+        let Some(record) = copy.record() else { return Ok((Members::LEGACY, false)) };
+        let membership = decode_membership(&record.metadata())
+            .filter(|(members, _)| members.target <= self.sets().count())
             .ok_or(Error::Unreadable { set: copy.set, short_by: 1 })?;
-        self.sets().learn_record_members(members);
-        Ok(members)
+        self.sets().learn_record_members(membership.0);
+        Ok(membership)
     }
 }

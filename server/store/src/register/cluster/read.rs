@@ -115,7 +115,11 @@ impl ClusterRecords {
                     false => Some(gathered.error()),
                 };
                 let Some(error) = error else { continue };
-                return match (consistency, states.acknowledged()) {
+                let is_copied_once = match copies.first().filter(|_| members.is_growing()) {
+                    Some(copy) => self.is_copied_once(copy.set, members).await?,
+                    None => false,
+                };
+                return match (consistency, states.acknowledged(is_copied_once)) {
                     (Consistency::Acknowledged, Some(state)) => {
                         Ok(RecordRead::new(copies, state, consistency))
                     }

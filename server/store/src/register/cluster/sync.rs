@@ -63,7 +63,7 @@ impl ClusterRecords {
                 let members = self.sets().record_members();
                 if members.is_growing() {
                     self.announce(members).await?;
-                    counts = self.sync_all(members, progress).await?;
+                    counts = self.copy_to(members, progress).await?;
                 }
                 if counts.failed == 0 {
                     self.announce(members.towards(self.sets().count())).await?;
@@ -71,6 +71,21 @@ impl ClusterRecords {
             }
             Ok(counts)
         })
+    }
+
+    /// The second pass finds records that a late writer created, and that a reader may have seen.
+    async fn copy_to(
+        &self,
+        members: Members,
+        progress: &dyn Fn(&SyncCounts),
+    ) -> Result<SyncCounts> {
+        let first = self.sync_all(members, progress).await?;
+        if first.failed > 0 {
+            return Ok(first);
+        }
+        self.announce_copied_once(members).await?;
+        let second = self.sync_all(members, progress).await?;
+        Ok(SyncCounts { repaired: first.repaired + second.repaired, ..second })
     }
 
     /// Compares the copies of all records, and repairs those that differ.
