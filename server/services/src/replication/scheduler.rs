@@ -94,7 +94,7 @@ struct SourceBucket {
 #[derive(Clone, Copy)]
 enum Task<'a> {
     Version(&'a PendingVersion),
-    Removal { name: &'a str, alias: &'a str },
+    Removal(&'a PendingRemoval),
 }
 
 /// Bucket replication to remote targets.
@@ -365,7 +365,7 @@ impl Sender {
             }
             let is_for_sites = !owed.is_disjoint(&source.rules.sites());
             if store.replication().has_removed(bucket, &removal, is_for_sites).await? {
-                let task = Task::Removal { name: &removal.name, alias: &removal.alias };
+                let task = Task::Removal(&removal);
                 for (target, sent) in self.send(source, &key, &owed, task).await {
                     if matches!(sent, Some(Ok(_))) {
                         owed.remove(&target);
@@ -414,7 +414,7 @@ impl Sender {
                     };
                     match task {
                         Task::Version(pending) => sending.version(pending).await,
-                        Task::Removal { name, alias } => sending.removal(name, alias).await,
+                        Task::Removal(removal) => sending.removal(removal).await,
                     }
                 }
                 Err(remote_error) => Err(remote_error.clone()),
@@ -529,7 +529,7 @@ impl Sender {
             }
             (Ok(_), _) => {}
             (Err(_), Task::Version(pending)) => more.failed.add(1, pending.size),
-            (Err(_), Task::Removal { .. }) => more.failed.add(1, 0),
+            (Err(_), Task::Removal(_)) => more.failed.add(1, 0),
         }
         let mut all = self.unwritten.borrow_mut();
         let unwritten = all.entry(bucket.name.clone()).or_default().entry(id).or_default();
