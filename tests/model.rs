@@ -44,6 +44,8 @@ mod single_events;
 mod steps;
 #[path = "model/trace.rs"]
 mod trace;
+#[path = "model/versions.rs"]
+mod versions;
 #[path = "model/walk.rs"]
 mod walk;
 #[path = "model/world.rs"]
