@@ -12,8 +12,8 @@ use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_store::rules::lifecycle::{NoncurrentExpiry, Rule, Rules};
 use basalt_store::rules::replication::{self, TargetId, Targets};
 use basalt_store::{
-    Condition, Deletion, LifecyclePass, ListVersions, ListedVersion, ReplicaOrigin, Versioning,
-    VersioningExclusions,
+    Condition, Deletion, LifecyclePass, ListVersions, ListedVersion, ReplicaOrigin, Stamps,
+    Versioning, VersioningExclusions,
 };
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::node::Growth;
@@ -169,7 +169,7 @@ async fn replicate(story: &ScriptedCluster, versions: u32) {
         let id = format!("00000000-0000-4000-8000-{number:012}");
         let id = ExternalVersionId::new(id.as_bytes()).expect("a UUID is an id");
         let (store, key) = (story.store(), Bytes::from_static(b"key"));
-        let original = ReplicaOrigin { id, modified_ms: 1000 + number };
+        let original = ReplicaOrigin { id, modified_ms: 1000 + number, stamps: Stamps::default() };
         store.objects().put_marker_replica(BUCKET, &key, original).await.expect("it is stored");
     }
 }
@@ -317,6 +317,7 @@ fn the_latest_replica_is_current_whichever_core_has_written_or_removed_others() 
             let original = ReplicaOrigin {
                 id: ExternalVersionId::new(id.as_bytes()).expect("a UUID"),
                 modified_ms,
+                stamps: Stamps::default(),
             };
             let (store, other) = (&stores[step / 3 % 2], &stores[1 - step / 3 % 2]);
             let put = store

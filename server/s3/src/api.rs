@@ -168,10 +168,11 @@ impl S3Api {
                 Box::pin(self.objects.receive_version(request, authorized, body, watch)).await
             }
             Operation::CopyObject if is_received => {
-                Box::pin(self.objects.receive_metadata_update(request)).await
+                Box::pin(self.objects.receive_metadata_update(request, &authorized.requester()))
+                    .await
             }
             Operation::DeleteObject if is_received => {
-                Box::pin(self.objects.receive_deletion(request)).await
+                Box::pin(self.objects.receive_deletion(request, &authorized.requester())).await
             }
             Operation::HeadBucket => self.buckets.head_bucket(request, authorized).await,
             Operation::DeleteBucket => self.buckets.delete_bucket(request, authorized).await,

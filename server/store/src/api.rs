@@ -13,6 +13,7 @@ use md5::{Digest, Md5};
 
 use crate::encryption::envelope::Envelope;
 use crate::error::{Error, Result, SourceError};
+use crate::rules::merge::Stamps;
 use crate::span::Span;
 use crate::version::VersionName;
 use bucket_config::{DefaultEncryption, Lock, Quota, RulesRevision};
@@ -325,6 +326,7 @@ pub struct ObjectInfo {
     pub protection: ObjectLockState,
     /// `None` if no legal hold was ever set.
     pub legal_hold: Option<bool>,
+    pub stamps: Stamps,
     /// Where it is encrypted.
     pub envelope: Option<Envelope>,
     /// That has its bytes.
@@ -464,8 +466,8 @@ pub struct NewUpload {
     pub tags: Tags,
     pub checksum: Option<UploadChecksum>,
     pub protection: ObjectLockState,
-    /// The id of the version of another store whose replica it is to be.
-    pub original: Option<ExternalVersionId>,
+    /// For a replica: the id and stamps of its original.
+    pub original: Option<(ExternalVersionId, Stamps)>,
 }
 
 /// The values that a completion request states for the whole object. A mismatch fails the request.
@@ -477,6 +479,8 @@ pub struct CompletionClaims {
     pub composite: Option<bool>,
     /// Of a replica, and of nothing else: when its original was written.
     pub original_ms: Option<u64>,
+    /// For a replica: [`Stamps::order_ns`] of its original.
+    pub order_ns: Option<u64>,
 }
 
 #[derive(Clone, Debug)]

@@ -33,6 +33,7 @@ pub(crate) mod cluster;
 mod expired_write;
 pub(crate) mod head;
 pub(crate) mod noncurrent;
+pub(crate) mod order;
 pub(crate) mod part_groups;
 mod part_release;
 pub(crate) mod range;

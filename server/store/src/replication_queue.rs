@@ -29,6 +29,7 @@ use crate::handle::Handle;
 use crate::register::head::KeyRead;
 use crate::register::records::own_id;
 use crate::register::{RegisterState, Registers};
+use crate::rules::merge::{Attribute, Stamps};
 use crate::rules::replication::{ReplicatedChange, Rules};
 use crate::sets::ErasureSets;
 
@@ -68,10 +69,12 @@ pub(crate) fn mark_new_pending(fields: &mut Fields, rules: &Rules, key: &[u8], t
     }
 }
 
-/// Marks a version's pending targets after a client has changed its tags or protection.
+/// Marks a version's pending targets after its tags or protection have changed. A client's `change`
+/// is stamped with its time.
 pub(crate) fn mark_change_pending(
     fields: &mut Fields,
     mut replication_state: VersionReplication,
+    change: Option<(Attribute, u64)>,
     rules: Option<&Rules>,
     key: &[u8],
 ) {
@@ -89,15 +92,23 @@ pub(crate) fn mark_change_pending(
             .extend(replication_state.arrived.intersection(&rules.owed(news, key, None)));
     }
     if replication_state != VersionReplication::default() {
+        if let Some((attribute, now_ms)) = change {
+            replication_state.stamps.note(attribute, now_ms);
+        }
         replication_state.write(fields);
     }
 }
 
 /// What an upload keeps of the object to be, which may be the replica of an `original`.
-pub(crate) fn upload_attributes(attributes: Bytes, original: Option<ExternalVersionId>) -> Bytes {
+pub(crate) fn upload_attributes(
+    attributes: Bytes,
+    original: Option<(ExternalVersionId, Stamps)>,
+) -> Bytes {
     match original {
-        Some(_) => VersionReplication { id_to_be: original, ..VersionReplication::replica() }
-            .among(attributes),
+        Some((id, stamps)) => {
+            VersionReplication { id_to_be: Some(id), stamps, ..VersionReplication::replica() }
+                .among(attributes)
+        }
         None => attributes,
     }
 }
@@ -106,12 +117,16 @@ pub(crate) fn upload_attributes(attributes: Bytes, original: Option<ExternalVers
 /// targets.
 pub(crate) fn note_completed(
     fields: &mut Fields,
-    original_ms: Option<u64>,
+    original_time: Option<(u64, Option<u64>)>,
     rules: Option<&Rules>,
     key: &[u8],
 ) -> Result<()> {
-    match (VersionReplication::of(fields.metadata.clone()).id_to_be, original_ms, rules) {
-        (Some(id), Some(modified_ms), _) => ReplicaOrigin { id, modified_ms }.stamp(fields),
+    let VersionReplication { id_to_be, stamps, .. } =
+        VersionReplication::of(fields.metadata.clone());
+    match (id_to_be, original_time, rules) {
+        (Some(id), Some((modified_ms, order_ns)), _) => {
+            ReplicaOrigin { id, modified_ms, stamps: Stamps { order_ns, ..stamps } }.stamp(fields)
+        }
         (None, None, Some(rules)) => {
             let (_, tags) = decode_metadata(fields.metadata.clone()).unwrap_or_default();
             mark_new_pending(fields, rules, key, &tags);
@@ -292,12 +307,13 @@ impl ReplicationQueue {
 pub struct ReplicaOrigin {
     pub id: ExternalVersionId,
     pub modified_ms: u64,
+    pub stamps: Stamps,
 }
 
 impl ReplicaOrigin {
     pub(crate) fn stamp(self, fields: &mut Fields) {
         fields.modified_ms = self.modified_ms;
         fields.extension.external_id = Some(self.id);
-        VersionReplication::replica().write(fields);
+        VersionReplication { stamps: self.stamps, ..VersionReplication::replica() }.write(fields);
     }
 }

@@ -89,6 +89,11 @@ pub fn precise(ms: u64) -> String {
     moment(ms).format(PRECISE).expect("every field is there")
 }
 
+/// `2013-05-24T00:00:00.123456789Z`
+pub fn precise_ns(ns: u64) -> String {
+    format!("{}{:06}Z", precise(ns / 1_000_000).trim_end_matches('Z'), ns % 1_000_000)
+}
+
 /// `20130524T000000Z`
 pub fn compact(ms: u64) -> String {
     moment(ms).format(COMPACT).expect("every field is there")
@@ -97,9 +102,14 @@ pub fn compact(ms: u64) -> String {
 /// The milliseconds that `2013-05-24T00:00:00Z` names, with any fraction and offset. The seconds, the time, the
 /// offset and its colon may be left out, and the compact form is accepted; a time without an offset is in UTC.
 pub fn parse_iso(text: &str) -> Option<u64> {
+    u64::try_from(parse_iso_ns(text)? / 1_000_000).ok()
+}
+
+/// As [`parse_iso`], in nanoseconds.
+pub fn parse_iso_ns(text: &str) -> Option<i128> {
     let text = text.trim().to_ascii_uppercase();
     if let Some(ms) = parse_compact(&text) {
-        return Some(ms);
+        return Some(i128::from(ms) * 1_000_000);
     }
     let (day, rest) = text.split_once(['T', ' ']).unwrap_or((&text, "00:00"));
     let (time, offset) = rest.split_at(rest.find(['Z', '+', '-']).unwrap_or(rest.len()));
@@ -111,7 +121,7 @@ pub fn parse_iso(text: &str) -> Option<u64> {
         _ => offset.to_owned(),
     };
     let moment = OffsetDateTime::parse(&format!("{day}T{time}{seconds}{offset}"), &Rfc3339).ok()?;
-    u64::try_from(moment.unix_timestamp_nanos() / 1_000_000).ok()
+    Some(moment.unix_timestamp_nanos())
 }
 
 /// The seconds that an HTTP date names, in any of its three forms, or as mail writes it: with an offset, with `UTC`, or

@@ -20,7 +20,7 @@ const PAUSE_MAX_S: u64 = 10;
 const RIGHTS: &str = r#"{"Version": "2012-10-17", "Statement": [
     {"Effect": "Deny", "Action": "admin:*"},
     {"Effect": "Allow", "Resource": "arn:aws:s3:::*", "Action": [
-        "s3:AbortMultipartUpload", "s3:DeleteObject", "s3:GetBucketVersioning", "s3:GetObject", "s3:ListBucket",
+        "s3:AbortMultipartUpload", "s3:BypassGovernanceRetention", "s3:DeleteObject", "s3:GetBucketVersioning", "s3:GetObject", "s3:ListBucket",
         "s3:PutObject", "s3:PutObjectLegalHold", "s3:PutObjectRetention", "s3:ReplicateDelete", "s3:ReplicateObject"]}]}"#;
 
 /// A site's name and endpoint.

@@ -34,13 +34,19 @@ impl ObjectApi {
     ) -> Result<S3Response, S3Error> {
         let headers = &request.headers;
         let sum = checksum::of_upload(headers)?;
+        let (original, extension) = match replica::original_id(request)? {
+            Some(id) => {
+                (Some((id, self.source_stamps(request)?)), self.replica_extension(request).await?)
+            }
+            None => (None, self.requested_extension(request.bucket(), headers).await?),
+        };
         let new = NewUpload {
             class: attributes::storage_class(headers)?,
             metadata: attributes::metadata(headers)?,
             tags: tagging::of_headers(headers)?,
             checksum: sum,
-            protection: self.requested_extension(request.bucket(), headers).await?.protection,
-            original: replica::original_id(request)?,
+            protection: extension.protection,
+            original,
         };
         let (bucket, key) = (request.bucket(), request.key());
         let (id, envelope) =
@@ -103,6 +109,7 @@ impl ObjectApi {
         let condition = attributes::write_condition(&request.headers)?;
         let claims = CompletionClaims {
             original_ms: self.original_ms(request)?,
+            order_ns: self.source_stamps(request)?.order_ns,
             ..claims(&request.headers)?
         };
         let expected = BodyExpectations::new(authorized, &request.headers, ChecksumScope::Object)?;
@@ -173,6 +180,7 @@ fn claims(headers: &HeaderMap) -> Result<CompletionClaims, S3Error> {
         size,
         composite,
         original_ms: None,
+        order_ns: None,
     })
 }
 

@@ -2,14 +2,17 @@
 //! to tags, retention or legal hold.
 //!
 //! Invariant: a replication request requires the ordinary permissions of its operation and the
-//! replication permission. It never bypasses retention.
+//! replication permission. To weaken protection, it needs the permission that a client would need.
 
-use basalt_engine::record::ExternalVersionId;
+use basalt_engine::record::{ExternalVersionId, RecordExtension, Retention, RetentionMode};
 use basalt_engine::seam::Clock;
+use basalt_iam::policy::Action;
 use basalt_notify::events::{Kind, Version};
+use basalt_store::rules::order::NS_PER_MS;
 use basalt_store::rules::replication::uuid;
 use basalt_store::{
-    Condition, Deleted, Deletion, Error, ObjectInfo, Put, ReplicaOrigin, ReplicaUpdate, VersionName,
+    Authority, Condition, Deleted, Deletion, Error, ObjectInfo, Put, ReplicaOrigin, ReplicaUpdate,
+    Stamps, VersionName,
 };
 use basalt_wire::date;
 use basalt_wire::xml::Writer;
@@ -19,14 +22,16 @@ use http_body::Body;
 use md5::{Digest, Md5};
 
 use super::ObjectApi;
-use crate::auth::Authorized;
+use crate::auth::{Authorized, Requester, RequiredPermission};
 use crate::error::S3Error;
 use crate::limits::timeouts::ConnectionWatchdog;
 use crate::names::DELETE_MARKER;
 use crate::protocol::body::{BodyExpectations, ChecksumScope, RequestBody, checked_size};
 use crate::protocol::lock::RequestedLock;
 use crate::protocol::operation::Operation;
-use crate::protocol::replication::{MODIFIED, PROXY_REQUEST, is_marker, is_replication};
+use crate::protocol::replication::{
+    MODIFIED, PROXY_REQUEST, STAMPS, STATE, SourceState, is_marker, is_replication,
+};
 use crate::protocol::request::Request;
 use crate::protocol::response::{self, S3Response, write_response};
 use crate::protocol::version_id::{requested_version, set_version};
@@ -55,16 +60,56 @@ pub(crate) fn original_id(request: &Request) -> Result<Option<ExternalVersionId>
     Ok(name.map(|name| id_of(request, name, telling.unwrap_or_default())))
 }
 
-fn amendment(request: &Request) -> Result<ReplicaUpdate, S3Error> {
-    let RequestedLock { retention, is_held } = RequestedLock::of(&request.headers)?;
-    let keeps_tags =
-        request.operation == Operation::CopyObject && !tagging::are_replaced(&request.headers)?;
-    let has_tags = !keeps_tags && request.headers.contains_key("x-amz-tagging");
-    let tags = has_tags.then(|| tagging::of_headers(&request.headers)).transpose()?;
-    Ok(ReplicaUpdate { tags, retention, is_held })
+fn source_state(request: &Request) -> Result<Option<SourceState>, S3Error> {
+    let parse = |text| {
+        serde_json::from_str(text).map_err(|_| {
+            S3Error::argument(STATE, text, "The state of the source version is not valid JSON.")
+        })
+    };
+    request.header(STATE).map(parse).transpose()
+}
+
+/// The stamps of a request from MinIO or from release 0.1.0.
+fn minio_stamps(request: &Request) -> Stamps {
+    let [tags_ms, retention_ms, hold_ms] =
+        STAMPS.map(|name| request.header(name).and_then(date::parse_iso).unwrap_or_default());
+    // Release 0.1.0 puts the time of sending into all three.
+    let is_real = tags_ms != retention_ms || tags_ms != hold_ms;
+    let order_ns =
+        request.header(MODIFIED).and_then(date::parse_iso_ns).and_then(|ns| u64::try_from(ns).ok());
+    Stamps {
+        order_ns: order_ns.filter(|ns| ns % NS_PER_MS != 0),
+        tags_ms,
+        retention_ms,
+        bypass_ms: if is_real { retention_ms } else { 0 },
+        hold_ms,
+    }
 }
 
 impl ObjectApi {
+    /// The stamps of a replication request's version.
+    pub(crate) fn source_stamps(&self, request: &Request) -> Result<Stamps, S3Error> {
+        let state = source_state(request)?;
+        let stamps = state.map_or_else(|| minio_stamps(request), |state| state.stamps);
+        let expired_ms = state.and_then(|state| state.expired_retention).unwrap_or_default().1;
+        let times = [
+            stamps.time_ns(0) / NS_PER_MS,
+            stamps.tags_ms,
+            stamps.retention_ms,
+            stamps.bypass_ms,
+            stamps.hold_ms,
+            expired_ms,
+        ];
+        match times.into_iter().find(|ms| *ms > self.store.runtime().wall().0 + AHEAD_MS_MAX) {
+            Some(ms) => Err(S3Error::argument(
+                MODIFIED,
+                ms.to_string(),
+                "A replica has a time in the future; check the clocks of both servers.",
+            )),
+            None => Ok(stamps),
+        }
+    }
+
     /// The source modification time of a replication request.
     pub(crate) fn original_ms(&self, request: &Request) -> Result<Option<u64>, S3Error> {
         if !is_replication(&request.headers) {
@@ -72,7 +117,10 @@ impl ObjectApi {
         }
         let (said, now_ms) =
             (request.header(MODIFIED).unwrap_or_default(), self.store.runtime().wall().0);
-        let modified_ms = date::parse_iso(said).filter(|said| *said <= now_ms + AHEAD_MS_MAX);
+        let modified_ms = source_state(request)?
+            .map(|state| state.modified_ms)
+            .or(date::parse_iso(said))
+            .filter(|said| *said <= now_ms + AHEAD_MS_MAX);
         let text = "A replica needs the modification time of its source version, in ISO 8601 \
             and not in the future; check the clocks of both servers.";
         modified_ms.map(Some).ok_or_else(|| S3Error::argument(MODIFIED, said, text))
@@ -81,7 +129,64 @@ impl ObjectApi {
     fn original(&self, request: &Request) -> Result<ReplicaOrigin, S3Error> {
         let both = original_id(request)?.zip(self.original_ms(request)?);
         let (id, modified_ms) = both.expect("it is a request of replication that names a version");
-        Ok(ReplicaOrigin { id, modified_ms })
+        Ok(ReplicaOrigin { id, modified_ms, stamps: self.source_stamps(request)? })
+    }
+
+    /// As [`Self::requested_extension`]. A replica also keeps a retention that has expired.
+    pub(crate) async fn replica_extension(
+        &self,
+        request: &Request,
+    ) -> Result<RecordExtension, S3Error> {
+        let mut extension = self.requested_extension(request.bucket(), &request.headers).await?;
+        if let Some((is_compliance, until_ms)) =
+            source_state(request)?.and_then(|state| state.expired_retention)
+        {
+            let mode =
+                if is_compliance { RetentionMode::Compliance } else { RetentionMode::Governance };
+            extension.protection.retention.get_or_insert(Retention { mode, until_ms });
+        }
+        Ok(extension)
+    }
+
+    async fn authority(&self, request: &Request, requester: &Requester) -> Authority {
+        let may = async |action| {
+            let need = RequiredPermission::of_version(
+                [action; 2],
+                request.bucket(),
+                request.key(),
+                request.parameter("versionId"),
+            );
+            Box::pin(self.auth.check(requester, &need)).await.is_ok()
+        };
+        Authority {
+            may_bypass_governance: may(Action::BypassGovernanceRetention).await,
+            may_set_hold: may(Action::PutObjectLegalHold).await,
+        }
+    }
+
+    async fn requested_update(
+        &self,
+        request: &Request,
+        authority: Authority,
+    ) -> Result<ReplicaUpdate, S3Error> {
+        let (headers, mut stamps) = (&request.headers, self.source_stamps(request)?);
+        let is_complete = headers.contains_key(STATE);
+        let retention = self.replica_extension(request).await?.protection.retention;
+        let keeps_tags =
+            request.operation == Operation::CopyObject && !tagging::are_replaced(headers)?;
+        let has_tags = is_complete || !keeps_tags && headers.contains_key("x-amz-tagging");
+        if !is_complete && !authority.may_bypass_governance {
+            // The policy that MinIO documents for replication lacks this permission, and must keep working.
+            stamps.bypass_ms = 0;
+        }
+        Ok(ReplicaUpdate {
+            tags: has_tags.then(|| tagging::of_headers(headers)).transpose()?,
+            retention: (is_complete || retention.is_some()).then_some(retention),
+            is_held: RequestedLock::of(headers)?
+                .is_held
+                .or((is_complete && stamps.hold_ms > 0).then_some(false)),
+            stamps,
+        })
     }
 
     pub(crate) async fn receive_version<B: Body<Data = Bytes> + Unpin>(
@@ -92,6 +197,7 @@ impl ObjectApi {
         watch: &ConnectionWatchdog,
     ) -> Result<S3Response, S3Error> {
         let (original, headers) = (self.original(request)?, &request.headers);
+        let requester = authorized.requester();
         let expected = BodyExpectations::new(authorized, headers, ChecksumScope::BODY)?;
         let metadata = attributes::metadata(headers)?;
         let put = Put {
@@ -103,7 +209,7 @@ impl ObjectApi {
             tags: tagging::of_headers(headers)?,
             condition: Condition::None,
         };
-        let extension = self.requested_extension(&put.bucket, headers).await?;
+        let extension = self.replica_extension(request).await?;
         let mut body = RequestBody::new(body, watch, expected);
         let store = self.store_to_write(headers)?;
         if let Some(written) =
@@ -118,7 +224,7 @@ impl ObjectApi {
             );
             return Ok(answer);
         }
-        let info = self.amended(request, original.id).await?;
+        let info = Box::pin(self.amended(request, &requester, original.id)).await?;
         let mut answer = response::empty(StatusCode::OK);
         response::set(&mut answer, http::header::ETAG, &format!("\"{}\"", info.etag));
         set_version(&mut answer, info.version);
@@ -138,14 +244,13 @@ impl ObjectApi {
     async fn amended(
         &self,
         request: &Request,
+        requester: &Requester,
         id: ExternalVersionId,
     ) -> Result<ObjectInfo, S3Error> {
-        let (bucket, key, amendment) = (request.bucket(), request.key(), amendment(request)?);
-        if amendment != ReplicaUpdate::default() {
-            // Fails where there is no lock for what is asked.
-            self.requested_extension(bucket, &request.headers).await?;
-            self.store.objects().update_replica(bucket, key, id, &amendment).await?;
-        }
+        let (bucket, key) = (request.bucket(), request.key());
+        let authority = self.authority(request, requester).await;
+        let update = self.requested_update(request, authority).await?;
+        self.store.objects().update_replica(bucket, key, id, (&update, authority)).await?;
         Ok(self.store.objects().head(bucket, key, VersionName::parse(id.as_str())).await?)
     }
 
@@ -153,6 +258,7 @@ impl ObjectApi {
     pub(crate) async fn receive_metadata_update(
         &self,
         request: &Request,
+        requester: &Requester,
     ) -> Result<S3Response, S3Error> {
         let origin = request.origin();
         let is_itself = (origin.bucket(), origin.key()) == (request.bucket(), request.key())
@@ -164,7 +270,7 @@ impl ObjectApi {
         }
         let id =
             original_id(request)?.expect("it is a request of replication that names a version");
-        let info = self.amended(request, id).await?;
+        let info = self.amended(request, requester, id).await?;
         let mut xml = Writer::s3("CopyObjectResult");
         xml.text("LastModified", &date::iso(info.modified_ms));
         xml.text("ETag", &format!("\"{}\"", info.etag));
@@ -174,7 +280,11 @@ impl ObjectApi {
     }
 
     /// A delete marker, or the removal of a version.
-    pub(crate) async fn receive_deletion(&self, request: &Request) -> Result<S3Response, S3Error> {
+    pub(crate) async fn receive_deletion(
+        &self,
+        request: &Request,
+        requester: &Requester,
+    ) -> Result<S3Response, S3Error> {
         let (bucket, key) = (request.bucket(), request.key());
         let mut deletion = Deletion::of(key.clone());
         let deleted = match (is_marker(request), requested_version(request)?) {
@@ -185,9 +295,19 @@ impl ObjectApi {
                     .await?
             }
             (false, None | Some(VersionName::Null)) => Deleted::absent(Some(VersionName::Null)),
-            (false, version) => {
+            (false, version @ Some(name)) => {
                 deletion.version = version;
-                match self.store.objects().remove_replica(bucket, &deletion).await {
+                let objects = self.store.objects();
+                let mut removed = objects.remove_replica(bucket, &deletion).await;
+                if matches!(removed, Err(Error::Protected { .. }))
+                    && request.header(STATE).is_some()
+                {
+                    let seen =
+                        (self.source_stamps(request)?, self.authority(request, requester).await);
+                    objects.unprotect_replica(bucket, key, name, seen).await?;
+                    removed = objects.remove_replica(bucket, &deletion).await;
+                }
+                match removed {
                     Err(Error::NoSuchKey) => Deleted::absent(version),
                     deleted => deleted?,
                 }

@@ -367,6 +367,7 @@ mod tests {
     fn object(size: u64) -> ObjectInfo {
         ObjectInfo {
             legal_hold: None,
+            stamps: basalt_store::Stamps::default(),
             protection: Default::default(),
             envelope: None,
             tier: None,

@@ -1,6 +1,8 @@
 //! The headers that mark a request as replication, in MinIO's format.
 
+use basalt_store::Stamps;
 use http::HeaderMap;
+use serde::{Deserialize, Serialize};
 
 use super::operation::Operation;
 use super::request::Request;
@@ -20,16 +22,35 @@ pub const PROXY_REQUEST: &str = "x-minio-source-proxy-request";
 
 pub const MARKER: &str = "x-minio-source-deletemarker";
 
-/// What such a request may say, and no other. An ETag is made of the bytes that come, and changes count as they come.
-const OWN_HEADERS: [&str; 7] = [
-    REQUEST,
-    MODIFIED,
-    MARKER,
-    "x-minio-source-etag",
-    "x-minio-source-replication-legalhold-timestamp",
-    "x-minio-source-replication-retention-timestamp",
+/// The stamps of tags, retention and legal hold.
+pub const STAMPS: [&str; 3] = [
     "x-minio-source-replication-tagging-timestamp",
+    "x-minio-source-replication-retention-timestamp",
+    "x-minio-source-replication-legalhold-timestamp",
 ];
+
+/// Holds a [`SourceState`].
+pub const STATE: &str = "x-basalt-source-state";
+
+/// The headers that only a replication request may have.
+const OWN_HEADERS: [&str; 7] =
+    [REQUEST, MODIFIED, MARKER, "x-minio-source-etag", STAMPS[0], STAMPS[1], STAMPS[2]];
+
+/// What MinIO's headers cannot express, as JSON. With it, a request states all attributes of its version.
+#[derive(Clone, Copy, Default, Debug, Serialize, Deserialize)]
+pub struct SourceState {
+    /// [`MODIFIED`] holds the time of the version's position, which may be later.
+    pub modified_ms: u64,
+    pub stamps: Stamps,
+    /// Whether an expired retention was in compliance mode, and its date. MinIO refuses one in the usual headers.
+    pub expired_retention: Option<(bool, u64)>,
+}
+
+impl SourceState {
+    pub fn encode(&self) -> String {
+        serde_json::to_string(self).expect("numbers and flags")
+    }
+}
 
 pub(crate) fn is_replication(headers: &HeaderMap) -> bool {
     headers.has(REQUEST)

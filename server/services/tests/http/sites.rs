@@ -1,6 +1,7 @@
 //! Sites over HTTP: servers that each have drives, a clock and a root of their own.
 
 mod admission;
+mod convergence;
 mod faults;
 mod sharing;
 

@@ -73,6 +73,7 @@ pub(crate) fn decode_with_hold(bytes: Bytes) -> Option<(Metadata, Tags, bool)> {
         match name.strip_prefix(TAG_PREFIX) {
             Some(key) => tags.push((key.to_owned(), value)),
             None if name == HOLD_OFF.0 => is_hold_off = true,
+            None if name == TARGETS_PREFIX => {}
             None => metadata.push(match name.strip_prefix(TARGETS_PREFIX) {
                 Some(status) => (STATUS.to_owned(), status.to_owned()),
                 None => (name, value),
@@ -84,8 +85,13 @@ pub(crate) fn decode_with_hold(bytes: Bytes) -> Option<(Metadata, Tags, bool)> {
 
 /// A version's replication status, and its per-target entries.
 pub(crate) fn replication_in(metadata: Bytes) -> Option<(String, String)> {
-    let mut pairs = decode_pairs(metadata)?.into_iter();
-    pairs.find_map(|(name, words)| Some((name.strip_prefix(TARGETS_PREFIX)?.to_owned(), words)))
+    let mut rest = &metadata[..];
+    loop {
+        let (name, value) = take_pair(&mut rest)?;
+        if let Some(status) = name.strip_prefix(TARGETS_PREFIX) {
+            return Some((status.to_owned(), value.to_owned()));
+        }
+    }
 }
 
 /// The same metadata with that replication status, or with none.
@@ -127,19 +133,19 @@ fn replaced<'a>(
 }
 
 /// `None` if the bytes are not pairs.
-fn decode_pairs(mut bytes: Bytes) -> Option<Vec<(String, String)>> {
-    let mut pairs = Vec::new();
-    while bytes.has_remaining() {
-        let name = usize::from(bytes.try_get_u16_le().ok()?);
-        let value = usize::from(bytes.try_get_u16_le().ok()?);
-        if bytes.remaining() < name + value {
-            return None;
-        }
-        let name = String::from_utf8(bytes.split_to(name).to_vec()).ok()?;
-        let value = String::from_utf8(bytes.split_to(value).to_vec()).ok()?;
-        pairs.push((name, value));
+fn decode_pairs(bytes: Bytes) -> Option<Vec<(String, String)>> {
+    let (mut pairs, mut rest) = (Vec::new(), &bytes[..]);
+    while !rest.is_empty() {
+        let (name, value) = take_pair(&mut rest)?;
+        pairs.push((name.to_owned(), value.to_owned()));
     }
     Some(pairs)
+}
+
+fn take_pair<'a>(bytes: &mut &'a [u8]) -> Option<(&'a str, &'a str)> {
+    let (name, value) = (bytes.try_get_u16_le().ok()?, bytes.try_get_u16_le().ok()?);
+    let mut take = |length| str::from_utf8(bytes.split_off(..usize::from(length))?).ok();
+    Some((take(name)?, take(value)?))
 }
 
 /// The checksums of a whole object as its record holds them. Under a customer's key they are encrypted: the checksum

@@ -8,10 +8,12 @@ use basalt_engine::record::{ExternalVersionId, Fields, PendingFlags};
 use bytes::Bytes;
 
 use super::metadata::{replication_in, with_replication};
+use crate::rules::merge::Stamps;
 use crate::rules::replication::{TargetId, Targets};
 
 const REPLICA: &str = "REPLICA";
 const FAILED: &str = "FAILED";
+const LATE: &str = "late";
 const RELEASED: &str = "released";
 
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
@@ -26,6 +28,11 @@ pub(crate) struct VersionReplication {
     pub arrived: Targets,
     /// In an upload alone: the id of the replica that it is to become.
     pub id_to_be: Option<ExternalVersionId>,
+    pub stamps: Stamps,
+    /// The replica arrived after a version with a higher position.
+    pub is_late: bool,
+    /// Marks a delete marker that expiry created: the tie-break of the version that it hides.
+    pub expiry_of: Option<u64>,
 }
 
 impl VersionReplication {
@@ -36,7 +43,18 @@ impl VersionReplication {
     pub(crate) fn of(metadata: Bytes) -> Self {
         let Some((status, words)) = replication_in(metadata) else { return Self::default() };
         let after = |sign| words.split(' ').filter_map(move |word| word.strip_prefix(sign));
+        let number = |sign| after(sign).find_map(|digits| u64::from_str_radix(digits, 16).ok());
+        let stamp = |sign| number(sign).unwrap_or_default();
         Self {
+            stamps: Stamps {
+                order_ns: number('@'),
+                tags_ms: stamp('T'),
+                retention_ms: stamp('R'),
+                bypass_ms: stamp('B'),
+                hold_ms: stamp('H'),
+            },
+            is_late: words.split(' ').any(|word| word == LATE),
+            expiry_of: number('X'),
             is_replica: status == REPLICA,
             has_failed: status == FAILED,
             is_released: words.split(' ').any(|word| word == RELEASED),
@@ -61,8 +79,18 @@ impl VersionReplication {
         let arrived = self.arrived.iter().map(|target| format!("+{target}"));
         let id = self.id_to_be.map(|id| format!("={}", id.as_str()));
         let released = (self.is_released && !self.owed.is_empty()).then(|| RELEASED.to_owned());
-        let words = owed.chain(arrived).chain(released).chain(id).collect::<Vec<_>>().join(" ");
-        with_replication(metadata, self.status().map(|status| (status, words.as_str())))
+        let Stamps { order_ns, tags_ms, retention_ms, bypass_ms, hold_ms } = self.stamps;
+        let stamps = [('T', tags_ms), ('R', retention_ms), ('B', bypass_ms), ('H', hold_ms)]
+            .map(|(sign, ms)| (sign, (ms > 0).then_some(ms)));
+        let numbers = [('@', order_ns), ('X', self.expiry_of)]
+            .into_iter()
+            .chain(stamps)
+            .filter_map(|(sign, number)| Some(format!("{sign}{:x}", number?)));
+        let late = self.is_late.then(|| LATE.to_owned());
+        let words = owed.chain(arrived).chain(released).chain(id).chain(numbers).chain(late);
+        let words = words.collect::<Vec<_>>().join(" ");
+        let status = self.status().or((!words.is_empty()).then_some(""));
+        with_replication(metadata, status.map(|status| (status, words.as_str())))
     }
 
     pub(crate) fn write(&self, fields: &mut Fields) {

@@ -3,10 +3,12 @@
 //!
 //! Archive keys whose object key is not in the first listing are dead. Within a key the head comes
 //! first, then noncurrent versions, newest first. The null version has a fixed archive key and is
-//! sorted in by its slot.
+//! sorted in by its slot. A key with external ids is listed [`by_position`].
 //!
 //! During rebalancing a set also lists keys with forwarding records. If the new set was read before
 //! such a key arrived, the key is listed separately.
+
+mod by_position;
 
 use std::collections::VecDeque;
 
@@ -17,13 +19,14 @@ use basalt_net::reader::Head;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
+use self::by_position::IndexedKey;
 use super::Lister;
 use crate::api::{ListVersions, ListedVersion, VersionListing, VersionsFrom};
 use crate::error::Result;
 use crate::register::head::KeyRead;
-use crate::register::noncurrent::Version;
 use crate::register::range::{ConfirmedEntry, Range, listed_object};
 use crate::register::skipped::{SkippedItems, or_skip};
+use crate::rules::order::Position;
 use crate::version::{
     Removal, VersionName, VersionSelector, archive_slot, archived_in, archives_of, generation_of,
     has_external_ids, is_null,
@@ -114,7 +117,9 @@ enum Entry {
     Version {
         key: Key,
         which: VersionSelector,
-        position: Slot,
+        slot: Slot,
+        /// Only in a key with external ids.
+        position: Option<Position>,
         record: Record,
         is_latest: bool,
     },
@@ -139,13 +144,16 @@ impl Entry {
         match self {
             Self::Group(prefix) => VersionsFrom::Prefix(prefix.name_bytes()),
             Self::Forwarded(_) => unreachable!("it is looked up before"),
+            Self::Version { key, position: Some(position), .. } => {
+                VersionsFrom::Version(key.name_bytes(), position.marker())
+            }
             // Also for the null version: the marker carries its slot, since it may be deleted
             // before the next page.
-            Self::Version { key, position, record, .. } => {
+            Self::Version { key, slot, record, .. } => {
                 let name = match record.lineage() {
                     // There is no other one.
                     None => VersionName::Null,
-                    Some(_) => VersionName::Id { slot: *position, version: record.version() },
+                    Some(_) => VersionName::Id { slot: *slot, version: record.version() },
                 };
                 VersionsFrom::Version(key.name_bytes(), name)
             }
@@ -181,6 +189,7 @@ struct Walk {
     /// Behind which the archives of the next batch begin.
     passed: Option<ListAfter>,
     open: Option<OpenKey>,
+    indexed: Option<IndexedKey>,
     ready: VecDeque<Entry>,
     skip_log: Option<SkippedItems>,
 }
@@ -220,6 +229,7 @@ impl Walk {
                 ListAfter::Prefix(key) => ListAfter::Prefix(in_archives(&key)),
             }),
             open: None,
+            indexed: None,
             ready: VecDeque::new(),
             skip_log: None,
         }
@@ -272,12 +282,15 @@ impl Walk {
             lister.registers().take_over_all(home, &archives_of(&key)).await?;
             let range = Range::all(home, archives_of(&key)).with_markers().with_forwarded();
             walk.archives = Some(Archives { range: range.skipping_failures(skip_log), next: None });
+            if has_external_ids(&head.1) {
+                Box::pin(walk.sort_open_key(lister, &key, head)).await?;
+            }
         }
         Ok(walk)
     }
 
     /// Continues after a version of `key`. The version and the key may be gone, as when a client
-    /// deletes what it lists. The position of a deleted null version or foreign id is unknown, so
+    /// deletes what it lists. The position of a deleted null version is unknown, so
     /// then the whole key is listed.
     async fn go_on_within(
         &mut self,
@@ -287,6 +300,9 @@ impl Walk {
     ) -> Result<()> {
         let read = lister.registers().read_key(self.set, &key).await?;
         let Some(head) = read.head().filter(|(_, record)| is_entry(record)) else { return Ok(()) };
+        if has_external_ids(&head.1) {
+            return Box::pin(self.open_indexed(lister, &key, head, Some(version))).await;
+        }
         let null = match head.1.lineage() {
             Some(_) => {
                 lister
@@ -303,17 +319,9 @@ impl Walk {
             None => None,
         };
         let null = null.and_then(|null| Some((null.archived?.slot(), null.record)));
-        let named = match Version::of_head(&read).filter(|head| head.name() == version) {
-            Some(head) => Some(head.which),
-            None if has_external_ids(&head.1) => {
-                lister.registers().noncurrent_named(self.set, &key, head, version).await?
-            }
-            None => None,
-        };
         let below = match version {
-            _ if let Some(VersionSelector::Of(slot)) = named => Some(slot),
             VersionName::Id { slot, .. } => Some(slot),
-            VersionName::Foreign(_) => (!has_external_ids(&head.1)).then(Slot::default),
+            VersionName::Foreign(_) => Some(Slot::default()),
             VersionName::Null if head.1.kind().is_version() && is_null(&head.1) => Some(head.0),
             VersionName::Null => null
                 .as_ref()
@@ -346,6 +354,10 @@ impl Walk {
     /// Goes on until there is an entry, or nothing more.
     async fn fill(&mut self, lister: &Lister) -> Result<()> {
         while self.ready.is_empty() {
+            if self.indexed.is_some() {
+                Box::pin(self.take_indexed(lister)).await?;
+                continue;
+            }
             if self.open.is_some() {
                 self.take_archive(lister).await?;
                 continue;
@@ -361,6 +373,9 @@ impl Walk {
                             .await?;
                     if opened.is_some() && head.1.kind().is_version() {
                         self.emit_head(&key, &head);
+                    }
+                    if opened.is_some() && has_external_ids(&head.1) {
+                        Box::pin(self.sort_open_key(lister, &key, &head)).await?;
                     }
                 }
                 None if !self.take_batch(lister).await? => return Ok(()),
@@ -427,12 +442,19 @@ impl Walk {
 
     fn emit_head(&mut self, key: &Key, (slot, record): &Head) {
         let which = VersionSelector::of(*slot, record);
-        let position = match which {
+        let slot = match which {
             VersionSelector::Of(slot) => slot,
             VersionSelector::Null => *slot,
         };
         let (key, record) = (key.clone(), record.clone());
-        self.ready.push_back(Entry::Version { key, which, position, record, is_latest: true });
+        self.ready.push_back(Entry::Version {
+            key,
+            which,
+            slot,
+            position: None,
+            record,
+            is_latest: true,
+        });
     }
 
     /// Takes the next archive of the open key, or closes it.
@@ -463,9 +485,9 @@ impl Walk {
 }
 
 impl OpenKey {
-    fn archived(&self, which: VersionSelector, position: Slot, record: Record) -> Entry {
+    fn archived(&self, which: VersionSelector, slot: Slot, record: Record) -> Entry {
         let (key, is_latest) = (self.key.clone(), self.latest == Some(which));
-        Entry::Version { key, which, position, record, is_latest }
+        Entry::Version { key, which, slot, position: None, record, is_latest }
     }
 
     /// Lists the noncurrent null version at its position.

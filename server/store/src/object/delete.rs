@@ -15,6 +15,7 @@ use super::extension::check_removal;
 use super::routed::RoutedKey;
 use crate::api::{Bucket, Condition, Deleted, Deletion, Versioning};
 use crate::error::{Error, Result};
+use crate::format::replication_status::VersionReplication;
 use crate::register::head::KeyRead;
 use crate::register::noncurrent::{Version, keeps_versions};
 use crate::register::records::blank;
@@ -135,7 +136,7 @@ impl RoutedKey {
                 Box::pin(self.remove_only_version(key, before, deletion, deleter, versioning)).await
             }
             _ if !keeps => self.delete_only_version(key, &before, condition, versioning).await,
-            _ => self.mark_deleted(key, &before, condition, versioning, rules).await,
+            _ => self.mark_deleted(key, &before, condition, versioning, deleter, rules).await,
         }
     }
 
@@ -191,11 +192,16 @@ impl RoutedKey {
         before: &KeyRead,
         condition: Condition,
         versioning: Versioning,
+        deleter: DeleteOrigin,
         rules: Option<&Rules>,
     ) -> Result<Deleted> {
         let operation = OperationId(self.runtime().random_u128());
         let mut marker = blank(Kind::Marker, operation, self.runtime().wall().0);
-        if let Some(rules) = rules {
+        if deleter.standing().is_some() {
+            // The write fills in the position of the version that the marker follows.
+            let expiry = VersionReplication { expiry_of: Some(0), ..VersionReplication::default() };
+            marker = marker.with_metadata(expiry.among(Bytes::new()));
+        } else if let Some(rules) = rules {
             marker = Box::pin(self.replication_queue().mark_marker_pending(
                 (self.place.set, &key),
                 before,
@@ -280,10 +286,6 @@ impl RoutedKey {
                         .delete_noncurrent(self.place.set, key, &version, check)
                         .await?;
                 }
-                // The one that has come last may be a replica that is older than another.
-                if is_current && read.head().is_some_and(|(_, head)| has_external_ids(head)) {
-                    Box::pin(self.reorder(key)).await?;
-                }
                 // The version is gone; what follows only spares others a look.
                 let buried = match self.registers().read_key(self.place.set, key).await {
                     Ok(now) => self.registers().tombstone_if_empty(self.place.set, key, &now).await,
@@ -346,10 +348,8 @@ impl RoutedKey {
                 .finish_removal(self.place.set, key, head.0.generation, removal)
                 .await?;
         }
-        let current = self
-            .registers()
-            .newest_noncurrent(self.place.set, key, head.0.generation, version.which)
-            .await?;
+        let current =
+            self.registers().next_current((self.place.set, key), head, version.which).await?;
         let removal = match &version.archived {
             None => {
                 // What the tombstone in the archive follows has to be known there.

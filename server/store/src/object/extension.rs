@@ -23,6 +23,7 @@ use crate::register::noncurrent::Version;
 use crate::register::records::name_of;
 use crate::register::write::Write;
 use crate::replication_queue::mark_change_pending;
+use crate::rules::merge::Attribute;
 use crate::version::VersionName;
 
 const NEEDS_AN_ID: Error = Error::InvalidAnnex(
@@ -108,7 +109,9 @@ impl Objects {
         change: impl Fn(ObjectLockState) -> ObjectLockState,
     ) -> Result<()> {
         self.change_protection(bucket, key, name, may_bypass_governance, |fields| {
-            fields.extension.protection = change(fields.extension.protection);
+            let from = fields.extension.protection;
+            fields.extension.protection = change(from);
+            Attribute::Retention { from: from.retention, to: fields.extension.protection.retention }
         })
         .await
     }
@@ -124,6 +127,7 @@ impl Objects {
         self.change_protection(bucket, key, name, false, |fields| {
             fields.extension.protection.is_held = is_held;
             fields.metadata = with_hold(fields.metadata.clone(), is_held);
+            Attribute::Hold
         })
         .await
     }
@@ -134,7 +138,7 @@ impl Objects {
         key: &Bytes,
         name: VersionName,
         may_bypass_governance: bool,
-        change: impl Fn(&mut Fields),
+        change: impl Fn(&mut Fields) -> Attribute,
     ) -> Result<()> {
         let found = self.registers().read_bucket(bucket).await?;
         if name == VersionName::Null && found.lock.is_none() {
@@ -149,13 +153,13 @@ impl Objects {
             }
             let change = |fields: &mut Fields| {
                 let from = fields.extension.protection;
-                change(fields);
+                let change = Some((change(fields), self.runtime().wall().0));
                 // A writer that still takes the bucket for unversioned notices a lineage.
                 fields.lineage.get_or_insert(Lineage { is_null: true, ..Lineage::default() });
                 let mut replication_state = VersionReplication::of(fields.metadata.clone());
                 replication_state.is_released |=
                     from.is_held && !fields.extension.protection.is_held;
-                mark_change_pending(fields, replication_state, rules.as_deref(), key);
+                mark_change_pending(fields, replication_state, change, rules.as_deref(), key);
                 check_change(
                     from,
                     fields.extension.protection,

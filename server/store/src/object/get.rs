@@ -13,6 +13,7 @@ use crate::error::{Error, Result};
 use crate::format::envelope::envelope_of;
 use crate::format::metadata::{decode_with_hold, parts_in, read_checksums};
 use crate::format::parts;
+use crate::format::replication_status::VersionReplication;
 use crate::format::tier_stub::{Stub, tier_of};
 use crate::payload::body::ObjectBody;
 use crate::register::bucket_record::CachedBucket;
@@ -230,6 +231,7 @@ impl Object {
             metadata,
             tags,
             protection: extension.protection,
+            stamps: VersionReplication::of(record.metadata()).stamps,
             tier: tier_of(&extension),
             legal_hold: (is_held || is_hold_off).then_some(is_held),
             envelope,

@@ -155,7 +155,7 @@ impl Objects {
         let checksums = stored_checksums(&staged.checksums, object_key.as_ref());
         let mut fields =
             Fields { extension, checksums, metadata, ..self.version_fields(&put, &staged) };
-        if let Some(lock) = bucket.lock {
+        if let Some(lock) = bucket.lock.filter(|_| original.is_none()) {
             fields.extension.protection =
                 lock.protection(fields.extension.protection, fields.modified_ms);
         }

@@ -1,12 +1,12 @@
 //! Stores incoming replicas, which keep their source's version id and modification time.
 //!
-//! Invariants: a replica never replaces a version, and receiving one creates no pending
-//! replication. A duplicate is stored once. Deletions and changes of retention or legal hold follow
-//! the rules for a caller that cannot bypass retention.
+//! Invariants: a replica never replaces a version, and a duplicate is stored once. Replication never
+//! weakens a compliance retention, and weakens other protection only with the sender's [`Authority`].
+
+use std::cell::Cell;
 
 use basalt_engine::record::{
-    ExternalVersionId, Fields, Kind, Lineage, ObjectLockState, Record, RecordExtension, Retention,
-    RetentionMode,
+    ExternalVersionId, Fields, Kind, Lineage, ObjectLockState, Record, RecordExtension,
 };
 use basalt_engine::request::Certificate;
 use basalt_engine::seam::{Clock, Random};
@@ -18,46 +18,85 @@ use super::Objects;
 use super::routed::RoutedKey;
 use crate::api::{Condition, Deleted, Deletion, Put, Source, Tags, Written};
 use crate::error::{Error, Result};
-use crate::format::metadata::{with_hold, with_tags};
+use crate::format::metadata::{decode_metadata, with_hold, with_tags};
 use crate::format::replication_status::VersionReplication;
 use crate::register::head::KeyRead;
-use crate::register::noncurrent::Version;
-use crate::register::range::Range;
 use crate::register::records::{blank, name_of};
 use crate::register::write::Write;
-use crate::replication_queue::ReplicaOrigin;
 use crate::replication_queue::tasks::DeleteOrigin;
-use crate::version::{
-    Removal, VersionSelector, archive_slot, archived_in, archives_of, generation_of,
-    has_external_ids,
-};
+use crate::replication_queue::{ReplicaOrigin, mark_change_pending};
+use crate::rules::merge::{Attributes, Merged, ReplicaUpdate, Stamps};
+use crate::rules::replication::{Rules, TargetId};
+use crate::version::{Removal, VersionName, VersionSelector, archive_slot, has_external_ids};
 
 /// Races against other writers of the key that are lost before it is given up for now.
 const RACES_MAX: u32 = 64;
+type ReplicaChange<'a> = &'a dyn Fn(&mut Fields, Option<&Rules>) -> Result<()>;
 const ID_IS_TAKEN: Error = Error::InvalidAnnex("another version of the key has that id");
 
-/// A metadata update from the source. Omitted fields are unchanged.
-#[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct ReplicaUpdate {
-    pub tags: Option<Tags>,
-    pub retention: Option<Retention>,
-    pub is_held: Option<bool>,
+/// What the sender of a replication request is permitted to do at this deployment.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Authority {
+    pub may_bypass_governance: bool,
+    pub may_set_hold: bool,
 }
 
-impl ReplicaUpdate {
-    /// A retention that binds gives way to one that is as long and as strict. Another one may be this store's own, and is no
-    /// reason to refuse what else is said.
-    fn protection(&self, from: ObjectLockState, now_ms: u64) -> ObjectLockState {
-        let binding = from.retention.filter(|from| now_ms < from.until_ms);
-        let is_taken = |to: &Retention| {
-            binding.is_none_or(|from| {
-                from.until_ms <= to.until_ms
-                    && (from.mode == to.mode || to.mode == RetentionMode::Compliance)
-            })
+impl Authority {
+    fn check(self, from: ObjectLockState, to: ObjectLockState, now_ms: u64) -> Result<()> {
+        let shortens = from.retention.is_some_and(|from| {
+            now_ms < from.until_ms && to.retention.is_none_or(|to| to.until_ms < from.until_ms)
+        });
+        let by = if shortens && !self.may_bypass_governance {
+            "a governance retention; grant the replication user s3:BypassGovernanceRetention"
+        } else if from.is_held && !to.is_held && !self.may_set_hold {
+            "a legal hold; grant the replication user s3:PutObjectLegalHold"
+        } else {
+            return Ok(());
         };
-        let retention = self.retention.filter(is_taken).or(from.retention);
-        ObjectLockState { retention, is_held: self.is_held.unwrap_or(from.is_held) }
+        Err(Error::Protected { by })
     }
+}
+
+/// Merges another site's attributes into a record. Fails as a precondition does if nothing changes.
+fn merge_into(
+    fields: &mut Fields,
+    (update, authority): (&ReplicaUpdate, Authority),
+    (rules, key): (Option<&Rules>, &[u8]),
+    now_ms: u64,
+) -> Result<()> {
+    let mut state = VersionReplication::of(fields.metadata.clone());
+    let (_, tags) = decode_metadata(fields.metadata.clone()).unwrap_or_default();
+    let before = Attributes { tags, protection: fields.extension.protection, stamps: state.stamps };
+    let mut after = before.clone();
+    let merged = after.merge(update, now_ms);
+    if merged == Merged::TooEarly {
+        return Err(Error::Busy);
+    }
+    authority.check(before.protection, after.protection, now_ms)?;
+    if state.is_replica {
+        // Release 0.1.0 stored no position.
+        after.stamps.order_ns = before.stamps.order_ns.or(update.stamps.order_ns);
+    }
+    if after == before {
+        return Err(Error::PreconditionFailed);
+    }
+    fields.metadata = with_tags(fields.metadata.clone(), &after.tags)?;
+    if (after.protection.is_held, after.stamps.hold_ms)
+        != (before.protection.is_held, before.stamps.hold_ms)
+    {
+        fields.metadata = with_hold(fields.metadata.clone(), after.protection.is_held);
+    }
+    (fields.extension.protection, state.stamps) = (after.protection, after.stamps);
+    // A third site ignores a change that arrives before the version, so the version's sender repeats it.
+    let must_send = |rules: &&Rules| {
+        let sends =
+            |target: &TargetId| !state.is_replica || rules.hand_on(*target, fields.modified_ms);
+        merged == Merged::KeptStronger
+            || rules.targets().len() > 1 && rules.targets().iter().any(sends)
+    };
+    let rules = rules.filter(must_send);
+    mark_change_pending(fields, state, None, rules, key);
+    Ok(())
 }
 
 impl Objects {
@@ -115,7 +154,7 @@ impl Objects {
     ) -> LocalBoxFuture<'a, Result<Deleted>> {
         Box::pin(async move {
             let (found, name) =
-                (self.registers().read_bucket(bucket).await?, name_of(original.id)?);
+                (self.registers().bucket_for_key(bucket, key).await?, name_of(original.id)?);
             let object = Key::new(Keyspace::Objects, found.incarnation, key);
             let versioning = found.versioning_of(key);
             let mark = async |home: RoutedKey| {
@@ -137,7 +176,14 @@ impl Objects {
                 },
                 marked => marked.map(|()| false)?,
             };
-            self.make_latest_current(bucket, key).await?;
+            let position = ReplicaUpdate { stamps: original.stamps, ..ReplicaUpdate::default() };
+            match was_there {
+                true => {
+                    self.update_replica(bucket, key, original.id, (&position, Authority::default()))
+                        .await?
+                }
+                false => self.make_latest_current(bucket, key).await?,
+            }
             Ok(Deleted { version: Some(name), marker: true, was_absent: was_there })
         })
     }
@@ -149,59 +195,107 @@ impl Objects {
         deletion: &'a Deletion,
     ) -> LocalBoxFuture<'a, Result<Deleted>> {
         Box::pin(async move {
-            let found = self.registers().read_bucket(bucket).await?;
-            let deleted = self.delete_in(&found, deletion, DeleteOrigin::OtherStore).await?;
-            self.make_latest_current(bucket, &deletion.key).await?;
-            Ok(deleted)
+            let found = self.registers().bucket_for_key(bucket, &deletion.key).await?;
+            self.delete_in(&found, deletion, DeleteOrigin::OtherStore).await
         })
     }
 
+    /// Lifts the protection that another site had lifted or bypassed when it deleted the version, at
+    /// the `seen` stamps. A version that was protected concurrently is sent back instead.
+    pub fn unprotect_replica<'a>(
+        &'a self,
+        bucket: &'a str,
+        key: &'a Bytes,
+        name: VersionName,
+        (seen, authority): (Stamps, Authority),
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let change = |fields: &mut Fields, rules: Option<&Rules>| {
+                let (from, now_ms) = (fields.extension.protection, self.runtime().wall().0);
+                let mut state = VersionReplication::of(fields.metadata.clone());
+                let mut own =
+                    Attributes { tags: Tags::new(), protection: from, stamps: state.stamps };
+                if own.merge_delete(seen, now_ms) {
+                    authority.check(from, own.protection, now_ms)?;
+                    (fields.extension.protection, state.stamps) = (own.protection, own.stamps);
+                    state.write(fields);
+                } else if rules.is_some()
+                    && state.owed.is_empty()
+                    && own.stamps.protection() != seen.protection()
+                {
+                    mark_change_pending(fields, state, None, rules, key);
+                } else {
+                    return Err(Error::PreconditionFailed);
+                }
+                Ok(())
+            };
+            self.change_replica(bucket, key, name, &change).await
+        })
+    }
+
+    /// Merges another site's attributes into a version or delete marker.
     pub fn update_replica<'a>(
         &'a self,
         bucket: &'a str,
         key: &'a Bytes,
         id: ExternalVersionId,
-        amendment: &'a ReplicaUpdate,
+        update: (&'a ReplicaUpdate, Authority),
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            let name = name_of(id)?;
-            let object = Key::new(
-                Keyspace::Objects,
-                self.registers().read_bucket(bucket).await?.incarnation,
-                key,
-            );
-            let change = |fields: &mut Fields| {
-                if let Some(tags) = &amendment.tags {
-                    fields.metadata = with_tags(fields.metadata.clone(), tags)?;
-                }
-                if let Some(is_held) = amendment.is_held {
-                    fields.metadata = with_hold(fields.metadata.clone(), is_held);
-                }
-                fields.extension.protection =
-                    amendment.protection(fields.extension.protection, self.runtime().wall().0);
-                Ok(())
+            let merge = |fields: &mut Fields, rules: Option<&Rules>| {
+                merge_into(fields, update, (rules, key), self.runtime().wall().0)
             };
-            let amend = async |home: RoutedKey| {
-                home.update_version(&object, true, Some(name), change).await?;
-                home.objects().fence_removals(home.place.set, &object, name).await
-            };
-            self.write_routed(bucket, key, amend).await
+            self.change_replica(bucket, key, name_of(id)?, &merge).await?;
+            self.make_latest_current(bucket, key).await
         })
     }
 
-    /// Replicas come in any order. Where one is current and another version of the key has a later time, the latest
-    /// becomes current.
+    /// Writes nothing if `change` fails as a precondition does.
+    async fn change_replica(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        name: VersionName,
+        change: ReplicaChange<'_>,
+    ) -> Result<()> {
+        let found = self.registers().bucket_for_key(bucket, key).await?;
+        let object = Key::new(Keyspace::Objects, found.incarnation, key);
+        let rules = self.replication_queue().rules_for_key(&found, key).await?;
+        let (has_moved, is_marker) = (Cell::new(false), Cell::new(false));
+        let change = |fields: &mut Fields, former: &Record| {
+            is_marker.set(fields.kind == Kind::Marker);
+            change(fields, rules.as_deref())?;
+            let order_ns = |metadata| VersionReplication::of(metadata).stamps.order_ns;
+            has_moved.update(|moved| {
+                moved || order_ns(fields.metadata.clone()) != order_ns(former.metadata())
+            });
+            Ok(())
+        };
+        let update = async |home: RoutedKey| {
+            let updated =
+                home.update_version_or_marker(&object, (true, true), Some(name), change).await;
+            if has_moved.get() {
+                home.registers().forget_versions(&object);
+            }
+            match updated {
+                Err(error) if error != Error::PreconditionFailed => Err(error),
+                _ if is_marker.get() => Ok(()),
+                // Also if nothing changed: an earlier attempt may have ended before this step.
+                _ => home.objects().fence_removals(home.place.set, &object, name).await,
+            }
+        };
+        self.write_routed(bucket, key, update).await
+    }
+
+    /// The second step of storing a late replica: the key's head names the highest version as current.
     pub fn make_latest_current<'a>(
         &'a self,
         bucket: &'a str,
         key: &'a Bytes,
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            let object = Key::new(
-                Keyspace::Objects,
-                self.registers().read_bucket(bucket).await?.incarnation,
-                key,
-            );
+            let found = self.registers().bucket_for_key(bucket, key).await?;
+            let object = Key::new(Keyspace::Objects, found.incarnation, key);
             self.write_routed(bucket, key, async |home: RoutedKey| home.reorder(&object).await)
                 .await
         })
@@ -209,73 +303,25 @@ impl Objects {
 }
 
 impl RoutedKey {
-    /// As [`Objects::make_latest_current`].
-    pub(crate) async fn reorder(&self, key: &Key) -> Result<()> {
+    async fn reorder(&self, key: &Key) -> Result<()> {
+        let (registers, set) = (self.registers(), self.place.set);
         for _ in 0..RACES_MAX {
-            let read = self.registers().read_key(self.place.set, key).await?;
-            let Some(latest) = self.later_than_current(key, &read).await? else { return Ok(()) };
-            match self.make_current(key, &read, latest).await {
+            let read = registers.read_key(set, key).await?;
+            let Some(head) = read.head().filter(|(_, head)| has_external_ids(head)) else {
+                return Ok(());
+            };
+            let named = Removal::of(&head.1)
+                .map_or(Some(VersionSelector::of(head.0, &head.1)), |removal| removal.current);
+            let highest = registers.highest_version((set, key), head, None).await?;
+            let Some((_, highest)) = highest.filter(|(_, one)| Some(one.which) != named) else {
+                return Ok(());
+            };
+            match self.make_current(key, &read, highest.which).await {
                 Err(Error::Busy) => {}
                 outcome => return outcome,
             }
         }
         Err(Error::Busy)
-    }
-
-    async fn later_than_current(
-        &self,
-        key: &Key,
-        read: &KeyRead,
-    ) -> Result<Option<VersionSelector>> {
-        let set = self.place.set;
-        let is_replica =
-            |version: &Version| VersionReplication::of(version.record.metadata()).is_replica;
-        let current = self.registers().current_version(set, key, read, false).await?;
-        let Some(current) = current.filter(|one| is_replica(one) && read.slot().sequence > 1)
-        else {
-            return Ok(None);
-        };
-        let removed = read.head().and_then(|(_, record)| Removal::of(record));
-        let (mut latest, mut latest_ms) = (None, current.record.modified_ms());
-        let head = read.head().expect("a version is current");
-        if let Some(cached) = self.registers().cached_noncurrent(set, key, head).await? {
-            let alive = async |which: VersionSelector| match removed
-                .is_some_and(|one| one.which == which)
-            {
-                true => Ok(None),
-                false => {
-                    self.registers()
-                        .noncurrent_version(set, key, current.generation, which, false)
-                        .await
-                }
-            };
-            if let Some(null) = alive(VersionSelector::Null).await?
-                && null.record.modified_ms() > latest_ms
-            {
-                (latest, latest_ms) = (Some(VersionSelector::Null), null.record.modified_ms());
-            }
-            let mut bound = None;
-            loop {
-                bound = cached.borrow().latest_before(bound).filter(|(ms, _)| *ms > latest_ms);
-                let Some((ms, slot)) = bound else { return Ok(latest) };
-                if alive(VersionSelector::Of(slot)).await?.is_some() {
-                    return Ok(Some(VersionSelector::Of(slot)));
-                }
-                cached.borrow_mut().note_removed((ms, slot));
-            }
-        }
-        self.registers().take_over_all(set, &archives_of(key)).await?;
-        let mut archives = Range::all(set, archives_of(key)).with_markers().with_forwarded();
-        while let Some((archive, _, record)) = archives.next_slot(&self.registers()).await? {
-            let Some((_, which)) = archived_in(&archive) else { continue };
-            if record.modified_ms() > latest_ms
-                && generation_of(&archive) == current.generation
-                && removed.is_none_or(|removal| removal.which != which)
-            {
-                (latest, latest_ms) = (Some(which), record.modified_ms());
-            }
-        }
-        Ok(latest)
     }
 
     /// By a removal of nothing: of the version of its own slot. Fails as [`Error::Busy`] where another write has that.

@@ -2,6 +2,7 @@
 //! its id, time and payload.
 
 use basalt_engine::record::Fields;
+use basalt_engine::seam::Clock;
 use basalt_engine::units::{Key, Keyspace};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
@@ -13,6 +14,7 @@ use crate::error::Result;
 use crate::format::metadata::with_tags;
 use crate::format::replication_status::VersionReplication;
 use crate::replication_queue::mark_change_pending;
+use crate::rules::merge::Attribute;
 use crate::version::VersionName;
 
 impl Objects {
@@ -33,7 +35,8 @@ impl Objects {
             let change = |fields: &mut Fields| {
                 let replication_state = VersionReplication::of(fields.metadata.clone());
                 fields.metadata = with_tags(fields.metadata.clone(), tags)?;
-                mark_change_pending(fields, replication_state, rules.as_deref(), key);
+                let change = Some((Attribute::Tags, self.runtime().wall().0));
+                mark_change_pending(fields, replication_state, change, rules.as_deref(), key);
                 Ok(())
             };
             let tag = async |home: RoutedKey| {

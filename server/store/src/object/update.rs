@@ -13,7 +13,11 @@ use bytes::Bytes;
 use super::routed::RoutedKey;
 use crate::api::StorageClass;
 use crate::error::{Error, Result};
+use crate::format::replication_status::VersionReplication;
 use crate::payload::layout;
+use crate::register::head::KeyRead;
+use crate::register::noncurrent::Version;
+use crate::register::order::Descending;
 use crate::register::write::Write;
 use crate::sets::query::STEP_DEADLINE;
 use crate::version::VersionName;
@@ -97,6 +101,9 @@ impl RoutedKey {
                 ..record.fields()
             };
             change(&mut fields, record)?;
+            if fields.extension.external_id.is_none() {
+                Box::pin(self.fix_position(key, &head, &version, &mut fields)).await?;
+            }
             if !fields.fit() {
                 return Err(Error::InvalidAnnex(
                     "the version's metadata is too large for this update",
@@ -127,6 +134,25 @@ impl RoutedKey {
             }
         }
         Err(Error::Busy)
+    }
+
+    /// Stores the position of a version that predates replication, before it is sent. Its time alone may
+    /// not rank it above the versions that it followed.
+    async fn fix_position(
+        &self,
+        key: &Key,
+        read: &KeyRead,
+        version: &Version,
+        fields: &mut Fields,
+    ) -> Result<()> {
+        let mut state = VersionReplication::of(fields.metadata.clone());
+        if !state.owed.is_empty() && state.stamps.order_ns.is_none() {
+            let head = read.head().expect("the key has a version");
+            let versions = Descending::new(&self.registers(), self.place.set, key, head).await?;
+            state.stamps.order_ns = Some(versions.position_of(version).time_ns);
+            state.write(fields);
+        }
+        Ok(())
     }
 
     /// A payload that travels with its record travels again, as a payload of its own: the copies of

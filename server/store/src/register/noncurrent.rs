@@ -21,6 +21,7 @@ use futures_util::future::LocalBoxFuture;
 
 use super::Registers;
 use super::head::KeyRead;
+use super::order::is_late;
 use super::range::Range;
 use super::write::Write;
 use crate::api::{Condition, Versioning};
@@ -97,8 +98,14 @@ impl Registers {
         read: &KeyRead,
         copy: bool,
     ) -> Result<Option<Version>> {
-        let removal = read.head().and_then(|(_, record)| Removal::of(record));
-        let Some(removal) = removal else { return Ok(Version::of_head(read)) };
+        let Some(head) = read.head() else { return Ok(None) };
+        if is_late(&head.1) {
+            return Ok(self
+                .highest_version((set, key), head, None)
+                .await?
+                .map(|(_, version)| version));
+        }
+        let Some(removal) = Removal::of(&head.1) else { return Ok(Version::of_head(read)) };
         let Some(current) = removal.current else { return Ok(None) };
         let generation = read.slot().generation;
         if let Some(version) = self.noncurrent_version(set, key, generation, current, copy).await? {
@@ -108,7 +115,7 @@ impl Registers {
             return Box::pin(self.current_version(set, key, &now, copy)).await;
         }
         // It was removed as the record that names it was being decided.
-        match self.newest_noncurrent(set, key, generation, removal.which).await? {
+        match self.next_current((set, key), head, removal.which).await? {
             Some(which) => self.noncurrent_version(set, key, generation, which, copy).await,
             None => Ok(None),
         }
@@ -204,23 +211,10 @@ impl Registers {
         {
             return Ok(Some(there.which));
         }
-        if let Some(cached) = self.cached_noncurrent(set, key, head).await? {
-            let slots = cached.borrow().named(name);
-            for which in slots.into_iter().map(VersionSelector::Of) {
-                let there =
-                    self.noncurrent_version(set, key, head.0.generation, which, false).await?;
-                if there.is_some_and(|there| there.name() == name) {
-                    return Ok(Some(which));
-                }
-            }
-            return Ok(None);
-        }
-        self.take_over_all(set, &archives_of(key)).await?;
-        let mut archives = Range::all(set, archives_of(key)).with_markers().with_forwarded();
-        while let Some((archive, _, record)) = archives.next_slot(self).await? {
-            if let Some((_, which)) = archived_in(&archive)
-                && which.name(&record) == name
-            {
+        let slots = self.version_index(set, key, head).await?.borrow().named(name);
+        for which in slots.into_iter().map(VersionSelector::Of) {
+            let there = self.noncurrent_version(set, key, head.0.generation, which, false).await?;
+            if there.is_some_and(|there| there.name() == name) {
                 return Ok(Some(which));
             }
         }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::Registers;
+use super::order::is_late;
 use super::skipped::{SkippedItems, or_skip};
 use crate::api::{Listed, ListedObject, StorageClass};
 use crate::error::Result;
@@ -219,6 +220,13 @@ impl Range {
         record.kind() == Kind::Removed && self.prefix.space() == Keyspace::Objects
     }
 
+    /// Whether the listing wants the current version, and this head is another record.
+    fn hides_current(&self, record: &Record) -> bool {
+        !self.markers
+            && self.prefix.space() == Keyspace::Objects
+            && (record.kind() == Kind::Removed || is_late(record))
+    }
+
     /// Whether a key with such a head is an entry.
     fn shows(&self, record: &Record) -> bool {
         match record.kind() {
@@ -277,7 +285,7 @@ impl Range {
             return self.look_into(registers, position, vec![entry]).await;
         };
         let is_group = entry.group_bytes.is_some();
-        if self.is_without_versions(record) && (is_group || !self.markers) {
+        if self.is_without_versions(record) && is_group || self.hides_current(record) {
             return self.look_into(registers, position, vec![entry]).await;
         }
         if record.kind() == Kind::Moved {
@@ -345,7 +353,7 @@ impl Range {
         let registers = &registers.for_records();
         let (set, read) = registers.read_following_moves(self.set, key).await?;
         let Some((slot, record)) = read.head().cloned() else { return Ok(None) };
-        if self.is_without_versions(&record) && !self.markers {
+        if self.hides_current(&record) {
             let current = registers.current_version(set, key, &read, false).await?;
             let current = current.map(|version| (slot, version.record));
             return Ok(current.filter(|(_, record)| record.kind().is_live()));

@@ -4,8 +4,7 @@ use basalt_engine::record::{
     Etag, ExternalVersionId, Fields, Kind, ObjectLockState, PayloadForm, Record,
 };
 use basalt_engine::seam::{Clock, Random};
-use basalt_engine::units::{Incarnation, Key, OperationId, SetIndex, VersionId};
-use basalt_net::reader::Head;
+use basalt_engine::units::{Incarnation, Key, OperationId, SetIndex, Slot, VersionId};
 use bytes::Bytes;
 
 use super::Registers;
@@ -14,6 +13,7 @@ use super::noncurrent::lineage_after;
 use crate::api::Versioning;
 use crate::error::{Error, Result};
 use crate::format::replication_status::VersionReplication;
+use crate::rules::order::Position;
 use crate::rules::replication::uuid;
 use crate::version::{VersionName, is_null};
 
@@ -62,7 +62,14 @@ impl Registers {
             }
             lineage.has_external_ids = true;
         }
-        Ok(Fields { lineage, modified_ms: time_after(record, read.head()), ..record.fields() })
+        let mut fields = Fields { lineage, ..record.fields() };
+        let state = VersionReplication::of(record.metadata());
+        if (lineage.is_some_and(|lineage| lineage.has_external_ids) || state.expiry_of.is_some())
+            && let Some(highest) = Box::pin(self.highest_position((set, key), read)).await?
+        {
+            rank_after(highest, read.next_slot(key), state, &mut fields);
+        }
+        Ok(fields)
     }
 
     /// Fails if the key whose head was `read` has a version of that id.
@@ -124,13 +131,18 @@ pub(crate) fn own_id(version: VersionId) -> ExternalVersionId {
     ExternalVersionId::new(uuid(version.0).as_bytes()).expect("a UUID is short, and ASCII")
 }
 
-/// The time of a version that follows `head`. Targets choose the current version by time, so a
-/// replicated version is later than its predecessor regardless of the writers' clocks.
-fn time_after(record: &Record, head: Option<&Head>) -> u64 {
-    let before = head.filter(|_| {
-        record.is_pending() && !VersionReplication::of(record.metadata()).owed.is_empty()
-    });
-    record.modified_ms().max(before.map_or(0, |(_, head)| head.modified_ms() + 1))
+/// Ranks the new version in `slot` against the `highest` position that its key has.
+fn rank_after(highest: Position, slot: Slot, mut state: VersionReplication, fields: &mut Fields) {
+    if state.is_replica {
+        state.is_late = Position::of(slot, &Record::encode(fields), None) < highest;
+        state.write(fields);
+    } else if state.expiry_of.is_some() {
+        (state.stamps.order_ns, state.expiry_of) = (Some(highest.time_ns), Some(highest.tie_break));
+        state.write(fields);
+    } else {
+        // A whole millisecond, because a target of release 0.1.0 compares no more.
+        fields.modified_ms = fields.modified_ms.max(highest.next_ms());
+    }
 }
 
 pub(crate) fn name_of(id: ExternalVersionId) -> Result<VersionName> {

@@ -1,17 +1,18 @@
 //! A per-core cache for keys with many versions, so that an operation on one version does not scan
 //! the others.
 //!
-//! Only what never changes is cached: the id, time and slot of a version, and the ids that a manifest lists. A version that
+//! Only what never changes is cached: the id, position and slot of a version, and the ids that a manifest lists. A version that
 //! is found here is read from the drives before it is used. The absence of one is trusted only below a slot up to which all
 //! archives were listed: a version is archived before the next one is proposed.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
+use std::ops::{Bound, RangeInclusive};
 use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::checksum::crc64;
+use basalt_engine::record::Record;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{Key, PayloadId, SetIndex, Slot};
 use basalt_net::reader::Head;
@@ -19,11 +20,12 @@ use basalt_net::reader::Head;
 use super::Registers;
 use super::range::Range;
 use crate::error::Result;
+use crate::rules::order::Position;
 use crate::version::{VersionName, VersionSelector, archived_in, archives_of, generation_of};
 
 /// The archives of a key with no more slots than this are simply listed.
 const FEW: u32 = 8;
-/// Of all keys together. Each takes about 60 bytes.
+/// Of all keys together. Each takes about 150 bytes.
 const VERSIONS_MAX: usize = 1 << 17;
 const KEYS_MAX: usize = 1024;
 const MANIFESTS_MAX: usize = 1 << 15;
@@ -32,19 +34,23 @@ const LIFETIME: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
 pub(crate) struct VersionCache {
-    keys: RefCell<BTreeMap<Key, Rc<RefCell<Archived>>>>,
+    keys: RefCell<BTreeMap<Key, SharedIndex>>,
     /// By the id of a manifest, the least and the greatest id that it lists.
     manifests: RefCell<BTreeMap<PayloadId, RangeInclusive<PayloadId>>>,
 }
 
-/// The archived versions of one key, but for the null version. Some may have been removed since.
+pub(crate) type SharedIndex = Rc<RefCell<Archived>>;
+
+/// The archived versions of one key. Some may have been removed since.
+#[derive(Default)]
 pub(crate) struct Archived {
     /// No version that was first decided before this slot is missing.
     complete_below: Slot,
     created: Moment,
-    is_too_large: bool,
+
     by_name: BTreeSet<(u64, Slot)>,
-    by_time: BTreeSet<(u64, Slot)>,
+    by_slot: BTreeMap<Slot, Position>,
+    by_position: BTreeMap<Position, VersionSelector>,
 }
 
 fn hash(name: VersionName) -> u64 {
@@ -59,13 +65,37 @@ impl Archived {
         from_hash.take_while(|(other, _)| *other == hash).map(|(_, slot)| *slot).collect()
     }
 
-    /// The time and slot of the latest version that comes before `bound` in that order.
-    pub(crate) fn latest_before(&self, bound: Option<(u64, Slot)>) -> Option<(u64, Slot)> {
-        bound.map_or(self.by_time.last(), |bound| self.by_time.range(..bound).next_back()).copied()
+    fn empty(generation: u32, now: Moment) -> SharedIndex {
+        Rc::new(RefCell::new(Self {
+            complete_below: Slot::first(generation),
+            created: now,
+            ..Self::default()
+        }))
     }
 
-    pub(crate) fn note_removed(&mut self, version: (u64, Slot)) {
-        self.by_time.remove(&version);
+    fn highest(&self) -> Option<Position> {
+        self.by_position.keys().next_back().copied()
+    }
+
+    /// The position of an indexed version, or of the one that follows them all.
+    pub(super) fn position_of(&self, slot: Slot, record: &Record) -> Position {
+        self.by_slot
+            .get(&slot)
+            .copied()
+            .unwrap_or_else(|| Position::of(slot, record, self.highest()))
+    }
+
+    /// The versions below `bound`, highest first.
+    pub(super) fn below(
+        &self,
+        bound: Option<Position>,
+    ) -> impl Iterator<Item = (Position, VersionSelector)> {
+        let range = (Bound::Unbounded, bound.map_or(Bound::Unbounded, Bound::Excluded));
+        self.by_position.range(range).rev().map(|(position, which)| (*position, *which))
+    }
+
+    pub(super) fn note_removed(&mut self, position: Position) {
+        self.by_position.remove(&position);
     }
 }
 
@@ -82,7 +112,7 @@ impl VersionCache {
         manifests.insert(manifest, ids);
     }
 
-    fn of_key(&self, key: &Key, generation: u32, now: Moment) -> Rc<RefCell<Archived>> {
+    fn of_key(&self, key: &Key, generation: u32, now: Moment) -> SharedIndex {
         let mut keys = self.keys.borrow_mut();
         if let Some(cached) = keys.get(key)
             && cached.borrow().complete_below.generation == generation
@@ -93,13 +123,7 @@ impl VersionCache {
         if keys.len() >= KEYS_MAX {
             keys.clear();
         }
-        let empty = Rc::new(RefCell::new(Archived {
-            complete_below: Slot::first(generation),
-            created: now,
-            is_too_large: false,
-            by_name: BTreeSet::new(),
-            by_time: BTreeSet::new(),
-        }));
+        let empty = Archived::empty(generation, now);
         keys.insert(key.clone(), Rc::clone(&empty));
         empty
     }
@@ -113,54 +137,70 @@ impl VersionCache {
     }
 }
 
+/// Every version of an earlier slot is archived. The version at the head may not be, however early its first slot is.
+pub(super) fn archived_below((slot, record): &Head) -> Slot {
+    match VersionSelector::of(*slot, record) {
+        VersionSelector::Of(origin) if record.kind().is_version() => origin,
+        _ => *slot,
+    }
+}
+
 impl Registers {
-    /// All versions of `key` that are older than its `head`. Only the archives that have come since the last call are listed.
-    /// `None` for a key with too few or too many versions to be cached.
-    pub(crate) async fn cached_noncurrent(
+    /// All versions of `key` that are older than its `head`. For a cached key, only the archives that have come since the
+    /// last call are listed.
+    pub(crate) async fn version_index(
         &self,
         set: SetIndex,
         key: &Key,
-        (slot, record): &Head,
-    ) -> Result<Option<Rc<RefCell<Archived>>>> {
-        if slot.sequence <= FEW {
-            return Ok(None);
-        }
-        // The version at the head may not be archived yet, however early its first slot is.
-        let below = match VersionSelector::of(*slot, record) {
-            VersionSelector::Of(origin) if record.kind().is_version() => origin,
-            _ => *slot,
+        head: &Head,
+    ) -> Result<SharedIndex> {
+        let (below, generation, now) =
+            (archived_below(head), head.0.generation, self.runtime().now());
+        let index = match below.sequence <= FEW {
+            true => Archived::empty(generation, now),
+            false => self.state.version_cache.of_key(key, generation, now),
         };
-        let cached = self.state.version_cache.of_key(key, slot.generation, self.runtime().now());
-        let known_below = cached.borrow().complete_below;
-        if cached.borrow().is_too_large {
-            return Ok(None);
-        }
-        if known_below >= below {
-            return Ok(Some(cached));
+        let known_below = index.borrow().complete_below;
+        if known_below >= below || head.1.lineage().is_none() {
+            return Ok(index);
         }
         self.take_over_all(set, &archives_of(key)).await?;
         let archives = Range::all(set, archives_of(key)).with_markers().with_forwarded();
         let mut archives = archives.in_pages_of(below.sequence - known_below.sequence + 3);
-        while let Some((archive, _, record)) = archives.next_slot(self).await? {
-            let Some((_, which @ VersionSelector::Of(of))) = archived_in(&archive) else {
-                continue;
+        let mut found = BTreeMap::new();
+        while let Some((archive, at, record)) = Box::pin(archives.next_slot(self)).await? {
+            let Some((_, which)) = archived_in(&archive) else { continue };
+            let slot = match which {
+                VersionSelector::Of(slot) if slot < known_below => break,
+                VersionSelector::Of(slot) => slot,
+                VersionSelector::Null => Slot { generation, sequence: at.generation },
             };
-            if of < known_below {
-                break;
-            }
-            let cached = &mut *cached.borrow_mut();
-            cached.is_too_large |= cached.by_name.len() >= VERSIONS_MAX;
-            if cached.is_too_large {
-                return Ok(None);
-            }
-            if generation_of(&archive) == slot.generation {
-                cached.by_name.insert((hash(which.name(&record)), of));
-                cached.by_time.insert((record.modified_ms(), of));
+            if generation_of(&archive) == generation && slot < below {
+                found.insert(
+                    slot,
+                    (which, hash(which.name(&record)), Position::claimed(slot, &record)),
+                );
             }
         }
-        let complete_below = cached.borrow().complete_below.max(below);
-        cached.borrow_mut().complete_below = complete_below;
-        self.state.version_cache.make_room(key);
-        Ok(Some(cached))
+        {
+            // Another task may have added some of them meanwhile.
+            let index = &mut *index.borrow_mut();
+            for (slot, (which, name, claimed)) in found.split_off(&index.complete_below) {
+                let position = Position::resolve(claimed, index.highest());
+                index.by_name.insert((name, slot));
+                index.by_slot.insert(slot, position);
+                index.by_position.insert(position, which);
+            }
+            index.complete_below = index.complete_below.max(below);
+        }
+        if below.sequence > FEW {
+            self.state.version_cache.make_room(key);
+        }
+        Ok(index)
+    }
+
+    /// Drops the index of a key in which a position has changed.
+    pub(crate) fn forget_versions(&self, key: &Key) {
+        self.state.version_cache.keys.borrow_mut().remove(key);
     }
 }

@@ -20,6 +20,7 @@ use crate::object::routed::RoutedKey;
 use crate::register::noncurrent::Version;
 use crate::register::range::Range;
 use crate::register::records::own_id;
+use crate::rules::merge::Stamps;
 use crate::rules::replication::Targets;
 use crate::version::{
     VersionName, VersionSelector, archive_slot, archived_in, archives_of, generation_of,
@@ -42,6 +43,7 @@ pub struct PendingVersion {
     pub is_released: bool,
     pub size: u64,
     pub modified_ms: u64,
+    pub stamps: Stamps,
     pub owed: Targets,
     pub arrived: Targets,
     operation: OperationId,
@@ -60,6 +62,7 @@ impl PendingVersion {
             is_released: replication_state.is_released,
             size: record.size(),
             modified_ms: record.modified_ms(),
+            stamps: replication_state.stamps,
             owed: replication_state.owed,
             arrived: replication_state.arrived,
             operation: record.operation(),

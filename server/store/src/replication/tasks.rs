@@ -12,6 +12,7 @@ use crate::api::{Bucket, Deletion, ListVersions, ListedVersion, Tags, Versioning
 use crate::error::{Error, Result};
 use crate::format::replication_status::VersionReplication;
 use crate::format::set_keys::CATCHING_UP;
+use crate::object::replica::Authority;
 use crate::object::routed::RoutedKey;
 use crate::register::noncurrent::Version;
 use crate::register::records::own_id;
@@ -55,6 +56,11 @@ impl Replication {
             return Ok(false);
         }
         let deletion = Deletion { version: Some(name), ..Deletion::of(key) };
+        // The copy that returned may still have the protection that the client had lifted.
+        let authority = Authority { may_bypass_governance: true, may_set_hold: true };
+        self.objects()
+            .unprotect_replica(&bucket.name, &deletion.key, name, (removal.stamps, authority))
+            .await?;
         match self.objects().remove_replica(&bucket.name, &deletion).await {
             Err(Error::Protected { .. }) => return Ok(false),
             removed => removed?,
@@ -217,7 +223,8 @@ fn lacking(
             !replication_state.is_replica || rules.hand_on(*target, object.modified_ms)
         });
         let is_versioned = bucket.versioning_of(&object.key) == Versioning::Enabled;
-        if is_versioned && !object.is_lost && !owed.is_empty() {
+        let is_local = replication_state.expiry_of.is_some();
+        if is_versioned && !is_local && !object.is_lost && !owed.is_empty() {
             lacking.push((object.key, name, owed));
         }
     }

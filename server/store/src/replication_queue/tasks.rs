@@ -25,6 +25,7 @@ use crate::register::range::Range;
 use crate::register::records::own_id;
 use crate::register::write::Write;
 use crate::rules::lifecycle::succession::VersionPosition;
+use crate::rules::merge::{Stamps, weakens};
 use crate::rules::replication::{ReplicatedChange, Rules, TargetId, Targets};
 
 pub(crate) const PAGE: u32 = 500;
@@ -43,6 +44,9 @@ pub struct PendingRemoval {
     pub alias: String,
     pub owed: Targets,
     pub asked_ms: u64,
+    /// The version's stamps when it was deleted. A bypass by the deletion counts as a change.
+    #[serde(default)]
+    pub stamps: Stamps,
 }
 
 /// The key and version after which the scan of existing versions resumes.
@@ -96,7 +100,15 @@ impl ReplicationQueue {
     ) -> Result<()> {
         let (record, replication_state) =
             (&version.record, VersionReplication::of(version.record.metadata()));
+        let (mut stamps, now_ms) = (replication_state.stamps, self.runtime().wall().0);
+        // Such a replica may have been sent back to sites that had deleted it.
+        let was_protected = stamps.retention_ms > 0 || stamps.hold_ms > 0;
+        if weakens(record.extension().protection.retention, None, now_ms) {
+            // Only the retention that this site has seen was bypassed.
+            stamps.bypass_ms = stamps.retention_ms + 1;
+        }
         let owed = match deleter {
+            _ if replication_state.expiry_of.is_some() => Targets::new(),
             DeleteOrigin::Client => {
                 let is_filtered =
                     record.kind() != Kind::Marker && replication_state.arrived.is_empty();
@@ -106,7 +118,9 @@ impl ReplicationQueue {
             // What was sent from here may have reached a site after the removal did.
             DeleteOrigin::OtherStore => {
                 let is_sent = |site: &TargetId| {
-                    !replication_state.is_replica || rules.hand_on(*site, record.modified_ms())
+                    !replication_state.is_replica
+                        || was_protected
+                        || rules.hand_on(*site, record.modified_ms())
                 };
                 rules.sites().into_iter().filter(is_sent).collect()
             }
@@ -117,7 +131,8 @@ impl ReplicationQueue {
             name: version.name().to_string(),
             alias: own_id(record.version()).as_str().to_owned(),
             owed,
-            asked_ms: self.runtime().wall().0,
+            asked_ms: now_ms,
+            stamps,
         };
         if removal.owed.is_empty() {
             return Ok(());

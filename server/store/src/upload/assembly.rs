@@ -120,7 +120,14 @@ impl Uploads {
             Some(table) => encode_checksums_and_parts(checksums, &table),
         };
         let modified_ms = self.runtime().wall().0;
-        let protection = names.lock.protection(upload.protection, modified_ms);
+        let original_time = match outcome {
+            Outcome::InParts(claims) => claims.original_ms.map(|ms| (ms, claims.order_ns)),
+            Outcome::Whole { .. } => None,
+        };
+        let protection = match original_time {
+            Some(_) => upload.protection,
+            None => names.lock.protection(upload.protection, modified_ms),
+        };
         let extension = enveloped(
             RecordExtension { protection, ..RecordExtension::default() },
             upload.envelope.as_ref(),
@@ -141,13 +148,9 @@ impl Uploads {
             metadata: upload.attributes.clone(),
             extension,
         };
-        let original_ms = match outcome {
-            Outcome::InParts(claims) => claims.original_ms,
-            Outcome::Whole { .. } => None,
-        };
         note_completed(
             &mut fields,
-            original_ms,
+            original_time,
             names.replication.as_deref(),
             names.object.name(),
         )?;

@@ -93,7 +93,7 @@ impl Uploads {
             let extension = enveloped(
                 RecordExtension {
                     protection,
-                    external_id: new.original,
+                    external_id: new.original.map(|(id, _)| id),
                     ..RecordExtension::default()
                 },
                 envelope.as_ref(),

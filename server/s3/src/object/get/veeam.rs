@@ -113,6 +113,7 @@ fn describe(document: &str, modified_ms: u64) -> ObjectInfo {
         checksums: Vec::new(),
         protection: ObjectLockState::default(),
         legal_hold: None,
+        stamps: basalt_store::Stamps::default(),
         envelope: None,
         tier: None,
     }

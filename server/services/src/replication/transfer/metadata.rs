@@ -1,12 +1,12 @@
 //! Sends everything but a version's bytes: its place in the order, its tags and protection, delete markers and deletes.
 
-use basalt_engine::record::Retention;
+use basalt_engine::record::{Retention, RetentionMode};
 use basalt_engine::seam::Clock;
-use basalt_s3::protocol::attributes::{self};
+use basalt_s3::protocol::attributes;
 use basalt_s3::protocol::lock::{
     HOLD, MODE, UNTIL, hold_document, hold_name, mode_name, retention_document,
 };
-use basalt_s3::protocol::replication::{MARKER, MODIFIED, STATUS};
+use basalt_s3::protocol::replication::{MARKER, MODIFIED, STAMPS, STATE, STATUS, SourceState};
 use basalt_s3::protocol::tagging;
 use basalt_store::{ObjectInfo, PendingRemoval, PendingVersion};
 use basalt_transport::outbound::Response;
@@ -21,6 +21,15 @@ use crate::remote::{RemoteCall, RemoteError};
 
 use super::{KeyReplication, ReplicationOutcome};
 
+fn state_of(info: &ObjectInfo) -> SourceState {
+    SourceState { modified_ms: info.modified_ms, stamps: info.stamps, expired_retention: None }
+}
+
+fn set_state(call: &mut RemoteCall, state: SourceState) -> Result<(), RemoteError> {
+    call.set(MODIFIED, &date::precise_ns(state.stamps.time_ns(state.modified_ms)))?;
+    call.set(STATE, &state.encode())
+}
+
 impl KeyReplication<'_> {
     pub(crate) async fn removal(
         &self,
@@ -28,7 +37,12 @@ impl KeyReplication<'_> {
     ) -> Result<ReplicationOutcome, RemoteError> {
         let (id, is_there) = self.find(&removal.name, &removal.alias).await?;
         if is_there {
-            self.remote.ask(self.of_replica(Method::DELETE, &id, "")?).await?;
+            let mut call = self.of_replica(Method::DELETE, &id, "")?;
+            call.set(
+                STATE,
+                &SourceState { stamps: removal.stamps, ..SourceState::default() }.encode(),
+            )?;
+            self.remote.ask(call).await?;
         }
         Ok(ReplicationOutcome::Arrived(0))
     }
@@ -40,7 +54,8 @@ impl KeyReplication<'_> {
     ) -> Result<Response, RemoteError> {
         let mut call = self.of_replica(Method::DELETE, id, "")?;
         call.set(MARKER, "true")?;
-        call.set(MODIFIED, &date::precise(pending.modified_ms))?;
+        let PendingVersion { modified_ms, stamps, .. } = *pending;
+        set_state(&mut call, SourceState { modified_ms, stamps, expired_retention: None })?;
         self.remote.ask(call).await
     }
 
@@ -49,7 +64,7 @@ impl KeyReplication<'_> {
         call: &mut RemoteCall,
         info: &ObjectInfo,
     ) -> Result<(), RemoteError> {
-        call.set(MODIFIED, &date::precise(info.modified_ms))
+        set_state(call, state_of(info))
     }
 
     /// Says all of a version but its bytes.
@@ -58,7 +73,6 @@ impl KeyReplication<'_> {
         call: &mut RemoteCall,
         info: &ObjectInfo,
     ) -> Result<(), RemoteError> {
-        let now_ms = self.store.runtime().wall().0;
         for (name, value) in info.metadata.iter().filter(|(name, _)| name != STATUS) {
             call.set(name, &attributes::response_header_value(name, value))?;
         }
@@ -68,7 +82,7 @@ impl KeyReplication<'_> {
             "x-amz-storage-class",
             class.unwrap_or(attributes::storage_class_name(info.class)),
         )?;
-        call.set(MODIFIED, &date::precise(info.modified_ms))?;
+
         call.set("x-minio-source-etag", &info.etag.to_string())?;
         if !info.tags.is_empty() {
             let pair =
@@ -79,17 +93,21 @@ impl KeyReplication<'_> {
             call.set(MODE.as_str(), mode_name(retention.mode))?;
             call.set(UNTIL.as_str(), &date::precise(retention.until_ms))?;
         }
-        if info.protection.is_held {
-            call.set(HOLD.as_str(), hold_name(true))?;
+        if let Some(is_held) = info.legal_hold {
+            call.set(HOLD.as_str(), hold_name(is_held))?;
         }
-        // MinIO takes each of these only where it is newer than what it has.
-        for what in ["tagging", "retention", "legalhold"] {
-            call.set(
-                &format!("x-minio-source-replication-{what}-timestamp"),
-                &date::precise(now_ms),
-            )?;
+        // MinIO applies an attribute only if its stamp is newer. Protection always counts as new, so that
+        // it is never left out.
+        let now_ms = self.store.runtime().wall().0;
+        let tags_ms =
+            info.stamps.tags_ms.max(info.modified_ms + u64::from(info.stamps.tags_ms > 0));
+        for (name, ms) in STAMPS.into_iter().zip([tags_ms, now_ms, now_ms]) {
+            call.set(name, &date::precise(ms))?;
         }
-        Ok(())
+        let expired = info.protection.retention.filter(|_| !call.headers.contains_key(MODE));
+        let expired_retention =
+            expired.map(|one| (one.mode == RetentionMode::Compliance, one.until_ms));
+        set_state(call, SourceState { expired_retention, ..state_of(info) })
     }
 
     /// Gives a version that is there the present tags and protection.
@@ -151,10 +169,13 @@ impl KeyReplication<'_> {
         call.set("x-amz-copy-source", &source)?;
         call.set("x-amz-tagging-directive", "REPLACE")?;
         call.set("x-amz-tagging", "")?;
-        if is_released {
-            call.set(HOLD.as_str(), hold_name(false))?;
-        }
         self.describe(&mut call, info)?;
+        if is_released && !info.protection.is_held {
+            call.set(HOLD.as_str(), hold_name(false))?;
+        } else if !info.protection.is_held {
+            // A target that ignores stamps would lift a hold of its own.
+            call.headers.remove(HOLD);
+        }
         self.remote.ask(call).await
     }
 }

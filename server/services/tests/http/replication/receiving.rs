@@ -2,7 +2,9 @@
 
 use basalt_fixture::requests::locked;
 use basalt_fixture::world::{etag, payloads, world};
+use basalt_s3::protocol::replication::{STATE, SourceState};
 use basalt_s3::testing::ALICE;
+use basalt_store::Stamps;
 
 use super::*;
 
@@ -208,22 +210,54 @@ fn the_latest_is_current_after_a_client_has_removed_one() {
 #[test]
 fn a_sender_that_finds_a_late_replica_there_leaves_the_latest_current() {
     let mut were_halfway = 0;
-    for step in 0..40 {
+    for (step, is_marker) in (0..40).flat_map(|step| [(step, false), (step, true)]) {
         let world = versioned(1);
         world.delay_requests(Duration::from_millis(2));
         assert_eq!(send(&world, ("PUT", 2), &[]).status, 200);
         let late = format!("/bucket/key?versionId={}", id(1));
         let headers =
             [REQUEST, (STATUS, "REPLICA"), ("x-minio-source-mtime", "2013-05-23T00:01:00Z")];
-        let pipe = world.begin("PUT", &late, &headers, &body(1));
+        let pipe = match is_marker {
+            true => world.begin("DELETE", &late, &[&headers[..], &[MARKER]].concat(), b""),
+            false => world.begin("PUT", &late, &headers, &body(1)),
+        };
         world.simulation.run_for(Duration::from_millis(2 * step));
         (0..3).for_each(|drive| world.lose(drive));
         world.end(pipe);
         world.recover();
         let current = || world.ask("GET", "/bucket/key", &[], b"").body;
-        were_halfway += u32::from(current() == body(1));
+        let is_listed = || {
+            world.ask("GET", "/bucket", &[], b"").text().contains(etag(&body(2)).trim_matches('"'))
+        };
+        assert!(current() == body(2) && (is_marker || is_listed()), "after {step} steps");
+        were_halfway += u32::from(!is_listed());
         world.ask("HEAD", &late, &[("x-minio-source-proxy-request", "false")], b"");
-        assert!(current() == body(2), "after {step} steps");
+        assert!(current() == body(2) && is_listed(), "after {step} steps");
     }
     assert!(were_halfway > 0);
+}
+
+#[test]
+fn a_replica_has_its_own_protection_and_only_a_permitted_sender_weakens_it() {
+    let world = locked();
+    let default = b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
+        <Mode>COMPLIANCE</Mode><Days>9</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
+    assert_eq!(world.ask("PUT", "/bucket?object-lock", &[], default).status, 200);
+    let actions = ["s3:PutObject", "s3:PutObjectRetention", "s3:DeleteObject*", "s3:Replicate*"];
+    let statement = json!({"Effect": "Allow", "Principal": "*", "Action": actions, "Resource": "arn:aws:s3:::bucket/*"});
+    let policy = json!({"Version": "2012-10-17", "Statement": statement}).to_string();
+    assert_eq!(world.ask("PUT", "/bucket?policy", &[], policy.as_bytes()).status, 204);
+    let stamps = Stamps { retention_ms: 5, bypass_ms: 5, hold_ms: 5, ..Stamps::default() };
+    let lifted = SourceState { stamps, ..SourceState::default() }.encode();
+    let until = ("x-amz-object-lock-retain-until-date", "2030-01-01T00:00:00Z");
+    for (protection, by_root) in [
+        (&[("x-amz-object-lock-legal-hold", "ON")][..], 204),
+        (&[("x-amz-object-lock-mode", "GOVERNANCE"), until], 204),
+        (&[("x-amz-object-lock-mode", "COMPLIANCE"), until], 403),
+    ] {
+        assert_eq!(send(&world, ("PUT", 1), protection).status, 200);
+        send_as(&world, ALICE, ("PUT", 1), &[(STATE, &lifted)]);
+        refused(&send_as(&world, ALICE, ("DELETE", 1), &[(STATE, &lifted)]), 403, "AccessDenied");
+        assert_eq!(send(&world, ("DELETE", 1), &[(STATE, &lifted)]).status, by_root);
+    }
 }

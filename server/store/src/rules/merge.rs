@@ -1,0 +1,157 @@
+//! Merges the tags, retention and legal hold that two sites have for one version. See
+//! `docs/internals/convergence.md`.
+
+use basalt_engine::record::{ObjectLockState, Retention, RetentionMode};
+use serde::{Deserialize, Serialize};
+
+use super::order::NS_PER_MS;
+use crate::api::Tags;
+
+/// When each attribute of a version last changed. Zero means that it never has.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Stamps {
+    /// The time of the version's position, where its modification time does not give it.
+    pub order_ns: Option<u64>,
+    pub tags_ms: u64,
+    pub retention_ms: u64,
+    /// The last change that weakened a retention in force, which needs a governance bypass.
+    pub bypass_ms: u64,
+    pub hold_ms: u64,
+}
+
+/// An attribute that a client sets.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Attribute {
+    Tags,
+    Retention { from: Option<Retention>, to: Option<Retention> },
+    Hold,
+}
+
+impl Stamps {
+    pub fn time_ns(&self, modified_ms: u64) -> u64 {
+        self.order_ns.unwrap_or(modified_ms.saturating_mul(NS_PER_MS))
+    }
+
+    pub fn protection(&self) -> (u64, u64) {
+        (self.retention_ms, self.hold_ms)
+    }
+
+    /// Stamps a client's change, so that it outranks all that this site has seen.
+    pub fn note(&mut self, attribute: Attribute, now_ms: u64) {
+        let stamp = match attribute {
+            Attribute::Tags => &mut self.tags_ms,
+            Attribute::Retention { .. } => &mut self.retention_ms,
+            Attribute::Hold => &mut self.hold_ms,
+        };
+        *stamp = now_ms.max(*stamp + 1);
+        if matches!(attribute, Attribute::Retention { from, to } if weakens(from, to, now_ms)) {
+            self.bypass_ms = self.retention_ms;
+        }
+    }
+}
+
+/// The attributes of a version that clients can change.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct Attributes {
+    pub tags: Tags,
+    pub protection: ObjectLockState,
+    pub stamps: Stamps,
+}
+
+/// Another site's attributes. `None` stands for one that its request does not state.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct ReplicaUpdate {
+    pub tags: Option<Tags>,
+    pub retention: Option<Option<Retention>>,
+    pub is_held: Option<bool>,
+    pub stamps: Stamps,
+}
+
+/// What a merge did with the other site's retention.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Merged {
+    Done,
+    /// The local retention was kept under a new stamp, and must be sent to the other sites.
+    KeptStronger,
+    /// The local retention has ended by the sender's clock only. The sender must try again.
+    TooEarly,
+}
+
+impl Attributes {
+    pub fn merge(&mut self, update: &ReplicaUpdate, now_ms: u64) -> Merged {
+        let (own, theirs) = (self.stamps, update.stamps);
+        if let Some(tags) = &update.tags
+            && wins((theirs.tags_ms, tags), (own.tags_ms, &self.tags))
+        {
+            (self.tags, self.stamps.tags_ms) = (tags.clone(), theirs.tags_ms);
+        }
+        if let Some(is_held) = update.is_held
+            && wins((theirs.hold_ms, is_held), (own.hold_ms, self.protection.is_held))
+        {
+            (self.protection.is_held, self.stamps.hold_ms) = (is_held, theirs.hold_ms);
+        }
+        update.retention.map_or(Merged::Done, |to| self.merge_retention(to, theirs, now_ms))
+    }
+
+    /// Lifts the protection if the site that deleted the version, at the `seen` stamps, had lifted or
+    /// bypassed all of it. Returns whether the version may be deleted.
+    pub fn merge_delete(&mut self, seen: Stamps, now_ms: u64) -> bool {
+        let ObjectLockState { retention, is_held } = self.protection;
+        let retention = retention.filter(|retention| now_ms < retention.until_ms);
+        let is_bypassed = |retention: Retention| {
+            retention.mode == RetentionMode::Governance && seen.bypass_ms > self.stamps.retention_ms
+        };
+        if is_held && seen.hold_ms <= self.stamps.hold_ms || !retention.is_none_or(is_bypassed) {
+            return false;
+        }
+        if is_held {
+            (self.protection.is_held, self.stamps.hold_ms) = (false, seen.hold_ms);
+        }
+        if retention.is_some() {
+            self.protection.retention = None;
+            (self.stamps.retention_ms, self.stamps.bypass_ms) = (seen.bypass_ms, seen.bypass_ms);
+        }
+        true
+    }
+
+    fn merge_retention(&mut self, to: Option<Retention>, theirs: Stamps, now_ms: u64) -> Merged {
+        let (from, own) = (self.protection.retention, self.stamps);
+        let is_later =
+            wins((theirs.retention_ms, strength(to)), (own.retention_ms, strength(from)));
+        if !is_later {
+            return Merged::Done;
+        }
+        if let Some(kept) = from.filter(|from| now_ms < from.until_ms) {
+            if theirs.retention_ms == 0 && to.is_none_or(|to| to.until_ms < kept.until_ms) {
+                return Merged::Done;
+            }
+            let is_bypassed =
+                kept.mode == RetentionMode::Governance && theirs.bypass_ms > own.retention_ms;
+            if weakens(from, to, now_ms) && !is_bypassed {
+                if kept.until_ms <= theirs.retention_ms {
+                    return Merged::TooEarly;
+                }
+                self.stamps.retention_ms = theirs.retention_ms + 1;
+                return Merged::KeptStronger;
+            }
+        }
+        self.protection.retention = to;
+        (self.stamps.retention_ms, self.stamps.bypass_ms) = (theirs.retention_ms, theirs.bypass_ms);
+        Merged::Done
+    }
+}
+
+/// Without any stamp the value that arrives wins, because release 0.1.0 did not stamp its changes.
+fn wins<T: Ord>(theirs: (u64, T), own: (u64, T)) -> bool {
+    own.0 == 0 || theirs > own
+}
+
+fn strength(retention: Option<Retention>) -> Option<(RetentionMode, u64)> {
+    retention.map(|retention| (retention.mode, retention.until_ms))
+}
+
+/// Whether a retention in force would give way to a laxer mode, or to an earlier date in its mode.
+pub fn weakens(from: Option<Retention>, to: Option<Retention>, now_ms: u64) -> bool {
+    let in_force = |retention: &Retention| now_ms < retention.until_ms;
+    strength(to.filter(in_force)) < strength(from.filter(in_force))
+}
