@@ -3,6 +3,7 @@
 //! A request loads its bucket's rules before it acts, so publishing an event never waits or fails.
 //! Without targets and listeners, events cost no reads or allocations.
 
+mod background;
 mod configuration;
 pub mod listening;
 
@@ -28,9 +29,6 @@ use crate::protocol::request::Request;
 use configuration::CachedNotificationRules;
 
 pub(super) use listening::SignedListenRequest;
-
-/// By this receivers of MinIO's events know that a lifecycle rule was the cause.
-const AGENT_OF_EXPIRY: &str = "Internal: [ILM-Expiry]";
 
 /// The event notification state of one core.
 pub struct Notifier {
@@ -164,29 +162,6 @@ impl Notifier {
             let info = Box::pin(info).await.ok().filter(|info| info.etag == written.etag);
             let metadata = info.map(|info| info.metadata).unwrap_or_default();
             self.announce(request, kind, || Version::written(written, metadata));
-        }
-    }
-
-    /// Publishes a deletion by a lifecycle rule.
-    pub async fn announce_expiry(
-        self: &Rc<Self>,
-        bucket: &str,
-        deletion: &Deletion,
-        deleted: Deleted,
-    ) {
-        let mut event_context = EventContext::default();
-        if let Err(failure) = self.load_notification_rules(&mut event_context, bucket).await {
-            tracing::warn!(
-                bucket,
-                "lifecycle expiration event not sent to notification targets: {}",
-                failure.message
-            );
-        }
-        let what = (Kind::of_deletion(deletion, deleted), bucket, &deletion.key[..]);
-        if self.is_wanted(&event_context, what) {
-            let host = self.node.clone();
-            let cause = EventSource { host, agent: AGENT_OF_EXPIRY, ..EventSource::default() };
-            self.send_event(&event_context, what, Version::named(deleted.version), cause);
         }
     }
 

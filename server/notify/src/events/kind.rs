@@ -1,4 +1,4 @@
-//! Event types and their MinIO names.
+//! Event types and their names in MinIO and S3.
 
 /// An event type. The discriminants are sent between nodes, so add new variants at the end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -20,9 +20,17 @@ pub enum Kind {
     GetLegalHold,
     BucketCreated,
     BucketRemoved,
+    ReplicationCompleted,
+    ReplicationFailed,
+    TransitionCompleted,
+    TransitionFailed,
+    RestoreStarted,
+    RestoreCompleted,
+    RestoreExpired,
 }
 
-const NAMES: [(Kind, &str); 17] = [
+/// An event carries the first name of its type. Rules and listeners may use any.
+const NAMES: [(Kind, &str); 25] = [
     (Kind::Put, "s3:ObjectCreated:Put"),
     (Kind::Post, "s3:ObjectCreated:Post"),
     (Kind::Copy, "s3:ObjectCreated:Copy"),
@@ -40,19 +48,21 @@ const NAMES: [(Kind, &str); 17] = [
     (Kind::GetLegalHold, "s3:ObjectAccessed:GetLegalHold"),
     (Kind::BucketCreated, "s3:BucketCreated:*"),
     (Kind::BucketRemoved, "s3:BucketRemoved:*"),
+    (Kind::ReplicationCompleted, "s3:Replication:OperationCompletedReplication"),
+    (Kind::ReplicationFailed, "s3:Replication:OperationFailedReplication"),
+    (Kind::TransitionCompleted, "s3:ObjectTransition:Complete"),
+    (Kind::TransitionCompleted, "s3:LifecycleTransition"),
+    (Kind::TransitionFailed, "s3:ObjectTransition:Failed"),
+    (Kind::RestoreStarted, "s3:ObjectRestore:Post"),
+    (Kind::RestoreCompleted, "s3:ObjectRestore:Completed"),
+    (Kind::RestoreExpired, "s3:ObjectRestore:Delete"),
 ];
 
 /// Clients may ask for these, and nothing here makes them.
-const NEVER: [&str; 15] = [
+const NEVER: [&str; 9] = [
     "s3:LifecycleDelMarkerExpiration:Delete",
     "s3:ObjectRemoved:DeleteAllVersions",
     "s3:ObjectRemoved:NoOP",
-    "s3:ObjectRestore:Completed",
-    "s3:ObjectRestore:Post",
-    "s3:ObjectTransition:Complete",
-    "s3:ObjectTransition:Failed",
-    "s3:Replication:OperationCompletedReplication",
-    "s3:Replication:OperationFailedReplication",
     "s3:Replication:OperationMissedThreshold",
     "s3:Replication:OperationNotTracked",
     "s3:Replication:OperationReplicatedAfterThreshold",
@@ -76,6 +86,7 @@ impl Kinds {
     /// unknown.
     pub fn with(self, name: &str) -> Option<Self> {
         let is_meant = |one: &str| match name.strip_suffix(":*") {
+            Some("s3") => false,
             Some(family) => one.rsplit_once(':').is_some_and(|(its, _)| its == family),
             None => one == name,
         };

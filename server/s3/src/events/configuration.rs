@@ -83,6 +83,12 @@ impl Notifier {
             return Ok(());
         }
         self.store.sets().require_all_upgraded("an event notification rule").await?;
+        if let Some(name) = rules.name_that_needs_upgrade()
+            && !self.store.sets().has_record_members()
+        {
+            let text = "This event type is unavailable until all nodes are upgraded.";
+            return Err(S3Error::argument("Event", name.to_owned(), text));
+        }
         self.store.buckets().set_setting(bucket, SETTING, kept).await?;
         self.store.runtime().sleep(FRESH).await;
         Ok(())

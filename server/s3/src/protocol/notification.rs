@@ -79,6 +79,12 @@ impl Rules {
         self.0.is_empty()
     }
 
+    /// An event name for which a node of release 0.1.0 would ignore all of these rules.
+    pub(crate) fn name_that_needs_upgrade(&self) -> Option<&str> {
+        let mut names = self.0.iter().flat_map(|rule| &rule.names).map(String::as_str);
+        names.find(|name| matches!(*name, "s3:LifecycleTransition" | "s3:ObjectRestore:Delete"))
+    }
+
     pub(crate) fn retain(&mut self, is_target: impl Fn(&str) -> bool) {
         self.0.retain(|rule| is_target(&rule.target));
     }
