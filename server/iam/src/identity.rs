@@ -15,6 +15,7 @@ mod sites;
 pub mod stored_settings;
 mod subject;
 mod temporary;
+mod tiers;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -36,6 +37,7 @@ pub use sessions::{Session, Sessions};
 pub use sites::{Address, EncryptedSiteEntry, Membership, Site};
 pub use subject::{Rights, Subject};
 pub use temporary::{Holder, SESSION_TOKEN_BYTES_MAX, TemporaryCredentials};
+pub use tiers::StoredTier;
 
 /// No record can have a longer name.
 const NAME_BYTES_MAX: usize = 1000;
@@ -205,7 +207,10 @@ impl Identities {
         let (mut value, sealed) = decode::<T>(name, bytes, &self.root)?;
         if let Some(sealed) = sealed {
             let what = name_of::<T>(name);
-            let secret = self.keys().await?.open(&what, &sealed);
+            let secret = match self.open_with_own_key(&what, &sealed) {
+                Some((secret, _)) => Some(secret),
+                None => self.keys().await?.open(&what, &sealed),
+            };
             let reason = "its secret cannot be decrypted".to_owned();
             value.set_secret(secret.ok_or(Error::Unclear { what, reason })?);
         }

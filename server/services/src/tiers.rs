@@ -7,11 +7,12 @@
 use std::rc::Rc;
 
 use basalt_engine::seam::Random;
-use basalt_iam::identity::{Identities, IdentityUpdateError, Tier};
+use basalt_iam::identity::{self, Identities, StoredTier, Tier};
 use basalt_s3::error::{Code, S3Error};
 use basalt_s3::protocol::request::check_bucket_name;
 use basalt_store::{Span, Store, TierRequest, TierTransport};
 use basalt_wire::admin::error::{AdminError, Reason};
+use basalt_wire::secret::Secret;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
@@ -38,7 +39,7 @@ impl Tiers {
     pub async fn add_tier(&self, (name, mut tier): (String, Tier)) -> Result<(), S3Error> {
         self.store.sets().require_all_upgraded("a tier").await?;
         check_bucket_name(&tier.bucket)?;
-        if self.identities.read::<Tier>(&name).await?.is_some() {
+        if self.identities.stored_tier(&name).await?.is_some() {
             return Err(AdminError::from(Reason::TierExists).into());
         }
         match self.check_tier(&tier).await {
@@ -49,11 +50,26 @@ impl Tiers {
             checked => checked,
         }
         .map_err(refusal)?;
+        let tier = self.identities.encrypt_tier(&name, tier).await?;
         self.exchange_tier(&name, None, Some(&tier)).await
     }
 
+    /// Replaces a tier's credentials, even if the previous ones cannot be decrypted.
+    pub async fn update_tier(
+        &self,
+        name: &str,
+        (access_key, secret): (String, Secret),
+    ) -> Result<(), S3Error> {
+        let previous = self.identities.stored_tier(name).await?;
+        let previous = previous.ok_or(AdminError::from(Reason::TierMissing))?;
+        let tier = Tier { access_key, secret, ..previous.settings.clone() };
+        self.check_tier(&tier).await.map_err(refusal)?;
+        let tier = self.identities.encrypt_tier(name, tier).await?;
+        self.exchange_tier(name, Some(&previous), Some(&tier)).await
+    }
+
     pub async fn remove_tier(&self, name: &str, is_forced: bool) -> Result<(), S3Error> {
-        let Some(tier) = self.identities.read::<Tier>(name).await? else { return Ok(()) };
+        let Some(tier) = self.identities.stored_tier(name).await? else { return Ok(()) };
         let check = async || match !is_forced && self.store.tiering().needs_tier(name).await? {
             true => Err(S3Error::from(AdminError::from(Reason::TierNeeded))),
             false => Ok(()),
@@ -68,21 +84,17 @@ impl Tiers {
         Ok(())
     }
 
-    pub async fn exchange_tier(
+    async fn exchange_tier(
         &self,
         name: &str,
-        from: Option<&Tier>,
-        to: Option<&Tier>,
+        from: Option<&StoredTier>,
+        to: Option<&StoredTier>,
     ) -> Result<(), S3Error> {
-        let change = |there: Option<Tier>| match (there.as_ref() == from, from) {
-            (true, _) => Ok(to.cloned()),
+        match (self.identities.replace_tier(name, from, to).await?, from) {
+            (true, _) => Ok(()),
             (false, None) => Err(AdminError::from(Reason::TierExists).into()),
             (false, Some(_)) => Err(S3Error::of(Code::OperationAborted)),
-        };
-        self.identities.change(name, change).await.map_err(|unchanged| match unchanged {
-            IdentityUpdateError::Failed(error) => error.into(),
-            IdentityUpdateError::Refused(failure) => failure,
-        })
+        }
     }
 
     /// Returns the store's tier transport. It references the server weakly, because the server owns
@@ -93,11 +105,7 @@ impl Tiers {
             let server = tiers.upgrade();
             let carry = async move {
                 let server = server.ok_or("the node is stopping")?;
-                let tier = server
-                    .identities
-                    .read::<Tier>(&name)
-                    .await
-                    .map_err(|error| error.to_string())?;
+                let tier = server.identities.read::<Tier>(&name).await.map_err(unreadable)?;
                 let tier =
                     tier.ok_or("the tier does not exist; add it again with its original settings")?;
                 let made = match trip {
@@ -164,6 +172,13 @@ impl Tiers {
 
     async fn ask_tier(&self, tier: &Tier, call: RemoteCall) -> Result<Bytes, RemoteError> {
         Ok(Remote { client: &self.client, target: &tier.as_target() }.ask(call).await?.body)
+    }
+}
+
+fn unreadable(error: identity::Error) -> String {
+    match error {
+        identity::Error::Store(error) => error.to_string(),
+        error => format!("{error}; to set the tier's credentials again, run `mc ilm tier update`"),
     }
 }
 

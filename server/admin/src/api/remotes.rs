@@ -39,11 +39,7 @@ impl AdminApi {
             }
             tiers::Call::Add => self.tiers.add_tier(tiers::parse(body)?).await?,
             tiers::Call::Update(name) => {
-                let ((access_key, secret), former) =
-                    (tiers::parse_credentials(body)?, self.tiers.tier(name).await?);
-                let tier = Tier { access_key, secret, ..former.clone() };
-                self.tiers.check_tier(&tier).await.map_err(refusal)?;
-                self.tiers.exchange_tier(name, Some(&former), Some(&tier)).await?;
+                self.tiers.update_tier(name, tiers::parse_credentials(body)?).await?
             }
             tiers::Call::Check(name) => {
                 self.tiers.check_tier(&self.tiers.tier(name).await?).await.map_err(refusal)?

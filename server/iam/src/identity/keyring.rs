@@ -23,6 +23,7 @@ use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 
 use super::records::{AccessKey, IamRecord, User};
+use super::tiers::OWN_KEY;
 use super::{Error, Identities, IdentityUpdateError, Result, stored_settings};
 
 /// Between two attempts at a start, while drives are missing or another node is at it.
@@ -184,6 +185,7 @@ impl Identities {
         Box::pin(async move {
             let before = self.store.values().get_for_update(KEYS).await?;
             let Some(bytes) = &before.bytes else { return Ok(None) };
+            self.rewrap_tiers().await?;
             let ((keys, is_former), kept) = (self.unwrap(bytes)?, decode(bytes)?);
             let is_due = is_former || self.has_outlived(&kept);
             if !is_due && keys.0.len() == 1 {
@@ -262,7 +264,8 @@ impl Identities {
         for (name, bytes) in self.store.values().list(T::FOLDER).await? {
             let unclear = |reason| Error::Unclear { what: name.clone(), reason };
             let (_, sealed) = super::records::decode::<T>(&bytes).map_err(unclear)?;
-            if sealed.is_none_or(|sealed| keys.is_of_newest(&sealed)) {
+            if sealed.is_none_or(|sealed| keys.is_of_newest(&sealed) || sealed.starts_with(OWN_KEY))
+            {
                 continue;
             }
             count += 1;

@@ -8,6 +8,7 @@ use basalt_fixture::admin::{ROOT, TestAdminResponse, ask, put_sealed};
 use basalt_fixture::world::{World, refused, world};
 use basalt_s3::testing::{ALICE, bytes};
 use basalt_store::LifecyclePass;
+use basalt_store::wrapping::WrappingKeys;
 use basalt_transport::outbound::testing::response;
 use basalt_transport::outbound::{OutboundRequest, Response};
 use base64::Engine;
@@ -239,4 +240,46 @@ fn a_tier_at_aws_learns_its_region_and_uses_virtual_host_style() {
     });
     add(&world, ("Endpoint", "https://s3.amazonaws.com")).is_done();
     assert_eq!(ask(&world, ROOT, "GET", "tier").document[0]["MinIO"]["Region"], "eu-west-3");
+}
+
+#[test]
+fn credentials_can_be_replaced_after_the_root_password_is_lost() {
+    for is_added_again in [false, true] {
+        let ((world, other), body) = (with_other(), bytes(100_000));
+        add(&world, AS_IT_IS).is_done();
+        assert_eq!(world.ask("PUT", "/bucket/key", &[], &body).status, 200);
+        assert_eq!(world.ask("PUT", "/bucket?lifecycle", &[], RULE.as_bytes()).status, 200);
+        pass(&world);
+        // Returns the server, and whether it could unlock the keyring.
+        let restart = |key: u8, previous: &[u8]| {
+            let keys =
+                WrappingKeys::new([key; 32], previous.iter().map(|key| [*key; 32]).collect());
+            let (world, other) =
+                (world.beside_with(|settings| settings.wrapping = keys), other.clone());
+            world.connect_to(move |request| other.answer(request));
+            let identities = world.server().identities().clone();
+            let renewal = async move { identities.renew_keys().await.is_ok() };
+            let is_unlocked = world.simulation.block_on(&world.runtime, renewal);
+            (world, is_unlocked)
+        };
+        let get = |world: &World| world.ask("GET", "/bucket/key", &[], b"");
+
+        let (locked, _) = restart(8, &[]);
+        refused(&get(&locked), 503, "ServiceUnavailable");
+        if is_added_again {
+            ask(&locked, ROOT, "DELETE", "tier/COLD?force=true").is_done();
+            add(&locked, AS_IT_IS).is_done();
+        } else {
+            let credentials = json!({"access": "key", "secret": "new"});
+            put_sealed(&locked, ROOT, ("POST", "tier/COLD"), &credentials).is_done();
+        }
+        assert!(get(&locked).body == body);
+
+        // The password changes again. Later the lost one, 7, is found.
+        for previous in [&[8][..], &[], &[7]] {
+            let (world, is_unlocked) = restart(9, previous);
+            assert!(get(&world).body == body);
+            assert_eq!(is_unlocked, previous == [7]);
+        }
+    }
 }
