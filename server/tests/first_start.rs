@@ -105,14 +105,20 @@ fn a_new_node_reports_the_workers_of_all_its_cores() {
         let workers = report["workers"].as_array().unwrap().iter();
         workers.filter(|worker| worker["name"] == name).cloned().collect()
     };
-    for name in
-        ["comparison", "healing", "orphan-sweep", "purge", "relocation-sweep", "upload-sweep"]
-    {
+    for name in [
+        "comparison",
+        "healing",
+        "orphan-sweep",
+        "purge",
+        "relocation-sweep",
+        "restore",
+        "upload-sweep",
+    ] {
         let sets: Vec<Value> = named(name).iter().map(|worker| worker["set"].clone()).collect();
         assert_eq!(sets, [0, 1], "{name}");
     }
     for (name, count) in
-        [("scrub", 8), ("lifecycle", 1), ("replication", 1), ("site-sync", 1), ("record-sync", 1)]
+        [("scrub", 8), ("lifecycle", 3), ("replication", 1), ("site-sync", 1), ("record-sync", 1)]
     {
         assert_eq!(named(name).len(), count, "{name}");
     }

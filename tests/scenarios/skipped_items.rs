@@ -286,8 +286,10 @@ fn transitions_and_the_tier_sweep_go_on_after_an_object_that_the_tier_refuses() 
             tier.borrow().objects.len()
         };
         let sweep = async || {
-            let mut sweep =
-                TierSweep::begin(&store.tiering()).await.expect("it begins").expect("with work");
+            let mut sweep = TierSweep::begin(&store.tiering(), "COLD")
+                .await
+                .expect("it begins")
+                .expect("with work");
             while !sweep.step().await.expect("a page is done") {}
             tier.borrow().objects.len()
         };

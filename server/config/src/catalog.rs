@@ -58,7 +58,7 @@ const fn retired(key: &'static str) -> Setting {
 }
 
 const NO_REPLICATION: &str = "replication runs on one core, 16 keys at a time";
-const TRANSITIONS: &str = "transitions run eight versions at a time";
+const TRANSITIONS: &str = "each erasure set transitions up to 64 versions at a time per tier";
 const NO_EVENTS: &str = "the scrub emits no events";
 const NO_JOBS: &str = "batch jobs are not supported";
 const MAKES_WAY: &str = "the scrub throttles itself by its read latency; see scanner speed";

@@ -1,55 +1,80 @@
-//! Schedules lifecycle passes. They run on the node with the first responding drive of the first
-//! erasure set. Buckets and the tier sweep take turns page by page, so a large bucket delays no
-//! other.
+//! Starts the workers that apply lifecycle rules, restore objects and sweep tiers.
 //!
-//! Safety depends neither on the pauses nor on only one node running the passes.
+//! The owner of each erasure set applies the rules to that set's keys and runs its restores. The
+//! deployment's owner sweeps the tiers. While nodes of release 0.1.0 remain, it also applies all
+//! rules, as those nodes expect.
+//!
+//! Safety depends neither on the pauses nor on only one node doing the work.
 
-use std::collections::BTreeMap;
+mod passes;
+mod sweeps;
+
 use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_cluster::runner::{
-    Budget, Context, Next, Ownership, Runner, Schedule, Scope, Setting, SettingWatch, StepResult,
-    Worker,
+    Budget, Context, Next, Ownership, Reporter, Runner, Schedule, Scope, Setting, SettingWatch,
+    StepResult, Worker,
 };
-use basalt_config::pacing::ExpiryPace;
-use basalt_engine::seam::{Clock, Moment, Spawn};
+use basalt_config::pacing::{ExpiryPace, sleep_unless_changed};
+use basalt_engine::seam::Spawn;
+use basalt_notify::events::Kind;
 use basalt_s3::events::Notifier;
-use basalt_store::{
-    Deleted, Deletion, Error, LifecyclePass, Result, RulesRevision, Store, TierSweep,
-};
+use basalt_store::{Restorer, Store, TierEvent, TierEventKind, TierEventSink};
 
-/// The passes that are under way, by bucket and rules.
-type Passes = BTreeMap<(String, RulesRevision), LifecyclePass>;
+use passes::Passes;
+use sweeps::Sweeps;
 
-/// Starts the lifecycle worker, which reports its deletions to `notifier`.
+const RESTORE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Starts the workers of `scope`. A node calls this for the deployment and for each of its sets.
 pub fn start(
     runner: &Runner,
-    ownership: Ownership,
+    (scope, ownership): (Scope, Ownership),
     store: &Store,
     notifier: Rc<Notifier>,
     pace: Setting<ExpiryPace>,
 ) {
-    let worker = Lifecycle {
-        store: store.clone(),
-        notifier,
-        pace,
-        passes: Passes::new(),
-        sweep: None,
-        refreshed: store.runtime().now(),
-    };
-    store.runtime().spawn(runner.task(Scope::Deployment, ownership, |_| worker));
+    if let Some(set) = scope.set() {
+        let (tiering, notifier) = (store.tiering(), Rc::clone(&notifier));
+        let create = move |reporter: &Reporter| {
+            Restore(Restorer::new(&tiering, set, event_sink(notifier, reporter.clone())))
+        };
+        store.runtime().spawn(runner.task(scope, ownership.clone(), create));
+    }
+    let (runtime, store) = (store.runtime(), store.clone());
+    runtime.spawn(runner.task(scope, ownership, move |reporter| {
+        let shared = Rc::new(Shared { store, notifier, pace, reporter: reporter.clone() });
+        Lifecycle {
+            passes: Passes::new(&shared, scope.set()),
+            sweeps: (scope == Scope::Deployment).then(|| Sweeps::new(&shared)),
+            shared,
+        }
+    }));
 }
 
-/// Each step processes one page of the tier sweep and one of every bucket's pass.
+/// Each step starts the passes and sweeps that are due. They run in tasks of their own.
 struct Lifecycle {
+    shared: Rc<Shared>,
+    passes: Passes,
+    sweeps: Option<Sweeps>,
+}
+
+/// What the tasks of one lifecycle worker have in common.
+struct Shared {
     store: Store,
     notifier: Rc<Notifier>,
     pace: Setting<ExpiryPace>,
-    passes: Passes,
-    sweep: Option<TierSweep>,
-    /// When the worker last checked ownership and started new passes.
-    refreshed: Moment,
+    reporter: Reporter,
+}
+
+impl Shared {
+    /// Sleeps as the scanner speed requires after work that took `worked`.
+    async fn throttle(&self, worked: Duration) {
+        let ExpiryPace { interval, rest_factor } = self.pace.get();
+        let pause = (worked * rest_factor).min(interval);
+        sleep_unless_changed(self.store.runtime(), pause, &self.pace.watch()).await;
+    }
 }
 
 impl Worker for Lifecycle {
@@ -57,120 +82,63 @@ impl Worker for Lifecycle {
     const UNIT: &'static str = "versions";
 
     fn schedule(&self) -> Schedule {
-        Schedule { is_durable: true, ..Schedule::every(self.pace.get().interval) }
+        Schedule { is_durable: true, ..Schedule::every(self.shared.pace.get().interval) }
     }
 
     fn budget(&self) -> Budget {
-        Budget { rest_factor: Some(self.pace.get().rest_factor), ..Budget::default() }
+        Budget { rest_factor: Some(self.shared.pace.get().rest_factor), ..Budget::default() }
     }
 
     fn watch(&self) -> Option<SettingWatch> {
-        Some(self.pace.watch())
+        Some(self.shared.pace.watch())
     }
 
-    async fn should_run(&mut self, context: &Context) -> bool {
-        if self.until_refresh().is_zero() {
-            self.passes =
-                refresh_passes(&self.store, context, std::mem::take(&mut self.passes)).await;
-            self.sweep = refresh_sweep(&self.store, context, self.sweep.take()).await;
-            self.refreshed = self.store.runtime().now();
+    async fn step(&mut self, _context: &Context) -> StepResult {
+        let started = self.passes.start_due().await;
+        if let Some(sweeps) = &mut self.sweeps {
+            sweeps.start_due().await?;
         }
-        !self.passes.is_empty() || self.sweep.is_some()
-    }
-
-    async fn step(&mut self, context: &Context) -> StepResult {
-        self.sweep_tiers(context).await;
-        self.apply_rules(context).await;
-        Ok(Next::Now)
+        Ok(started.map(|()| Next::Interval)?)
     }
 
     async fn skip(&mut self) -> Next {
-        Next::After(self.until_refresh())
+        self.passes.stop();
+        if let Some(sweeps) = &mut self.sweeps {
+            sweeps.stop();
+        }
+        Next::Interval
     }
 }
 
-impl Lifecycle {
-    fn until_refresh(&self) -> Duration {
-        self.pace.get().interval.saturating_sub(self.store.runtime().now().since(self.refreshed))
+struct Restore(Restorer);
+
+impl Worker for Restore {
+    const NAME: &'static str = "restore";
+    const UNIT: &'static str = "versions";
+
+    fn schedule(&self) -> Schedule {
+        Schedule::every(RESTORE_INTERVAL)
     }
 
-    async fn sweep_tiers(&mut self, context: &Context) {
-        let Some(mut sweep) = self.sweep.take() else { return };
-        let began = self.store.runtime().now();
-        match sweep.step().await {
-            Ok(is_last) => self.sweep = (!is_last).then_some(sweep),
-            Err(error) => {
-                tracing::debug!(%error, "tier sweep postponed");
-                context.reporter().error(&format_args!("tier sweep: {error}"));
-            }
-        }
-        context.throttle(self.store.runtime().now().since(began)).await;
-    }
-
-    async fn apply_rules(&mut self, context: &Context) {
-        for (name, mut pass) in std::mem::take(&mut self.passes) {
-            let announce = async |deletion: &Deletion, deleted: Deleted| {
-                context.reporter().add_processed(1);
-                self.notifier.announce_expiry(&name.0, deletion, deleted).await;
-            };
-            let step = pass.step(&announce).await;
-            let Some(step) = ok_or_report(&self.store, context, &name.0, step) else { continue };
-            if !step.is_last {
-                self.passes.insert(name, pass);
-            }
-            context.throttle(step.looked).await;
-        }
+    async fn step(&mut self, _context: &Context) -> StepResult {
+        self.0.start_due().await?;
+        Ok(Next::Interval)
     }
 }
 
-/// Returns a pass for each bucket that has rules, if this node owns the work.
-async fn refresh_passes(store: &Store, context: &Context, mut under_way: Passes) -> Passes {
-    // The health monitor already logs that the first set is unreadable.
-    let buckets = store.buckets().list().await.unwrap_or_default();
-    let ruled: Vec<_> =
-        buckets.into_iter().filter_map(|bucket| Some((bucket.name, bucket.rules?))).collect();
-    let mut passes = Passes::new();
-    if ruled.is_empty() || !context.is_owner().await {
-        return passes;
-    }
-    for name in ruled {
-        let pass = match under_way.remove(&name) {
-            None => ok_or_report(
-                store,
-                context,
-                &name.0,
-                LifecyclePass::begin(&store.lifecycle(), &name.0).await,
-            )
-            .flatten(),
-            pass => pass,
+/// Publishes the store's events, and counts completed restores.
+fn event_sink(notifier: Rc<Notifier>, reporter: Reporter) -> TierEventSink {
+    Rc::new(move |TierEvent { kind, bucket, key, version }| {
+        reporter.add_processed((kind == TierEventKind::Restored).into());
+        let kind = match kind {
+            TierEventKind::Transitioned => Kind::TransitionCompleted,
+            TierEventKind::TransitionFailed => Kind::TransitionFailed,
+            TierEventKind::Restored => Kind::RestoreCompleted,
+            TierEventKind::RestoreExpired => Kind::RestoreExpired,
         };
-        passes.extend(pass.map(|pass| (name, pass)));
-    }
-    passes
-}
-
-async fn refresh_sweep(
-    store: &Store,
-    context: &Context,
-    under_way: Option<TierSweep>,
-) -> Option<TierSweep> {
-    let sweep = match under_way {
-        None => TierSweep::begin(&store.tiering()).await.ok()??,
-        Some(sweep) => sweep,
-    };
-    context.is_owner().await.then_some(sweep)
-}
-
-fn ok_or_report<T>(
-    store: &Store,
-    context: &Context,
-    bucket: &str,
-    outcome: Result<T>,
-) -> Option<T> {
-    if let Some(error) = outcome.as_ref().err().filter(|error| **error != Error::NoSuchBucket) {
-        tracing::warn!(bucket, %error, "lifecycle rules were not applied; will retry");
-        store.lifecycle().count_expiry(|counts| counts.failures += 1);
-        context.reporter().error(error);
-    }
-    outcome.ok()
+        let notifier = Rc::clone(&notifier);
+        Box::pin(
+            async move { notifier.announce_background(kind, &bucket, &key, Some(version)).await },
+        )
+    })
 }

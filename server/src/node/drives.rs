@@ -11,7 +11,7 @@ use basalt_cluster::format::Plan;
 use basalt_cluster::local_drives::{self, CoreSupervisors, LocalSupervisor};
 use basalt_cluster::peers::connection::NodePeers;
 use basalt_cluster::positions::{SetPositions, deployment_ownership};
-use basalt_cluster::runner::{Runner, Setting};
+use basalt_cluster::runner::{Runner, Scope, Setting};
 use basalt_cluster::supervisor::{DriveSupervisor, Sizes};
 use basalt_cluster::workers::{SetWorkers, map_refresh, record_sync};
 use basalt_engine::runtime::{CoreId, GlommioRuntime};
@@ -104,6 +104,28 @@ pub(super) fn start_drive_workers(
     local_drives::start(hosts, runner, store, &shared.silences, &scrub_rate);
 }
 
+/// Starts lifecycle and restores for the erasure sets whose tasks run on this core.
+pub(super) fn start_set_lifecycle(
+    runner: &Runner,
+    server: &Server,
+    store: &Store,
+    shared: &Shared,
+    adjusted: &LiveSettings,
+) {
+    let here = shared.config.this();
+    let nodes = distributed::nodes(&shared.config, here);
+    for (index, owners) in shared.owners.iter().enumerate() {
+        if cores_among(owners).first() != Some(&store.runtime().core()) {
+            continue;
+        }
+        let set = SetIndex(index as u16);
+        let ownership = SetPositions::new(nodes[index].clone(), here).ownership(store, set);
+        let adjusted = Rc::clone(adjusted);
+        let pace = Setting::new(move || adjusted.borrow().expiry);
+        lifecycle::start(runner, (Scope::Set(set), ownership), store, server.notifier(), pace);
+    }
+}
+
 /// Tells whether all other nodes are connected with at least a given protocol version.
 fn all_support_version(peers: Option<&NodePeers>) -> Box<dyn Fn(u8) -> bool> {
     let peers = peers.cloned();
@@ -139,5 +161,5 @@ pub(super) fn start_deployment_workers(
     server.replicator().start(runner, ownership.clone());
     let adjusted = Rc::clone(adjusted);
     let pace = Setting::new(move || adjusted.borrow().expiry);
-    lifecycle::start(runner, ownership, store, server.notifier(), pace);
+    lifecycle::start(runner, (Scope::Deployment, ownership), store, server.notifier(), pace);
 }

@@ -331,6 +331,19 @@ pub struct ObjectInfo {
     pub envelope: Option<Envelope>,
     /// That has its bytes.
     pub tier: Option<String>,
+    pub restore: Option<RestoreStatus>,
+}
+
+/// The state of a transitioned version's local copy.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RestoreStatus {
+    /// The copy is requested, and will be kept for this many days.
+    Ongoing {
+        days: u32,
+    },
+    Restored {
+        expiry_ms: u64,
+    },
 }
 
 /// A part of a multipart object.

@@ -1,19 +1,24 @@
 //! The lifecycle pass over one bucket. Page by page, it expires or transitions the versions that
-//! are due, then aborts the multipart uploads that are due.
+//! are due, then aborts the multipart uploads that are due. A pass is normally limited to one
+//! erasure set and one [`Scan`].
 //!
 //! The listing only yields candidates. Each deletion rereads the bucket to confirm that the rules
 //! are current, and is conditional on the evaluated record and its position among the key's
 //! versions. A pass can therefore stop at any point, and several can run concurrently.
 
-use std::cell::RefCell;
+mod bookmark;
+mod transitions;
+
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Moment};
+use basalt_engine::units::{Incarnation, SetIndex};
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{self, StreamExt};
 
 use crate::api::bucket_config::RulesRevision;
@@ -27,26 +32,23 @@ use crate::handle::Handle;
 use crate::list::{Lister, ListerState};
 use crate::object::extension::check_removal;
 use crate::object::{Objects, ObjectsState};
-use crate::payload::tier::{Outages, TierRequest};
+use crate::payload::tier::Outages;
 use crate::payload::{PayloadIo, PayloadState};
 use crate::register::skipped::SkippedItems;
 use crate::register::{RegisterState, Registers};
 use crate::replication_queue::tasks::DeleteOrigin;
 use crate::replication_queue::{QueueState, ReplicationQueue};
 use crate::rules::lifecycle::{
-    DueExpiry, DueTransition, Rules, ScannedVersion, VersionEvaluator, VersionPosition,
+    Action, DueExpiry, Rules, Scan, ScannedVersion, VersionEvaluator, VersionPosition,
 };
 use crate::sets::ErasureSets;
+use crate::tiering::events::TierEventSink;
 use crate::tiering::{Tiering, TieringState};
 use crate::upload::{Uploads, UploadsState};
 
 const JOB: &str = "lifecycle";
 const PAGE: u32 = 500;
 const KEYS_IN_FLIGHT: usize = 32;
-const TRANSITIONS_IN_FLIGHT: usize = 8;
-/// The setting that holds the position of a long pass. The next pass continues from there, so that
-/// restarts and new rules do not starve the end of a large bucket.
-const BOOKMARK: &str = "lifecycle-bookmark";
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Counters of a core's lifecycle passes.
@@ -80,6 +82,8 @@ pub struct LifecycleStep {
 pub struct LifecyclePass {
     lifecycle: Lifecycle,
     bucket: String,
+    incarnation: Incarnation,
+    part: Option<(SetIndex, Scan)>,
     revision: RulesRevision,
     rules: Rc<Rules>,
     page: u32,
@@ -93,37 +97,88 @@ pub struct LifecyclePass {
     /// The tiers that were needed so far.
     checked: RefCell<BTreeSet<String>>,
     outages: Outages,
+    events: Option<TierEventSink>,
+    /// The replication rules whose scan of existing versions is known to have ended. Finding that
+    /// out asks every set, so the result is kept for one page.
+    caught_up: Cell<Option<RulesRevision>>,
+    listed: u64,
+    has_left_work: Cell<bool>,
 }
 
 impl LifecyclePass {
-    /// Starts a pass. Returns `None` if the bucket has no rules.
+    /// Starts a pass that applies all rules on all sets. Returns `None` if the bucket has no rules.
     pub async fn begin(lifecycle: &Lifecycle, bucket: &str) -> Result<Option<Self>> {
-        let Some((revision, rules)) = lifecycle.buckets().rules(bucket).await? else {
-            return Ok(None);
+        let found = lifecycle.buckets().get(bucket).await?;
+        let rules = lifecycle.buckets().rules(bucket).await?;
+        let Some(rules) = rules else { return Ok(None) };
+        Ok(Some(Self::begin_part(lifecycle, &found, rules, None).await))
+    }
+
+    /// Starts a pass that is limited to `part`, if there is one.
+    pub fn begin_part(
+        lifecycle: &Lifecycle,
+        bucket: &Bucket,
+        (revision, rules): (RulesRevision, Rc<Rules>),
+        part: Option<(SetIndex, Scan)>,
+    ) -> LocalBoxFuture<'static, Self> {
+        let prefixes = match &part {
+            Some((_, scan)) => rules.prefixes_of(scan, lifecycle.runtime().wall().0),
+            None => rules.prefixes(),
         };
-        // Without it the pass is only longer.
-        let bookmark = lifecycle.buckets().setting(bucket, BOOKMARK).await.unwrap_or_default();
-        let mut prefixes: VecDeque<Bytes> =
-            rules.prefixes().into_iter().map(|prefix| prefix.to_owned().into()).collect();
-        if let Some(key) = &bookmark {
-            prefixes.retain(|prefix| prefix > key || key.starts_with(prefix));
-        }
-        let within =
-            bookmark.filter(|key| prefixes.front().is_some_and(|first| key.starts_with(first)));
-        Ok(Some(Self {
+        let mut pass = Self {
+            prefixes: prefixes.into_iter().map(|prefix| prefix.to_owned().into()).collect(),
             lifecycle: lifecycle.clone(),
-            bucket: bucket.to_owned(),
+            bucket: bucket.name.clone(),
+            incarnation: bucket.incarnation,
+            part,
             revision,
             rules,
             page: PAGE,
-            prefixes,
-            after: within.map(VersionsFrom::Key),
+            after: None,
             succession: VersionEvaluator::default(),
             uploads_after: None,
             bookmarked: lifecycle.runtime().now(),
             checked: RefCell::default(),
             outages: Outages::default(),
-        }))
+            events: None,
+            caught_up: Cell::default(),
+            listed: 0,
+            has_left_work: Cell::default(),
+        };
+        Box::pin(async move {
+            // Without the bookmark the pass is only longer.
+            if let Ok(Some(key)) = pass.load_bookmark().await {
+                pass.prefixes.retain(|prefix| *prefix > key || key.starts_with(prefix));
+                let is_within = pass.prefixes.front().is_some_and(|first| key.starts_with(first));
+                pass.after = is_within.then_some(VersionsFrom::Key(key));
+                pass.has_left_work.set(true);
+            }
+            pass
+        })
+    }
+
+    /// Reports the results of transitions to `events`.
+    #[must_use]
+    pub fn with_events(self, events: TierEventSink) -> Self {
+        Self { events: Some(events), ..self }
+    }
+
+    /// The number of full pages that the pass has listed.
+    pub fn pages(&self) -> u64 {
+        self.listed / u64::from(self.page)
+    }
+
+    /// Whether the pass may have missed a version that is due.
+    pub fn has_left_work(&self) -> bool {
+        self.has_left_work.get()
+    }
+
+    fn set(&self) -> Option<SetIndex> {
+        self.part.as_ref().map(|(set, _)| *set)
+    }
+
+    fn includes(&self, action: &Action) -> bool {
+        self.part.as_ref().is_none_or(|(_, scan)| scan.action == *action)
     }
 
     /// Processes one page and reports each deletion to `announce` immediately. The pass must not be
@@ -133,9 +188,11 @@ impl LifecyclePass {
         announce: &impl AsyncFn(&Deletion, Deleted),
     ) -> Result<LifecycleStep> {
         let Some(prefix) = self.prefixes.front().cloned() else {
-            let is_last = !self.rules.has_upload_rules() || self.abort_uploads().await?;
+            let has_uploads = self.rules.has_upload_rules()
+                && self.part.as_ref().is_none_or(|(_, scan)| *scan == Scan::OF_UPLOADS);
+            let is_last = !has_uploads || self.abort_uploads().await?;
             if is_last {
-                self.lifecycle.buckets().set_setting(&self.bucket, BOOKMARK, None).await?;
+                self.store_bookmark(None).await?;
                 self.lifecycle.count_expiry(|counts| counts.passes += 1);
             }
             return Ok(LifecycleStep { is_last, ..LifecycleStep::default() });
@@ -144,9 +201,12 @@ impl LifecyclePass {
         let began = self.lifecycle.runtime().now();
         let dues = self.judge(prefix).await?;
         let looked = self.lifecycle.runtime().now().since(began);
-        self.expire(&dues, announce).await;
-        let leaving = self.succession.take_due_transitions();
-        Box::pin(self.take_to_tiers(&leaving)).await;
+        if self.includes(&Action::Expire) {
+            self.expire(&dues, announce).await;
+        }
+        let mut transitions = self.succession.take_due_transitions();
+        transitions.retain(|due| self.includes(&Action::Transition { tier: due.tier.clone() }));
+        Box::pin(self.transition_all(&transitions)).await;
         Ok(LifecycleStep { looked, is_last: false })
     }
 
@@ -158,9 +218,7 @@ impl LifecyclePass {
         }
         self.bookmarked = now;
         // Drives that are too full for it need the pass all the more.
-        if let Err(error) =
-            self.lifecycle.buckets().set_setting(bucket, BOOKMARK, Some(key.clone())).await
-        {
+        if let Err(error) = self.store_bookmark(Some(key.clone())).await {
             tracing::debug!(bucket, %error, "could not save the position of the lifecycle pass");
         }
     }
@@ -171,7 +229,14 @@ impl LifecyclePass {
         let list = ListVersions { bucket, prefix, delimiter: None, after, limit: self.page };
         // Versions that are left out make the others look newer, so nothing becomes due by that.
         let skip_log = SkippedItems::new(JOB);
-        let listing = self.lifecycle.lister().list_versions_for(list, Some(&skip_log)).await?;
+        let listing = self
+            .lifecycle
+            .lister()
+            .list_versions_on(self.set(), self.incarnation, list, Some(&skip_log))
+            .await?;
+        self.caught_up.set(None);
+        self.listed += listing.entries.len() as u64;
+        self.has_left_work.update(|has| has || skip_log.count() > 0);
         self.lifecycle.count_expiry(|counts| counts.failures += skip_log.count());
         self.lifecycle.count_expiry(|counts| counts.judged += listing.entries.len() as u64);
         let now_ms = self.lifecycle.runtime().wall().0;
@@ -187,10 +252,8 @@ impl LifecyclePass {
     }
 
     async fn expire(&self, dues: &[DueExpiry], announce: &impl AsyncFn(&Deletion, Deleted)) {
-        let keys: Vec<&[DueExpiry]> = dues.chunk_by(|one, next| one.key == next.key).collect();
-        for keys in keys.chunks(KEYS_IN_FLIGHT) {
-            join_all(keys.iter().map(|dues| self.expire_of_key(dues, announce))).await;
-        }
+        let keys = stream::iter(dues.chunk_by(|one, next| one.key == next.key));
+        keys.for_each_concurrent(KEYS_IN_FLIGHT, |dues| self.expire_of_key(dues, announce)).await;
     }
 
     /// In order, up to the first that has changed since it was judged. One that fails holds up no other.
@@ -204,7 +267,7 @@ impl LifecyclePass {
                 self.lifecycle
                     .objects()
                     .delete_in(
-                        &self.ruled_bucket().await?,
+                        &*self.ruled_bucket(&due.key).await?,
                         &deletion,
                         DeleteOrigin::Lifecycle(due.standing),
                     )
@@ -212,6 +275,7 @@ impl LifecyclePass {
             };
             let outcome = expiring.await;
             if outcome.as_ref().is_err_and(has_changed) {
+                self.has_left_work.set(true);
                 break;
             }
             let Some(deleted) = self.noted(&due.key, outcome) else { continue };
@@ -220,51 +284,17 @@ impl LifecyclePass {
         }
     }
 
-    async fn take_to_tiers(&self, leaving: &[DueTransition]) {
-        // Each version that is begun with leaves a tier reference, so a tier that is down is found out before.
-        for DueTransition { key, tier, .. } in leaving {
-            if self.checked.borrow_mut().insert(tier.clone()) {
-                self.noted(
-                    key,
-                    self.lifecycle.payload_io().request_tier(tier, TierRequest::Check).await,
-                );
-            }
-        }
-        let take = async |leaving: &DueTransition| {
-            let is_wanted = async || self.ruled_bucket().await.map(drop);
-            self.lifecycle
-                .tiering()
-                .transition(&self.ruled_bucket().await?, leaving, is_wanted)
-                .await
-        };
-        let taking =
-            stream::iter(leaving).for_each_concurrent(TRANSITIONS_IN_FLIGHT, async |leaving| {
-                if self.outages.is_down(&leaving.tier) {
-                    return;
-                }
-                match take(leaving).await {
-                    Ok(_) => self.outages.note_success(&leaving.tier),
-                    Err(error)
-                        if self
-                            .outages
-                            .is_of_one_item(&self.lifecycle.payload_io(), &error)
-                            .await =>
-                    {
-                        self.set_aside(&leaving.key, &error);
-                    }
-                    failed => drop(self.noted(&leaving.key, failed)),
-                }
-            });
-        taking.await;
-    }
-
     /// Those of the next page. Returns whether it was the last.
     async fn abort_uploads(&mut self) -> Result<bool> {
         let (bucket, prefix, after) =
             (self.bucket.clone(), Bytes::new(), self.uploads_after.take());
         let list = ListUploads { bucket, prefix, delimiter: None, after, limit: self.page };
         let skip_log = SkippedItems::new(JOB);
-        let listing = self.lifecycle.uploads().list_for(list, Some(&skip_log)).await?;
+        let listing = self
+            .lifecycle
+            .uploads()
+            .list_on(self.set(), self.incarnation, list, Some(&skip_log))
+            .await?;
         self.lifecycle.count_expiry(|counts| counts.failures += skip_log.count());
         let now_ms = self.lifecycle.runtime().wall().0;
         for entry in listing.entries {
@@ -273,7 +303,7 @@ impl LifecyclePass {
                 continue;
             }
             let aborting = async {
-                self.ruled_bucket().await?;
+                self.ruled_bucket(&upload.key).await?;
                 self.lifecycle.uploads().abort(&self.bucket, &upload.key, &upload.id).await
             };
             if self.noted(&upload.key, Box::pin(aborting).await).is_some() {
@@ -284,22 +314,27 @@ impl LifecyclePass {
         Ok(self.uploads_after.is_none())
     }
 
-    /// The bucket as it is now, if these are still its rules.
-    async fn ruled_bucket(&self) -> Result<Bucket> {
-        let bucket = self.lifecycle.registers().read_bucket(&self.bucket).await?;
+    /// The bucket as it is now, if these are still its rules. Reads the copy on the set of `key`.
+    async fn ruled_bucket(&self, key: &[u8]) -> Result<Rc<Bucket>> {
+        let bucket = self.lifecycle.registers().bucket_for_key(&self.bucket, key).await?;
         // Lock and such rules refuse each other, unless they are set at the same moment.
         let clash = bucket.lock.is_some() && self.rules.take_all_versions();
-        // Until then a version may need replication without being marked as pending.
-        let is_early = self.lifecycle.replication_queue().is_catching_up(&bucket).await?;
-        if bucket.rules == Some(self.revision) && !clash && !is_early {
-            Ok(bucket)
-        } else {
-            Err(Error::PreconditionFailed)
+        if bucket.rules != Some(self.revision) || clash {
+            return Err(Error::PreconditionFailed);
         }
+        if bucket.replication != self.caught_up.get() {
+            // Until then a version may need replication without being marked as pending.
+            if self.lifecycle.replication_queue().is_catching_up(&bucket).await? {
+                return Err(Error::PreconditionFailed);
+            }
+            self.caught_up.set(bucket.replication);
+        }
+        Ok(bucket)
     }
 
     /// Counts a failure. That something has changed since it was judged is none.
     fn noted<T>(&self, key: &Bytes, outcome: Result<T>) -> Option<T> {
+        self.has_left_work.update(|has| has || outcome.is_err());
         match &outcome {
             Ok(_) => {}
             Err(error) if has_changed(error) => {}
@@ -316,6 +351,7 @@ impl LifecyclePass {
     }
 
     fn set_aside(&self, key: &Bytes, error: &Error) {
+        self.has_left_work.set(true);
         self.lifecycle.registers().report_skipped(JOB, (&self.bucket, key), error);
         self.lifecycle.count_expiry(|counts| counts.failures += 1);
     }

@@ -19,12 +19,12 @@ use crate::staging::{Stager, StagerState};
 pub(crate) mod delete;
 pub(crate) mod extension;
 mod force_delete;
-mod get;
+pub(crate) mod get;
 pub(crate) mod put;
 pub(crate) mod replica;
 pub(crate) mod routed;
 mod tagging;
-mod update;
+pub(crate) mod update;
 
 /// Writes, reads, updates and deletes objects and their versions.
 pub type Objects = Handle<ObjectsState>;

@@ -11,6 +11,7 @@ use crate::sets::ErasureSets;
 use admission::Admission;
 use read::WindowCounts;
 use tier::TierTransport;
+use tier::budgets::TierBudgets;
 
 pub(crate) mod admission;
 pub(crate) mod body;
@@ -35,6 +36,7 @@ pub struct PayloadState {
     anonymous_budget: Admission,
     windows: RefCell<WindowCounts>,
     tier_transport: RefCell<Option<TierTransport>>,
+    tier_budgets: TierBudgets,
 }
 
 impl PayloadState {
@@ -45,6 +47,7 @@ impl PayloadState {
             anonymous_budget: read_budget.half(),
             windows: RefCell::default(),
             tier_transport: RefCell::default(),
+            tier_budgets: TierBudgets::new(budget_bytes),
             read_budget,
         })
     }

@@ -18,11 +18,14 @@ use crate::sets::ErasureSets;
 use crate::staging::{Stager, StagerState};
 use crate::value::{SystemValues, ValuesState};
 
+pub(crate) mod events;
 mod reference;
+pub(crate) mod restore;
 pub(crate) mod sweep;
 #[cfg(test)]
 mod tests;
 mod transition;
+mod upload;
 
 /// Transitions versions to tiers and accounts for them there.
 pub type Tiering = Handle<TieringState>;

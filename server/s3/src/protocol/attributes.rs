@@ -371,6 +371,7 @@ mod tests {
             protection: Default::default(),
             envelope: None,
             tier: None,
+            restore: None,
             operation: OperationId(1),
             size,
             etag: Etag { md5: [0xab; 16], parts: 0 },

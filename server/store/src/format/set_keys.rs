@@ -6,6 +6,8 @@ pub(crate) const MAPS: &str = "map/";
 pub(crate) const WATERMARKS: &str = "watermark/";
 pub(crate) const COMPARISON: &str = "comparison";
 pub(crate) const SWEEP_POSITIONS: &str = "sweep-position/";
+pub(crate) const LIFECYCLE_POSITIONS: &str = "lifecycle-position/";
+pub(crate) const RESTORES: &str = "tier-restore/";
 pub(crate) const RECORD_MEMBERS: &str = "record-members";
 pub(crate) const REMOVALS: &str = "replication-removal/";
 pub(crate) const CATCHING_UP: &str = "replication-existing";
@@ -14,7 +16,16 @@ pub(crate) const CATCHING_UP: &str = "replication-existing";
 pub(crate) const TIER_REFERENCES: &str = "tiered/";
 
 pub(crate) fn belongs_to_set(key: &Key) -> bool {
-    let prefixes =
-        [MAPS, WATERMARKS, COMPARISON, SWEEP_POSITIONS, RECORD_MEMBERS, REMOVALS, CATCHING_UP];
+    let prefixes = [
+        MAPS,
+        WATERMARKS,
+        COMPARISON,
+        SWEEP_POSITIONS,
+        LIFECYCLE_POSITIONS,
+        RESTORES,
+        RECORD_MEMBERS,
+        REMOVALS,
+        CATCHING_UP,
+    ];
     prefixes.iter().any(|prefix| key.name().starts_with(prefix.as_bytes()))
 }

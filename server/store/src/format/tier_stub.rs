@@ -3,17 +3,24 @@
 //!
 //! The stored payloads, followed by their manifest if there are several, form one encrypted stream
 //! with its own key. That stream is split into tier chunks.
+//!
+//! After a RestoreObject the restore status precedes the stub, and the record has payloads again:
+//! consecutive segments of that stream's plaintext.
 
 use aws_lc_rs::aead::LessSafeKey;
-use basalt_engine::record::{RecordExtension, Transform};
+use basalt_engine::record::{Fields, PayloadForm, RecordExtension, Transform};
 use basalt_engine::units::{DeploymentId, OperationId};
 use bytes::{Buf, BufMut, Bytes};
 
+use crate::api::RestoreStatus;
 use crate::encryption::chunks::{EncryptedChunks, PLAIN_BYTES, stored_bytes};
 use crate::wrapping::{KEY_BYTES, cipher};
 
 /// The first byte, which that of no envelope is.
 const KIND: u8 = 4;
+/// The first byte of each restore status.
+const ONGOING: u8 = 5;
+const RESTORED: u8 = 6;
 
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Stub {
@@ -34,7 +41,12 @@ impl Stub {
     pub(crate) fn of(extension: &RecordExtension) -> Option<(Self, Bytes)> {
         let mut rest =
             (extension.transform == Transform::Encrypted).then(|| extension.wrapped_key.clone())?;
+        take_restore(&mut rest);
         Some((Self::take(&mut rest)?, rest))
+    }
+
+    pub(crate) fn is_in(&self, extension: &RecordExtension) -> bool {
+        Self::of(extension).is_some_and(|(stub, _)| stub == *self)
     }
 
     /// `extension`, of the version once it has this stub.
@@ -108,6 +120,43 @@ impl Stub {
 /// The tier that a version is on.
 pub(crate) fn tier_of(extension: &RecordExtension) -> Option<String> {
     Stub::of(extension).map(|(stub, _)| stub.tier)
+}
+
+pub(crate) fn restore_of(extension: &RecordExtension) -> Option<RestoreStatus> {
+    (extension.transform == Transform::Encrypted)
+        .then(|| take_restore(&mut extension.wrapped_key.clone()))?
+}
+
+/// Sets the restore status of a version that has a stub. `None` also removes the restored copy.
+pub(crate) fn set_restore(fields: &mut Fields, status: Option<RestoreStatus>) {
+    assert!(Stub::of(&fields.extension).is_some(), "the tier has the version's data");
+    let mut out = Vec::new();
+    match status {
+        Some(RestoreStatus::Ongoing { days }) => {
+            out.put_u8(ONGOING);
+            out.put_u32_le(days);
+        }
+        Some(RestoreStatus::Restored { expiry_ms }) => {
+            out.put_u8(RESTORED);
+            out.put_u64_le(expiry_ms);
+        }
+        None => (fields.form, fields.payloads) = (PayloadForm::None, Vec::new()),
+    }
+    take_restore(&mut fields.extension.wrapped_key);
+    out.put_slice(&fields.extension.wrapped_key);
+    fields.extension.wrapped_key = out.into();
+}
+
+/// Consumes a restore status, if `bytes` begin with one.
+fn take_restore(bytes: &mut Bytes) -> Option<RestoreStatus> {
+    let mut rest = &bytes[..];
+    let status = match rest.try_get_u8().ok()? {
+        ONGOING => RestoreStatus::Ongoing { days: rest.try_get_u32_le().ok()? },
+        RESTORED => RestoreStatus::Restored { expiry_ms: rest.try_get_u64_le().ok()? },
+        _ => return None,
+    };
+    *bytes = bytes.slice_ref(rest);
+    Some(status)
 }
 
 pub(crate) fn put_text(text: &str, out: &mut Vec<u8>) {

@@ -44,9 +44,20 @@ impl Lister {
         skip_log: Option<&SkippedItems>,
     ) -> Result<VersionListing> {
         let incarnation = self.registers().read_bucket(&list.bucket).await?.incarnation;
+        self.list_versions_on(None, incarnation, list, skip_log).await
+    }
+
+    /// As [`Self::list_versions_for`], optionally for `only` one set. Both sets of a moving key may list it.
+    pub(crate) async fn list_versions_on(
+        &self,
+        only: Option<SetIndex>,
+        incarnation: Incarnation,
+        list: ListVersions,
+        skip_log: Option<&SkippedItems>,
+    ) -> Result<VersionListing> {
         let this = &self.for_records();
         let mut walks = Vec::new();
-        for set in self.sets().indexes() {
+        for set in self.sets().indexes().filter(|set| only.is_none_or(|only| only == *set)) {
             walks.push(Walk::begin(this, set, incarnation, &list, skip_log).await?);
         }
         let mut listing = VersionListing::default();

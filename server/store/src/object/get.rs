@@ -14,8 +14,9 @@ use crate::format::envelope::envelope_of;
 use crate::format::metadata::{decode_with_hold, parts_in, read_checksums};
 use crate::format::parts;
 use crate::format::replication_status::VersionReplication;
-use crate::format::tier_stub::{Stub, tier_of};
+use crate::format::tier_stub::{Stub, restore_of, tier_of};
 use crate::payload::body::ObjectBody;
+use crate::payload::tier::data::TieredData;
 use crate::register::bucket_record::CachedBucket;
 use crate::span::Span;
 use crate::version::VersionName;
@@ -85,18 +86,16 @@ impl Objects {
         if record.etag().parts == 0 {
             return Ok(Vec::new());
         }
-        let table = match record.form() {
-            PayloadForm::Manifest => {
-                Some(self.payload_io().whole_manifest(key, &record.payload(0)).await?.parts)
+        let payload_io = self.payload_io();
+        let table = match (Stub::of(&record.extension()), parts_in(record.checksums())) {
+            (Some((stub, _)), None) => {
+                let data = Box::pin(TieredData::locate(&payload_io, key, record, stub)).await;
+                Box::pin(data.manifest(&payload_io)).await?.map(|manifest| manifest.parts)
             }
-            PayloadForm::None | PayloadForm::Inline => {
-                match (parts_in(record.checksums()), Stub::of(&record.extension())) {
-                    (None, Some((stub, _))) => Box::pin(self.payload_io().manifest_on_tier(&stub))
-                        .await?
-                        .map(|manifest| manifest.parts),
-                    (table, _) => table,
-                }
+            (None, _) if record.form() == PayloadForm::Manifest => {
+                Some(payload_io.whole_manifest(key, &record.payload(0)).await?.parts)
             }
+            (_, table) => table,
         };
         // A missing table is no data loss: the record came from elsewhere.
         Ok(table.and_then(parts::decode).unwrap_or_default())
@@ -186,7 +185,7 @@ impl Objects {
             (None, None) => {}
         }
         match Stub::of(&extension) {
-            Some((stub, _)) => Box::pin(body.on_tier(stub, record.size(), span)).await,
+            Some((stub, _)) => Box::pin(body.on_tier(record, stub, span)).await,
             None => body.on_drives(
                 self.payload_io().parts_payloads(key, record).await?,
                 copy,
@@ -202,7 +201,7 @@ pub(crate) struct Object {
     /// The key of its record: the object's key, or an archive key.
     pub key: Key,
     /// `None` where no versions are kept.
-    name: Option<VersionName>,
+    pub name: Option<VersionName>,
     pub record: Record,
     /// The payload, if it is stored with the record and was read with it.
     pub copy: Option<Bytes>,
@@ -233,6 +232,7 @@ impl Object {
             protection: extension.protection,
             stamps: VersionReplication::of(record.metadata()).stamps,
             tier: tier_of(&extension),
+            restore: restore_of(&extension),
             legal_hold: (is_held || is_hold_off).then_some(is_held),
             envelope,
             checksums: checksums.unwrap_or_default(),

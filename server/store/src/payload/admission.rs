@@ -68,6 +68,14 @@ impl Admission {
         Some(permit)
     }
 
+    /// As [`Self::try_admit`], for read-ahead: it leaves a quarter of the budget to other readers.
+    pub(crate) fn try_admit_spare(&self, bytes: u64) -> Option<Permit> {
+        let has_spare =
+            |budget: &Self| budget.admitted_bytes() + bytes <= budget.limit_bytes() / 4 * 3;
+        (has_spare(self) && self.whole.as_deref().is_none_or(has_spare))
+            .then(|| self.try_admit(bytes))?
+    }
+
     /// As [`Self::try_admit`], waiting in line for it.
     pub(crate) async fn admit(&self, bytes: u64, clock: &impl Clock) -> Result<Permit> {
         if let Some(permit) = self.try_admit(bytes) {

@@ -14,7 +14,7 @@ use futures_util::future::{Either, join};
 
 use super::PayloadIo;
 use super::read::{PayloadReader, ReadAdmission};
-use super::tier::reader::TierReader;
+use super::tier::data::{TieredData, TieredDataReader};
 use crate::api::Body;
 use crate::encryption::chunks::{ChunkDecryptor, EncryptedChunks};
 use crate::encryption::envelope::ObjectKey;
@@ -40,7 +40,7 @@ pub struct ObjectBody {
     /// Where what is read is encrypted.
     decryptor: Option<Box<ChunkDecryptor>>,
     /// Where it is on a tier.
-    fetching: Option<Box<TierReader>>,
+    fetching: Option<Box<TieredDataReader>>,
 }
 
 impl ObjectBody {
@@ -106,10 +106,11 @@ impl ObjectBody {
 
     /// As [`Self::on_drives`], for consecutive payloads on a tier. Their boundaries matter only for
     /// decryption.
-    pub(crate) async fn on_tier(mut self, stub: Stub, size: u64, span: Span) -> Result<Self> {
+    pub(crate) async fn on_tier(mut self, record: &Record, stub: Stub, span: Span) -> Result<Self> {
         let mut payloads = vec![(stub.part, stub.payload_bytes)];
+        let data = TieredData::locate(&self.payload_io, &self.key, record, stub).await;
         if self.decryptor.is_some()
-            && let Some(manifest) = self.payload_io.manifest_on_tier(&stub).await?
+            && let Some(manifest) = data.manifest(&self.payload_io).await?
         {
             payloads = manifest.payloads.iter().map(|layout| (layout.part, layout.bytes)).collect();
         }
@@ -121,8 +122,8 @@ impl ObjectBody {
             }
             before += bytes;
         }
-        self.fetching = all.map(|span| Box::new(TierReader::new(stub, span)));
-        self.holding(start, size)
+        self.fetching = all.map(|span| Box::new(data.reader(span)));
+        self.holding(start, record.size())
     }
 
     /// What is to be read of the next payload, by its part number and length, for `span` of the object. It begins at

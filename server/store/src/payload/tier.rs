@@ -1,16 +1,22 @@
 //! Requests to remote tiers, through a transport that the server provides.
 
+pub(crate) mod budgets;
+pub(crate) mod data;
 pub(crate) mod outages;
 pub(crate) mod reader;
 
+use std::pin::pin;
 use std::rc::Rc;
 
+use basalt_engine::seam::Spawn;
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
+use futures_channel::oneshot;
+use futures_util::future::{Either, LocalBoxFuture, select};
 
 use super::PayloadIo;
 use crate::error::{Error, Result};
 use crate::span::Span;
+use budgets::TierBudget;
 
 pub(crate) use outages::Outages;
 
@@ -39,7 +45,30 @@ pub enum TierRequest {
 pub type TierTransport =
     Rc<dyn Fn(String, TierRequest) -> LocalBoxFuture<'static, std::result::Result<Bytes, String>>>;
 
+/// A request to a tier that runs in its own task. Dropping this cancels it.
+pub(crate) type Transfer<T> = LocalBoxFuture<'static, Result<T>>;
+
 impl PayloadIo {
+    pub(crate) fn tier_budget(&self, tier: &str) -> Rc<TierBudget> {
+        self.state.tier_budgets.of(tier)
+    }
+
+    /// Starts `request`, which then makes progress while the caller waits for drives or a client.
+    pub(crate) fn start_transfer<T: 'static>(
+        &self,
+        request: impl Future<Output = Result<T>> + 'static,
+    ) -> Transfer<T> {
+        let (mut sender, receiver) = oneshot::channel();
+        self.runtime().spawn(async move {
+            let result = match select(sender.cancellation(), pin!(request)).await {
+                Either::Left(_) => return,
+                Either::Right((result, _)) => result,
+            };
+            drop(sender.send(result));
+        });
+        Box::pin(async { receiver.await.unwrap_or(Err(Error::Busy)) })
+    }
+
     pub(crate) async fn request_tier(&self, tier: &str, trip: TierRequest) -> Result<Bytes> {
         let made = match self.tier_transport() {
             Some(transport) => transport(tier.to_owned(), trip).await,

@@ -21,6 +21,7 @@ use super::payloads::ReferencedPayloads;
 use crate::api::{Condition, Source, StorageClass};
 use crate::error::{Error, Result};
 use crate::format::manifest;
+use crate::format::tier_stub::restore_of;
 use crate::format::upload::{State, Upload};
 use crate::placement::KeyLocation;
 use crate::register::head::KeyRead;
@@ -104,8 +105,9 @@ impl PayloadRewrite<'_> {
             let staged = self.stage(self.key, self.operation, size, 0, &mut body).await?;
             return Ok((staged.layout.into_iter().collect(), None));
         }
+        let is_restored = restore_of(&self.record.extension()).is_some();
         match &own[..] {
-            [only] if self.record.etag().parts == 0 => {
+            [only] if self.record.etag().parts == 0 || is_restored => {
                 let mut body = self.body(only);
                 let (bytes, part) = (only.bytes, only.part);
                 let staged = self.stage(self.key, self.operation, bytes, part, &mut body).await?;

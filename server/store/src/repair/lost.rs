@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use basalt_engine::Error as DriveError;
-use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
+use basalt_engine::record::{Fields, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Clock, Moment, Random, Spawn};
 use basalt_engine::subset::DriveSet;
@@ -39,6 +39,7 @@ use futures_util::future::LocalBoxFuture;
 
 use super::Repair;
 use crate::error::{Error, Result};
+use crate::format::tier_stub::{restore_of, set_restore};
 use crate::version::{VersionSelector, archived_in};
 
 /// How long a version must be unreachable, with all drives responding, before it counts as lost.
@@ -231,18 +232,27 @@ impl Repair {
         census.short(drives)
     }
 
-    /// Has the record followed by one that says that it is lost, if it still is the head.
+    /// Has the record followed by one that says that it is lost, if it still is the head. A
+    /// transitioned version loses only its restored copy.
     async fn decide_lost(&self, set: SetIndex, key: &Key, newest: NewestRecord) -> Result<()> {
         let (slot, record) = newest.head.clone();
-        tracing::error!(
-            set = set.0,
-            ?key,
-            version = %record.version(),
-            "object data is lost: too few shards remain, and the drives that held the others \
-             were replaced. The key returns 503 until it is overwritten or deleted, or one of \
-             those drives is put back"
-        );
-        let lost = lost_record(&record, OperationId(self.runtime().random_u128()));
+        let operation = OperationId(self.runtime().random_u128());
+        let lost = if restore_of(&record.extension()).is_some() {
+            tracing::warn!(set = set.0, ?key, "a restored copy is lost; reads use the tier again");
+            let mut fields = Fields { operation, ..record.fields() };
+            set_restore(&mut fields, None);
+            Record::encode(&fields)
+        } else {
+            tracing::error!(
+                set = set.0,
+                ?key,
+                version = %record.version(),
+                "object data is lost: too few shards remain, and the drives that held the others \
+                 were replaced. The key returns 503 until it is overwritten or deleted, or one of \
+                 those drives is put back"
+            );
+            lost_record(&record, operation)
+        };
         let lost = after_update(key, slot, lost);
         let wish =
             move |head: Option<&Head>| loss::loss_write_intent(record.operation(), slot, head);

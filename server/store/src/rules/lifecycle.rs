@@ -4,6 +4,7 @@
 //! Rules are stored as JSON under these field names. A rule with an unknown field is rejected,
 //! because that field may narrow its scope.
 
+mod scan;
 pub(crate) mod succession;
 mod transition;
 
@@ -11,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::{DAY_MS, Tags};
 
+pub use scan::{Action, Cadence, Scan};
 pub use succession::{DueExpiry, ScannedVersion, VersionEvaluator, VersionPosition};
 pub use transition::{DueTransition, NoncurrentTransition, Transition, TransitionTime};
 
@@ -91,7 +93,7 @@ pub struct NoncurrentExpiry {
 }
 
 /// The first midnight of UTC at which more than `days` have passed.
-fn after_days(since_ms: u64, days: u32) -> u64 {
+pub(crate) fn after_days(since_ms: u64, days: u32) -> u64 {
     (since_ms / DAY_MS + u64::from(days) + 1).saturating_mul(DAY_MS)
 }
 
@@ -174,11 +176,15 @@ impl Rules {
                 || rule.deleted_days.is_some()
                 || rule.tiers().next().is_some()
         });
-        let mut prefixes: Vec<&str> = rules.map(|rule| rule.filter.prefix.as_str()).collect();
-        prefixes.sort_unstable();
-        prefixes.dedup_by(|later, earlier| later.starts_with(*earlier));
-        prefixes
+        disjoint_prefixes(rules)
     }
+}
+
+fn disjoint_prefixes<'a>(rules: impl Iterator<Item = &'a Rule>) -> Vec<&'a str> {
+    let mut prefixes: Vec<&str> = rules.map(|rule| rule.filter.prefix.as_str()).collect();
+    prefixes.sort_unstable();
+    prefixes.dedup_by(|later, earlier| later.starts_with(*earlier));
+    prefixes
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Scans tier references page by page, deleting unneeded tier chunks and counting the rest.
+//! Scans one tier's references page by page, deleting unneeded tier chunks and counting the rest.
 //!
 //! Invariant: chunks are deleted only after a read of the version's key finds neither their stub
 //! nor their source record. A transition can only follow that record, so no version will ever need
@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use basalt_engine::units::{Key, Keyspace};
+use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
@@ -15,6 +16,7 @@ use super::Tiering;
 use super::reference::{self, TierReference};
 use crate::error::{Error, Result};
 use crate::format::tier_stub::Stub;
+use crate::object::get::Object;
 use crate::object::routed::RoutedKey;
 use crate::payload::tier::TierRequest;
 use crate::payload::tier::outages::Outages;
@@ -24,6 +26,7 @@ use crate::value::Values;
 
 const JOB: &str = "tier sweep";
 const PAGE: usize = 32;
+const RACES_MAX: usize = 16;
 const REMOVALS_IN_FLIGHT: usize = 4;
 /// The value with what the last whole sweep has counted.
 const USAGE: &str = "tier-usage/all";
@@ -40,7 +43,8 @@ pub struct TierUsage {
 pub struct Sweep {
     tiering: Tiering,
     references: Values,
-    usage: BTreeMap<String, TierUsage>,
+    tier: String,
+    usage: TierUsage,
     outages: Outages,
 }
 
@@ -56,22 +60,24 @@ enum ReferenceState {
 }
 
 impl Sweep {
-    /// Starts a sweep. Returns `None` if there is nothing to sweep or recount.
-    pub async fn begin(tiering: &Tiering) -> Result<Option<Self>> {
-        let has_references =
-            Self::of_all(tiering).references.next(&tiering.values()).await?.is_some();
-        let is_due = has_references || !tiering.tier_usage().await?.is_empty();
-        Ok(is_due.then(|| Self::of_all(tiering)))
+    /// Starts a sweep of `tier`. Returns `None` if there is nothing to sweep or recount.
+    pub async fn begin(tiering: &Tiering, tier: &str) -> Result<Option<Self>> {
+        let sweep = || {
+            let sweep = Self::of(tiering, tier);
+            Self {
+                references: sweep.references.skipping_failures(&SkippedItems::new(JOB)),
+                ..sweep
+            }
+        };
+        let has_references = sweep().references.next(&tiering.values()).await?.is_some();
+        let is_due = has_references || tiering.tier_usage().await?.contains_key(tier);
+        Ok(is_due.then(sweep))
     }
 
-    fn of_all(tiering: &Tiering) -> Self {
-        let sweep = Self::of(tiering, reference::FOLDER);
-        Self { references: sweep.references.skipping_failures(&SkippedItems::new(JOB)), ..sweep }
-    }
-
-    fn of(tiering: &Tiering, folder: &str) -> Self {
+    fn of(tiering: &Tiering, tier: &str) -> Self {
         let (usage, outages) = Default::default();
-        Self { tiering: tiering.clone(), references: tiering.values().scan(folder), usage, outages }
+        let references = tiering.values().scan(&reference::folder_of(tier));
+        Self { tiering: tiering.clone(), tier: tier.to_owned(), references, usage, outages }
     }
 
     /// Processes one page and returns whether it was the last. The sweep must not be used after an
@@ -89,7 +95,7 @@ impl Sweep {
             for (TierReference { stub, bucket, key, .. }, outcome) in page.iter().zip(outcomes) {
                 match outcome {
                     Ok(ReferenceState::Held { bytes, is_head }) => {
-                        let usage = self.usage.entry(stub.tier.clone()).or_default();
+                        let usage = &mut self.usage;
                         usage.bytes += bytes;
                         usage.versions += 1;
                         usage.objects += u64::from(is_head);
@@ -121,14 +127,27 @@ impl Sweep {
             if page.len() == PAGE {
                 return Ok(false);
             }
-            let before = self.tiering.values().get_for_update(USAGE).await?;
-            let counted = serde_json::to_vec(&self.usage).expect("texts and numbers");
-            let counted = (!self.usage.is_empty()).then(|| counted.into());
-            if before.bytes != counted {
-                self.tiering.values().update(before, counted).await?;
-            }
-            Ok(true)
+            self.store_usage().await.map(|()| true)
         })
+    }
+
+    /// Updates this tier's entry in the value that the sweeps of all tiers share.
+    async fn store_usage(&self) -> Result<()> {
+        let values = self.tiering.values();
+        for _ in 0..RACES_MAX {
+            let before = values.get_for_update(USAGE).await?;
+            let mut all = decode_usage(before.bytes.as_ref());
+            if all.insert(self.tier.clone(), self.usage).unwrap_or_default() == self.usage {
+                return Ok(());
+            }
+            all.retain(|_, usage| usage.versions > 0);
+            let encoded = serde_json::to_vec(&all).expect("texts and numbers");
+            match values.update(before, (!all.is_empty()).then(|| encoded.into())).await {
+                Err(Error::Conflict) => {}
+                stored => return stored,
+            }
+        }
+        Err(Error::Conflict)
     }
 
     async fn see_to(&self, tier_reference: &TierReference) -> Result<ReferenceState> {
@@ -163,17 +182,20 @@ impl Sweep {
     }
 }
 
+fn decode_usage(stored: Option<&Bytes>) -> BTreeMap<String, TierUsage> {
+    stored.and_then(|bytes| serde_json::from_slice(bytes).ok()).unwrap_or_default()
+}
+
 impl Tiering {
     /// The usage of each non-empty tier by name, as of the last sweep.
     pub async fn tier_usage(&self) -> Result<BTreeMap<String, TierUsage>> {
-        let counted = self.values().get(USAGE).await?;
-        Ok(counted.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default())
+        Ok(decode_usage(self.values().get(USAGE).await?.as_ref()))
     }
 
     /// Whether any version is on the tier or in transition to it. Deletes unneeded tier chunks
     /// first.
     pub async fn needs_tier(&self, tier: &str) -> Result<bool> {
-        let mut sweep = Sweep::of(self, &reference::folder_of(tier));
+        let mut sweep = Sweep::of(self, tier);
         while let Some((_, bytes)) = sweep.references.next(&self.values()).await? {
             let Some(tier_reference) = TierReference::decode(bytes) else { return Ok(true) };
             if !matches!(sweep.see_to(&tier_reference).await?, ReferenceState::None) {
@@ -183,15 +205,24 @@ impl Tiering {
         Ok(false)
     }
 
-    /// The bucket's register has no say: the key itself is read.
-    async fn need_of(&self, tier_reference: &TierReference) -> Result<ReferenceState> {
-        let TierReference { stub, incarnation, bucket, version, key } = tier_reference;
+    /// Reads the version that has the reference's name, whether or not its bucket still exists.
+    pub(super) async fn referenced_version(
+        &self,
+        reference: &TierReference,
+    ) -> Result<Option<Object>> {
+        let TierReference { incarnation, bucket, version, key, .. } = reference;
         let known = CachedBucket { incarnation: *incarnation, keeps_versions: true, rules: None };
-        let object = match self.objects().object_in(bucket, known, key, Some(*version), false).await
-        {
-            Err(Error::NoSuchVersion | Error::IsMarker { .. }) => return Ok(ReferenceState::None),
-            found => found?,
+        match self.objects().object_in(bucket, known, key, Some(*version), false).await {
+            Err(Error::NoSuchVersion | Error::IsMarker { .. }) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    async fn need_of(&self, tier_reference: &TierReference) -> Result<ReferenceState> {
+        let Some(object) = self.referenced_version(tier_reference).await? else {
+            return Ok(ReferenceState::None);
         };
+        let stub = &tier_reference.stub;
         Ok(match Stub::of(&object.record.extension()) {
             Some((own, _)) if (&own.tier, own.id) == (&stub.tier, stub.id) => {
                 ReferenceState::Held {

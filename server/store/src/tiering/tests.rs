@@ -167,7 +167,8 @@ impl Tested {
     }
 
     async fn sweep(&self) {
-        let Some(mut sweep) = Box::pin(Sweep::begin(&self.store.tiering())).await.unwrap() else {
+        let Some(mut sweep) = Box::pin(Sweep::begin(&self.store.tiering(), TIER)).await.unwrap()
+        else {
             return;
         };
         while Box::pin(sweep.step()).await == Ok(false) {}
@@ -243,7 +244,7 @@ fn a_version_of_any_form_leaves_the_drives_and_stays_what_it_is() {
             tested.sweep().await;
             assert_eq!(tested.tier_chunks(), 0);
             assert!(
-                Box::pin(Sweep::begin(&tested.store.tiering())).await.unwrap().is_none(),
+                Box::pin(Sweep::begin(&tested.store.tiering(), TIER)).await.unwrap().is_none(),
                 "nothing is left"
             );
         });
@@ -308,7 +309,7 @@ fn no_parcel_goes_while_its_key_cannot_be_read() {
         tested.put(&bytes(100), 0).await;
         tested.leave(&tested.head(None).await).await.unwrap();
         let mut sweep =
-            Sweep::begin(&tested.store.tiering()).await.unwrap().expect("there is a receipt");
+            Sweep::begin(&tested.store.tiering(), TIER).await.unwrap().expect("there is a receipt");
         tested.store.test_mailbox().off.replace((0..3).map(DriveIndex).collect());
         assert!(Box::pin(sweep.step()).await.is_err());
         assert_eq!(tested.tier_chunks(), 1);

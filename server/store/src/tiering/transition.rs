@@ -2,30 +2,26 @@
 //! one, then decide the record with the stub. A transition can stop at any point, and several can
 //! run concurrently.
 
-use basalt_engine::record::{Fields, Layout, PayloadForm};
+use basalt_engine::record::{Fields, PayloadForm};
 use basalt_engine::units::{Key, Keyspace};
-use bytes::{Bytes, BytesMut};
-use md5::{Digest, Md5};
+use bytes::Bytes;
 
 use super::Tiering;
 use super::reference::{self, TierReference};
 use crate::api::Bucket;
-use crate::encryption::chunks::ChunkEncryptor;
 use crate::error::{Error, Result};
 use crate::format::envelope::envelope_of;
 use crate::format::manifest;
 use crate::format::tier_stub::Stub;
 use crate::object::routed::RoutedKey;
-use crate::payload::admission::Permit;
-use crate::payload::read::{PayloadReader, ReadAdmission};
-use crate::payload::tier::TierRequest;
+use crate::payload::read::ReadAdmission;
 use crate::payload::tier::reader::TierReader;
 use crate::register::bucket_record::CachedBucket;
 use crate::rules::lifecycle::DueTransition;
 use crate::span::Span;
 use crate::wrapping::random;
 
-/// 8 MiB: one is in memory, so that the tier can check its MD5.
+/// 8 MiB. A tier chunk is buffered whole, because its MD5 is sent first.
 const CHUNKS_PER_TIER_CHUNK: u16 = 128;
 /// Times that a tier reference is written again because another write came in between.
 const RACES_MAX: usize = 16;
@@ -55,7 +51,9 @@ impl Tiering {
             .object_in(&bucket.name, CachedBucket::of(bucket), key, Some(*version), false)
             .await?;
         let record = &object.record;
-        if record.operation() != *operation || record.form() == PayloadForm::None {
+        let is_local =
+            record.form() != PayloadForm::None && Stub::of(&record.extension()).is_none();
+        if record.operation() != *operation || !is_local {
             return Err(Error::PreconditionFailed);
         }
         // What this release cannot read it would not know how to give back.
@@ -94,7 +92,7 @@ impl Tiering {
             .await
         };
         let attempt = async {
-            self.send(&stub, &object.key, payloads, manifest).await?;
+            self.upload(&stub, &object.key, payloads, manifest).await?;
             let end = stub.chunks().plain_bytes;
             let mut last = TierReader::new(stub.clone(), Span { start: end - 1, end });
             last.next(&self.payload_io(), &ReadAdmission::default()).await?;
@@ -125,73 +123,5 @@ impl Tiering {
             }
         }
         Err(Error::Busy)
-    }
-
-    async fn send(
-        &self,
-        stub: &Stub,
-        key: &Key,
-        payloads: Vec<Layout>,
-        manifest: Bytes,
-    ) -> Result<()> {
-        let encryptor = ChunkEncryptor::repeatable(stub.chunks());
-        let mut tier_chunks =
-            TierChunkWriter { tiering: self, stub, encryptor, number: 0, tier_chunk: None };
-        for layout in payloads {
-            let span = Span { start: 0, end: layout.bytes };
-            let mut reader = PayloadReader::new(
-                self.payload_io(),
-                key.clone(),
-                layout,
-                span,
-                ReadAdmission::default(),
-            );
-            while let Some(bytes) = reader.next().await? {
-                tier_chunks.add(bytes).await?;
-            }
-        }
-        tier_chunks.add(manifest).await?;
-        assert_eq!(tier_chunks.number, stub.tier_chunks(), "the tier has all of them");
-        Ok(())
-    }
-}
-
-/// Builds a stub's tier chunks and uploads each when it is full.
-struct TierChunkWriter<'a> {
-    tiering: &'a Tiering,
-    stub: &'a Stub,
-    encryptor: ChunkEncryptor,
-    number: u64,
-    tier_chunk: Option<(BytesMut, Md5, Permit)>,
-}
-
-impl TierChunkWriter<'_> {
-    async fn add(&mut self, mut bytes: Bytes) -> Result<()> {
-        let (tiering, stub, cipher) = (self.tiering, self.stub, self.stub.cipher());
-        while !bytes.is_empty() {
-            let Some(chunk) = self.encryptor.next(&cipher, &mut bytes) else { break };
-            let length = stub
-                .tier_chunk_bytes()
-                .min(stub.stored_bytes() - self.number * stub.tier_chunk_bytes());
-            let (mut tier_chunk, mut md5, room) = match self.tier_chunk.take() {
-                Some(begun) => begun,
-                None => {
-                    let room = tiering.stager().buffer_budget().admit_at_last(length).await;
-                    (BytesMut::with_capacity(length as usize), Md5::new(), room)
-                }
-            };
-            md5.update(&chunk);
-            tier_chunk.extend_from_slice(&chunk);
-            if (tier_chunk.len() as u64) < length {
-                self.tier_chunk = Some((tier_chunk, md5, room));
-                continue;
-            }
-            let name = stub.tier_chunk_name(tiering.sets().deployment(), self.number);
-            let send =
-                TierRequest::Send { name, bytes: tier_chunk.freeze(), md5: md5.finalize().into() };
-            tiering.payload_io().request_tier(&stub.tier, send).await?;
-            self.number += 1;
-        }
-        Ok(())
     }
 }

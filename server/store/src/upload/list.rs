@@ -23,23 +23,27 @@ use crate::register::skipped::SkippedItems;
 impl Uploads {
     /// UploadScan in the order of their keys, those to one key in the order in which they began.
     pub fn list(&self, list: ListUploads) -> LocalBoxFuture<'_, Result<UploadListing>> {
-        Box::pin(async move { self.list_for(list, None).await })
+        Box::pin(async move {
+            let incarnation = self.registers().read_bucket(&list.bucket).await?.incarnation;
+            self.list_on(None, incarnation, list, None).await
+        })
     }
 
+    /// Lists all sets, or `only` one.
     /// With `skip_log`, for a background job: uploads that cannot be read are left out, and noted there.
-    pub(crate) async fn list_for(
+    pub(crate) async fn list_on(
         &self,
+        only: Option<SetIndex>,
+        incarnation: Incarnation,
         list: ListUploads,
         skip_log: Option<&SkippedItems>,
     ) -> Result<UploadListing> {
-        let bucket = self.registers().read_bucket(&list.bucket).await?;
-        let after = list.after.as_ref().map(|from| position(bucket.incarnation, from));
+        let after = list.after.as_ref().map(|from| position(incarnation, from));
         let mut sets: Vec<UploadScan> = self
             .sets()
             .indexes()
-            .map(|set| {
-                UploadScan::new(set, bucket.incarnation, &list.prefix, after.clone(), skip_log)
-            })
+            .filter(|set| only.is_none_or(|only| only == *set))
+            .map(|set| UploadScan::new(set, incarnation, &list.prefix, after.clone(), skip_log))
             .collect();
         let (mut listing, mut told) = (UploadListing::default(), None);
         loop {

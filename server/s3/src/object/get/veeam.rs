@@ -116,6 +116,7 @@ fn describe(document: &str, modified_ms: u64) -> ObjectInfo {
         stamps: basalt_store::Stamps::default(),
         envelope: None,
         tier: None,
+        restore: None,
     }
 }
 

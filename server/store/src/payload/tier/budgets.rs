@@ -1,0 +1,44 @@
+//! The memory of one core for data in transit to and from tiers. Each tier has its own budgets, so
+//! a tier that hangs holds no memory that local requests or other tiers wait for.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use crate::payload::admission::Admission;
+
+/// The limit for each direction. It covers 1.6 GB/s at a round-trip time of 80 ms.
+const BYTES_MAX: u64 = 128 << 20;
+
+pub(crate) struct TierBudget {
+    pub downloads: Admission,
+    /// Half of `downloads`.
+    pub anonymous_downloads: Admission,
+    pub uploads: Admission,
+    /// Limits the versions that are read from the drives for upload.
+    pub sources: Admission,
+}
+
+pub(crate) struct TierBudgets {
+    bytes: u64,
+    by_tier: RefCell<BTreeMap<String, Rc<TierBudget>>>,
+}
+
+impl TierBudgets {
+    pub(crate) fn new(local_budget_bytes: u64) -> Self {
+        Self { bytes: local_budget_bytes.min(BYTES_MAX), by_tier: RefCell::default() }
+    }
+
+    pub(crate) fn of(&self, tier: &str) -> Rc<TierBudget> {
+        let create = || {
+            let [downloads, uploads, sources] = [self.bytes; 3].map(Admission::new);
+            Rc::new(TierBudget {
+                anonymous_downloads: downloads.half(),
+                downloads,
+                uploads,
+                sources,
+            })
+        };
+        self.by_tier.borrow_mut().entry(tier.to_owned()).or_insert_with(create).clone()
+    }
+}

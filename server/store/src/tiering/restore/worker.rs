@@ -1,0 +1,225 @@
+//! Runs the restore tasks of one erasure set. Each queue has its own limit of concurrent tasks and
+//! its own memory, so a tier that hangs delays neither other tiers, nor expiries, nor PUTs.
+//!
+//! Invariant: a task is deleted only once its successor is durable, or its version neither has a
+//! restore status nor can get one from the task's request. Several nodes may run the same task.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use basalt_engine::record::Record;
+use basalt_engine::seam::{Clock, Spawn};
+use basalt_engine::units::{Key, SetIndex};
+use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+
+use super::download::Download;
+use super::task::{self, RestoreTask};
+use crate::api::RestoreStatus;
+use crate::error::{Error, Result};
+use crate::format::tier_stub::restore_of;
+use crate::payload::admission::Admission;
+use crate::register::range::Range;
+use crate::register::skipped::SkippedItems;
+use crate::register::write::Write;
+use crate::staging::{Stager, StagerState};
+use crate::tiering::events::{TierEvent, TierEventKind, TierEventSink};
+use crate::tiering::reference::TierReference;
+use crate::tiering::{Tiering, TieringState};
+
+const JOB: &str = "restore";
+/// The limits of one queue.
+const TASKS_IN_MEMORY: usize = 512;
+const TASKS_IN_FLIGHT: u64 = 8;
+const WRITE_BUDGET_BYTES: u64 = 16 << 20;
+/// Below the size limit of a payload.
+const SEGMENT_BYTES_MAX: u64 = 4 << 30;
+/// A request that has not committed after this long is cancelled.
+const REQUEST_TIMEOUT_MS: u64 = 60_000;
+const RETRY_MS_MIN: u64 = 2_000;
+const RETRY_MS_MAX: u64 = 600_000;
+
+/// Downloads and expires the restored copies of one erasure set.
+pub struct Restorer {
+    tiering: Tiering,
+    set: SetIndex,
+    events: TierEventSink,
+    segment_bytes_max: u64,
+    queues: BTreeMap<Key, Rc<Queue>>,
+}
+
+struct Queue {
+    tiering: Tiering,
+    set: SetIndex,
+    events: TierEventSink,
+    segment_bytes_max: u64,
+    stager: Stager,
+    in_flight: Admission,
+    started: RefCell<BTreeSet<Key>>,
+}
+
+impl Restorer {
+    pub fn new(tiering: &Tiering, set: SetIndex, events: TierEventSink) -> Self {
+        let (tiering, queues) = (tiering.for_records(), BTreeMap::new());
+        Self { tiering, set, events, segment_bytes_max: SEGMENT_BYTES_MAX, queues }
+    }
+
+    #[cfg(any(test, feature = "testing"))]
+    #[must_use]
+    pub fn with_segments_of(self, segment_bytes_max: u64) -> Self {
+        Self { segment_bytes_max, ..self }
+    }
+
+    /// Starts the tasks that are due, without waiting for them.
+    pub fn start_due(&mut self) -> LocalBoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let mut queues = Range::all(self.set, task::queues())
+                .grouped_by(Some(Bytes::from_static(b"/")))
+                .skipping_failures(Some(&SkippedItems::new(JOB)));
+            while queues.has_more() {
+                for prefix in queues.next_page(&self.tiering.registers()).await? {
+                    self.queue(prefix.key()).start_due(prefix.key()).await?;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    fn queue(&mut self, prefix: &Key) -> Rc<Queue> {
+        let create = || {
+            let TieringState { sets, payload_io, registers, .. } = &*self.tiering.state;
+            let stager = StagerState::new(sets, payload_io, registers, WRITE_BUDGET_BYTES);
+            Rc::new(Queue {
+                tiering: self.tiering.clone(),
+                set: self.set,
+                events: self.events.clone(),
+                segment_bytes_max: self.segment_bytes_max,
+                stager: self.tiering.layer(&stager),
+                in_flight: Admission::new(TASKS_IN_FLIGHT),
+                started: RefCell::default(),
+            })
+        };
+        self.queues.entry(prefix.clone()).or_insert_with(create).clone()
+    }
+}
+
+impl Queue {
+    async fn start_due(self: Rc<Self>, prefix: &Key) -> Result<()> {
+        let mut tasks = Range::all(self.set, prefix.clone())
+            .in_pages_of(64)
+            .skipping_failures(Some(&SkippedItems::new(JOB)));
+        while self.started.borrow().len() < TASKS_IN_MEMORY {
+            let next = tasks.next(&self.tiering.registers()).await?;
+            let Some((key, _)) = next.filter(|(key, _)| task::due_ms(key) <= Some(self.now_ms()))
+            else {
+                break;
+            };
+            if !self.started.borrow_mut().insert(key.clone()) {
+                continue;
+            }
+            let queue = Rc::clone(&self);
+            self.tiering.sets().runtime().spawn(async move {
+                let _permit = queue.in_flight.admit_at_last(1).await;
+                if let Err(error) = Box::pin(queue.run(&key)).await {
+                    queue.tiering.registers().report_skipped(JOB, ("", key.name()), &error);
+                }
+                queue.started.borrow_mut().remove(&key);
+            });
+        }
+        Ok(())
+    }
+
+    /// Runs a task, then replaces it with its successor.
+    async fn run(&self, key: &Key) -> Result<()> {
+        let registers = self.tiering.registers();
+        let read = registers.read_key(self.set, key).await?;
+        let Some(record) = read.live() else { return Ok(()) };
+        let task = RestoreTask::decode(record.metadata());
+        let task = task.ok_or(Error::InvalidAnnex("the restore task cannot be decoded"))?;
+        let successor = self.advance(&task).await.unwrap_or_else(|error| {
+            if !matches!(error, Error::PreconditionFailed | Error::NoSuchKey | Error::Moved) {
+                registers.report_skipped(
+                    JOB,
+                    (&task.reference.bucket, &task.reference.key),
+                    &error,
+                );
+            }
+            Some(self.retry_key(&task))
+        });
+        match successor {
+            // The clock was set back.
+            Some(successor) if successor == *key => return Ok(()),
+            Some(successor) => task.store(&registers, self.set, successor).await?,
+            None => {}
+        }
+        let delete = Write::tombstone(key.clone(), registers.tombstone(), read.condition(), &read);
+        match registers.write_key(self.set, delete).await {
+            Err(Error::PreconditionFailed | Error::NoSuchKey) => Ok(()),
+            deleted => deleted,
+        }
+    }
+
+    /// Does what the version's restore status requires now. Returns the key of the task's successor.
+    async fn advance(&self, task: &RestoreTask) -> Result<Option<Key>> {
+        let reference = &task.reference;
+        while let Some(record) = self.record_of(reference).await? {
+            match restore_of(&record.extension()) {
+                status if record.operation() == task.follows => {
+                    if self.now_ms().abs_diff(task.requested_ms) < REQUEST_TIMEOUT_MS {
+                        return Ok(Some(self.retry_key(task)));
+                    }
+                    // An identical record makes the request's conditional write fail.
+                    self.tiering.set_restore_status(reference, task.follows, status).await?;
+                }
+                None => break,
+                Some(RestoreStatus::Ongoing { .. }) => {
+                    let home = self
+                        .tiering
+                        .objects()
+                        .route_to_write(&reference.bucket, &reference.key)
+                        .await?;
+                    let (stager, segment_bytes_max) = (&self.stager, self.segment_bytes_max);
+                    let download = Download { home, stager, reference, segment_bytes_max };
+                    if Box::pin(download.next_segment()).await? {
+                        self.publish(TierEventKind::Restored, reference).await;
+                    }
+                }
+                Some(RestoreStatus::Restored { expiry_ms }) if self.now_ms() < expiry_ms => {
+                    return Ok(Some(task.expiry_key(expiry_ms)));
+                }
+                Some(RestoreStatus::Restored { .. }) => {
+                    self.tiering.set_restore_status(reference, record.operation(), None).await?;
+                    self.publish(TierEventKind::RestoreExpired, reference).await;
+                    break;
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// The version's record; `None` if the version was deleted or replaced.
+    async fn record_of(&self, reference: &TierReference) -> Result<Option<Record>> {
+        let set = self.tiering.registers().place(&reference.bucket, &reference.key).set;
+        self.tiering.sets().require_current(set).await?;
+        let record = self.tiering.referenced_version(reference).await?.map(|object| object.record);
+        Ok(record.filter(|record| reference.stub.is_in(&record.extension())))
+    }
+
+    /// The delay is the age of the request, so it doubles with each attempt.
+    fn retry_key(&self, task: &RestoreTask) -> Key {
+        let now_ms = self.now_ms();
+        task.download_key(
+            now_ms + now_ms.saturating_sub(task.requested_ms).clamp(RETRY_MS_MIN, RETRY_MS_MAX),
+        )
+    }
+
+    async fn publish(&self, kind: TierEventKind, reference: &TierReference) {
+        let (bucket, key) = (reference.bucket.clone(), reference.key.clone());
+        (self.events)(TierEvent { kind, bucket, key, version: reference.version }).await;
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.tiering.sets().runtime().wall().0
+    }
+}
