@@ -199,6 +199,10 @@ impl S3Api {
             Operation::AbortUpload => self.objects.abort_upload(request, authorized).await,
             Operation::ListUploads => self.buckets.list_uploads(request, authorized).await,
             Operation::ListParts => self.buckets.list_parts(request, authorized).await,
+            Operation::RestoreObject => {
+                let document = document(request, authorized, body, watch).await?;
+                Box::pin(self.objects.restore_object(request, &document)).await
+            }
             Operation::GetObjectTags => self.objects.get_object_tags(request, authorized).await,
             Operation::DeleteObjectTags => {
                 self.objects.delete_object_tags(request, authorized).await

@@ -10,6 +10,7 @@ pub mod multipart;
 mod post;
 mod put;
 pub(crate) mod replica;
+mod restore;
 mod tagging;
 pub(crate) mod tarball;
 

@@ -144,6 +144,7 @@ impl RequiredPermissions {
             O::AbortUpload => object(Action::AbortMultipartUpload),
             O::ListUploads => bucket(Action::ListBucketMultipartUploads),
             O::ListParts => object(Action::ListMultipartUploadParts),
+            O::RestoreObject => Ok(vec![version([Action::RestoreObject; 2])]),
             O::GetObjectTags => Ok(vec![version(GET_TAGS)]),
             O::DeleteObjectTags => Ok(vec![version(DELETE_TAGS)]),
             O::GetBucketTags => bucket(Action::GetBucketTagging),

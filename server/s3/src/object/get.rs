@@ -415,6 +415,9 @@ impl<'a> ReadParameters<'a> {
                 attributes::shown_class(info.class, info.tier.as_deref()),
             );
         }
+        if let Some(status) = info.restore {
+            super::restore::set_restore_header(&mut answer, status);
+        }
         if !info.tags.is_empty() {
             let name = HeaderName::from_static("x-amz-tagging-count");
             response::set(&mut answer, name, &info.tags.len().to_string());

@@ -77,6 +77,7 @@ const CASES: &[Case] = &[
     case(&["PutObjectRetention"], "PUT", "/bucket/key?retention"),
     case(&["GetObjectLegalHold"], "GET", "/bucket/key?legal-hold"),
     case(&["PutObjectLegalHold"], "PUT", "/bucket/key?legal-hold"),
+    case(&["RestoreObject"], "POST", "/bucket/key?restore"),
     case(&["GetBucketObjectLockConfiguration"], "GET", "/bucket?object-lock"),
     case(&["PutBucketObjectLockConfiguration"], "PUT", "/bucket?object-lock"),
     Case {
