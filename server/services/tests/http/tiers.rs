@@ -1,5 +1,8 @@
 //! Tiers over HTTP, with a bucket in memory for one.
 
+mod restore;
+mod workers;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
