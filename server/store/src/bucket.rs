@@ -30,6 +30,7 @@ use crate::api::versioning_exclusions::VersioningExclusions;
 use crate::api::{Bucket, Versioning};
 use crate::error::{Error, Result};
 use crate::format::bucket::{State, Value};
+use crate::format::set_keys::EVENTS_INCARNATION;
 use crate::handle::Handle;
 use crate::keyring::{Keyring, KeyringState};
 use crate::list::{Lister, ListerState};
@@ -233,7 +234,8 @@ impl Buckets {
                 None => {}
             }
             // Never 0 (the system's own), and ordered by nothing: two lives never share one.
-            let incarnation = Incarnation(self.runtime().random_u64().max(1));
+            let incarnation =
+                Incarnation(self.runtime().random_u64().clamp(1, EVENTS_INCARNATION.0 - 1));
             let created_ms = self.runtime().wall().0;
             let (state, exempt, quota_bytes, rules) =
                 (State::Open, VersioningExclusions::default(), None, None);

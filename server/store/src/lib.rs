@@ -11,6 +11,7 @@
 //! | [`Registers`] | consensus on keys, routing, range scans; [`ClusterRecords`] across sets |
 //! | `Stager` | hashing, encrypting and writing payloads |
 //! | [`SystemValues`], [`Keyring`] | deployment-wide values; encryption keys |
+//! | [`EventQueue`] | undelivered events |
 //! | [`Lister`], [`Buckets`] | listings; buckets and their settings |
 //! | [`SetMembership`], [`Repair`] | changes of a set's drives; healing |
 //! | [`ReplicationQueue`] | replication rules and queued tasks |
@@ -24,6 +25,7 @@ pub mod api;
 mod bucket;
 mod encryption;
 pub mod error;
+mod event_queue;
 mod format;
 mod handle;
 mod inspect;
@@ -62,6 +64,7 @@ pub use bucket::{Buckets, incarnation_of};
 pub use encryption::envelope::{Encryption, Envelope};
 pub use encryption::{CustomerKey, RequestedEncryption};
 pub use error::{EncryptionError, Error, Result};
+pub use event_queue::{EventBatch, EventQueue, EventScan};
 pub use format::metadata::HOLD_OFF;
 pub use handle::Handle;
 pub use inspect::{Inspector, examine, redundancy};

@@ -8,6 +8,7 @@ use basalt_net::mailbox::Mailbox;
 use basalt_net::quorum::Quorums;
 
 use crate::bucket::{Buckets, BucketsState};
+use crate::event_queue::{EventQueue, EventQueueState};
 use crate::handle::Handle;
 use crate::inspect::{Inspector, InspectorState};
 use crate::keyring::{Keyring, KeyringState};
@@ -39,6 +40,7 @@ pub struct Layers {
     stager: Rc<StagerState>,
     values: Rc<ValuesState>,
     keyring: Rc<KeyringState>,
+    event_queue: Rc<EventQueueState>,
     lister: Rc<ListerState>,
     buckets: Rc<BucketsState>,
     membership: Rc<MembershipState>,
@@ -66,6 +68,7 @@ impl Layers {
             stager: stager.clone(),
         });
         let keyring = KeyringState::new(&sets, &values);
+        let event_queue = EventQueueState::new(&sets, &payload_io, &registers, &stager);
         let lister = Rc::new(ListerState { sets: sets.clone(), registers: registers.clone() });
         let buckets = BucketsState::new(&sets, &registers, &values, &keyring, &lister);
         let membership =
@@ -161,6 +164,7 @@ impl Layers {
             stager,
             values,
             keyring,
+            event_queue,
             lister,
             buckets,
             membership,
@@ -230,6 +234,10 @@ impl Store {
 
     pub fn keyring(&self) -> Keyring {
         self.layer(&self.state.keyring)
+    }
+
+    pub fn event_queue(&self) -> EventQueue {
+        self.layer(&self.state.event_queue)
     }
 
     pub fn lister(&self) -> Lister {

@@ -228,6 +228,11 @@ impl TestStore {
         self.core_over(TestMailbox { way: Rc::new(Cell::new(way)), ..self.mailbox.clone() })
     }
 
+    /// A store over the same drives whose tasks stop with `runtime`, while the drives continue.
+    pub fn core_on(&self, runtime: &SimRuntime) -> Store {
+        Store::new(self.mailbox.clone(), runtime.clone(), self.deployment.clone())
+    }
+
     fn core_over(&self, mailbox: TestMailbox) -> Store {
         let maps = self.store.sets().indexes().map(|set| self.store.sets().map(set)).collect();
         let deployment = Deployment { maps, ..self.deployment.clone() };

@@ -1,6 +1,9 @@
 //! The names of the system keys that belong to one erasure set. All others are cluster records.
 
-use basalt_engine::units::Key;
+use basalt_engine::units::{Incarnation, Key};
+
+/// No bucket has this incarnation. Its keys are the set's undelivered events.
+pub(crate) const EVENTS_INCARNATION: Incarnation = Incarnation(u64::MAX);
 
 pub(crate) const MAPS: &str = "map/";
 pub(crate) const WATERMARKS: &str = "watermark/";

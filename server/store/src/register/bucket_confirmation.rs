@@ -11,6 +11,7 @@ use basalt_engine::units::{Incarnation, Key, SetIndex};
 use super::Registers;
 use crate::api::Bucket;
 use crate::error::{Error, Result};
+use crate::format::set_keys::EVENTS_INCARNATION;
 
 const BUCKETS_MAX: usize = 10_000;
 
@@ -42,7 +43,8 @@ impl Registers {
         record: &Record,
     ) -> Result<()> {
         let adds = matches!(record.kind(), Kind::Data | Kind::Marker);
-        if !adds || key.bucket() == Incarnation::default() || self.sets().generation(set) <= 1 {
+        let has_bucket = ![Incarnation::default(), EVENTS_INCARNATION].contains(&key.bucket());
+        if !adds || !has_bucket || self.sets().generation(set) <= 1 {
             return Ok(());
         }
         let is_confirmed = {
