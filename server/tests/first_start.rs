@@ -107,6 +107,7 @@ fn a_new_node_reports_the_workers_of_all_its_cores() {
     };
     for name in [
         "comparison",
+        "events",
         "healing",
         "orphan-sweep",
         "purge",

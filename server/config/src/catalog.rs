@@ -311,7 +311,7 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
             here(
                 "queue_dir",
                 "",
-                "directory on each node that keeps queued events across restarts",
+                "directory on each node that keeps the events of reads across restarts",
             ),
             fixed("client_cert", ""),
             fixed("client_key", ""),

@@ -7,6 +7,7 @@
 mod filter;
 mod kind;
 mod listeners;
+mod outbox;
 
 use std::collections::BTreeMap;
 
@@ -24,6 +25,7 @@ use crate::trace::redact::capitalised;
 pub use filter::Filter;
 pub use kind::{Kind, Kinds};
 pub use listeners::{ListenerFilter, Listeners};
+pub use outbox::{HANDOVER, Outbox, PendingEvents};
 
 pub struct Event<'a> {
     pub kind: Kind,

@@ -3,7 +3,8 @@
 //!
 //! Senders never wait: when a queue is full, the entry is dropped and counted. A target with a
 //! queue directory keeps entries there until delivery, across restarts; after a restart some may
-//! arrive twice. Each core owns and delivers its share of a target's queue.
+//! arrive twice. Each core owns and delivers its share of a target's queue. The events of writes are
+//! queued on the drives instead, and sent through a [`Webhook`].
 
 mod delivery;
 mod probe;
@@ -23,6 +24,7 @@ use bytes::Bytes;
 
 use delivery::DeliveryQueue;
 
+pub use delivery::Webhook;
 pub use probe::reach;
 pub use status::is_online;
 pub use target::{Target, targets};
@@ -74,12 +76,24 @@ pub struct Webhooks {
     part: CoreShare,
     /// By name.
     workers: RefCell<BTreeMap<String, DeliveryQueue>>,
+    exit_delay: ExitDelay,
 }
+
+/// [`Webhooks::settle`] waits while one of these exists.
+#[derive(Clone, Default)]
+pub(crate) struct ExitDelay(Rc<()>);
 
 impl Webhooks {
     pub fn new(runtime: RuntimeHandle, transport: Rc<dyn Transport>, part: CoreShare) -> Self {
         let client = basalt_transport::outbound::client(&runtime, &transport, Service::Webhook);
-        Self { runtime, transport, client, part, workers: RefCell::default() }
+        Self {
+            runtime,
+            transport,
+            client,
+            part,
+            workers: RefCell::default(),
+            exit_delay: ExitDelay::default(),
+        }
     }
 
     /// Replaces the list of targets. Queued entries of a remaining target go to its new endpoint.
@@ -109,6 +123,23 @@ impl Webhooks {
         self.workers.borrow().contains_key(target)
     }
 
+    pub(crate) fn get(&self, target: &str) -> Option<Webhook> {
+        self.workers.borrow().get(target).map(DeliveryQueue::webhook)
+    }
+
+    /// Every target, with its name.
+    pub fn all(&self) -> Vec<(String, Webhook)> {
+        self.workers
+            .borrow()
+            .iter()
+            .map(|(name, worker)| (name.clone(), worker.webhook()))
+            .collect()
+    }
+
+    pub(crate) fn delay_exit(&self) -> ExitDelay {
+        self.exit_delay.clone()
+    }
+
     /// Queues a document for one target, if it exists.
     pub fn send_to(&self, target: &str, document: Bytes) {
         if let Some(worker) = self.workers.borrow().get(target) {
@@ -124,7 +155,10 @@ impl Webhooks {
     /// Waits until an exit would lose no entry, or until a timeout.
     pub async fn settle(&self) {
         let deadline = self.runtime.now().plus(FAREWELL);
-        let is_settled = || self.workers.borrow().values().all(DeliveryQueue::is_settled);
+        let is_settled = || {
+            Rc::strong_count(&self.exit_delay.0) == 1
+                && self.workers.borrow().values().all(DeliveryQueue::is_settled)
+        };
         while !is_settled() && self.runtime.now() < deadline {
             self.runtime.sleep(FAREWELL_LOOK).await;
         }

@@ -104,7 +104,9 @@ impl S3Api {
         }
         request.event_context = event_context;
         let RequiredPermissions::Known(needs) = needs else {
-            return self.decide_and_perform(&request, admitted, body, watch).await;
+            let outcome = self.decide_and_perform(&request, admitted, body, watch).await;
+            request.event_context.pending.stored().await?;
+            return outcome;
         };
         let authorized = self.auth.authorize(admitted, &needs).await?;
         if let (Operation::Listen, Some(signed)) = (request.operation, listener) {
@@ -120,6 +122,7 @@ impl S3Api {
         watch.reserve(list_objects::memory_bytes(&request)).await?;
         let requester = authorized.requester();
         let outcome = self.perform(&request, authorized, body, watch).await;
+        request.event_context.pending.stored().await?;
         auth::hide_absence(&requester, &needs, outcome)
     }
 

@@ -1,6 +1,7 @@
 //! Generates event notifications and passes them to targets and listeners.
 //!
-//! A request loads its bucket's rules before it acts, so publishing an event never waits or fails.
+//! A request loads its bucket's rules before it acts, publishes an event after each commit, and
+//! waits before it responds until the events of its writes are stored.
 //! Without targets and listeners, events cost no reads or allocations.
 
 mod background;
@@ -12,7 +13,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use basalt_engine::seam::Clock;
-use basalt_notify::events::{Event, EventSource, Kind, Listeners, Version};
+use basalt_notify::events::{Event, EventSource, Kind, Listeners, Outbox, Version};
 use basalt_notify::subscription::PollNodes;
 use basalt_notify::webhook::Webhooks;
 use basalt_settings::Settings;
@@ -37,7 +38,8 @@ pub struct Notifier {
     endpoint: Rc<Endpoint>,
     settings: Settings,
     poll_nodes: PollNodes,
-    pub targets: Webhooks,
+    pub targets: Rc<Webhooks>,
+    outbox: Outbox,
     pub listeners: Rc<Listeners>,
     /// By bucket.
     rules: RefCell<BTreeMap<String, CachedNotificationRules>>,
@@ -57,7 +59,9 @@ impl Notifier {
         node: String,
     ) -> Self {
         let (listeners, rules, sequencer, listening) = Default::default();
+        let targets = Rc::new(targets);
         Self {
+            outbox: Outbox::new(auth.store.clone(), Rc::clone(&targets)),
             store: auth.store.clone(),
             auth,
             endpoint,
@@ -95,7 +99,9 @@ impl Notifier {
         event_context: &mut EventContext,
         bucket: &str,
     ) -> Result<(), S3Error> {
-        self.settings.await_first_load().await;
+        if self.settings.are_unread() {
+            event_context.rules = Box::pin(self.rules_while_awaiting_settings(bucket)).await;
+        }
         if self.targets.is_active() {
             event_context.rules = match Box::pin(self.recent_rules(bucket)).await {
                 // The operation reports that, once it is authorised.
@@ -231,8 +237,15 @@ impl Notifier {
         if listeners.want(now, kind, bucket) {
             listeners.keep(now, &event);
         }
+        // A node of release 0.1.0 that owns the set would not deliver what is stored there.
+        let is_durable = !kind.is_read() && self.store.sets().has_record_members();
         for target in event_context.rules.iter().flat_map(|rules| rules.targets(kind, &key)) {
-            targets.send_to(target, event.document());
+            if !is_durable {
+                targets.send_to(target, event.document());
+            } else if targets.have(target) || self.settings.are_unread() {
+                let set = self.store.registers().place(bucket, key.as_bytes()).set;
+                self.outbox.publish(set, target, event.document(), &event_context.pending);
+            }
         }
     }
 }

@@ -2,7 +2,9 @@
 //!
 //! [`lifecycle`], [`replication`] and [`sites`] each start one [`basalt_cluster::runner::Worker`].
 //! Replication, site sync and [`tiers`] reach other servers through [`remote`].
+//! [`events`] delivers the events that wait on an erasure set.
 
+pub mod events;
 pub mod lifecycle;
 pub mod remote;
 pub mod replication;

@@ -104,8 +104,8 @@ pub(super) fn start_drive_workers(
     local_drives::start(hosts, runner, store, &shared.silences, &scrub_rate);
 }
 
-/// Starts lifecycle and restores for the erasure sets whose tasks run on this core.
-pub(super) fn start_set_lifecycle(
+/// Starts lifecycle, restores and event delivery for the erasure sets whose tasks run on this core.
+pub(super) fn start_set_services(
     runner: &Runner,
     server: &Server,
     store: &Store,
@@ -122,6 +122,7 @@ pub(super) fn start_set_lifecycle(
         let ownership = SetPositions::new(nodes[index].clone(), here).ownership(store, set);
         let adjusted = Rc::clone(adjusted);
         let pace = Setting::new(move || adjusted.borrow().expiry);
+        basalt_services::events::start(runner, ownership.clone(), store, set, &server.notifier());
         lifecycle::start(runner, (Scope::Set(set), ownership), store, server.notifier(), pace);
     }
 }

@@ -75,6 +75,13 @@ impl Kind {
     pub fn name(self) -> &'static str {
         NAMES.iter().find(|(kind, _)| *kind == self).expect("each has a name").1
     }
+
+    pub fn is_read(self) -> bool {
+        matches!(
+            self,
+            Self::Get | Self::Head | Self::Attributes | Self::GetRetention | Self::GetLegalHold
+        )
+    }
 }
 
 /// A bit set of event types.

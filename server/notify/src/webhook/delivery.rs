@@ -2,6 +2,7 @@
 //! target has a queue directory, and then sent.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -9,6 +10,7 @@ use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Spawn, SpawnBlocking};
+use basalt_engine::units::SetIndex;
 use basalt_transport::outbound::{OutboundClient, OutboundRequest, retry_after};
 use bytes::Bytes;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
@@ -53,6 +55,49 @@ struct DeliveryState {
     unsettled: Cell<usize>,
     /// Of all that wait. Those of a pack count until its last document is through.
     bytes: Cell<usize>,
+    /// The events on each erasure set whose worker runs on this core.
+    backlog: RefCell<BTreeMap<SetIndex, u64>>,
+}
+
+/// A target's endpoint and counters, for documents that are queued on the drives.
+pub struct Webhook(Rc<DeliveryState>);
+
+impl Webhook {
+    /// Returns whether the endpoint accepted the document.
+    pub(crate) async fn post_once(&self, document: &Bytes) -> bool {
+        self.0.post(std::slice::from_ref(document)).await.is_ok()
+    }
+
+    /// Retries with backoff. Returns `false` if the target is removed first.
+    pub async fn post_until_accepted(&self, document: &Bytes) -> bool {
+        !self.is_removed() && self.0.post_with_retries(std::slice::from_ref(document)).await
+    }
+
+    /// Whether a change of settings has removed or replaced this target.
+    pub fn is_removed(&self) -> bool {
+        self.0.is_dismissed.get()
+    }
+
+    /// Whether a queue of this size has reached the limit of one node.
+    pub fn is_full_at(&self, documents: u64, bytes: u64) -> bool {
+        let target = self.0.target.borrow();
+        documents >= target.queue as u64 || bytes >= target.queue_bytes() as u64
+    }
+
+    pub(crate) fn count_stored(&self, documents: u64) {
+        self.0.count(|sent| sent.documents += documents);
+    }
+
+    pub fn count_dropped(&self, documents: u64) {
+        self.0.count(|sent| {
+            sent.failures += documents;
+            sent.skipped += documents;
+        });
+    }
+
+    pub fn set_backlog(&self, set: SetIndex, documents: u64) {
+        self.0.backlog.borrow_mut().insert(set, documents);
+    }
 }
 
 /// A batch of entries that is delivered before the next one is started.
@@ -96,6 +141,7 @@ impl DeliveryQueue {
             sent: Cell::default(),
             unsettled: Cell::new(0),
             bytes: Cell::new(0),
+            backlog: RefCell::default(),
         });
         let (documents, left) = unbounded();
         let (packs, packed) = unbounded();
@@ -127,7 +173,13 @@ impl DeliveryQueue {
     }
 
     pub(super) fn sent(&self) -> DeliveryStats {
-        self.way.sent.get()
+        let mut sent = self.way.sent.get();
+        sent.waiting += self.way.backlog.borrow().values().sum::<u64>();
+        sent
+    }
+
+    pub(super) fn webhook(&self) -> Webhook {
+        Webhook(Rc::clone(&self.way))
     }
 
     pub(super) fn is_settled(&self) -> bool {
@@ -274,39 +326,49 @@ impl DeliveryState {
     }
 
     async fn deliver(&self, documents: &[Bytes]) -> bool {
-        let count = documents.len() as u64;
+        let is_done = self.post_with_retries(documents).await;
+        self.count(|sent| sent.waiting -= documents.len() as u64);
+        is_done
+    }
+
+    async fn post_with_retries(&self, documents: &[Bytes]) -> bool {
         let (mut attempt, mut pause) = (1, self.target.borrow().pause);
-        let is_done = loop {
-            let outbound_request = outbound_request(&self.target.borrow(), documents);
-            self.count(|sent| sent.sending += 1);
-            let answered = (self.client)(outbound_request).await;
-            self.count(|sent| sent.sending -= 1);
-            let (trouble, asked_pause) = match answered {
-                Ok(answer) if answer.status.is_success() => {
-                    self.endpoint.ends("delivery has resumed");
-                    self.count(|sent| sent.delivered += count);
-                    break true;
-                }
-                Ok(answer) => (
-                    format!("the endpoint returned {}", answer.status),
-                    retry_after(&answer, self.runtime.wall()),
-                ),
-                Err(unanswered) => (unanswered.reason, None),
-            };
-            self.count(|sent| sent.failures += count);
-            let place = self.target.borrow().place();
-            self.endpoint
-                .begins(&format!("cannot deliver to {place}, so entries stay queued: {trouble}"));
+        while let Err(asked_pause) = self.post(documents).await {
             let is_given_up = self.target.borrow().attempts.is_some_and(|most| attempt >= most);
             if is_given_up || self.is_dismissed.get() {
-                break is_given_up;
+                return is_given_up;
             }
-            self.runtime.sleep(pause.max(asked_pause.unwrap_or_default().min(PAUSE_MAX))).await;
+            self.runtime.sleep(pause.max(asked_pause.min(PAUSE_MAX))).await;
             attempt += 1;
             pause = (pause * 2).min(PAUSE_MAX).max(self.target.borrow().pause);
+        }
+        true
+    }
+
+    /// Makes one attempt. The error is the pause that the endpoint asks for.
+    async fn post(&self, documents: &[Bytes]) -> Result<(), Duration> {
+        let count = documents.len() as u64;
+        let outbound_request = outbound_request(&self.target.borrow(), documents);
+        self.count(|sent| sent.sending += 1);
+        let answered = (self.client)(outbound_request).await;
+        self.count(|sent| sent.sending -= 1);
+        let (trouble, asked_pause) = match answered {
+            Ok(answer) if answer.status.is_success() => {
+                self.endpoint.ends("delivery has resumed");
+                self.count(|sent| sent.delivered += count);
+                return Ok(());
+            }
+            Ok(answer) => (
+                format!("the endpoint returned {}", answer.status),
+                retry_after(&answer, self.runtime.wall()),
+            ),
+            Err(unanswered) => (unanswered.reason, None),
         };
-        self.count(|sent| sent.waiting -= count);
-        is_done
+        self.count(|sent| sent.failures += count);
+        let place = self.target.borrow().place();
+        self.endpoint
+            .begins(&format!("cannot deliver to {place}, so entries stay queued: {trouble}"));
+        Err(asked_pause.unwrap_or_default())
     }
 }
 

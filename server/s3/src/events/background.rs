@@ -25,7 +25,7 @@ impl Notifier {
             let key = bytes::Bytes::copy_from_slice(key);
             let info = self.store.objects().head(bucket, &key, name).await;
             let version = info.as_ref().map_or(Version::named(name), Version::read);
-            self.send_event(&context, subject, version, self.background_source(kind));
+            self.publish(&context, subject, version).await;
         })
     }
 
@@ -40,7 +40,15 @@ impl Notifier {
         let subject = (kind, bucket, &deletion.key[..]);
         let Some(context) = self.context_if_wanted(subject).await else { return };
         let version = Version::named(deleted.version);
-        self.send_event(&context, subject, version, self.background_source(kind));
+        self.publish(&context, subject, version).await;
+    }
+
+    async fn publish(&self, context: &EventContext, subject: EventSubject<'_>, version: Version) {
+        let (kind, bucket, _) = subject;
+        self.send_event(context, subject, version, self.background_source(kind));
+        if let Err(error) = context.pending.stored().await {
+            tracing::warn!(bucket, event = kind.name(), %error, "event is queued only on this node");
+        }
     }
 
     async fn context_if_wanted(self: &Rc<Self>, subject: EventSubject<'_>) -> Option<EventContext> {

@@ -3,6 +3,7 @@
 //! Each core caches rules for [`FRESH`]. A change waits that long before it returns, so it is then
 //! in force everywhere.
 
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use basalt_engine::seam::{Clock, Moment, Spawn};
 
 use bytes::Bytes;
 use futures_channel::oneshot;
-use futures_util::future::{FutureExt, Shared};
+use futures_util::future::{Either, FutureExt, Shared, select};
 use http::StatusCode;
 use http_body::Body;
 
@@ -101,6 +102,17 @@ impl Notifier {
         match self.settings.are_unread() {
             true => Err(basalt_store::Error::NotLoaded { what: "the notification targets" }),
             false => Ok(()),
+        }
+    }
+
+    /// The wait for the settings may time out. Storing an event needs only the rules.
+    pub(super) async fn rules_while_awaiting_settings(&self, bucket: &str) -> Option<Rc<Rules>> {
+        match select(pin!(self.kept_rules(bucket)), pin!(self.settings.await_first_load())).await {
+            Either::Left((rules, settings)) => {
+                settings.await;
+                rules.ok().map(Rc::new)
+            }
+            Either::Right(_) => None,
         }
     }
 

@@ -143,6 +143,7 @@ impl ObjectApi {
                         )
                     },
                 );
+                event_context.pending.stored().await?;
                 let location = self.endpoint.location(request, bucket, key.as_bytes());
                 let mut answer = posted(&form, bucket, &key, location, &written);
                 crate::protocol::encryption::set_encryption_headers(

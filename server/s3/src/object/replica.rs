@@ -225,6 +225,8 @@ impl ObjectApi {
             return Ok(answer);
         }
         let info = Box::pin(self.amended(request, &requester, original.id)).await?;
+        // The attempt that stored the version may have ended before it stored the event.
+        self.events.announce(request, Kind::Put, || Version::read(&info));
         let mut answer = response::empty(StatusCode::OK);
         response::set(&mut answer, http::header::ETAG, &format!("\"{}\"", info.etag));
         set_version(&mut answer, info.version);

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use basalt_iam::identity::Subject;
+use basalt_notify::events::PendingEvents;
 
 use super::notification::Rules;
 
@@ -22,10 +23,11 @@ pub struct EventContext {
     pub(crate) sender: Option<(u64, Identity, IpAddr)>,
     /// `None` while no target is set.
     pub(crate) rules: Option<Rc<Rules>>,
+    pub(crate) pending: PendingEvents,
 }
 
 impl EventContext {
     pub fn new(request_id: u64, identity: Identity, peer: IpAddr) -> Self {
-        Self { sender: Some((request_id, identity, peer)), rules: None }
+        Self { sender: Some((request_id, identity, peer)), ..Self::default() }
     }
 }
