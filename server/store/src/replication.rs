@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use basalt_engine::handle::RuntimeHandle;
 
+use crate::bucket::{Buckets, BucketsState};
 use crate::handle::Handle;
 use crate::list::{Lister, ListerState};
 use crate::object::{Objects, ObjectsState};
@@ -13,6 +14,7 @@ use crate::replication_queue::{QueueState, ReplicationQueue};
 use crate::sets::ErasureSets;
 
 pub(crate) mod backlog;
+pub(crate) mod resync;
 mod tasks;
 
 /// Finds pending replication and records its completion.
@@ -23,6 +25,7 @@ pub struct ReplicationState {
     pub(crate) sets: ErasureSets,
     pub(crate) registers: Rc<RegisterState>,
     pub(crate) lister: Rc<ListerState>,
+    pub(crate) buckets: Rc<BucketsState>,
     pub(crate) replication_queue: Rc<QueueState>,
     pub(crate) objects: Rc<ObjectsState>,
 }
@@ -42,6 +45,10 @@ impl Replication {
 
     fn lister(&self) -> Lister {
         self.layer(&self.state.lister)
+    }
+
+    fn buckets(&self) -> Buckets {
+        self.layer(&self.state.buckets)
     }
 
     fn replication_queue(&self) -> ReplicationQueue {

@@ -112,6 +112,7 @@ impl Layers {
             sets: sets.clone(),
             registers: registers.clone(),
             lister: lister.clone(),
+            buckets: buckets.clone(),
             replication_queue: replication_queue.clone(),
             objects: objects.clone(),
         });

@@ -242,6 +242,14 @@ impl Sender {
                 self.alone(bucket, key, self.send_versions(source, key)).await
             }
             PendingSubject::Removal(set, name) => self.send_removal(source, (*set, name)).await,
+            PendingSubject::Resync(set, target) => {
+                self.alone(
+                    bucket,
+                    &Bytes::new(),
+                    store.replication().continue_resync(*set, bucket, *target),
+                )
+                .await
+            }
             PendingSubject::CatchingUp(set) => {
                 self.alone(
                     bucket,
@@ -264,7 +272,7 @@ impl Sender {
                 let name = match &item.subject {
                     PendingSubject::Versions(key) => &key[..],
                     PendingSubject::Removal(_, task_name) => task_name.as_bytes(),
-                    PendingSubject::CatchingUp(_) => b"",
+                    PendingSubject::CatchingUp(_) | PendingSubject::Resync(..) => b"",
                 };
                 store.registers().report_skipped("replication", (&bucket.name, name), error);
             }

@@ -9,12 +9,21 @@ pub(crate) const SWEEP_POSITIONS: &str = "sweep-position/";
 pub(crate) const RECORD_MEMBERS: &str = "record-members";
 pub(crate) const REMOVALS: &str = "replication-removal/";
 pub(crate) const CATCHING_UP: &str = "replication-existing";
+pub(crate) const RESYNCS: &str = "replication-resync/";
 
 /// These are cluster records.
 pub(crate) const TIER_REFERENCES: &str = "tiered/";
 
 pub(crate) fn belongs_to_set(key: &Key) -> bool {
-    let prefixes =
-        [MAPS, WATERMARKS, COMPARISON, SWEEP_POSITIONS, RECORD_MEMBERS, REMOVALS, CATCHING_UP];
+    let prefixes = [
+        MAPS,
+        WATERMARKS,
+        COMPARISON,
+        SWEEP_POSITIONS,
+        RECORD_MEMBERS,
+        REMOVALS,
+        CATCHING_UP,
+        RESYNCS,
+    ];
     prefixes.iter().any(|prefix| key.name().starts_with(prefix.as_bytes()))
 }

@@ -15,12 +15,12 @@ use super::Replication;
 use crate::api::Bucket;
 use crate::error::{Error, Result};
 use crate::format::replication_status::VersionReplication;
-use crate::format::set_keys::{CATCHING_UP, REMOVALS};
+use crate::format::set_keys::{CATCHING_UP, REMOVALS, RESYNCS};
 use crate::object::routed::RoutedKey;
 use crate::register::noncurrent::Version;
 use crate::register::range::Range;
 use crate::register::records::own_id;
-use crate::rules::replication::Targets;
+use crate::rules::replication::{TargetId, Targets};
 use crate::version::{
     VersionName, VersionSelector, archive_slot, archived_in, archives_of, generation_of,
 };
@@ -75,6 +75,7 @@ pub enum PendingSubject {
     /// The deletion that the named task on this set holds.
     Removal(SetIndex, String),
     CatchingUp(SetIndex),
+    Resync(SetIndex, TargetId),
 }
 
 /// An item that a drive lists as pending. Any write to the item yields a different value.
@@ -93,6 +94,9 @@ impl PendingItem {
             (Keyspace::System, Ok(CATCHING_UP)) => PendingSubject::CatchingUp(set),
             (Keyspace::System, Ok(name)) if name.starts_with(REMOVALS) => {
                 PendingSubject::Removal(set, name.to_owned())
+            }
+            (Keyspace::System, Ok(name)) => {
+                PendingSubject::Resync(set, TargetId::parse(name.strip_prefix(RESYNCS)?)?)
             }
             _ => return None,
         };

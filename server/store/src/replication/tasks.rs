@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::Replication;
+use super::resync::Resync;
 use crate::api::bucket_config::RulesRevision;
 use crate::api::{Bucket, Deletion, ListVersions, ListedVersion, Tags, Versioning, VersionsFrom};
 use crate::error::{Error, Result};
@@ -119,7 +120,9 @@ impl Replication {
                 .await?
                 .filter(|rules| rules.send_existing())
             {
-                Some(rules) => self.catch_up_behind(&bucket, &rules, bookmark, &skip_log).await?,
+                Some(rules) => {
+                    self.catch_up_behind(&bucket, &rules, bookmark, &skip_log, None).await?
+                }
                 None => None,
             };
             let after = (&before, before.condition());
@@ -147,6 +150,7 @@ impl Replication {
         rules: &Rules,
         bookmark: Bookmark,
         skip_log: &SkippedItems,
+        resync: Option<&Resync>,
     ) -> Result<Bookmark> {
         let after = bookmark.and_then(|(key, name)| {
             Some(VersionsFrom::Version(key.into(), VersionName::parse(&name)?))
@@ -154,7 +158,7 @@ impl Replication {
         let (name, prefix) = (bucket.name.clone(), Bytes::new());
         let list = ListVersions { bucket: name, prefix, delimiter: None, after, limit: PAGE };
         let listing = self.lister().list_versions_for(list, Some(skip_log)).await?;
-        let lacking = lacking(bucket, rules, listing.entries);
+        let lacking = lacking(bucket, rules, listing.entries, resync);
         let keys: Vec<_> = lacking.chunk_by(|one, next| one.0 == next.0).collect();
         let named = rules.targets();
         let mark_pending = async |versions: &[(Bytes, VersionName, Targets)]| {
@@ -198,6 +202,7 @@ fn lacking(
     bucket: &Bucket,
     rules: &Rules,
     entries: Vec<ListedVersion>,
+    resync: Option<&Resync>,
 ) -> Vec<(Bytes, VersionName, Targets)> {
     let mut lacking = Vec::new();
     // A delete marker is matched by the tags of the version that it hides.
@@ -216,6 +221,9 @@ fn lacking(
         owed.retain(|target| {
             !replication_state.is_replica || rules.hand_on(*target, object.modified_ms)
         });
+        if let Some(resync) = resync {
+            resync.select(&mut owed, &replication_state, object.modified_ms);
+        }
         let is_versioned = bucket.versioning_of(&object.key) == Versioning::Enabled;
         if is_versioned && !object.is_lost && !owed.is_empty() {
             lacking.push((object.key, name, owed));
