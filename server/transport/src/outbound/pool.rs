@@ -9,8 +9,9 @@ use super::url::Origin;
 
 /// Below the 60 seconds after which common load balancers drop a connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-const IDLE_PER_ORIGIN_MAX: usize = 32;
-const IDLE_MAX: usize = 64;
+/// Enough for all transfers to one replication target.
+const IDLE_PER_ORIGIN_MAX: usize = 256;
+const IDLE_MAX: usize = 1024;
 
 /// Dropping a `C` closes it.
 pub struct Pool<C> {
@@ -70,12 +71,12 @@ mod tests {
     #[test]
     fn the_pool_is_bounded_for_each_origin_and_in_total() {
         let mut pool = Pool::default();
-        (0..33).for_each(|number| pool.put(origin(1), number, Moment(0)));
+        (0..257).for_each(|number| pool.put(origin(1), number, Moment(0)));
         assert_eq!(pool.take(&Origin { is_secure: true, ..origin(1) }), None);
-        assert_eq!(drain(&mut pool, 1), (1..33).rev().collect::<Vec<_>>());
-        (0..65).for_each(|port| pool.put(origin(port), port.into(), Moment(0)));
-        let kept: Vec<usize> = (0..65).flat_map(|port| drain(&mut pool, port)).collect();
-        assert_eq!(kept, (1..65).collect::<Vec<_>>());
+        assert_eq!(drain(&mut pool, 1), (1..257).rev().collect::<Vec<_>>());
+        (0..1025).for_each(|port| pool.put(origin(port), port.into(), Moment(0)));
+        let kept: Vec<usize> = (0..1025).flat_map(|port| drain(&mut pool, port)).collect();
+        assert_eq!(kept, (1..1025).collect::<Vec<_>>());
     }
 
     #[test]
