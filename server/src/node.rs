@@ -357,6 +357,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let seen = (overview.clone(), witness, freeze);
     let server = serve_s3(&runtime, &shared, store.clone(), seen, pages);
     drives::start_deployment_workers(&runner, &server, &store, &shared, peers.as_ref(), &adjusted);
+    drives::start_replication(&runner, &server, &store, &shared);
     let telling = systemd::notify_forever(gathering.clone(), overview.clone());
     let sampled = (gathering.clone(), overview.clone());
     runtime.spawn(settings::follow(store, overview, server.clone(), adjusted));

@@ -112,7 +112,7 @@ fn a_new_node_reports_the_workers_of_all_its_cores() {
         assert_eq!(sets, [0, 1], "{name}");
     }
     for (name, count) in
-        [("scrub", 8), ("lifecycle", 1), ("replication", 1), ("site-sync", 1), ("record-sync", 1)]
+        [("scrub", 8), ("lifecycle", 1), ("replication", 3), ("site-sync", 1), ("record-sync", 1)]
     {
         assert_eq!(named(name).len(), count, "{name}");
     }

@@ -85,11 +85,7 @@ impl MetricPages {
                     overview.look(|sets| writer.drives(&nodes, sets, &mut text));
                     self.node(&writer, true, &mut text).await;
                     if let Some(counts) = self.collector.sum().await {
-                        replication::replication_of_cluster(
-                            writer.server,
-                            counts.replicated,
-                            &mut text,
-                        );
+                        replication::replication_of_cluster(writer.server, &counts, &mut text);
                     }
                     if let Some(since) = self.master_key {
                         replication::master_key(writer.server, self.now().since(since), &mut text);
@@ -100,7 +96,11 @@ impl MetricPages {
                     self.node(&writer, false, &mut text).await;
                 }
                 MetricsPage::Bucket => {
-                    writer.buckets(self.collector.sum().await.as_ref(), &mut text);
+                    let counts = self.collector.sum().await;
+                    writer.buckets(counts.as_ref(), &mut text);
+                    if let Some(counts) = &counts {
+                        replication::replication_of_buckets(writer.server, counts, &mut text);
+                    }
                     usage::buckets(used, writer.server, &mut text);
                     let background = self.collector.background(true).await;
                     if let Some(scanned) = background.and_then(|all| all.scanned) {
@@ -126,10 +126,14 @@ impl MetricPages {
 
     /// What only this node knows.
     async fn node(&self, writer: &NodeMetricsWriter<'_>, wants_scan: bool, text: &mut Text) {
-        writer.requests(self.collector.sum().await.as_ref(), text);
+        let counts = self.collector.sum().await;
+        writer.requests(counts.as_ref(), text);
         writer.connections(&self.listeners, text);
         writer.readings(&process::process(self.memory_bytes), text);
-        replication::replication_of_node(writer.server, text);
+        if let Some(counts) = &counts {
+            let now_ms = self.collector.runtime().wall().0;
+            replication::replication_of_node(writer.server, counts, now_ms, text);
+        }
         let Some(background) = self.collector.background(wants_scan).await else { return };
         writer.background(&background, self.now(), text);
         if let Some(all) = self.workers().await {

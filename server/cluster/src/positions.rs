@@ -49,6 +49,20 @@ impl SetPositions {
         Ownership::when(async move || owns_first_online_drive(&store, set, &positions).await)
     }
 
+    /// As [`Self::ownership`], but set N starts the search at its Nth drive, so that sets on the same
+    /// nodes have different owners.
+    pub fn spread_ownership(&self, store: &Store, set: SetIndex) -> Ownership {
+        if self.are_all_here() {
+            return Ownership::Local;
+        }
+        let (store, own, start) = (store.clone(), self.drives(), usize::from(set.0) % self.count());
+        Ownership::when(async move || {
+            let online = online_drives(&store, set).await;
+            let first = online.iter().min_by_key(|drive| usize::from(drive.0) < start);
+            first.is_some_and(|drive| own.contains(drive))
+        })
+    }
+
     pub(crate) fn are_all_here(&self) -> bool {
         self.nodes.iter().all(|node| *node == self.here)
     }
@@ -101,6 +115,10 @@ pub(crate) async fn first_online_drive_of_deployment(
 }
 
 async fn first_online_drive(store: &Store, set: SetIndex) -> Option<DriveIndex> {
+    online_drives(store, set).await.iter().next()
+}
+
+async fn online_drives(store: &Store, set: SetIndex) -> DriveSet {
     let drives = DriveSet::all(store.sets().mailbox().drive_count(set));
     let requests = drives.iter().map(|drive| (drive, Request::Status)).collect();
     let mut replies = store.sets().mailbox().send(set, requests);
@@ -110,7 +128,7 @@ async fn first_online_drive(store: &Store, set: SetIndex) -> Option<DriveIndex> 
             answering.insert(drive);
         }
     }
-    answering.iter().next()
+    answering
 }
 
 #[cfg(test)]

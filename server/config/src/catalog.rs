@@ -57,7 +57,7 @@ const fn retired(key: &'static str) -> Setting {
     Setting { effect: Effect::Retired, ..idle(key, "", "deprecated by MinIO") }
 }
 
-const NO_REPLICATION: &str = "replication runs on one core, 16 keys at a time";
+const NO_REPLICATION: &str = "replication adapts its concurrency to each target";
 const TRANSITIONS: &str = "transitions run eight versions at a time";
 const NO_EVENTS: &str = "the scrub emits no events";
 const NO_JOBS: &str = "batch jobs are not supported";

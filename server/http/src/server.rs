@@ -162,6 +162,8 @@ impl Server {
             events: self.inner.events.targets.sent(),
             endpoints: self.inner.administration.endpoints.borrow().clone(),
             replicated: self.inner.replicator.replicated.get(),
+            replication_targets: self.inner.replicator.metrics(),
+            received_replicas: self.inner.replicator.replication.received(),
             windows: self.store().payload_io().windows(),
             ..self.inner.counters.counts()
         }

@@ -163,7 +163,7 @@ impl S3Api {
         if is_received && authorized.requester().is_site() {
             Box::pin(self.replication.require_rules_for_sites(request.bucket())).await?;
         }
-        match request.operation {
+        let mut response = match request.operation {
             Operation::PutObject if is_received => {
                 Box::pin(self.objects.receive_version(request, authorized, body, watch)).await
             }
@@ -229,6 +229,8 @@ impl S3Api {
             Operation::DeleteReplication => {
                 Box::pin(self.buckets.delete_replication(request)).await
             }
+            Operation::StartResync => Box::pin(self.buckets.start_resync(request)).await,
+            Operation::GetResync => Box::pin(self.buckets.resync_status(request)).await,
             Operation::GetEncryption => self.buckets.get_encryption(request, authorized).await,
             Operation::PutEncryption => {
                 let document = document(request, authorized, body, watch).await?;
@@ -283,6 +285,13 @@ impl S3Api {
             | Operation::PutTarball => {
                 unreachable!("{:?} is decided about by its content", request.operation)
             }
+        }?;
+        if is_received {
+            self.replication.count_received(request);
+            self.replication.advertise_merging(&mut response);
+        } else if let Some(version) = self.replication.replicated_version(request, &response) {
+            Box::pin(self.replication.await_synchronous_targets(request, version)).await;
         }
+        Ok(response)
     }
 }

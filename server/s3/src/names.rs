@@ -9,6 +9,6 @@ pub(crate) const DELETE_MARKER: HeaderName = HeaderName::from_static("x-amz-dele
 /// What the header of that name is called where it does not match.
 pub(crate) const CONTENT_MD5: &str = "Content-MD5";
 
-pub(crate) fn checksum_type(composite: bool) -> &'static str {
+pub fn checksum_type(composite: bool) -> &'static str {
     if composite { "COMPOSITE" } else { "FULL_OBJECT" }
 }

@@ -4,6 +4,7 @@
 //! are the sum of every core's [`Counts`]. They restart at zero with the process, which Prometheus
 //! allows.
 
+pub mod replication;
 pub mod request_trace;
 
 use std::cell::{Cell, RefCell};
@@ -66,6 +67,9 @@ pub struct Counts {
     pub core_messages: u64,
     pub windows: basalt_store::WindowCounts,
     pub replicated: ReplicationCounts,
+    pub replication_targets: Vec<replication::TargetMetrics>,
+    /// By bucket.
+    pub received_replicas: BTreeMap<String, Amount>,
     /// Memory that the indexes of drives take, and what they may take.
     pub index_bytes: u64,
     pub index_bytes_max: u64,
@@ -120,6 +124,13 @@ impl Counts {
         self.core_messages += other.core_messages;
         self.windows += other.windows;
         self.replicated.add(other.replicated);
+        self.replication_targets.extend_from_slice(&other.replication_targets);
+        for (bucket, amount) in &other.received_replicas {
+            self.received_replicas
+                .entry(bucket.clone())
+                .or_default()
+                .add(amount.count, amount.bytes);
+        }
         self.index_bytes += other.index_bytes;
         self.index_bytes_max += other.index_bytes_max;
         for (sums, others) in [

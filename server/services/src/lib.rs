@@ -1,6 +1,6 @@
 //! Lifecycle expiry, tiering, bucket replication and site replication.
 //!
-//! [`lifecycle`], [`replication`] and [`sites`] each start one [`basalt_cluster::runner::Worker`].
+//! [`lifecycle`], [`replication`] and [`sites`] run as [`basalt_cluster::runner::Worker`]s.
 //! Replication, site sync and [`tiers`] reach other servers through [`remote`].
 
 pub mod lifecycle;

@@ -115,6 +115,15 @@ impl RemoteError {
         Self { is_of_target: true, ..Self::own(reason) }
     }
 
+    /// Whether the target has refused this request for a reason that will not pass.
+    pub(crate) fn is_rejection(&self) -> bool {
+        let is_final =
+            |status| !matches!(status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS);
+        self.status.is_some_and(is_final)
+            && !self.is_of_target
+            && !TRANSIENT_CODES.contains(&self.code.as_str())
+    }
+
     fn of_answer(answer: &Response) -> Option<Self> {
         let error = xml::parse(&answer.body, "Error").ok();
         // S3 may say 200 before it knows.

@@ -104,6 +104,18 @@ pub(super) fn start_drive_workers(
     local_drives::start(hosts, runner, store, &shared.silences, &scrub_rate);
 }
 
+/// Starts the replication of the erasure sets that this core serves.
+pub(super) fn start_replication(runner: &Runner, server: &Server, store: &Store, shared: &Shared) {
+    let here = shared.config.this();
+    for (set, nodes) in store.sets().indexes().zip(distributed::nodes(&shared.config, here)) {
+        if cores_among(&shared.owners[usize::from(set.0)]).first() == Some(&store.runtime().core())
+        {
+            let ownership = SetPositions::new(nodes, here).spread_ownership(store, set);
+            server.replicator().start_for_set(runner, set, ownership);
+        }
+    }
+}
+
 /// Tells whether all other nodes are connected with at least a given protocol version.
 fn all_support_version(peers: Option<&NodePeers>) -> Box<dyn Fn(u8) -> bool> {
     let peers = peers.cloned();
@@ -136,7 +148,7 @@ pub(super) fn start_deployment_workers(
         .runtime()
         .spawn(server.token_service().sync_ldap_forever(async move || ldap.is_owner().await));
     server.site_replicator().start(runner, ownership.clone());
-    server.replicator().start(runner, ownership.clone());
+    server.replicator().start_until_upgraded(runner, ownership.clone());
     let adjusted = Rc::clone(adjusted);
     let pace = Setting::new(move || adjusted.borrow().expiry);
     lifecycle::start(runner, ownership, store, server.notifier(), pace);

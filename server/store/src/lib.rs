@@ -86,8 +86,12 @@ pub use register::cluster::{ClusterRecords, SyncCounts};
 pub use repair::Repair;
 pub use repair::lost::LOST_AFTER;
 pub use replication::Replication;
-pub use replication::backlog::{BacklogScan, PendingItem, PendingSubject, PendingVersion};
-pub use replication::resync::{RESYNC_DELAY_MS, Resync, ResyncProgress, ResyncRequest, ResyncState};
+pub use replication::backlog::PendingVersion;
+pub use replication::resync::{
+    RESYNC_DELAY_MS, Resync, ResyncProgress, ResyncRequest, ResyncState,
+};
+pub use replication::scan::{BacklogCursor, BacklogEntry, PendingItem, PendingSubject};
+pub use replication::sender_state::{TransferBudget, UploadCheckpoint};
 pub use replication_queue::{PendingRemoval, ReplicaOrigin, ReplicationQueue};
 pub use sets::maps::proposer_of_map;
 pub use sets::{ClassParity, Deployment, ErasureSets, watermark};

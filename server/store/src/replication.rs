@@ -15,6 +15,8 @@ use crate::sets::ErasureSets;
 
 pub(crate) mod backlog;
 pub(crate) mod resync;
+pub(crate) mod scan;
+pub(crate) mod sender_state;
 mod tasks;
 
 /// Finds pending replication and records its completion.
@@ -28,6 +30,7 @@ pub struct ReplicationState {
     pub(crate) buckets: Rc<BucketsState>,
     pub(crate) replication_queue: Rc<QueueState>,
     pub(crate) objects: Rc<ObjectsState>,
+    pub(crate) status_writes: backlog::StatusWrites,
 }
 
 impl Replication {

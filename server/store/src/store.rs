@@ -115,6 +115,7 @@ impl Layers {
             buckets: buckets.clone(),
             replication_queue: replication_queue.clone(),
             objects: objects.clone(),
+            status_writes: Default::default(),
         });
         let purger = Rc::new(PurgerState {
             sets: sets.clone(),

@@ -2,7 +2,7 @@
 
 use basalt_iam::identity::Tier;
 use basalt_s3::error::S3Error;
-use basalt_s3::protocol::response::{self, S3Response};
+use basalt_s3::protocol::response::{self, S3Response, S3ResponseBody};
 use basalt_s3::protocol::target::Query;
 use basalt_services::tiers::refusal;
 use http::StatusCode;
@@ -81,6 +81,16 @@ impl AdminApi {
                 let told =
                     self.replicator.tell_targets(if is_meant { &buckets } else { &[] }).await?;
                 Ok(response::json(json!(told).to_string()))
+            }
+            targets::Call::Backlog => {
+                if query.get("verbose") == Some("true") {
+                    return Err(S3Error::not_implemented(
+                        "Listing replicated versions (--verbose)",
+                    ));
+                }
+                let (prefix, arn) = (query.get("prefix").unwrap_or_default(), query.filled("arn"));
+                let lines = self.replicator.list_backlog(bucket().await?, prefix, arn).await?;
+                Ok(response::json("").map(|_| S3ResponseBody::endless(lines)))
             }
             targets::Call::Remove => {
                 self.replicator

@@ -17,6 +17,7 @@ pub enum Call {
     Set,
     List,
     Remove,
+    Backlog,
 }
 
 impl Call {
@@ -25,12 +26,17 @@ impl Call {
             ("PUT", "set-remote-target") => Some(Self::Set),
             ("GET", "list-remote-targets") => Some(Self::List),
             ("DELETE", "remove-remote-target") => Some(Self::Remove),
+            ("POST", "replication/diff") | ("GET", "replication/mrf") => Some(Self::Backlog),
             _ => None,
         }
     }
 
     pub fn action(self) -> Action {
-        if self == Self::List { Action::GetBucketTarget } else { Action::SetBucketTarget }
+        match self {
+            Self::List => Action::GetBucketTarget,
+            Self::Set | Self::Remove => Action::SetBucketTarget,
+            Self::Backlog => Action::ReplicationDiff,
+        }
     }
 
     pub fn carries(self) -> BodyFormat {
@@ -75,8 +81,6 @@ pub fn parse(document: &[u8]) -> Result<RemoteTarget, AdminError> {
     let credentials = told.credentials.unwrap_or_default();
     let not_done = [
         (told.r#type != "replication", "a type other than replication"),
-        (told.bandwidthlimit > 0, "a bandwidth limit"),
-        (told.replication_sync, "synchronous replication"),
         (
             !told.api.is_empty() && !told.api.eq_ignore_ascii_case("s3v4"),
             "a signature other than S3v4",
@@ -131,6 +135,8 @@ pub fn parse(document: &[u8]) -> Result<RemoteTarget, AdminError> {
         region: told.region,
         path_style,
         pause_max_s: pause_max.as_secs().max(1),
+        bandwidth: Some(told.bandwidthlimit).filter(|limit| *limit > 0),
+        is_synchronous: told.replication_sync,
         source: 0,
     })
 }

@@ -29,17 +29,14 @@ const NO_RESYNC: &str = "`mc admin replicate resync` is not implemented. Sites c
  versions, remove it and add it again empty.";
 const POOLS_STAY: &str = "Decommissioning pools is not supported. Replace their drives one by one, or copy the buckets to \
  another deployment.";
-const NO_BACKLOG: &str =
-    "Listing the replication backlog is not supported; `mc replicate status` shows its size.";
 const KEYS_MOVE: &str =
     "Rebalancing cannot be stopped; it runs until the new pool has its share of the keys.";
 
-const QUESTIONS: [UnsupportedCall; 8] = [
+const QUESTIONS: [UnsupportedCall; 7] = [
     constant("list-jobs", Action::ListBatchJobs, r#"{"jobs":[]}"#),
     put("site-replication/edit", Action::SiteReplicationAdd, NO_UPDATE),
     put("site-replication/resync/op", Action::SiteReplicationResync, NO_RESYNC),
     constant("top/locks", Action::TopLocksInfo, "[]"),
-    refused("replication/diff", Action::ReplicationDiff, NO_BACKLOG),
     refused("pools/cancel", Action::Decommission, POOLS_STAY),
     refused("pools/decommission", Action::Decommission, POOLS_STAY),
     refused("rebalance/stop", Action::Rebalance, KEYS_MOVE),

@@ -188,8 +188,11 @@ fn s3_api(
         Webhooks::new(store.runtime().clone(), Rc::clone(&node.transport), node.part.clone()),
         node.part.node.clone(),
     ));
-    let replication =
-        Rc::new(ReplicationConfig { store: store.clone(), identities: auth.identities.clone() });
+    let replication = Rc::new(ReplicationConfig {
+        store: store.clone(),
+        identities: auth.identities.clone(),
+        responses: Default::default(),
+    });
     let buckets = Rc::new(BucketApi {
         store: store.clone(),
         auth: Rc::clone(auth),
@@ -221,6 +224,7 @@ fn admin_api(api: &S3Api, settings: &basalt_settings::Settings, node: &NodeServi
         replication: Rc::clone(&api.replication),
         client: client.clone(),
         replicated: Cell::default(),
+        state: Default::default(),
     };
     let sites = SiteReplicator {
         store: store.clone(),

@@ -75,6 +75,12 @@ pub struct RemoteTarget {
     pub path_style: Option<bool>,
     /// The longest pause between two tries while it takes nothing.
     pub pause_max_s: u64,
+    /// The limit in bytes per second, for all nodes together.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bandwidth: Option<u64>,
+    /// Whether the response to a write waits for its replica.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_synchronous: bool,
     /// The incarnation of the bucket that is replicated.
     pub source: u64,
 }
@@ -123,6 +129,8 @@ impl Tier {
             path_style: None,
             pause_max_s,
             source,
+            bandwidth: None,
+            is_synchronous: false,
         }
     }
 }

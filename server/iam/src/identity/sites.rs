@@ -53,6 +53,8 @@ impl Address {
             region: self.region.clone(),
             path_style: None,
             pause_max_s: PAUSE_MAX_S,
+            bandwidth: None,
+            is_synchronous: false,
             source: 0,
         }
     }

@@ -154,6 +154,7 @@ impl RequiredPermissions {
             O::PutLifecycle | O::DeleteLifecycle => bucket(Action::PutLifecycleConfiguration),
             O::GetReplication => bucket(Action::GetReplicationConfiguration),
             O::PutReplication | O::DeleteReplication => bucket(Action::PutReplicationConfiguration),
+            O::StartResync | O::GetResync => bucket(Action::ResetBucketReplicationState),
             O::GetEncryption => bucket(Action::GetEncryptionConfiguration),
             O::PutEncryption | O::DeleteEncryption => bucket(Action::PutEncryptionConfiguration),
             O::GetLock => bucket(Action::GetBucketObjectLockConfiguration),

@@ -4,7 +4,9 @@
 
 pub mod config;
 mod document;
-pub mod stats;
+pub mod responses;
+mod resync;
+mod stats;
 
 use basalt_engine::seam::Random;
 use basalt_store::{Error, Versioning};

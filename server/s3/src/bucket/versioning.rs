@@ -7,6 +7,7 @@ use http::StatusCode;
 use http_body::Body;
 
 use super::BucketApi;
+use super::replication::config::SOURCE;
 use super::replication::refuse_own_source;
 use crate::auth::Authorized;
 use crate::error::{Code, S3Error};
@@ -26,7 +27,11 @@ impl BucketApi {
     ) -> Result<S3Response, S3Error> {
         let bucket = self.store.buckets().get(request.bucket()).await?;
         refuse_own_source(&request.headers, &bucket)?;
-        Ok(response::xml(configuration(&bucket)))
+        let mut response = response::xml(configuration(&bucket));
+        if request.headers.contains_key(SOURCE) {
+            self.replication.advertise_merging(&mut response);
+        }
+        Ok(response)
     }
 
     pub(crate) async fn put_bucket_versioning<B: Body<Data = Bytes> + Unpin>(

@@ -55,6 +55,8 @@ pub enum Operation {
     GetReplication,
     PutReplication,
     DeleteReplication,
+    StartResync,
+    GetResync,
     GetEncryption,
     PutEncryption,
     DeleteEncryption,
@@ -114,7 +116,7 @@ impl UnsupportedConfiguration {
 }
 
 /// Subresources: parameters that make a request ask for something else.
-const SUBRESOURCES: [&str; 37] = [
+const SUBRESOURCES: [&str; 39] = [
     "accelerate",
     "acl",
     "analytics",
@@ -139,6 +141,8 @@ const SUBRESOURCES: [&str; 37] = [
     "publicAccessBlock",
     "replication",
     "replication-metrics",
+    "replication-reset",
+    "replication-reset-status",
     "requestPayment",
     "restore",
     "retention",
@@ -201,6 +205,8 @@ impl Operation {
             Self::GetReplication => "GetBucketReplicationConfig",
             Self::PutReplication => "PutBucketReplicationConfig",
             Self::DeleteReplication => "DeleteBucketReplicationConfig",
+            Self::StartResync => "ResetBucketReplicationStart",
+            Self::GetResync => "ResetBucketReplicationStatus",
             Self::GetEncryption => "GetBucketEncryption",
             Self::PutEncryption => "PutBucketEncryption",
             Self::DeleteEncryption => "DeleteBucketEncryption",
@@ -339,6 +345,8 @@ fn of_bucket(method: &Method, subresource: Option<&str>, query: &Query) -> Optio
         }
         (&Method::PUT, Some("replication")) => Some(Operation::PutReplication),
         (&Method::DELETE, Some("replication")) => Some(Operation::DeleteReplication),
+        (&Method::PUT, Some("replication-reset")) => Some(Operation::StartResync),
+        (&Method::GET, Some("replication-reset-status")) => Some(Operation::GetResync),
         (&Method::GET, Some("encryption")) => Some(Operation::GetEncryption),
         (&Method::PUT, Some("encryption")) => Some(Operation::PutEncryption),
         (&Method::DELETE, Some("encryption")) => Some(Operation::DeleteEncryption),

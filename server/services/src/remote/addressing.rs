@@ -99,6 +99,8 @@ mod tests {
             region: region.to_owned(),
             path_style,
             pause_max_s: 1,
+            bandwidth: None,
+            is_synchronous: false,
             source: 0,
         };
         let Address { host, bucket_path, region } = Address::of(&target);

@@ -10,8 +10,8 @@ use basalt_s3::bucket::replication::config::{SOURCE, name_of};
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::request::check_bucket_name;
 use basalt_s3::xml;
-use basalt_store::Bucket;
 use basalt_store::rules::replication::{ARN_PREFIX, TargetId, uuid};
+use basalt_store::{Bucket, ResyncRequest};
 use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::date;
 use http::{HeaderValue, Method, StatusCode};
@@ -35,6 +35,9 @@ impl Replicator {
         self.replication.refuse_rules_at_site().await?;
         check_bucket_name(&target.bucket)?;
         let others = self.replication.targets_of(bucket).await?;
+        if target.is_synchronous || target.bandwidth.is_some() {
+            self.replication.require_upgraded("A target with --sync or --bandwidth")?;
+        }
         let leads_there = |other: &RemoteTarget| {
             (&other.endpoint, &other.bucket) == (&target.endpoint, &target.bucket)
         };
@@ -73,10 +76,30 @@ impl Replicator {
         }
         target.source = bucket.incarnation.0;
         let target = self.checked(bucket, target).await?;
-        self.replication
-            .keep_target(&name_of(&bucket.name, id_of(&target.arn)?), Some(&target))
-            .await?;
+        let id = id_of(&target.arn)?;
+        // The server at a new address may lack versions that are marked as replicated. The first
+        // resync survives a crash after the change, and the second cannot start before it.
+        let has_moved = former.is_some_and(|former| former.endpoint != target.endpoint);
+        if has_moved {
+            self.resync_moved_target(bucket, id).await?;
+        }
+        self.replication.keep_target(&name_of(&bucket.name, id), Some(&target)).await?;
+        if has_moved {
+            self.resync_moved_target(bucket, id).await?;
+        }
         Ok(target.arn)
+    }
+
+    async fn resync_moved_target(&self, bucket: &Bucket, target: TargetId) -> Result<(), S3Error> {
+        let replication = self.store.replication();
+        let replaced = replication.ongoing_resync(bucket, target).await?;
+        let request = ResyncRequest {
+            id: uuid(self.store.runtime().random_u128()),
+            target,
+            before_ms: None,
+            includes_replicas: replaced.is_some_and(|resync| resync.request.includes_replicas),
+        };
+        Ok(replication.start_resync(bucket, request).await?)
     }
 
     /// With the region that it is to be signed for.
@@ -156,9 +179,11 @@ impl Replicator {
             let Some(bucket) = buckets.iter().find(|one| one.incarnation.0 == target.source) else {
                 continue;
             };
-            let mut all = self.replication.figures_of(&bucket.name).await?;
-            let figures =
-                TargetId::of_arn(&target.arn).and_then(|id| all.remove(&id)).unwrap_or_default();
+            let Some(id) = TargetId::of_arn(&target.arn) else { continue };
+            let figures = self.replication.statistics(bucket, id).await?;
+            let latency = figures.latency_us;
+            let [current_ns, mean_ns, max_ns] =
+                [latency.current, latency.mean(), latency.max].map(|us| us * 1000);
             let now_ms = self.store.runtime().wall().0;
             told.push(json!({
                 "sourcebucket": bucket.name,
@@ -171,7 +196,9 @@ impl Replicator {
                 "arn": target.arn,
                 "type": "replication",
                 "region": target.region,
-                "replicationSync": false,
+                "replicationSync": target.is_synchronous,
+                "bandwidthlimit": target.bandwidth.unwrap_or_default(),
+                "latency": { "curr": current_ns, "avg": mean_ns, "max": max_ns },
                 "healthCheckDuration": target.pause_max_s.saturating_mul(1_000_000_000),
                 "disableProxy": true,
                 "isOnline": figures.down_since_ms.is_none(),

@@ -1,32 +1,37 @@
 //! Sends one version, delete marker or delete to one target, in MinIO's request format.
 //!
 //! Invariants: every request is safe to repeat. A version counts as replicated only if the target
-//! kept its ID and the MD5 of its data was compared. A body uses no more memory than an ordinary
-//! read.
+//! kept its ID and a checksum of its data was compared.
 
 mod metadata;
+mod multipart;
 
+use std::rc::Rc;
+
+use basalt_engine::seam::Clock;
+use basalt_s3::bucket::replication::config::SOURCE;
+use basalt_s3::bucket::replication::responses::MERGES_REPLICAS;
 use basalt_s3::names::VERSION_ID;
-use basalt_s3::protocol::attributes::unquoted;
-use basalt_s3::protocol::encryption;
 use basalt_s3::protocol::replication::{PROXY_REQUEST, REPLICA, REQUEST, STATUS};
-use basalt_s3::xml;
+use basalt_s3::protocol::{checksum, encryption};
 use basalt_store::rules::replication::{Rules, TargetId};
 use basalt_store::{
-    Body, Bucket, Error, ObjectBody, ObjectInfo, ObjectPart, PendingVersion, Span, Store,
-    VersionName,
+    Body, Bucket, Checksum, Encryption, Envelope, Error, ObjectBody, ObjectInfo, PendingVersion,
+    Span, Store, VersionName,
 };
 use basalt_transport::outbound::{Response, StreamingBody};
 use basalt_wire::percent::encoded;
-use basalt_wire::xml::Writer;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use futures_util::stream;
 use http::{Method, StatusCode};
-use md5::{Digest, Md5};
 
+use super::link::{Link, SMALL_BYTES, ServerBudget};
 use crate::remote::{Remote, RemoteCall, RemoteError};
+use multipart::MultipartReplica;
+
+pub(super) type TransferResult = Result<ReplicationOutcome, RemoteError>;
 
 /// The outcome of a pending replication to one target.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,20 +51,39 @@ pub(crate) struct KeyReplication<'a> {
     pub(crate) rules: &'a Rules,
     pub(crate) bucket: &'a Bucket,
     pub(crate) key: &'a Bytes,
+    pub(super) link: &'a Link,
+    pub(super) budget: &'a ServerBudget,
 }
 
 fn header<'a>(answer: &'a Response, name: &str) -> Option<&'a str> {
     answer.headers.get(name)?.to_str().ok()
 }
 
-/// A target that encrypts may make ETags of other bytes.
-fn is_encrypted(answer: &Response) -> bool {
-    answer.headers.contains_key(encryption::ALGORITHM)
+/// The target's own null version is a different version, so a null version is sent under its alias.
+fn preferred_id<'a>(name: &'a str, alias: &'a str) -> &'a str {
+    if name == VersionName::Null.to_string() { alias } else { name }
 }
 
-/// What is encrypted here is so at the target, under the key that it has, or is not there.
+/// Requests the original's kind of encryption. No key is named, so the target uses its own.
 fn ask_for_encryption(call: &mut RemoteCall, info: &ObjectInfo) -> Result<(), RemoteError> {
-    info.envelope.iter().try_for_each(|_| call.set(encryption::ALGORITHM, encryption::AES))
+    match info.envelope.as_ref().map(Envelope::encryption) {
+        None => Ok(()),
+        Some(Encryption::Master { context, .. }) => {
+            if !context.is_empty() {
+                call.set(encryption::CONTEXT, context)?;
+            }
+            call.set(encryption::ALGORITHM, encryption::KMS)
+        }
+        Some(_) => call.set(encryption::ALGORITHM, encryption::AES),
+    }
+}
+
+/// States the checksum of a body, which the target verifies and keeps.
+fn set_checksum(call: &mut RemoteCall, checksums: &[Checksum]) -> Result<(), RemoteError> {
+    match checksums.iter().find(|sum| !sum.composite) {
+        Some(sum) => call.set(checksum::header_name(sum.algorithm), &BASE64.encode(&sum.value)),
+        None => Ok(()),
+    }
 }
 
 /// A store that knows nothing of replicas would make a version of its own.
@@ -73,10 +97,7 @@ fn check_id(answer: &Response, id: &str) -> Result<(), RemoteError> {
 }
 
 impl KeyReplication<'_> {
-    pub(crate) async fn version(
-        &self,
-        pending: &PendingVersion,
-    ) -> Result<ReplicationOutcome, RemoteError> {
+    pub(crate) async fn version(&self, pending: &PendingVersion) -> TransferResult {
         let store = self.store;
         let found = match store
             .objects()
@@ -91,34 +112,77 @@ impl KeyReplication<'_> {
             Err(Error::NoSuchVersion | Error::Lost { .. }) => return Ok(ReplicationOutcome::Void),
             Err(error) => return Err(RemoteError::own(error)),
         };
-        let (id, is_there) = self.find(&pending.name.to_string(), &pending.alias).await?;
-        let (answer, bytes) = match (found, is_there) {
-            (None, true) => return Ok(ReplicationOutcome::Arrived(0)),
-            (_, false)
-                if pending.is_replica && !self.rules.hand_on(self.target, pending.modified_ms) =>
-            {
-                return Ok(ReplicationOutcome::Void);
+        let name = pending.name.to_string();
+        let (id, is_there) = match self.may_skip_head(pending) {
+            true => (preferred_id(&name, &pending.alias).to_owned(), false),
+            false => self.find(&name, &pending.alias).await?,
+        };
+        let is_sent_if_missing = !pending.is_replica
+            || self.rules.hand_on(self.target, pending.modified_ms)
+            || found.as_ref().is_some_and(|(info, _)| self.is_protected(info));
+        let (answer, bytes) = match (&found, is_there) {
+            // Other targets have nothing to merge, and may take the request for the marker's delete.
+            (None, true) if !self.target_merges().await? => {
+                return Ok(ReplicationOutcome::Arrived(0));
             }
-            (None, false) => (self.marker(&id, pending).await?, 0),
-            (Some((info, _)), true) => (self.amend(&id, &info, pending.is_released).await?, 0),
+            (_, false) if !is_sent_if_missing => return Ok(ReplicationOutcome::Void),
+            (None, _) => (self.marker(&id, pending).await?, 0),
+            (Some((info, _)), true) => (self.amend(&id, info, pending.is_released).await?, 0),
             (Some((info, parts)), false) if parts.is_empty() => {
-                (self.whole(&id, pending.name, &info).await?, info.size)
+                (self.whole(&id, pending.name, info).await?, info.size)
             }
             (Some((info, parts)), false) => {
-                (self.in_parts(&id, pending.name, &info, &parts).await?, info.size)
+                let replica =
+                    MultipartReplica { transfer: self, id: &id, version: pending, info, parts };
+                (Box::pin(replica.send()).await?, info.size)
             }
         };
+        self.link.merges.set(Some(answer.headers.contains_key(MERGES_REPLICAS)));
         check_id(&answer, &id).map(|()| ReplicationOutcome::Arrived(bytes))
     }
 
-    /// What the version is called at the target, and whether it is there. The target's own null version is another one.
+    /// Whether the target probably lacks the version, and a duplicate would be safe and cheap.
+    fn may_skip_head(&self, pending: &PendingVersion) -> bool {
+        let is_first_attempt =
+            !pending.is_replica && !pending.has_failed && !pending.arrived.contains(&self.target);
+        self.link.merges.get() == Some(true) && is_first_attempt && pending.size <= SMALL_BYTES
+    }
+
+    /// A protected version returns to a site that has deleted it concurrently.
+    fn is_protected(&self, info: &ObjectInfo) -> bool {
+        let now_ms = self.store.runtime().wall().0;
+        info.protection.is_held
+            || info.protection.retention.is_some_and(|one| now_ms < one.until_ms)
+    }
+
+    /// Asks the target, unless an earlier response has told.
+    async fn target_merges(&self) -> Result<bool, RemoteError> {
+        if let Some(merges) = self.link.merges.get() {
+            return Ok(merges);
+        }
+        let mut call = RemoteCall::of_bucket(Method::GET, "versioning");
+        call.headers.insert(SOURCE, self.bucket.incarnation.0.into());
+        let merges = match self.remote.ask(call).await {
+            Err(error) if error.is_rejection() => false,
+            response => response?.headers.contains_key(MERGES_REPLICAS),
+        };
+        self.link.merges.set(Some(merges));
+        Ok(merges)
+    }
+
+    /// What the version is called at the target, and whether it is there.
     async fn find(&self, name: &str, alias: &str) -> Result<(String, bool), RemoteError> {
-        let mut id = if name == VersionName::Null.to_string() { alias } else { name };
+        let mut id = preferred_id(name, alias);
         loop {
             let mut call =
                 RemoteCall::of_object(Method::HEAD, self.key, format!("versionId={}", encoded(id)));
             call.set(PROXY_REQUEST, "false")?;
-            let Err(remote_error) = self.remote.ask(call).await else {
+            let began = self.store.runtime().now();
+            let result = self.remote.ask(call).await;
+            if !result.as_ref().is_err_and(|error| error.is_of_target) {
+                self.link.note_latency(began);
+            }
+            let Err(remote_error) = result else {
                 return Ok((id.to_owned(), true));
             };
             match remote_error.status {
@@ -163,41 +227,35 @@ impl KeyReplication<'_> {
         let found = self.store.objects().get(&self.bucket.name, self.key, Some(name), select).await;
         let (now, body) = found.map_err(RemoteError::own)?;
         if is_it(&now) {
-            Ok(body)
+            Ok(body.map(ObjectBody::without_admission))
         } else {
             Err(RemoteError::own("the version was overwritten during replication"))
         }
     }
 
-    async fn md5_of(
+    /// Sends `call` with bytes `span` of the version as its body.
+    async fn upload(
         &self,
+        call: RemoteCall,
         name: VersionName,
         info: &ObjectInfo,
         span: Span,
-    ) -> Result<String, RemoteError> {
-        let mut md5 = Md5::new();
-        if let Some(mut body) = self.open(name, info, span).await? {
-            while let Some(bytes) = body.next().await.map_err(RemoteError::own)? {
-                md5.update(bytes);
-            }
-        }
-        Ok(BASE64.encode(md5.finalize()))
-    }
-
-    async fn bytes_to_send(
-        &self,
-        name: VersionName,
-        info: &ObjectInfo,
-        span: Span,
-    ) -> Result<Option<StreamingBody>, RemoteError> {
-        let body = self.open(name, info, span).await?;
-        Ok(body.map(|body| {
-            let pieces = stream::try_unfold(body, async |mut body| {
-                let next = body.next().await.map_err(|error| error.to_string())?;
-                Ok(next.map(|bytes| (bytes, body)))
+    ) -> Result<Response, RemoteError> {
+        let open = async || {
+            let Some(body) = self.open(name, info, span).await? else { return Ok(None) };
+            let state = (body, Bytes::new(), Rc::clone(&self.link.pacer));
+            let pieces = stream::try_unfold(state, async |(mut body, mut rest, pacer)| {
+                if rest.is_empty() {
+                    let Some(next) = body.next().await.map_err(|error| error.to_string())? else {
+                        return Ok(None);
+                    };
+                    rest = next;
+                }
+                Ok(Some((pacer.next_slice(&mut rest).await, (body, rest, pacer))))
             });
-            StreamingBody::new(span.end - span.start, pieces)
-        }))
+            Ok(Some(StreamingBody::new(span.end - span.start, pieces)))
+        };
+        self.remote.upload(call, open).await
     }
 
     async fn whole(
@@ -212,74 +270,13 @@ impl KeyReplication<'_> {
         if info.etag.parts == 0 {
             call.set("content-md5", &BASE64.encode(info.etag.md5))?;
         }
-        let span = Span { start: 0, end: info.size };
-        self.remote.upload(call, async || self.bytes_to_send(name, info, span).await).await
-    }
-
-    /// In the parts that it has here, so that its ETag is the same.
-    async fn in_parts(
-        &self,
-        id: &str,
-        name: VersionName,
-        info: &ObjectInfo,
-        parts: &[ObjectPart],
-    ) -> Result<Response, RemoteError> {
-        let mut call = self.of_replica(Method::POST, id, "uploads=&")?;
-        self.describe(&mut call, info)?;
-        ask_for_encryption(&mut call, info)?;
-        let answer = self.remote.ask(call).await?;
-        let is_comparable = info.envelope.is_none() && !is_encrypted(&answer);
-        let begun = xml::parse(&answer.body, "InitiateMultipartUploadResult").ok();
-        let upload = begun.as_ref().and_then(|begun| begun.child_text("UploadId"));
-        let upload = upload.ok_or_else(|| {
-            RemoteError::of_target("the target returned no ID for the multipart upload")
-        })?;
-        let upload = format!("uploadId={}", encoded(upload));
-        let outcome = self.fill_upload((&upload, is_comparable), name, info, parts).await;
-        if outcome.is_err()
-            && let Err(remote_error) =
-                self.remote.ask(RemoteCall::of_object(Method::DELETE, self.key, upload)).await
-        {
-            tracing::debug!(bucket = self.bucket.name, trouble = %remote_error, "a multipart upload could not be aborted on the replication target");
+        set_checksum(&mut call, &info.checksums)?;
+        let _admitted = self.budget.admit_body(info.size).await;
+        let began = self.store.runtime().now();
+        let response = self.upload(call, name, info, Span { start: 0, end: info.size }).await?;
+        if info.size <= SMALL_BYTES && self.remote.target.bandwidth.is_none() {
+            self.link.note_latency(began);
         }
-        outcome
-    }
-
-    /// Where the ETags of parts are not comparable, each is read twice, so that the target can compare its MD5.
-    async fn fill_upload(
-        &self,
-        (upload, is_comparable): (&str, bool),
-        name: VersionName,
-        info: &ObjectInfo,
-        parts: &[ObjectPart],
-    ) -> Result<Response, RemoteError> {
-        let mut document = Writer::s3("CompleteMultipartUpload");
-        let mut sums = Md5::new();
-        for part in parts {
-            let mut call =
-                self.call(Method::PUT, format!("partNumber={}&{upload}", part.number))?;
-            if !is_comparable {
-                call.set("content-md5", &self.md5_of(name, info, part.span).await?)?;
-            }
-            let open = async || self.bytes_to_send(name, info, part.span).await;
-            let answer = self.remote.upload(call, open).await?;
-            let etag = unquoted(header(&answer, "etag").unwrap_or_default());
-            sums.update(u128::from_str_radix(etag, 16).unwrap_or_default().to_be_bytes());
-            document.element("Part", |xml| {
-                xml.number("PartNumber", part.number.into());
-                xml.text("ETag", etag);
-            });
-        }
-        if is_comparable && sums.finalize()[..] != info.etag.md5 {
-            return Err(RemoteError::own(
-                "the part ETags on the target differ from those of the source",
-            ));
-        }
-        let mut call = self.call(Method::POST, upload.to_owned())?;
-        Self::describe_completion(&mut call, info)?;
-        call.set("x-minio-source-etag", &info.etag.to_string())?;
-        call.set("x-minio-replication-actual-object-size", &info.size.to_string())?;
-        call.body = document.finish().into();
-        self.remote.ask(call).await
+        Ok(response)
     }
 }

@@ -10,6 +10,8 @@ pub(crate) const RECORD_MEMBERS: &str = "record-members";
 pub(crate) const REMOVALS: &str = "replication-removal/";
 pub(crate) const CATCHING_UP: &str = "replication-existing";
 pub(crate) const RESYNCS: &str = "replication-resync/";
+pub(crate) const REPLICA_UPLOADS: &str = "replication-upload/";
+pub(crate) const REPLICATION_STATISTICS: &str = "replication-statistics/";
 
 /// These are cluster records.
 pub(crate) const TIER_REFERENCES: &str = "tiered/";
@@ -24,6 +26,8 @@ pub(crate) fn belongs_to_set(key: &Key) -> bool {
         REMOVALS,
         CATCHING_UP,
         RESYNCS,
+        REPLICA_UPLOADS,
+        REPLICATION_STATISTICS,
     ];
     prefixes.iter().any(|prefix| key.name().starts_with(prefix.as_bytes()))
 }

@@ -227,11 +227,18 @@ pub(crate) struct CachedBucket {
     pub keeps_versions: bool,
     /// The rules from which responses compute expiry dates.
     pub rules: Option<RulesRevision>,
+    /// Whether a write may have to wait for a synchronous target.
+    pub is_replicated: bool,
 }
 
 impl CachedBucket {
     pub(crate) fn of(bucket: &Bucket) -> Self {
         let keeps_versions = bucket.versioning != Versioning::Unset;
-        Self { incarnation: bucket.incarnation, keeps_versions, rules: bucket.rules }
+        Self {
+            incarnation: bucket.incarnation,
+            keeps_versions,
+            rules: bucket.rules,
+            is_replicated: bucket.replication.is_some(),
+        }
     }
 }

@@ -1,13 +1,14 @@
-//! Finds pending replication and records its completion.
+//! Reads a key's pending replication and records its completion.
 //!
 //! The drives' lists only yield candidates; each key is then read normally. Invariant: the pending
 //! state is cleared only for the exact record that was sent, so a concurrent change stays pending.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 
 use basalt_engine::record::{Fields, Kind, Record};
 use basalt_engine::request::ListAfter;
-use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, SetIndex, Slot};
+use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex, Slot};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
@@ -15,12 +16,12 @@ use super::Replication;
 use crate::api::Bucket;
 use crate::error::{Error, Result};
 use crate::format::replication_status::VersionReplication;
-use crate::format::set_keys::{CATCHING_UP, REMOVALS, RESYNCS};
 use crate::object::routed::RoutedKey;
 use crate::register::noncurrent::Version;
 use crate::register::range::Range;
 use crate::register::records::own_id;
-use crate::rules::replication::{TargetId, Targets};
+use crate::replication_queue::tasks::{PendingRemoval, task_key};
+use crate::rules::replication::Targets;
 use crate::version::{
     VersionName, VersionSelector, archive_slot, archived_in, archives_of, generation_of,
 };
@@ -29,6 +30,7 @@ use crate::version::{
 const FEW_SLOTS: u32 = 32;
 /// How many pending versions of one key are returned at once, oldest first.
 const PENDING_VERSIONS_MAX: usize = 1000;
+const STATUS_WRITES_MAX: usize = 16_384;
 
 /// A version that is pending replication.
 #[derive(Clone, Debug)]
@@ -45,11 +47,11 @@ pub struct PendingVersion {
     pub owed: Targets,
     pub arrived: Targets,
     operation: OperationId,
-    has_failed: bool,
+    pub has_failed: bool,
 }
 
 impl PendingVersion {
-    fn of(which: VersionSelector, record: &Record) -> Option<Self> {
+    pub(super) fn of(which: VersionSelector, record: &Record) -> Option<Self> {
         let replication_state =
             record.is_pending().then(|| VersionReplication::of(record.metadata()))?;
         (!replication_state.owed.is_empty()).then(|| Self {
@@ -68,125 +70,109 @@ impl PendingVersion {
     }
 }
 
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum PendingSubject {
-    /// Versions of this key.
-    Versions(Bytes),
-    /// The deletion that the named task on this set holds.
-    Removal(SetIndex, String),
-    CatchingUp(SetIndex),
-    Resync(SetIndex, TargetId),
-}
-
-/// An item that a drive lists as pending. Any write to the item yields a different value.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct PendingItem {
-    pub bucket: Incarnation,
-    pub subject: PendingSubject,
-    slot: Slot,
-}
-
-impl PendingItem {
-    fn of(set: SetIndex, key: &Key, slot: Slot) -> Option<Self> {
-        let subject = match (key.space(), str::from_utf8(key.name())) {
-            (Keyspace::Objects, _) => PendingSubject::Versions(key.name_bytes()),
-            (Keyspace::Versions, _) => PendingSubject::Versions(archived_in(key)?.0.name_bytes()),
-            (Keyspace::System, Ok(CATCHING_UP)) => PendingSubject::CatchingUp(set),
-            (Keyspace::System, Ok(name)) if name.starts_with(REMOVALS) => {
-                PendingSubject::Removal(set, name.to_owned())
-            }
-            (Keyspace::System, Ok(name)) => {
-                PendingSubject::Resync(set, TargetId::parse(name.strip_prefix(RESYNCS)?)?)
-            }
-            _ => return None,
-        };
-        Some(Self { bucket: key.bucket(), subject, slot })
-    }
-}
-
-/// Scans pending replication. Buckets take turns page by page, so one bucket's backlog does not
-/// delay another.
+/// The records that this core's senders wrote, each with the last record that anybody else wrote.
+/// The result for one target therefore does not outdate a transfer to another. A forgotten entry
+/// costs one metadata update.
 #[derive(Default)]
-pub struct BacklogScan {
-    /// Where each stretch goes on that has more than a page, by its set and its end.
-    places: BTreeMap<(SetIndex, Key), Key>,
-}
+pub(crate) struct StatusWrites(RefCell<BTreeMap<OperationId, OperationId>>);
 
-/// Behind all keys of the same keyspace and bucket: no name, being UTF-8, begins with this byte.
-fn end_of_stretch(key: &Key) -> Key {
-    Key::new(key.space(), key.bucket(), &[0xff])
-}
-
-impl BacklogScan {
-    /// The next page of each bucket.
-    pub async fn turn(&mut self, replication: &Replication) -> Vec<PendingItem> {
-        let (mut found, former) = (Vec::new(), std::mem::take(&mut self.places));
-        for set in replication.sets().indexes() {
-            let mut after = None;
-            loop {
-                let (mut page, mut has_more) = replication.pending(set, after).await;
-                let Some(end) = page.keys().next().map(end_of_stretch) else { break };
-                let is_last = !has_more && page.keys().all(|key| *key < end);
-                if let Some(place) = former.get(&(set, end.clone())) {
-                    (page, has_more) = replication.pending(set, Some(place.clone())).await;
-                }
-                let others = page.split_off(&end);
-                if let Some(last) = page.keys().last().filter(|_| has_more && others.is_empty()) {
-                    self.places.insert((set, end.clone()), last.clone());
-                }
-                found
-                    .extend(page.iter().filter_map(|(key, slot)| PendingItem::of(set, key, *slot)));
-                if is_last {
-                    break;
-                }
-                after = Some(end);
-            }
-        }
-        // All versions of a key are worked on together.
-        found.dedup_by(|next, one| (next.bucket, &next.subject) == (one.bucket, &one.subject));
-        found
+impl StatusWrites {
+    fn origin(&self, operation: OperationId) -> OperationId {
+        self.0.borrow().get(&operation).copied().unwrap_or(operation)
     }
 
-    pub fn is_under_way(&self) -> bool {
-        !self.places.is_empty()
+    fn add(&self, operation: OperationId, former: OperationId) {
+        let origin = self.origin(former);
+        let mut origins = self.0.borrow_mut();
+        if origins.len() >= STATUS_WRITES_MAX {
+            origins.clear();
+        }
+        origins.insert(operation, origin);
     }
 }
 
 impl Replication {
-    /// The next keys that any drive that answers has pending, and whether there are more.
-    async fn pending(&self, set: SetIndex, after: Option<Key>) -> (BTreeMap<Key, Slot>, bool) {
-        let (keys, has_more, _) = self.sets().pending_of_drives(set, after).await;
-        (keys, has_more)
+    /// Whether the bucket had replication rules when this core last read it, or is not cached.
+    pub fn may_have_rules(&self, bucket: &str) -> bool {
+        self.registers().cached_bucket(bucket).is_none_or(|cached| cached.is_replicated)
     }
 
-    /// The approximate number of pending versions and deletions in the bucket. Counting stops above
-    /// `enough`.
-    pub async fn backlog(&self, bucket: &Bucket, enough: usize) -> usize {
-        let mut count = 0;
-        for set in self.sets().indexes() {
-            for space in [Keyspace::System, Keyspace::Objects, Keyspace::Versions] {
-                let mut after = Some(Key::new(space, bucket.incarnation, b""));
-                while let Some(key) = after.take().filter(|_| count < enough) {
-                    let end = end_of_stretch(&key);
-                    let (mut page, has_more) = self.pending(set, Some(key)).await;
-                    let goes_on = page.split_off(&end).is_empty() && has_more;
-                    count += page.len();
-                    after = page.into_keys().last().filter(|_| goes_on);
+    /// The named version, if it exists and is pending.
+    pub fn pending_version<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        key: &'a [u8],
+        name: VersionName,
+    ) -> LocalBoxFuture<'a, Result<Option<PendingVersion>>> {
+        Box::pin(async move {
+            let object = Key::new(Keyspace::Objects, bucket.incarnation, key);
+            let find = async |home: RoutedKey| {
+                let read = home.registers().read_key(home.place.set, &object).await?;
+                home.registers().version_named(home.place.set, &object, &read, name, false).await
+            };
+            let version = self.objects().read_routed(&bucket.name, key, find).await?;
+            Ok(version.and_then(|version| PendingVersion::of(version.which, &version.record)))
+        })
+    }
+
+    /// Makes the new set of a key that has moved list its pending versions. Reading them moves the
+    /// noncurrent ones, and a write moves the current one.
+    pub async fn move_pending_versions(&self, bucket: &Bucket, key: &Bytes) -> Result<()> {
+        match self.pending_versions(bucket, key).await?.last() {
+            Some(newest) => self.change_status(bucket, key, newest.name, |_, _| {}).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Changes the pending targets of a deletion task, which ends when none is left.
+    pub fn change_removal<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        (set, task): (SetIndex, &'a str),
+        change: &'a dyn Fn(&mut Targets),
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let key = task_key(bucket.incarnation, task);
+            loop {
+                let read = self.registers().read_key(set, &key).await?;
+                let stored = read
+                    .live()
+                    .map(|record| serde_json::from_slice::<PendingRemoval>(&record.metadata()));
+                let Some(Ok(mut removal)) = stored else { return Ok(()) };
+                change(&mut removal.owed);
+                let left = Some(&removal).filter(|left| !left.owed.is_empty());
+                match self
+                    .replication_queue()
+                    .write_task(set, key.clone(), (&read, read.condition()), left)
+                    .await
+                {
+                    // The queue of another target was first.
+                    Err(Error::PreconditionFailed | Error::NoSuchKey) => {}
+                    written => return written,
                 }
             }
-        }
-        count
+        })
     }
 
     /// A key's pending versions, oldest first. They may include a version that was just deleted.
-    pub fn pending_versions<'a>(
+    pub async fn pending_versions(
+        &self,
+        bucket: &Bucket,
+        key: &Bytes,
+    ) -> Result<Vec<PendingVersion>> {
+        self.pending_versions_except(bucket, key, &Targets::new()).await
+    }
+
+    /// As [`Self::pending_versions`], without those that are pending only for `ignored` targets.
+    pub fn pending_versions_except<'a>(
         &'a self,
         bucket: &'a Bucket,
         key: &'a Bytes,
+        ignored: &'a Targets,
     ) -> LocalBoxFuture<'a, Result<Vec<PendingVersion>>> {
         Box::pin(async move {
             let object = Key::new(Keyspace::Objects, bucket.incarnation, key);
-            let find = async |home: RoutedKey| home.pending_versions(&object).await;
+            let find = async |home: RoutedKey| home.pending_versions(&object, ignored).await;
             self.objects().write_routed(&bucket.name, key, find).await
         })
     }
@@ -206,35 +192,43 @@ impl Replication {
             {
                 return Ok(());
             }
-            let note = |replication_state: &mut VersionReplication, operation| {
+            let writes = &self.state.status_writes;
+            let note = |replication_state: &mut VersionReplication, (former, operation)| {
                 if !replication_state.is_replica {
                     replication_state.arrived.retain(|target| !void.contains(target));
                     replication_state.arrived.extend(arrived);
                 }
-                if operation == pending_version.operation {
+                if writes.origin(former) == writes.origin(pending_version.operation) {
                     replication_state
                         .owed
                         .retain(|target| !arrived.contains(target) && !void.contains(target));
                 }
-                replication_state.has_failed = has_failed;
+                // The failure may be that of another target, which is still pending.
+                let is_other_pending =
+                    replication_state.owed.iter().any(|target| !arrived.contains(target));
+                replication_state.has_failed =
+                    has_failed || (replication_state.has_failed && is_other_pending);
+                if !replication_state.owed.is_empty() {
+                    writes.add(operation, former);
+                }
             };
             self.change_status(bucket, key, pending_version.name, note).await
         })
     }
 
-    /// `change` receives the operation of the preceding record. Also succeeds if the version no
-    /// longer exists.
+    /// `change` receives the operations of the preceding and the new record. Also succeeds if the
+    /// version no longer exists.
     pub(crate) async fn change_status(
         &self,
         bucket: &Bucket,
         key: &Bytes,
         name: VersionName,
-        change: impl Fn(&mut VersionReplication, OperationId),
+        change: impl Fn(&mut VersionReplication, (OperationId, OperationId)),
     ) -> Result<()> {
         let object = Key::new(Keyspace::Objects, bucket.incarnation, key);
         let change = |fields: &mut Fields, former: &Record| {
             let mut replication_state = VersionReplication::of(fields.metadata.clone());
-            change(&mut replication_state, former.operation());
+            change(&mut replication_state, (former.operation(), fields.operation));
             replication_state.write(fields);
             Ok(())
         };
@@ -285,6 +279,7 @@ impl RoutedKey {
     fn pending_versions<'a>(
         &'a self,
         key: &'a Key,
+        ignored: &'a Targets,
     ) -> LocalBoxFuture<'a, Result<Vec<PendingVersion>>> {
         Box::pin(async move {
             let set = self.place.set;
@@ -294,6 +289,7 @@ impl RoutedKey {
                 head.as_ref().and_then(|head| PendingVersion::of(head.which, &head.record));
             let is_head_pending = of_head.is_some();
             let mut pending_versions: VecDeque<(Slot, PendingVersion)> = of_head
+                .filter(|head| !head.owed.is_subset(ignored))
                 .map(|pending_version| (archive_slot(slot), pending_version))
                 .into_iter()
                 .collect();
@@ -320,7 +316,10 @@ impl RoutedKey {
                         VersionSelector::Null => at,
                     };
                     // What came after the head that was read would overtake it.
-                    if generation_of(&archive) == slot.generation && place < archive_slot(slot) {
+                    if generation_of(&archive) == slot.generation
+                        && place < archive_slot(slot)
+                        && !pending_version.owed.is_subset(ignored)
+                    {
                         pending_versions.push_back((place, pending_version));
                     }
                     if pending_versions.len() > PENDING_VERSIONS_MAX {

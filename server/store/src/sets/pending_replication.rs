@@ -11,18 +11,28 @@ use super::ErasureSets;
 const PAGE: u32 = 256;
 
 impl ErasureSets {
-    /// As [`Self::pending`], with the drives that have answered.
+    /// The next keys that any drive lists as pending, whether more follow, and the drives that replied.
     pub(crate) async fn pending_of_drives(
         &self,
         set: SetIndex,
         after: Option<Key>,
+    ) -> (BTreeMap<Key, Slot>, bool, DriveSet) {
+        self.pending_page(set, after, PAGE).await
+    }
+
+    /// As [`Self::pending_of_drives`], with up to `limit` keys from each drive.
+    pub(crate) async fn pending_page(
+        &self,
+        set: SetIndex,
+        after: Option<Key>,
+        limit: u32,
     ) -> (BTreeMap<Key, Slot>, bool, DriveSet) {
         let (mut keys, mut bound) = (BTreeMap::<Key, Slot>::new(), None::<Key>);
         let mut heard = DriveSet::EMPTY;
         if !self.is_upgraded(set).await {
             return (keys, false, heard);
         }
-        let request = Request::Pending { after, limit: PAGE };
+        let request = Request::Pending { after, limit };
         let drives = (0..self.drive_count(set) as u8).map(DriveIndex);
         let requests = drives.map(|drive| (drive, request.clone())).collect();
         let mut replies = self.mailbox().send(set, requests);

@@ -186,7 +186,12 @@ impl Tiering {
     /// The bucket's register has no say: the key itself is read.
     async fn need_of(&self, tier_reference: &TierReference) -> Result<ReferenceState> {
         let TierReference { stub, incarnation, bucket, version, key } = tier_reference;
-        let known = CachedBucket { incarnation: *incarnation, keeps_versions: true, rules: None };
+        let known = CachedBucket {
+            incarnation: *incarnation,
+            keeps_versions: true,
+            rules: None,
+            is_replicated: false,
+        };
         let object = match self.objects().object_in(bucket, known, key, Some(*version), false).await
         {
             Err(Error::NoSuchVersion | Error::IsMarker { .. }) => return Ok(ReferenceState::None),

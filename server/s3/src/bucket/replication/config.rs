@@ -9,6 +9,7 @@ use basalt_store::{Bucket, Store};
 use basalt_wire::admin::error::{AdminError, Reason};
 use http::{HeaderMap, HeaderName};
 
+use super::responses::ResponseState;
 use crate::error::{Code, S3Error};
 
 /// With it a target is asked whether it keeps versions: the incarnation of the bucket that is to be replicated.
@@ -37,9 +38,19 @@ pub(crate) fn refuse_own_source(headers: &HeaderMap, bucket: &Bucket) -> Result<
 pub struct ReplicationConfig {
     pub store: Store,
     pub identities: Identities,
+    pub responses: ResponseState,
 }
 
 impl ReplicationConfig {
+    /// Fails while the sender may be a node of release 0.1.0, which would ignore the `feature`.
+    pub fn require_upgraded(&self, feature: &str) -> Result<(), S3Error> {
+        if self.store.sets().has_record_members() {
+            return Ok(());
+        }
+        let text = format!("{feature} is available once all nodes are upgraded and connected.");
+        Err(S3Error::new(Code::ServiceUnavailable, text))
+    }
+
     /// Lists a bucket's targets without their secrets.
     pub async fn targets_of(&self, bucket: &Bucket) -> Result<Vec<RemoteTarget>, S3Error> {
         let all = self.identities.list::<RemoteTarget>().await?.into_iter().map(|(_, one)| one);

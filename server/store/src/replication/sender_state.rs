@@ -1,0 +1,144 @@
+//! The sender's own state: memory budgets, stored statistics, and checkpoints of multipart
+//! replicas. No replica is lost if any of it is.
+
+use std::collections::BTreeMap;
+
+use basalt_engine::units::SetIndex;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::Replication;
+use super::backlog::PendingVersion;
+use crate::api::{Bucket, Condition};
+use crate::error::Result;
+use crate::format::set_keys::{REPLICA_UPLOADS, REPLICATION_STATISTICS};
+use crate::payload::admission::Admission;
+use crate::register::write::Write;
+use crate::replication_queue::tasks::task_key;
+use crate::rules::replication::TargetId;
+use crate::version::VersionName;
+
+/// A memory budget that is separate from the budgets of clients. It is granted first come, first
+/// served.
+pub struct TransferBudget(Admission);
+
+impl TransferBudget {
+    pub fn new(limit_bytes: u64) -> Self {
+        Self(Admission::new(limit_bytes))
+    }
+
+    /// Waits for `bytes`, which are released when the result is dropped.
+    pub async fn reserve(&self, bytes: u64) -> impl Sized + use<> {
+        self.0.admit_at_last(bytes).await
+    }
+}
+
+/// The progress of a multipart replica.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct UploadCheckpoint {
+    /// The upload's ID at the target.
+    pub upload_id: String,
+    /// Whether the upload was created with the original's checksum algorithm.
+    pub has_checksums: bool,
+    /// Whether the target's ETags are the MD5 of the parts.
+    pub has_md5_etags: bool,
+    /// The target's ETag for each part that has arrived.
+    pub etags: BTreeMap<u32, String>,
+}
+
+/// The task that removes a checkpoint once its version is no longer pending.
+#[derive(Serialize, Deserialize)]
+struct CheckpointTask {
+    key: String,
+    name: String,
+    alias: String,
+    target: TargetId,
+}
+
+fn checkpoint_setting(target: TargetId, alias: &str) -> String {
+    format!("replica-checkpoint/{target}/{alias}")
+}
+
+impl Replication {
+    /// The size of this core's memory budget for the reads of clients.
+    pub fn read_budget_bytes(&self) -> u64 {
+        self.layer(&self.state.objects.payload_io).read_budget().limit_bytes()
+    }
+
+    /// The statistics that the sender of `set` has stored for a target.
+    pub async fn statistics(
+        &self,
+        set: SetIndex,
+        bucket: &Bucket,
+        target: TargetId,
+    ) -> Result<Option<Bytes>> {
+        let key = task_key(bucket.incarnation, &format!("{REPLICATION_STATISTICS}{target}"));
+        Ok(self.registers().read_key(set, &key).await?.live().map(|record| record.metadata()))
+    }
+
+    pub async fn set_statistics(
+        &self,
+        set: SetIndex,
+        bucket: &Bucket,
+        target: TargetId,
+        value: Bytes,
+    ) -> Result<()> {
+        let key = task_key(bucket.incarnation, &format!("{REPLICATION_STATISTICS}{target}"));
+        let before = self.registers().read_key(set, &key).await?;
+        let record = self.registers().system_record(value);
+        self.registers()
+            .write_key(set, Write::staged(key, record, Condition::None, &before, None))
+            .await
+    }
+
+    pub async fn checkpoint(
+        &self,
+        bucket: &Bucket,
+        target: TargetId,
+        version: &PendingVersion,
+    ) -> Result<Option<UploadCheckpoint>> {
+        let setting = checkpoint_setting(target, &version.alias);
+        let stored = self.buckets().setting(&bucket.name, &setting).await?;
+        Ok(stored.and_then(|stored| serde_json::from_slice(&stored).ok()))
+    }
+
+    /// Stores a checkpoint; `None` removes it.
+    pub async fn set_checkpoint(
+        &self,
+        (bucket, key): (&Bucket, &Bytes),
+        target: TargetId,
+        version: &PendingVersion,
+        checkpoint: Option<&UploadCheckpoint>,
+    ) -> Result<()> {
+        let alias = &version.alias;
+        if checkpoint.is_some() {
+            let set = self.registers().place(&bucket.name, key).set;
+            let (key, name) = (String::from_utf8_lossy(key).into_owned(), version.name.to_string());
+            let task = CheckpointTask { key, name, alias: alias.clone(), target };
+            let key = task_key(bucket.incarnation, &format!("{REPLICA_UPLOADS}{target}/{alias}"));
+            self.replication_queue().set_task(set, key, Some(&task)).await?;
+        }
+        let value = checkpoint.map(|one| serde_json::to_vec(one).expect("texts and flags").into());
+        self.buckets().set_setting(&bucket.name, &checkpoint_setting(target, alias), value).await
+    }
+
+    /// Removes a checkpoint and its `task`, unless the version is still pending. Returns whether it did.
+    pub async fn sweep_checkpoint(
+        &self,
+        bucket: &Bucket,
+        (set, task): (SetIndex, &str),
+    ) -> Result<bool> {
+        let task = task_key(bucket.incarnation, task);
+        let read = self.registers().read_key(set, &task).await?;
+        let stored = read.live().and_then(|record| serde_json::from_slice(&record.metadata()).ok());
+        let Some(CheckpointTask { key, name, alias, target }) = stored else { return Ok(false) };
+        if let Some(name) = VersionName::parse(&name)
+            && let Some(version) = self.pending_version(bucket, key.as_bytes(), name).await?
+            && version.owed.contains(&target)
+        {
+            return Ok(false);
+        }
+        self.buckets().set_setting(&bucket.name, &checkpoint_setting(target, &alias), None).await?;
+        self.replication_queue().set_task(set, task, None::<&CheckpointTask>).await.map(|()| true)
+    }
+}
