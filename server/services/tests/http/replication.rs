@@ -1,6 +1,8 @@
 //! Replication over HTTP, between servers that each have drives and a clock of their own.
 
+mod operating;
 mod receiving;
+mod scale;
 mod sending;
 
 use std::cell::{Cell, RefCell};
@@ -168,8 +170,8 @@ fn a_target_is_set_only_where_it_can_take_replicas() {
         (json!({"endpoint": "nobody.test"}), 400, unanswered),
         (json!({"credentials": {"accessKey": ACCESS, "secretKey": "another"}}), 400, unanswered),
         (json!({"endpoint": "user@1.test"}), 400, "XMinioAdminInvalidArgument"),
-        (json!({"bandwidthlimit": 1000}), 501, "NotImplemented"),
-        (json!({"replicationSync": true}), 501, "NotImplemented"),
+        (json!({"edge": true}), 501, "NotImplemented"),
+        (json!({"storageclass": "STANDARD"}), 501, "NotImplemented"),
     ] {
         set_target(here, 1, &more).is(status, code);
     }
