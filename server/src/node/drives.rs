@@ -104,7 +104,7 @@ pub(super) fn start_drive_workers(
     local_drives::start(hosts, runner, store, &shared.silences, &scrub_rate);
 }
 
-/// Starts lifecycle, restores and event delivery for the erasure sets whose tasks run on this core.
+/// Starts replication, lifecycle, restores and event delivery for the erasure sets whose tasks run on this core.
 pub(super) fn start_set_services(
     runner: &Runner,
     server: &Server,
@@ -119,7 +119,9 @@ pub(super) fn start_set_services(
             continue;
         }
         let set = SetIndex(index as u16);
-        let ownership = SetPositions::new(nodes[index].clone(), here).ownership(store, set);
+        let positions = || SetPositions::new(nodes[index].clone(), here);
+        server.replicator().start_for_set(runner, set, positions().spread_ownership(store, set));
+        let ownership = positions().ownership(store, set);
         let adjusted = Rc::clone(adjusted);
         let pace = Setting::new(move || adjusted.borrow().expiry);
         basalt_services::events::start(runner, ownership.clone(), store, set, &server.notifier());
@@ -159,7 +161,7 @@ pub(super) fn start_deployment_workers(
         .runtime()
         .spawn(server.token_service().sync_ldap_forever(async move || ldap.is_owner().await));
     server.site_replicator().start(runner, ownership.clone());
-    server.replicator().start(runner, ownership.clone());
+    server.replicator().start_until_upgraded(runner, ownership.clone());
     let adjusted = Rc::clone(adjusted);
     let pace = Setting::new(move || adjusted.borrow().expiry);
     lifecycle::start(runner, (Scope::Deployment, ownership), store, server.notifier(), pace);

@@ -115,8 +115,10 @@ impl Layers {
             sets: sets.clone(),
             registers: registers.clone(),
             lister: lister.clone(),
+            buckets: buckets.clone(),
             replication_queue: replication_queue.clone(),
             objects: objects.clone(),
+            status_writes: Default::default(),
         });
         let purger = Rc::new(PurgerState {
             sets: sets.clone(),

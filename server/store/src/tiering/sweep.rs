@@ -211,7 +211,12 @@ impl Tiering {
         reference: &TierReference,
     ) -> Result<Option<Object>> {
         let TierReference { incarnation, bucket, version, key, .. } = reference;
-        let known = CachedBucket { incarnation: *incarnation, keeps_versions: true, rules: None };
+        let known = CachedBucket {
+            incarnation: *incarnation,
+            keeps_versions: true,
+            rules: None,
+            is_replicated: false,
+        };
         match self.objects().object_in(bucket, known, key, Some(*version), false).await {
             Err(Error::NoSuchVersion | Error::IsMarker { .. }) => Ok(None),
             found => found.map(Some),
