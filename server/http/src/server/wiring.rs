@@ -223,6 +223,7 @@ fn admin_api(api: &S3Api, settings: &basalt_settings::Settings, node: &NodeServi
         identities: identities.clone(),
         replication: Rc::clone(&api.replication),
         client: client.clone(),
+        events: Rc::clone(&api.events),
         replicated: Cell::default(),
         state: Default::default(),
     };

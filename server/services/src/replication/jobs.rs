@@ -8,9 +8,12 @@ use std::rc::Rc;
 
 use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
+use basalt_notify::events::Kind;
 use basalt_s3::stats::ReplicationCounts;
 use basalt_store::rules::replication::{Rules, Targets};
-use basalt_store::{PendingItem, PendingRemoval, PendingSubject, PendingVersion, Result};
+use basalt_store::{
+    PendingItem, PendingRemoval, PendingSubject, PendingVersion, Result, VersionName,
+};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -226,7 +229,22 @@ impl Queue {
             self.retry_all();
         }
         self.report_outcome(link, change, &result);
+        self.announce(key, change, &result).await;
         Some(result)
+    }
+
+    /// Runs before the outcome is recorded, so that a crash repeats the transfer and its event.
+    async fn announce(&self, key: &Bytes, change: Change<'_>, result: &TransferResult) {
+        let (name, has_failed_before) = match change {
+            Change::Version(version) => (Some(version.name), version.has_failed),
+            Change::Removal(removal) => (VersionName::parse(&removal.name), false),
+        };
+        let kind = match result {
+            Ok(ReplicationOutcome::Arrived(_)) => Kind::ReplicationCompleted,
+            Err(_) if !has_failed_before => Kind::ReplicationFailed,
+            Ok(ReplicationOutcome::Void) | Err(_) => return,
+        };
+        self.sender.replicator.events.announce_background(kind, &self.bucket.name, key, name).await;
     }
 
     async fn send(

@@ -15,6 +15,7 @@ use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::units::{Incarnation, SetIndex};
 use basalt_iam::identity::Identities;
 use basalt_s3::bucket::replication::config::ReplicationConfig;
+use basalt_s3::events::Notifier;
 use basalt_s3::stats::ReplicationCounts;
 use basalt_s3::stats::replication::TargetMetrics;
 use basalt_store::Store;
@@ -41,6 +42,7 @@ pub struct Replicator {
     pub identities: Identities,
     pub replication: Rc<ReplicationConfig>,
     pub client: RemoteClient,
+    pub events: Rc<Notifier>,
     /// Versions that this core has sent, or failed to send.
     pub replicated: Cell<ReplicationCounts>,
     pub state: ReplicatorState,
