@@ -227,6 +227,7 @@ pub(crate) fn replication_rules() -> replication::Rules {
         sends_existing: true,
         sends_changes_of_replicas: true,
         hands_on_before_ms: None,
+        recreations: None,
     }])
 }
 

@@ -164,7 +164,7 @@ impl S3Api {
     ) -> Result<S3Response, S3Error> {
         let is_received = replication::is_replication(&request.headers);
         if is_received && authorized.requester().is_site() {
-            Box::pin(self.replication.require_rules_for_sites(request.bucket())).await?;
+            Box::pin(self.replication.require_rules_for_sites(request)).await?;
         }
         let mut response = match request.operation {
             Operation::PutObject if is_received => {

@@ -9,6 +9,7 @@ mod list_metadata;
 pub(crate) mod list_objects;
 pub(crate) mod list_uploads;
 mod list_versions;
+mod local_settings;
 mod lock;
 pub mod policy;
 pub mod replication;

@@ -13,6 +13,7 @@ use std::time::Duration;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::Clock;
 use basalt_iam::identity::RemoteTarget;
+use basalt_s3::bucket::replication::config::RECREATIONS;
 use basalt_s3::protocol::signature::sigv4::{
     ALGORITHM, Scope, SignedPartsV4, SigningKey, UNSIGNED_PAYLOAD,
 };
@@ -262,6 +263,9 @@ impl Remote<'_> {
         let timestamp = date::compact(self.client.runtime.wall().0);
         let scope = Scope { timestamp, region: region.to_owned(), service: "s3" };
         call.set(HOST.as_str(), &host)?;
+        if let Some(recreations) = target.recreations {
+            call.set(RECREATIONS, &recreations.to_string())?;
+        }
         call.set("x-amz-date", &scope.timestamp)?;
         call.set("x-amz-content-sha256", UNSIGNED_PAYLOAD)?;
         let mut names: Vec<&str> = call.headers.keys().map(HeaderName::as_str).collect();

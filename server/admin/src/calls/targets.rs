@@ -129,6 +129,7 @@ pub fn parse(document: &[u8]) -> Result<RemoteTarget, AdminError> {
         secret: Secret::new(credentials.secret_key),
         access_key: credentials.access_key,
         arn: told.arn,
+        recreations: None,
         endpoint: told.endpoint,
         is_secure: told.secure,
         bucket: told.targetbucket,

@@ -1,6 +1,8 @@
 //! The IAM record types and their stored format. Records are JSON objects, so later releases can
 //! add fields. docs/internals/format.md, "Identities", has examples.
 
+use std::num::NonZeroU64;
+
 use basalt_wire::secret::Secret;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -65,6 +67,9 @@ pub struct RemoteTarget {
     pub secret: Secret,
     pub access_key: String,
     pub arn: String,
+    /// If the target is a site, how often the bucket has been deleted and created again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recreations: Option<NonZeroU64>,
     /// Host and port.
     pub endpoint: String,
     pub is_secure: bool,
@@ -122,6 +127,7 @@ impl Tier {
             secret,
             access_key,
             arn,
+            recreations: None,
             endpoint,
             is_secure,
             bucket,

@@ -47,6 +47,7 @@ impl Address {
             secret,
             access_key,
             arn: String::new(),
+            recreations: None,
             endpoint: self.endpoint.clone(),
             is_secure: self.is_secure,
             bucket: bucket.to_owned(),

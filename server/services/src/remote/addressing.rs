@@ -93,6 +93,7 @@ mod tests {
             secret: Secret::default(),
             access_key: String::new(),
             arn: String::new(),
+            recreations: None,
             endpoint: endpoint.to_owned(),
             is_secure: true,
             bucket: bucket.to_owned(),

@@ -7,6 +7,7 @@
 //! an item is not a removal.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU64;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -45,11 +46,25 @@ impl Item {
 pub struct ItemGeneration {
     /// 0 for an item that a site had before it joined.
     pub number: u64,
-    /// Of what was brought along: the greater, the earlier its site has joined. Otherwise 0.
+    /// If `number` is 0, it is greater the earlier the site joined. It also grows by one whenever a
+    /// bucket's deletion is undone.
     pub seniority: u64,
     /// Distinguishes items that were created at several sites at once.
     pub birth: u64,
     pub is_over: bool,
+}
+
+impl ItemGeneration {
+    /// How often clients have deleted the bucket and created it again; `None` if never.
+    pub fn recreations(self) -> Option<NonZeroU64> {
+        NonZeroU64::new(self.number.saturating_sub(1))
+    }
+
+    /// The generation of a bucket that a site could not delete. It outranks the deletion, but not
+    /// a bucket that a client has created since.
+    fn restored(self) -> Self {
+        Self { seniority: self.seniority.saturating_add(1), is_over: false, ..self }
+    }
 }
 
 /// The time at which a change was detected, with a random tie-breaker.
@@ -95,6 +110,12 @@ impl State {
             }
         }
         merged
+    }
+
+    /// Gives an unset field a value that any client's change outranks.
+    pub fn set_fallback(&mut self, name: &str, value: String) {
+        let fallback = Field { changes: 0, stamp: Stamp(0, 0), value };
+        self.fields.entry(name.to_owned()).or_insert(fallback);
     }
 
     /// A hash that distinguishes states without revealing their values.
@@ -166,8 +187,8 @@ impl Entry {
                 .map(|state| anew(ItemGeneration { is_over: true, ..state.life }));
             return Self { state, ..self.clone() };
         };
-        let is_meant =
-            |life: &ItemGeneration| self.item.kind == Kind::Bucket || life.birth == found.mark;
+        let is_bucket = self.item.kind == Kind::Bucket;
+        let is_meant = |life: &ItemGeneration| is_bucket || life.birth == found.mark;
         let born = |number, seniority| {
             anew(ItemGeneration { number, seniority, birth: found.mark, is_over: false })
         };
@@ -175,7 +196,12 @@ impl Entry {
             (Some(state), _) if !state.life.is_over && self.mark == found.mark => {
                 (state.clone(), self.expected)
             }
+            (Some(state), _) if is_bucket && self.mark == found.mark => {
+                (anew(state.life.restored()), self.expected)
+            }
             (_, Some(expected)) => (anew(expected), None),
+            // Numbers 0 and 1 both stand for the first bucket of a name.
+            (Some(state), None) if is_bucket && state.life.number == 0 => (born(2, 0), None),
             (Some(state), None) => (born(state.life.number.saturating_add(1), 0), None),
             (None, None) => (joined_ms.map_or(born(1, 0), |joined_ms| born(0, !joined_ms)), None),
         };

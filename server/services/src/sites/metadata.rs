@@ -95,7 +95,10 @@ impl SiteGroup<'_> {
 
     async fn take_once(&self, item: &Item, theirs: &State) -> Result<(), S3Error> {
         let mut entry = self.notice(item).await?;
-        let state = entry.state.as_ref().map_or(theirs.clone(), |ours| ours.merged(theirs));
+        let mut state = entry.state.as_ref().map_or(theirs.clone(), |ours| ours.merged(theirs));
+        if item.kind == Kind::Bucket {
+            entry = Box::pin(self.retire_bucket(entry, &mut state)).await?;
+        }
         if !state.life.is_over && entry.state.as_ref().is_none_or(|ours| ours.life != state.life) {
             entry =
                 self.write(&entry, Entry { expected: Some(state.life), ..entry.clone() }).await?;
@@ -116,7 +119,7 @@ impl SiteGroup<'_> {
         self.write(&entry, taken).await?;
         // Its versions wait for that.
         if item.kind == Kind::Bucket && !life.is_over {
-            self.wire(&self.server.store.buckets().get(&item.name).await?, Some(life)).await?;
+            self.wire(&self.same_bucket(&item.name, mark).await?, Some(life)).await?;
         }
         Ok(())
     }

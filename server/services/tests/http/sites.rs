@@ -3,6 +3,7 @@
 mod admission;
 mod convergence;
 mod faults;
+mod recreation;
 mod sharing;
 
 use std::cell::{Cell, RefCell};

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::num::NonZeroU64;
 
 use serde::{Deserialize, Serialize};
 
@@ -65,6 +66,9 @@ pub struct Rule {
     /// Replicas from before then are sent as existing versions are: a new site gets those of one that is gone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hands_on_before_ms: Option<u64>,
+    /// In a site rule, how often the bucket has been deleted and created again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recreations: Option<NonZeroU64>,
 }
 
 /// A kind of change that may need replication.
@@ -166,6 +170,7 @@ mod tests {
             sends_existing: false,
             sends_changes_of_replicas: false,
             hands_on_before_ms: None,
+            recreations: None,
         }
     }
 

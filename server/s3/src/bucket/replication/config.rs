@@ -4,16 +4,20 @@ use std::time::Duration;
 
 use basalt_engine::seam::Clock;
 use basalt_iam::identity::{Identities, IdentityUpdateError, Membership, RemoteTarget};
-use basalt_store::rules::replication::TargetId;
+use basalt_store::rules::replication::{Rule, TargetId};
 use basalt_store::{Bucket, Store};
 use basalt_wire::admin::error::{AdminError, Reason};
 use http::{HeaderMap, HeaderName};
 
 use super::responses::ResponseState;
 use crate::error::{Code, S3Error};
+use crate::protocol::request::Request;
 
 /// With it a target is asked whether it keeps versions: the incarnation of the bucket that is to be replicated.
 pub const SOURCE: HeaderName = HeaderName::from_static("x-basalt-replication-source");
+
+/// In a site's request, how often its bucket has been deleted and created again.
+pub const RECREATIONS: &str = "x-basalt-bucket-recreations";
 
 pub const REMOVALS_PENDING: &str =
     "Another site still has versions that were removed here; try again when it has caught up.";
@@ -111,14 +115,19 @@ impl ReplicationConfig {
         if self.is_site().await? { Err(S3Error::new(Code::InvalidRequest, text)) } else { Ok(()) }
     }
 
-    /// Fails unless the bucket has its site replication rules. Called before a site may write to
-    /// it.
-    pub(crate) async fn require_rules_for_sites(&self, name: &str) -> Result<(), S3Error> {
-        let rules =
-            self.store.replication_queue().rules(&self.store.buckets().get(name).await?).await?;
+    /// Fails unless the bucket has its site replication rules and is at least as new as the
+    /// sender's. Called before a site may write to it.
+    pub(crate) async fn require_rules_for_sites(&self, request: &Request) -> Result<(), S3Error> {
+        let bucket = self.store.buckets().get(request.bucket()).await?;
+        let rules = self.store.replication_queue().rules(&bucket).await?;
+        // Nodes of release 0.1.0 write rules without the count.
+        let sent =
+            request.headers.get(RECREATIONS).filter(|_| self.store.sets().has_record_members());
+        let sent = sent.and_then(|count| count.to_str().ok()?.parse().ok());
+        let is_ready = |rule: &Rule| rule.is_for_site() && rule.recreations >= sent;
         let text =
             "The bucket is new on this site and is not set up for site replication yet; try again.";
-        match rules.is_some_and(|rules| !rules.sites().is_empty()) {
+        match rules.is_some_and(|rules| rules.0.iter().any(is_ready)) {
             true => Ok(()),
             false => Err(S3Error::new(Code::ServiceUnavailable, text)),
         }

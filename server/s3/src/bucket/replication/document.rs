@@ -103,6 +103,7 @@ fn rule(rule: &Element) -> Result<Rule, S3Error> {
         sends_removals: is_on(rule.child("DeleteReplication"))?,
         sends_existing: is_on(rule.child("ExistingObjectReplication"))?,
         hands_on_before_ms: None,
+        recreations: None,
         sends_changes_of_replicas: is_on(
             criteria.and_then(|all| all.child("ReplicaModifications")),
         )?,
