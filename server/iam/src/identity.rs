@@ -11,6 +11,7 @@ mod ldap_sync;
 mod records;
 mod sessions;
 mod sign_ins;
+mod site_tokens;
 mod sites;
 pub mod stored_settings;
 mod subject;
@@ -27,6 +28,7 @@ use basalt_store::Store;
 use basalt_store::wrapping::WrappingKeys;
 use bytes::Bytes;
 
+use crate::providers::ldap;
 use cache::IamCache;
 
 pub use keyring::Keys;
@@ -34,6 +36,7 @@ pub use records::{
     AccessKey, DirectoryEntry, Group, IamRecord, NamedPolicy, RemoteTarget, Tier, User,
 };
 pub use sessions::{Session, Sessions};
+pub use site_tokens::SiteTokenKey;
 pub use sites::{Address, EncryptedSiteEntry, Membership, Site};
 pub use subject::{Rights, Subject};
 pub use temporary::{Holder, SESSION_TOKEN_BYTES_MAX, TemporaryCredentials};
@@ -85,6 +88,7 @@ pub struct Identities {
     /// Says with the stored settings which providers there are.
     environment: Arc<Environment>,
     known: Rc<IamCache>,
+    ldap: Option<Rc<ldap::Client>>,
 }
 
 /// The users from the users file, by access key.
@@ -99,6 +103,7 @@ impl Clone for Identities {
             wrapping: Rc::clone(&self.wrapping),
             environment: Arc::clone(&self.environment),
             known: Rc::clone(&self.known),
+            ldap: self.ldap.clone(),
         }
     }
 }
@@ -112,7 +117,12 @@ impl Identities {
         environment: Arc<Environment>,
     ) -> Self {
         let (wrapping, known) = (Rc::new(wrapping), Rc::default());
-        Self { store, root: root.into(), declared, wrapping, environment, known }
+        Self { store, root: root.into(), declared, wrapping, environment, known, ldap: None }
+    }
+
+    /// Sets the client that looks up LDAP users who have signed in at another site.
+    pub fn with_ldap(self, client: ldap::Client) -> Self {
+        Self { ldap: Some(Rc::new(client)), ..self }
     }
 
     pub fn root(&self) -> &str {

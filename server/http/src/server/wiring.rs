@@ -94,7 +94,7 @@ pub struct NodeServices {
 impl Server {
     pub fn new(store: Store, configured: ServerSettings, node: NodeServices) -> Self {
         let runtime = store.runtime().clone();
-        let auth = Rc::new(authorizer(&store, &configured));
+        let auth = Rc::new(authorizer(&store, &configured, &node));
         let identities = auth.identities.clone();
         let settings = basalt_settings::Settings::new(
             store.clone(),
@@ -151,7 +151,7 @@ impl Server {
     }
 }
 
-fn authorizer(store: &Store, configured: &ServerSettings) -> Authorizer {
+fn authorizer(store: &Store, configured: &ServerSettings, node: &NodeServices) -> Authorizer {
     let ServerSettings {
         credentials, users, region, wrapping, base_config, trusted_proxies, ..
     } = configured.clone();
@@ -165,7 +165,8 @@ fn authorizer(store: &Store, configured: &ServerSettings) -> Authorizer {
         authenticator.declared(),
         wrapping,
         Arc::new(base_config.environment.clone()),
-    );
+    )
+    .with_ldap(ldap::Client::new(store.runtime().clone(), Rc::clone(&node.lines)));
     Authorizer::new(store.clone(), identities, authenticator, configured.scheme, trusted_proxies)
 }
 

@@ -103,12 +103,16 @@ impl Identities {
     /// reveal them. These users have no stored record through which their tokens could be revoked.
     /// `None` for other users.
     pub(super) fn mark_of(&self, name: &str, keys: &Keys) -> Option<String> {
-        let text = if self.is_root(name) {
-            format!("root {name} {:?}", self.wrapping.of_root())
-        } else {
-            format!("declared {name} {}", self.declared.get(name)?.secret.reveal())
-        };
+        let text = self.configured_credentials(name)?;
         Some(BASE64.encode(&keys.sign(keys.newest(), &text).expect("the newest is there")[..12]))
+    }
+
+    /// The credentials of root or of a user from the users file, as input for a keyed hash.
+    pub(super) fn configured_credentials(&self, name: &str) -> Option<String> {
+        Some(match self.is_root(name) {
+            true => format!("root {name} {:?}", self.wrapping.of_root()),
+            false => format!("declared {name} {}", self.declared.get(name)?.secret.reveal()),
+        })
     }
 
     /// This deployment's keyring, created on first use.
@@ -253,6 +257,7 @@ impl Identities {
                 + self.reencrypt::<super::records::Tier>().await?
                 + self.reencrypt::<super::sites::Site>().await?
                 + self.reencrypt::<super::sites::EncryptedSiteEntry>().await?
+                + self.reencrypt::<super::site_tokens::SiteTokenKey>().await?
                 + self.seal_settings_anew().await?)
         })
     }

@@ -3,8 +3,8 @@
 //! Every user of a directory is stored, and its tokens go by what the directory has said last ([`super::ldap_sync`]). A user
 //! of an OpenID provider is stored only if its claims do not fit into a token; that record never changes its guest.
 //!
-//! Invariant: a token whose sign-in is not on the drives is invalid, so losing a record never
-//! grants access.
+//! Invariant: a token whose sign-in is not on its issuer's drives is invalid there, so losing a
+//! record never grants access.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -20,7 +20,7 @@ use sha2::{Digest, Sha256};
 
 use super::records::IamRecord;
 use super::sessions::RECORD_TIMEOUT;
-use super::{Identities, IdentityUpdateError, Result};
+use super::{Error, Identities, IdentityUpdateError, Result};
 use crate::providers::{FederatedUser, Source};
 
 /// The maximum lifetime of a token whose sign-in could not be stored, and which therefore does not
@@ -115,6 +115,35 @@ impl Identities {
         };
         let visitor = self.read::<StoredSignIn>(&name).await?;
         Ok(visitor.filter(|visitor| visitor.visit == visit).map(|visitor| visitor.guest))
+    }
+
+    /// The current state of an LDAP user who signed in at another site. This site asks the
+    /// directory once and stores a sign-in of its own, which LDAP sync then keeps current.
+    pub(super) async fn signed_in_at_peer(
+        &self,
+        guest: &FederatedUser,
+        expires_ms: u64,
+    ) -> Result<Option<FederatedUser>> {
+        let providers = self.providers().await?;
+        if expires_ms <= self.store.runtime().wall().0 || providers.standing(guest).is_none() {
+            return Ok(None);
+        }
+        if let Some(stored) = self.read::<StoredSignIn>(&name_of(guest)).await? {
+            return Ok(Some(stored.guest));
+        }
+        let (Some(client), Some(directory)) = (&self.ldap, &providers.ldap) else {
+            return Ok(None);
+        };
+        let known = client.known(directory, guest.source.subject()).await.map_err(|error| {
+            let what = format!("the LDAP entry of {}", guest.name);
+            Error::Unclear { what, reason: error.to_string() }
+        })?;
+        // The login name may belong to another user by now.
+        let known = known.filter(|known| known.name == guest.name);
+        if let Some(known) = &known {
+            self.record_sign_in(known, expires_ms).await;
+        }
+        Ok(known)
     }
 
     /// The federated users who may still have a valid token. Removes the records of the others.

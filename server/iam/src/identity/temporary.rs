@@ -2,6 +2,7 @@
 //! when, and is signed with the deployment's own key; the secret follows from that key and the access key. They end
 //! with their user, or when its tokens are revoked; those of a guest end with its provider or when it leaves its directory
 //! ([`super::sign_ins`]), those of root and of a file's users with their credentials, and all when the key is renewed.
+//! A site of a site group issues [`super::site_tokens`] with the same claims.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -43,10 +44,10 @@ pub struct TemporaryCredentials {
 
 /// The claims of a session token. Names and meanings match MinIO's, because clients inspect them.
 #[derive(Serialize, Deserialize)]
-struct Claims {
+pub(super) struct Claims {
     #[serde(rename = "accessKey")]
     access_key: String,
-    parent: String,
+    pub(super) parent: String,
     /// In seconds since 1970.
     exp: u64,
     iat_ms: u64,
@@ -54,13 +55,20 @@ struct Claims {
     policy: Option<String>,
     /// The parent, if it is a federated user: see [`pack`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    guest: Option<String>,
+    pub(super) guest: Option<String>,
     /// Refers to a stored sign-in ([`super::sign_ins`]); `guest` is then [`abridged`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     visit: Option<String>,
     /// Of the parent's credentials, where these have one.
     #[serde(default, rename = "root", skip_serializing_if = "Option::is_none")]
-    mark: Option<String>,
+    pub(super) mark: Option<String>,
+}
+
+/// The content of an authentic token, which may still be expired or revoked.
+pub(super) struct VerifiedToken {
+    pub(super) claims: Claims,
+    pub(super) secret: Secret,
+    pub(super) is_from_peer: bool,
 }
 
 /// The identity that temporary credentials are issued to.
@@ -118,10 +126,12 @@ impl Identities {
                     self.record_session(name, session).await;
                 }
             }
+            let secret =
+                secret(&keys, keys.newest(), &claims.access_key).expect("the newest is there");
+            let token = Box::pin(self.site_token(&claims, &secret)).await?;
             Ok(TemporaryCredentials {
-                secret: secret(&keys, keys.newest(), &claims.access_key)
-                    .expect("the newest is there"),
-                token: signed(&keys, &claims),
+                secret,
+                token: token.unwrap_or_else(|| signed(&keys, &claims)),
                 expires_ms: claims.exp * 1000,
                 has_groups_in_token: claims.guest.is_some() && claims.visit.is_none(),
                 access_key: claims.access_key,
@@ -155,15 +165,24 @@ impl Identities {
                 return Ok(None);
             }
             let keys = self.keys().await?;
-            let Some((key, claims)) = verified(&keys, token) else { return Ok(None) };
-            if claims.access_key != access_key || key != keys.newest() {
+            let token = match verified(&keys, token) {
+                None => Box::pin(self.verify_site_token(token)).await?,
+                local => local,
+            };
+            let token = token.filter(|token| token.claims.access_key == access_key);
+            let Some(VerifiedToken { claims, secret, is_from_peer }) = token else {
                 return Ok(None);
-            }
-            let Some(secret) = secret(&keys, key, access_key) else { return Ok(None) };
+            };
             let owner = match (&claims.guest, &claims.visit) {
                 (Some(guest), None) => self.federated_owner(&unpack(guest)?).await?,
                 (Some(guest), Some(visit)) => {
-                    match self.signed_in_user(&unpack(guest)?, visit).await? {
+                    let (guest, expires_ms) = (unpack(guest)?, claims.exp.saturating_mul(1000));
+                    let current = match is_from_peer && matches!(guest.source, Source::Ldap { .. })
+                    {
+                        true => Box::pin(self.signed_in_at_peer(&guest, expires_ms)).await?,
+                        false => self.signed_in_user(&guest, visit).await?,
+                    };
+                    match current {
                         Some(guest) => self.federated_owner(&guest).await?,
                         None => None,
                     }
@@ -234,18 +253,19 @@ fn signed(keys: &Keys, claims: &Claims) -> String {
     format!("{signed}.{}", BASE64.encode(signature))
 }
 
-/// The claims of a token that is ours, and the key that it was signed with.
-fn verified(keys: &Keys, token: &str) -> Option<(u32, Claims)> {
+/// Verifies a token that this deployment signed with its newest key.
+fn verified(keys: &Keys, token: &str) -> Option<VerifiedToken> {
     let (signed, signature) = token.rsplit_once('.')?;
     let (header, claims) = signed.split_once('.')?;
     let header: serde_json::Value = serde_json::from_slice(&BASE64.decode(header).ok()?).ok()?;
     let key = header["kid"].as_u64().and_then(|key| u32::try_from(key).ok())?;
     let signature = BASE64.decode(signature).ok()?;
-    if header["alg"] != "HS512" || !keys.verifies(key, signed, &signature) {
+    if header["alg"] != "HS512" || key != keys.newest() || !keys.verifies(key, signed, &signature) {
         return None;
     }
-    let claims = serde_json::from_slice(&BASE64.decode(claims).ok()?).ok()?;
-    Some((key, claims))
+    let claims: Claims = serde_json::from_slice(&BASE64.decode(claims).ok()?).ok()?;
+    let secret = secret(keys, key, &claims.access_key)?;
+    Some(VerifiedToken { claims, secret, is_from_peer: false })
 }
 
 fn secret(keys: &Keys, key: u32, access_key: &str) -> Option<Secret> {

@@ -42,6 +42,8 @@ pub(super) struct SyncResponse {
     pub(super) removed: BTreeSet<String>,
     pub(super) summary: Summary,
     states: Vec<(Item, State)>,
+    /// With this key the caller verifies the responding site's session tokens.
+    pub(super) token_key: Option<String>,
 }
 
 fn key_of(site: &Site) -> LessSafeKey {
@@ -87,7 +89,11 @@ impl SiteReplicator {
             SyncResponse { removed: site_group.own.removed.clone(), ..SyncResponse::default() };
         match question.page {
             Some(page) => account.states.extend(site_group.page(page).await?),
-            None => account.summary = site_group.summary().await?,
+            None => {
+                account.summary = site_group.summary().await?;
+                let token_key = self.identities.token_key_for(ticket).await?;
+                account.token_key = Some(token_key.reveal().to_owned());
+            }
         }
         Ok(seal(&key, &sealed, &serde_json::to_vec(&account).expect("texts and numbers")))
     }

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use basalt_engine::seam::{Clock, Random};
+use basalt_engine::seam::Clock;
 use basalt_iam::identity::{AccessKey, Group, IamRecord, NamedPolicy, Sessions, User};
 use basalt_iam::policy::BUILTIN;
 use basalt_s3::error::{Code, S3Error};
@@ -123,10 +123,10 @@ impl SiteGroup<'_> {
         Ok(match item.kind {
             Kind::Policy => kept.read(name).await?.as_ref().and_then(of_policy),
             Kind::Group => kept.read(name).await?.as_ref().and_then(of_group),
-            Kind::User => self.user(name).await?.as_ref().and_then(of_user),
+            Kind::User => kept.user_with_birth(name).await?.as_ref().and_then(of_user),
             Kind::AccessKey => {
                 let Some(key) = kept.read::<AccessKey>(name).await? else { return Ok(None) };
-                let birth = self.user(&key.parent).await?.and_then(|user| user.birth);
+                let birth = kept.user_with_birth(&key.parent).await?.and_then(|user| user.birth);
                 // It may have gone with its user meanwhile, and this be the next of that name.
                 if kept.read(name).await?.as_ref() != Some(&key) {
                     return Err(Error::Conflict.into());
@@ -135,21 +135,6 @@ impl SiteGroup<'_> {
             }
             Kind::Bucket => unreachable!("a bucket is no identity"),
         })
-    }
-
-    /// With a birth, which it is given where it has none yet. Later ones are greater.
-    async fn user(&self, name: &str) -> Result<Option<User>, S3Error> {
-        let mut user = self.server.identities.read::<User>(name).await?;
-        if user.as_ref().is_some_and(|user| user.birth.is_none()) {
-            let runtime = self.server.store.runtime();
-            let birth = runtime.wall().0 << 20 | runtime.random_u64() >> 44;
-            let give = |held: Option<User>| {
-                user = held.map(|held| User { birth: held.birth.or(Some(birth)), ..held });
-                Ok(user.clone())
-            };
-            self.server.update_record(name, give).await?;
-        }
-        Ok(user)
     }
 
     /// Fails where it is not as its `entry` says any more.

@@ -12,9 +12,10 @@ use basalt_cluster::runner::{
     Budget, Context, Next, Ownership, Reporter, Runner, Schedule, Scope, StepResult, Worker,
 };
 use basalt_engine::seam::{Clock, Moment, Spawn};
-use basalt_iam::identity::{EncryptedSiteEntry, Membership, Site};
+use basalt_iam::identity::{EncryptedSiteEntry, Membership, Site, SiteTokenKey};
 use basalt_s3::error::S3Error;
 use basalt_store::Bucket;
+use basalt_wire::secret::Secret;
 use bytes::Bytes;
 use futures_util::future::join_all;
 
@@ -61,6 +62,8 @@ struct PeerSiteState {
     /// Those of which something was left, and since when.
     left: BTreeMap<u8, Moment>,
     silent_since: Option<Moment>,
+    /// The peer's token key, once it is stored and in force.
+    token_key: Option<SiteTokenKey>,
 }
 
 impl SiteReplicator {
@@ -329,6 +332,16 @@ impl SiteSync {
             self.compared = None;
             server.identities.publish().await.map_err(RemoteError::own)?;
         }
+        let token_key = account.token_key.map(|key| SiteTokenKey { secret: Secret::new(key) });
+        // A node of release 0.1.0 would not re-encrypt the record when it rotates the keyring.
+        if token_key.is_some()
+            && token_key != link.token_key
+            && server.store.sets().has_record_members()
+        {
+            server.update_record(ticket, |_| Ok(token_key.clone())).await.map_err(own)?;
+            server.identities.publish().await.map_err(RemoteError::own)?;
+            link.token_key = token_key;
+        }
         Ok(())
     }
 }
@@ -353,6 +366,11 @@ impl SiteGroup<'_> {
             }
             for bucket in server.store.buckets().list().await? {
                 self.wire(&bucket, None).await?;
+            }
+        }
+        for (ticket, _) in server.identities.list::<SiteTokenKey>().await? {
+            if !self.others.contains_key(&ticket) {
+                server.update_record::<SiteTokenKey>(&ticket, |_| Ok(None)).await?;
             }
         }
         for (name, _) in former {

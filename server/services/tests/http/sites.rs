@@ -5,6 +5,7 @@ mod convergence;
 mod faults;
 mod recreation;
 mod sharing;
+mod temporary;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
