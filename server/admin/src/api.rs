@@ -158,7 +158,10 @@ impl AdminApi {
             AdminRoute::OfScanning => {
                 asking
                     .check(StatusQuery::Scanning { hosts: Vec::new(), is_last: true }.actions())?;
-                Ok(self.stream_scan_status(signed))
+                match target.query.get("types") {
+                    Some(streams::SITE_RESYNC) => Box::pin(self.stream_site_resync(signed)).await,
+                    _ => Ok(self.stream_scan_status(signed)),
+                }
             }
             AdminRoute::OfDegraded => {
                 asking.check(StatusQuery::Healing.actions())?;

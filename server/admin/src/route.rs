@@ -21,7 +21,7 @@ pub enum AdminRoute<'a> {
     Unsupported(UnsupportedCall),
     /// A stream of traces or log lines.
     Stream(StreamKind),
-    /// Scanner progress, repeated as often as the query says.
+    /// Progress of the scanner or a site resync, repeated as often as the query says.
     OfScanning,
     /// For degraded objects: the query says which page.
     OfDegraded,

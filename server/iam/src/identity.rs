@@ -37,7 +37,7 @@ pub use records::{
 };
 pub use sessions::{Session, Sessions};
 pub use site_tokens::SiteTokenKey;
-pub use sites::{Address, EncryptedSiteEntry, Membership, Site};
+pub use sites::{Address, EncryptedSiteEntry, LinkOptions, Membership, Site};
 pub use subject::{Rights, Subject};
 pub use temporary::{Holder, SESSION_TOKEN_BYTES_MAX, TemporaryCredentials};
 pub use tiers::StoredTier;

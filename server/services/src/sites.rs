@@ -13,8 +13,10 @@ pub mod join;
 mod membership;
 pub mod merge;
 mod metadata;
+pub mod resync;
 mod status;
 mod sync;
+mod update;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -65,6 +67,8 @@ impl SiteReplicator {
                 status::status(self.site_group().await?.as_ref(), query).await?.to_string()
             }
             Call::Remove => self.remove_sites(body).await?.to_string(),
+            Call::Update => Box::pin(self.update_site(query, body)).await?.to_string(),
+            Call::Resync => Box::pin(self.resync_site(query, body)).await?.to_string(),
             Call::Introduce => self.introduce().await?,
             Call::Invite => self.follow_invitation(body).await.map(|()| "{}".to_owned())?,
             Call::Exchange => self.answer_site(calls::caller_site_id(asking)?, body).await?,

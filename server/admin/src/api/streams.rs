@@ -7,6 +7,7 @@ use std::time::Duration;
 use basalt_engine::seam::Clock;
 use basalt_iam::policy::Action;
 use basalt_net::wire::message::StreamBatch;
+use basalt_s3::error::S3Error;
 use basalt_s3::protocol::response::{self, S3Response, S3ResponseBody};
 use basalt_wire::duration::nanos;
 use bytes::Bytes;
@@ -25,6 +26,8 @@ const INTERVAL: Duration = Duration::from_millis(250);
 /// whether the client does.
 const LOOKS_IN_SILENCE: usize = 4;
 const BLANK: &str = " ";
+/// The `types` parameter of a metrics request for the progress of a site resync.
+pub(super) const SITE_RESYNC: &str = "16";
 
 struct AdminSubscriber {
     api: Rc<AdminApi>,
@@ -61,9 +64,7 @@ impl AdminApi {
     /// given.
     pub(super) fn stream_scan_status(self: &Rc<Self>, signed: SignedAdminRequest) -> S3Response {
         let (parameters, signed) = (parameters(&signed.target.query), Rc::new(signed));
-        let times = parameters.one("n").parse::<u64>().ok().filter(|times| *times > 0);
-        let interval = nanos(parameters.one("interval")).unwrap_or_default();
-        let interval = Duration::from_nanos(interval).max(Duration::from_secs(1));
+        let (times, interval) = report_schedule(&signed);
         let hosts = parameters.one("hosts").split(',').filter(|host| !host.is_empty());
         let (api, hosts) = (self.clone(), hosts.map(str::to_owned).collect::<Vec<_>>());
         let news = stream::unfold(1, move |turn| {
@@ -85,6 +86,46 @@ impl AdminApi {
         response::set(&mut answer, CONTENT_TYPE, "application/json");
         answer
     }
+
+    /// Streams the progress of a site resync until it ends, or the requested number of reports.
+    pub(super) async fn stream_site_resync(
+        self: &Rc<Self>,
+        signed: SignedAdminRequest,
+    ) -> Result<S3Response, S3Error> {
+        let (times, interval) = report_schedule(&signed);
+        let (api, signed) = (self.clone(), Rc::new(signed));
+        let report = move |turn: u64| {
+            let (api, signed) = (api.clone(), Rc::clone(&signed));
+            async move {
+                if turn > 1 {
+                    api.store.runtime().sleep(interval).await;
+                }
+                api.reauthorize(&signed, &[Action::SiteReplicationInfo]).await?;
+                let deployment = signed.target.query.get("by-depID").unwrap_or_default();
+                let is_last = times == Some(turn);
+                let report = api.sites.resync_report(deployment, is_last).await?;
+                let next = (!report.has_ended && !is_last).then_some(turn + 1);
+                Ok::<_, S3Error>((Bytes::from(report.document + "\n"), next))
+            }
+        };
+        let (first, next) = report(1).await?;
+        let rest = stream::unfold(next, move |turn| {
+            let pending = turn.map(&report);
+            async move { pending?.await.ok() }
+        });
+        let reports = stream::iter([first]).chain(rest).boxed_local();
+        let mut answer = Response::new(S3ResponseBody::endless(reports));
+        response::set(&mut answer, CONTENT_TYPE, "application/json");
+        Ok(answer)
+    }
+}
+
+/// How many reports a metrics request asks for, and the time between them.
+fn report_schedule(signed: &SignedAdminRequest) -> (Option<u64>, Duration) {
+    let parameters = parameters(&signed.target.query);
+    let times = parameters.one("n").parse().ok().filter(|times| *times > 0);
+    let interval = Duration::from_nanos(nanos(parameters.one("interval")).unwrap_or_default());
+    (times, interval.max(Duration::from_secs(1)))
 }
 
 impl AdminSubscriber {

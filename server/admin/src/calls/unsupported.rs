@@ -20,22 +20,13 @@ const fn refused(path: &'static str, action: Action, why: &'static str) -> Unsup
     UnsupportedCall { call: ("POST", path), action, answer: Err(why) }
 }
 
-const fn put(path: &'static str, action: Action, why: &'static str) -> UnsupportedCall {
-    UnsupportedCall { call: ("PUT", path), action, answer: Err(why) }
-}
-
-const NO_UPDATE: &str = "`mc admin replicate update` is not implemented. To give a site another address, repeat `mc admin replicate add` with all sites.";
-const NO_RESYNC: &str = "`mc admin replicate resync` is not implemented. Sites catch up automatically. If a site has lost \
- versions, remove it and add it again empty.";
 const POOLS_STAY: &str = "Decommissioning pools is not supported. Replace their drives one by one, or copy the buckets to \
  another deployment.";
 const KEYS_MOVE: &str =
     "Rebalancing cannot be stopped; it runs until the new pool has its share of the keys.";
 
-const QUESTIONS: [UnsupportedCall; 7] = [
+const QUESTIONS: [UnsupportedCall; 5] = [
     constant("list-jobs", Action::ListBatchJobs, r#"{"jobs":[]}"#),
-    put("site-replication/edit", Action::SiteReplicationAdd, NO_UPDATE),
-    put("site-replication/resync/op", Action::SiteReplicationResync, NO_RESYNC),
     constant("top/locks", Action::TopLocksInfo, "[]"),
     refused("pools/cancel", Action::Decommission, POOLS_STAY),
     refused("pools/decommission", Action::Decommission, POOLS_STAY),

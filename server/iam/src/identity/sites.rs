@@ -34,11 +34,19 @@ pub struct Address {
     pub region: String,
     /// 0 of the first site.
     pub joined_ms: u64,
+    /// When an operator last changed the endpoint. Sites adopt the latest one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub updated_ms: Option<u64>,
 }
 
 impl Address {
     pub fn url(&self) -> String {
         format!("{}://{}", if self.is_secure { "https" } else { "http" }, self.endpoint)
+    }
+
+    /// Whether this address of a site replaces the `known` one.
+    pub fn supersedes(&self, known: &Self) -> bool {
+        self.updated_ms.is_some() && (self.updated_ms, self.url()) > (known.updated_ms, known.url())
     }
 
     /// A replication target for one of the site's buckets, without a source bucket yet.
@@ -97,6 +105,16 @@ pub struct Site {
     #[serde(skip)]
     pub secret: Secret,
     pub address: Address,
+    #[serde(default)]
+    pub link: LinkOptions,
+}
+
+/// How this site sends versions to a peer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct LinkOptions {
+    pub is_synchronous: bool,
+    /// The limit for each bucket; 0 for none.
+    pub bytes_per_second: u64,
 }
 
 impl IamRecord for Site {

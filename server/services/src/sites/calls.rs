@@ -15,6 +15,8 @@ pub enum Call {
     Info,
     Status,
     Remove,
+    Update,
+    Resync,
     /// By the deployment that is asked to add, with an administrator's credentials.
     Introduce,
     /// Likewise.
@@ -23,11 +25,13 @@ pub enum Call {
     Exchange,
 }
 
-const CALLS: [(&str, &str, Call, BodyFormat); 7] = [
+const CALLS: [(&str, &str, Call, BodyFormat); 9] = [
     ("PUT", "site-replication/add", Call::Add, BodyFormat::Sealed),
     ("GET", "site-replication/info", Call::Info, BodyFormat::Nothing),
     ("GET", "site-replication/status", Call::Status, BodyFormat::Nothing),
     ("PUT", "site-replication/remove", Call::Remove, BodyFormat::Plain),
+    ("PUT", "site-replication/edit", Call::Update, BodyFormat::Sealed),
+    ("PUT", "site-replication/resync/op", Call::Resync, BodyFormat::Plain),
     ("GET", "site-replication/basalt-1/introduce", Call::Introduce, BodyFormat::Nothing),
     ("PUT", "site-replication/basalt-1/invite", Call::Invite, BodyFormat::Sealed),
     ("POST", "site-replication/basalt-1/exchange", Call::Exchange, BodyFormat::Plain),
@@ -46,11 +50,12 @@ impl Call {
 
     pub fn check(self, asking: &AdminCaller<'_>) -> Result<(), AdminError> {
         match self {
-            Self::Add | Self::Introduce | Self::Invite => {
+            Self::Add | Self::Update | Self::Introduce | Self::Invite => {
                 asking.check(&[Action::SiteReplicationAdd])
             }
             Self::Info | Self::Status => asking.check(&[Action::SiteReplicationInfo]),
             Self::Remove => asking.check(&[Action::SiteReplicationRemove]),
+            Self::Resync => asking.check(&[Action::SiteReplicationResync]),
             Self::Exchange => caller_site_id(asking).map(drop),
         }
     }
@@ -70,6 +75,16 @@ pub struct SiteToAdd {
     pub secret: Secret,
 }
 
+/// The host and port of a site's URL, and whether it uses HTTPS.
+pub(super) fn parse_endpoint(text: &str) -> Option<(String, bool)> {
+    let url: Uri = text.parse().ok()?;
+    let is_plain = matches!(url.scheme_str(), Some("http" | "https"))
+        && url.path_and_query().is_none_or(|rest| rest == "/")
+        && !text.contains('@');
+    let endpoint = url.authority().filter(|_| is_plain)?.to_string();
+    Some((endpoint, url.scheme_str() == Some("https")))
+}
+
 pub fn parse_sites_to_add(document: &[u8]) -> Result<Vec<SiteToAdd>, AdminError> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
@@ -83,26 +98,11 @@ pub fn parse_sites_to_add(document: &[u8]) -> Result<Vec<SiteToAdd>, AdminError>
     let requested: Vec<RequestedSite> =
         serde_json::from_slice(document).map_err(|_| Reason::BodyUnreadable)?;
     let named = |requested: RequestedSite| {
-        let is_plain = |url: &Uri| {
-            matches!(url.scheme_str(), Some("http" | "https"))
-                && url.path_and_query().is_none_or(|rest| rest == "/")
-                && !requested.endpoints.contains('@')
-        };
-        let url = requested
-            .endpoints
-            .parse()
-            .ok()
-            .filter(is_plain)
-            .filter(|_| !requested.name.is_empty());
+        let url = parse_endpoint(&requested.endpoints).filter(|_| !requested.name.is_empty());
         let why = "each site needs a name and an address of the form http://HOST[:PORT] or \
          https://HOST[:PORT]";
-        let url = url.ok_or(AdminError::because(Reason::SitesRefused, why))?;
-        let address = Address {
-            name: requested.name,
-            endpoint: url.authority().map(ToString::to_string).unwrap_or_default(),
-            is_secure: url.scheme_str() == Some("https"),
-            ..Address::default()
-        };
+        let (endpoint, is_secure) = url.ok_or(AdminError::because(Reason::SitesRefused, why))?;
+        let address = Address { name: requested.name, endpoint, is_secure, ..Address::default() };
         Ok(SiteToAdd {
             address,
             access_key: requested.access_key,
@@ -118,4 +118,31 @@ pub fn parse_sites_to_add(document: &[u8]) -> Result<Vec<SiteToAdd>, AdminError>
 pub struct SitesToRemove {
     pub sites: Option<Vec<String>>,
     pub all: bool,
+}
+
+/// The site that `update` or `resync` names. Empty members stay unchanged.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct NamedSite {
+    #[serde(rename = "deploymentID")]
+    pub(super) deployment: String,
+    pub(super) endpoint: String,
+    pub(super) sync: String,
+    #[serde(rename = "defaultbandwidth")]
+    pub(super) bandwidth: Bandwidth,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Bandwidth {
+    #[serde(rename = "bandwidthLimitPerBucket")]
+    pub(super) bytes_per_second: u64,
+    #[serde(rename = "set")]
+    pub(super) is_set: bool,
+}
+
+impl NamedSite {
+    pub(super) fn parse(document: &[u8]) -> Result<Self, AdminError> {
+        Ok(serde_json::from_slice(document).map_err(|_| Reason::BodyUnreadable)?)
+    }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use aws_lc_rs::aead::LessSafeKey;
 use aws_lc_rs::hmac;
 use basalt_engine::seam::Clock;
-use basalt_iam::identity::{Address, Site};
+use basalt_iam::identity::{Address, Membership, Site};
 use basalt_s3::error::S3Error;
 use basalt_store::wrapping::{cipher, open, seal};
 use basalt_transport::outbound::Retries;
@@ -22,6 +22,7 @@ use futures_util::future::{Either, select};
 use serde::{Deserialize, Serialize};
 
 use super::merge::{Item, State, Summary};
+use super::update::Addresses;
 use super::{SiteGroup, SiteReplicator, calls};
 use crate::remote::{Remote, RemoteCall, RemoteError};
 
@@ -35,11 +36,15 @@ struct SyncRequest {
     removed: BTreeSet<String>,
     /// Without one the summary is wanted.
     page: Option<u8>,
+    #[serde(default)]
+    addresses: Addresses,
 }
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct SyncResponse {
     pub(super) removed: BTreeSet<String>,
+    #[serde(default)]
+    pub(super) addresses: Addresses,
     pub(super) summary: Summary,
     states: Vec<(Item, State)>,
     /// With this key the caller verifies the responding site's session tokens.
@@ -85,8 +90,12 @@ impl SiteReplicator {
         let question: SyncRequest = serde_json::from_slice(&opened)
             .map_err(|_| AdminError::from(Reason::BodyUnreadable))?;
         site_group.remove(&question.removed).await?;
-        let mut account =
-            SyncResponse { removed: site_group.own.removed.clone(), ..SyncResponse::default() };
+        site_group.adopt_addresses(&question.addresses).await?;
+        let mut account = SyncResponse {
+            removed: site_group.own.removed.clone(),
+            addresses: site_group.updated_addresses(),
+            ..SyncResponse::default()
+        };
         match question.page {
             Some(page) => account.states.extend(site_group.page(page).await?),
             None => {
@@ -114,10 +123,23 @@ impl SiteGroup<'_> {
         site: &Site,
         page: Option<u8>,
     ) -> Result<SyncResponse, RemoteError> {
-        let question = SyncRequest { removed: self.own.removed.clone(), page };
+        self.ask_as(&self.own, site, page).await
+    }
+
+    pub(super) async fn ask_as(
+        &self,
+        caller: &Membership,
+        site: &Site,
+        page: Option<u8>,
+    ) -> Result<SyncResponse, RemoteError> {
+        let question = SyncRequest {
+            removed: self.own.removed.clone(),
+            page,
+            addresses: self.updated_addresses(),
+        };
         let key = key_of(site);
-        let sealed = seal(&key, &self.own.ticket, &serde_json::to_vec(&question).expect("texts"));
-        let (signer, body) = ((&*self.own.access_key(), &site.secret), sealed.clone().into());
+        let sealed = seal(&key, &caller.ticket, &serde_json::to_vec(&question).expect("texts"));
+        let (signer, body) = ((&*caller.access_key(), &site.secret), sealed.clone().into());
         let answer =
             self.server.call_site(&site.address, signer, calls::Call::Exchange, body).await?;
         let opened = open(&key, &sealed, &String::from_utf8_lossy(&answer));

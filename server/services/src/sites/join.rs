@@ -82,6 +82,10 @@ pub fn invitations(
     let founder = filled.first().map_or(asked, |(one, _)| &one.deployment);
     let new_name = || format!("{:016X}", draw());
     let (is_founding, site_group) = (site_group.is_none(), site_group.unwrap_or_else(new_name));
+    // The addresses in this command replace those that `update` has set.
+    let known = all.iter().flat_map(|(_, told)| told.others.values());
+    let updates = known.chain(members().map(|one| &one.address)).filter_map(|one| one.updated_ms);
+    let updated_ms = updates.max().map(|last_ms| now_ms.max(last_ms.saturating_add(1)));
     let invite = |(address, told): &(Address, Introduction)| {
         let is_newcomer = !(is_founding && address.deployment == founder);
         let joined_ms = match &told.membership {
@@ -92,7 +96,7 @@ pub fn invitations(
         let membership = Membership {
             league: site_group.clone(),
             ticket: told.membership.as_ref().map_or_else(new_name, |one| one.ticket.clone()),
-            address: Address { joined_ms, ..address.clone() },
+            address: Address { joined_ms, updated_ms, ..address.clone() },
             is_newcomer,
             has_left: false,
             removed: removed.clone(),

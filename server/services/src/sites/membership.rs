@@ -22,11 +22,16 @@ use super::calls::{Call, SiteToAdd, SitesToRemove, parse_sites_to_add};
 use super::join::{Introduction, Invitation, invitations};
 use super::{SiteGroup, SiteReplicator};
 
-fn refusal(why: impl std::fmt::Display) -> S3Error {
+pub(super) fn refusal(why: impl std::fmt::Display) -> S3Error {
     AdminError::because(Reason::SitesRefused, why).into()
 }
 
 impl SiteReplicator {
+    pub(super) async fn require_site_group(&self) -> Result<SiteGroup<'_>, S3Error> {
+        let missing = || refusal("site replication is not configured on this deployment");
+        self.site_group().await?.ok_or_else(missing)
+    }
+
     pub(super) async fn add_sites(&self, query: &Query, body: &[u8]) -> Result<Value, S3Error> {
         if query.get("replicateILMExpiry") == Some("true") {
             return Err(S3Error::not_implemented("--replicate-ilm-expiry"));
@@ -130,8 +135,11 @@ impl SiteReplicator {
         };
         self.update_record(Membership::OWN, join).await?;
         for (ticket, address, secret) in &others {
-            let site = Site { secret: Secret::new(secret), address: address.clone() };
-            self.update_record(ticket, |_| Ok(Some(site.clone()))).await?;
+            let change = |held: Option<Site>| {
+                let link = held.map(|held| held.link).unwrap_or_default();
+                Ok(Some(Site { secret: Secret::new(secret), address: address.clone(), link }))
+            };
+            self.update_record(ticket, change).await?;
         }
         self.revoke_sites(|ticket| others.iter().all(|other| other.0 != ticket)).await?;
         Ok(self.identities.publish().await?)
@@ -140,10 +148,7 @@ impl SiteReplicator {
     pub(super) async fn remove_sites(&self, body: &[u8]) -> Result<Value, S3Error> {
         let unwanted: SitesToRemove =
             serde_json::from_slice(body).map_err(|_| AdminError::from(Reason::BodyUnreadable))?;
-        let mut site_group = self
-            .site_group()
-            .await?
-            .ok_or_else(|| refusal("site replication is not configured on this deployment"))?;
+        let mut site_group = self.require_site_group().await?;
         let (names, mut tickets) = (unwanted.sites.unwrap_or_default(), BTreeSet::new());
         for name in &names {
             let found = site_group.all().find(|(_, address)| address.name == *name);
@@ -159,10 +164,7 @@ impl SiteReplicator {
         }
         site_group.remove(&tickets).await?;
         site_group.own.removed.extend(tickets);
-        let told =
-            join_all(site_group.others.values().map(|site| site_group.ask(site, None))).await;
-        let untold = site_group.others.values().zip(told).filter(|(_, told)| told.is_err());
-        let untold: Vec<&str> = untold.map(|(site, _)| site.address.name.as_str()).collect();
+        let untold = site_group.notify_peers().await;
         if untold.is_empty() {
             // `mc` knows success by these words.
             return Ok(
@@ -202,6 +204,26 @@ impl SiteGroup<'_> {
     pub(super) fn all(&self) -> impl Iterator<Item = (&str, &Address)> {
         let others = self.others.iter().map(|(ticket, site)| (ticket.as_str(), &site.address));
         [(self.own.ticket.as_str(), &self.own.address)].into_iter().chain(others)
+    }
+
+    /// The site ID and record of the peer with this deployment ID.
+    pub(super) fn peer(&self, deployment: &str) -> Result<(&String, &Site), S3Error> {
+        self.others.iter().find(|(_, site)| site.address.deployment == deployment).ok_or_else(
+            || {
+                refusal(format!(
+                    "no other site has the deployment ID {deployment:?}; `mc admin replicate info` \
+                 lists the sites"
+                ))
+            },
+        )
+    }
+
+    /// Tells all peers of removed sites and new addresses. Returns the names of those that did not
+    /// respond.
+    pub(super) async fn notify_peers(&self) -> Vec<&str> {
+        let responses = join_all(self.others.values().map(|site| self.ask(site, None))).await;
+        let silent = self.others.values().zip(responses).filter(|(_, response)| response.is_err());
+        silent.map(|(site, _)| site.address.name.as_str()).collect()
     }
 
     /// Removes sites. This site leaves the group if it is among them or is the only one left.

@@ -31,14 +31,21 @@ const OF_BUCKETS: [(&str, &str, &str); 5] = [
     (QUOTA, "HasQuotaCfgSet", "QuotaCfgMismatch"),
 ];
 
-fn told(address: &Address) -> Value {
-    let Address { name, deployment, .. } = address;
-    json!({ "name": name, "endpoint": address.url(), "deploymentID": deployment, "sync": "disable" })
+fn describe(site_group: &SiteGroup<'_>, (ticket, address): (&str, &Address)) -> Value {
+    let link = site_group.others.get(ticket).map(|site| site.link).unwrap_or_default();
+    let limit = link.bytes_per_second;
+    json!({
+        "name": address.name,
+        "endpoint": address.url(),
+        "deploymentID": address.deployment,
+        "sync": if link.is_synchronous { "enable" } else { "disable" },
+        "defaultbandwidth": { "bandwidthLimitPerBucket": limit, "set": limit > 0 },
+    })
 }
 
 pub(super) fn info(site_group: Option<&SiteGroup<'_>>) -> Value {
     let Some(site_group) = site_group else { return json!({ "enabled": false }) };
-    let sites: Vec<Value> = site_group.all().map(|(_, address)| told(address)).collect();
+    let sites: Vec<Value> = site_group.all().map(|site| describe(site_group, site)).collect();
     json!({ "enabled": true, "name": site_group.own.address.name, "sites": sites })
 }
 
@@ -101,9 +108,9 @@ pub(super) async fn status(
     items.extend(apart.iter().copied().cloned());
 
     let (mut sites, mut metrics) = (Map::new(), Map::new());
-    for (at, ((_, address), heard)) in site_group.all().zip(&heard).enumerate() {
+    for (at, ((ticket, address), heard)) in site_group.all().zip(&heard).enumerate() {
         let Address { deployment, endpoint, .. } = address;
-        sites.insert(deployment.clone(), told(address));
+        sites.insert(deployment.clone(), describe(site_group, (ticket, address)));
         let link = json!({ "deploymentID": deployment, "endpoint": endpoint, "isOnline": heard.is_some() });
         metrics.extend((at > 0).then(|| (deployment.clone(), link)));
     }

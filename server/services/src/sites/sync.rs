@@ -284,6 +284,7 @@ impl SiteSync {
             (site_group.server, |failure: S3Error| RemoteError::own(failure.message));
         let (account, now) = (site_group.ask(site, None).await?, server.store.runtime().now());
         site_group.remove(&account.removed).await.map_err(own)?;
+        site_group.adopt_addresses(&account.addresses).await.map_err(own)?;
         for (page, _) in link.left.extract_if(.., |_, since| now.since(*since) >= RETRIED_AFTER) {
             link.taken.remove(&page);
         }

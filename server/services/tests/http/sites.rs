@@ -3,6 +3,7 @@
 mod admission;
 mod convergence;
 mod faults;
+mod operations;
 mod recreation;
 mod sharing;
 mod temporary;
@@ -49,6 +50,8 @@ struct Sites {
     sent: Rc<RefCell<Vec<Sent>>>,
     /// These reach nobody, and nobody reaches them.
     cut_off: RefCell<BTreeSet<usize>>,
+    /// These sites respond only at `N.moved.test`.
+    moved: RefCell<BTreeSet<usize>>,
     /// The requests that arrive, and whose answers do not.
     loses: Cell<Option<Choice>>,
     /// Whether the keeper of each is not in charge.
@@ -113,7 +116,11 @@ impl Sites {
         } else if let Some(forged) = self.forged.borrow().clone() {
             return Some(plain(200, forged));
         }
-        let to: usize = sent.host.strip_suffix(".test")?.parse().ok()?;
+        let (to, domain) = sent.host.split_once('.')?;
+        let to: usize = to.parse().ok()?;
+        if domain != if self.moved.borrow().contains(&to) { "moved.test" } else { "test" } {
+            return None;
+        }
         let is_cut_off = [to, sent.from].iter().any(|site| self.cut_off.borrow().contains(site));
         Some(self.worlds.get(to).filter(|_| !is_cut_off)?.send(&sent.request, &sent.body))
     }
@@ -277,12 +284,20 @@ fn deployments_that_cannot_be_sites_are_refused_and_none_is_changed() {
     }
     let expiry = ("PUT", "site-replication/add?replicateILMExpiry=true");
     sites.call_sealed(0, expiry, &json!([named(0), named(1)])).is(501, "NotImplemented");
-    sites.call(0, "PUT", "site-replication/edit").is(501, "NotImplemented");
+    let expiry = ("PUT", "site-replication/edit?enableILMExpiryReplication=true");
+    sites.call_sealed(0, expiry, &json!({})).is(501, "NotImplemented");
     assert!((0..3).all(|site| sites.names(site).is_empty()));
     sites.add(0, &[0, 1]).is_done();
     let told = sites.add(0, &[0, 2]);
     assert!(told.document["Message"].to_string().contains("include that site too"), "{told:?}");
-    for (method, path) in [("PUT", "add"), ("GET", "info"), ("GET", "status"), ("PUT", "remove")] {
+    for (method, path) in [
+        ("PUT", "add"),
+        ("GET", "info"),
+        ("GET", "status"),
+        ("PUT", "remove"),
+        ("PUT", "edit"),
+        ("PUT", "resync/op"),
+    ] {
         let call = (method, &*format!("site-replication/{path}"));
         sites.call_as(0, CAROL, call, b"").is(403, "AccessDenied");
     }
