@@ -8,6 +8,7 @@
 mod buckets;
 pub mod calls;
 mod exchange;
+mod figures;
 mod identities;
 pub mod join;
 mod membership;

@@ -273,6 +273,8 @@ impl SiteGroup<'_> {
                 arn: arn.clone(),
                 source: bucket.incarnation.0,
                 recreations,
+                is_synchronous: site.link.is_synchronous,
+                bandwidth: Some(site.link.bytes_per_second).filter(|limit| *limit > 0),
                 ..target
             };
             if self.server.identities.read(&name_of(id)).await?.as_ref() != Some(&target) {

@@ -12,6 +12,7 @@ use aws_lc_rs::hmac;
 use basalt_engine::seam::Clock;
 use basalt_iam::identity::{Address, Membership, Site};
 use basalt_s3::error::S3Error;
+use basalt_s3::stats::Amount;
 use basalt_store::wrapping::{cipher, open, seal};
 use basalt_transport::outbound::Retries;
 use basalt_wire::admin::error::{AdminError, Reason};
@@ -38,6 +39,8 @@ struct SyncRequest {
     page: Option<u8>,
     #[serde(default)]
     addresses: Addresses,
+    #[serde(default)]
+    wants_sent: bool,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -49,6 +52,8 @@ pub(super) struct SyncResponse {
     states: Vec<(Item, State)>,
     /// With this key the caller verifies the responding site's session tokens.
     pub(super) token_key: Option<String>,
+    /// On request, the versions that the responding site has sent to the caller.
+    sent: Option<Amount>,
 }
 
 fn key_of(site: &Site) -> LessSafeKey {
@@ -84,7 +89,8 @@ impl SiteReplicator {
     pub(super) async fn answer_site(&self, ticket: &str, body: &[u8]) -> Result<String, S3Error> {
         let denied = || AdminError::from(Reason::AccessDenied);
         let site_group = self.site_group().await?.ok_or_else(denied)?;
-        let key = key_of(site_group.others.get(ticket).ok_or_else(denied)?);
+        let caller = site_group.others.get(ticket).ok_or_else(denied)?;
+        let key = key_of(caller);
         let sealed = String::from_utf8_lossy(body);
         let opened = open(&key, ticket, &sealed).ok_or_else(denied)?;
         let question: SyncRequest = serde_json::from_slice(&opened)
@@ -98,6 +104,9 @@ impl SiteReplicator {
         };
         match question.page {
             Some(page) => account.states.extend(site_group.page(page).await?),
+            None if question.wants_sent => {
+                account.sent = Some(Box::pin(site_group.sent_to(&caller.address)).await?)
+            }
             None => {
                 account.summary = site_group.summary().await?;
                 let token_key = self.identities.token_key_for(ticket).await?;
@@ -123,20 +132,31 @@ impl SiteGroup<'_> {
         site: &Site,
         page: Option<u8>,
     ) -> Result<SyncResponse, RemoteError> {
-        self.ask_as(&self.own, site, page).await
+        self.exchange(&self.own, site, SyncRequest { page, ..self.request() }).await
     }
 
-    pub(super) async fn ask_as(
+    /// Checks that the site responds to the `caller`.
+    pub(super) async fn probe(&self, caller: &Membership, site: &Site) -> Result<(), RemoteError> {
+        self.exchange(caller, site, self.request()).await.map(drop)
+    }
+
+    /// What the site has sent here; `None` if it is offline or runs release 0.1.0.
+    pub(super) async fn received_from(&self, site: &Site) -> Option<Amount> {
+        let request = SyncRequest { wants_sent: true, ..self.request() };
+        self.exchange(&self.own, site, request).await.ok()?.sent
+    }
+
+    fn request(&self) -> SyncRequest {
+        let (removed, addresses) = (self.own.removed.clone(), self.updated_addresses());
+        SyncRequest { removed, addresses, page: None, wants_sent: false }
+    }
+
+    async fn exchange(
         &self,
         caller: &Membership,
         site: &Site,
-        page: Option<u8>,
+        question: SyncRequest,
     ) -> Result<SyncResponse, RemoteError> {
-        let question = SyncRequest {
-            removed: self.own.removed.clone(),
-            page,
-            addresses: self.updated_addresses(),
-        };
         let key = key_of(site);
         let sealed = seal(&key, &caller.ticket, &serde_json::to_vec(&question).expect("texts"));
         let (signer, body) = ((&*caller.access_key(), &site.secret), sealed.clone().into());

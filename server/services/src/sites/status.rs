@@ -107,15 +107,12 @@ pub(super) async fn status(
     let apart: BTreeSet<&Item> = elsewhere.map(|(item, _)| item).chain(here.keys()).collect();
     items.extend(apart.iter().copied().cloned());
 
-    let (mut sites, mut metrics) = (Map::new(), Map::new());
-    for (at, ((ticket, address), heard)) in site_group.all().zip(&heard).enumerate() {
-        let Address { deployment, endpoint, .. } = address;
-        sites.insert(deployment.clone(), describe(site_group, (ticket, address)));
-        let link = json!({ "deploymentID": deployment, "endpoint": endpoint, "isOnline": heard.is_some() });
-        metrics.extend((at > 0).then(|| (deployment.clone(), link)));
-    }
-    let mut status =
-        json!({ "Enabled": true, "Sites": sites, "Metrics": { "replMetrics": metrics } });
+    let described =
+        |site: (&str, &Address)| (site.1.deployment.clone(), describe(site_group, site));
+    let sites: Map<_, _> = site_group.all().map(described).collect();
+    let online: Vec<bool> = heard[1..].iter().map(Option::is_some).collect();
+    let metrics = Box::pin(site_group.metrics(&online)).await?;
+    let mut status = json!({ "Enabled": true, "Sites": sites, "Metrics": metrics });
     for (kind, _, number, list) in KINDS {
         status[number] = items.iter().filter(|item| item.kind == kind).count().into();
         status[list] = json!({});

@@ -74,8 +74,8 @@ impl SiteGroup<'_> {
         let address = Address { endpoint, is_secure, updated_ms, ..known.clone() };
         let own = Membership { ticket: caller.clone(), ..self.own.clone() };
         let site = Site { address: address.clone(), ..peer.clone() };
-        match self.ask_as(&own, &site, None).await {
-            Ok(_) => Ok((ticket.clone(), address)),
+        match self.probe(&own, &site).await {
+            Ok(()) => Ok((ticket.clone(), address)),
             Err(error) => Err(refusal(format!(
                 "{} does not respond at {}: {error}; the endpoint was not changed",
                 address.name,

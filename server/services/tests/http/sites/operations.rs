@@ -1,6 +1,7 @@
 //! Tests `mc admin replicate update`, `resync` and the figures of `status`.
 
 use basalt_fixture::admin::{self, TestAdminResponse};
+use basalt_s3::testing::TestRequest;
 use basalt_store::{Deletion, VersionName};
 use serde_json::{Value, json};
 
@@ -112,4 +113,47 @@ fn a_resync_restores_the_lost_versions_of_both_sites() {
     let members = ["resyncID", "resyncStatus", "replicationCount", "completedReplicationSize"];
     assert_eq!(json!(members.map(|member| &status[member])), json!([id, "Completed", 2, 8]));
     assert_eq!(versions(1).elements("VersionId"), versions(0).elements("VersionId"));
+}
+
+#[test]
+fn mode_and_bandwidth_reach_the_targets_and_outlast_another_add() {
+    let sites = with_bucket(2);
+    let bandwidth = json!({"bandwidthLimitPerBucket": 1_000_000, "set": true});
+    update(&sites, 0, 0, json!({"sync": "enable"})).is(400, REFUSED);
+    update(&sites, 0, 1, json!({"sync": "enable"})).is_done();
+    update(&sites, 0, 1, json!({"defaultbandwidth": bandwidth})).is_done();
+    sites.add(0, &[0, 1]).is_done();
+    sites.settle();
+    assert_eq!([info(&sites, 0, 1, "sync"), info(&sites, 1, 0, "sync")], ["enable", "disable"]);
+    assert_eq!(info(&sites, 0, 1, "defaultbandwidth"), bandwidth);
+    let targets = sites.call(0, "GET", "list-remote-targets?bucket=bucket").document;
+    assert_eq!(targets[0]["bandwidthlimit"], 1_000_000);
+    let put = TestRequest::new("PUT", "/bucket/key", "UNSIGNED-PAYLOAD").by(ROOTS[0]).sign();
+    assert_eq!(sites.send(0, &put, b"data").status, 200);
+    assert_eq!(sites.s3(1, "GET", "/bucket/key", b"").text(), "data");
+}
+
+#[test]
+fn the_status_adds_up_what_all_buckets_have_sent_received_and_queued() {
+    let sites = with_bucket(2);
+    assert_eq!(sites.s3(0, "PUT", "/other", b"").status, 200);
+    sites.settle();
+    for (site, key) in [(0, "/bucket/a"), (0, "/other/b"), (1, "/bucket/c")] {
+        assert_eq!(sites.s3(site, "PUT", key, b"data").status, 200);
+    }
+    sites.settle();
+    let metrics = || sites.call(0, "GET", "site-replication/status").document["Metrics"].take();
+    let (online, peer) = (metrics(), deployment(&sites, 1));
+    let link = &online["replMetrics"][&peer];
+    assert_eq!([&link["replicatedCount"], &link["replicatedSize"]], [2, 8]);
+    assert_eq!([&online["replicaCount"], &online["replicaSize"]], [1, 4]);
+    assert_eq!(online["queued"]["curr"], json!({"count": 0, "bytes": 0}));
+    assert!(link["latency"]["max"].as_u64() > Some(0), "{link}");
+
+    sites.cut_off.replace([1].into());
+    assert_eq!(sites.s3(0, "PUT", "/other/d", b"queued").status, 200);
+    (0..2).for_each(|_| sites.settle());
+    let offline = metrics();
+    assert_eq!(offline["queued"]["curr"], json!({"count": 1, "bytes": 6}));
+    assert!(offline["replMetrics"][&peer]["totalDowntime"].as_u64() > Some(0), "{offline}");
 }
