@@ -35,24 +35,36 @@ enum Of {
     Besieged,
     /// Deployments that gain erasure sets and rebalance
     Growing,
+    /// Two or three deployments that replicate to each other
+    Deployments,
 }
 
 impl Of {
+    /// The package and test target.
+    fn target(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Deployments => ("basalt-services", "http"),
+            _ => ("basalt-tests", "simulation"),
+        }
+    }
+
     fn test(self) -> &'static str {
         match self {
             Self::Node => "every_seed_holds_the_invariants",
             Self::Clusters => "every_seed_of_a_cluster_holds_the_invariants",
             Self::Besieged => "a_besieged_cluster_holds_the_invariants",
             Self::Growing => "a_growing_deployment_holds_the_invariants",
+            Self::Deployments => "simulation::deployments_converge",
         }
     }
 }
 
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
+    let (package, target) = options.of.target();
     let mut command = command::cargo();
     command
-        .args(["test", "--release", "--quiet", "--package", "basalt-tests"])
-        .args(["--test", "simulation", options.of.test()])
+        .args(["test", "--release", "--quiet", "--package", package])
+        .args(["--test", target, options.of.test()])
         .args(["--", "--exact", "--nocapture"])
         .env("BASALT_SEEDS", options.seeds.to_string())
         .env("BASALT_FIRST", options.first.to_string())

@@ -3,5 +3,6 @@
 
 mod events;
 mod replication;
+mod simulation;
 mod sites;
 mod tiers;

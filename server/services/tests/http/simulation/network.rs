@@ -1,0 +1,105 @@
+//! Carries requests between the deployments, which are `0.test`, `1.test` and `2.test`, and to the
+//! tier. Each direction of a link can have its own fault.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::seam::{Clock, Moment, Spawn};
+use basalt_fixture::world::Response;
+use basalt_s3::testing::TestRequest;
+use basalt_transport::outbound::testing::Mock;
+use basalt_transport::outbound::{self, OutboundRequest, Transport};
+
+use super::faults::Fault;
+use super::world::{Call, World};
+
+/// The longest delay that a fault adds to a message.
+pub(super) const DELAY_MAX: Duration = Duration::from_secs(4);
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Host {
+    Site(usize),
+    Tier,
+}
+
+#[derive(Default)]
+pub(super) struct Network {
+    /// By the sender and receiver of requests.
+    pub faults: RefCell<BTreeMap<(usize, Host), Fault>>,
+    /// When a deployment last sent an S3 request that writes.
+    pub last_write: Cell<Moment>,
+}
+
+/// The outbound connections of the deployment `from`.
+pub(super) fn transport(world: &Rc<World>, from: usize) -> Rc<dyn Transport> {
+    let world = Rc::downgrade(world);
+    Mock::transport(move |request| {
+        let (world, (to, call)) = (world.upgrade(), parse(request));
+        async move {
+            let Response { status, headers, body } = exchange(world?, from, to, call).await?;
+            let status = status.try_into().expect("a status");
+            Some(outbound::Response { status, headers, body: body.into() })
+        }
+    })
+}
+
+fn parse(request: &OutboundRequest) -> (Host, Call) {
+    let to = match request.to.host().and_then(|host| host.strip_suffix(".test")) {
+        Some("tier") => Host::Tier,
+        site => Host::Site(site.and_then(|site| site.parse().ok()).expect("a simulated host")),
+    };
+    let mut methods = ["GET", "HEAD", "PUT", "POST", "DELETE"].into_iter();
+    let method = methods.find(|method| request.method == **method).expect("a method of S3");
+    let mut head = TestRequest::new(method, request.to.path(), "");
+    head.query = request.to.query().unwrap_or_default().to_owned();
+    head.headers = (request.headers.iter())
+        .map(|(name, value)| (name.to_string(), value.to_str().expect("text").to_owned()))
+        .collect();
+    (to, Call { head, body: request.body.to_vec() })
+}
+
+async fn exchange(world: Rc<World>, from: usize, to: Host, call: Call) -> Option<Response> {
+    let fault = || {
+        let fault = world.network.faults.borrow().get(&(from, to)).copied();
+        fault.filter(|fault| *fault == Fault::Partition || world.one_in(2))
+    };
+    world.pause_up_to(world.options.latency).await;
+    match fault() {
+        Some(Fault::Partition | Fault::LostRequests) => return None,
+        Some(Fault::Delays) => world.pause_up_to(DELAY_MAX).await,
+        Some(Fault::LateRequests) => {
+            world.runtime.clone().spawn(async move {
+                world.pause_up_to(DELAY_MAX).await;
+                deliver(&world, from, to, call).await;
+            });
+            return None;
+        }
+        _ => {}
+    }
+    let response = deliver(&world, from, to, call).await;
+    world.pause_up_to(world.options.latency).await;
+    match fault() {
+        Some(Fault::Partition | Fault::LostReplies) => return None,
+        Some(Fault::Delays) => world.pause_up_to(DELAY_MAX).await,
+        _ => {}
+    }
+    response
+}
+
+async fn deliver(world: &World, from: usize, to: Host, call: Call) -> Option<Response> {
+    let (to, Call { head, body }) = match world.canary {
+        Some(canary) => canary.rewrite_message(world, to, call)?,
+        None => (to, call),
+    };
+    if !matches!(head.method, "GET" | "HEAD") && !head.path.starts_with("/minio/") {
+        world.network.last_write.set(world.runtime.now());
+    }
+    let response = match to {
+        Host::Site(site) => world.nodes[site].send(&head, &body).await,
+        Host::Tier => Some(world.tier.serve(&head, body)),
+    };
+    world.trace(format_args!("{from} -> {to:?}"), &head, response.as_ref());
+    response
+}
