@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_cluster::positions::SetPositions;
-use basalt_cluster::runner::{Ownership, Runner, Setting};
+use basalt_cluster::runner::{Ownership, Runner, Scope, Setting};
 use basalt_cluster::workers::{SetWorkers, record_sync};
 use basalt_config::pacing::{ExpiryPace, UploadExpiry};
 use basalt_engine::seam::{Clock, Spawn};
@@ -164,16 +164,30 @@ fn start_workers(server: &Server) {
     let (store, records) = (server.store(), server.store().for_records());
     let (runtime, reach) = (store.runtime(), Reachability::new(1));
     let runner = Runner::new(runtime.clone());
-    let pace = Setting::fixed(ExpiryPace::of_speed("fastest"));
+    let pace = || Setting::fixed(ExpiryPace::of_speed("fastest"));
     for set in store.sets().indexes() {
         let workers =
             SetWorkers::new(&runner, &records, set, SetPositions::all_here(DRIVES.into()));
         runtime.spawn(workers.finish_upgrade(reach.clone(), Box::new(|_| true)).map(drop));
         workers.start(Setting::fixed(UploadExpiry::default()));
+        server.replicator().start_for_set(&runner, set, Ownership::Local);
+        lifecycle::start(
+            &runner,
+            (Scope::Set(set), Ownership::Local),
+            store,
+            server.notifier(),
+            pace(),
+        );
     }
     let owner = (&runner, Ownership::Local);
     runtime.spawn(record_sync::task(owner, &records, reach, Box::new(|_| true)));
     server.site_replicator().start(&runner, Ownership::Local);
-    server.replicator().start(&runner, Ownership::Local);
-    lifecycle::start(&runner, Ownership::Local, store, server.notifier(), pace);
+    server.replicator().start_until_upgraded(&runner, Ownership::Local);
+    lifecycle::start(
+        &runner,
+        (Scope::Deployment, Ownership::Local),
+        store,
+        server.notifier(),
+        pace(),
+    );
 }
