@@ -299,6 +299,12 @@ impl S3Api {
             self.replication.advertise_merging(&mut response);
         } else if let Some(version) = self.replication.replicated_version(request, &response) {
             Box::pin(self.replication.await_synchronous_targets(request, version)).await;
+        } else if response
+            .headers()
+            .get(replication::STATUS)
+            .is_some_and(|status| status == "COMPLETED")
+        {
+            Box::pin(self.replication.confirm_completed(request, &mut response)).await;
         }
         Ok(response)
     }

@@ -7,6 +7,7 @@
 use basalt_engine::seam::{Clock, Random};
 use basalt_iam::identity::RemoteTarget;
 use basalt_s3::bucket::replication::config::{SOURCE, name_of};
+use basalt_s3::bucket::replication::responses::CACHE_TTL;
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::request::check_bucket_name;
 use basalt_s3::xml;
@@ -86,6 +87,8 @@ impl Replicator {
         self.replication.keep_target(&name_of(&bucket.name, id), Some(&target)).await?;
         if has_moved {
             self.resync_moved_target(bucket, id).await?;
+            // Afterwards no core reports a version as `COMPLETED` for the former address.
+            self.store.runtime().sleep(CACHE_TTL).await;
         }
         Ok(target.arn)
     }

@@ -1,5 +1,6 @@
-//! What replication does between a successful write and its response: it counts received replicas,
-//! and delays a client's response until the synchronous targets have the version.
+//! What replication does between a successful request and its response: it counts received replicas,
+//! corrects the status during a resync, and
+//! delays a client's response until the synchronous targets have the version.
 //!
 //! Invariant: the write is durable and queued already, so nothing here fails it.
 
@@ -11,13 +12,16 @@ use std::time::Duration;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_store::rules::replication::Targets;
 use basalt_store::{Bucket, VersionName};
+use basalt_wire::date;
 use futures_util::lock::Mutex;
+use http::header::LAST_MODIFIED;
 use http::{HeaderName, HeaderValue};
 
 use super::config::ReplicationConfig;
 use crate::error::S3Error;
 use crate::names::VERSION_ID;
 use crate::protocol::operation::Operation;
+use crate::protocol::replication::STATUS;
 use crate::protocol::request::Request;
 use crate::protocol::response::S3Response;
 use crate::stats::Amount;
@@ -29,7 +33,10 @@ pub const MERGES_REPLICAS: HeaderName = HeaderName::from_static("x-basalt-merges
 /// Below the read timeout of common clients.
 const WAIT_MAX: Duration = Duration::from_secs(25);
 const POLL_MIN: Duration = Duration::from_millis(10);
-const CACHE_TTL: Duration = Duration::from_secs(2);
+/// How long a core trusts what it has read about a bucket's targets.
+pub const CACHE_TTL: Duration = Duration::from_secs(2);
+/// A version's time may be this far ahead of the clock that started a resync.
+const CLOCK_SKEW_MS: u64 = 15 * 60 * 1000;
 /// The limit of each map in [`ResponseState`].
 const BUCKETS_MAX: usize = 10_000;
 
@@ -37,16 +44,19 @@ const BUCKETS_MAX: usize = 10_000;
 #[derive(Default)]
 pub struct ResponseState {
     received: RefCell<BTreeMap<String, Amount>>,
-    synchronous: RefCell<BTreeMap<String, Rc<CachedTargets>>>,
+    summaries: RefCell<BTreeMap<String, Rc<CachedTargets>>>,
 }
 
 /// The lock lets concurrent writes share one read.
-type CachedTargets = Mutex<Option<Rc<SynchronousTargets>>>;
+type CachedTargets = Mutex<Option<Rc<TargetSummary>>>;
 
-/// A bucket's synchronous targets that are online.
-struct SynchronousTargets {
+/// What responses need to know about a bucket's targets.
+struct TargetSummary {
     bucket: Bucket,
+    /// The synchronous targets that are online.
     targets: Targets,
+    /// A resync is sending the versions from before this time again.
+    resync_before_ms: Option<u64>,
     read_at: Moment,
 }
 
@@ -97,12 +107,25 @@ impl ReplicationConfig {
         has_rules.then(|| VersionName::parse(id.to_str().ok()?))?
     }
 
+    /// Turns `COMPLETED` into `PENDING` during a resync, because the target may have been replaced.
+    pub(crate) async fn confirm_completed(&self, request: &Request, response: &mut S3Response) {
+        let modified = response
+            .headers()
+            .get(LAST_MODIFIED)
+            .and_then(|text| date::parse_http(text.to_str().ok()?));
+        let modified_ms = modified.unwrap_or_default().unsigned_abs() * 1000;
+        let summary = self.target_summary(request.bucket()).await;
+        if !summary.is_ok_and(|summary| summary.resync_before_ms <= Some(modified_ms)) {
+            response.headers_mut().insert(STATUS, HeaderValue::from_static("PENDING"));
+        }
+    }
+
     /// The set's sender does the transfer, which keeps it in order with the key's other changes.
     pub(crate) async fn await_synchronous_targets(&self, request: &Request, name: VersionName) {
         let (runtime, replication) = (self.store.runtime(), self.store.replication());
         let began = runtime.now();
         while runtime.now().since(began) < WAIT_MAX
-            && let Ok(awaited) = self.synchronous_targets(request.bucket()).await
+            && let Ok(awaited) = self.target_summary(request.bucket()).await
             && !awaited.targets.is_empty()
             && let Ok(Some(version)) = replication.pending_version(&awaited.bucket, request.key(), name).await
             && !version.owed.is_disjoint(&awaited.targets)
@@ -113,9 +136,9 @@ impl ReplicationConfig {
         }
     }
 
-    async fn synchronous_targets(&self, name: &str) -> Result<Rc<SynchronousTargets>, S3Error> {
+    async fn target_summary(&self, name: &str) -> Result<Rc<TargetSummary>, S3Error> {
         let entry = {
-            let mut entries = self.responses.synchronous.borrow_mut();
+            let mut entries = self.responses.summaries.borrow_mut();
             if entries.len() >= BUCKETS_MAX {
                 entries.clear();
             }
@@ -128,17 +151,22 @@ impl ReplicationConfig {
         {
             return Ok(Rc::clone(fresh));
         }
+        let read_at = runtime.now();
         let bucket = self.store.buckets().get(name).await?;
         let rules = self.store.replication_queue().rules(&bucket).await?.unwrap_or_default();
-        let mut targets = Targets::new();
+        let (mut targets, mut resync_before_ms) = (Targets::new(), None);
         for id in rules.targets() {
+            let resync = self.store.replication().ongoing_resync(&bucket, id).await?;
+            let before_ms =
+                resync.map(|one| one.request.before_ms.unwrap_or(one.started_ms + CLOCK_SKEW_MS));
+            resync_before_ms = resync_before_ms.max(before_ms);
             if self.target(&bucket, id).await.is_ok_and(|target| target.is_synchronous)
                 && self.statistics(&bucket, id).await?.down_since_ms.is_none()
             {
                 targets.insert(id);
             }
         }
-        let read = SynchronousTargets { bucket, targets, read_at: runtime.now() };
+        let read = TargetSummary { bucket, targets, resync_before_ms, read_at };
         Ok(Rc::clone(cached.insert(Rc::new(read))))
     }
 }

@@ -140,8 +140,9 @@ async fn converge(world: &World) -> Result<(), Vec<Violation>> {
     }
 }
 
-async fn backlog(node: &Node) -> Option<usize> {
+async fn backlog(node: &Node) -> Option<u64> {
     let store = node.server()?.store().clone();
     let bucket = store.buckets().get("bucket").await.ok()?;
-    Some(store.replication().backlog(&bucket, 1).await)
+    let sets: Vec<_> = store.sets().indexes().collect();
+    Some(store.replication().backlog(&bucket, &sets).await.0)
 }
