@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use basalt_s3::protocol::replication::{MARKER, MODIFIED, REQUEST};
+use basalt_s3::protocol::replication::{MARKER, MODIFIED, REPLICA, REQUEST, STATUS};
 use basalt_s3::testing::TestRequest;
 use basalt_wire::date;
 use serde_json::Value;
@@ -129,6 +129,7 @@ impl Canary {
         for marker in versions.iter().filter(|version| version.is_marker) {
             let call = Call::new("DELETE", &format!("/bucket/{key}?versionId={}", marker.id), "")
                 .with(REQUEST, "true")
+                .with(STATUS, REPLICA)
                 .with(MARKER, "true")
                 .with(MODIFIED, &date::precise(marker.modified_ms));
             world.send(1, call).await;
