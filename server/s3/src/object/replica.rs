@@ -69,21 +69,24 @@ fn source_state(request: &Request) -> Result<Option<SourceState>, S3Error> {
     request.header(STATE).map(parse).transpose()
 }
 
-/// The stamps of a request from MinIO or from release 0.1.0.
-fn minio_stamps(request: &Request) -> Stamps {
-    let [tags_ms, retention_ms, hold_ms] =
-        STAMPS.map(|name| request.header(name).and_then(date::parse_iso).unwrap_or_default());
-    // Release 0.1.0 puts the time of sending into all three.
-    let is_real = tags_ms != retention_ms || tags_ms != hold_ms;
-    let order_ns =
-        request.header(MODIFIED).and_then(date::parse_iso_ns).and_then(|ns| u64::try_from(ns).ok());
-    Stamps {
-        order_ns: order_ns.filter(|ns| ns % NS_PER_MS != 0),
-        tags_ms,
-        retention_ms,
-        bypass_ms: if is_real { retention_ms } else { 0 },
-        hold_ms,
+/// The stamps in MinIO's headers. Release 0.1.0 has none, and puts the time of sending into all three.
+fn minio_times(request: &Request) -> Option<[u64; 3]> {
+    let time = |name| request.header(name).and_then(date::parse_iso).unwrap_or_default();
+    let times = STAMPS.map(time);
+    match times == [time(MODIFIED); 3] {
+        true => Some([0; 3]),
+        false => (times != [times[0]; 3]).then_some(times),
     }
+}
+
+fn minio_stamps(request: &Request) -> Stamps {
+    let [tags_ms, retention_ms, hold_ms] = minio_times(request).unwrap_or_default();
+    let order_ns = request
+        .header(MODIFIED)
+        .and_then(date::parse_iso_ns)
+        .and_then(|ns| u64::try_from(ns).ok())
+        .filter(|ns| ns % NS_PER_MS != 0);
+    Stamps { order_ns, tags_ms, retention_ms, bypass_ms: retention_ms, hold_ms }
 }
 
 impl ObjectApi {
@@ -91,14 +94,13 @@ impl ObjectApi {
     pub(crate) fn source_stamps(&self, request: &Request) -> Result<Stamps, S3Error> {
         let state = source_state(request)?;
         let stamps = state.map_or_else(|| minio_stamps(request), |state| state.stamps);
-        let expired_ms = state.and_then(|state| state.expired_retention).unwrap_or_default().1;
+
         let times = [
             stamps.time_ns(0) / NS_PER_MS,
             stamps.tags_ms,
             stamps.retention_ms,
             stamps.bypass_ms,
             stamps.hold_ms,
-            expired_ms,
         ];
         match times.into_iter().find(|ms| *ms > self.store.runtime().wall().0 + AHEAD_MS_MAX) {
             Some(ms) => Err(S3Error::argument(
@@ -141,6 +143,10 @@ impl ObjectApi {
         if let Some((is_compliance, until_ms)) =
             source_state(request)?.and_then(|state| state.expired_retention)
         {
+            if self.store.runtime().wall().0 < until_ms {
+                // It would be in force here, without the checks of the usual headers.
+                return Err(Error::Busy.into());
+            }
             let mode =
                 if is_compliance { RetentionMode::Compliance } else { RetentionMode::Governance };
             extension.protection.retention.get_or_insert(Retention { mode, until_ms });
@@ -186,6 +192,7 @@ impl ObjectApi {
                 .is_held
                 .or((is_complete && stamps.hold_ms > 0).then_some(false)),
             stamps,
+            is_unstamped: !is_complete && minio_times(request).is_none(),
         })
     }
 

@@ -108,45 +108,46 @@ impl Queue {
         let mut others = self.rules_for(&Targets::new()).await?.targets();
         others.retain(|target| self.link.as_ref().is_none_or(|link| link.target != *target));
         let versions = replication.pending_versions_except(&self.bucket, key, &others).await?;
-        let (mut versions, is_behind) = (versions.iter(), Cell::new(false));
+        let (mut versions, is_behind) = (versions.iter().peekable(), Cell::new(false));
         let (mut running, mut result) = (FuturesUnordered::new(), Ok(JobResult::NoWork));
         loop {
             let merges = self.link.as_ref().is_some_and(|link| link.merges.get() == Some(true));
-            let free = if merges { VERSIONS_IN_FLIGHT } else { 1 }.saturating_sub(running.len());
-            if merges {
-                is_behind.set(false);
+            let limit = if merges { VERSIONS_IN_FLIGHT } else { 1 };
+            // The target's lifecycle rules may remove a delete marker that arrives before the versions it hides.
+            while let Some(version) =
+                versions.next_if(|next| running.len() < if next.is_marker { 1 } else { limit })
+            {
+                let must_wait = is_behind.get() && (version.is_marker || !merges);
+                running.push(self.send_version(key, version, must_wait, &is_behind));
             }
-            running.extend(
-                versions
-                    .by_ref()
-                    .take(free)
-                    .map(|version| self.send_version(key, version, &is_behind)),
-            );
             let Some(next) = running.next().await else { return result };
             is_behind.set(is_behind.get() || next.is_err());
             result = result.and_then(|result| Ok(result.max(next?)));
         }
     }
 
-    /// `is_behind` is set while the target lacks an older version that has to arrive first.
+    /// Sets `is_behind` if the target is left without the version.
     async fn send_version(
         &self,
         key: &Bytes,
         version: &PendingVersion,
+        must_wait: bool,
         is_behind: &Cell<bool>,
     ) -> Result<JobResult> {
         let mut void = &version.owed - &self.rules_for(&version.owed).await?.targets();
         let (mut arrived, mut has_failed) = (Targets::new(), false);
         if let Some(link) = &self.link
             && (&version.owed - &void).contains(&link.target)
-            && !is_behind.get()
+            && !must_wait
         {
             match self.transfer(link, key, Change::Version(version)).await {
                 Some(Ok(ReplicationOutcome::Arrived(_))) => drop(arrived.insert(link.target)),
                 Some(Ok(ReplicationOutcome::Void)) => drop(void.insert(link.target)),
                 unsent => {
                     has_failed = unsent.is_some();
-                    is_behind.set(!version.is_replica && !version.arrived.contains(&link.target));
+                    is_behind.update(|was| {
+                        was || !version.is_replica && !version.arrived.contains(&link.target)
+                    });
                 }
             }
         }

@@ -13,7 +13,7 @@ use super::noncurrent::lineage_after;
 use crate::api::Versioning;
 use crate::error::{Error, Result};
 use crate::format::replication_status::VersionReplication;
-use crate::rules::order::Position;
+use crate::rules::order::{NS_PER_MS, Position};
 use crate::rules::replication::uuid;
 use crate::version::{VersionName, is_null};
 
@@ -63,11 +63,18 @@ impl Registers {
             lineage.has_external_ids = true;
         }
         let mut fields = Fields { lineage, ..record.fields() };
-        let state = VersionReplication::of(record.metadata());
-        if (lineage.is_some_and(|lineage| lineage.has_external_ids) || state.expiry_of.is_some())
-            && let Some(highest) = Box::pin(self.highest_position((set, key), read)).await?
-        {
-            rank_after(highest, read.next_slot(key), state, &mut fields);
+        let mut state = VersionReplication::of(record.metadata());
+        let has_external_ids = lineage.is_some_and(|lineage| lineage.has_external_ids);
+        if has_external_ids || state.expiry_of.is_some() {
+            let highest = match Box::pin(self.highest_position((set, key), read)).await {
+                // An unreadable noncurrent version must not stop expiry. The marker then ranks by its time.
+                Err(_) if !has_external_ids => None,
+                highest => highest?,
+            };
+            rank_after(highest, read.next_slot(key), &mut state, &mut fields);
+            if state != VersionReplication::default() {
+                state.write(&mut fields);
+            }
         }
         Ok(fields)
     }
@@ -132,16 +139,21 @@ pub(crate) fn own_id(version: VersionId) -> ExternalVersionId {
 }
 
 /// Ranks the new version in `slot` against the `highest` position that its key has.
-fn rank_after(highest: Position, slot: Slot, mut state: VersionReplication, fields: &mut Fields) {
+fn rank_after(
+    highest: Option<Position>,
+    slot: Slot,
+    state: &mut VersionReplication,
+    fields: &mut Fields,
+) {
     if state.is_replica {
-        state.is_late = Position::of(slot, &Record::encode(fields), None) < highest;
-        state.write(fields);
-    } else if state.expiry_of.is_some() {
-        (state.stamps.order_ns, state.expiry_of) = (Some(highest.time_ns), Some(highest.tie_break));
-        state.write(fields);
+        state.is_late = Some(Position::of(slot, &Record::encode(fields), None)) < highest;
+    } else if let Some(hidden) = highest.filter(|_| state.expiry_of.is_some()) {
+        (state.stamps.order_ns, state.expiry_of) = (Some(hidden.time_ns), Some(hidden.tie_break));
     } else {
         // A whole millisecond, because a target of release 0.1.0 compares no more.
-        fields.modified_ms = fields.modified_ms.max(highest.next_ms());
+        fields.modified_ms = fields.modified_ms.max(highest.map_or(0, Position::next_ms));
+        // A stored position cannot be raised by a deleted version that a core still has in its index.
+        state.stamps.order_ns = (!state.owed.is_empty()).then_some(fields.modified_ms * NS_PER_MS);
     }
 }
 

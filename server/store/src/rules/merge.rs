@@ -65,6 +65,8 @@ pub struct ReplicaUpdate {
     pub retention: Option<Option<Retention>>,
     pub is_held: Option<bool>,
     pub stamps: Stamps,
+    /// The sender keeps no stamps, so its changes count in the order of their arrival.
+    pub is_unstamped: bool,
 }
 
 /// What a merge did with the other site's retention.
@@ -79,6 +81,16 @@ pub enum Merged {
 
 impl Attributes {
     pub fn merge(&mut self, update: &ReplicaUpdate, now_ms: u64) -> Merged {
+        if !update.is_unstamped {
+            return self.merge_stamped(update, now_ms);
+        }
+        let stamps = std::mem::take(&mut self.stamps);
+        self.merge_stamped(update, now_ms);
+        self.stamps = stamps;
+        Merged::Done
+    }
+
+    fn merge_stamped(&mut self, update: &ReplicaUpdate, now_ms: u64) -> Merged {
         let (own, theirs) = (self.stamps, update.stamps);
         if let Some(tags) = &update.tags
             && wins((theirs.tags_ms, tags), (own.tags_ms, &self.tags))

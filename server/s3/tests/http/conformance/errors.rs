@@ -211,7 +211,10 @@ fn provoke(code: Code, world: &World) -> Option<Response> {
         Code::UriTooLong => get(&format!("/bucket?prefix={}", "p".repeat(17 << 10))),
         // A fault of the server; two that race for a bucket; a drive that is full; a bucket that is nothing to who
         // asks; told in JSON, or as the service of temporary credentials tells it.
-        Code::InternalError
+        // The tests of tiers provoke the errors of RestoreObject.
+        Code::InvalidObjectState
+        | Code::RestoreAlreadyInProgress
+        | Code::InternalError
         | Code::OperationAborted
         | Code::StorageFull
         | Code::BucketAlreadyExists

@@ -2,7 +2,7 @@
 
 use basalt_fixture::requests::locked;
 use basalt_fixture::world::{etag, payloads, world};
-use basalt_s3::protocol::replication::{STATE, SourceState};
+use basalt_s3::protocol::replication::{STAMPS, STATE, SourceState};
 use basalt_s3::testing::ALICE;
 use basalt_store::Stamps;
 
@@ -260,4 +260,14 @@ fn a_replica_has_its_own_protection_and_only_a_permitted_sender_weakens_it() {
         refused(&send_as(&world, ALICE, ("DELETE", 1), &[(STATE, &lifted)]), 403, "AccessDenied");
         assert_eq!(send(&world, ("DELETE", 1), &[(STATE, &lifted)]).status, by_root);
     }
+}
+
+#[test]
+fn a_hold_that_an_earlier_release_set_arrives_after_the_upgrade() {
+    let world = locked();
+    let sent_at = STAMPS.map(|name| (name, "2013-05-23T01:00:00Z"));
+    assert_eq!(send(&world, ("PUT", 1), &sent_at).status, 200);
+    let unstamped = SourceState::default().encode();
+    send(&world, ("PUT", 1), &[(STATE, &unstamped), ("x-amz-object-lock-legal-hold", "ON")]);
+    assert_eq!(world.ask("GET", "/bucket/key?legal-hold", &[], b"").element("Status"), "ON");
 }
