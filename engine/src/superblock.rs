@@ -5,6 +5,8 @@
 //! intact. The valid content with the highest sequence wins. Opening repairs copies damaged by an
 //! interrupted update or bit rot. The layout is in `docs/internals/format.md`.
 
+use futures_util::future::join_all;
+
 use crate::buffer::Buffer;
 use crate::checksum::{RUN_BLOCKS, crc64, extent_blocks};
 use crate::drive_key::{DRIVE_KEY_BYTES, DriveKey, DriveKeys};
@@ -333,11 +335,15 @@ impl Copies {
     pub async fn read<S: Storage>(storage: &S) -> Result<Self> {
         let mut copies = [None, None, None, None];
         let mut written = [false; 4];
-        for (copy, at) in COPIES.into_iter().enumerate() {
-            if at >= BlockIndex(storage.geometry().length.0) {
-                continue;
-            }
-            let (buffer, result) = storage.read(at, Buffer::zeroed(BlockCount(1))).await;
+        let end = BlockIndex(storage.geometry().length.0);
+        // Concurrently, because the liveness check would take four delays in a row for one long silence.
+        let reads =
+            COPIES.into_iter().enumerate().filter(|(_, at)| *at < end).map(
+                |(copy, at)| async move {
+                    (copy, storage.read(at, Buffer::zeroed(BlockCount(1))).await)
+                },
+            );
+        for (copy, (buffer, result)) in join_all(reads).await {
             refuse_later_format(&buffer)?;
             written[copy] = result.is_err() || buffer.iter().any(|&byte| byte != 0);
             copies[copy] = result.ok().and_then(|()| Superblock::decode(&buffer, copy));
