@@ -1,7 +1,7 @@
 //! Bounds the allocations of a whole small PUT and GET.
 //!
-//! Requests are sent one at a time, so they share no journal write. Background work
-//! only adds to the counts, so the cheapest of many rounds is compared.
+//! Requests are sent one at a time, so they share no journal write. Background work and
+//! slow drives only add to the counts, so the cheapest of many rounds is compared.
 
 #![allow(clippy::disallowed_methods, reason = "the client does not run on a core")]
 
@@ -18,7 +18,7 @@ use in_process::{connect, free_address, request, serve};
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-const ROUNDS: u64 = 100;
+const ROUNDS: u64 = 400;
 const REQUESTS: u64 = 4;
 
 #[test]

@@ -62,7 +62,8 @@ fn unfinished_anonymous_forms_take_only_their_pool_and_one_address_only_its_shar
     assert_eq!(short_form.element("Code"), "InvalidParameterValue");
     assert_eq!(world.ask("GET", "/bucket", &[], b"").status, 200);
 
-    let late = world.answer(pipes.last().expect("one"), false);
+    // The forms above arrived together, so any of them may be in the pool.
+    let late = world.answer(&unfinished_form(&world, 40), false);
     assert_eq!((late.status, late.element("Code")), (503, "SlowDown"));
     assert!(late.element("Message").contains("BASALT_MEMORY"));
     pipes.iter().for_each(Pipe::close);
