@@ -225,8 +225,14 @@ impl InvariantChecker {
         }
     }
 
-    /// The drive is another day's: what it said since does not bind it.
-    pub fn excuse(&mut self, drive: DriveId) {
+    /// The drive has gone back to an earlier state, with the map that it had then.
+    pub fn roll_back(&mut self, drive: DriveId) {
+        self.generations.remove(&drive);
+        self.excuse(drive);
+    }
+
+    /// The drive's earlier replies no longer bind it.
+    fn excuse(&mut self, drive: DriveId) {
         self.said.retain(|(said_by, _), _| *said_by != drive);
     }
 

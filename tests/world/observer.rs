@@ -97,9 +97,9 @@ impl Observer {
         reply
     }
 
-    /// See [`InvariantChecker::excuse`].
+    /// See [`InvariantChecker::roll_back`].
     pub fn excuse(&self, drive: DriveId) {
-        self.judge.borrow_mut().excuse(drive);
+        self.judge.borrow_mut().roll_back(drive);
     }
 
     /// The set continues from a snapshot, and may decide its later slots differently.
