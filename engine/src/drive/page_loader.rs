@@ -84,6 +84,18 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         }
     }
 
+    /// Reads the first pages of all sources concurrently. [`Self::walk`] reads one page at a time, and
+    /// deals with any that fail here.
+    pub(super) async fn prefetch(&self, scan: &mut Scan) {
+        loop {
+            let (missing, shared) =
+                (self.state.borrow().index.tree.missing_at_start(scan), scan.shares_pages());
+            if missing.is_empty() || self.fetch(missing, &mut scan.lent, shared).await.is_err() {
+                return;
+            }
+        }
+    }
+
     async fn fetch_for(&self, scan: &mut Scan, lack: TreeLookupError) -> Result<()> {
         let (page, shared) = (lack.page().cloned(), scan.shares_pages());
         let fetched = self.fetch(vec![lack], &mut scan.lent, shared).await;

@@ -101,6 +101,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         };
         let (mut scan, mut merging) = (Scan::of_merge(number), MergeStep::new(self.builder()));
         scan.at_once *= 2 + self.run_count().saturating_sub(RUNS.0) / 2;
+        if self.state.borrow().lacks_merge_space() {
+            // Changes are waiting for this step.
+            Box::pin(self.reader().prefetch(&mut scan)).await;
+        }
         let walked = self.reader().walk(&mut scan, &mut |_, row| Ok(merging.visit(row))).await;
         if let Err(error) = walked {
             let tree = &mut self.state.borrow_mut().index.tree;

@@ -346,6 +346,12 @@ impl Tree {
         Ok(false)
     }
 
+    /// For each source of the scan, the next page that it lacks to find its first row.
+    pub fn missing_at_start(&self, scan: &Scan) -> Vec<TreeLookupError> {
+        let lacks = |mut source: Source<'_>| source.seek(scan.from.as_ref()?, &scan.lent).err();
+        self.sources(&scan.over).into_iter().filter_map(lacks).collect()
+    }
+
     fn sources(&self, over: &ScanScope) -> Vec<Source<'_>> {
         let of_run = |run| Layer::Run { run, piece: 0, at: None };
         match over {
