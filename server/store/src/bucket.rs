@@ -150,6 +150,8 @@ impl Buckets {
         quota_bytes: Option<u64>,
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
+            // The first report of usage under the quota must include the writes before it.
+            self.runtime().sleep(quota::COUNTED_AFTER).await;
             self.change_bucket(name, &|value| Value { quota_bytes, ..value }).await.map(drop)
         })
     }

@@ -24,7 +24,7 @@ const FRESH: Duration = Duration::from_secs(1);
 /// Usage older than this is not used: the write waits for a refresh.
 const STALE: Duration = Duration::from_secs(5);
 /// Drives count a write once they have its certificate, which waits for a late drive.
-const COUNTED_AFTER: Duration = Duration::from_millis(100);
+pub(super) const COUNTED_AFTER: Duration = Duration::from_millis(100);
 const BUCKETS_REMEMBERED_MAX: usize = 10_000;
 
 /// This core's cached usage of buckets that have a quota.
@@ -142,10 +142,8 @@ impl Buckets {
             return Ok(Some(claimed));
         }
         // Objects may have been deleted since, so cached usage never rejects a write. The new report
-        // replaces this core's own count, and must not miss its latest writes.
-        if self.state.quotas.with(quota.bucket, |used| used.ended > used.ended_at_report) {
-            self.runtime().sleep(COUNTED_AFTER).await;
-        }
+        // must not miss the latest writes and deletes.
+        self.runtime().sleep(COUNTED_AFTER).await;
         self.ask_for_usage(quota.bucket).await;
         self.state.quotas.claim(quota, bytes).map(Some)
     }
