@@ -75,8 +75,12 @@ fn checksum(text: &str) -> String {
 }
 
 pub(crate) fn create(cluster: &Cluster, owner: &Owner) -> Result<()> {
-    let health = cluster.client().probe("/minio/health/cluster");
-    ensure!(!health.is_ok_and(|health| health.status == 503), Abort::NoQuorum);
+    // A node samples its sets' health, and may report no quorum for a moment after it starts.
+    let has_quorum = |pause_s| {
+        std::thread::sleep(std::time::Duration::from_secs(pause_s));
+        !cluster.client().probe("/minio/health/cluster").is_ok_and(|health| health.status == 503)
+    };
+    ensure!([0, 1, 1, 3].into_iter().any(has_quorum), Abort::NoQuorum);
     cluster.client().fetch(&Request::new("PUT", &owner.bucket(), "")).map(drop)
 }
 
