@@ -10,12 +10,12 @@ use std::future::poll_fn;
 use std::task::{Context, Poll, Waker};
 
 use basalt_engine::sim::Prng;
-use basalt_net::cross_set::{Change, Copies, CopyState, Expected, History, Members, Verdict};
+use basalt_net::cross_set::{
+    Ballot, Change, Copies, CopyState, Expected, History, Members, Verdict,
+};
 use futures_util::FutureExt;
 
 const WALKS: u64 = 200_000;
-/// Seeds that have failed once.
-const FOUND: [u64; 2] = [186_998, 766_340];
 const ATTEMPTS: usize = 4;
 
 /// A deliberate mistake that the check must find.
@@ -381,12 +381,23 @@ fn walk(seed: u64, canary: Option<Canary>) -> Vec<Call> {
 #[test]
 fn cluster_records_are_linearizable() {
     let mut finished = 0;
-    for seed in FOUND.into_iter().chain(0..if super::is_long() { 50 * WALKS } else { WALKS }) {
+    for seed in 0..if super::is_long() { 50 * WALKS } else { WALKS } {
         let calls = walk(seed, None);
         assert!(is_correct(&calls), "seed {seed}: {calls:?}");
         finished += calls.iter().filter(|call| call.ended.is_some()).count() as u64;
     }
     assert!(finished > 8 * WALKS, "only {finished} calls finished");
+}
+
+/// Random walks reach this state too rarely to guard it.
+#[test]
+fn a_ballot_of_a_growth_is_not_chosen_by_the_previous_members_alone() {
+    let members = Members { target: 4, source: 1 };
+    let value = CopyState::accepted(Ballot { members, round: 1, proposer: 1 }, History::default());
+    let absent = CopyState::default();
+    let read =
+        |other| Copies { members, states: vec![(0, &value), (2, other)] }.acknowledged(false);
+    assert_eq!([read(&absent), read(&value)], [None, Some(&value)]);
 }
 
 #[test]

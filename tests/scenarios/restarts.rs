@@ -212,7 +212,7 @@ impl Tamper for TwoDropOut {
 }
 
 fn while_two_drop_out(write: impl AsyncFnOnce(&ScriptedCluster, &Bytes) + Copy + 'static) {
-    // With about half of the seeds, a third drive is still backed off because its node started last.
+    // With some seeds, a third drive is backed off when the write starts.
     for seed in 0..12 {
         let tamper = Rc::new(TwoDropOut::default());
         let setting = Setting { tamper: Some(tamper.clone()), ..four_nodes(false) };
