@@ -167,11 +167,13 @@ test("files and folders are dropped or chosen, and come back alone or as a zip",
   await openNew("documents");
   const devtools = await page.context().newCDPSession(page);
   const data = { items: [], files: [`${local}/trip`, `${local}/résumé.md`], dragOperationsMask: 1 };
-  const drag = (type) => devtools.send("Input.dispatchDragEvent", { type, x: 700, y: 400, data });
+  const drag = (type, x = 700) =>
+    devtools.send("Input.dispatchDragEvent", { type, x, y: 400, data });
   await drag("dragEnter");
   await drag("dragOver");
   await person.sees("Drop to upload");
-  await drag("drop");
+  // On another element, which has had no dragover event yet.
+  await drag("drop", 50);
   await person.sees("3 of 3 files uploaded");
   await choose("Upload folder", `${local}/trip/day 1`);
   await person.sees("4 of 4 files uploaded");

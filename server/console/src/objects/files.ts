@@ -42,7 +42,10 @@ export function useDrop(where: Where): boolean {
   const [isOver, setOver] = useState(false);
   useLayoutEffect(() => {
     const leaving = new AbortController();
-    const on = (name: "dragover" | "dragleave" | "drop", take: (event: DragEvent) => void) =>
+    const on = (
+      name: "dragenter" | "dragover" | "dragleave" | "drop",
+      take: (event: DragEvent) => void,
+    ) =>
       addEventListener(
         name,
         (event) => {
@@ -52,6 +55,8 @@ export function useDrop(where: Where): boolean {
         },
         { signal: leaving.signal },
       );
+    // The browser refuses a drop on an element that has just appeared, unless this is accepted too.
+    on("dragenter", () => setOver(true));
     on("dragover", () => setOver(true));
     on("dragleave", (event) => setOver(event.relatedTarget !== null));
     on("drop", (event) => {
