@@ -30,14 +30,12 @@ pub(crate) fn hindrance() -> Option<String> {
     })
 }
 
+/// Builds the server. Only cargo decides whether an earlier build is current, because the build also
+/// depends on today's manifests.
 pub(super) fn program() -> Result<PathBuf> {
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(command::target, PathBuf::from);
     let target = std::path::absolute(target)?;
     let name = format!("basalt-{COMMIT}");
-    let program = target.join("release").join(&name);
-    if program.is_file() {
-        return Ok(program);
-    }
     println!("building the server of commit {COMMIT}");
     let workspace = target.join("released");
     unpack(&workspace.join(COMMIT))?;
@@ -48,7 +46,7 @@ pub(super) fn program() -> Result<PathBuf> {
         build.arg(format!("--config=profile.release.package.basalt-{name}.opt-level=0"));
     }
     command::output(build.arg("--manifest-path").arg(workspace.join("Cargo.toml")), LIMIT)?;
-    Ok(program)
+    Ok(target.join("release").join(name))
 }
 
 fn unpack(into: &Path) -> Result<()> {
@@ -105,7 +103,7 @@ fn dependencies_of_server(manifest: &str) -> Result<String> {
     }
     let mut lines = BTreeSet::new();
     for manifest in &manifests {
-        lines.extend(table(manifest, "dependencies")?.lines());
+        lines.extend(table(manifest, "dependencies").unwrap_or_default().lines());
     }
     lines.retain(|line| line.ends_with(".workspace = true") && !line.starts_with("basalt-"));
     Ok(Vec::from_iter(lines).join("\n"))
