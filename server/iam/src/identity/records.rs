@@ -38,7 +38,7 @@ pub struct User {
     /// Temporary keys that were made before this are good no more.
     #[serde(default)]
     pub revoked_ms: u64,
-    /// Distinguishes it from earlier records of the same name. Assigned when sites share it.
+    /// Distinguishes it from earlier records of the same name. An older user gets one when sites share it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub birth: Option<u64>,
 }

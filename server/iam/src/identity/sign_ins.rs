@@ -171,7 +171,9 @@ impl Identities {
             true => now.map(|now| StoredSignIn { guest: now.clone(), ..visitor }),
             false => Some(visitor),
         };
-        self.change_sign_in(&name_of(was), follow).await?;
+        let name = name_of(was);
+        let before = self.read::<StoredSignIn>(&name).await?;
+        self.change_sign_in(&name, follow).await?;
         if now.is_none() {
             tracing::info!(
                 owner = was.name,
@@ -179,7 +181,14 @@ impl Identities {
                  directory"
             );
         }
-        self.publish().await
+        self.publish().await?;
+        if let Some(before) = before
+            && self.signed_in_user(was, &before.visit).await?.is_none()
+            && let Err(error) = self.revoke_at_peers(&before.visit, before.until_ms).await
+        {
+            tracing::warn!(owner = was.name, %error, "could not record a revocation for the other sites; they revoke the credentials at their own next LDAP sync");
+        }
+        Ok(())
     }
 
     async fn change_sign_in(

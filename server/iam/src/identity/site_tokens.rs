@@ -8,6 +8,7 @@
 //! name for any other site, before or after its removal. A token never applies to another identity
 //! with its holder's name.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::pin::pin;
 
@@ -33,6 +34,8 @@ use super::{Identities, IdentityUpdateError, Result};
 pub struct SiteTokenKey {
     #[serde(skip)]
     pub secret: Secret,
+    /// The IDs of the sign-ins that the peer has revoked.
+    pub revoked: BTreeSet<String>,
 }
 
 impl IamRecord for SiteTokenKey {
@@ -43,6 +46,16 @@ impl IamRecord for SiteTokenKey {
     fn set_secret(&mut self, secret: Secret) {
         self.secret = secret;
     }
+}
+
+/// The sign-ins that this site has revoked, by ID, until their last token expires.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct RevokedSignIns {
+    until_ms: BTreeMap<String, u64>,
+}
+
+impl IamRecord for RevokedSignIns {
+    const FOLDER: &'static str = "revoked-sign-ins/";
 }
 
 #[derive(Deserialize)]
@@ -102,6 +115,29 @@ impl Identities {
         self.derive_token_key(&format!("token key of site {site}")).await
     }
 
+    /// The IDs of the sign-ins whose tokens the peers must reject.
+    pub async fn revoked_sign_ins(&self) -> Result<BTreeSet<String>> {
+        let revoked = self.read::<RevokedSignIns>(Membership::OWN).await?;
+        Ok(revoked.unwrap_or_default().until_ms.into_keys().collect())
+    }
+
+    pub(super) async fn revoke_at_peers(&self, sign_in: &str, until_ms: u64) -> Result<()> {
+        if self.read::<Membership>(Membership::OWN).await?.is_none() {
+            return Ok(());
+        }
+        let now_ms = self.store.runtime().wall().0;
+        let add = |revoked: Option<RevokedSignIns>| {
+            let mut revoked = revoked.unwrap_or_default();
+            revoked.until_ms.retain(|_, until_ms| now_ms < *until_ms);
+            revoked.until_ms.insert(sign_in.to_owned(), until_ms);
+            Ok::<_, Infallible>(Some(revoked))
+        };
+        match self.change(Membership::OWN, add).await {
+            Err(IdentityUpdateError::Failed(error)) => Err(error),
+            Ok(()) => Ok(()),
+        }
+    }
+
     async fn own_token_key(&self) -> Result<Secret> {
         self.derive_token_key("own token key").await
     }
@@ -112,12 +148,17 @@ impl Identities {
         Ok(Secret::new(BASE64.encode(key)))
     }
 
-    /// Reads a user, and gives it a birth if it has none. Later births are greater.
+    /// A value for [`User::birth`]. Later ones are greater.
+    pub fn new_birth(&self) -> u64 {
+        let runtime = self.store.runtime();
+        runtime.wall().0 << 20 | runtime.random_u64() >> 44
+    }
+
+    /// Reads a user, and gives it a birth if it has none.
     pub async fn user_with_birth(&self, name: &str) -> Result<Option<User>> {
         let mut user = self.read::<User>(name).await?;
         if user.as_ref().is_some_and(|user| user.birth.is_none()) {
-            let runtime = self.store.runtime();
-            let birth = runtime.wall().0 << 20 | runtime.random_u64() >> 44;
+            let birth = self.new_birth();
             let give = |held: Option<User>| {
                 user = held.map(|held| User { birth: held.birth.or(Some(birth)), ..held });
                 Ok::<_, Infallible>(user.clone())
@@ -155,7 +196,7 @@ impl Identities {
         let own = self.read::<Membership>(Membership::OWN).await?;
         let Some(own) = own.filter(|own| !own.has_left) else { return Ok(None) };
         if claims.guest.is_none() {
-            // Site sync may not have seen a new user yet. Sign-in must work without write quorum.
+            // Site sync may not have seen an older user yet. Sign-in must work without write quorum.
             let timeout = self.store.runtime().sleep(RECORD_TIMEOUT);
             select(pin!(self.user_with_birth(&claims.parent)), pin!(timeout)).await;
         }
@@ -186,6 +227,8 @@ impl Identities {
             return Ok(None);
         }
         let key = self.read::<SiteTokenKey>(&token.header.site).await?;
+        let key = key
+            .filter(|key| token.claims.visit.as_ref().is_none_or(|id| !key.revoked.contains(id)));
         let secret = key.and_then(|key| token.secret(&key.secret, &identity));
         // Marks differ between sites. The grant has shown that the credentials are the same.
         let mut claims = token.claims;

@@ -129,7 +129,12 @@ impl IamRecord for Site {
 
 impl Subject {
     pub fn is_site(&self) -> bool {
-        self.guest.is_none() && self.name.starts_with(Site::FOLDER)
+        self.site().is_some()
+    }
+
+    /// The site ID, if the subject is a peer site.
+    pub fn site(&self) -> Option<&str> {
+        self.name.strip_prefix(Site::FOLDER).filter(|_| self.guest.is_none())
     }
 }
 

@@ -58,7 +58,7 @@ pub(super) struct Claims {
     pub(super) guest: Option<String>,
     /// Refers to a stored sign-in ([`super::sign_ins`]); `guest` is then [`abridged`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    visit: Option<String>,
+    pub(super) visit: Option<String>,
     /// Of the parent's credentials, where these have one.
     #[serde(default, rename = "root", skip_serializing_if = "Option::is_none")]
     pub(super) mark: Option<String>,
@@ -115,11 +115,15 @@ impl Identities {
                 }
                 Holder::User(name) => {
                     claims.mark = self.mark_of(name, &keys);
+                    // The clock that created the user or revoked its credentials may be ahead of this one.
+                    if let Ok(Some(user)) = self.read::<User>(name).await {
+                        claims.iat_ms = now_ms.max(user.revoked_ms + 1);
+                    }
                     let session = Session {
                         access_key: claims.access_key.clone(),
                         expires_ms: claims.exp * 1000,
                         policy: policy.map(str::to_owned),
-                        made_ms: now_ms,
+                        made_ms: claims.iat_ms,
                         key: keys.newest(),
                         mark: claims.mark.clone(),
                     };
@@ -238,7 +242,7 @@ impl Identities {
             let now_ms = self.store.runtime().wall().0;
             self.change(user, |before: Option<User>| {
                 let before = before.ok_or(())?;
-                Ok(Some(User { revoked_ms: now_ms, ..before }))
+                Ok(Some(User { revoked_ms: now_ms.max(before.revoked_ms + 1), ..before }))
             })
             .await
         })

@@ -52,6 +52,8 @@ pub(super) struct SyncResponse {
     states: Vec<(Item, State)>,
     /// With this key the caller verifies the responding site's session tokens.
     pub(super) token_key: Option<String>,
+    #[serde(default)]
+    pub(super) revoked_sign_ins: BTreeSet<String>,
     /// On request, the versions that the responding site has sent to the caller.
     sent: Option<Amount>,
 }
@@ -110,6 +112,7 @@ impl SiteReplicator {
             None => {
                 account.summary = site_group.summary().await?;
                 let token_key = self.identities.token_key_for(ticket).await?;
+                account.revoked_sign_ins = self.identities.revoked_sign_ins().await?;
                 account.token_key = Some(token_key.reveal().to_owned());
             }
         }

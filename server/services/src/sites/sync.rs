@@ -333,7 +333,10 @@ impl SiteSync {
             self.compared = None;
             server.identities.publish().await.map_err(RemoteError::own)?;
         }
-        let token_key = account.token_key.map(|key| SiteTokenKey { secret: Secret::new(key) });
+        let token_key = account.token_key.map(|key| SiteTokenKey {
+            secret: Secret::new(key),
+            revoked: account.revoked_sign_ins,
+        });
         // A node of release 0.1.0 would not re-encrypt the record when it rotates the keyring.
         if token_key.is_some()
             && token_key != link.token_key

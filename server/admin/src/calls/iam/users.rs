@@ -52,11 +52,12 @@ pub(super) fn put(
     secret: &str,
     state: &str,
     now_ms: u64,
+    birth: u64,
 ) -> Result<User, AdminError> {
     check_secret(secret)?;
     let enabled = !state.is_empty() && status(state)?;
     // Temporary credentials of an earlier user of this name must not be valid.
-    let new = || User { revoked_ms: now_ms, ..User::default() };
+    let new = || User { revoked_ms: now_ms, birth: Some(birth), ..User::default() };
     let secret = Secret::new(secret);
     Ok(User { secret, enabled, updated_ms: now_ms, ..before.unwrap_or_else(new) })
 }
@@ -90,7 +91,8 @@ pub(super) async fn add(context: &Context<'_>, body: &[u8]) -> Result<()> {
         if asking.access_key == name && !before.as_ref().is_some_and(is_as_it_signed) {
             return Err(Reason::AccessDenied.into());
         }
-        put(before, &wanted.secret, &wanted.status, context.now_ms).map(Some)
+        put(before, &wanted.secret, &wanted.status, context.now_ms, context.identities.new_birth())
+            .map(Some)
     };
     context.change::<User>(name, put).await?;
     context.publish().await
@@ -180,20 +182,20 @@ mod tests {
 
     #[test]
     fn a_new_secret_takes_nothing_else_away() {
-        let before = put(None, "longenough", "enabled", 1).expect("a user");
+        let before = put(None, "longenough", "enabled", 1, 7).expect("a user");
         assert!(before.enabled && before.policies.is_empty() && before.groups.is_empty());
         let before = User { policies: vec!["p".into()], groups: vec!["g".into()], ..before };
-        let after = put(Some(before.clone()), "another-one", "disabled", 2);
+        let after = put(Some(before.clone()), "another-one", "disabled", 2, 7);
         let secret = Secret::new("another-one");
         assert_eq!(after, Ok(User { secret, enabled: false, updated_ms: 2, ..before }));
     }
 
     #[test]
     fn secrets_names_and_states_have_their_form() {
-        let refused = |secret, state| put(None, secret, state, 1).expect_err("refused").reason;
+        let refused = |secret, state| put(None, secret, state, 1, 7).expect_err("refused").reason;
         assert_eq!(refused("7777777", "enabled"), Reason::SecretInvalid);
         assert_eq!(refused("longenough", "perhaps"), Reason::InvalidArgument);
-        let unsaid = put(None, "longenough", "", 1).expect("a user");
+        let unsaid = put(None, "longenough", "", 1, 7).expect("a user");
         assert!(!unsaid.enabled, "who does not say so switches nobody on");
         for (name, is_good) in [("abc", true), ("a@b.c", true), ("ab", false), ("a/b/c", false)] {
             assert_eq!(check_access_key(name).is_ok(), is_good, "{name}");
@@ -205,12 +207,12 @@ mod tests {
     fn a_policy_in_the_body_counts_for_nothing() {
         let body = br#"{"secretKey": "longenough", "status": "enabled", "policy": "consoleAdmin"}"#;
         let AddUserRequest { secret, status } = parse(body).expect("read");
-        assert!(put(None, &secret, &status, 1).expect("a user").policies.is_empty());
+        assert!(put(None, &secret, &status, 1, 7).expect("a user").policies.is_empty());
     }
 
     #[test]
     fn users_are_told_as_clients_read_them() {
-        let user = put(None, "longenough", "enabled", 0).expect("a user");
+        let user = put(None, "longenough", "enabled", 0, 7).expect("a user");
         let at = "1970-01-01T00:00:00.000Z";
         assert_eq!(user_info(&user), json!({"status": "enabled", "updatedAt": at}));
         let policies = vec!["a".to_owned(), "b".to_owned()];

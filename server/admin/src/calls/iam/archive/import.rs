@@ -230,7 +230,13 @@ async fn put_person(context: &Context<'_>, name: &str, person: &ImportedUser<'_>
     }
     let put = |before: Option<User>| {
         let mut user = match person.entry {
-            Some(entry) => users::put(before, &entry.secret_key, &entry.status, context.now_ms)?,
+            Some(entry) => users::put(
+                before,
+                &entry.secret_key,
+                &entry.status,
+                context.now_ms,
+                context.identities.new_birth(),
+            )?,
             None => before.ok_or_else(no_such_user)?,
         };
         for group in &person.groups {
