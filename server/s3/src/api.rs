@@ -163,8 +163,8 @@ impl S3Api {
         watch: &ConnectionWatchdog,
     ) -> Result<S3Response, S3Error> {
         let is_received = replication::is_replication(&request.headers);
-        if is_received && authorized.requester().is_site() {
-            Box::pin(self.replication.require_rules_for_sites(request)).await?;
+        if is_received && let Some(site) = authorized.requester().site() {
+            Box::pin(self.replication.require_rule_for_site(request, site)).await?;
         }
         let mut response = match request.operation {
             Operation::PutObject if is_received => {

@@ -20,7 +20,7 @@ use std::rc::Rc;
 
 use basalt_iam::policy::Action;
 use basalt_notify::events::{Kind, Version};
-use basalt_store::{Bucket, Deletion, Error, Store, Tags, Versioning, VersioningExclusions};
+use basalt_store::{Bucket, Deletion, Error, Store, Tags, Versioning};
 use basalt_wire::date;
 use basalt_wire::xml::Writer;
 use bytes::Bytes;
@@ -166,7 +166,7 @@ impl BucketApi {
             return Err(S3Error::of(Code::InvalidBucketAcl));
         }
         let is_site = self.replication.is_site().await?;
-        if let Err(error) = self.store.buckets().create_with(name, lock).await {
+        if let Err(error) = self.store.buckets().create_versioned(name, lock, is_site).await {
             // To a caller without access, the bucket belongs to another owner.
             let is_others =
                 error == Error::BucketExists && !self.auth.may_see(&mut requester, name).await?;
@@ -177,13 +177,6 @@ impl BucketApi {
             });
         }
         self.events.announce(request, Kind::BucketCreated, Version::default);
-        // With site replication, versioning is enabled before the creation is acknowledged.
-        if is_site {
-            self.store
-                .buckets()
-                .set_versioning(name, Versioning::Enabled, VersioningExclusions::default())
-                .await?;
-        }
         // After a crash here the bucket exists without its tags, but the request was not
         // acknowledged.
         if !tags.is_empty() {

@@ -5,15 +5,18 @@
 
 mod addressing;
 
+use std::cell::Cell;
 use std::fmt;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::Clock;
+use basalt_engine::seam::{Clock, Moment};
 use basalt_iam::identity::RemoteTarget;
 use basalt_s3::bucket::replication::config::RECREATIONS;
+use basalt_s3::protocol::replication::REQUEST;
 use basalt_s3::protocol::signature::sigv4::{
     ALGORITHM, Scope, SignedPartsV4, SigningKey, UNSIGNED_PAYLOAD,
 };
@@ -40,6 +43,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// For an answer that a target may have to work for: after a long body, or to a completion or a copy.
 const LONG_TIMEOUT: Duration = Duration::from_secs(120);
 const BODY_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
+/// A body up to this length does not count as long.
+const SHORT_BODY_BYTES: u64 = 64 << 10;
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 const RETRIES: Retries = Retries::new(5, Duration::from_secs(20));
 /// Errors that S3 asks clients to retry, also when their status is 200 or 400.
@@ -172,6 +177,8 @@ impl fmt::Display for RemoteError {
 pub struct RemoteClient {
     pub runtime: RuntimeHandle,
     pub transport: Rc<dyn Transport>,
+    /// When a replication write last ended with an unknown outcome. It may still take effect.
+    pub unknown_outcome_at: Rc<Cell<Moment>>,
 }
 
 pub(crate) struct Remote<'a> {
@@ -198,8 +205,16 @@ impl Remote<'_> {
         let (mut retries, is_idempotent) = (call.retries, call.is_idempotent);
         loop {
             let flow = open().await?;
+            let unknown_outcome = AbortGuard::new(|| {
+                if call.headers.contains_key(REQUEST) {
+                    self.client.unknown_outcome_at.set(self.client.runtime.now());
+                }
+            });
             let outcome =
                 self.send(self.outbound_request(call.clone(), flow.clone())?, is_idempotent).await;
+            if outcome.as_ref().is_ok_and(|answer| !answer.status.is_server_error()) {
+                unknown_outcome.done();
+            }
             if let Some(fault) = flow.and_then(|flow| flow.fault().map(RemoteError::own)) {
                 return Err(fault);
             }
@@ -228,9 +243,11 @@ impl Remote<'_> {
         let (flow, runtime) = (outbound_request.flow.clone(), &self.client.runtime);
         let stall = async {
             let Some(flow) = &flow else { return std::future::pending().await };
+            let response_timeout =
+                if flow.left() > SHORT_BODY_BYTES { LONG_TIMEOUT } else { TIMEOUT };
             loop {
                 let before = flow.left();
-                runtime.sleep(if before == 0 { LONG_TIMEOUT } else { TIMEOUT }).await;
+                runtime.sleep(if before == 0 { response_timeout } else { TIMEOUT }).await;
                 if flow.left() == before {
                     return;
                 }

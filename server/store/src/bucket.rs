@@ -220,6 +220,16 @@ impl Buckets {
         name: &'a str,
         lock: Option<Lock>,
     ) -> LocalBoxFuture<'a, Result<Bucket>> {
+        self.create_versioned(name, lock, false)
+    }
+
+    /// Creates a bucket. If it `is_versioned`, it never accepts a null version.
+    pub fn create_versioned<'a>(
+        &'a self,
+        name: &'a str,
+        lock: Option<Lock>,
+        is_versioned: bool,
+    ) -> LocalBoxFuture<'a, Result<Bucket>> {
         Box::pin(async move {
             if lock.is_some() {
                 self.sets().require_sets_upgraded("object lock").await?;
@@ -241,7 +251,11 @@ impl Buckets {
             let created_ms = self.runtime().wall().0;
             let (state, exempt, quota_bytes, rules) =
                 (State::Open, VersioningExclusions::default(), None, None);
-            let versioning = if lock.is_some() { Versioning::Enabled } else { Versioning::Unset };
+            let versioning = if is_versioned || lock.is_some() {
+                Versioning::Enabled
+            } else {
+                Versioning::Unset
+            };
             let value = Value {
                 incarnation,
                 created_ms,

@@ -96,7 +96,7 @@ pub use replication::resync::{
 pub use replication::scan::{BacklogCursor, BacklogEntry, PendingItem, PendingSubject};
 pub use replication::sender_state::{TransferBudget, UploadCheckpoint};
 pub use replication_queue::{PendingRemoval, ReplicaOrigin, ReplicationQueue};
-pub use rules::merge::{ReplicaUpdate, Stamps};
+pub use rules::merge::{DeletedState, ReplicaUpdate, Stamps};
 pub use sets::maps::proposer_of_map;
 pub use sets::{ClassParity, Deployment, ErasureSets, watermark};
 pub use span::Span;

@@ -215,8 +215,11 @@ fn s3_api(
 
 fn admin_api(api: &S3Api, settings: &basalt_settings::Settings, node: &NodeServices) -> AdminApi {
     let (store, identities) = (&api.auth.store, &api.auth.identities);
-    let client =
-        RemoteClient { runtime: store.runtime().clone(), transport: Rc::clone(&node.transport) };
+    let client = RemoteClient {
+        runtime: store.runtime().clone(),
+        transport: Rc::clone(&node.transport),
+        unknown_outcome_at: Rc::default(),
+    };
     let tiers =
         Tiers { store: store.clone(), identities: identities.clone(), client: client.clone() };
     let replicator = Replicator {

@@ -110,8 +110,9 @@ impl Requester {
         }
     }
 
-    pub(crate) fn is_site(&self) -> bool {
-        matches!(&self.identity, Identity::User(subject) if subject.is_site())
+    pub(crate) fn site(&self) -> Option<&str> {
+        let Identity::User(subject) = &self.identity else { return None };
+        subject.site()
     }
 
     pub(crate) fn is_anonymous(&self) -> bool {

@@ -4,6 +4,7 @@
 
 pub mod config;
 mod document;
+mod received;
 pub mod responses;
 mod resync;
 mod stats;

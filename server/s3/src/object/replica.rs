@@ -11,8 +11,8 @@ use basalt_notify::events::{Kind, Version};
 use basalt_store::rules::order::NS_PER_MS;
 use basalt_store::rules::replication::uuid;
 use basalt_store::{
-    Authority, Condition, Deleted, Deletion, Error, ObjectInfo, Put, ReplicaOrigin, ReplicaUpdate,
-    Stamps, VersionName,
+    Authority, Condition, Deleted, DeletedState, Deletion, Error, ObjectInfo, Put, ReplicaOrigin,
+    ReplicaUpdate, Stamps, VersionName,
 };
 use basalt_wire::date;
 use basalt_wire::xml::Writer;
@@ -86,7 +86,14 @@ fn minio_stamps(request: &Request) -> Stamps {
         .and_then(date::parse_iso_ns)
         .and_then(|ns| u64::try_from(ns).ok())
         .filter(|ns| ns % NS_PER_MS != 0);
-    Stamps { order_ns, tags_ms, retention_ms, bypass_ms: retention_ms, hold_ms }
+    Stamps {
+        order_ns,
+        tags_ms,
+        retention_ms,
+        bypass_ms: retention_ms,
+        hold_ms,
+        ..Stamps::default()
+    }
 }
 
 impl ObjectApi {
@@ -176,11 +183,13 @@ impl ObjectApi {
         authority: Authority,
     ) -> Result<ReplicaUpdate, S3Error> {
         let (headers, mut stamps) = (&request.headers, self.source_stamps(request)?);
-        let is_complete = headers.contains_key(STATE);
+        let is_complete = headers.contains_key(STATE) && !stamps.are_dropped;
         let retention = self.replica_extension(request).await?.protection.retention;
-        let keeps_tags =
-            request.operation == Operation::CopyObject && !tagging::are_replaced(headers)?;
-        let has_tags = is_complete || !keeps_tags && headers.contains_key("x-amz-tagging");
+        let has_tags = headers.contains_key(STATE)
+            || match request.operation {
+                Operation::CopyObject => tagging::are_replaced(headers)?,
+                _ => headers.contains_key("x-amz-tagging"),
+            };
         if !is_complete && !authority.may_bypass_governance {
             // The policy that MinIO documents for replication lacks this permission, and must keep working.
             stamps.bypass_ms = 0;
@@ -192,7 +201,7 @@ impl ObjectApi {
                 .is_held
                 .or((is_complete && stamps.hold_ms > 0).then_some(false)),
             stamps,
-            is_unstamped: !is_complete && minio_times(request).is_none(),
+            is_unstamped: stamps.are_dropped || !is_complete && minio_times(request).is_none(),
         })
     }
 
@@ -305,14 +314,22 @@ impl ObjectApi {
             }
             (false, None | Some(VersionName::Null)) => Deleted::absent(Some(VersionName::Null)),
             (false, version @ Some(name)) => {
+                if let Some(target) = source_state(request)?.and_then(|state| state.if_sent_as)
+                    && !self.store.replication().was_sent_as(bucket, (key, name), target).await?
+                {
+                    return Ok(response::empty(StatusCode::NO_CONTENT));
+                }
                 deletion.version = version;
                 let objects = self.store.objects();
                 let mut removed = objects.remove_replica(bucket, &deletion).await;
                 if matches!(removed, Err(Error::Protected { .. }))
-                    && request.header(STATE).is_some()
+                    && let Some(SourceState { bypassed_until_ms, .. }) = source_state(request)?
                 {
-                    let seen =
-                        (self.source_stamps(request)?, self.authority(request, requester).await);
+                    let stamps = self.source_stamps(request)?;
+                    let seen = (
+                        DeletedState { stamps, bypassed_until_ms, ..DeletedState::default() },
+                        self.authority(request, requester).await,
+                    );
                     objects.unprotect_replica(bucket, key, name, seen).await?;
                     removed = objects.remove_replica(bucket, &deletion).await;
                 }

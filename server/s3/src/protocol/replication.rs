@@ -1,6 +1,7 @@
 //! The headers that mark a request as replication, in MinIO's format.
 
 use basalt_store::Stamps;
+use basalt_store::rules::replication::TargetId;
 use http::HeaderMap;
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +45,10 @@ pub struct SourceState {
     pub stamps: Stamps,
     /// Whether an expired retention was in compliance mode, and its date. MinIO refuses one in the usual headers.
     pub expired_retention: Option<(bool, u64)>,
+    /// In a delete, the date of the governance retention that it bypassed.
+    pub bypassed_until_ms: u64,
+    /// Limits a repeated delete to a copy from the same sender.
+    pub if_sent_as: Option<TargetId>,
 }
 
 impl SourceState {

@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Amount, ReplicationCounts};
 
+/// From this size, `mc` shows a transfer as large.
+pub const LARGE_OBJECT_BYTES: u64 = 128 << 20;
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 /// A sender whose last sample is older than this is idle or has stopped.
@@ -68,6 +70,8 @@ pub struct Sample {
     pub is_down: Option<bool>,
     /// Includes the bytes of unfinished transfers.
     pub streamed_bytes: u64,
+    /// The part of them that belongs to large objects.
+    pub large_bytes: u64,
     pub latency_us: Gauge,
     /// The highest number of concurrent transfers.
     pub workers: u64,
@@ -87,6 +91,8 @@ pub struct TargetStatistics {
     attempted_ms: u64,
     sampled_ms: u64,
     pub bytes_per_second: Gauge,
+    pub small_bytes_per_second: Gauge,
+    pub large_bytes_per_second: Gauge,
     pub latency_us: Gauge,
     pub workers: Gauge,
     pub queued_count: Gauge,
@@ -123,8 +129,10 @@ impl TargetStatistics {
             self.latency_us.pool(sample.latency_us);
             self.latency_us.current = sample.latency_us.mean();
         }
-        self.bytes_per_second
-            .record(sample.streamed_bytes * 1000 / period.as_millis().max(1) as u64);
+        let rate = |bytes: u64| bytes * 1000 / period.as_millis().max(1) as u64;
+        self.bytes_per_second.record(rate(sample.streamed_bytes));
+        self.small_bytes_per_second.record(rate(sample.streamed_bytes - sample.large_bytes));
+        self.large_bytes_per_second.record(rate(sample.large_bytes));
         self.workers.record(sample.workers);
         self.queued_count.record(sample.queued.count);
         self.queued_bytes.record(sample.queued.bytes);
@@ -137,6 +145,7 @@ impl TargetStatistics {
         self.failed_in_hour = self.failed_in_hour.within(HOUR_MS, now_ms);
         if now_ms > self.sampled_ms + STALE_MS {
             (self.bytes_per_second.current, self.workers.current) = (0, 0);
+            (self.small_bytes_per_second.current, self.large_bytes_per_second.current) = (0, 0);
         }
         self
     }
@@ -168,6 +177,8 @@ impl TargetStatistics {
         self.down_before_ms = self.down_before_ms.max(other.down_before_ms);
         self.latency_us.pool(other.latency_us);
         self.bytes_per_second.add(other.bytes_per_second);
+        self.small_bytes_per_second.add(other.small_bytes_per_second);
+        self.large_bytes_per_second.add(other.large_bytes_per_second);
         self.workers.add(other.workers);
     }
 

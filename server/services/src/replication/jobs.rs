@@ -20,7 +20,7 @@ use futures_util::stream::FuturesUnordered;
 
 use super::link::{Link, TargetConfig};
 use super::queue::{JobResult, Queue};
-use super::scheduler::HANDOVER;
+use super::scheduler::{HANDOVER, REQUEST_LIFETIME};
 use super::transfer::{KeyReplication, ReplicationOutcome, TransferResult};
 use crate::remote::Remote;
 
@@ -47,12 +47,15 @@ impl Queue {
             PendingSubject::Versions(key)
                 if self.sender.other_home(&bucket.name, key).is_some() =>
             {
-                (
-                    key,
-                    Box::pin(replication.move_pending_versions(bucket, key))
-                        .await
-                        .map(|()| JobResult::NoWork),
-                )
+                let hand_over = async {
+                    replication.move_pending_versions(bucket, key).await?;
+                    if is_retry {
+                        replication.reconcile_moved(item).await?;
+                    }
+                    // The job runs again only if the former set still lists the item.
+                    Ok(JobResult::Failed)
+                };
+                (key, Box::pin(hand_over).await)
             }
             PendingSubject::Versions(key) => {
                 (key, self.with_key(key, Box::pin(self.send_versions(key))).await)
@@ -198,7 +201,13 @@ impl Queue {
                     Some(Err(_)) => return Ok(JobResult::Failed),
                     None => return Ok(JobResult::Deferred),
                 }
-            } else if age_ms <= REMOVAL_TAKES_MS {
+                if !removal.is_repeated && self.sender.may_have_delayed_requests() {
+                    store
+                        .replication_queue()
+                        .repeat_removal((task.0, bucket), &removal, link.target, REQUEST_LIFETIME)
+                        .await?;
+                }
+            } else if !removal.is_repeated && age_ms <= REMOVAL_TAKES_MS {
                 return Ok(JobResult::Failed);
             }
             let finish = |owed: &mut Targets| owed.retain(|target| *target != link.target);
@@ -238,6 +247,7 @@ impl Queue {
     async fn announce(&self, key: &Bytes, change: Change<'_>, result: &TransferResult) {
         let (name, has_failed_before) = match change {
             Change::Version(version) => (Some(version.name), version.has_failed),
+            Change::Removal(removal) if removal.is_repeated => return,
             Change::Removal(removal) => (VersionName::parse(&removal.name), false),
         };
         let kind = match result {

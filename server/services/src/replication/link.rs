@@ -230,7 +230,12 @@ impl Link {
         let period = now.since(self.sampled_at.replace(now));
         let sample =
             self.sample.replace(Sample { workers: self.workers.get(), ..Sample::default() });
-        let sample = Sample { queued, streamed_bytes: self.pacer.streamed_bytes.take(), ..sample };
+        let sample = Sample {
+            queued,
+            streamed_bytes: self.pacer.streamed_bytes.take(),
+            large_bytes: self.pacer.large_bytes.take(),
+            ..sample
+        };
         let is_idle = sample == Sample::default();
         if self.was_idle.replace(is_idle) && is_idle {
             return;

@@ -36,6 +36,10 @@ const SYNCHRONOUS_INTERVAL: Duration = Duration::from_millis(20);
 /// for this long, so that they do not overtake their versions.
 pub(super) const HANDOVER: Duration = Duration::from_secs(3);
 
+/// A target rejects a request that is older than this, because a signature is valid for 15 minutes
+/// and clocks may differ by as much.
+pub(super) const REQUEST_LIFETIME: Duration = Duration::from_secs(35 * 60);
+
 /// Bucket replication to remote targets.
 pub struct Replicator {
     pub store: Store,
@@ -143,6 +147,12 @@ impl Sender {
     /// The key's set, if another worker sends for it.
     pub(super) fn other_home(&self, bucket: &str, key: &[u8]) -> Option<SetIndex> {
         Some(self.store().registers().place(bucket, key).set).filter(|set| !self.sets.contains(set))
+    }
+
+    /// Whether a request that this sender or a previous one has given up on may still arrive.
+    pub(super) fn may_have_delayed_requests(&self) -> bool {
+        let last = self.deletes_from.get().max(self.replicator.client.unknown_outcome_at.get());
+        self.now() < last.plus(REQUEST_LIFETIME)
     }
 
     pub(super) fn note_progress(&self) {

@@ -14,6 +14,7 @@ use basalt_s3::bucket::replication::responses::MERGES_REPLICAS;
 use basalt_s3::names::VERSION_ID;
 use basalt_s3::protocol::replication::{PROXY_REQUEST, REPLICA, REQUEST, STATUS};
 use basalt_s3::protocol::{checksum, encryption};
+use basalt_s3::stats::replication::LARGE_OBJECT_BYTES;
 use basalt_store::rules::replication::{Rules, TargetId};
 use basalt_store::{
     Body, Bucket, Checksum, Encryption, Envelope, Error, ObjectBody, ObjectInfo, PendingVersion,
@@ -98,6 +99,19 @@ fn check_id(answer: &Response, id: &str) -> Result<(), RemoteError> {
 
 impl KeyReplication<'_> {
     pub(crate) async fn version(&self, pending: &PendingVersion) -> TransferResult {
+        let result = self.send_version(pending).await;
+        let is_deleted = async || {
+            let head =
+                self.store.objects().head(&self.bucket.name, self.key, Some(pending.name)).await;
+            matches!(head, Err(Error::NoSuchVersion))
+        };
+        match result {
+            Err(error) if !error.is_of_target && is_deleted().await => Ok(ReplicationOutcome::Void),
+            result => result,
+        }
+    }
+
+    async fn send_version(&self, pending: &PendingVersion) -> TransferResult {
         let store = self.store;
         let found = match store
             .objects()
@@ -118,6 +132,7 @@ impl KeyReplication<'_> {
             false => self.find(&name, &pending.alias).await?,
         };
         let is_sent_if_missing = !pending.is_replica
+            || pending.stamps.has_changed() && self.rules.sites().contains(&self.target)
             || self.rules.hand_on(self.target, pending.modified_ms)
             || found.as_ref().is_some_and(|(info, _)| self.is_protected(info));
         let (answer, bytes) = match (&found, is_there) {
@@ -244,14 +259,19 @@ impl KeyReplication<'_> {
         let open = async || {
             let Some(body) = self.open(name, info, span).await? else { return Ok(None) };
             let state = (body, Bytes::new(), Rc::clone(&self.link.pacer));
-            let pieces = stream::try_unfold(state, async |(mut body, mut rest, pacer)| {
+            let is_large = info.size >= LARGE_OBJECT_BYTES;
+            let pieces = stream::try_unfold(state, move |(mut body, mut rest, pacer)| async move {
                 if rest.is_empty() {
                     let Some(next) = body.next().await.map_err(|error| error.to_string())? else {
                         return Ok(None);
                     };
                     rest = next;
                 }
-                Ok(Some((pacer.next_slice(&mut rest).await, (body, rest, pacer))))
+                let slice = pacer.next_slice(&mut rest).await;
+                if is_large {
+                    pacer.large_bytes.update(|bytes| bytes + slice.len() as u64);
+                }
+                Ok(Some((slice, (body, rest, pacer))))
             });
             Ok(Some(StreamingBody::new(span.end - span.start, pieces)))
         };

@@ -177,10 +177,7 @@ impl SiteGroup<'_> {
             (None, Some(wanted)) => {
                 check_bucket_name(name)?;
                 let buckets = self.server.store.buckets();
-                let mark = buckets.create(name).await?.incarnation.0;
-                buckets
-                    .set_versioning(name, Versioning::Enabled, VersioningExclusions::default())
-                    .await?;
+                let mark = buckets.create_versioned(name, None, true).await?.incarnation.0;
                 self.announce(Kind::BucketCreated, name);
                 let blank = LocalItem { mark, values: Values::new() };
                 self.apply_settings(name, &blank, wanted).await.map(|()| mark)

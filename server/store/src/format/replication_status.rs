@@ -13,6 +13,8 @@ use crate::rules::replication::{TargetId, Targets};
 
 const REPLICA: &str = "REPLICA";
 const FAILED: &str = "FAILED";
+const RESYNCED: &str = "resynced";
+const STAMPED: &str = "stamped";
 const LATE: &str = "late";
 const RELEASED: &str = "released";
 
@@ -52,6 +54,10 @@ impl VersionReplication {
                 retention_ms: stamp('R'),
                 bypass_ms: stamp('B'),
                 hold_ms: stamp('H'),
+                sent_as: after('<').find_map(TargetId::parse),
+                is_resynced: words.split(' ').any(|word| word == RESYNCED),
+                are_dropped: after('-').next().is_some()
+                    && words.split(' ').all(|word| word != STAMPED),
             },
             is_late: words.split(' ').any(|word| word == LATE),
             expiry_of: number('X'),
@@ -62,6 +68,11 @@ impl VersionReplication {
             arrived: after('+').filter_map(TargetId::parse).collect(),
             id_to_be: after('=').find_map(|id| ExternalVersionId::new(id.as_bytes())),
         }
+    }
+
+    /// Whether `target` may have the version from this deployment.
+    pub(crate) fn may_have_sent(&self, target: TargetId) -> bool {
+        !self.is_replica || self.owed.contains(&target) || self.arrived.contains(&target)
     }
 
     /// The status that clients see.
@@ -79,16 +90,29 @@ impl VersionReplication {
         let arrived = self.arrived.iter().map(|target| format!("+{target}"));
         let id = self.id_to_be.map(|id| format!("={}", id.as_str()));
         let released = (self.is_released && !self.owed.is_empty()).then(|| RELEASED.to_owned());
-        let Stamps { order_ns, tags_ms, retention_ms, bypass_ms, hold_ms } = self.stamps;
+        let Stamps {
+            order_ns,
+            tags_ms,
+            retention_ms,
+            bypass_ms,
+            hold_ms,
+            sent_as,
+            is_resynced,
+            are_dropped,
+        } = self.stamps;
+        let resynced = is_resynced.then(|| RESYNCED.to_owned());
+        let sent_as = sent_as.map(|target| format!("<{target}"));
         let stamps = [('T', tags_ms), ('R', retention_ms), ('B', bypass_ms), ('H', hold_ms)]
             .map(|(sign, ms)| (sign, (ms > 0).then_some(ms)));
         let numbers = [('@', order_ns), ('X', self.expiry_of)]
             .into_iter()
             .chain(stamps)
             .filter_map(|(sign, number)| Some(format!("{sign}{:x}", number?)));
+        let stamped = (!are_dropped && !self.owed.is_empty()).then(|| STAMPED.to_owned());
         let late = self.is_late.then(|| LATE.to_owned());
         let words = owed.chain(arrived).chain(released).chain(id).chain(numbers).chain(late);
-        let words = words.collect::<Vec<_>>().join(" ");
+        let words =
+            words.chain(sent_as).chain(resynced).chain(stamped).collect::<Vec<_>>().join(" ");
         let status = self.status().or((!words.is_empty()).then_some(""));
         with_replication(metadata, status.map(|status| (status, words.as_str())))
     }

@@ -13,6 +13,8 @@ pub(crate) const LIFECYCLE_POSITIONS: &str = "lifecycle-position/";
 pub(crate) const RESTORES: &str = "tier-restore/";
 pub(crate) const RECORD_MEMBERS: &str = "record-members";
 pub(crate) const REMOVALS: &str = "replication-removal/";
+/// Sorts after all other replication tasks.
+pub(crate) const REPEATED_REMOVALS: &str = "replication-verify-removal/";
 pub(crate) const CATCHING_UP: &str = "replication-existing";
 pub(crate) const RESYNCS: &str = "replication-resync/";
 pub(crate) const REPLICA_UPLOADS: &str = "replication-upload/";
@@ -31,6 +33,7 @@ pub(crate) fn belongs_to_set(key: &Key) -> bool {
         RESTORES,
         RECORD_MEMBERS,
         REMOVALS,
+        REPEATED_REMOVALS,
         CATCHING_UP,
         RESYNCS,
         REPLICA_UPLOADS,

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use basalt_engine::record::{Kind, Lineage, Record};
 use basalt_engine::seam::{Clock, Random};
-use basalt_engine::units::{Key, Keyspace, OperationId};
+use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 
@@ -225,79 +225,98 @@ impl RoutedKey {
         name: VersionName,
         deletion: &'a Deletion,
         deleter: DeleteOrigin,
-        mut rules: Option<&'a Rules>,
+        rules: Option<&'a Rules>,
     ) -> LocalBoxFuture<'a, Result<Deleted>> {
         Box::pin(async move {
-            let (condition, may_bypass_governance) =
-                (&deletion.condition, deletion.may_bypass_governance);
-            let (mut read, standing) = (before, deleter.standing());
-            for _ in 0..ATTEMPTS {
-                let Some(version) =
-                    self.registers().version_named(self.place.set, key, &read, name, false).await?
-                else {
-                    return missing(condition).map(|()| Deleted::absent(Some(name)));
-                };
-                let is_of_read = version.archived.is_some()
-                    || Version::of_head(&read).is_some_and(|head| head.which == version.which);
-                if !is_of_read || version.generation != read.slot().generation {
-                    // It was found under a newer head.
-                    read = self.registers().read_key(self.place.set, key).await?;
-                    continue;
-                }
-                // Delete markers expire too.
-                let is_weighed = version.record.kind().is_live() || standing.is_some();
-                condition.check(Some(&version.record).filter(|_| is_weighed))?;
-                let now_ms = self.runtime().wall().0;
-                let judged = standing.map(|_| version.record.operation());
-                let check = move |record: &Record| match judged {
-                    Some(judged) if judged != record.operation() => Err(Error::PreconditionFailed),
-                    _ => {
-                        check_removal(record.extension().protection, may_bypass_governance, now_ms)
-                    }
-                };
-                check(&version.record)?;
-                if let Some(rules) = rules.take() {
-                    Box::pin(self.replication_queue().queue_removal(
-                        (self.place.set, key),
-                        &version,
-                        rules,
-                        deleter,
-                    ))
-                    .await?;
-                }
-                let marker = version.record.kind() == Kind::Marker;
-                let is_current = self.is_current(key, &read, &version).await?;
-                if let Some(standing) = standing
-                    && !Box::pin(self.stands(key, &read, &version, is_current, standing)).await?
-                {
-                    return Err(Error::PreconditionFailed);
-                }
-                if is_current {
-                    match self.remove_current(key, &read, &version).await {
-                        // Another write came in between.
-                        Err(Error::Busy) => {
-                            read = self.registers().read_key(self.place.set, key).await?;
-                            continue;
-                        }
-                        outcome => outcome?,
-                    }
-                } else {
-                    self.registers()
-                        .delete_noncurrent(self.place.set, key, &version, check)
-                        .await?;
-                }
-                // The version is gone; what follows only spares others a look.
-                let buried = match self.registers().read_key(self.place.set, key).await {
-                    Ok(now) => self.registers().tombstone_if_empty(self.place.set, key, &now).await,
-                    Err(error) => Err(error),
-                };
-                if let Err(error) = buried {
-                    tracing::debug!(set = self.place.set.0, ?key, %error, "could not remove a key that has no versions");
-                }
-                return Ok(Deleted { version: Some(name), marker, was_absent: false });
+            let mut task = None;
+            let removed = self
+                .queue_and_remove((key, name), before, deletion, deleter, rules, &mut task)
+                .await;
+            // Otherwise a later expiry of the version would pass for this delete.
+            if let (Err(Error::Protected { .. } | Error::PreconditionFailed), Some((set, task))) =
+                (&removed, task)
+            {
+                Box::pin(self.replication_queue().set_task(set, task, None::<&()>)).await?;
             }
-            Err(Error::Busy)
+            removed
         })
+    }
+
+    /// Sets `task` once the delete is queued for replication.
+    async fn queue_and_remove(
+        &self,
+        (key, name): (&Key, VersionName),
+        before: KeyRead,
+        deletion: &Deletion,
+        deleter: DeleteOrigin,
+        mut rules: Option<&Rules>,
+        task: &mut Option<(SetIndex, Key)>,
+    ) -> Result<Deleted> {
+        let (condition, may_bypass_governance) =
+            (&deletion.condition, deletion.may_bypass_governance);
+        let (mut read, standing) = (before, deleter.standing());
+        for _ in 0..ATTEMPTS {
+            let Some(version) =
+                self.registers().version_named(self.place.set, key, &read, name, false).await?
+            else {
+                return missing(condition).map(|()| Deleted::absent(Some(name)));
+            };
+            let is_of_read = version.archived.is_some()
+                || Version::of_head(&read).is_some_and(|head| head.which == version.which);
+            if !is_of_read || version.generation != read.slot().generation {
+                // It was found under a newer head.
+                read = self.registers().read_key(self.place.set, key).await?;
+                continue;
+            }
+            // Delete markers expire too.
+            let is_weighed = version.record.kind().is_live() || standing.is_some();
+            condition.check(Some(&version.record).filter(|_| is_weighed))?;
+            let now_ms = self.runtime().wall().0;
+            let judged = standing.map(|_| version.record.operation());
+            let check = move |record: &Record| match judged {
+                Some(judged) if judged != record.operation() => Err(Error::PreconditionFailed),
+                _ => check_removal(record.extension().protection, may_bypass_governance, now_ms),
+            };
+            check(&version.record)?;
+            if let Some(rules) = rules.take() {
+                *task = Box::pin(self.replication_queue().queue_removal(
+                    (self.place.set, key),
+                    &version,
+                    rules,
+                    deleter,
+                ))
+                .await?;
+            }
+            let marker = version.record.kind() == Kind::Marker;
+            let is_current = self.is_current(key, &read, &version).await?;
+            if let Some(standing) = standing
+                && !Box::pin(self.stands(key, &read, &version, is_current, standing)).await?
+            {
+                return Err(Error::PreconditionFailed);
+            }
+            if is_current {
+                match self.remove_current(key, &read, &version).await {
+                    // Another write came in between.
+                    Err(Error::Busy) => {
+                        read = self.registers().read_key(self.place.set, key).await?;
+                        continue;
+                    }
+                    outcome => outcome?,
+                }
+            } else {
+                self.registers().delete_noncurrent(self.place.set, key, &version, check).await?;
+            }
+            // The version is gone; what follows only spares others a look.
+            let buried = match self.registers().read_key(self.place.set, key).await {
+                Ok(now) => self.registers().tombstone_if_empty(self.place.set, key, &now).await,
+                Err(error) => Err(error),
+            };
+            if let Err(error) = buried {
+                tracing::debug!(set = self.place.set.0, ?key, %error, "could not remove a key that has no versions");
+            }
+            return Ok(Deleted { version: Some(name), marker, was_absent: false });
+        }
+        Err(Error::Busy)
     }
 
     /// Whether a version has that standing under the head that was `read`.

@@ -25,7 +25,7 @@ use crate::register::records::{blank, name_of};
 use crate::register::write::Write;
 use crate::replication_queue::tasks::DeleteOrigin;
 use crate::replication_queue::{ReplicaOrigin, mark_change_pending};
-use crate::rules::merge::{Attributes, Merged, ReplicaUpdate, Stamps};
+use crate::rules::merge::{Attributes, DeletedState, Merged, ReplicaUpdate, Stamps, shortens};
 use crate::rules::replication::{Rules, TargetId};
 use crate::version::{Removal, VersionName, VersionSelector, archive_slot, has_external_ids};
 
@@ -43,10 +43,7 @@ pub struct Authority {
 
 impl Authority {
     fn check(self, from: ObjectLockState, to: ObjectLockState, now_ms: u64) -> Result<()> {
-        let shortens = from.retention.is_some_and(|from| {
-            now_ms < from.until_ms && to.retention.is_none_or(|to| to.until_ms < from.until_ms)
-        });
-        let by = if shortens && !self.may_bypass_governance {
+        let by = if shortens(from.retention, to.retention, now_ms) && !self.may_bypass_governance {
             "a governance retention; grant the replication user s3:BypassGovernanceRetention"
         } else if from.is_held && !to.is_held && !self.may_set_hold {
             "a legal hold; grant the replication user s3:PutObjectLegalHold"
@@ -87,11 +84,18 @@ fn merge_into(
         fields.metadata = with_hold(fields.metadata.clone(), after.protection.is_held);
     }
     (fields.extension.protection, state.stamps) = (after.protection, after.stamps);
-    // A third site ignores a change that arrives before the version, so the version's sender repeats it.
+    // After concurrent changes only this site may have both: the other copy may be deleted by now.
+    let changes = |stamps: Stamps| (stamps.tags_ms, stamps.protection());
+    let was_concurrent = !update.is_unstamped
+        && update.stamps.sent_as.is_some()
+        && changes(after.stamps) != changes(update.stamps);
+    // A third site may have got the version after the change, so the version's sender repeats it.
     let must_send = |rules: &&Rules| {
-        let sends =
-            |target: &TargetId| !state.is_replica || rules.hand_on(*target, fields.modified_ms);
+        let sends = |target: &TargetId| {
+            state.may_have_sent(*target) || rules.hand_on(*target, fields.modified_ms)
+        };
         merged == Merged::KeptStronger
+            || was_concurrent
             || rules.targets().len() > 1 && rules.targets().iter().any(sends)
     };
     let rules = rules.filter(must_send);
@@ -200,14 +204,14 @@ impl Objects {
         })
     }
 
-    /// Lifts the protection that another site had lifted or bypassed when it deleted the version, at
-    /// the `seen` stamps. A version that was protected concurrently is sent back instead.
+    /// Lifts the protection that another site had lifted or bypassed when it deleted the version.
+    /// A version that was protected concurrently is sent back instead.
     pub fn unprotect_replica<'a>(
         &'a self,
         bucket: &'a str,
         key: &'a Bytes,
         name: VersionName,
-        (seen, authority): (Stamps, Authority),
+        (seen, authority): (DeletedState, Authority),
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let change = |fields: &mut Fields, rules: Option<&Rules>| {
@@ -221,7 +225,9 @@ impl Objects {
                     state.write(fields);
                 } else if rules.is_some()
                     && state.owed.is_empty()
-                    && own.stamps.protection() != seen.protection()
+                    && (own.stamps.protection() != seen.stamps.protection()
+                        || from.is_held
+                        || seen.bypassed_until_ms > 0)
                 {
                     mark_change_pending(fields, state, None, rules, key);
                 } else {

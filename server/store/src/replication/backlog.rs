@@ -100,6 +100,20 @@ impl Replication {
         self.registers().cached_bucket(bucket).is_none_or(|cached| cached.is_replicated)
     }
 
+    pub(super) async fn find_version(
+        &self,
+        bucket: &Bucket,
+        key: &[u8],
+        name: VersionName,
+    ) -> Result<Option<Version>> {
+        let object = Key::new(Keyspace::Objects, bucket.incarnation, key);
+        let find = async |home: RoutedKey| {
+            let read = home.registers().read_key(home.place.set, &object).await?;
+            home.registers().version_named(home.place.set, &object, &read, name, false).await
+        };
+        self.objects().read_routed(&bucket.name, key, find).await
+    }
+
     /// The named version, if it exists and is pending.
     pub fn pending_version<'a>(
         &'a self,
@@ -108,12 +122,7 @@ impl Replication {
         name: VersionName,
     ) -> LocalBoxFuture<'a, Result<Option<PendingVersion>>> {
         Box::pin(async move {
-            let object = Key::new(Keyspace::Objects, bucket.incarnation, key);
-            let find = async |home: RoutedKey| {
-                let read = home.registers().read_key(home.place.set, &object).await?;
-                home.registers().version_named(home.place.set, &object, &read, name, false).await
-            };
-            let version = self.objects().read_routed(&bucket.name, key, find).await?;
+            let version = self.find_version(bucket, key, name).await?;
             Ok(version.and_then(|version| PendingVersion::of(version.which, &version.record)))
         })
     }
@@ -199,8 +208,8 @@ impl Replication {
             let note = |replication_state: &mut VersionReplication, (former, operation)| {
                 if !replication_state.is_replica {
                     replication_state.arrived.retain(|target| !void.contains(target));
-                    replication_state.arrived.extend(arrived);
                 }
+                replication_state.arrived.extend(arrived);
                 if writes.origin(former) == writes.origin(pending_version.operation) {
                     replication_state
                         .owed

@@ -20,7 +20,7 @@ use crate::format::replication_status::VersionReplication;
 use crate::format::set_keys::RESYNCS;
 use crate::placement::LEGACY_RECORD_SET;
 use crate::register::skipped::SkippedItems;
-use crate::replication_queue::tasks::{Bookmark, PAGE, task_key};
+use crate::replication_queue::tasks::{Bookmark, NAMING_TAKES_MS, PAGE, is_marking, task_key};
 use crate::rules::replication::{ReplicatedChange, Rules, TargetId, Targets};
 use crate::version::VersionName;
 
@@ -161,19 +161,31 @@ impl Replication {
             let (target, run) = (request.target, self.runtime().random_u64());
             let started_ms = self.runtime().wall().0;
             let stored = StoredRequest { request, run, started_ms, is_canceled: false };
+            // No request is stored without a task that will run it.
+            self.set_resync_task(bucket, target, None).await?;
             self.write_resync(bucket, REQUEST, target, &stored).await?;
-            let key = task_key(bucket.incarnation, &format!("{RESYNCS}{target}"));
-            let may_hold =
-                |set: &SetIndex| self.sets().has_record_members() || *set == LEGACY_RECORD_SET;
-            let mut result = Ok(());
-            for set in self.sets().indexes().filter(may_hold) {
-                result = self.replication_queue().set_task(set, key.clone(), Some(&run)).await;
-                if result.is_ok() {
-                    break;
-                }
-            }
-            result
+            self.set_resync_task(bucket, target, Some(true)).await
         })
+    }
+
+    /// `None` announces a request that is about to be stored.
+    async fn set_resync_task(
+        &self,
+        bucket: &Bucket,
+        target: TargetId,
+        is_marking: Option<bool>,
+    ) -> Result<()> {
+        let key = task_key(bucket.incarnation, &format!("{RESYNCS}{target}"));
+        let may_hold =
+            |set: &SetIndex| self.sets().has_record_members() || *set == LEGACY_RECORD_SET;
+        let mut result = Ok(());
+        for set in self.sets().indexes().filter(may_hold) {
+            result = self.replication_queue().set_task(set, key.clone(), Some(&is_marking)).await;
+            if result.is_ok() {
+                break;
+            }
+        }
+        result
     }
 
     /// Stops an ongoing resync, and returns whether there was one. Versions that it has marked stay
@@ -224,16 +236,27 @@ impl Replication {
             let key = task_key(bucket.incarnation, &format!("{RESYNCS}{target}"));
             // The task is read first, because a new resync writes it last.
             let task = self.registers().read_key(set, &key).await?;
-            let Some(resync) = self.ongoing_resync(bucket, target).await? else {
-                let queue = self.replication_queue();
-                return match queue
-                    .write_task(set, key, (&task, task.condition()), None::<&u64>)
-                    .await
-                {
-                    Ok(()) | Err(Error::PreconditionFailed | Error::NoSuchKey) => Ok(false),
-                    Err(error) => Err(error),
-                };
+            if task.live().is_some_and(|task| {
+                task.metadata() == "null"
+                    && self.runtime().wall().0 < task.modified_ms() + NAMING_TAKES_MS
+            }) {
+                return Ok(false);
+            }
+            let queue = self.replication_queue();
+            let set_task = async |is_marking: Option<bool>| match queue
+                .write_task(set, key, (&task, task.condition()), is_marking.as_ref())
+                .await
+            {
+                Ok(()) | Err(Error::PreconditionFailed | Error::NoSuchKey) => Ok(false),
+                Err(error) => Err(error),
             };
+            let Some(resync) = self.ongoing_resync(bucket, target).await? else {
+                return set_task(None).await;
+            };
+            if resync.progress.is_marked && task.live().is_some_and(is_marking) {
+                // Lifecycle rules have waited for this.
+                return set_task(Some(false)).await;
+            }
             if self.runtime().wall().0 < resync.started_ms + RESYNC_DELAY_MS {
                 return Ok(false);
             }

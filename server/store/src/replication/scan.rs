@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use basalt_engine::checksum::crc64;
+use basalt_engine::seam::Clock;
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex, Slot};
 use bytes::Bytes;
 
@@ -12,9 +13,10 @@ use super::Replication;
 use super::backlog::PendingVersion;
 use crate::api::Bucket;
 use crate::error::Result;
-use crate::format::set_keys::{CATCHING_UP, REMOVALS, REPLICA_UPLOADS, RESYNCS};
+use crate::format::set_keys::{CATCHING_UP, REMOVALS, REPEATED_REMOVALS, REPLICA_UPLOADS, RESYNCS};
 use crate::register::noncurrent::Version;
 use crate::replication_queue::PendingRemoval;
+use crate::replication_queue::tasks::repeated_removals_at;
 use crate::rules::replication::TargetId;
 use crate::version::archived_in;
 
@@ -60,7 +62,9 @@ impl PendingItem {
             Keyspace::Versions => PendingSubject::Versions(archived_in(&key)?.0.name_bytes()),
             Keyspace::System => match str::from_utf8(key.name()).ok()? {
                 CATCHING_UP => PendingSubject::CatchingUp,
-                name if name.starts_with(REMOVALS) => PendingSubject::Removal(name.to_owned()),
+                name if name.starts_with(REMOVALS) || name.starts_with(REPEATED_REMOVALS) => {
+                    PendingSubject::Removal(name.to_owned())
+                }
                 name if name.starts_with(REPLICA_UPLOADS) => {
                     PendingSubject::Checkpoint(name.to_owned())
                 }
@@ -69,7 +73,7 @@ impl PendingItem {
             Keyspace::Uploads | Keyspace::Parts => return None,
         };
         let numbers = [set.0.into(), slot.generation, slot.sequence].map(u32::to_le_bytes);
-        let revision = crc64(&[&key.as_bytes()[..], numbers.as_flattened()].concat());
+        let revision = crc64(&[key.as_bytes(), numbers.as_flattened()].concat());
         Some(Self { set, subject, revision, key })
     }
 }
@@ -77,6 +81,16 @@ impl PendingItem {
 /// Follows all keys of the same keyspace and bucket: no UTF-8 name begins with this byte.
 fn end_of_range(key: &Key) -> Key {
     Key::new(key.space(), key.bucket(), &[0xff])
+}
+
+/// Follows the keys of the same keyspace and bucket that are due at `now_ms`.
+fn end_of_due(key: &Key, now_ms: u64) -> Key {
+    match key.space() {
+        Keyspace::System => {
+            Key::new(key.space(), key.bucket(), repeated_removals_at(now_ms).as_bytes())
+        }
+        _ => end_of_range(key),
+    }
 }
 
 /// Pages through the pending items of one bucket in one keyspace of one set.
@@ -101,7 +115,8 @@ impl BacklogCursor {
     pub async fn next(&mut self, replication: &Replication) -> (Vec<PendingItem>, bool) {
         let (mut page, has_more, _) =
             replication.sets().pending_of_drives(self.set, Some(self.after.clone())).await;
-        let continues = page.split_off(&end_of_range(&self.after)).is_empty() && has_more;
+        let end = end_of_due(&self.after, replication.runtime().wall().0);
+        let continues = page.split_off(&end).is_empty() && has_more;
         let last = page.keys().next_back().filter(|_| continues).cloned();
         let is_last = last.is_none();
         self.after = last.unwrap_or_else(|| Key::new(self.after.space(), self.after.bucket(), b""));
@@ -116,7 +131,9 @@ impl Replication {
         let (mut buckets, mut after) = (BTreeSet::new(), None);
         loop {
             let (page, has_more, _) = self.sets().pending_page(set, after, SEARCH_PAGE).await;
-            buckets.extend(page.keys().map(Key::bucket));
+            let now_ms = self.runtime().wall().0;
+            buckets
+                .extend(page.keys().filter(|key| **key < end_of_due(key, now_ms)).map(Key::bucket));
             after = page.keys().next_back().filter(|_| has_more).map(end_of_range);
             if after.is_none() {
                 return buckets;
@@ -150,6 +167,14 @@ impl Replication {
             bytes += sampled_bytes.saturating_mul(listed) / sampled.max(1);
         }
         (count, bytes)
+    }
+
+    /// Removes an archive that a late writer has left on the key's former set, once the key is deleted there.
+    pub async fn reconcile_moved(&self, item: &PendingItem) -> Result<()> {
+        if item.key.space() != Keyspace::Versions {
+            return Ok(());
+        }
+        self.for_records().registers().reconcile_noncurrent(item.set, &item.key).await
     }
 
     /// Reads the version or deletion that a drive has listed, if it is still pending.

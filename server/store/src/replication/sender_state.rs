@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use basalt_engine::units::SetIndex;
+use basalt_engine::units::{Key, SetIndex};
 use bytes::Bytes;
+use futures_util::future::{LocalBoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 
 use super::Replication;
@@ -13,6 +14,7 @@ use crate::api::{Bucket, Condition};
 use crate::error::Result;
 use crate::format::set_keys::{REPLICA_UPLOADS, REPLICATION_STATISTICS};
 use crate::payload::admission::Admission;
+use crate::register::head::KeyRead;
 use crate::register::write::Write;
 use crate::replication_queue::tasks::task_key;
 use crate::rules::replication::TargetId;
@@ -55,6 +57,16 @@ struct CheckpointTask {
     target: TargetId,
 }
 
+fn received_key(bucket: &Bucket) -> Key {
+    task_key(bucket.incarnation, &format!("{REPLICATION_STATISTICS}received"))
+}
+
+fn received_in(read: &KeyRead) -> (u64, u64) {
+    read.live()
+        .and_then(|record| serde_json::from_slice(&record.metadata()).ok())
+        .unwrap_or_default()
+}
+
 fn checkpoint_setting(target: TargetId, alias: &str) -> String {
     format!("replica-checkpoint/{target}/{alias}")
 }
@@ -89,6 +101,38 @@ impl Replication {
         self.registers()
             .write_key(set, Write::staged(key, record, Condition::None, &before, None))
             .await
+    }
+
+    /// The number and bytes of the replicas that the bucket has received. Unreadable sets are left out.
+    pub async fn received(&self, bucket: &Bucket) -> (u64, u64) {
+        let (registers, key) = (self.registers(), received_key(bucket));
+        let reads = join_all(self.sets().indexes().map(|set| registers.read_key(set, &key))).await;
+        reads
+            .iter()
+            .flatten()
+            .map(received_in)
+            .fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
+    }
+
+    /// Adds to the totals on the set of `object`. Fails as a precondition does if another core was first.
+    pub fn add_received<'a>(
+        &'a self,
+        bucket: &'a str,
+        object: &'a [u8],
+        (count, bytes): (u64, u64),
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let registers = self.registers();
+            let key = received_key(&*registers.bucket_for_key(bucket, object).await?);
+            let set = registers.place(bucket, object).set;
+            let before = registers.read_key(set, &key).await?;
+            let sum = received_in(&before);
+            let value = serde_json::to_vec(&(sum.0 + count, sum.1 + bytes)).expect("numbers");
+            let record = registers.system_record(value.into());
+            registers
+                .write_key(set, Write::staged(key, record, before.condition(), &before, None))
+                .await
+        })
     }
 
     pub async fn checkpoint(

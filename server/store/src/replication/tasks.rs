@@ -14,7 +14,6 @@ use crate::error::{Error, Result};
 use crate::format::replication_status::VersionReplication;
 use crate::format::set_keys::CATCHING_UP;
 use crate::object::replica::Authority;
-use crate::object::routed::RoutedKey;
 use crate::register::noncurrent::Version;
 use crate::register::records::own_id;
 use crate::register::skipped::SkippedItems;
@@ -22,7 +21,7 @@ use crate::replication_queue::QUICK_WRITE;
 use crate::replication_queue::tasks::{
     Bookmark, KEYS_IN_FLIGHT, NAMING_TAKES_MS, PAGE, PendingRemoval, REPEAT_AFTER_MS, task_key,
 };
-use crate::rules::replication::{ReplicatedChange, Rules, Targets};
+use crate::rules::replication::{ReplicatedChange, Rules, TargetId, Targets};
 use crate::version::VersionName;
 
 /// The bookmark of a walk that has skipped versions, and is repeated after its end. An empty key stands for the pause
@@ -30,9 +29,8 @@ use crate::version::VersionName;
 type AfterSkipping = (String, String, bool);
 
 impl Replication {
-    /// Whether the version is deleted. If the deletion `is_for_sites` and a site has replicated the
-    /// version here again, it is deleted again unless it is now under retention or legal hold. With
-    /// other targets it may have been restored on purpose.
+    /// Whether the version is deleted. A copy that has arrived since is deleted too, unless it is newly
+    /// protected or an operator has restored it. A resync between sites restores nothing.
     pub async fn has_removed(
         &self,
         bucket: &Bucket,
@@ -41,28 +39,24 @@ impl Replication {
     ) -> Result<bool> {
         let Some(name) = VersionName::parse(&removal.name) else { return Ok(false) };
         let key = Bytes::from(removal.key.clone());
-        let object = Key::new(Keyspace::Objects, bucket.incarnation, &key);
-        let find = async |home: RoutedKey| {
-            let read = home.registers().read_key(home.place.set, &object).await?;
-            home.registers().version_named(home.place.set, &object, &read, name, false).await
-        };
-        let Some(Version { record, .. }) =
-            self.objects().read_routed(&bucket.name, &key, find).await?
-        else {
+        let Some(Version { record, .. }) = self.find_version(bucket, &key, name).await? else {
             return Ok(true);
         };
-        let has_returned = VersionReplication::of(record.metadata()).is_replica
-            && own_id(record.version()).as_str() != removal.alias;
-        if !has_returned || !is_for_sites {
+        let copy = VersionReplication::of(record.metadata());
+        let has_returned = copy.is_replica && own_id(record.version()).as_str() != removal.alias;
+        let is_concurrent = is_for_sites && (!removal.is_repeated || copy.stamps.is_routine())
+            || removal.state.is_concurrent_with(copy.stamps);
+        if !has_returned || !is_concurrent {
             return Ok(false);
         }
         let deletion = Deletion { version: Some(name), ..Deletion::of(key) };
         // The copy that returned may still have the protection that the client had lifted.
         let authority = Authority { may_bypass_governance: true, may_set_hold: true };
         self.objects()
-            .unprotect_replica(&bucket.name, &deletion.key, name, (removal.stamps, authority))
+            .unprotect_replica(&bucket.name, &deletion.key, name, (removal.state, authority))
             .await?;
-        match self.objects().remove_replica(&bucket.name, &deletion).await {
+        // The copy may have spread to targets that had the first delete, so they all get this one.
+        match self.objects().delete(&bucket.name, &deletion).await {
             Err(Error::Protected { .. }) => return Ok(false),
             removed => removed?,
         };
@@ -73,6 +67,22 @@ impl Replication {
             "a site replicated a version that a client had deleted; deleting it again"
         );
         Ok(true)
+    }
+
+    /// Whether the version is a replica from the sender that knows this bucket as `target`.
+    pub fn was_sent_as<'a>(
+        &'a self,
+        bucket: &'a str,
+        (key, name): (&'a [u8], VersionName),
+        target: TargetId,
+    ) -> LocalBoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            let bucket = self.registers().bucket_for_key(bucket, key).await?;
+            let version = self.find_version(&bucket, key, name).await?;
+            Ok(version.is_some_and(|one| {
+                VersionReplication::of(one.record.metadata()).stamps.sent_as == Some(target)
+            }))
+        })
     }
 
     /// Stores what is `left` of a deletion task. The task ends when no target is pending.

@@ -7,6 +7,8 @@
 //! deletion was requested, not that it happened. A site that may have sent a version to another
 //! site also sends it the deletion, whatever its origin.
 
+use std::time::Duration;
+
 use basalt_engine::record::{Fields, Kind, PendingFlags, Record, RecordExtension};
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
@@ -17,7 +19,7 @@ use crate::api::bucket_config::RulesRevision;
 use crate::api::{Bucket, Condition};
 use crate::error::Result;
 use crate::format::replication_status::VersionReplication;
-use crate::format::set_keys::{CATCHING_UP, REMOVALS};
+use crate::format::set_keys::{CATCHING_UP, REMOVALS, REPEATED_REMOVALS, RESYNCS};
 use crate::placement::LEGACY_RECORD_SET;
 use crate::register::head::KeyRead;
 use crate::register::noncurrent::Version;
@@ -25,7 +27,7 @@ use crate::register::range::Range;
 use crate::register::records::own_id;
 use crate::register::write::Write;
 use crate::rules::lifecycle::succession::VersionPosition;
-use crate::rules::merge::{Stamps, weakens};
+use crate::rules::merge::{DeletedState, weakens};
 use crate::rules::replication::{ReplicatedChange, Rules, TargetId, Targets};
 
 pub(crate) const PAGE: u32 = 500;
@@ -44,9 +46,11 @@ pub struct PendingRemoval {
     pub alias: String,
     pub owed: Targets,
     pub asked_ms: u64,
-    /// The version's stamps when it was deleted. A bypass by the deletion counts as a change.
     #[serde(default)]
-    pub stamps: Stamps,
+    pub state: DeletedState,
+    /// The targets have had this delete once, and a delayed request may have undone it.
+    #[serde(default)]
+    pub is_repeated: bool,
 }
 
 /// The key and version after which the scan of existing versions resumes.
@@ -54,6 +58,16 @@ pub(crate) type Bookmark = Option<(String, String)>;
 
 pub(crate) fn task_key(bucket: Incarnation, name: &str) -> Key {
     Key::new(Keyspace::System, bucket, name.as_bytes())
+}
+
+/// Whether the resync of this task has yet to mark all its versions as pending.
+pub(crate) fn is_marking(task: &Record) -> bool {
+    serde_json::from_slice(&task.metadata()).unwrap_or(true)
+}
+
+/// The prefix of the deletes that are to be repeated at `due_ms`. Later ones sort after it.
+pub(crate) fn repeated_removals_at(due_ms: u64) -> String {
+    format!("{REPEATED_REMOVALS}{due_ms:016x}")
 }
 
 impl ReplicationQueue {
@@ -90,20 +104,22 @@ impl ReplicationQueue {
         this.write_task(set, key, (&before, Condition::None), task).await
     }
 
-    /// To be called before a version of `object` is removed.
+    /// To be called before a version of `object` is removed. Returns the task, if any target needs one.
     pub(crate) async fn queue_removal(
         &self,
         (set, object): (SetIndex, &Key),
         version: &Version,
         rules: &Rules,
         deleter: DeleteOrigin,
-    ) -> Result<()> {
+    ) -> Result<Option<(SetIndex, Key)>> {
         let (record, replication_state) =
             (&version.record, VersionReplication::of(version.record.metadata()));
         let (mut stamps, now_ms) = (replication_state.stamps, self.runtime().wall().0);
         // Such a replica may have been sent back to sites that had deleted it.
-        let was_protected = stamps.retention_ms > 0 || stamps.hold_ms > 0;
-        if weakens(record.extension().protection.retention, None, now_ms) {
+        let was_protected = stamps.has_protection_changed();
+        let bypassed =
+            record.extension().protection.retention.filter(|one| weakens(Some(*one), None, now_ms));
+        if bypassed.is_some() {
             // Only the retention that this site has seen was bypassed.
             stamps.bypass_ms = stamps.retention_ms + 1;
         }
@@ -118,11 +134,15 @@ impl ReplicationQueue {
             // What was sent from here may have reached a site after the removal did.
             DeleteOrigin::OtherStore => {
                 let is_sent = |site: &TargetId| {
-                    !replication_state.is_replica
-                        || was_protected
+                    replication_state.may_have_sent(*site)
+                        || was_protected && rules.sites().contains(site)
                         || rules.hand_on(*site, record.modified_ms())
                 };
-                rules.sites().into_iter().filter(is_sent).collect()
+                rules
+                    .owed(ReplicatedChange::Removal, object.name(), None)
+                    .into_iter()
+                    .filter(is_sent)
+                    .collect()
             }
             DeleteOrigin::Lifecycle(_) => Targets::new(),
         };
@@ -132,13 +152,38 @@ impl ReplicationQueue {
             alias: own_id(record.version()).as_str().to_owned(),
             owed,
             asked_ms: now_ms,
-            stamps,
+            state: DeletedState {
+                stamps,
+                bypassed_until_ms: bypassed.map_or(0, |one| one.until_ms),
+                was_original: !replication_state.is_replica,
+            },
+            is_repeated: false,
         };
         if removal.owed.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
         let name = format!("{REMOVALS}{:032x}", self.runtime().random_u128());
-        self.set_task(self.task_set(set), task_key(object.bucket(), &name), Some(&removal)).await
+        let (set, task) = (self.task_set(set), task_key(object.bucket(), &name));
+        self.set_task(set, task.clone(), Some(&removal)).await.map(|()| Some((set, task)))
+    }
+
+    /// Queues the same delete for `target` again. It joins the backlog after `delay`.
+    pub async fn repeat_removal(
+        &self,
+        (set, bucket): (SetIndex, &Bucket),
+        removal: &PendingRemoval,
+        target: TargetId,
+        delay: Duration,
+    ) -> Result<()> {
+        // A node of release 0.1.0 does not know this task.
+        if !self.sets().has_record_members() {
+            return Ok(());
+        }
+        let due_ms = self.runtime().wall().0 + delay.as_millis() as u64;
+        let name = format!("{}{:032x}", repeated_removals_at(due_ms), self.runtime().random_u128());
+        let repeated =
+            PendingRemoval { owed: [target].into(), is_repeated: true, ..removal.clone() };
+        self.set_task(set, task_key(bucket.incarnation, &name), Some(&repeated)).await
     }
 
     pub async fn pending_removal(
@@ -151,13 +196,16 @@ impl ReplicationQueue {
     }
 
     pub async fn has_pending_removals(&self, bucket: &Bucket) -> Result<bool> {
-        self.has_task(task_key(bucket.incarnation, REMOVALS)).await
+        self.has_task(task_key(bucket.incarnation, REMOVALS), |_| true).await
     }
 
-    async fn has_task(&self, prefix: Key) -> Result<bool> {
+    async fn has_task(&self, prefix: Key, is_wanted: fn(&Record) -> bool) -> Result<bool> {
         for set in self.sets().indexes() {
-            if Range::all(set, prefix.clone()).next(&self.registers()).await?.is_some() {
-                return Ok(true);
+            let mut tasks = Range::all(set, prefix.clone());
+            while let Some((_, task)) = tasks.next(&self.registers()).await? {
+                if is_wanted(&task) {
+                    return Ok(true);
+                }
             }
         }
         Ok(false)
@@ -184,7 +232,8 @@ impl ReplicationQueue {
     /// Whether some existing versions may not be marked as pending yet.
     pub async fn is_catching_up(&self, bucket: &Bucket) -> Result<bool> {
         Ok(bucket.replication.is_some()
-            && self.has_task(task_key(bucket.incarnation, CATCHING_UP)).await?)
+            && (self.has_task(task_key(bucket.incarnation, CATCHING_UP), |_| true).await?
+                || self.has_task(task_key(bucket.incarnation, RESYNCS), is_marking).await?))
     }
 
     /// The `preferred` set, unless a node of release 0.1.0 may have to run the task.

@@ -5,6 +5,7 @@ use basalt_engine::record::{ObjectLockState, Retention, RetentionMode};
 use serde::{Deserialize, Serialize};
 
 use super::order::NS_PER_MS;
+use super::replication::TargetId;
 use crate::api::Tags;
 
 /// When each attribute of a version last changed. Zero means that it never has.
@@ -14,9 +15,33 @@ pub struct Stamps {
     pub order_ns: Option<u64>,
     pub tags_ms: u64,
     pub retention_ms: u64,
-    /// The last change that weakened a retention in force, which needs a governance bypass.
+    /// The last change that weakened or shortened a retention in force, which needs a governance bypass.
     pub bypass_ms: u64,
     pub hold_ms: u64,
+    /// In a replica, its sender's ID for this target. MinIO and release 0.1.0 give none.
+    pub sent_as: Option<TargetId>,
+    /// In a replica, whether the resync of a bucket sent it.
+    pub is_resynced: bool,
+    /// A node of release 0.1.0 has queued a change, and dropped the stamps.
+    pub are_dropped: bool,
+}
+
+/// The state of a version at the site that deleted it.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct DeletedState {
+    /// A governance bypass by the delete counts as a change.
+    pub stamps: Stamps,
+    /// The date of the retention that the delete bypassed, or zero.
+    pub bypassed_until_ms: u64,
+    pub was_original: bool,
+}
+
+impl DeletedState {
+    /// Whether a copy that has arrived since the delete is a retry or a concurrent change. Any other
+    /// copy is an operator's attempt to restore the version.
+    pub fn is_concurrent_with(&self, copy: Stamps) -> bool {
+        copy.is_routine() && (self.was_original || copy.sent_as == self.stamps.sent_as)
+    }
 }
 
 /// An attribute that a client sets.
@@ -32,6 +57,20 @@ impl Stamps {
         self.order_ns.unwrap_or(modified_ms.saturating_mul(NS_PER_MS))
     }
 
+    /// Whether the replica is known not to come from the resync of a bucket.
+    pub fn is_routine(&self) -> bool {
+        self.sent_as.is_some() && !self.is_resynced
+    }
+
+    /// Whether a client has changed the retention or the legal hold.
+    pub fn has_protection_changed(&self) -> bool {
+        self.protection() != (0, 0)
+    }
+
+    pub fn has_changed(&self) -> bool {
+        self.tags_ms > 0 || self.has_protection_changed()
+    }
+
     pub fn protection(&self) -> (u64, u64) {
         (self.retention_ms, self.hold_ms)
     }
@@ -44,7 +83,8 @@ impl Stamps {
             Attribute::Hold => &mut self.hold_ms,
         };
         *stamp = now_ms.max(*stamp + 1);
-        if matches!(attribute, Attribute::Retention { from, to } if weakens(from, to, now_ms)) {
+        if matches!(attribute, Attribute::Retention { from, to } if weakens(from, to, now_ms) || shortens(from, to, now_ms))
+        {
             self.bypass_ms = self.retention_ms;
         }
     }
@@ -105,13 +145,18 @@ impl Attributes {
         update.retention.map_or(Merged::Done, |to| self.merge_retention(to, theirs, now_ms))
     }
 
-    /// Lifts the protection if the site that deleted the version, at the `seen` stamps, had lifted or
+    /// Lifts the protection if the site that deleted the version had lifted or
     /// bypassed all of it. Returns whether the version may be deleted.
-    pub fn merge_delete(&mut self, seen: Stamps, now_ms: u64) -> bool {
+    pub fn merge_delete(&mut self, deleted: DeletedState, now_ms: u64) -> bool {
+        let seen = deleted.stamps;
         let ObjectLockState { retention, is_held } = self.protection;
         let retention = retention.filter(|retention| now_ms < retention.until_ms);
         let is_bypassed = |retention: Retention| {
-            retention.mode == RetentionMode::Governance && seen.bypass_ms > self.stamps.retention_ms
+            // Release 0.1.0 extended a replica's retention without a stamp.
+            let is_known = seen.retention_ms > 0 || retention.until_ms <= deleted.bypassed_until_ms;
+            retention.mode == RetentionMode::Governance
+                && seen.bypass_ms > self.stamps.retention_ms
+                && is_known
         };
         if is_held && seen.hold_ms <= self.stamps.hold_ms || !retention.is_none_or(is_bypassed) {
             return false;
@@ -148,7 +193,8 @@ impl Attributes {
             }
         }
         self.protection.retention = to;
-        (self.stamps.retention_ms, self.stamps.bypass_ms) = (theirs.retention_ms, theirs.bypass_ms);
+        (self.stamps.retention_ms, self.stamps.bypass_ms) =
+            (theirs.retention_ms, theirs.bypass_ms.max(own.bypass_ms));
         Merged::Done
     }
 }
@@ -166,4 +212,40 @@ fn strength(retention: Option<Retention>) -> Option<(RetentionMode, u64)> {
 pub fn weakens(from: Option<Retention>, to: Option<Retention>, now_ms: u64) -> bool {
     let in_force = |retention: &Retention| now_ms < retention.until_ms;
     strength(to.filter(in_force)) < strength(from.filter(in_force))
+}
+
+/// Whether a retention in force would end earlier, in whichever mode.
+pub fn shortens(from: Option<Retention>, to: Option<Retention>, now_ms: u64) -> bool {
+    from.is_some_and(|from| {
+        now_ms < from.until_ms && to.is_none_or(|to| to.until_ms < from.until_ms)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shorter_compliance_retention_arrives_even_after_it_has_ended() {
+        let from = Some(Retention { mode: RetentionMode::Governance, until_ms: 100 });
+        let to = Some(Retention { mode: RetentionMode::Compliance, until_ms: 20 });
+        let mut update = ReplicaUpdate { retention: Some(to), ..ReplicaUpdate::default() };
+        update.stamps.note(Attribute::Retention { from, to }, 10);
+        let mut own = Attributes::default();
+        own.protection.retention = from;
+        assert_eq!((own.merge(&update, 30), own.protection.retention), (Merged::Done, to));
+    }
+
+    #[test]
+    fn a_delete_does_not_bypass_a_longer_retention_without_a_stamp() {
+        let stamps = Stamps { bypass_ms: 1, ..Stamps::default() };
+        let deleted = DeletedState { stamps, bypassed_until_ms: 100, was_original: true };
+        let may_delete = |until_ms| {
+            let mut own = Attributes::default();
+            own.protection.retention =
+                Some(Retention { mode: RetentionMode::Governance, until_ms });
+            own.merge_delete(deleted, 10)
+        };
+        assert_eq!([100, 101].map(may_delete), [true, false]);
+    }
 }

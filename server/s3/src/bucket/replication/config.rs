@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
-use basalt_iam::identity::{Identities, IdentityUpdateError, Membership, RemoteTarget};
-use basalt_store::rules::replication::{Rule, TargetId};
+use basalt_iam::identity::{Identities, IdentityUpdateError, Membership, RemoteTarget, Site};
+use basalt_store::rules::replication::{Rule, SITE_RULE_PREFIX, TargetId};
 use basalt_store::{Bucket, Store};
 use basalt_wire::admin::error::{AdminError, Reason};
 use http::{HeaderMap, HeaderName};
@@ -115,16 +115,22 @@ impl ReplicationConfig {
         if self.is_site().await? { Err(S3Error::new(Code::InvalidRequest, text)) } else { Ok(()) }
     }
 
-    /// Fails unless the bucket has its site replication rules and is at least as new as the
+    /// Fails unless the bucket has its rule for the sending `site` and is at least as new as the
     /// sender's. Called before a site may write to it.
-    pub(crate) async fn require_rules_for_sites(&self, request: &Request) -> Result<(), S3Error> {
+    pub(crate) async fn require_rule_for_site(
+        &self,
+        request: &Request,
+        site: &str,
+    ) -> Result<(), S3Error> {
         let bucket = self.store.buckets().get(request.bucket()).await?;
         let rules = self.store.replication_queue().rules(&bucket).await?;
         // Nodes of release 0.1.0 write rules without the count.
         let sent =
             request.headers.get(RECREATIONS).filter(|_| self.store.sets().has_record_members());
         let sent = sent.and_then(|count| count.to_str().ok()?.parse().ok());
-        let is_ready = |rule: &Rule| rule.is_for_site() && rule.recreations >= sent;
+        let site = self.identities.read::<Site>(site).await?;
+        let id = site.map(|site| format!("{SITE_RULE_PREFIX}{}", site.address.deployment));
+        let is_ready = |rule: &Rule| Some(&rule.id) == id.as_ref() && rule.recreations >= sent;
         let text =
             "The bucket is new on this site and is not set up for site replication yet; try again.";
         match rules.is_some_and(|rules| rules.0.iter().any(is_ready)) {

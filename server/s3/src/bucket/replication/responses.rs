@@ -1,6 +1,5 @@
-//! What replication does between a successful request and its response: it counts received replicas,
-//! corrects the status during a resync, and
-//! delays a client's response until the synchronous targets have the version.
+//! What replication does between a successful request and its response: it corrects the status during
+//! a resync, and delays a client's response until the synchronous targets have the version.
 //!
 //! Invariant: the write is durable and queued already, so nothing here fails it.
 
@@ -18,13 +17,13 @@ use http::header::LAST_MODIFIED;
 use http::{HeaderName, HeaderValue};
 
 use super::config::ReplicationConfig;
+use super::received::ReceivedReplicas;
 use crate::error::S3Error;
 use crate::names::VERSION_ID;
 use crate::protocol::operation::Operation;
 use crate::protocol::replication::STATUS;
 use crate::protocol::request::Request;
 use crate::protocol::response::S3Response;
-use crate::stats::Amount;
 
 /// A response header by which a target tells the sender that it orders versions by position and
 /// merges repeated ones.
@@ -38,12 +37,12 @@ pub const CACHE_TTL: Duration = Duration::from_secs(2);
 /// A version's time may be this far ahead of the clock that started a resync.
 const CLOCK_SKEW_MS: u64 = 15 * 60 * 1000;
 /// The limit of each map in [`ResponseState`].
-const BUCKETS_MAX: usize = 10_000;
+pub(super) const BUCKETS_MAX: usize = 10_000;
 
 /// One core's state, by bucket.
 #[derive(Default)]
 pub struct ResponseState {
-    received: RefCell<BTreeMap<String, Amount>>,
+    pub(super) received: ReceivedReplicas,
     summaries: RefCell<BTreeMap<String, Rc<CachedTargets>>>,
 }
 
@@ -65,27 +64,6 @@ impl ReplicationConfig {
     pub(crate) fn advertise_merging(&self, response: &mut S3Response) {
         if self.store.sets().has_record_members() {
             response.headers_mut().insert(MERGES_REPLICAS, HeaderValue::from_static("true"));
-        }
-    }
-
-    /// The replicas that this core has received.
-    pub fn received(&self) -> BTreeMap<String, Amount> {
-        self.responses.received.borrow().clone()
-    }
-
-    pub(crate) fn count_received(&self, request: &Request) {
-        let length =
-            request.header("x-amz-decoded-content-length").or(request.header("content-length"));
-        let length = length.and_then(|length| length.parse().ok()).unwrap_or_default();
-        let (count, bytes) = match request.operation {
-            Operation::PutObject => (1, length),
-            Operation::PutPart => (0, length),
-            Operation::CompleteUpload => (1, 0),
-            _ => return,
-        };
-        let mut received = self.responses.received.borrow_mut();
-        if received.len() < BUCKETS_MAX || received.contains_key(request.bucket()) {
-            received.entry(request.bucket().to_owned()).or_default().add(count, bytes);
         }
     }
 

@@ -30,8 +30,13 @@ fn summary(statistics: &TargetStatistics) -> Value {
     })
 }
 
-fn rates(rate: Gauge) -> Value {
-    json!({ "Total": { "currRate": rate.current, "avgRate": rate.mean(), "peakRate": rate.max } })
+fn rates(statistics: &TargetStatistics) -> Value {
+    let rate = |rate: Gauge| json!({ "currRate": rate.current, "avgRate": rate.mean(), "peakRate": rate.max });
+    json!({
+        "Total": rate(statistics.bytes_per_second),
+        "Small": rate(statistics.small_bytes_per_second),
+        "Large": rate(statistics.large_bytes_per_second),
+    })
 }
 
 impl ReplicationConfig {
@@ -95,7 +100,7 @@ impl ReplicationConfig {
         for (id, arn) in arns {
             let statistics = self.statistics(bucket, id).await?;
             total.add_target(&statistics);
-            target_rates[arn] = rates(statistics.bytes_per_second);
+            target_rates[arn] = rates(&statistics);
             targets[arn] = summary(&statistics);
             targets[arn]["currentBandwidth"] = statistics.bytes_per_second.current.into();
             if let Some(limit) =
@@ -110,6 +115,9 @@ impl ReplicationConfig {
         let TargetStatistics { queued_count, queued_bytes, workers, .. } = total;
         let mut metrics = summary(&total);
         metrics["Stats"] = targets;
+        let received = self.store.replication().received(bucket).await;
+        metrics["replicaCount"] = received.0.into();
+        metrics["replicaSize"] = received.1.into();
         metrics["queued"] = json!({
             "curr": { "count": count, "bytes": bytes },
             "avg": { "count": queued_count.mean(), "bytes": queued_bytes.mean() },
@@ -120,10 +128,11 @@ impl ReplicationConfig {
         }
         let uptime = self.store.runtime().wall().0.saturating_sub(bucket.created_ms) / 1000;
         let nodes = [json!({
+            "nodeName": "all nodes",
             "uptime": uptime,
             "queueStats": metrics["queued"],
             "activeWorkers": { "curr": workers.current, "avg": workers.mean(), "max": workers.max },
-            "transferSummary": rates(total.bytes_per_second),
+            "transferSummary": rates(&total),
             "tgtTransferStats": target_rates,
         })];
         Ok(json!({ "uptime": uptime, "currStats": metrics, "queueStats": { "nodes": nodes } })

@@ -86,19 +86,23 @@ pub(crate) struct Pacer {
     /// How many of the senders share the limit, once that is known.
     pub(super) active_senders: Cell<Option<usize>>,
     pub(super) streamed_bytes: Cell<u64>,
+    /// The part of them that belongs to large objects.
+    pub(crate) large_bytes: Cell<u64>,
     /// When the last slice is due.
     reserved_until: Cell<Moment>,
 }
 
 impl Pacer {
     pub(super) fn new(runtime: &RuntimeHandle, senders: usize) -> Self {
-        let (limit, active_senders, streamed_bytes, reserved_until) = Default::default();
+        let (limit, active_senders, streamed_bytes, large_bytes, reserved_until) =
+            Default::default();
         Self {
             runtime: runtime.clone(),
             limit,
             senders,
             active_senders,
             streamed_bytes,
+            large_bytes,
             reserved_until,
         }
     }

@@ -8,7 +8,7 @@ use basalt_s3::protocol::lock::{
 };
 use basalt_s3::protocol::replication::{MARKER, MODIFIED, STAMPS, STATE, STATUS, SourceState};
 use basalt_s3::protocol::tagging;
-use basalt_store::{ObjectInfo, PendingRemoval, PendingVersion};
+use basalt_store::{DeletedState, ObjectInfo, PendingRemoval, PendingVersion};
 use basalt_transport::outbound::Response;
 use basalt_wire::date;
 use basalt_wire::percent::encoded;
@@ -22,25 +22,31 @@ use crate::remote::{RemoteCall, RemoteError};
 use super::{KeyReplication, ReplicationOutcome};
 
 fn state_of(info: &ObjectInfo) -> SourceState {
-    SourceState { modified_ms: info.modified_ms, stamps: info.stamps, expired_retention: None }
-}
-
-fn set_state(call: &mut RemoteCall, state: SourceState) -> Result<(), RemoteError> {
-    call.set(MODIFIED, &date::precise_ns(state.stamps.time_ns(state.modified_ms)))?;
-    call.set(STATE, &state.encode())
+    SourceState { modified_ms: info.modified_ms, stamps: info.stamps, ..SourceState::default() }
 }
 
 impl KeyReplication<'_> {
+    fn set_state(&self, call: &mut RemoteCall, mut state: SourceState) -> Result<(), RemoteError> {
+        state.stamps.is_resynced = self.rules.hand_on(self.target, state.modified_ms)
+            && !self.rules.sites().contains(&self.target);
+        state.stamps.sent_as = Some(self.target);
+        call.set(MODIFIED, &date::precise_ns(state.stamps.time_ns(state.modified_ms)))?;
+        call.set(STATE, &state.encode())
+    }
+
     pub(crate) async fn removal(
         &self,
         removal: &PendingRemoval,
     ) -> Result<ReplicationOutcome, RemoteError> {
         let (id, is_there) = self.find(&removal.name, &removal.alias).await?;
         if is_there {
+            let DeletedState { stamps, bypassed_until_ms, .. } = removal.state;
+            let if_sent_as = removal.is_repeated.then_some(self.target);
             let mut call = self.of_replica(Method::DELETE, &id, "")?;
             call.set(
                 STATE,
-                &SourceState { stamps: removal.stamps, ..SourceState::default() }.encode(),
+                &SourceState { stamps, bypassed_until_ms, if_sent_as, ..SourceState::default() }
+                    .encode(),
             )?;
             self.remote.ask(call).await?;
         }
@@ -55,16 +61,17 @@ impl KeyReplication<'_> {
         let mut call = self.of_replica(Method::DELETE, id, "")?;
         call.set(MARKER, "true")?;
         let PendingVersion { modified_ms, stamps, .. } = *pending;
-        set_state(&mut call, SourceState { modified_ms, stamps, expired_retention: None })?;
+        self.set_state(&mut call, SourceState { modified_ms, stamps, ..SourceState::default() })?;
         self.remote.ask(call).await
     }
 
     /// The headers of the request that completes a multipart replica.
     pub(super) fn describe_completion(
+        &self,
         call: &mut RemoteCall,
         info: &ObjectInfo,
     ) -> Result<(), RemoteError> {
-        set_state(call, state_of(info))
+        self.set_state(call, state_of(info))
     }
 
     /// Says all of a version but its bytes.
@@ -107,7 +114,7 @@ impl KeyReplication<'_> {
         let expired = info.protection.retention.filter(|_| !call.headers.contains_key(MODE));
         let expired_retention =
             expired.map(|one| (one.mode == RetentionMode::Compliance, one.until_ms));
-        set_state(call, SourceState { expired_retention, ..state_of(info) })
+        self.set_state(call, SourceState { expired_retention, ..state_of(info) })
     }
 
     /// Gives a version that is there the present tags and protection.
@@ -118,7 +125,7 @@ impl KeyReplication<'_> {
         is_released: bool,
     ) -> Result<Response, RemoteError> {
         // A copy would change its ETag at MinIO, which rewrites it as one part.
-        if info.etag.parts > 0 {
+        if info.etag.parts > 0 && self.link.merges.get() != Some(true) {
             let unheard = [StatusCode::NOT_IMPLEMENTED, StatusCode::FORBIDDEN].map(Some);
             match self.amend_by_documents(id, info, is_released).await {
                 Err(remote_error) if unheard.contains(&remote_error.status) => {}

@@ -59,6 +59,7 @@ impl MultipartReplica<'_> {
         let stored =
             store.replication().checkpoint(bucket, target, self.version).await.unwrap_or_default();
         let is_resumed = stored.is_some();
+        let may_have_twin = self.info.stamps.has_changed() || self.info.stamps.are_dropped;
         let mut upload = match stored {
             Some(checkpoint) => Upload { saved_parts: Some(checkpoint.etags.len()), checkpoint },
             None => Upload { checkpoint: self.create().await?, saved_parts: None },
@@ -78,8 +79,8 @@ impl MultipartReplica<'_> {
             Err(error) if error.is_rejection() => self.abort(&upload).await,
             Err(_) => self.save_checkpoint(&mut upload).await,
         }
-        if result.is_ok() && is_resumed {
-            // The tags or protection may have changed since the upload was created.
+        if result.is_ok() && (is_resumed || may_have_twin) {
+            // The upload, or a copy that arrived before its completion, may have older tags or protection.
             self.transfer.amend(self.id, self.info, self.version.is_released).await?;
         }
         result
@@ -138,8 +139,7 @@ impl MultipartReplica<'_> {
             let etag = unquoted(header(&response, "etag").unwrap_or_default());
             Ok::<_, RemoteError>((part.number, etag.to_owned()))
         };
-        let mut sent =
-            stream::iter(missing).map(|part| send(part)).buffer_unordered(PARTS_IN_FLIGHT);
+        let mut sent = stream::iter(missing).map(&send).buffer_unordered(PARTS_IN_FLIGHT);
         let mut timer = pin!(runtime.sleep(FIRST_CHECKPOINT));
         loop {
             match select(timer.as_mut(), sent.next()).await {
@@ -186,7 +186,7 @@ impl MultipartReplica<'_> {
             });
         }
         let mut call = self.transfer.call(Method::POST, upload.query())?;
-        KeyReplication::describe_completion(&mut call, self.info)?;
+        self.transfer.describe_completion(&mut call, self.info)?;
         call.set("x-minio-source-etag", &self.info.etag.to_string())?;
         call.set("x-minio-replication-actual-object-size", &self.info.size.to_string())?;
         call.body = document.finish().into();

@@ -150,6 +150,7 @@ fn the_backlog_and_the_statistics_show_what_is_pending_and_what_was_sent() {
     sites.pass(3);
     let rate = node()["transferSummary"]["Total"]["currRate"].as_u64().unwrap();
     assert!((4800..5200).contains(&rate), "{rate}");
+    assert_eq!(node()["transferSummary"]["Small"]["currRate"], rate);
     assert_eq!(node()["activeWorkers"]["curr"], 2);
     assert_eq!(target(here)["latency"]["curr"].as_u64().unwrap() / 1_000_000, 80);
     sites.pass(8);
@@ -159,6 +160,9 @@ fn the_backlog_and_the_statistics_show_what_is_pending_and_what_was_sent() {
         there.counts().received_replicas["bucket"]
     );
     assert_eq!(document(here, "GET", "replication-metrics")["completedReplicationSize"], 30_000);
+    replicate(there, 0, "");
+    let metrics = document(there, "GET", "replication-metrics");
+    assert_eq!([&metrics["replicaCount"], &metrics["replicaSize"]], [3, 30_000]);
 }
 
 #[test]

@@ -271,3 +271,31 @@ fn a_hold_that_an_earlier_release_set_arrives_after_the_upgrade() {
     send(&world, ("PUT", 1), &[(STATE, &unstamped), ("x-amz-object-lock-legal-hold", "ON")]);
     assert_eq!(world.ask("GET", "/bucket/key?legal-hold", &[], b"").element("Status"), "ON");
 }
+
+#[test]
+fn a_change_whose_stamps_an_earlier_release_has_dropped_arrives() {
+    let world = locked();
+    let stamped = Stamps { hold_ms: 5, ..Stamps::default() };
+    let dropped = Stamps { are_dropped: true, ..Stamps::default() };
+    for (stamps, hold) in [(stamped, "OFF"), (dropped, "ON")] {
+        let state = SourceState { stamps, ..SourceState::default() }.encode();
+        send(&world, ("PUT", 1), &[(STATE, &state), ("x-amz-object-lock-legal-hold", hold)]);
+        assert_eq!(world.ask("GET", "/bucket/key?legal-hold", &[], b"").element("Status"), hold);
+    }
+}
+
+#[test]
+fn an_update_with_an_empty_tagging_header_removes_the_tags() {
+    let world = versioned(1);
+    assert_eq!(send(&world, ("PUT", 1), &[("x-amz-tagging", "a=b")]).status, 200);
+    let version = format!("/bucket/key?versionId={}", id(1));
+    let headers = [
+        REQUEST,
+        (STATUS, "REPLICA"),
+        ("x-amz-copy-source", &version),
+        ("x-amz-tagging-directive", "REPLACE"),
+        ("x-amz-tagging", ""),
+    ];
+    assert_eq!(world.ask("PUT", &version, &headers, b"").status, 200);
+    assert!(world.ask("GET", "/bucket/key?tagging", &[], b"").elements("Key").is_empty());
+}

@@ -50,7 +50,7 @@ fn upload(world: &World, parts: u32) -> String {
     complete(world, "key", &id, &parts).header("x-amz-version-id").to_owned()
 }
 
-fn remove(world: &World, key: &str, id: &str) {
+pub(super) fn remove(world: &World, key: &str, id: &str) {
     assert_eq!(world.ask("DELETE", &format!("/bucket/{key}?versionId={id}"), &[], b"").status, 204);
 }
 

@@ -13,11 +13,11 @@ use super::*;
 
 /// Of each request.
 const ATTEMPTS: usize = 5;
-const TAGS: &[u8] =
+pub(super) const TAGS: &[u8] =
     b"<Tagging><TagSet><Tag><Key>c</Key><Value>d e</Value></Tag></TagSet></Tagging>";
 const LOCK: &[u8] = b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
 
-fn set_clock(world: &World, ahead_ms: i64) {
+pub(super) fn set_clock(world: &World, ahead_ms: i64) {
     let offset_ms = NOW_MS as i64 - WALL_START_MS + ahead_ms;
     world.runtime.set_wall(WallSkew { offset_ms, drift_ppm: 0 });
 }

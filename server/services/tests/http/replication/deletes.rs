@@ -1,0 +1,88 @@
+//! The delete of a version outranks concurrent changes and delayed requests.
+
+use super::scale::remove;
+use super::sending::{TAGS, set_clock};
+use super::*;
+
+const MINUTE_MS: i64 = 60_000;
+
+#[test]
+fn a_delete_outranks_a_concurrent_change_of_tags_but_not_a_resync() {
+    for is_resync in [false, true] {
+        let sites = Sites::new(2);
+        let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
+        replicate(here, 1, REMOVALS);
+        replicate(there, 0, REMOVALS);
+        start_sender(here);
+        let id = put(here, "key", &[], b"data");
+        sites.pass(3);
+        remove(there, "key", &id);
+        match is_resync {
+            true => here.ask("PUT", "/bucket?replication-reset", &[], b""),
+            false => here.ask("PUT", "/bucket/key?tagging", &[], TAGS),
+        };
+        sites.pass(10);
+        assert!(versions(there).contains(&id));
+        start_sender(there);
+        sites.pass(10);
+        assert_eq!([here, there].map(|world| versions(world).contains(&id)), [is_resync; 2]);
+    }
+}
+
+#[test]
+fn a_delete_is_repeated_only_if_a_delayed_request_may_have_undone_it() {
+    let sites = Sites::new(2);
+    let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
+    replicate(here, 1, REMOVALS);
+    start_sender(here);
+    // A previous sender may have left requests. The test's own are signed for a fixed time.
+    here.simulation.run_for(Duration::from_secs(36 * 60));
+    set_clock(here, -36 * MINUTE_MS);
+    let delayed = Rc::new(RefCell::new(None));
+    here.connect_to({
+        let (sites, delayed) = (Rc::downgrade(&sites), Rc::clone(&delayed));
+        move |request| {
+            if request.to.path() == "/bucket/delayed" && delayed.borrow().is_none() {
+                delayed.replace(Some(request.clone()));
+                return None;
+            }
+            sites.upgrade()?.answer(request)
+        }
+    });
+    for key in ["prompt", "delayed"] {
+        let id = put(here, key, &[], b"data");
+        sites.pass(5);
+        remove(here, key, &id);
+        sites.pass(5);
+    }
+    deliver(there, delayed.borrow().as_ref().unwrap());
+    assert_eq!(status(there, "delayed"), "REPLICA");
+    sites.heard.take();
+    set_clock(here, 0);
+    set_clock(there, 36 * MINUTE_MS);
+    sites.pass(5);
+    set_clock(there, 0);
+    assert_eq!(
+        (sites.count("HEAD"), there.ask("GET", "/bucket/delayed", &[], b"").status),
+        (1, 404)
+    );
+}
+
+#[test]
+fn a_repeated_delete_spares_a_copy_that_another_deployment_has_restored() {
+    let sites = Sites::new(3);
+    let [source, target, archive] = [0, 1, 2].map(|site| &sites.worlds[site]);
+    assert_eq!(set_rules(source, &(rule(source, 1, REMOVALS) + &rule(source, 2, ""))).status, 200);
+    replicate(archive, 1, EXISTING);
+    [source, archive].into_iter().for_each(start_sender);
+    let id = put(source, "key", &[], b"data");
+    sites.pass(3);
+    remove(source, "key", &id);
+    sites.pass(3);
+    archive.ask("PUT", "/bucket?replication-reset", &[], b"");
+    sites.pass(10);
+    sites.worlds.iter().for_each(|world| set_clock(world, 36 * MINUTE_MS));
+    sites.pass(3);
+    set_clock(target, 0);
+    assert_eq!((sites.count("DELETE"), status(target, "key").as_str()), (2, "REPLICA"));
+}
