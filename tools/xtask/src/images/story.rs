@@ -41,6 +41,7 @@ impl Story {
     /// Once a drive was replaced.
     pub(super) fn go_on(&mut self) -> Result<()> {
         self.parts()?;
+        self.replicas()?;
         self.put("objects", "after-a-replacement", &[], 100_000)?;
         // This object's key is wrapped with a key that the drive keys protect.
         self.put("objects", "encrypted", &[("x-amz-server-side-encryption", "AES256")], 3_000)?;
@@ -174,6 +175,29 @@ impl Story {
         self.put("suspended", "kept", &[], 20_000)?;
         self.put("suspended", "kept", &[], 140)?;
         self.delete("suspended", "marked")?;
+        Ok(())
+    }
+
+    /// Replicas of one millisecond that arrive out of order, so that only their positions order them.
+    fn replicas(&mut self) -> Result<()> {
+        self.client.make_bucket("replicas")?;
+        self.set_versioning("replicas", "Enabled")?;
+        for number in [2, 4, 1, 3] {
+            let id = format!("00000000-0000-4000-8000-{number:012}");
+            let time = format!("2020-01-01T00:00:00.00000000{number}Z");
+            let headers = [
+                ("x-amz-replication-status", "REPLICA"),
+                ("x-amz-tagging", "from=source"),
+                ("x-minio-source-mtime", &time),
+                ("x-minio-source-replication-request", "true"),
+                ("x-minio-source-replication-tagging-timestamp", "2020-01-02T00:00:00Z"),
+            ];
+            let body = content("replicas", "key", number);
+            self.ask("PUT", "replicas", "key", &[("versionId", &id)], &headers, &body)?;
+            self.reads("replicas", "key", &[("versionId", &id)], object(&body));
+        }
+        self.reads("replicas", "key", &[], object(&content("replicas", "key", 4)));
+        self.document("replicas", "", &[("versions", "")]);
         Ok(())
     }
 
