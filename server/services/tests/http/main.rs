@@ -6,3 +6,6 @@ mod replication;
 mod simulation;
 mod sites;
 mod tiers;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -15,6 +15,7 @@ mod options;
 mod rounds;
 mod snapshot;
 mod tier;
+mod webhook;
 mod world;
 
 use basalt_engine::sim::{check_seeds, check_seeds_on_all_cores};

@@ -51,6 +51,7 @@ pub(super) enum Canary {
     EarlyExpiry,
     LostTierChunks,
     OrphanedTierChunks,
+    LostEvents,
 }
 
 impl Canary {
@@ -83,7 +84,7 @@ impl Canary {
             if self == Self::OrphanedTierChunks && head.method == "DELETE" {
                 head.path.push('-');
             }
-            return Some((to, Call { head, body }));
+            return (self != Self::LostEvents).then_some((to, Call { head, body }));
         };
         let now_ms = world.nodes[site].wall_ms();
         let is_marker = head.header(MARKER).is_some();
@@ -165,6 +166,8 @@ impl Canary {
             has_quota: false,
             recreates_bucket: self == Self::SurvivingBucket,
             has_session: self == Self::LocalSessions,
+            has_events: self == Self::LostEvents,
+            resyncs: false,
             lifecycles,
             keys: &["key"],
             rounds: 3,
@@ -247,4 +250,5 @@ canaries! {
     early_expiry: EarlyExpiry => Presence,
     lost_tier_chunks: LostTierChunks => Readable,
     orphaned_tier_chunks: OrphanedTierChunks => TierChunks,
+    lost_events: LostEvents => Events,
 }

@@ -27,7 +27,7 @@ pub(super) enum Check {
     LegalHold,
     /// Only what is due gets a delete marker or is transitioned, and such a marker stays local.
     Lifecycle,
-    /// The tier holds one chunk for each transitioned version, and no other.
+    /// The tier holds one chunk for each transitioned version. Any other belongs to a recorded, unfinished transition.
     TierChunks,
     /// A version that is `COMPLETED` is at every current target.
     Completed,
@@ -37,6 +37,8 @@ pub(super) enum Check {
     NewBucket,
     /// Temporary credentials work at every site.
     Session,
+    /// The event of every acknowledged write is delivered.
+    Events,
 }
 
 pub(super) struct Violation {
@@ -78,12 +80,15 @@ pub(super) async fn at_rest(world: &World) -> Vec<Violation> {
     }
     for site in members {
         let (chunks, versions) = (world.tier.chunks(site), transitioned[site]);
-        if chunks != versions {
+        if chunks < versions
+            || chunks > versions && chunks > versions + unfinished_transitions(world, site).await
+        {
             let message = format!("site {site} has {chunks} tier chunks for {versions} versions");
             violations.push(Violation::new(Check::TierChunks, message));
         }
         violations.extend(new_bucket(world, site).await);
         violations.extend(session(world, site).await);
+        violations.extend(events(world, site));
     }
     violations
 }
@@ -134,6 +139,22 @@ fn identify_writes(world: &World, snapshot: &Snapshot) {
     }
 }
 
+/// The number of local versions that have a tier reference. A version that becomes noncurrent after
+/// a failed transition keeps its chunks until it is due again.
+async fn unfinished_transitions(world: &World, site: usize) -> usize {
+    let Some(server) = world.nodes[site].server() else { return 0 };
+    let references = server.store().values().list("tiered/").await.unwrap_or_default();
+    let has_reference =
+        |id: &str| references.iter().any(|(_, bytes)| String::from_utf8_lossy(bytes).contains(id));
+    let mut count = 0;
+    for key in world.options.keys {
+        let versions = snapshot::list(world, site, key).await.unwrap_or_default();
+        count +=
+            versions.iter().skip(1).filter(|one| !one.is_on_tier && has_reference(&one.id)).count();
+    }
+    count
+}
+
 async fn new_bucket(world: &World, site: usize) -> Option<Violation> {
     if !world.has_recreated_bucket.get() {
         return None;
@@ -156,6 +177,20 @@ async fn session(world: &World, site: usize) -> Option<Violation> {
     response.as_ref().is_none_or(|response| response.status != 200).then(|| {
         Violation::new(Check::Session, format!("site {site}: {}", describe(response.as_ref())))
     })
+}
+
+fn events(world: &World, site: usize) -> Option<Violation> {
+    // Notification rules are local, and the other sites get their bucket by replication.
+    if !world.options.has_events || (world.options.topology == Topology::Sites && site > 0) {
+        return None;
+    }
+    let history = world.history.borrow();
+    let lost = history
+        .operations
+        .iter()
+        .filter(|one| one.site == site && one.creates_version() && one.is_acknowledged())
+        .find(|write| !world.webhook.has_event(site, &write.version))?;
+    Some(Violation::new(Check::Events, format!("no event for {lost}")))
 }
 
 fn violation(

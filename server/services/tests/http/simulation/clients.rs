@@ -16,6 +16,7 @@ use super::world::{Call, DAY_MS, World};
 
 pub(super) const OPERATIONS_PER_ROUND: u32 = 6;
 const BYPASS: &str = "x-amz-bypass-governance-retention";
+const RESTORE: &str = "<RestoreRequest><Days>1</Days></RestoreRequest>";
 const LARGE_BYTES: usize = PART_BYTES_MIN + 100;
 
 pub(super) struct Client<'a> {
@@ -30,6 +31,11 @@ impl Client<'_> {
             world.pause_up_to(world.options.think_time).await;
             let key = world.pick(world.options.keys);
             if let Ok(listed) = snapshot::list(world, self.site, key).await {
+                if let Some(version) = listed.iter().find(|one| one.is_on_tier && world.one_in(6)) {
+                    // A restore must change nothing that the checks compare.
+                    let target = format!("/bucket/{key}?restore&versionId={}", version.id);
+                    world.send(self.site, Call::new("POST", &target, RESTORE)).await;
+                }
                 self.operate(key, listed.into_iter().map(|version| version.id).collect()).await;
             }
         }

@@ -49,6 +49,11 @@ impl Fault {
         Self::ReplacedDrive,
         Self::AddedPool,
     ];
+
+    /// Whether a request may take effect after its sender has stopped waiting for it.
+    pub(super) fn abandons_requests(self) -> bool {
+        matches!(self, Self::LateRequests | Self::Crash | Self::PowerCut | Self::AddedPool)
+    }
 }
 
 pub(super) struct Nemesis {
@@ -120,6 +125,7 @@ impl Nemesis {
         let mut links: Vec<_> = (0..world.nodes.len())
             .flat_map(|other| [(site, Host::Site(other)), (other, Host::Site(site))])
             .collect();
+        links.push((site, Host::Webhook));
         // S3 gives a client no way to fence its own late PUT, so the tier gets none.
         if fault != Fault::LateRequests {
             links.push((site, Host::Tier));

@@ -1,5 +1,5 @@
 //! Carries requests between the deployments, which are `0.test`, `1.test` and `2.test`, and to the
-//! tier. Each direction of a link can have its own fault.
+//! tier and the webhook. Each direction of a link can have its own fault.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -22,6 +22,7 @@ pub(super) const DELAY_MAX: Duration = Duration::from_secs(4);
 pub(super) enum Host {
     Site(usize),
     Tier,
+    Webhook,
 }
 
 #[derive(Default)]
@@ -30,6 +31,8 @@ pub(super) struct Network {
     pub faults: RefCell<BTreeMap<(usize, Host), Fault>>,
     /// When a deployment last sent an S3 request that writes.
     pub last_write: Cell<Moment>,
+    /// When a deployment last sent a request for an object to another one.
+    pub last_request: Cell<Moment>,
 }
 
 /// The outbound connections of the deployment `from`.
@@ -48,6 +51,7 @@ pub(super) fn transport(world: &Rc<World>, from: usize) -> Rc<dyn Transport> {
 fn parse(request: &OutboundRequest) -> (Host, Call) {
     let to = match request.to.host().and_then(|host| host.strip_suffix(".test")) {
         Some("tier") => Host::Tier,
+        Some("webhook") => Host::Webhook,
         site => Host::Site(site.and_then(|site| site.parse().ok()).expect("a simulated host")),
     };
     let mut methods = ["GET", "HEAD", "PUT", "POST", "DELETE"].into_iter();
@@ -96,9 +100,13 @@ async fn deliver(world: &World, from: usize, to: Host, call: Call) -> Option<Res
     if !matches!(head.method, "GET" | "HEAD") && !head.path.starts_with("/minio/") {
         world.network.last_write.set(world.runtime.now());
     }
+    if head.path.starts_with("/bucket/") {
+        world.network.last_request.set(world.runtime.now());
+    }
     let response = match to {
         Host::Site(site) => world.nodes[site].send(&head, &body).await,
         Host::Tier => Some(world.tier.serve(&head, body)),
+        Host::Webhook => Some(world.webhook.serve(from, &body)),
     };
     world.trace(format_args!("{from} -> {to:?}"), &head, response.as_ref());
     response

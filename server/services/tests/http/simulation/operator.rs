@@ -15,6 +15,7 @@ use basalt_wire::admin::encryption::encrypt_admin_body_fast;
 use serde_json::{Value, json};
 
 use super::options::{Lifecycle, Topology};
+use super::webhook;
 use super::world::{Call, ROOTS, World, describe};
 
 /// Replaces the random secret of each pair of sites, so that a canary can sign its forgeries.
@@ -55,6 +56,7 @@ impl<'a> Operator<'a> {
         }
         if !options.links_late {
             operator.link().await;
+            operator.await_rules().await;
         } else if are_sites && options.deployments > 2 {
             operator.join_sites(2).await;
         }
@@ -81,6 +83,9 @@ impl<'a> Operator<'a> {
         if round == 1 && options.recreates_bucket {
             self.recreate_bucket(world.below(options.deployments)).await;
         }
+        if round == 1 && options.resyncs {
+            self.resync().await;
+        }
         if options.edits_rules {
             self.put_rules(world.below(options.sources()), round + 1).await;
         }
@@ -103,6 +108,9 @@ impl<'a> Operator<'a> {
         }
         if options.has_default_retention && site == 1 {
             self.require(site, Call::new("PUT", "/bucket?object-lock", DEFAULT_RETENTION)).await;
+        }
+        if options.has_events {
+            self.require(site, Call::new("PUT", "/bucket?notification", webhook::RULES)).await;
         }
         if options.recreates_bucket {
             self.require(site, Call::new("PUT", "/reused", "").with(WITH_LOCK.0, WITH_LOCK.1))
@@ -137,8 +145,7 @@ impl<'a> Operator<'a> {
     async fn join_sites(&self, count: usize) {
         let mut sites = Vec::new();
         for site in 0..count {
-            let response = self.require(site, admin("GET", SiteCall::Introduce.line().1, "")).await;
-            let introduction: Introduction = serde_json::from_slice(&response.body).expect("JSON");
+            let introduction = self.introduction(site).await;
             let address = Address {
                 name: format!("site-{site}"),
                 endpoint: format!("{site}.test"),
@@ -180,6 +187,40 @@ impl<'a> Operator<'a> {
         }
         document += "</ReplicationConfiguration>";
         self.require(site, Call::new("PUT", "/bucket?replication", document)).await;
+    }
+
+    /// A site adds its rule for each peer some time after the invitation.
+    async fn await_rules(&self) {
+        let peers = self.world.members.borrow().len() - 1;
+        for site in 0..self.world.options.sources() {
+            while self
+                .require(site, Call::get("/bucket?replication"))
+                .await
+                .elements("Priority")
+                .len()
+                < peers
+            {
+                self.world.runtime.sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    async fn resync(&self) {
+        let call = match self.targets.get(&0) {
+            Some(arns) => {
+                Call::new("PUT", &format!("/bucket?replication-reset&arn={}", arns[0]), "")
+            }
+            None => {
+                let peer = json!({ "deploymentID": self.introduction(1).await.deployment });
+                admin("PUT", "site-replication/resync/op?operation=start", peer.to_string())
+            }
+        };
+        self.require(0, call).await;
+    }
+
+    async fn introduction(&self, site: usize) -> Introduction {
+        let response = self.require(site, admin("GET", SiteCall::Introduce.line().1, "")).await;
+        serde_json::from_slice(&response.body).expect("JSON")
     }
 
     async fn add_tier(&self, site: usize) {

@@ -41,6 +41,9 @@ pub(super) struct Options {
     pub has_quota: bool,
     pub recreates_bucket: bool,
     pub has_session: bool,
+    pub has_events: bool,
+    /// The operator resyncs the second deployment while the clients write.
+    pub resyncs: bool,
     /// By deployment.
     pub lifecycles: Vec<Lifecycle>,
     pub keys: &'static [&'static str],
@@ -87,6 +90,9 @@ impl Options {
             latency: Duration::from_millis(pick(prng, &[1, 40, 200])),
             skew: Duration::from_millis(pick(prng, &[0, 5, 2000, 240_000])),
             faults: Fault::ALL.into_iter().filter(|_| prng.below(3) == 0).collect(),
+            has_events: prng.below(4) == 0,
+            // With two-way bucket replication, a resync restores the versions whose delete is still queued.
+            resyncs: topology != TwoWay && prng.below(6) == 0,
             // More than the longest backoff of a target and that of a key together.
             convergence_time: Duration::from_secs(150),
         }

@@ -8,6 +8,7 @@ use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::sim::{Prng, Simulation};
 use basalt_fixture::node::Node;
+use basalt_store::{BacklogCursor, PendingItem, PendingSubject};
 use futures_util::future::{join, join_all};
 
 use super::canaries::Canary;
@@ -101,8 +102,20 @@ fn skip_days(world: &World, days: u64) {
 
 /// Waits until no replication is pending and all checks pass, or returns the remaining violations.
 async fn converge(world: &World) -> Result<(), Vec<Violation>> {
-    let (runtime, mut hours_skipped) = (&world.runtime, 0);
+    let (runtime, mut skipped_at) = (&world.runtime, None);
+    // Lets the deletes that were queued since the last skip become due, but ends no retention.
+    let mut skip_hour = || {
+        let is_useful = skipped_at.is_none_or(|at| at < world.network.last_request.get());
+        let may_skip = is_useful && world.nodes[0].wall_ms() % DAY_MS < 21 * HOUR_MS;
+        if may_skip {
+            world.skip_time(HOUR_MS + world.options.skew.as_millis() as u64);
+            skipped_at = Some(runtime.now());
+        }
+        may_skip
+    };
     let began = runtime.now();
+    // A request that outlives its sender's attempt can undo a delete until that is repeated.
+    let may_repeat_deletes = world.options.faults.iter().any(|fault| fault.abandons_requests());
     loop {
         runtime.sleep(QUIET.max(runtime.now().since(began) / 3)).await;
         let is_late = runtime.now().since(began) > world.options.convergence_time;
@@ -110,7 +123,7 @@ async fn converge(world: &World) -> Result<(), Vec<Violation>> {
             continue;
         }
         let backlogs = join_all(world.nodes.iter().map(backlog)).await;
-        let is_drained = backlogs.iter().all(|backlog| *backlog == Some(0));
+        let is_drained = backlogs.iter().all(|backlog| backlog.as_ref().is_some_and(Vec::is_empty));
         if is_drained || is_late {
             if let Some(canary) = world.canary {
                 canary.before_checks(world).await;
@@ -124,25 +137,35 @@ async fn converge(world: &World) -> Result<(), Vec<Violation>> {
                 world.history.borrow_mut().epoch += 1;
                 return Ok(());
             }
+            if may_repeat_deletes && skip_hour() {
+                continue;
+            }
             // Only replication changes versions, and none is pending.
             let is_idle = runtime.now().since(began.max(world.network.last_write.get())) > IDLE;
             let may_pass_later = |violation: &Violation| {
-                matches!(violation.check, Check::TierChunks | Check::NewBucket | Check::Session)
+                matches!(
+                    violation.check,
+                    Check::TierChunks | Check::NewBucket | Check::Session | Check::Events
+                )
             };
             if is_late || (is_idle && !violations.iter().all(may_pass_later)) {
                 return Err(violations);
             }
-        } else if hours_skipped < 4 {
+        } else {
             // The task of a delete that failed stays in the backlog for an hour.
-            world.skip_time(HOUR_MS + world.options.skew.as_millis() as u64);
-            hours_skipped += 1;
+            skip_hour();
         }
     }
 }
 
-async fn backlog(node: &Node) -> Option<u64> {
+/// The first pages of the pending replication.
+async fn backlog(node: &Node) -> Option<Vec<PendingItem>> {
     let store = node.server()?.store().clone();
     let bucket = store.buckets().get("bucket").await.ok()?;
-    let sets: Vec<_> = store.sets().indexes().collect();
-    Some(store.replication().backlog(&bucket, &sets).await.0)
+    let mut items = Vec::new();
+    for mut cursor in BacklogCursor::all(store.sets().indexes(), bucket.incarnation) {
+        items.extend(cursor.next(&store.replication()).await.0);
+    }
+    items.retain(|item| !matches!(item.subject, PendingSubject::Checkpoint(_)));
+    Some(items)
 }

@@ -14,11 +14,11 @@ use basalt_engine::sim::SimRuntime;
 use basalt_fixture::admin::Signer;
 use basalt_fixture::node::Node;
 use basalt_fixture::requests::{content_md5, master};
-use basalt_fixture::world::{Response, plain};
+use basalt_fixture::world::{Response, adjust, plain};
 use basalt_http::server::Server;
 use basalt_net::reachability::Reachability;
 use basalt_s3::testing::TestRequest;
-use basalt_services::lifecycle;
+use basalt_services::{events, lifecycle};
 use basalt_store::testing::DRIVES;
 use basalt_wire::date;
 use futures_util::FutureExt;
@@ -28,6 +28,7 @@ use super::history::History;
 use super::network::{self, Network};
 use super::options::{Options, pick};
 use super::tier::Tier;
+use super::webhook::{self, Webhook};
 
 pub(super) const ROOTS: [Signer; 3] =
     [("root-0", "secret-of-0"), ("root-1", "secret-of-1"), ("root-2", "secret-of-2")];
@@ -41,6 +42,7 @@ pub(super) struct World {
     pub nodes: Vec<Node>,
     pub network: Network,
     pub tier: Tier,
+    pub webhook: Webhook,
     pub history: RefCell<History>,
     /// The deployments that must converge. Empty while the operator changes them.
     pub members: RefCell<Vec<usize>>,
@@ -85,6 +87,7 @@ impl World {
             canary,
             network: Network::default(),
             tier: Tier::default(),
+            webhook: Webhook::default(),
             history: RefCell::default(),
             members: RefCell::default(),
             session: RefCell::default(),
@@ -93,7 +96,11 @@ impl World {
     }
 
     pub(super) async fn start(self: &Rc<Self>, site: usize) {
-        start_workers(&self.nodes[site].start(network::transport(self, site)).await);
+        let server = self.nodes[site].start(network::transport(self, site)).await;
+        if self.options.has_events {
+            adjust(&server, &[webhook::SETTING]);
+        }
+        start_workers(&server);
     }
 
     /// Sends a request as root. Clients always reach their own deployment, unless it is down.
@@ -171,6 +178,7 @@ fn start_workers(server: &Server) {
         runtime.spawn(workers.finish_upgrade(reach.clone(), Box::new(|_| true)).map(drop));
         workers.start(Setting::fixed(UploadExpiry::default()));
         server.replicator().start_for_set(&runner, set, Ownership::Local);
+        events::start(&runner, Ownership::Local, store, set, &server.notifier());
         lifecycle::start(
             &runner,
             (Scope::Set(set), Ownership::Local),

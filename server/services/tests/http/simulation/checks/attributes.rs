@@ -57,11 +57,11 @@ impl VersionHistory<'_> {
         self.operations.iter().copied().filter(|operation| operation.deletes_version())
     }
 
-    /// Whether another site may have protected the version without the deleting site's knowledge.
+    /// Whether a client may have protected a copy that the delete had not reached yet.
     pub(super) fn is_contested(&self, delete: &Operation) -> bool {
         self.operations.iter().any(|change| {
             matches!(change.action, Action::Hold(true) | Action::Retain(Some(_)))
-                && change.site != delete.site
+                && (change.site != delete.site || delete.happens_before(change))
                 && !change.happens_before(delete)
         })
     }
@@ -79,6 +79,14 @@ impl VersionHistory<'_> {
         let is_known = |one: &&Operation| one.site == site || one.creates_version();
         let operations = self.operations.iter().copied();
         operations.filter(|operation| operation.is_acknowledged()).filter(is_known).find(protects)
+    }
+
+    /// A delete takes the unsent changes of a copy with it, even if the version then returns.
+    fn is_durable(&self, change: &Operation) -> bool {
+        change.is_acknowledged()
+            && !self
+                .deletes()
+                .any(|delete| delete.epoch <= change.epoch && self.is_contested(delete))
     }
 
     fn changes<T>(&self, register: Register<T>) -> impl Iterator<Item = (&Operation, T)> {
@@ -100,12 +108,10 @@ impl VersionHistory<'_> {
     /// `is_stronger` may also win over a later, concurrent one.
     fn last_values<T>(&self, register: Register<T>, is_stronger: fn(&T, &T) -> bool) -> Vec<T> {
         let is_replaced = |(change, value): &(&Operation, T)| {
-            self.changes(register).filter(|(other, _)| other.is_acknowledged()).any(
-                |(other, to)| {
-                    change.happens_before(other)
-                        || (change.precedes(other, self.skew) && !is_stronger(value, &to))
-                },
-            )
+            self.changes(register).filter(|(other, _)| self.is_durable(other)).any(|(other, to)| {
+                change.happens_before(other)
+                    || (change.precedes(other, self.skew) && !is_stronger(value, &to))
+            })
         };
         self.changes(register).filter(|change| !is_replaced(change)).map(|(_, to)| to).collect()
     }

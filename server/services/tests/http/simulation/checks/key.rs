@@ -113,7 +113,8 @@ impl KeyState<'_> {
         if !is_marker {
             return found.push((Check::Content, format!("no accepted PUT created {id}")));
         }
-        let below = site.rank(id).and_then(|rank| site.versions.get(rank + 1));
+        let below =
+            site.rank(id).and_then(|rank| site.versions[rank..].iter().find(|one| !one.is_marker));
         let is_due = |days| below.is_none_or(|v| due_ms(v.modified_ms, days) <= site.wall_ms);
         let rule = self.options.lifecycle(site.site, self.key);
         if copies.len() == 1 && rule.expiry_days.is_some_and(is_due) {
