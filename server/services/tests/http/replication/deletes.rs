@@ -1,7 +1,7 @@
 //! The delete of a version outranks concurrent changes and delayed requests.
 
 use super::scale::remove;
-use super::sending::{TAGS, set_clock};
+use super::sending::{LOCK, TAGS, queued, set_clock};
 use super::*;
 
 const MINUTE_MS: i64 = 60_000;
@@ -85,4 +85,23 @@ fn a_repeated_delete_spares_a_copy_that_another_deployment_has_restored() {
     sites.pass(3);
     set_clock(target, 0);
     assert_eq!((sites.count("DELETE"), status(target, "key").as_str()), (2, "REPLICA"));
+}
+
+#[test]
+fn a_delete_that_loses_to_a_legal_hold_leaves_no_task() {
+    let sites = Sites::new(2);
+    let here = &sites.worlds[0];
+    for world in &sites.worlds {
+        assert_eq!(world.ask("PUT", "/bucket?object-lock", &[], LOCK).status, 200);
+    }
+    replicate(here, 1, REMOVALS);
+    here.delay_requests(Duration::from_millis(2));
+    let version = format!("/bucket/key?versionId={}", put(here, "key", &[], b"data"));
+    let hold = b"<LegalHold><Status>ON</Status></LegalHold>";
+    let holding = here.begin("PUT", &format!("{version}&legal-hold"), &[], hold);
+    assert_eq!(here.ask("DELETE", &version, &[], b"").status, 403);
+    here.end(holding);
+    start_sender(here);
+    sites.pass(5);
+    assert_eq!(queued(here), 0);
 }

@@ -270,3 +270,24 @@ fn keys_that_move_in_flight_arrive_and_their_deletes_do_not_overtake_them() {
     assert_eq!(versions(&sites.worlds[0]), versions(&here));
     assert_eq!(status(&here, moved[1].0), "COMPLETED");
 }
+
+#[test]
+fn tags_arrive_although_another_upload_of_the_version_completes_first() {
+    let sites = Sites::new(2);
+    let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
+    replicate(here, 1, "");
+    upload(here, 2);
+    start_sender(here);
+    sites.pass(3);
+    // To the sender, the first upload completes only after its HEAD.
+    let network = Rc::downgrade(&sites);
+    here.connect_to(move |request| {
+        let response = network.upgrade()?.answer(request)?;
+        let status =
+            if request.method == "HEAD" { http::StatusCode::NOT_FOUND } else { response.status };
+        Some(outbound::Response { status, ..response })
+    });
+    here.ask("PUT", "/bucket/key?tagging", &[], super::sending::TAGS);
+    sites.pass(3);
+    assert_eq!(there.ask("GET", "/bucket/key?tagging", &[], b"").element("Value"), "d e");
+}

@@ -15,7 +15,7 @@ use super::*;
 const ATTEMPTS: usize = 5;
 pub(super) const TAGS: &[u8] =
     b"<Tagging><TagSet><Tag><Key>c</Key><Value>d e</Value></Tag></TagSet></Tagging>";
-const LOCK: &[u8] = b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
+pub(super) const LOCK: &[u8] = b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
 
 pub(super) fn set_clock(world: &World, ahead_ms: i64) {
     let offset_ms = NOW_MS as i64 - WALL_START_MS + ahead_ms;
@@ -27,7 +27,7 @@ fn metrics(world: &World) -> Value {
     serde_json::from_slice::<Value>(&answer.body).expect("JSON")["currStats"].take()
 }
 
-fn queued(world: &World) -> Value {
+pub(super) fn queued(world: &World) -> Value {
     metrics(world)["queued"]["curr"]["count"].take()
 }
 
@@ -279,6 +279,9 @@ fn lifecycle_rules_leave_what_is_owed() {
     sites.pass(3);
     assert_eq!(expire(), 3);
     sites.down.set(None);
+    sites.pass(20);
+    assert_eq!(here.ask("PUT", "/bucket?replication-reset", &[], b"").status, 200);
+    assert_eq!(expire(), 3, "the resync has yet to mark them");
     sites.pass(20);
     assert_eq!(expire(), 1);
     sites.pass(3);

@@ -222,3 +222,21 @@ fn an_expiry_neither_travels_nor_outranks_a_write() {
     sites.settle();
     assert_eq!(sites.s3(0, "GET", "/bucket/key", b"").text(), "second");
 }
+
+#[test]
+fn a_change_that_reached_one_site_before_a_refused_delete_reaches_all() {
+    let sites = Sites::with_locked_bucket(3);
+    let version = sites.write_version(0, "data");
+    sites.join_all();
+    sites.cut_off.replace([0].into());
+    sites.set_hold(0, "ON");
+    let tags = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
+    sites.succeeds(2, ("PUT", "/bucket/key?tagging"), &[], tags);
+    sites.settle();
+    sites.cut_off.replace([2].into());
+    sites.succeeds(2, ("DELETE", &version), &[], "");
+    sites.settle();
+    sites.heal();
+    sites.settle();
+    assert_eq!(sites.agreed("/bucket/key?tagging", "Value"), ["b"]);
+}
