@@ -128,7 +128,10 @@ fn a_new_node_reports_the_workers_of_all_its_cores() {
     let metrics = (0..600).find_map(|_| {
         thread::sleep(Duration::from_millis(100));
         let page = get("/minio/v2/metrics/node");
-        (page.matches("basalt_worker_backlog{").count() == 2).then_some(page)
+        let is_of_healing = |line: &&str| {
+            line.starts_with("basalt_worker_backlog{") && line.contains(r#"worker="healing""#)
+        };
+        (page.lines().filter(is_of_healing).count() == 2).then_some(page)
     });
     let metrics = metrics.expect("both sets run healing within a minute");
     assert!(metrics.contains(r#"worker="comparison",set="1",state="sleeping"} 1"#), "{metrics}");
