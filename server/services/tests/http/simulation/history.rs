@@ -99,10 +99,13 @@ impl Operation {
 
     /// Whether `later` must win: it knew of this operation, or is later by every clock.
     pub(super) fn precedes(&self, later: &Self, skew: Duration) -> bool {
+        self.happens_before(later) || self.is_earlier_by_every_clock(later, skew)
+    }
+
+    pub(super) fn is_earlier_by_every_clock(&self, later: &Self, skew: Duration) -> bool {
         // Each change of a burst may move a stamp one millisecond further ahead of the clock.
         let margin = skew + Duration::from_millis(30);
-        self.happens_before(later)
-            || matches!(self.outcome, Outcome::Acknowledged(at) if at.plus(margin) < later.began)
+        matches!(self.outcome, Outcome::Acknowledged(at) if at.plus(margin) < later.began)
     }
 }
 

@@ -152,8 +152,20 @@ impl KeyState<'_> {
         for (rank, write) in writes.iter().enumerate() {
             let Some(write) = write else { continue };
             for (above, its_write) in at.versions[..rank].iter().zip(&writes) {
-                let is_older = its_write.is_some_and(|one| one.precedes(write, self.options.skew));
-                if is_older || write.seen.contains(&above.id) {
+                // A version that has returned after a delete may have been absent during the write.
+                let history = self.history_of(&above.id);
+                let is_older = match history
+                    .deletes()
+                    .any(|delete| history.is_contested(delete) && !write.happens_before(delete))
+                {
+                    true => its_write
+                        .is_some_and(|one| one.is_earlier_by_every_clock(write, self.options.skew)),
+                    false => {
+                        its_write.is_some_and(|one| one.precedes(write, self.options.skew))
+                            || write.seen.contains(&above.id)
+                    }
+                };
+                if is_older {
                     report(format!("ranks {} above the later {}", above.id, write.version));
                 }
             }
