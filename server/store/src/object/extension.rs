@@ -4,6 +4,8 @@
 //! Invariants: a write protects only a version with an id, and a null version is protected only in a bucket with object
 //! lock. A version whose protection was acknowledged is neither removed nor replaced while that lasts.
 
+use std::cell::Cell;
+
 use basalt_engine::record::{
     Fields, Kind, Lineage, ObjectLockState, PendingFlags, Record, RecordExtension, RetentionMode,
     WRAPPED_KEY_BYTES_MAX,
@@ -151,9 +153,13 @@ impl Objects {
             if name == VersionName::Null {
                 Box::pin(home.fence_null_writers(&object)).await?;
             }
+            let protects = Cell::new(true);
             let change = |fields: &mut Fields| {
                 let from = fields.extension.protection;
-                let change = Some((change(fields), self.runtime().wall().0));
+                let attribute = change(fields);
+                let to = fields.extension.protection;
+                protects.set(to.is_held || attribute != Attribute::Hold && to.retention.is_some());
+                let change = Some((attribute, self.runtime().wall().0));
                 // A writer that still takes the bucket for unversioned notices a lineage.
                 fields.lineage.get_or_insert(Lineage { is_null: true, ..Lineage::default() });
                 let mut replication_state = VersionReplication::of(fields.metadata.clone());
@@ -168,7 +174,11 @@ impl Objects {
                 )
             };
             home.update_version(&object, true, Some(name), change).await?;
-            home.objects().fence_removals(home.place.set, &object, name).await
+            match home.objects().fence_removals(home.place.set, &object, name).await {
+                // The release has taken effect, and may be what allowed the delete.
+                Err(Error::NoSuchVersion) if !protects.get() => Ok(()),
+                fenced => fenced,
+            }
         };
         self.write_routed(bucket, key, protect).await
     }

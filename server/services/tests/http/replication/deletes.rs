@@ -105,3 +105,22 @@ fn a_delete_that_loses_to_a_legal_hold_leaves_no_task() {
     sites.pass(5);
     assert_eq!(queued(here), 0);
 }
+
+#[test]
+fn the_release_that_allows_a_concurrent_delete_succeeds() {
+    let world = basalt_fixture::requests::locked();
+    world.delay_requests(Duration::from_millis(2));
+    let mut deleted = 0;
+    for attempt in 0..200 {
+        let id = put(&world, &attempt.to_string(), &[("x-amz-object-lock-legal-hold", "ON")], b"");
+        let version = format!("/bucket/{attempt}?versionId={id}");
+        // With a deleted head, the release takes several more steps after its commit.
+        remove(&world, &attempt.to_string(), &put(&world, &attempt.to_string(), &[], b""));
+        let release = b"<LegalHold><Status>OFF</Status></LegalHold>";
+        let releasing = world.begin("PUT", &format!("{version}&legal-hold"), &[], release);
+        world.simulation.run_for(Duration::from_micros(100 * attempt));
+        deleted += u32::from(world.ask("DELETE", &version, &[], b"").status == 204);
+        assert_eq!(world.end(releasing).status, 200, "attempt {attempt}");
+    }
+    assert!(deleted > 0);
+}
