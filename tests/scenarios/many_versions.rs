@@ -337,7 +337,11 @@ fn the_latest_replica_is_current_whichever_core_has_written_or_removed_others() 
                 let (_, version) = stored.pop_last().expect("one was just stored");
                 let (key, condition) = (key.clone(), Condition::None);
                 let deletion = Deletion { key, version, condition, may_bypass_governance: false };
-                other.objects().remove_replica(BUCKET, &deletion).await.expect("it is removed");
+                other
+                    .objects()
+                    .remove_replica(BUCKET, &deletion, None)
+                    .await
+                    .expect("it is removed");
             }
             assert_eq!(current_ms().await, stored.keys().last().copied(), "step {step}");
         }

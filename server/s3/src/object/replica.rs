@@ -320,20 +320,14 @@ impl ObjectApi {
                     return Ok(response::empty(StatusCode::NO_CONTENT));
                 }
                 deletion.version = version;
-                let objects = self.store.objects();
-                let mut removed = objects.remove_replica(bucket, &deletion).await;
-                if matches!(removed, Err(Error::Protected { .. }))
-                    && let Some(SourceState { bypassed_until_ms, .. }) = source_state(request)?
-                {
+                let mut deleted = None;
+                if let Some(SourceState { bypassed_until_ms, .. }) = source_state(request)? {
                     let stamps = self.source_stamps(request)?;
-                    let seen = (
-                        DeletedState { stamps, bypassed_until_ms, ..DeletedState::default() },
-                        self.authority(request, requester).await,
-                    );
-                    objects.unprotect_replica(bucket, key, name, seen).await?;
-                    removed = objects.remove_replica(bucket, &deletion).await;
+                    let state =
+                        DeletedState { stamps, bypassed_until_ms, ..DeletedState::default() };
+                    deleted = Some((state, self.authority(request, requester).await));
                 }
-                match removed {
+                match self.store.objects().remove_replica(bucket, &deletion, deleted).await {
                     Err(Error::NoSuchKey) => Deleted::absent(version),
                     deleted => deleted?,
                 }

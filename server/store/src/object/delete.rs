@@ -273,7 +273,17 @@ impl RoutedKey {
             condition.check(Some(&version.record).filter(|_| is_weighed))?;
             let now_ms = self.runtime().wall().0;
             let judged = standing.map(|_| version.record.operation());
+            let is_covered = move |record: &Record| {
+                deleter.earlier().is_some_and(|earlier| {
+                    earlier.covers(
+                        record.extension().protection,
+                        VersionReplication::of(record.metadata()).stamps,
+                        now_ms,
+                    )
+                })
+            };
             let check = move |record: &Record| match judged {
+                None if is_covered(record) => Ok(()),
                 Some(judged) if judged != record.operation() => Err(Error::PreconditionFailed),
                 _ => check_removal(record.extension().protection, may_bypass_governance, now_ms),
             };

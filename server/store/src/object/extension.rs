@@ -177,6 +177,10 @@ impl Objects {
             match home.objects().fence_removals(home.place.set, &object, name).await {
                 // The release has taken effect, and may be what allowed the delete.
                 Err(Error::NoSuchVersion) if !protects.get() => Ok(()),
+                // A target may have got the protection before the delete won, and then returns the version.
+                Err(Error::NoSuchVersion) if rules.is_some() => {
+                    Err(Error::Unknown { set: home.place.set, is_full: false })
+                }
                 fenced => fenced,
             }
         };

@@ -16,7 +16,7 @@ use futures_util::future::LocalBoxFuture;
 
 use super::Objects;
 use super::routed::RoutedKey;
-use crate::api::{Condition, Deleted, Deletion, Put, Source, Tags, Written};
+use crate::api::{Condition, Deleted, Deletion, Put, Source, Written};
 use crate::error::{Error, Result};
 use crate::format::metadata::{decode_metadata, with_hold, with_tags};
 use crate::format::replication_status::VersionReplication;
@@ -42,6 +42,17 @@ pub struct Authority {
 }
 
 impl Authority {
+    /// Drops the release and the bypass that the sender may not apply here.
+    fn limit(self, mut deleted: DeletedState) -> DeletedState {
+        if !self.may_bypass_governance {
+            deleted.stamps.bypass_ms = 0;
+        }
+        if !self.may_set_hold {
+            deleted.stamps.hold_ms = 0;
+        }
+        deleted
+    }
+
     fn check(self, from: ObjectLockState, to: ObjectLockState, now_ms: u64) -> Result<()> {
         let by = if shortens(from.retention, to.retention, now_ms) && !self.may_bypass_governance {
             "a governance retention; grant the replication user s3:BypassGovernanceRetention"
@@ -192,51 +203,52 @@ impl Objects {
         })
     }
 
-    /// Applies a replicated version deletion.
+    /// Applies a replicated version deletion. Protection that the `deleted` state covers does not prevent it.
     pub fn remove_replica<'a>(
         &'a self,
         bucket: &'a str,
         deletion: &'a Deletion,
+        deleted: Option<(DeletedState, Authority)>,
     ) -> LocalBoxFuture<'a, Result<Deleted>> {
         Box::pin(async move {
             let found = self.registers().bucket_for_key(bucket, &deletion.key).await?;
-            self.delete_in(&found, deletion, DeleteOrigin::OtherStore).await
+            let permitted =
+                deleted.map(|(state, authority)| authority.limit(state)).unwrap_or_default();
+            let removed =
+                self.delete_in(&found, deletion, DeleteOrigin::OtherStore(permitted)).await;
+            if let (Err(Error::Protected { .. }), Some(name), Some(deleted)) =
+                (&removed, deletion.version, deleted)
+            {
+                self.return_protected(bucket, &deletion.key, name, deleted).await?;
+            }
+            removed
         })
     }
 
-    /// Lifts the protection that another site had lifted or bypassed when it deleted the version.
-    /// A version that was protected concurrently is sent back instead.
-    pub fn unprotect_replica<'a>(
-        &'a self,
-        bucket: &'a str,
-        key: &'a Bytes,
+    /// Sends back a version whose concurrent protection has prevented a delete. Fails if the delete only lacks a permission.
+    pub(crate) async fn return_protected(
+        &self,
+        bucket: &str,
+        key: &Bytes,
         name: VersionName,
         (seen, authority): (DeletedState, Authority),
-    ) -> LocalBoxFuture<'a, Result<()>> {
-        Box::pin(async move {
-            let change = |fields: &mut Fields, rules: Option<&Rules>| {
-                let (from, now_ms) = (fields.extension.protection, self.runtime().wall().0);
-                let mut state = VersionReplication::of(fields.metadata.clone());
-                let mut own =
-                    Attributes { tags: Tags::new(), protection: from, stamps: state.stamps };
-                if own.merge_delete(seen, now_ms) {
-                    authority.check(from, own.protection, now_ms)?;
-                    (fields.extension.protection, state.stamps) = (own.protection, own.stamps);
-                    state.write(fields);
-                } else if rules.is_some()
-                    && state.owed.is_empty()
-                    && (own.stamps.protection() != seen.stamps.protection()
-                        || from.is_held
-                        || seen.bypassed_until_ms > 0)
-                {
-                    mark_change_pending(fields, state, None, rules, key);
-                } else {
-                    return Err(Error::PreconditionFailed);
-                }
-                Ok(())
-            };
-            self.change_replica(bucket, key, name, &change).await
-        })
+    ) -> Result<()> {
+        let change = |fields: &mut Fields, rules: Option<&Rules>| {
+            let (protection, now_ms) = (fields.extension.protection, self.runtime().wall().0);
+            let state = VersionReplication::of(fields.metadata.clone());
+            // Otherwise the retention has ended by the sender's clock only.
+            let is_concurrent = state.stamps.protection() != seen.stamps.protection()
+                || protection.is_held
+                || seen.bypassed_until_ms > 0;
+            if seen.covers(protection, state.stamps, now_ms) {
+                authority.check(protection, ObjectLockState::default(), now_ms)?;
+            } else if is_concurrent && rules.is_some() && state.owed.is_empty() {
+                mark_change_pending(fields, state, None, rules, key);
+                return Ok(());
+            }
+            Err(Error::PreconditionFailed)
+        };
+        Box::pin(self.change_replica(bucket, key, name, &change)).await
     }
 
     /// Merges another site's attributes into a version or delete marker.

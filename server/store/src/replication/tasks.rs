@@ -19,7 +19,8 @@ use crate::register::records::own_id;
 use crate::register::skipped::SkippedItems;
 use crate::replication_queue::QUICK_WRITE;
 use crate::replication_queue::tasks::{
-    Bookmark, KEYS_IN_FLIGHT, NAMING_TAKES_MS, PAGE, PendingRemoval, REPEAT_AFTER_MS, task_key,
+    Bookmark, DeleteOrigin, KEYS_IN_FLIGHT, NAMING_TAKES_MS, PAGE, PendingRemoval, REPEAT_AFTER_MS,
+    task_key,
 };
 use crate::rules::replication::{ReplicatedChange, Rules, TargetId, Targets};
 use crate::version::VersionName;
@@ -50,14 +51,20 @@ impl Replication {
             return Ok(false);
         }
         let deletion = Deletion { version: Some(name), ..Deletion::of(key) };
-        // The copy that returned may still have the protection that the client had lifted.
-        let authority = Authority { may_bypass_governance: true, may_set_hold: true };
-        self.objects()
-            .unprotect_replica(&bucket.name, &deletion.key, name, (removal.state, authority))
-            .await?;
+        let current = self.registers().bucket_for_key(&bucket.name, &deletion.key).await?;
         // The copy may have spread to targets that had the first delete, so they all get this one.
-        match self.objects().delete(&bucket.name, &deletion).await {
-            Err(Error::Protected { .. }) => return Ok(false),
+        match self
+            .objects()
+            .delete_in(&current, &deletion, DeleteOrigin::Again(removal.state))
+            .await
+        {
+            Err(Error::Protected { .. }) => {
+                let authority = Authority { may_bypass_governance: true, may_set_hold: true };
+                self.objects()
+                    .return_protected(&bucket.name, &deletion.key, name, (removal.state, authority))
+                    .await?;
+                return Ok(false);
+            }
             removed => removed?,
         };
         tracing::info!(

@@ -125,14 +125,14 @@ impl ReplicationQueue {
         }
         let owed = match deleter {
             _ if replication_state.expiry_of.is_some() => Targets::new(),
-            DeleteOrigin::Client => {
+            DeleteOrigin::Client | DeleteOrigin::Again(_) => {
                 let is_filtered =
                     record.kind() != Kind::Marker && replication_state.arrived.is_empty();
                 let tags = is_filtered.then(|| tags_of(record));
                 rules.owed(ReplicatedChange::Removal, object.name(), tags.as_ref())
             }
             // What was sent from here may have reached a site after the removal did.
-            DeleteOrigin::OtherStore => {
+            DeleteOrigin::OtherStore(_) => {
                 let is_sent = |site: &TargetId| {
                     replication_state.may_have_sent(*site)
                         || was_protected && rules.sites().contains(site)
@@ -146,7 +146,7 @@ impl ReplicationQueue {
             }
             DeleteOrigin::Lifecycle(_) => Targets::new(),
         };
-        let removal = PendingRemoval {
+        let mut removal = PendingRemoval {
             key: String::from_utf8_lossy(object.name()).into_owned(),
             name: version.name().to_string(),
             alias: own_id(record.version()).as_str().to_owned(),
@@ -159,6 +159,7 @@ impl ReplicationQueue {
             },
             is_repeated: false,
         };
+        removal.state.extend(deleter.earlier().unwrap_or_default());
         if removal.owed.is_empty() {
             return Ok(None);
         }
@@ -249,14 +250,24 @@ pub(crate) enum DeleteOrigin {
     /// A rule, which has judged the version in that standing. In another it fails as a condition does.
     Lifecycle(VersionPosition),
     /// Where a client has removed the version.
-    OtherStore,
+    OtherStore(DeletedState),
+    /// A copy has arrived after the version was deleted here.
+    Again(DeletedState),
 }
 
 impl DeleteOrigin {
     pub(crate) fn standing(self) -> Option<VersionPosition> {
         match self {
             Self::Lifecycle(standing) => Some(standing),
-            Self::Client | Self::OtherStore => None,
+            Self::Client | Self::OtherStore(_) | Self::Again(_) => None,
+        }
+    }
+
+    /// The delete that this one follows.
+    pub(crate) fn earlier(self) -> Option<DeletedState> {
+        match self {
+            Self::OtherStore(state) | Self::Again(state) => Some(state),
+            Self::Client | Self::Lifecycle(_) => None,
         }
     }
 }

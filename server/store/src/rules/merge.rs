@@ -37,6 +37,28 @@ pub struct DeletedState {
 }
 
 impl DeletedState {
+    /// Whether the deleting site had lifted or bypassed all the protection of a copy with these `stamps`.
+    pub fn covers(&self, protection: ObjectLockState, stamps: Stamps, now_ms: u64) -> bool {
+        let seen = self.stamps;
+        let is_bypassed = |retention: Retention| {
+            // Release 0.1.0 extended a replica's retention without a stamp.
+            let is_known = seen.retention_ms > 0 || retention.until_ms <= self.bypassed_until_ms;
+            retention.mode == RetentionMode::Governance
+                && seen.bypass_ms > stamps.retention_ms
+                && is_known
+        };
+        (!protection.is_held || seen.hold_ms > stamps.hold_ms)
+            && protection.retention.is_none_or(|one| one.until_ms <= now_ms || is_bypassed(one))
+    }
+
+    /// Adds what an `earlier` delete of the same version had lifted or bypassed.
+    pub fn extend(&mut self, earlier: Self) {
+        self.stamps.hold_ms = self.stamps.hold_ms.max(earlier.stamps.hold_ms);
+        self.stamps.retention_ms = self.stamps.retention_ms.max(earlier.stamps.retention_ms);
+        self.stamps.bypass_ms = self.stamps.bypass_ms.max(earlier.stamps.bypass_ms);
+        self.bypassed_until_ms = self.bypassed_until_ms.max(earlier.bypassed_until_ms);
+    }
+
     /// Whether a copy that has arrived since the delete is a retry or a concurrent change. Any other
     /// copy is an operator's attempt to restore the version.
     pub fn is_concurrent_with(&self, copy: Stamps) -> bool {
@@ -145,32 +167,6 @@ impl Attributes {
         update.retention.map_or(Merged::Done, |to| self.merge_retention(to, theirs, now_ms))
     }
 
-    /// Lifts the protection if the site that deleted the version had lifted or
-    /// bypassed all of it. Returns whether the version may be deleted.
-    pub fn merge_delete(&mut self, deleted: DeletedState, now_ms: u64) -> bool {
-        let seen = deleted.stamps;
-        let ObjectLockState { retention, is_held } = self.protection;
-        let retention = retention.filter(|retention| now_ms < retention.until_ms);
-        let is_bypassed = |retention: Retention| {
-            // Release 0.1.0 extended a replica's retention without a stamp.
-            let is_known = seen.retention_ms > 0 || retention.until_ms <= deleted.bypassed_until_ms;
-            retention.mode == RetentionMode::Governance
-                && seen.bypass_ms > self.stamps.retention_ms
-                && is_known
-        };
-        if is_held && seen.hold_ms <= self.stamps.hold_ms || !retention.is_none_or(is_bypassed) {
-            return false;
-        }
-        if is_held {
-            (self.protection.is_held, self.stamps.hold_ms) = (false, seen.hold_ms);
-        }
-        if retention.is_some() {
-            self.protection.retention = None;
-            (self.stamps.retention_ms, self.stamps.bypass_ms) = (seen.bypass_ms, seen.bypass_ms);
-        }
-        true
-    }
-
     fn merge_retention(&mut self, to: Option<Retention>, theirs: Stamps, now_ms: u64) -> Merged {
         let (from, own) = (self.protection.retention, self.stamps);
         let is_later =
@@ -244,7 +240,7 @@ mod tests {
             let mut own = Attributes::default();
             own.protection.retention =
                 Some(Retention { mode: RetentionMode::Governance, until_ms });
-            own.merge_delete(deleted, 10)
+            deleted.covers(own.protection, own.stamps, 10)
         };
         assert_eq!([100, 101].map(may_delete), [true, false]);
     }

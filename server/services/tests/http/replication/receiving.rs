@@ -299,3 +299,24 @@ fn an_update_with_an_empty_tagging_header_removes_the_tags() {
     assert_eq!(world.ask("PUT", &version, &headers, b"").status, 200);
     assert!(world.ask("GET", "/bucket/key?tagging", &[], b"").elements("Key").is_empty());
 }
+
+#[test]
+fn an_interrupted_delete_leaves_no_version_without_its_protection() {
+    let released = Stamps { hold_ms: 5, ..Stamps::default() };
+    let state = SourceState { stamps: released, ..SourceState::default() }.encode();
+    let (hold, version) =
+        ("x-amz-object-lock-legal-hold", format!("/bucket/key?versionId={}", id(1)));
+    for step in 0..20 {
+        let world = locked();
+        assert_eq!(send(&world, ("PUT", 1), &[(hold, "ON")]).status, 200);
+        world.delay_requests(Duration::from_millis(2));
+        let pipe =
+            world.begin("DELETE", &version, &[REQUEST, (STATUS, "REPLICA"), (STATE, &state)], b"");
+        world.simulation.run_for(Duration::from_millis(2 * step));
+        (0..3).for_each(|drive| world.lose(drive));
+        world.end(pipe);
+        world.recover();
+        let head = world.ask("HEAD", &version, &[], b"");
+        assert!(head.status == 404 || head.header(hold) == "ON", "after {step} steps: {head:?}");
+    }
+}

@@ -89,7 +89,11 @@ fn a_resync_restores_the_lost_versions_of_both_sites() {
     world.simulation.block_on(&world.runtime, async move {
         store.replication_queue().set_rules("bucket", None).await.expect("the drives respond");
         for deletion in &deletions {
-            store.objects().remove_replica("bucket", deletion).await.expect("the version exists");
+            store
+                .objects()
+                .remove_replica("bucket", deletion, None)
+                .await
+                .expect("the version exists");
         }
     });
     sites.is_stopped[1].set(false);

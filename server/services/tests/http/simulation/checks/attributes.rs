@@ -61,7 +61,9 @@ impl VersionHistory<'_> {
     pub(super) fn is_contested(&self, delete: &Operation) -> bool {
         self.operations.iter().any(|change| {
             matches!(change.action, Action::Hold(true) | Action::Retain(Some(_)))
-                && (change.site != delete.site || delete.happens_before(change))
+                && (change.site != delete.site
+                    || !change.is_acknowledged()
+                    || delete.happens_before(change))
                 && !change.happens_before(delete)
         })
     }
