@@ -22,6 +22,7 @@ pub(crate) mod lost;
 mod replacement;
 pub mod schedule;
 pub mod settle;
+mod undecided;
 
 /// Heals the records and shards of an erasure set.
 pub type Repair = Handle<RepairState>;

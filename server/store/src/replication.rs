@@ -10,6 +10,7 @@ use crate::handle::Handle;
 use crate::list::{Lister, ListerState};
 use crate::object::{Objects, ObjectsState};
 use crate::register::{RegisterState, Registers};
+use crate::repair::{Repair, RepairState};
 use crate::replication_queue::{QueueState, ReplicationQueue};
 use crate::sets::ErasureSets;
 
@@ -28,6 +29,7 @@ pub struct ReplicationState {
     pub(crate) registers: Rc<RegisterState>,
     pub(crate) lister: Rc<ListerState>,
     pub(crate) buckets: Rc<BucketsState>,
+    pub(crate) repair: Rc<RepairState>,
     pub(crate) replication_queue: Rc<QueueState>,
     pub(crate) objects: Rc<ObjectsState>,
     pub(crate) status_writes: backlog::StatusWrites,
@@ -56,6 +58,10 @@ impl Replication {
 
     fn replication_queue(&self) -> ReplicationQueue {
         self.layer(&self.state.replication_queue)
+    }
+
+    fn repair(&self) -> Repair {
+        self.layer(&self.state.repair)
     }
 
     fn objects(&self) -> Objects {

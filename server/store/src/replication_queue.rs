@@ -258,7 +258,28 @@ impl ReplicationQueue {
         }
     }
 
-    /// To be called after versions were written to a bucket that was read, with that `revision`, after they had `begun`. The
+    /// The `rules` of a write that has `begun` earlier. If its body was slow they are read again,
+    /// because the scan for the existing versions of newer rules may be over.
+    pub(crate) async fn rules_at_commit(
+        &self,
+        bucket: &Bucket,
+        key: &[u8],
+        rules: Option<Rc<Rules>>,
+        begun: Moment,
+    ) -> Result<Option<Rc<Rules>>> {
+        if bucket.versioning_of(key) != Versioning::Enabled
+            || self.runtime().now().since(begun) < QUICK_WRITE
+        {
+            return Ok(rules);
+        }
+        let read = async {
+            let now = self.registers().bucket_for_key(&bucket.name, key).await?;
+            self.rules_for_key(&now, key).await
+        };
+        Box::pin(read).await
+    }
+
+    /// To be called after versions may have been written to a bucket that was read, with that `revision`, after they had `begun`. The
     /// listing for existing versions waits for quick writes only; behind a slow one it begins again.
     pub(crate) fn catch_up_behind_write(
         &self,

@@ -112,6 +112,7 @@ impl Layers {
             objects: objects.clone(),
         });
         let replication = Rc::new(ReplicationState {
+            repair: repair.clone(),
             sets: sets.clone(),
             registers: registers.clone(),
             lister: lister.clone(),

@@ -314,8 +314,13 @@ impl ObjectApi {
             }
             (false, None | Some(VersionName::Null)) => Deleted::absent(Some(VersionName::Null)),
             (false, version @ Some(name)) => {
-                if let Some(target) = source_state(request)?.and_then(|state| state.if_sent_as)
-                    && !self.store.replication().was_sent_as(bucket, (key, name), target).await?
+                if let Some(SourceState { if_sent_as: Some(target), is_from_site, .. }) =
+                    source_state(request)?
+                    && !self
+                        .store
+                        .replication()
+                        .takes_repeated_delete(bucket, (key, name), target, is_from_site)
+                        .await?
                 {
                     return Ok(response::empty(StatusCode::NO_CONTENT));
                 }

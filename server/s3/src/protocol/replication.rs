@@ -49,6 +49,9 @@ pub struct SourceState {
     pub bypassed_until_ms: u64,
     /// Limits a repeated delete to a copy from the same sender.
     pub if_sent_as: Option<TargetId>,
+    /// Extends a repeated delete to a copy from any other site.
+    #[serde(default)]
+    pub is_from_site: bool,
 }
 
 impl SourceState {

@@ -10,7 +10,7 @@ use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
 use basalt_notify::events::Kind;
 use basalt_s3::stats::ReplicationCounts;
-use basalt_store::rules::replication::{Rules, Targets};
+use basalt_store::rules::replication::{Rules, TargetId, Targets};
 use basalt_store::{
     PendingItem, PendingRemoval, PendingSubject, PendingVersion, Result, VersionName,
 };
@@ -34,6 +34,17 @@ const REMOVAL_TAKES_MS: u64 = 3600 * 1000;
 enum Change<'a> {
     Version(&'a PendingVersion),
     Removal(&'a PendingRemoval),
+}
+
+/// The targets that get a delete again, after it has reached `target`.
+fn repeat_targets(rules: &Rules, target: TargetId, may_have_delayed_requests: bool) -> Targets {
+    // A site that has sent the version on and then expired it cannot forward the delete.
+    let mut targets = rules.sites();
+    if !targets.remove(&target) {
+        targets.clear();
+    }
+    targets.extend(may_have_delayed_requests.then_some(target));
+    targets
 }
 
 impl Queue {
@@ -67,6 +78,9 @@ impl Queue {
                 b"",
                 replication.catch_up_with_rules(set, bucket).await.map(or(JobResult::Deferred)),
             ),
+            PendingSubject::Rescan => {
+                (b"", replication.rescan(set, bucket).await.map(or(JobResult::Failed)))
+            }
             PendingSubject::Resync(target) => (
                 b"",
                 replication
@@ -201,10 +215,15 @@ impl Queue {
                     Some(Err(_)) => return Ok(JobResult::Failed),
                     None => return Ok(JobResult::Deferred),
                 }
-                if !removal.is_repeated && self.sender.may_have_delayed_requests() {
+                if !removal.is_repeated {
+                    let targets = repeat_targets(
+                        &rules,
+                        link.target,
+                        self.sender.may_have_delayed_requests(),
+                    );
                     store
                         .replication_queue()
-                        .repeat_removal((task.0, bucket), &removal, link.target, REQUEST_LIFETIME)
+                        .repeat_removal((task.0, bucket), &removal, targets, REQUEST_LIFETIME)
                         .await?;
                 }
             } else if !removal.is_repeated && age_ms <= REMOVAL_TAKES_MS {

@@ -2,6 +2,7 @@
 
 mod deletes;
 mod events;
+mod existing;
 mod operating;
 mod receiving;
 mod scale;

@@ -16,6 +16,7 @@ pub(crate) const REMOVALS: &str = "replication-removal/";
 /// Sorts after all other replication tasks.
 pub(crate) const REPEATED_REMOVALS: &str = "replication-verify-removal/";
 pub(crate) const CATCHING_UP: &str = "replication-existing";
+pub(crate) const RESCAN: &str = "replication-rescan";
 pub(crate) const RESYNCS: &str = "replication-resync/";
 pub(crate) const REPLICA_UPLOADS: &str = "replication-upload/";
 pub(crate) const REPLICATION_STATISTICS: &str = "replication-statistics/";
@@ -35,6 +36,7 @@ pub(crate) fn belongs_to_set(key: &Key) -> bool {
         REMOVALS,
         REPEATED_REMOVALS,
         CATCHING_UP,
+        RESCAN,
         RESYNCS,
         REPLICA_UPLOADS,
         REPLICATION_STATISTICS,

@@ -45,9 +45,9 @@ impl Objects {
                 self.runtime().now(),
                 self.registers().bucket_for_key(bucket, &deletion.key).await?,
             );
-            let deleted = self.delete_in(&bucket, deletion, DeleteOrigin::Client).await?;
+            let deleted = self.delete_in(&bucket, deletion, DeleteOrigin::Client).await;
             self.replication_queue().catch_up_behind_write(&bucket.name, bucket.replication, begun);
-            Ok(deleted)
+            deleted
         })
     }
 

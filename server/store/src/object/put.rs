@@ -159,6 +159,8 @@ impl Objects {
             fields.extension.protection =
                 lock.protection(fields.extension.protection, fields.modified_ms);
         }
+        let rules =
+            self.replication_queue().rules_at_commit(&bucket, &put.key, rules, begun).await?;
         match (original, rules) {
             (Some(original), _) => original.stamp(&mut fields),
             (None, Some(rules)) => mark_new_pending(&mut fields, &rules, &put.key, &put.tags),
@@ -167,8 +169,9 @@ impl Objects {
         let condition = put.condition;
         let write = Write::staged(key, Record::encode(&fields), condition, &before, staged.copy);
         let write = write.in_bucket(bucket.versioning_of(&put.key));
-        let decided = home.registers().write_key_at(home.place.set, write).await?;
+        let decided = home.registers().write_key_at(home.place.set, write).await;
         self.replication_queue().catch_up_behind_write(&put.bucket, bucket.replication, begun);
+        let decided = decided?;
         if let Some(quota) = quota {
             quota.written();
         }

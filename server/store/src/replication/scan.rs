@@ -13,7 +13,9 @@ use super::Replication;
 use super::backlog::PendingVersion;
 use crate::api::Bucket;
 use crate::error::Result;
-use crate::format::set_keys::{CATCHING_UP, REMOVALS, REPEATED_REMOVALS, REPLICA_UPLOADS, RESYNCS};
+use crate::format::set_keys::{
+    CATCHING_UP, REMOVALS, REPEATED_REMOVALS, REPLICA_UPLOADS, RESCAN, RESYNCS,
+};
 use crate::register::noncurrent::Version;
 use crate::replication_queue::PendingRemoval;
 use crate::replication_queue::tasks::repeated_removals_at;
@@ -34,6 +36,8 @@ pub enum PendingSubject {
     /// The deletion that the named task holds.
     Removal(String),
     CatchingUp,
+    /// A scan for existing versions that must be repeated when all drives are online.
+    Rescan,
     Resync(TargetId),
     /// The named checkpoint of a multipart replica.
     Checkpoint(String),
@@ -62,6 +66,7 @@ impl PendingItem {
             Keyspace::Versions => PendingSubject::Versions(archived_in(&key)?.0.name_bytes()),
             Keyspace::System => match str::from_utf8(key.name()).ok()? {
                 CATCHING_UP => PendingSubject::CatchingUp,
+                RESCAN => PendingSubject::Rescan,
                 name if name.starts_with(REMOVALS) || name.starts_with(REPEATED_REMOVALS) => {
                     PendingSubject::Removal(name.to_owned())
                 }
@@ -149,7 +154,10 @@ impl Replication {
             while count + listed < COUNTED_MAX {
                 let (items, is_last) = cursor.next(self).await;
                 for item in items {
-                    listed += u64::from(!matches!(item.subject, PendingSubject::Checkpoint(_)));
+                    listed += u64::from(!matches!(
+                        item.subject,
+                        PendingSubject::Checkpoint(_) | PendingSubject::Rescan
+                    ));
                     if !cursor.lists_tasks()
                         && listed <= SAMPLES_MAX
                         && let Ok(Some(BacklogEntry::Version(version))) =

@@ -12,7 +12,7 @@ use crate::api::bucket_config::RulesRevision;
 use crate::api::{Bucket, Deletion, ListVersions, ListedVersion, Tags, Versioning, VersionsFrom};
 use crate::error::{Error, Result};
 use crate::format::replication_status::VersionReplication;
-use crate::format::set_keys::CATCHING_UP;
+use crate::format::set_keys::{CATCHING_UP, RESCAN};
 use crate::object::replica::Authority;
 use crate::register::noncurrent::Version;
 use crate::register::records::own_id;
@@ -76,18 +76,21 @@ impl Replication {
         Ok(true)
     }
 
-    /// Whether the version is a replica from the sender that knows this bucket as `target`.
-    pub fn was_sent_as<'a>(
+    /// Whether a repeated delete applies to the version: to a replica from the sender that knows
+    /// this bucket as `target`, or from any site if that sender is a site.
+    pub fn takes_repeated_delete<'a>(
         &'a self,
         bucket: &'a str,
         (key, name): (&'a [u8], VersionName),
         target: TargetId,
+        is_from_site: bool,
     ) -> LocalBoxFuture<'a, Result<bool>> {
         Box::pin(async move {
             let bucket = self.registers().bucket_for_key(bucket, key).await?;
             let version = self.find_version(&bucket, key, name).await?;
             Ok(version.is_some_and(|one| {
-                VersionReplication::of(one.record.metadata()).stamps.sent_as == Some(target)
+                let stamps = VersionReplication::of(one.record.metadata()).stamps;
+                stamps.sent_as == Some(target) || is_from_site && stamps.is_routine()
             }))
         })
     }
@@ -135,6 +138,13 @@ impl Replication {
             }
             if bookmark.is_none() {
                 self.runtime().sleep(2 * QUICK_WRITE).await;
+                // A node of release 0.1.0 does not know the task of a rescan.
+                if self.repair().resolve_writes(bucket.incarnation).await.is_err()
+                    && self.sets().has_record_members()
+                {
+                    let rescan = task_key(bucket.incarnation, RESCAN);
+                    self.replication_queue().set_task(set, rescan, Some(&())).await?;
+                }
             }
             let skip_log = SkippedItems::new("replication of existing versions");
             let next = match self
@@ -164,6 +174,27 @@ impl Replication {
                 Err(Error::PreconditionFailed | Error::NoSuchKey) => Ok(true),
                 written => written.map(|()| next.is_some()),
             }
+        })
+    }
+
+    /// Restarts the scan for existing versions once no earlier write can take effect any more.
+    /// Returns whether the task has ended.
+    pub fn rescan<'a>(
+        &'a self,
+        set: SetIndex,
+        bucket: &'a Bucket,
+    ) -> LocalBoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            let (queue, key) = (self.replication_queue(), task_key(bucket.incarnation, RESCAN));
+            let before = self.registers().read_key(set, &key).await?;
+            if before.live().is_none()
+                || self.repair().resolve_writes(bucket.incarnation).await.is_err()
+            {
+                return Ok(false);
+            }
+            queue.begin_catching_up(bucket.incarnation, None).await?;
+            queue.write_task(set, key, (&before, before.condition()), None::<&()>).await?;
+            Ok(true)
         })
     }
 

@@ -48,7 +48,7 @@ pub struct PendingRemoval {
     pub asked_ms: u64,
     #[serde(default)]
     pub state: DeletedState,
-    /// The targets have had this delete once, and a delayed request may have undone it.
+    /// The targets have had this delete once, and a delayed request or another site may have undone it.
     #[serde(default)]
     pub is_repeated: bool,
 }
@@ -168,22 +168,21 @@ impl ReplicationQueue {
         self.set_task(set, task.clone(), Some(&removal)).await.map(|()| Some((set, task)))
     }
 
-    /// Queues the same delete for `target` again. It joins the backlog after `delay`.
+    /// Queues the same delete for `targets` again. It joins the backlog after `delay`.
     pub async fn repeat_removal(
         &self,
         (set, bucket): (SetIndex, &Bucket),
         removal: &PendingRemoval,
-        target: TargetId,
+        targets: Targets,
         delay: Duration,
     ) -> Result<()> {
         // A node of release 0.1.0 does not know this task.
-        if !self.sets().has_record_members() {
+        if targets.is_empty() || !self.sets().has_record_members() {
             return Ok(());
         }
         let due_ms = self.runtime().wall().0 + delay.as_millis() as u64;
         let name = format!("{}{:032x}", repeated_removals_at(due_ms), self.runtime().random_u128());
-        let repeated =
-            PendingRemoval { owed: [target].into(), is_repeated: true, ..removal.clone() };
+        let repeated = PendingRemoval { owed: targets, is_repeated: true, ..removal.clone() };
         self.set_task(set, task_key(bucket.incarnation, &name), Some(&repeated)).await
     }
 
@@ -214,7 +213,7 @@ impl ReplicationQueue {
 
     /// The task waits for the `awaited` rules, since their writer may be cut off right after
     /// storing them. It is stored on the first set that takes it.
-    pub(super) async fn begin_catching_up(
+    pub(crate) async fn begin_catching_up(
         &self,
         bucket: Incarnation,
         awaited: Option<RulesRevision>,

@@ -41,13 +41,15 @@ impl KeyReplication<'_> {
         let (id, is_there) = self.find(&removal.name, &removal.alias).await?;
         if is_there {
             let DeletedState { stamps, bypassed_until_ms, .. } = removal.state;
-            let if_sent_as = removal.is_repeated.then_some(self.target);
+            let state = SourceState {
+                stamps,
+                bypassed_until_ms,
+                if_sent_as: removal.is_repeated.then_some(self.target),
+                is_from_site: self.rules.sites().contains(&self.target),
+                ..SourceState::default()
+            };
             let mut call = self.of_replica(Method::DELETE, &id, "")?;
-            call.set(
-                STATE,
-                &SourceState { stamps, bypassed_until_ms, if_sent_as, ..SourceState::default() }
-                    .encode(),
-            )?;
+            call.set(STATE, &state.encode())?;
             self.remote.ask(call).await?;
         }
         Ok(ReplicationOutcome::Arrived(0))

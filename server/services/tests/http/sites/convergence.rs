@@ -65,6 +65,22 @@ impl Sites {
         self.worlds[site].runtime.set_wall(WallSkew { offset_ms, drift_ppm: 0 });
     }
 
+    /// Applies a lifecycle rule with this action as if three days had passed.
+    fn expire(&self, site: usize, action: &str) {
+        let rules = format!(
+            "<LifecycleConfiguration><Rule><Status>Enabled</Status>{action}</Rule></LifecycleConfiguration>"
+        );
+        self.succeeds(site, ("PUT", "/bucket?lifecycle"), &[], &rules);
+        self.shift_clock(site, 3 * DAY_MS as i64);
+        let (world, store) = (&self.worlds[site], self.worlds[site].store.clone());
+        world.simulation.block_on(&world.runtime, async move {
+            let mut pass =
+                LifecyclePass::begin(&store.lifecycle(), "bucket").await.unwrap().unwrap();
+            while !pass.step(&async |_, _| {}).await.unwrap().is_last {}
+        });
+        self.shift_clock(site, 0);
+    }
+
     /// The text of an element in a response, which must be the same at all sites.
     fn agreed(&self, path: &str, element: &str) -> Vec<String> {
         let at = |site| -> Vec<String> {
@@ -197,18 +213,36 @@ fn a_version_that_is_protected_during_its_delete_returns() {
 }
 
 #[test]
+fn a_delete_reaches_a_copy_whose_sender_has_expired_the_version() {
+    let sites = Sites::with_locked_bucket(3);
+    sites.join_all();
+    let [version, _] = ["old", "new"].map(|body| sites.write_version(0, body));
+    let statuses = || {
+        (0..4).for_each(|_| sites.settle());
+        [0, 1, 2].map(|site| sites.s3(site, "GET", &version, b"").status)
+    };
+    assert_eq!(statuses(), [200; 3]);
+    sites.loses.set(Some(|sent| matches!((sent.from, &*sent.host), (0, "1.test") | (1, "2.test"))));
+    sites.succeeds(0, ("DELETE", &version), &[], "");
+    sites.succeeds(1, ("DELETE", &format!("{version}&tagging")), &[], "");
+    assert_eq!(statuses(), [404, 200, 404]);
+    sites.loses.set(Some(|sent| (sent.from, &*sent.host) == (0, "1.test")));
+    assert_eq!(statuses(), [404, 200, 200]);
+    sites.expire(1, "<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>");
+    sites.heal();
+    assert_eq!(statuses(), [404, 404, 200]);
+    for ahead_ms in [36 * 60_000, 0] {
+        (0..3).for_each(|site| sites.shift_clock(site, ahead_ms));
+        sites.settle();
+    }
+    assert_eq!(statuses(), [404; 3]);
+}
+
+#[test]
 fn an_expiry_neither_travels_nor_outranks_a_write() {
     let sites = Sites::with_locked_bucket(2);
     sites.write_version(0, "first");
-    let rules = "<LifecycleConfiguration><Rule><Status>Enabled</Status><Expiration><Days>1</Days></Expiration></Rule></LifecycleConfiguration>";
-    sites.succeeds(0, ("PUT", "/bucket?lifecycle"), &[], rules);
-    sites.shift_clock(0, 3 * DAY_MS as i64);
-    let (world, store) = (&sites.worlds[0], sites.worlds[0].store.clone());
-    world.simulation.block_on(&world.runtime, async move {
-        let mut pass = LifecyclePass::begin(&store.lifecycle(), "bucket").await.unwrap().unwrap();
-        while !pass.step(&async |_, _| {}).await.unwrap().is_last {}
-    });
-    sites.shift_clock(0, 0);
+    sites.expire(0, "<Expiration><Days>1</Days></Expiration>");
     sites.join_all();
     assert_eq!([0, 1].map(|site| sites.s3(site, "GET", "/bucket/key", b"").status), [404, 200]);
     assert!(
