@@ -6,6 +6,8 @@
 //! Invariant: operators write only the request and the worker writes only the progress, so neither
 //! undoes the other's change.
 
+use std::time::Duration;
+
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::SetIndex;
 use bytes::Bytes;
@@ -257,8 +259,13 @@ impl Replication {
                 // Lifecycle rules have waited for this.
                 return set_task(Some(false)).await;
             }
-            if self.runtime().wall().0 < resync.started_ms + RESYNC_DELAY_MS {
-                return Ok(false);
+            if !resync.progress.is_marked && resync.progress.bookmark.is_none() {
+                match self.runtime().wall().0.checked_sub(resync.started_ms) {
+                    Some(..RESYNC_DELAY_MS) => return Ok(false),
+                    Some(_) => {}
+                    // This clock is behind, and does not tell the age of the request.
+                    None => self.runtime().sleep(Duration::from_millis(RESYNC_DELAY_MS)).await,
+                }
             }
             let mut progress = self.resync_page(bucket, &resync).await?;
             if progress == resync.progress {

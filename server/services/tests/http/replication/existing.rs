@@ -1,7 +1,9 @@
-//! Writes that began before a replication rule was set, and take effect after it.
+//! Scans for existing versions, with writes that take effect late and clocks that step.
 
 use basalt_fixture::world::plain;
 
+use super::scale::remove;
+use super::sending::set_clock;
 use super::*;
 
 #[test]
@@ -49,4 +51,19 @@ fn a_slow_write_is_committed_with_the_rules_that_were_set_meanwhile() {
     replicate(here, 1, EXISTING);
     pipe.send(end);
     assert_eq!((here.end(pipe).status, status(here, "key").as_str()), (200, "PENDING"));
+}
+
+#[test]
+fn a_resync_does_not_wait_for_a_clock_that_was_set_back() {
+    let sites = Sites::new(2);
+    let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
+    replicate(here, 1, EXISTING);
+    start_sender(here);
+    let id = put(here, "key", &[], b"data");
+    sites.pass(5);
+    remove(there, "key", &id);
+    assert_eq!(here.ask("PUT", "/bucket?replication-reset", &[], b"").status, 200);
+    set_clock(here, -600_000);
+    sites.pass(15);
+    assert_eq!(versions(there), versions(here));
 }
