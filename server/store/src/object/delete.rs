@@ -3,10 +3,11 @@
 //! archive key, and a current version by a record that names the new current version.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use basalt_engine::record::{Kind, Lineage, Record};
 use basalt_engine::seam::{Clock, Random};
-use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex};
+use basalt_engine::units::{Key, Keyspace, OperationId};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 
@@ -20,7 +21,7 @@ use crate::register::head::KeyRead;
 use crate::register::noncurrent::{Version, keeps_versions};
 use crate::register::records::blank;
 use crate::register::write::Write;
-use crate::replication_queue::tasks::DeleteOrigin;
+use crate::replication_queue::tasks::{DeleteOrigin, PendingRemoval, QueuedRemoval};
 use crate::rules::lifecycle::VersionPosition;
 use crate::rules::replication::Rules;
 use crate::version::{Removal, VersionName, VersionSelector, has_external_ids};
@@ -116,10 +117,10 @@ impl RoutedKey {
             None => self.replication_queue().rules_for_key(bucket, &deletion.key).await?,
             Some(_) => None,
         };
-        let rules = rules.as_deref();
+
         match deletion.version {
             Some(name) if keeps => {
-                self.remove_version(&key, before, name, deletion, deleter, rules).await
+                self.remove_version(&key, before, name, deletion, deleter, rules.as_ref()).await
             }
             Some(name)
                 if standing.is_some_and(|one| {
@@ -136,7 +137,10 @@ impl RoutedKey {
                 Box::pin(self.remove_only_version(key, before, deletion, deleter, versioning)).await
             }
             _ if !keeps => self.delete_only_version(key, &before, condition, versioning).await,
-            _ => self.mark_deleted(key, &before, condition, versioning, deleter, rules).await,
+            _ => {
+                self.mark_deleted(key, &before, condition, versioning, deleter, rules.as_deref())
+                    .await
+            }
         }
     }
 
@@ -225,32 +229,30 @@ impl RoutedKey {
         name: VersionName,
         deletion: &'a Deletion,
         deleter: DeleteOrigin,
-        rules: Option<&'a Rules>,
+        rules: Option<&'a Rc<Rules>>,
     ) -> LocalBoxFuture<'a, Result<Deleted>> {
         Box::pin(async move {
-            let mut task = None;
+            let mut queued = QueuedRemoval::default();
             let removed = self
-                .queue_and_remove((key, name), before, deletion, deleter, rules, &mut task)
+                .queue_and_remove((key, name), before, deletion, deleter, rules, &mut queued)
                 .await;
             // Otherwise a later expiry of the version would pass for this delete.
-            if let (Err(Error::Protected { .. } | Error::PreconditionFailed), Some((set, task))) =
-                (&removed, task)
-            {
-                Box::pin(self.replication_queue().set_task(set, task, None::<&()>)).await?;
+            if let Err(Error::Protected { .. } | Error::PreconditionFailed) = removed {
+                Box::pin(self.replication_queue().withdraw_removal(&mut queued)).await?;
             }
             removed
         })
     }
 
-    /// Sets `task` once the delete is queued for replication.
+    /// The `queued` task describes the record that is deleted, also if the version changes meanwhile.
     async fn queue_and_remove(
         &self,
         (key, name): (&Key, VersionName),
         before: KeyRead,
         deletion: &Deletion,
         deleter: DeleteOrigin,
-        mut rules: Option<&Rules>,
-        task: &mut Option<(SetIndex, Key)>,
+        rules: Option<&Rc<Rules>>,
+        queued: &mut QueuedRemoval,
     ) -> Result<Deleted> {
         let (condition, may_bypass_governance) =
             (&deletion.condition, deletion.may_bypass_governance);
@@ -288,12 +290,23 @@ impl RoutedKey {
                 _ => check_removal(record.extension().protection, may_bypass_governance, now_ms),
             };
             check(&version.record)?;
-            if let Some(rules) = rules.take() {
-                *task = Box::pin(self.replication_queue().queue_removal(
-                    (self.place.set, key),
-                    &version,
-                    rules,
+            let (rules, object, own_name) = (rules.cloned(), key.clone(), version.name());
+            let removal_of = move |record: &Record| {
+                Some(PendingRemoval::of(
+                    (object.name(), own_name),
+                    record,
+                    rules.as_ref()?,
                     deleter,
+                    now_ms,
+                ))
+            };
+            if let Some(removal) = removal_of(&version.record)
+                && !queued.suffices_for(&removal)
+            {
+                Box::pin(self.replication_queue().queue_removal(
+                    (self.place.set, key),
+                    removal,
+                    queued,
                 ))
                 .await?;
             }
@@ -304,18 +317,23 @@ impl RoutedKey {
             {
                 return Err(Error::PreconditionFailed);
             }
-            if is_current {
-                match self.remove_current(key, &read, &version).await {
-                    // Another write came in between.
-                    Err(Error::Busy) => {
-                        read = self.registers().read_key(self.place.set, key).await?;
-                        continue;
-                    }
-                    outcome => outcome?,
-                }
+            let removed = if is_current {
+                self.remove_current(key, &read, &version).await
             } else {
-                self.registers().delete_noncurrent(self.place.set, key, &version, check).await?;
+                let queued = queued.clone();
+                let check = move |record: &Record| {
+                    check(record)?;
+                    let is_queued = removal_of(record).is_none_or(|one| queued.suffices_for(&one));
+                    if is_queued { Ok(()) } else { Err(Error::Busy) }
+                };
+                self.registers().delete_noncurrent(self.place.set, key, &version, check).await
+            };
+            if matches!(removed, Err(Error::Busy)) {
+                // Another write came in between.
+                read = self.registers().read_key(self.place.set, key).await?;
+                continue;
             }
+            removed?;
             // The version is gone; what follows only spares others a look.
             let buried = match self.registers().read_key(self.place.set, key).await {
                 Ok(now) => self.registers().tombstone_if_empty(self.place.set, key, &now).await,

@@ -22,13 +22,13 @@ use crate::format::replication_status::VersionReplication;
 use crate::format::set_keys::{CATCHING_UP, REMOVALS, REPEATED_REMOVALS, RESYNCS};
 use crate::placement::LEGACY_RECORD_SET;
 use crate::register::head::KeyRead;
-use crate::register::noncurrent::Version;
 use crate::register::range::Range;
 use crate::register::records::own_id;
 use crate::register::write::Write;
 use crate::rules::lifecycle::succession::VersionPosition;
 use crate::rules::merge::{DeletedState, weakens};
 use crate::rules::replication::{ReplicatedChange, Rules, TargetId, Targets};
+use crate::version::VersionName;
 
 pub(crate) const PAGE: u32 = 500;
 pub(crate) const KEYS_IN_FLIGHT: usize = 16;
@@ -51,6 +51,81 @@ pub struct PendingRemoval {
     /// The targets have had this delete once, and a delayed request or another site may have undone it.
     #[serde(default)]
     pub is_repeated: bool,
+}
+
+impl PendingRemoval {
+    /// What the targets must be sent if the version is deleted while it has this `record`.
+    pub(crate) fn of(
+        (key, name): (&[u8], VersionName),
+        record: &Record,
+        rules: &Rules,
+        deleter: DeleteOrigin,
+        now_ms: u64,
+    ) -> Self {
+        let replication_state = VersionReplication::of(record.metadata());
+        let mut stamps = replication_state.stamps;
+        // Such a replica may have been sent back to sites that had deleted it.
+        let was_protected = stamps.has_protection_changed();
+        let bypassed =
+            record.extension().protection.retention.filter(|one| weakens(Some(*one), None, now_ms));
+        if bypassed.is_some() {
+            // Only the retention that this site has seen was bypassed.
+            stamps.bypass_ms = stamps.retention_ms + 1;
+        }
+        let owed = match deleter {
+            _ if replication_state.expiry_of.is_some() => Targets::new(),
+            DeleteOrigin::Client | DeleteOrigin::Again(_) => {
+                let is_filtered =
+                    record.kind() != Kind::Marker && replication_state.arrived.is_empty();
+                let tags = is_filtered.then(|| tags_of(record));
+                rules.owed(ReplicatedChange::Removal, key, tags.as_ref())
+            }
+            // What was sent from here may have reached a site after the removal did.
+            DeleteOrigin::OtherStore(_) => {
+                let is_sent = |site: &TargetId| {
+                    replication_state.may_have_sent(*site)
+                        || was_protected && rules.sites().contains(site)
+                        || rules.hand_on(*site, record.modified_ms())
+                };
+                rules
+                    .owed(ReplicatedChange::Removal, key, None)
+                    .into_iter()
+                    .filter(is_sent)
+                    .collect()
+            }
+            DeleteOrigin::Lifecycle(_) => Targets::new(),
+        };
+        let mut removal = Self {
+            key: String::from_utf8_lossy(key).into_owned(),
+            name: name.to_string(),
+            alias: own_id(record.version()).as_str().to_owned(),
+            owed,
+            asked_ms: now_ms,
+            state: DeletedState {
+                stamps,
+                bypassed_until_ms: bypassed.map_or(0, |one| one.until_ms),
+                was_original: !replication_state.is_replica,
+            },
+            is_repeated: false,
+        };
+        removal.state.extend(deleter.earlier().unwrap_or_default());
+        removal
+    }
+}
+
+/// The task that one delete request has stored, if any.
+#[derive(Clone, Default)]
+pub(crate) struct QueuedRemoval(Option<(SetIndex, Key, PendingRemoval)>);
+
+impl QueuedRemoval {
+    /// Whether the task has all targets of the `needed` one, and has seen the same protection.
+    pub(crate) fn suffices_for(&self, needed: &PendingRemoval) -> bool {
+        needed.owed.is_empty()
+            || self.0.as_ref().is_some_and(|(.., queued)| {
+                needed.owed.is_subset(&queued.owed)
+                    && needed.state.stamps.protection() == queued.state.stamps.protection()
+            })
+    }
 }
 
 /// The key and version after which the scan of existing versions resumes.
@@ -104,68 +179,24 @@ impl ReplicationQueue {
         this.write_task(set, key, (&before, Condition::None), task).await
     }
 
-    /// To be called before a version of `object` is removed. Returns the task, if any target needs one.
+    /// To be called before a version of `object` is removed. Replaces the `queued` task.
     pub(crate) async fn queue_removal(
         &self,
         (set, object): (SetIndex, &Key),
-        version: &Version,
-        rules: &Rules,
-        deleter: DeleteOrigin,
-    ) -> Result<Option<(SetIndex, Key)>> {
-        let (record, replication_state) =
-            (&version.record, VersionReplication::of(version.record.metadata()));
-        let (mut stamps, now_ms) = (replication_state.stamps, self.runtime().wall().0);
-        // Such a replica may have been sent back to sites that had deleted it.
-        let was_protected = stamps.has_protection_changed();
-        let bypassed =
-            record.extension().protection.retention.filter(|one| weakens(Some(*one), None, now_ms));
-        if bypassed.is_some() {
-            // Only the retention that this site has seen was bypassed.
-            stamps.bypass_ms = stamps.retention_ms + 1;
-        }
-        let owed = match deleter {
-            _ if replication_state.expiry_of.is_some() => Targets::new(),
-            DeleteOrigin::Client | DeleteOrigin::Again(_) => {
-                let is_filtered =
-                    record.kind() != Kind::Marker && replication_state.arrived.is_empty();
-                let tags = is_filtered.then(|| tags_of(record));
-                rules.owed(ReplicatedChange::Removal, object.name(), tags.as_ref())
-            }
-            // What was sent from here may have reached a site after the removal did.
-            DeleteOrigin::OtherStore(_) => {
-                let is_sent = |site: &TargetId| {
-                    replication_state.may_have_sent(*site)
-                        || was_protected && rules.sites().contains(site)
-                        || rules.hand_on(*site, record.modified_ms())
-                };
-                rules
-                    .owed(ReplicatedChange::Removal, object.name(), None)
-                    .into_iter()
-                    .filter(is_sent)
-                    .collect()
-            }
-            DeleteOrigin::Lifecycle(_) => Targets::new(),
-        };
-        let mut removal = PendingRemoval {
-            key: String::from_utf8_lossy(object.name()).into_owned(),
-            name: version.name().to_string(),
-            alias: own_id(record.version()).as_str().to_owned(),
-            owed,
-            asked_ms: now_ms,
-            state: DeletedState {
-                stamps,
-                bypassed_until_ms: bypassed.map_or(0, |one| one.until_ms),
-                was_original: !replication_state.is_replica,
-            },
-            is_repeated: false,
-        };
-        removal.state.extend(deleter.earlier().unwrap_or_default());
-        if removal.owed.is_empty() {
-            return Ok(None);
-        }
+        removal: PendingRemoval,
+        queued: &mut QueuedRemoval,
+    ) -> Result<()> {
+        self.withdraw_removal(queued).await?;
         let name = format!("{REMOVALS}{:032x}", self.runtime().random_u128());
         let (set, task) = (self.task_set(set), task_key(object.bucket(), &name));
-        self.set_task(set, task.clone(), Some(&removal)).await.map(|()| Some((set, task)))
+        self.set_task(set, task.clone(), Some(&removal)).await?;
+        queued.0 = Some((set, task, removal));
+        Ok(())
+    }
+
+    pub(crate) async fn withdraw_removal(&self, queued: &mut QueuedRemoval) -> Result<()> {
+        let Some((set, task, _)) = queued.0.take() else { return Ok(()) };
+        self.set_task(set, task, None::<&()>).await
     }
 
     /// Queues the same delete for `targets` again. It joins the backlog after `delay`.

@@ -1,5 +1,7 @@
 //! The delete of a version outranks concurrent changes and delayed requests.
 
+use basalt_store::{BacklogCursor, BacklogEntry};
+
 use super::scale::remove;
 use super::sending::{LOCK, TAGS, queued, set_clock};
 use super::*;
@@ -104,6 +106,47 @@ fn a_delete_that_loses_to_a_legal_hold_leaves_no_task() {
     start_sender(here);
     sites.pass(5);
     assert_eq!(queued(here), 0);
+}
+
+#[test]
+fn a_queued_delete_bypasses_the_retention_that_was_set_during_it() {
+    let sites = Sites::new(2);
+    let here = &sites.worlds[0];
+    for world in &sites.worlds {
+        assert_eq!(world.ask("PUT", "/bucket?object-lock", &[], LOCK).status, 200);
+    }
+    replicate(here, 1, REMOVALS);
+    here.delay_requests(Duration::from_millis(2));
+    let retention = b"<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>2040-01-01T00:00:00Z</RetainUntilDate></Retention>";
+    let mut retained = Vec::new();
+    // The first version of each pair is noncurrent and the second current.
+    for id in (0..20).flat_map(|_| [(); 2].map(|()| put(here, "key", &[], b"data"))) {
+        let version = format!("/bucket/key?versionId={id}");
+        let retaining = here.begin("PUT", &format!("{version}&retention"), &[], retention);
+        let deleted =
+            here.ask("DELETE", &version, &[("x-amz-bypass-governance-retention", "true")], b"");
+        assert_eq!(deleted.status, 204);
+        retained.extend((here.end(retaining).status == 200).then_some(id));
+    }
+    let store = here.store.clone();
+    let bypassed = here.simulation.block_on(&here.runtime, async move {
+        let (replication, bucket) =
+            (store.replication(), store.buckets().get("bucket").await.unwrap());
+        let mut bypassed = Vec::new();
+        for mut cursor in BacklogCursor::all(store.sets().indexes(), bucket.incarnation) {
+            for item in cursor.next(&replication).await.0 {
+                if let Ok(Some(BacklogEntry::Removal(task))) =
+                    replication.backlog_entry(&bucket, &item).await
+                {
+                    bypassed.extend((task.state.bypassed_until_ms > 0).then_some(task.name));
+                }
+            }
+        }
+        bypassed
+    });
+    assert!(!retained.is_empty());
+    retained.retain(|id| !bypassed.contains(id));
+    assert_eq!(retained, [""; 0]);
 }
 
 #[test]
