@@ -233,6 +233,21 @@ mod tests {
     }
 
     #[test]
+    fn a_concurrent_compliance_retention_wins_only_while_it_is_in_force() {
+        let governance = Some(Retention { mode: RetentionMode::Governance, until_ms: 100 });
+        let to = Some(Retention { mode: RetentionMode::Compliance, until_ms: 20 });
+        let mut update = ReplicaUpdate { retention: Some(to), ..ReplicaUpdate::default() };
+        update.stamps.note(Attribute::Retention { from: None, to }, 10);
+        let merged_at = |now_ms| {
+            let mut own = Attributes::default();
+            (own.protection.retention, own.stamps.retention_ms) = (governance, 5);
+            own.merge(&update, now_ms);
+            own.protection.retention
+        };
+        assert_eq!([19, 20].map(merged_at), [to, governance]);
+    }
+
+    #[test]
     fn a_delete_does_not_bypass_a_longer_retention_without_a_stamp() {
         let stamps = Stamps { bypass_ms: 1, ..Stamps::default() };
         let deleted = DeletedState { stamps, bypassed_until_ms: 100, was_original: true };

@@ -108,7 +108,11 @@ impl VersionHistory<'_> {
 
     /// The values of the changes that no acknowledged change must win over. A value that
     /// `is_stronger` may also win over a later, concurrent one.
-    fn last_values<T>(&self, register: Register<T>, is_stronger: fn(&T, &T) -> bool) -> Vec<T> {
+    fn last_values<T>(
+        &self,
+        register: Register<T>,
+        is_stronger: impl Fn(&T, &T) -> bool,
+    ) -> Vec<T> {
         let is_replaced = |(change, value): &(&Operation, T)| {
             self.changes(register).filter(|(other, _)| self.is_durable(other)).any(|(other, to)| {
                 change.happens_before(other)
@@ -122,7 +126,11 @@ impl VersionHistory<'_> {
     fn last_retentions(&self, now_ms: u64) -> Vec<Option<Retention>> {
         let mut values = self.last_values(RETENTION, |one, other| {
             let strength = |retention: Retention| (retention.mode, retention.until_ms);
-            other.map(strength) < one.map(strength)
+            // A retention that has ended before it arrives must not lift one that is still in force.
+            let has_outlasted = one.zip(*other).is_some_and(|(one, other)| {
+                other.until_ms <= now_ms && other.until_ms < one.until_ms
+            });
+            other.map(strength) < one.map(strength) || has_outlasted
         });
         for (change, to) in self.changes(RETENTION) {
             if change.is_acknowledged() && now_ms < compliance_ms(to) {
