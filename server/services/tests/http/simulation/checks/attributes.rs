@@ -74,8 +74,14 @@ impl VersionHistory<'_> {
             .any(|delete| matches!(delete.action, Action::Delete { bypasses_governance: true }));
         let protects = |operation: &&Operation| {
             let is_retained = self.stays(RETENTION, operation, |value| is_in_force(value, now_ms));
+            // A concurrent compliance retention replaces a governance retention, whatever the clocks say.
+            let is_replaced = self.changes(RETENTION).any(|(other, to)| {
+                other.site != operation.site
+                    && !other.happens_before(operation)
+                    && (1..=now_ms).contains(&compliance_ms(to))
+            });
             now_ms < compliance_ms(RETENTION(&operation.action).flatten())
-                || (is_retained && !is_bypassed)
+                || (is_retained && !is_bypassed && !is_replaced)
                 || self.stays(HOLD, operation, |is_held| is_held)
         };
         let is_known = |one: &&Operation| one.site == site || one.creates_version();
