@@ -138,12 +138,16 @@ impl Replication {
             }
             if bookmark.is_none() {
                 self.runtime().sleep(2 * QUICK_WRITE).await;
-                // A node of release 0.1.0 does not know the task of a rescan.
-                if self.repair().resolve_writes(bucket.incarnation).await.is_err()
-                    && self.sets().has_record_members()
-                {
-                    let rescan = task_key(bucket.incarnation, RESCAN);
-                    self.replication_queue().set_task(set, rescan, Some(&())).await?;
+                if let Err(error) = self.repair().resolve_writes(bucket.incarnation).await {
+                    // A node of release 0.1.0 does not know the task of a rescan.
+                    let remedy = if self.sets().has_record_members() {
+                        let rescan = task_key(bucket.incarnation, RESCAN);
+                        self.replication_queue().set_task(set, rescan, Some(&())).await?;
+                        "it is repeated once the error is resolved"
+                    } else {
+                        "put the replication rules again after the upgrade"
+                    };
+                    tracing::warn!(bucket = bucket.name, %error, "the scan for existing versions may miss unacknowledged writes; {remedy}");
                 }
             }
             let skip_log = SkippedItems::new("replication of existing versions");
