@@ -142,7 +142,7 @@ fn the_superblock() {
         deployment: DeploymentId(5),
         set: SetIndex(1),
         position: 2,
-        sets: SetCount { founded: 1, formed: 2 },
+        sets: SetCount::new(1, 2),
         forming: true,
         salt: OWNER.salt,
         drive_keys: DriveKeys::default(),

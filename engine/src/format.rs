@@ -23,7 +23,9 @@ pub use frame::{
 
 /// The format in which drives are made.
 pub const FORMAT: u16 = 3;
-/// The newest supported format. Its system keys may be copies of cluster records.
+/// The newest supported format. Its deployment may have removed pools, or refer to MinIO's files.
+pub const MIGRATIONS_FORMAT: u16 = 6;
+/// The first format whose system keys may be copies of cluster records.
 pub const CLUSTER_RECORDS_FORMAT: u16 = 5;
 /// The format that differs only in having several data files.
 pub const SEVERAL_FILES_FORMAT: u16 = 4;

@@ -29,6 +29,7 @@ mod journal;
 pub mod md5;
 pub mod progress;
 pub mod record;
+pub mod removed_pools;
 pub mod request;
 pub mod runtime;
 pub mod seam;

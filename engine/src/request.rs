@@ -10,6 +10,7 @@ use crate::buffer::{Buffer, SharedBuffer};
 use crate::checksum::small_shard;
 use crate::error::Error;
 use crate::record::{Layout, Record};
+use crate::removed_pools::RemovedPools;
 use crate::subset::DriveSet;
 use crate::units::{
     Ballot, DriveId, DriveIndex, Epoch, Incarnation, KEY_PREFIX_BYTES, Key, OperationId, PayloadId,
@@ -255,6 +256,8 @@ pub enum Request {
         after: Option<Incarnation>,
         limit: u32,
     },
+    /// Stores the list in the superblock, where a starting node finds it. `Done` once it is durable.
+    RecordRemovedPools(Box<RemovedPools>),
 }
 
 #[derive(Debug, Clone)]

@@ -13,9 +13,10 @@ use crate::drive_key::{DRIVE_KEY_BYTES, DriveKey, DriveKeys};
 use crate::encoding::{Fields, read_u16, read_u32, read_u64, read_u128};
 use crate::error::{Error, Result};
 use crate::format::{
-    CLUSTER_RECORDS_FORMAT, Extent, FORMAT, FrameOwner, LEGACY_FORMAT, SEVERAL_FILES_FORMAT, Span,
-    StoredLocation, map_bytes, put_map,
+    CLUSTER_RECORDS_FORMAT, Extent, FORMAT, FrameOwner, LEGACY_FORMAT, MIGRATIONS_FORMAT,
+    SEVERAL_FILES_FORMAT, Span, StoredLocation, map_bytes, put_map,
 };
+use crate::removed_pools::RemovedPools;
 use crate::request::SetMap;
 use crate::seam::{Storage, WriteSync};
 use crate::units::{
@@ -43,8 +44,10 @@ const TRUNCATED_AT: usize = LENGTH_AT + 8;
 const MANIFEST_COPY_AT: usize = TRUNCATED_AT + 8;
 /// From format 4 on: the format that describes the rest of the drive.
 const BASE_FORMAT_AT: usize = MANIFEST_COPY_AT + 24;
-/// In format 5: whether the drive has several data files.
+/// From format 5 on: whether the drive has several data files.
 const SEVERAL_FILES_AT: usize = BASE_FORMAT_AT + 2;
+/// From format 6 on.
+const REMOVED_POOLS_AT: usize = SEVERAL_FILES_AT + 1;
 /// No block number or length reaches this, so that none overflows as a number of bytes.
 const BLOCKS_MAX: u64 = 1 << 50;
 const CRC_AT: usize = BLOCK_BYTES - 8;
@@ -98,10 +101,20 @@ pub struct Files {
     pub are_several: bool,
     /// The drive may hold copies of cluster records, which release 0.1.0 would misread.
     pub have_cluster_records: bool,
+    /// The drive has format 6, which includes format 5.
+    pub allow_migrations: bool,
     /// Length of the storage at the last checkpoint; 0 where it is not recorded.
     pub length: BlockCount,
     /// The storage was found to end here, and not all that it lost is healed yet.
     pub truncated_at: Option<BlockIndex>,
+}
+
+impl Files {
+    /// Raises the format to 6.
+    #[must_use]
+    pub fn with_migrations(self) -> Self {
+        Self { have_cluster_records: true, allow_migrations: true, ..self }
+    }
 }
 
 /// Where a drive's durable state begins.
@@ -131,6 +144,14 @@ pub struct SetCount {
     pub founded: u16,
     /// With those that were added.
     pub formed: u16,
+    /// The counts include the sets of these pools.
+    pub removed: RemovedPools,
+}
+
+impl SetCount {
+    pub fn new(founded: u16, formed: u16) -> Self {
+        Self { founded, formed, removed: RemovedPools::default() }
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -165,9 +186,18 @@ impl Superblock {
         FrameOwner { drive: self.drive, salt: self.salt }
     }
 
+    /// Keeps the later of the two lists. Only format 6 can store one.
+    pub(crate) fn learn_removed(&mut self, removed: RemovedPools) {
+        self.sets.removed = self.sets.removed.max(removed);
+        if !self.sets.removed.is_empty() {
+            self.files = self.files.with_migrations();
+        }
+    }
+
     /// The format that a release has to know to open the drive.
     pub fn stored_format(&self) -> u16 {
         match self.files {
+            Files { allow_migrations: true, .. } => MIGRATIONS_FORMAT,
             Files { have_cluster_records: true, .. } => CLUSTER_RECORDS_FORMAT,
             Files { are_several: true, .. } => SEVERAL_FILES_FORMAT,
             _ => self.format,
@@ -190,6 +220,7 @@ impl Superblock {
         if self.files.have_cluster_records {
             put(SEVERAL_FILES_AT, &[self.files.are_several.into()]);
         }
+        put(REMOVED_POOLS_AT, &self.sets.removed.encode());
         put(10, &[copy as u8, if self.forming { FORMING } else { 0 }]);
         put(12, &(LENGTH as u32).to_le_bytes());
         put(16, &self.drive.0.to_le_bytes());
@@ -247,7 +278,7 @@ impl Superblock {
             return None;
         }
         let (format, are_several, have_cluster_records) = match read_u16(block, 8) {
-            CLUSTER_RECORDS_FORMAT => {
+            CLUSTER_RECORDS_FORMAT | MIGRATIONS_FORMAT => {
                 (read_u16(block, BASE_FORMAT_AT), block[SEVERAL_FILES_AT] != 0, true)
             }
             SEVERAL_FILES_FORMAT => (read_u16(block, BASE_FORMAT_AT), true, false),
@@ -284,7 +315,11 @@ impl Superblock {
             deployment: DeploymentId(read_u128(block, 32)),
             set: SetIndex(read_u16(block, 64)),
             position: block[66],
-            sets: SetCount { founded: read_u16(block, 68), formed: read_u16(block, 70) },
+            sets: SetCount {
+                founded: read_u16(block, 68),
+                formed: read_u16(block, 70),
+                removed: RemovedPools::decode(&block[REMOVED_POOLS_AT..])?,
+            },
             forming: block[11] & FORMING != 0,
             salt: read_u64(block, 72),
             drive_keys: DriveKeys { present, previous },
@@ -304,6 +339,7 @@ impl Superblock {
             files: Files {
                 are_several,
                 have_cluster_records,
+                allow_migrations: read_u16(block, 8) == MIGRATIONS_FORMAT,
                 length: BlockCount(read_u64(block, LENGTH_AT)),
                 truncated_at: Some(BlockIndex(read_u64(block, TRUNCATED_AT))).filter(|at| at.0 > 0),
             },
@@ -389,7 +425,7 @@ impl Copies {
 /// Magic, format version and checksum stand where they do in every format to come.
 fn refuse_later_format(block: &[u8]) -> Result<()> {
     let format = read_u16(block, 8);
-    let is_later = format > CLUSTER_RECORDS_FORMAT
+    let is_later = format > MIGRATIONS_FORMAT
         && &block[..8] == MAGIC
         && read_u64(block, CRC_AT) == crc64(&block[..CRC_AT]);
     if is_later { Err(Error::LaterFormat { format }) } else { Ok(()) }
@@ -460,7 +496,7 @@ mod tests {
             deployment: DeploymentId(2),
             set: SetIndex(3),
             position: 4,
-            sets: SetCount { founded: 2, formed: 11 },
+            sets: SetCount::new(2, 11),
             forming: true,
             salt: 5,
             drive_keys: DriveKeys::default()
@@ -490,6 +526,7 @@ mod tests {
             files: Files {
                 are_several: true,
                 have_cluster_records: false,
+                allow_migrations: false,
                 length: BlockCount(640),
                 truncated_at: Some(BlockIndex(400)),
             },
@@ -532,6 +569,16 @@ mod tests {
             );
             assert_eq!(Superblock::decode(&block, 0), Some(superblock));
         }
+    }
+
+    #[test]
+    fn removed_pools_need_format_6() {
+        let mut superblock = sample(1);
+        superblock.learn_removed(RemovedPools::default().with(0..2).unwrap());
+        let block = superblock.encode(0);
+        assert_eq!(block[8..10], [6, 0]);
+        assert_eq!(block[1064..1072], [3, 0, 1, 1, 0, 0, 2, 0]);
+        assert_eq!(Superblock::decode(&block, 0), Some(superblock));
     }
 
     #[test]

@@ -16,7 +16,7 @@ fn identity(number: u8) -> Identity {
         deployment: DeploymentId(1),
         set: SetIndex((number / 2).into()),
         position: DriveIndex(number % 2),
-        sets: SetCount { founded: 2, formed: 2 },
+        sets: SetCount::new(2, 2),
         forming: false,
         map: SetMap { epoch: Epoch(1), generation: 0, drives: members.collect() },
     }

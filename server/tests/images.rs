@@ -23,7 +23,7 @@ use sha2::{Digest, Sha256};
 
 /// The format in which this release leaves a drive. A release with a new format converts older
 /// drives while it serves: then this number changes, and so does docs/internals/format.md.
-const FORMAT: u16 = 5;
+const FORMAT: u16 = 6;
 /// Between two looks at the format of the drives, and how many there are: for far longer than it takes.
 const LOOKS: (Duration, usize) = (Duration::from_millis(50), 1200);
 const DRIVES: [&str; 8] = ["d1", "d2", "d3", "d4", "e1", "e2", "e3", "e4"];

@@ -190,7 +190,7 @@ impl Adding {
         let formed = self.all.places.len() as u16;
         let all = self.identities(&self.all).await;
         for identity in &all {
-            assert_eq!(identity.sets, SetCount { founded, formed }, "{identity:?}");
+            assert_eq!(identity.sets, SetCount::new(founded, formed), "{identity:?}");
             assert!(!identity.forming && identity.deployment == all[0].deployment, "{identity:?}");
         }
     }

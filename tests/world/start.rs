@@ -200,13 +200,17 @@ pub async fn carry_out(
         Call::Identify { ticket } => tell(machine, node, process, (from, ticket)).await,
         Call::Format { ticket, deployment, founded_sets: founded, first, maps } => {
             let formed = first.0 + maps.len() as u16;
-            let sets = SetCount { founded, formed };
+            let sets = SetCount::new(founded, formed);
             format(machine, node, process, ticket, (deployment, sets), (first, maps)).await
         }
         Call::Mark { ticket, deployment, first } => {
             mark(machine, node, process, ticket, (deployment, first)).await
         }
-        Call::Describe | Call::End { .. } | Call::Tell { .. } | Call::Freeze { .. } => {
+        Call::Describe
+        | Call::Positions
+        | Call::End { .. }
+        | Call::Tell { .. }
+        | Call::Freeze { .. } => {
             panic!("only operators ask that")
         }
     };

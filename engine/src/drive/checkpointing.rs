@@ -77,15 +77,22 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         });
     }
 
-    /// Starts the upgrade to format 5, which release 0.1.0 refuses. A running checkpoint may undo
-    /// the request, so the caller repeats it.
-    pub fn allow_cluster_records(self: &Rc<Self>) {
-        let is_due = !self.keeps_legacy_format()
-            && !self.state.borrow().superblock.files.have_cluster_records;
-        if is_due && self.check_writable().is_ok() {
-            self.state.borrow_mut().superblock.files.have_cluster_records = true;
+    /// Starts the upgrade to format 5, which release 0.1.0 refuses, or `with_migrations` to format 6.
+    /// A running checkpoint may undo the request, so the caller repeats it.
+    pub fn allow_cluster_records(self: &Rc<Self>, with_migrations: bool) {
+        let before = self.state.borrow().superblock.files;
+        let mut files = before;
+        files.have_cluster_records = true;
+        files.allow_migrations |= with_migrations;
+        if files != before && !self.keeps_legacy_format() && self.check_writable().is_ok() {
+            self.state.borrow_mut().superblock.files = files;
             self.start_checkpoint();
         }
+    }
+
+    /// Whether the drive has format 6, or is about to.
+    pub fn allows_migrations(&self) -> bool {
+        self.state.borrow().superblock.files.allow_migrations
     }
 
     /// Begins a checkpoint, unless one has just failed.
@@ -157,6 +164,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         // Growth may have written a superblock since this one was copied.
         superblock.sequence = self.state.borrow().superblock.sequence + 1;
         superblock.files = self.state.borrow().superblock.files;
+        superblock.sets = self.state.borrow().superblock.sets;
         superblock.drive_keys = self.next_drive_keys(superblock.format);
         superblock.files.length = self.storage.geometry().length;
         superblock.files.truncated_at = self.state.borrow_mut().truncated_at();

@@ -107,6 +107,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             Request::Pending { after, limit } => self.scan(Selection::Pending, after, limit).await,
             Request::Spent { epoch, after, limit } => self.purgeable(epoch, after, limit).await,
             Request::Purge { epoch, keys } => self.purge(epoch, &keys).await,
+            Request::RecordRemovedPools(removed) => {
+                Box::pin(self.record_removed_pools(*removed)).await.map(|()| Reply::Done)
+            }
             Request::Closed { after, limit } => Ok(self.closed(after, limit)),
             Request::Status => Ok(Reply::Status(Box::new(self.status()))),
             Request::Usage { after, limit } => Ok(self.usage(after, limit)),

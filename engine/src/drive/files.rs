@@ -4,8 +4,9 @@
 
 use super::Drive;
 use crate::error::{Error, Result};
+use crate::removed_pools::RemovedPools;
 use crate::seam::{Runtime, Storage};
-use crate::superblock::{self, Copies};
+use crate::superblock::{self, Copies, Superblock};
 use crate::units::{BlockCount, BlockIndex};
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
@@ -18,8 +19,18 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.storage.grow(length).await
     }
 
-    /// Rewrites the superblock that stands on the drive. No checkpoint can do this: it may be waiting for the growth.
-    async fn allow_several_files(&self) -> Result<()> {
+    /// Makes the list durable, unless the drive has a later one.
+    pub(super) async fn record_removed_pools(&self, removed: RemovedPools) -> Result<()> {
+        if self.state.borrow().superblock.sets.removed >= removed {
+            return Ok(());
+        }
+        self.check_writable()?;
+        let written = self.rewrite_superblock(|superblock| superblock.learn_removed(removed)).await;
+        written.map(drop).inspect_err(|error| self.fence(error.clone()))
+    }
+
+    /// Changes the stored superblock without a checkpoint, which may be waiting for space.
+    async fn rewrite_superblock(&self, change: impl Fn(&mut Superblock)) -> Result<Superblock> {
         let _turn = self.superblock_lock.lock().await;
         self.journal.check()?;
         let sequence = self.state.borrow().superblock.sequence;
@@ -30,10 +41,18 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             own.cloned().ok_or(Error::Corrupt { what: "the superblock", at: BlockIndex(0) })?;
         // As at a checkpoint: a new superblock must not make an overwritten drive pass for whole.
         self.check_superblock(next.drive).await?;
-        (next.sequence, next.files.are_several) = (sequence + 1, true);
+        next.sequence += 1;
+        change(&mut next);
         superblock::write(&*self.storage, &next).await?;
         let superblock = &mut self.state.borrow_mut().superblock;
-        (superblock.sequence, superblock.files.are_several) = (next.sequence, true);
+        superblock.sequence = next.sequence;
+        change(superblock);
+        Ok(next)
+    }
+
+    async fn allow_several_files(&self) -> Result<()> {
+        let next =
+            self.rewrite_superblock(|superblock| superblock.files.are_several = true).await?;
         tracing::info!(
             set = next.set.0,
             position = next.position,

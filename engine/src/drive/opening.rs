@@ -62,6 +62,8 @@ pub struct FormatOptions {
     pub set: SetIndex,
     pub position: u8,
     pub sets: SetCount,
+    /// Whether the drive has format 6 from the start.
+    pub allows_migrations: bool,
     pub map: SetMap,
     /// Lengths other than those that fit the capacity; for tests.
     pub journal_blocks: Option<BlockCount>,
@@ -96,7 +98,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 journal_sequence: 1,
             },
             scrub_at: 0,
-            files: Files::default(),
+            files: match format.allows_migrations || !format.sets.removed.is_empty() {
+                true => Files::default().with_migrations(),
+                false => Files::default(),
+            },
             map: format.map.clone(),
         };
         superblock::write(storage, &superblock).await
@@ -133,8 +138,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
         let mut superblock = found.clone();
         if found.sets.formed < sets.formed {
-            superblock.sets = sets;
+            superblock.sets = SetCount { removed: found.sets.removed, ..sets };
         }
+        superblock.learn_removed(sets.removed);
         if found.format == FORMAT_WITHOUT_DRIVE_KEY {
             superblock.format = FORMAT;
             superblock.drive_keys = found.drive_keys.rotated(runtime.random_secret());

@@ -402,7 +402,7 @@ fn a_drive_is_forming_until_it_is_formed() {
 fn a_drive_keeps_the_most_sets_that_it_was_opened_among() {
     let disk = formatted_disk(22);
     let counts =
-        [(2, 2), (2, 5), (0, 0), (2, 3)].map(|(founded, formed)| SetCount { founded, formed });
+        [(2, 2), (2, 5), (0, 0), (2, 3)].map(|(founded, formed)| SetCount::new(founded, formed));
     for (life, sets) in (1..).zip(counts) {
         in_world(&disk, life, move |storage, runtime| async move {
             let drive = Drive::open_within(runtime, storage, sets, 0).await.expect("it opens");
@@ -412,7 +412,7 @@ fn a_drive_keeps_the_most_sets_that_it_was_opened_among() {
     }
     in_world(&disk, 9, |storage, _| async move {
         let inspection = Inspection::read(&storage).await.expect("a drive");
-        assert_eq!(inspection.superblock().sets, SetCount { founded: 2, formed: 5 });
+        assert_eq!(inspection.superblock().sets, SetCount::new(2, 5));
     });
 }
 

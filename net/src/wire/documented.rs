@@ -58,7 +58,7 @@ fn the_body_of_answers() {
 fn the_hello() {
     let identity = Identity {
         this: NodeIndex(0),
-        versions: Versions::SUPPORTED,
+        versions: Versions { oldest: 2, newest: 9 },
         topology: [7; 32],
         deployment: Some(DeploymentId(5)),
         secret: Secret::new([0; 32]),

@@ -19,8 +19,8 @@ use rkyv::rancor;
 use rkyv::util::AlignedVec;
 
 pub use call::{
-    Call, CallAnswer, Description, EventStreamFilter, PositionReport, PositionState, StreamBatch,
-    Topic, TraceStreamFilter,
+    Call, CallAnswer, Description, EventStreamFilter, PositionReport, PositionState,
+    ServedPosition, StreamBatch, Topic, TraceStreamFilter,
 };
 
 use super::Malformed;
@@ -32,7 +32,10 @@ use basalt_engine::request::{Reply, Request};
 /// exchange traces and logs. Since 5, drives report bucket usage. Since 6, maps have generations.
 /// Since 7, nodes exchange events. Since 8, drives free superseded payloads while their set is
 /// degraded. Since 9, nodes keep the cluster records on all sets, and cache bucket policies.
-pub const VERSION: u8 = 9;
+/// Since 10, nodes read MinIO's drives, remove pools and find drives on other nodes.
+pub const VERSION: u8 = 10;
+/// The version that all nodes support once a drive has format 6.
+pub const VERSION_OF_MIGRATIONS: u8 = 10;
 /// The version that all nodes support once the cluster records have a stored membership.
 pub const VERSION_OF_CLUSTER_RECORDS: u8 = 9;
 /// What all nodes speak once a map has a generation.

@@ -135,7 +135,7 @@ pub struct Plan {
 impl Plan {
     /// The set count that drives record once the plan is carried out.
     pub fn set_count(&self) -> SetCount {
-        SetCount { founded: self.founded_sets, formed: count(self.maps.len()) }
+        SetCount::new(self.founded_sets, count(self.maps.len()))
     }
 
     /// Whether R members of the set were found. Otherwise its map may be outdated.
@@ -412,7 +412,7 @@ fn count_sets(
     let unknown = (0..sets).map(SetIndex).find(|set| !own().any(|(_, _, of)| of.set == *set));
     match unknown {
         Some(set) => Err(LayoutMismatch::Uncounted { set }),
-        None => Ok(SetCount { founded: sets, formed: sets }),
+        None => Ok(SetCount::new(sets, sets)),
     }
 }
 

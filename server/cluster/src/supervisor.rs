@@ -381,8 +381,11 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         stalls: &StallDetector,
     ) {
         self.write_format_notice(drive);
+        if drive.allows_migrations() {
+            store.sets().allow_migrations();
+        }
         if store.sets().has_record_members() {
-            drive.allow_cluster_records();
+            drive.allow_cluster_records(store.sets().allows_migrations());
         }
         match self.probe(drive, stalls).await {
             Ok(()) if drive.damaged().is_some() => self.recover_damaged(drive, store, grace_period),

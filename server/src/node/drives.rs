@@ -13,7 +13,7 @@ use basalt_cluster::peers::connection::NodePeers;
 use basalt_cluster::positions::{SetPositions, deployment_ownership};
 use basalt_cluster::runner::{Runner, Scope, Setting};
 use basalt_cluster::supervisor::{DriveSupervisor, Sizes};
-use basalt_cluster::workers::{SetWorkers, map_refresh, record_sync};
+use basalt_cluster::workers::{SetWorkers, map_refresh, record_sync, upgrade};
 use basalt_engine::runtime::{CoreId, GlommioRuntime};
 use basalt_engine::seam::Spawn;
 use basalt_engine::units::{DriveIndex, SetIndex};
@@ -70,6 +70,11 @@ pub(super) fn start_drive_workers(
     let (runtime, config) = (store.runtime(), &shared.config);
     let here = config.this();
     let nodes = distributed::nodes(config, here);
+    runtime.spawn(upgrade::allow_migrations(
+        store.clone(),
+        shared.reach.clone(),
+        all_support_version(peers),
+    ));
     let mut sets: Vec<SetIndex> = hosts.keys().map(|(set, _)| *set).collect();
     sets.dedup();
     for set in sets {

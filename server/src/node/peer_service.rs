@@ -18,7 +18,9 @@ use basalt_net::mailbox::Replies;
 use basalt_net::node::NodeIndex;
 use basalt_net::service::Service;
 use basalt_net::wire::message::RequestBatch;
-use basalt_net::wire::message::call::{Call, CallAnswer, PositionReport, PositionState};
+use basalt_net::wire::message::call::{
+    Call, CallAnswer, PositionReport, PositionState, ServedPosition,
+};
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, join_all};
 
@@ -52,6 +54,14 @@ impl Service for RunningPeerService {
             Call::Format { .. } | Call::Mark { .. } => {
                 let refused = CallAnswer::Refused("this node has already started".to_owned());
                 std::future::ready(refused).boxed_local()
+            }
+            Call::Positions => {
+                let in_place = |&(set, position, _): &_| ServedPosition {
+                    listed: (set, position),
+                    served: (set, position),
+                };
+                std::future::ready(CallAnswer::Positions(self.seats.iter().map(in_place).collect()))
+                    .boxed_local()
             }
             Call::Describe => {
                 let description = CallAnswer::Description(self.nodes.describe());

@@ -76,6 +76,7 @@ struct SetsState {
     /// When the drives of each set were last found not to be out of date.
     confirmed_current: Vec<Cell<Option<Moment>>>,
     upgrade_wait_timed_out: Cell<bool>,
+    allows_migrations: Cell<bool>,
     /// The latest membership of the cluster records that this core has learned.
     record_members: Cell<Members>,
 }
@@ -104,6 +105,7 @@ impl ErasureSets {
             candidates: RefCell::new(vec![DriveSet::EMPTY; sets]),
             confirmed_current: vec![Cell::new(None); sets],
             upgrade_wait_timed_out: Cell::new(false),
+            allows_migrations: Cell::new(false),
             record_members: Cell::new(Members::LEGACY),
         };
         Self { state: Rc::new(state) }

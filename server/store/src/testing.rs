@@ -270,6 +270,7 @@ async fn form(
         position,
         sets: SetCount::default(),
         map: map.clone(),
+        allows_migrations: false,
         journal_blocks: None,
         segment_blocks: None,
     };

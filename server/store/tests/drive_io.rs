@@ -102,6 +102,7 @@ impl Set {
                 position,
                 sets: Default::default(),
                 map: map.clone(),
+                allows_migrations: false,
                 journal_blocks: None,
                 segment_blocks: None,
             };

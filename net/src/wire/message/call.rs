@@ -1,6 +1,7 @@
 //! Calls addressed to a node rather than a drive, such as identifying its drives and formatting
 //! erasure sets.
 
+use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::request as engine;
 use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{DeploymentId, DriveId, DriveIndex, SetIndex};
@@ -37,6 +38,8 @@ pub enum Call {
     Tell { topic: Topic, after: u64 },
     /// Have requests of S3 wait, or go on.
     Freeze { is_frozen: bool },
+    /// Which drive position does each of your paths serve? A starting node refuses.
+    Positions,
 }
 
 impl Call {
@@ -45,6 +48,7 @@ impl Call {
         match self {
             Self::Identify { .. } | Self::Format { .. } | Self::Mark { .. } | Self::Describe => 1,
             Self::End { .. } => 3,
+            Self::Positions => 10,
             Self::Tell { topic: Topic::Events(_), .. } => 7,
             Self::Tell { .. } | Self::Freeze { .. } => 4,
         }
@@ -97,6 +101,16 @@ pub enum CallAnswer {
     Refused(String),
     Description(Description),
     Told(StreamBatch),
+    Positions(Vec<ServedPosition>),
+}
+
+/// A path on the command line, and the drive position that it serves.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ServedPosition {
+    /// Counts the sets that the command line lists.
+    pub listed: (SetIndex, DriveIndex),
+    /// Counts the sets of removed pools too.
+    pub served: (SetIndex, DriveIndex),
 }
 
 /// What a node that serves says of itself.
@@ -145,6 +159,8 @@ enum WireCall {
     TellLog { after: u64 },
     Freeze { is_frozen: bool },
     TellEvents { kinds: u64, bucket: Option<u64>, after: u64 },
+    // Since version 10.
+    Positions,
 }
 
 #[derive(Archive, Serialize)]
@@ -158,9 +174,20 @@ enum WireAnswer {
     Seats(Vec<WireSeat>),
     Done,
     Refused(String),
-    Description { version: String, up_seconds: u64, connected: Vec<u16> },
+    Description {
+        version: String,
+        up_seconds: u64,
+        connected: Vec<u16>,
+    },
     // Since version 4.
-    Told { until: u64, lines: String },
+    Told {
+        until: u64,
+        lines: String,
+    },
+    // Since version 10.
+    Positions(Vec<[(u16, u8); 2]>),
+    /// With the removed pools that each drive records.
+    SeatsAfterRemoval(Vec<(WireSeat, Vec<u8>)>),
 }
 
 #[derive(Archive, Serialize)]
@@ -206,6 +233,7 @@ pub(super) fn pack(number: u32, call: &Call) -> Body {
             WireCall::Mark { ticket: *ticket, deployment: deployment.0, first: first.0 }
         }
         Call::Describe => WireCall::Describe,
+        Call::Positions => WireCall::Positions,
         Call::End { restarts } => WireCall::End { restarts: *restarts },
         Call::Freeze { is_frozen } => WireCall::Freeze { is_frozen: *is_frozen },
         Call::Tell { topic: Topic::Events(EventStreamFilter { kinds, bucket }), after } => {
@@ -239,6 +267,7 @@ pub(super) fn open(body: &Bytes) -> Result<(u32, Call), Malformed> {
             first: SetIndex(first.to_native()),
         },
         ArchivedWireCall::Describe => Call::Describe,
+        ArchivedWireCall::Positions => Call::Positions,
         ArchivedWireCall::End { restarts } => Call::End { restarts: *restarts },
         ArchivedWireCall::TellTraces { s3, internal, only_failed, nanos_min, after } => {
             let (s3, internal, only_failed) = (*s3, *internal, *only_failed);
@@ -261,6 +290,16 @@ pub(super) fn open(body: &Bytes) -> Result<(u32, Call), Malformed> {
 
 pub(super) fn pack_answer(number: u32, answer: &CallAnswer) -> Body {
     let answer = match answer {
+        CallAnswer::Positions(all) => {
+            let pair = |one: &ServedPosition| {
+                [one.listed, one.served].map(|(set, drive)| (set.0, drive.0))
+            };
+            WireAnswer::Positions(all.iter().map(pair).collect())
+        }
+        CallAnswer::Seats(seats) if seats.iter().any(|seat| !removed_pools(seat).is_empty()) => {
+            let pair = |seat| (WireSeat::from(seat), removed_pools(seat).encode());
+            WireAnswer::SeatsAfterRemoval(seats.iter().map(pair).collect())
+        }
         CallAnswer::Seats(seats) => WireAnswer::Seats(seats.iter().map(WireSeat::from).collect()),
         CallAnswer::Done => WireAnswer::Done,
         CallAnswer::Refused(reason) => WireAnswer::Refused(reason.clone()),
@@ -282,6 +321,25 @@ pub(super) fn open_answer(body: &Bytes) -> Result<(u32, CallAnswer), Malformed> 
     let numbered = access::<ArchivedNumberedAnswer>(body)?;
     let answer = match &numbered.answer {
         ArchivedWireAnswer::Seats(seats) => CallAnswer::Seats(seats.open(body)?),
+        ArchivedWireAnswer::SeatsAfterRemoval(pairs) => {
+            let seats = pairs.iter().map(|pair| {
+                let mut seat = pair.0.open(body)?;
+                if let PositionState::Drive { sets, .. } = &mut seat.state {
+                    sets.removed =
+                        RemovedPools::decode(&pair.1).ok_or(Malformed("removed pools"))?;
+                }
+                Ok(seat)
+            });
+            CallAnswer::Seats(seats.collect::<Result<_, Malformed>>()?)
+        }
+        ArchivedWireAnswer::Positions(pairs) => {
+            let all = pairs.iter().map(|pair| {
+                let [listed, served] =
+                    pair.each_ref().map(|at| (SetIndex(at.0.to_native()), DriveIndex(at.1)));
+                ServedPosition { listed, served }
+            });
+            CallAnswer::Positions(all.collect())
+        }
         ArchivedWireAnswer::Done => CallAnswer::Done,
         ArchivedWireAnswer::Refused(reason) => CallAnswer::Refused(reason.as_str().to_owned()),
         ArchivedWireAnswer::Description { version, up_seconds, connected } => {
@@ -340,10 +398,7 @@ impl Open for ArchivedWireSeat {
                 deployment: DeploymentId(deployment.to_native()),
                 set: SetIndex(set.to_native()),
                 position: DriveIndex(*position),
-                sets: SetCount {
-                    founded: founded_sets.to_native(),
-                    formed: formed_sets.to_native(),
-                },
+                sets: SetCount::new(founded_sets.to_native(), formed_sets.to_native()),
                 forming: *forming,
                 map: map.open(body)?,
             },
@@ -353,5 +408,12 @@ impl Open for ArchivedWireSeat {
         };
         let (set, position) = (SetIndex(self.set.to_native()), DriveIndex(self.position));
         Ok(PositionReport { set, position, state })
+    }
+}
+
+fn removed_pools(seat: &PositionReport) -> RemovedPools {
+    match &seat.state {
+        PositionState::Drive { sets, .. } => sets.removed,
+        PositionState::Blank | PositionState::Unusable(_) => RemovedPools::default(),
     }
 }

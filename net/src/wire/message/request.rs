@@ -1,6 +1,7 @@
 //! The wire form of drive requests.
 
 use basalt_engine::buffer::{Buffer, SharedBuffer};
+use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::request as engine;
 use basalt_engine::units::{Epoch, Incarnation, OperationId, PayloadId};
 use bytes::Bytes;
@@ -168,6 +169,8 @@ pub(super) enum Request {
         key: Bytes,
         certificate: Certificate,
     },
+    // Since version 10.
+    RecordRemovedPools(Vec<u8>),
 }
 
 #[derive(Archive, Serialize)]
@@ -313,6 +316,7 @@ impl Request {
                 epoch: epoch.0,
                 keys: keys.iter().map(|(key, slot)| (pack_key(key), (*slot).into())).collect(),
             },
+            From::RecordRemovedPools(removed) => Self::RecordRemovedPools(removed.encode()),
             From::Closed { after, limit } => {
                 Self::Closed { after: after.map(|bucket| bucket.0), limit }
             }
@@ -474,6 +478,9 @@ impl ArchivedRequest {
                     keys: keys.collect::<Result<_, Malformed>>()?,
                 }
             }
+            Self::RecordRemovedPools(removed) => To::RecordRemovedPools(Box::new(
+                RemovedPools::decode(removed).ok_or(Malformed("removed pools"))?,
+            )),
             Self::Closed { after, limit } => To::Closed {
                 after: after.as_ref().map(|bucket| Incarnation(bucket.to_native())),
                 limit: limit.to_native(),

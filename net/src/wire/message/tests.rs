@@ -332,7 +332,7 @@ pub(in crate::wire) fn call_answers() -> [CallAnswer; 5] {
             deployment: DeploymentId(3),
             set: SetIndex(1),
             position: DriveIndex(2),
-            sets: SetCount { founded: 1, formed: 300 },
+            sets: SetCount::new(1, 300),
             forming: true,
             map: map(),
         },

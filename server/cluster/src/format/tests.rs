@@ -21,7 +21,7 @@ fn ours(position: u8, forming: bool) -> LocationContents {
         deployment: DeploymentId(7),
         set: SetIndex(0),
         position: DriveIndex(position),
-        sets: SetCount { founded: 1, formed: 1 },
+        sets: SetCount::new(1, 1),
         forming,
         map: map(1),
     })

@@ -10,7 +10,7 @@ use std::time::Duration;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
 use basalt_net::reachability::Reachability;
-use basalt_net::wire::message::VERSION_OF_GENERATIONS;
+use basalt_net::wire::message::{VERSION_OF_GENERATIONS, VERSION_OF_MIGRATIONS};
 use basalt_store::Store;
 
 use crate::runner::Ownership;
@@ -43,6 +43,20 @@ pub(super) async fn finish(
     }
     refuse_earlier_releases(&store, &reach);
     true
+}
+
+/// Runs on each core until every node is known to support drive format 6, and then refuses nodes
+/// that do not.
+pub async fn allow_migrations(
+    store: Store,
+    reach: Reachability,
+    all_support_version: Box<dyn Fn(u8) -> bool>,
+) {
+    while !store.sets().allows_migrations() && !all_support_version(VERSION_OF_MIGRATIONS) {
+        store.runtime().sleep(CHECK_INTERVAL).await;
+    }
+    reach.require(VERSION_OF_MIGRATIONS);
+    store.sets().allow_migrations();
 }
 
 /// Has this node refuse nodes that know no generations, if a set has one.

@@ -355,9 +355,11 @@ impl LocalBootstrap {
             Call::Mark { ticket, deployment, first } => {
                 self.mark(ticket, deployment, first).await.map(|()| CallAnswer::Done)
             }
-            Call::Describe | Call::End { .. } | Call::Tell { .. } | Call::Freeze { .. } => {
-                Err("this node is still starting".to_owned())
-            }
+            Call::Describe
+            | Call::Positions
+            | Call::End { .. }
+            | Call::Tell { .. }
+            | Call::Freeze { .. } => Err("this node is still starting".to_owned()),
         };
         carried_out.unwrap_or_else(CallAnswer::Refused)
     }
@@ -399,7 +401,7 @@ impl LocalBootstrap {
         maps: &[SetMap],
     ) -> Result<(), String> {
         let formed = u16::try_from(usize::from(first.0) + maps.len());
-        let sets = SetCount { founded, formed: formed.map_err(|_| "the plan has too many sets")? };
+        let sets = SetCount::new(founded, formed.map_err(|_| "the plan has too many sets")?);
         let found = self.look(first).await;
         self.ground.borrow_mut().format(ticket, &found).map_err(text)?;
         let _turn = self.turns.lock().await;

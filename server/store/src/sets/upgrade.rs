@@ -56,6 +56,15 @@ impl ErasureSets {
         self.record_members() > Members::LEGACY
     }
 
+    /// Whether this core knows that every node supports drive format 6.
+    pub fn allows_migrations(&self) -> bool {
+        self.state.allows_migrations.get()
+    }
+
+    pub fn allow_migrations(&self) {
+        self.state.allows_migrations.set(true);
+    }
+
     pub(crate) fn record_members(&self) -> Members {
         self.state.record_members.get()
     }

@@ -15,7 +15,7 @@ pub(super) fn drive(set: u16, position: u8, (founded, formed): Known) -> Identit
         deployment: OURS,
         set: SetIndex(set),
         position: DriveIndex(position),
-        sets: SetCount { founded, formed },
+        sets: SetCount::new(founded, formed),
         forming: false,
         map: SetMap { epoch: Epoch(1), generation: 0, drives },
     }
@@ -58,7 +58,7 @@ fn are_refused(steps: &[Step]) -> bool {
 fn blank_drives_behind_the_formed_sets_are_new() {
     let plan = planned(&[formed(0, (1, 1)), blank(), blank()]);
     assert_eq!((plan.deployment, plan.forms), (OURS, Some(SetIndex(1))));
-    assert_eq!(plan.set_count(), SetCount { founded: 1, formed: 3 });
+    assert_eq!(plan.set_count(), SetCount::new(1, 3));
     assert!(plan.steps[0].iter().all(|step| matches!(step, Step::Open(_))));
     for set in [1, 2] {
         let members = plan.maps[set].drives.iter().map(|member| Step::Found(member.drive));
@@ -188,7 +188,7 @@ fn sets_are_not_added_by_drives_that_get_other_seats() {
 #[test]
 fn nothing_is_added_to_drives_that_do_not_know_how_many_sets_there_are() {
     let plan = planned(&[formed(0, (0, 0)), formed(1, (0, 0))]);
-    assert_eq!((plan.forms, plan.set_count()), (None, SetCount { founded: 2, formed: 2 }));
+    assert_eq!((plan.forms, plan.set_count()), (None, SetCount::new(2, 2)));
     let uncounted = LayoutMismatch::Uncounted { set: SetIndex(1) };
     assert_eq!(refused(&[formed(0, (0, 0)), blank()]), uncounted);
     assert_eq!(refused(&[formed(0, (0, 0)), gone()]), uncounted);
