@@ -1,0 +1,153 @@
+//! Everything that a deployment has for one key, joined over its pools. No I/O.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::message::Found;
+use crate::metadata::{Record, json};
+use crate::path::{self, XL_JSON, XL_META};
+use crate::quorum::{SetVotes, Vote, precedence};
+use crate::version::{Location, Name};
+use crate::{Distribution, DriveId, Layout, Result, Version};
+
+/// The only drive of a plain-file deployment.
+pub(crate) const PLAIN_DRIVE: DriveId = DriveId { set: 0, position: 0 };
+const EMPTY_MD5: &[u8] = b"d41d8cd98f00b204e9800998ecf8427e";
+
+#[derive(Clone, Debug, Default)]
+pub struct Object {
+    /// The visible versions, newest first, strictly ordered by time and id.
+    pub versions: Vec<Version>,
+    /// Free versions, and deleted versions whose deletion is still to be replicated.
+    pub hidden: Vec<Version>,
+    /// Describes remains that no counted version explains or supersedes.
+    pub doubt: Option<String>,
+    /// A drive is offline or lacks the metadata of a counted version.
+    pub is_degraded: bool,
+    /// Every drive replied or is blank.
+    pub is_complete: bool,
+    /// Empty if no drive has anything.
+    pub files: Vec<(DriveId, KeyFiles)>,
+}
+
+/// The relative paths of the regular files that belong to one key alone. A path may be absent, or
+/// be the directory of another key. A path that ends in `/` is an empty directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyFiles {
+    pub data: Vec<Bytes>,
+    pub metadata: Vec<Bytes>,
+}
+
+impl Object {
+    /// Joins the decisions of the key's erasure sets, one in each pool.
+    pub(crate) fn decide(layout: &Layout, sets: &[Arc<SetVotes>]) -> Result<Self> {
+        let mut object = Self { is_complete: true, ..Self::default() };
+        let (mut counted, mut remains) = (Vec::new(), Vec::new());
+        for set in sets {
+            let decision = set.decide()?;
+            object.is_degraded |= decision.is_degraded;
+            object.is_complete &= !set.votes.iter().any(Vote::is_open);
+            object.add_files(layout, set, &decision.counted);
+            if decision.counted.is_empty()
+                && let Some(error) = set.unreadable()
+            {
+                object.doubt = Some(error.to_string());
+            }
+            counted.extend(decision.counted.into_iter().map(|record| (record, set)));
+            remains.extend(decision.remains);
+        }
+        counted.sort_by(|(a, _), (b, _)| {
+            let by_time = (a.id, b.time_ns).cmp(&(b.id, a.time_ns));
+            by_time.then_with(|| precedence(b).cmp(&precedence(a)))
+        });
+        counted.dedup_by_key(|(record, _)| record.id);
+        for (record, drives) in remains {
+            let same_id = counted.binary_search_by_key(&record.id, |(other, _)| other.id);
+            if !same_id.is_ok_and(|at| counted[at].0.time_ns >= record.time_ns) {
+                let id = record.name();
+                object.doubt =
+                    Some(format!("version {id} is on {drives} of the drives, below its quorum"));
+            }
+        }
+        counted.sort_by_key(|(record, _)| Reverse((record.time_ns, record.id)));
+        for (record, set) in counted {
+            let list = if record.is_hidden() { &mut object.hidden } else { &mut object.versions };
+            list.push(Version::new(set.name.clone(), record, Location::Shards(set.clone()))?);
+        }
+        Ok(object)
+    }
+
+    /// A drive with unreadable metadata is assumed to have the files of the `counted` versions.
+    pub(crate) fn add_files(&mut self, layout: &Layout, set: &SetVotes, counted: &[Arc<Record>]) {
+        let pool = layout.pool_of(set.set);
+        let is_old = pool.is_some_and(|pool| pool.distribution == Distribution::CrcMod);
+        // An `xl.json` must go first, because an `xl.meta` beside it hides it.
+        let names = if is_old { &[XL_JSON, XL_META][..] } else { &[XL_META] };
+        let mut previous = None;
+        for (position, vote) in set.votes.iter().enumerate() {
+            let records = match vote {
+                Vote::Present(metadata) => &metadata.records,
+                Vote::Unreadable(_) => counted,
+                _ => continue,
+            };
+            let files = match self.files.last() {
+                Some((_, files)) if previous == Some(records) => files.clone(),
+                _ => key_files(&set.name.directory(), records, names),
+            };
+            previous = Some(records);
+            self.files.push((DriveId { set: set.set, position: position as u8 }, files));
+        }
+    }
+
+    /// The object on a plain-file drive.
+    pub(crate) fn plain(name: Arc<Name>, found: &Found) -> Result<Self> {
+        let mut object = Self { is_complete: true, ..Self::default() };
+        let (stored_size, time_ns, fs_json) = match found {
+            Found::Plain { size, time_ns, fs_json } => (*size, *time_ns, fs_json),
+            Found::Failed(error) => return Err(error.clone()),
+            _ => return Ok(object),
+        };
+        let parsed = json::fs_json(fs_json);
+        if parsed.is_none() && !fs_json.is_empty() {
+            object.doubt = Some("fs.json is malformed, so the file is served as it is".into());
+        }
+        let mut record = Record { stored_size, time_ns, ..parsed.unwrap_or_default() };
+        // A file that was edited by hand no longer has the parts that fs.json lists.
+        let sizes = record.parts.iter().map(|part| part.stored_size);
+        if sizes.fold(0, u64::saturating_add) != stored_size {
+            record.parts.clear();
+        }
+        let path = path::join(&name.bucket, &name.key);
+        let mut files = KeyFiles { data: vec![path.clone()], metadata: Vec::new() };
+        if name.key.ends_with(b"/") {
+            record.attributes.insert("etag", EMPTY_MD5);
+        } else {
+            files.metadata.push(path::fs_json(&name.bucket, &name.key));
+        }
+        if record.attributes.text("content-type").is_none() {
+            let key = String::from_utf8_lossy(&name.key);
+            let extension = key.rsplit_once('.').map_or("", |(_, extension)| extension);
+            let guess = mime_guess::from_ext(extension).first_raw();
+            let content_type = guess.unwrap_or("application/octet-stream");
+            record.attributes.insert("content-type", content_type.as_bytes());
+        }
+        object.files.push((PLAIN_DRIVE, files));
+        object.versions.push(Version::new(name, Arc::new(record), Location::File(path))?);
+        Ok(object)
+    }
+}
+
+fn key_files(directory: &[u8], records: &[Arc<Record>], names: &[&str]) -> KeyFiles {
+    let mut data = Vec::new();
+    for record in records {
+        data.extend(record.parts.iter().flat_map(|part| record.part_paths(directory, part.number)));
+    }
+    if records.len() > 1 {
+        // Versions may share a data directory.
+        data.sort_unstable();
+        data.dedup();
+    }
+    KeyFiles { data, metadata: names.iter().map(|name| path::join(directory, name)).collect() }
+}
