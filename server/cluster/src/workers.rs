@@ -2,6 +2,7 @@
 //! [`SetWorkers`] creates their tasks for the server and for the simulation.
 
 pub mod comparison;
+mod conversion;
 pub mod eviction;
 pub mod healing;
 pub mod map_refresh;
@@ -16,9 +17,11 @@ mod uploads;
 use std::time::Duration;
 
 use basalt_config::pacing::UploadExpiry;
+use basalt_engine::seam::Clock;
 use basalt_engine::seam::Spawn;
 use basalt_engine::units::SetIndex;
 use basalt_net::reachability::Reachability;
+use basalt_store::SetConversion;
 use basalt_store::Store;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
@@ -57,13 +60,27 @@ impl SetWorkers {
             self.comparison(comparison::INTERVAL),
             self.rebalance(),
             self.upload_sweep(upload_expiry),
-        ] {
+        ]
+        .into_iter()
+        .chain(self.conversion())
+        {
             self.store.runtime().spawn(task);
         }
     }
 
     pub fn healing(&self) -> WorkerTask {
         self.task(Ownership::Local, Healer::new)
+    }
+
+    /// `None` if the set was not taken over from MinIO.
+    pub fn conversion(&self) -> Option<WorkerTask> {
+        let conversion = SetConversion::new(self.store.converter(), self.set)?;
+        Some(self.task(self.one_node(), |store, set, _| conversion::Conversion {
+            logged: store.runtime().now(),
+            store,
+            set,
+            conversion,
+        }))
     }
 
     pub fn orphan_sweep(&self) -> WorkerTask {

@@ -11,6 +11,7 @@
 
 pub(crate) mod encryption;
 pub(crate) mod lock;
+mod minio;
 pub(crate) mod quota;
 pub(crate) mod rules;
 pub(crate) mod setting;
@@ -25,6 +26,7 @@ use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Incarnation, OperationId};
 use futures_util::future::LocalBoxFuture;
 
+use crate::api::ListVersions;
 use crate::api::bucket_config::{Lock, RulesRevision};
 use crate::api::versioning_exclusions::VersioningExclusions;
 use crate::api::{Bucket, Versioning};
@@ -34,6 +36,7 @@ use crate::format::set_keys::EVENTS_INCARNATION;
 use crate::handle::Handle;
 use crate::keyring::{Keyring, KeyringState};
 use crate::list::{Lister, ListerState};
+use crate::minio::Minio;
 use crate::register::bucket_record::{bucket_key, writer_of};
 use crate::register::cluster::{Consistency, RecordRead};
 use crate::register::{RegisterState, Registers};
@@ -108,6 +111,10 @@ impl Buckets {
 
     fn keyring(&self) -> Keyring {
         self.layer(&self.state.keyring)
+    }
+
+    fn minio(&self) -> Minio {
+        self.layer(&self.state.lister.minio)
     }
 
     fn lister(&self) -> Lister {
@@ -285,7 +292,7 @@ impl Buckets {
                 return Err(Error::Conflict);
             }
             // A bucket that is plainly not empty is not closed for the look.
-            if !self.is_empty(value.incarnation).await? {
+            if !self.is_empty(name, value.incarnation).await? {
                 return Err(Error::BucketNotEmpty);
             }
             let closing = Value { state: State::Closing, ..value };
@@ -300,7 +307,7 @@ impl Buckets {
     async fn close(&self, name: &str, closing: Value, operation: OperationId) -> Result<()> {
         let incarnation = closing.incarnation;
         let emptied = match self.close_on_quorums(incarnation).await {
-            Ok(()) => self.is_empty(incarnation).await,
+            Ok(()) => self.is_empty(name, incarnation).await,
             Err(error) => Err(error),
         };
         let emptied = match emptied {
@@ -309,6 +316,9 @@ impl Buckets {
             emptied => emptied,
         };
         if let Ok(true) = emptied {
+            if self.minio().is_attached() && self.minio().incarnation(name) == incarnation {
+                Box::pin(self.minio().note_bucket(name, true)).await?;
+            }
             self.await_settings_expiry(incarnation).await;
             let before = self.registers().held_by(name, operation).await?;
             let records = self.registers().cluster_records();
@@ -371,8 +381,22 @@ impl Buckets {
     }
 
     /// Whether there is no version of anything in the incarnation, on any set.
-    pub fn is_empty(&self, incarnation: Incarnation) -> LocalBoxFuture<'_, Result<bool>> {
+    pub fn is_empty<'a>(
+        &'a self,
+        name: &'a str,
+        incarnation: Incarnation,
+    ) -> LocalBoxFuture<'a, Result<bool>> {
         Box::pin(async move {
+            if self.minio().backs(name, incarnation) {
+                let (bucket, prefix) = (name.to_owned(), Default::default());
+                let list = ListVersions { bucket, prefix, delimiter: None, after: None, limit: 1 };
+                return Ok(self
+                    .lister()
+                    .list_versions_with_minio(incarnation, list, None)
+                    .await?
+                    .entries
+                    .is_empty());
+            }
             for set in self.sets().indexes() {
                 if self.lister().has_versions(set, incarnation).await? {
                     return Ok(false);

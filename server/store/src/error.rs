@@ -83,6 +83,11 @@ pub enum Error {
     Transformed { transform: Transform },
     #[error(transparent)]
     Encryption(#[from] EncryptionError),
+    #[error(transparent)]
+    Minio(#[from] basalt_minio::Error),
+    /// The takeover from MinIO does not allow the request.
+    #[error("{0}")]
+    Takeover(String),
     #[error("tier {tier} failed: {reason}")]
     Tier { tier: String, reason: String },
     #[error("the version is protected by {by}")]
@@ -119,6 +124,11 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether the cause lies in what MinIO stored, so that a retry alone does not help.
+    pub(crate) fn is_of_minio_data(&self) -> bool {
+        matches!(self, Self::Minio(error) if !matches!(error, basalt_minio::Error::Unavailable(_)))
+    }
+
     pub fn unknown(set: SetIndex) -> Self {
         Self::Unknown { set, is_full: false }
     }

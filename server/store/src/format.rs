@@ -7,6 +7,7 @@ pub(crate) mod envelope;
 pub(crate) mod forwarding;
 pub(crate) mod manifest;
 pub(crate) mod metadata;
+pub(crate) mod minio_stub;
 pub(crate) mod parts;
 pub(crate) mod replication_status;
 pub(crate) mod set_keys;

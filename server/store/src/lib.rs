@@ -11,18 +11,20 @@
 //! | [`Registers`] | consensus on keys, routing, range scans; [`ClusterRecords`] across sets |
 //! | `Stager` | hashing, encrypting and writing payloads |
 //! | [`SystemValues`], [`Keyring`] | deployment-wide values; encryption keys |
+//! | [`minio::Minio`] | the files and the phase of a takeover from MinIO |
 //! | [`EventQueue`] | undelivered events |
 //! | [`Lister`], [`Buckets`] | listings; buckets and their settings |
 //! | [`SetMembership`], [`Repair`] | changes of a set's drives; healing |
 //! | [`ReplicationQueue`] | replication rules and queued tasks |
 //! | [`Objects`], [`Uploads`] | PUT, GET, DELETE and metadata updates; multipart uploads |
-//! | [`Inspector`], [`Replication`], [`Purger`], [`Rebalancer`], [`Tiering`], [`Lifecycle`] | the steps of background jobs |
+//! | [`Inspector`], [`Replication`], [`Purger`], [`Rebalancer`], [`Tiering`], [`Lifecycle`], [`Converter`] | the steps of background jobs |
 //!
 //! Large entry points return boxed futures, because the body of an `async fn` is compiled again in
 //! every crate that polls it.
 
 pub mod api;
 mod bucket;
+mod conversion;
 mod encryption;
 pub mod error;
 mod event_queue;
@@ -33,6 +35,7 @@ mod keyring;
 mod lifecycle;
 mod list;
 pub mod membership;
+pub mod minio;
 mod object;
 mod payload;
 pub mod placement;
@@ -46,6 +49,7 @@ pub mod rules;
 pub mod set_name;
 mod sets;
 mod shared_read;
+pub mod size;
 mod span;
 mod staging;
 mod store;
@@ -61,6 +65,8 @@ pub use api::bucket_config::{DefaultEncryption, Lock, Period, RulesRevision};
 pub use api::versioning_exclusions::VersioningExclusions;
 pub use api::*;
 pub use bucket::{Buckets, incarnation_of};
+pub use conversion::Converter;
+pub use conversion::passes::{ConversionStep, SetConversion};
 pub use encryption::envelope::{Encryption, Envelope};
 pub use encryption::{CustomerKey, RequestedEncryption};
 pub use error::{EncryptionError, Error, Result};

@@ -12,11 +12,13 @@
 //! forwarding records. Older sets are read before the newer sets that keys move to, so every key
 //! appears in one of them. A forwarded key that its new set did not list is looked up there.
 
+mod minio;
 mod versions;
 
 use std::rc::Rc;
 
 use basalt_engine::request::ListAfter;
+use basalt_engine::units::Incarnation;
 use basalt_engine::units::{Key, Keyspace};
 use futures_util::future::LocalBoxFuture;
 
@@ -24,6 +26,7 @@ use crate::api::{List, ListFrom, Listed, ListedObject, Listing, Metadata, Tags};
 use crate::error::Result;
 use crate::format::metadata::decode_metadata;
 use crate::handle::Handle;
+use crate::minio::{Minio, MinioState};
 use crate::register::range::{ConfirmedEntry, Range};
 use crate::register::{RegisterState, Registers};
 use crate::sets::ErasureSets;
@@ -35,6 +38,7 @@ pub type Lister = Handle<ListerState>;
 pub struct ListerState {
     pub(crate) sets: ErasureSets,
     pub(crate) registers: Rc<RegisterState>,
+    pub(crate) minio: Rc<MinioState>,
 }
 
 impl Lister {
@@ -46,10 +50,23 @@ impl Lister {
         self.layer(&self.state.registers)
     }
 
+    pub(crate) fn minio(&self) -> Minio {
+        self.layer(&self.state.minio)
+    }
+
     pub fn list(&self, list: List) -> LocalBoxFuture<'_, Result<Listing>> {
         Box::pin(async move {
-            let bucket = self.registers().read_bucket(&list.bucket).await?;
-            let key = |name: &[u8]| Key::new(Keyspace::Objects, bucket.incarnation, name);
+            let bucket = self.registers().read_bucket(&list.bucket).await?.incarnation;
+            match self.minio().backs(&list.bucket, bucket) {
+                true => self.list_with_minio(bucket, list).await,
+                false => self.list_in(bucket, list).await,
+            }
+        })
+    }
+
+    fn list_in(&self, bucket: Incarnation, list: List) -> LocalBoxFuture<'_, Result<Listing>> {
+        Box::pin(async move {
+            let key = |name: &[u8]| Key::new(Keyspace::Objects, bucket, name);
             let after = list.after.as_ref().map(|from| match from {
                 ListFrom::Key(name) => ListAfter::Key(key(name)),
                 ListFrom::Prefix(name) => ListAfter::Prefix(key(name)),

@@ -9,6 +9,7 @@ use crate::bucket::{Buckets, BucketsState};
 use crate::handle::Handle;
 use crate::keyring::{Keyring, KeyringState};
 use crate::list::{Lister, ListerState};
+use crate::minio::Minio;
 use crate::payload::{PayloadIo, PayloadState};
 use crate::register::{RegisterState, Registers};
 use crate::repair::{Repair, RepairState};
@@ -20,6 +21,8 @@ pub(crate) mod delete;
 pub(crate) mod extension;
 mod force_delete;
 pub(crate) mod get;
+mod minio_import;
+mod minio_read;
 pub(crate) mod put;
 pub(crate) mod replica;
 pub(crate) mod routed;
@@ -65,6 +68,10 @@ impl Objects {
 
     fn keyring(&self) -> Keyring {
         self.layer(&self.state.keyring)
+    }
+
+    pub(crate) fn minio(&self) -> Minio {
+        self.layer(&self.state.lister.minio)
     }
 
     fn lister(&self) -> Lister {

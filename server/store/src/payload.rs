@@ -19,6 +19,7 @@ mod decode;
 pub(crate) mod heal;
 pub(crate) mod layout;
 mod manifests;
+pub(crate) mod minio;
 pub(crate) mod read;
 pub(crate) mod rebuild;
 pub(crate) mod tier;

@@ -108,6 +108,10 @@ impl Purge {
             if generation == 0 || purger.may_move().await? {
                 return Ok(purged);
             }
+            // Tombstones hide MinIO's files until conversion has removed them.
+            if purger.lister().minio().is_unconverted().await? {
+                return Ok(purged);
+            }
             purger.sets().require_current(set).await?;
             // What a round has left that did not come to its end.
             purged.keys += self.purge_expired().await?;

@@ -8,6 +8,7 @@ use basalt_net::mailbox::Mailbox;
 use basalt_net::quorum::Quorums;
 
 use crate::bucket::{Buckets, BucketsState};
+use crate::conversion::{Converter, ConverterState};
 use crate::event_queue::{EventQueue, EventQueueState};
 use crate::handle::Handle;
 use crate::inspect::{Inspector, InspectorState};
@@ -15,6 +16,7 @@ use crate::keyring::{Keyring, KeyringState};
 use crate::lifecycle::{Lifecycle, LifecycleState};
 use crate::list::{Lister, ListerState};
 use crate::membership::{MembershipState, SetMembership};
+use crate::minio::{Minio, MinioState};
 use crate::object::{Objects, ObjectsState};
 use crate::payload::{PayloadIo, PayloadState};
 use crate::purge::{Purger, PurgerState};
@@ -40,6 +42,7 @@ pub struct Layers {
     stager: Rc<StagerState>,
     values: Rc<ValuesState>,
     keyring: Rc<KeyringState>,
+    minio: Rc<MinioState>,
     event_queue: Rc<EventQueueState>,
     lister: Rc<ListerState>,
     buckets: Rc<BucketsState>,
@@ -54,6 +57,7 @@ pub struct Layers {
     rebalancer: Rc<RebalancerState>,
     tiering: Rc<TieringState>,
     lifecycle: Rc<LifecycleState>,
+    converter: Rc<ConverterState>,
 }
 
 impl Layers {
@@ -68,8 +72,13 @@ impl Layers {
             stager: stager.clone(),
         });
         let keyring = KeyringState::new(&sets, &values);
+        let minio = MinioState::new(&sets, &registers, &values);
         let event_queue = EventQueueState::new(&sets, &payload_io, &registers, &stager);
-        let lister = Rc::new(ListerState { sets: sets.clone(), registers: registers.clone() });
+        let lister = Rc::new(ListerState {
+            sets: sets.clone(),
+            minio: minio.clone(),
+            registers: registers.clone(),
+        });
         let buckets = BucketsState::new(&sets, &registers, &values, &keyring, &lister);
         let membership =
             Rc::new(MembershipState { sets: sets.clone(), registers: registers.clone() });
@@ -160,6 +169,19 @@ impl Layers {
             tiering: tiering.clone(),
             expiry: RefCell::default(),
         });
+        let converter = Rc::new(ConverterState {
+            sets: sets.clone(),
+            registers: registers.clone(),
+            stager: stager.clone(),
+            keyring: keyring.clone(),
+            lister: lister.clone(),
+            buckets: buckets.clone(),
+            repair: repair.clone(),
+            replication_queue: replication_queue.clone(),
+            objects: objects.clone(),
+            uploads: uploads.clone(),
+            tiering: tiering.clone(),
+        });
         Self {
             sets,
             payload_io,
@@ -167,6 +189,7 @@ impl Layers {
             stager,
             values,
             keyring,
+            minio,
             event_queue,
             lister,
             buckets,
@@ -181,6 +204,7 @@ impl Layers {
             rebalancer,
             tiering,
             lifecycle,
+            converter,
         }
     }
 }
@@ -237,6 +261,14 @@ impl Store {
 
     pub fn keyring(&self) -> Keyring {
         self.layer(&self.state.keyring)
+    }
+
+    pub fn minio(&self) -> Minio {
+        self.layer(&self.state.minio)
+    }
+
+    pub fn converter(&self) -> Converter {
+        self.layer(&self.state.converter).for_records()
     }
 
     pub fn event_queue(&self) -> EventQueue {

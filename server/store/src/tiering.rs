@@ -19,6 +19,7 @@ use crate::staging::{Stager, StagerState};
 use crate::value::{SystemValues, ValuesState};
 
 pub(crate) mod events;
+mod minio;
 mod reference;
 pub(crate) mod restore;
 pub(crate) mod sweep;

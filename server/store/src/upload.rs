@@ -5,7 +5,9 @@ mod assembly;
 mod attributes;
 pub(crate) mod checksums;
 mod completion;
+pub(crate) mod internal;
 mod list;
+mod minio;
 pub(crate) mod multipart;
 pub(crate) mod streaming;
 pub(crate) mod sweep;
@@ -26,6 +28,7 @@ use crate::error::{Error, Result};
 use crate::format::upload::{State, Upload};
 use crate::handle::Handle;
 use crate::keyring::{Keyring, KeyringState};
+use crate::minio::Minio;
 use crate::object::{Objects, ObjectsState};
 use crate::payload::{PayloadIo, PayloadState};
 use crate::placement::KeyLocation;
@@ -181,6 +184,10 @@ impl Uploads {
         self.layer(&self.state.replication_queue)
     }
 
+    fn minio(&self) -> Minio {
+        self.objects().minio()
+    }
+
     fn objects(&self) -> Objects {
         self.layer(&self.state.objects)
     }
@@ -194,8 +201,7 @@ impl Uploads {
     ) -> Result<(Self, UploadLocation)> {
         match parse_id(id) {
             Ok(id) => self.upload_place(bucket, key, id).await,
-            // Where the bucket is missing, that is what is wrong.
-            Err(unknown) => self.registers().read_bucket(bucket).await.and(Err(unknown)),
+            Err(_) => self.minio_upload_named(bucket, key, id).await,
         }
     }
 

@@ -2,6 +2,8 @@
 
 use std::iter::Sum;
 
+pub use basalt_store::size::text;
+
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Capacity {
     pub raw_bytes: u64,
@@ -23,22 +25,6 @@ impl Sum for Capacity {
             raw_bytes: sum.raw_bytes + set.raw_bytes,
             usable_bytes: sum.usable_bytes + set.usable_bytes,
         })
-    }
-}
-
-/// Bytes as people read them: `11.9 TiB`.
-pub fn text(bytes: u64) -> String {
-    const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
-    let mut value = bytes as f64;
-    let mut unit = 0;
-    while value >= 1024.0 && unit + 1 < UNITS.len() {
-        value /= 1024.0;
-        unit += 1;
-    }
-    if value.fract() == 0.0 || unit == 0 {
-        format!("{value:.0} {}", UNITS[unit])
-    } else {
-        format!("{value:.1} {}", UNITS[unit])
     }
 }
 

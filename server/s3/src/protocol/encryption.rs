@@ -123,7 +123,8 @@ pub(crate) fn set_encryption_headers(
         Some(Encryption::Server) => set(ALGORITHM, AES),
         Some(Encryption::Master { name, context }) => {
             set(ALGORITHM, KMS);
-            set(KEY_ID, &format!("{KEY_ARN}{name}"));
+            let arn = if envelope.is_some_and(Envelope::has_bare_key_id) { "" } else { KEY_ARN };
+            set(KEY_ID, &format!("{arn}{name}"));
             if !context.is_empty() {
                 set(CONTEXT, context);
             }

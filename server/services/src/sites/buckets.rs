@@ -88,7 +88,7 @@ impl SiteGroup<'_> {
     async fn delete_bucket(&self, name: &str, mark: u64) -> Result<BucketDeletion, S3Error> {
         let (store, bucket) = (&self.server.store, self.same_bucket(name, mark).await?);
         // Versions come first: pending deletes may wait for the bucket to return at the other sites.
-        if !store.buckets().is_empty(bucket.incarnation).await? {
+        if !store.buckets().is_empty(name, bucket.incarnation).await? {
             return Ok(BucketDeletion::HasVersions);
         }
         if store.replication_queue().has_pending_removals(&bucket).await? {

@@ -55,9 +55,14 @@ impl Buckets {
                 after = page.last().map(|(bucket, _)| *bucket);
                 usages.extend(page);
                 if !more {
-                    return Ok(usages);
+                    break;
                 }
             }
+            for (bucket, in_files) in self.minio().usage(set, None).await? {
+                let usage: &mut Usage = usages.entry(bucket).or_default();
+                *usage = usage.plus(in_files);
+            }
+            Ok(usages)
         })
     }
 
@@ -73,7 +78,8 @@ impl Buckets {
         let on_set = async |set| {
             let (found, _) = self.usage_on_drives(set, before, 1).await?;
             let own = found.into_iter().find(|(found, _)| *found == bucket);
-            Ok(own.map(|(_, usage)| usage).unwrap_or_default())
+            let all = self.minio().usage(set, Some(bucket)).await?.into_iter().chain(own);
+            Ok(all.fold(Usage::default(), |sum, (_, usage)| sum.plus(usage)))
         };
         join_all(self.sets().indexes().map(on_set)).await
     }

@@ -7,6 +7,7 @@
 
 use aws_lc_rs::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 use aws_lc_rs::hmac;
+use basalt_minio::SealedKey;
 use bytes::{Buf, BufMut, Bytes};
 
 use super::chunks::TAG_BYTES;
@@ -33,6 +34,9 @@ pub enum Encryption {
 pub struct Envelope {
     encryption: Encryption,
     bytes: Bytes,
+    /// MinIO's SSE-C key, with the bucket and the object key to which it is bound.
+    sealed_by_minio: Option<Box<(SealedKey, String, Vec<u8>)>>,
+    has_bare_key_id: bool,
 }
 
 /// An object's unwrapped key.
@@ -44,6 +48,18 @@ pub(crate) struct ObjectKey {
 
 impl ObjectKey {
     pub(crate) fn new(encryption: &Encryption, wrapping: &[u8; KEY_BYTES]) -> Self {
+        Self::wrap(random(), encryption, wrapping)
+    }
+
+    pub(crate) fn bytes(&self) -> &[u8; KEY_BYTES] {
+        &self.key
+    }
+
+    pub(crate) fn wrap(
+        key: [u8; KEY_BYTES],
+        encryption: &Encryption,
+        wrapping: &[u8; KEY_BYTES],
+    ) -> Self {
         let (kind, name, context) = match encryption {
             Encryption::Server => (1, "", ""),
             Encryption::Master { name, context } => (2, name.as_str(), context.as_str()),
@@ -55,13 +71,17 @@ impl ObjectKey {
             bytes.put_slice(text.as_bytes());
         }
         bytes.put_slice(&random::<SALT_BYTES>());
-        let key = random::<KEY_BYTES>();
         let mut closed = key.to_vec();
         closing(wrapping, &bytes)
             .seal_in_place_append_tag(only_nonce(), Aad::empty(), &mut closed)
             .expect("it is short");
         bytes.put_slice(&closed);
-        let envelope = Envelope { encryption: encryption.clone(), bytes: bytes.into() };
+        let envelope = Envelope {
+            encryption: encryption.clone(),
+            bytes: bytes.into(),
+            sealed_by_minio: None,
+            has_bare_key_id: false,
+        };
         Self { cipher: cipher(&key), envelope, key }
     }
 
@@ -94,8 +114,27 @@ impl ObjectKey {
 }
 
 impl Envelope {
+    /// Describes the encryption of a version in MinIO's encoding. It is never stored.
+    pub(crate) fn of_minio(
+        encryption: Encryption,
+        sealed: Option<(SealedKey, String, Vec<u8>)>,
+        has_bare_key_id: bool,
+    ) -> Self {
+        Self {
+            encryption,
+            bytes: Bytes::new(),
+            sealed_by_minio: sealed.map(Box::new),
+            has_bare_key_id,
+        }
+    }
+
     pub fn encryption(&self) -> &Encryption {
         &self.encryption
+    }
+
+    /// Whether responses give the SSE-KMS key by its name instead of its ARN.
+    pub fn has_bare_key_id(&self) -> bool {
+        self.has_bare_key_id
     }
 
     pub(crate) fn is_of_customer(&self) -> bool {
@@ -121,12 +160,21 @@ impl Envelope {
             (3, ..) => Encryption::Customer,
             _ => return None,
         };
-        (rest.len() == SALT_BYTES + CLOSED_BYTES).then(|| Self { encryption, bytes: bytes.clone() })
+        (rest.len() == SALT_BYTES + CLOSED_BYTES).then(|| Self {
+            encryption,
+            bytes: bytes.clone(),
+            sealed_by_minio: None,
+            has_bare_key_id: false,
+        })
     }
 
     /// `None` where it was closed with another key, or altered.
     pub(crate) fn open(&self, wrapping: &[u8; KEY_BYTES]) -> Option<ObjectKey> {
-        let (said, closed) = self.bytes.split_at(self.bytes.len() - CLOSED_BYTES);
+        if let Some((sealed, bucket, name)) = self.sealed_by_minio.as_deref() {
+            let key = sealed.open(wrapping, bucket, name)?;
+            return Some(ObjectKey { cipher: cipher(&key), envelope: self.clone(), key });
+        }
+        let (said, closed) = self.bytes.split_at(self.bytes.len().checked_sub(CLOSED_BYTES)?);
         let mut closed = closed.to_vec();
         let key =
             closing(wrapping, said).open_in_place(only_nonce(), Aad::empty(), &mut closed).ok()?;

@@ -16,6 +16,7 @@ const FAILED: &str = "FAILED";
 const RESYNCED: &str = "resynced";
 const STAMPED: &str = "stamped";
 const LATE: &str = "late";
+const IMPORTING: &str = "importing";
 const RELEASED: &str = "released";
 
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
@@ -33,6 +34,8 @@ pub(crate) struct VersionReplication {
     pub stamps: Stamps,
     /// The replica arrived after a version with a higher position.
     pub is_late: bool,
+    /// While this record is the head, newer versions of its key are only in MinIO's files.
+    pub is_import_incomplete: bool,
     /// Marks a delete marker that expiry created: the tie-break of the version that it hides.
     pub expiry_of: Option<u64>,
 }
@@ -60,6 +63,7 @@ impl VersionReplication {
                     && words.split(' ').all(|word| word != STAMPED),
             },
             is_late: words.split(' ').any(|word| word == LATE),
+            is_import_incomplete: words.split(' ').any(|word| word == IMPORTING),
             expiry_of: number('X'),
             is_replica: status == REPLICA,
             has_failed: status == FAILED,
@@ -111,6 +115,7 @@ impl VersionReplication {
         let stamped = (!are_dropped && !self.owed.is_empty()).then(|| STAMPED.to_owned());
         let late = self.is_late.then(|| LATE.to_owned());
         let words = owed.chain(arrived).chain(released).chain(id).chain(numbers).chain(late);
+        let words = words.chain(self.is_import_incomplete.then(|| IMPORTING.to_owned()));
         let words =
             words.chain(sent_as).chain(resynced).chain(stamped).collect::<Vec<_>>().join(" ");
         let status = self.status().or((!words.is_empty()).then_some(""));

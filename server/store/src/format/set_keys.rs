@@ -11,6 +11,8 @@ pub(crate) const COMPARISON: &str = "comparison";
 pub(crate) const SWEEP_POSITIONS: &str = "sweep-position/";
 pub(crate) const LIFECYCLE_POSITIONS: &str = "lifecycle-position/";
 pub(crate) const RESTORES: &str = "tier-restore/";
+pub(crate) const MINIO_PROGRESS: &str = "minio-progress";
+pub(crate) const MINIO_USAGE: &str = "minio-usage/";
 pub(crate) const RECORD_MEMBERS: &str = "record-members";
 pub(crate) const REMOVALS: &str = "replication-removal/";
 /// Sorts after all other replication tasks.
@@ -32,6 +34,8 @@ pub(crate) fn belongs_to_set(key: &Key) -> bool {
         SWEEP_POSITIONS,
         LIFECYCLE_POSITIONS,
         RESTORES,
+        MINIO_PROGRESS,
+        MINIO_USAGE,
         RECORD_MEMBERS,
         REMOVALS,
         REPEATED_REMOVALS,

@@ -44,6 +44,9 @@ impl Lister {
         skip_log: Option<&SkippedItems>,
     ) -> Result<VersionListing> {
         let incarnation = self.registers().read_bucket(&list.bucket).await?.incarnation;
+        if self.minio().backs(&list.bucket, incarnation) {
+            return self.list_versions_with_minio(incarnation, list, skip_log).await;
+        }
         self.list_versions_on(None, incarnation, list, skip_log).await
     }
 

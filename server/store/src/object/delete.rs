@@ -94,6 +94,7 @@ impl Objects {
         deletion: &Deletion,
         deleter: DeleteOrigin,
     ) -> Result<Deleted> {
+        self.import_key(bucket, &deletion.key).await?;
         let delete = async |home: RoutedKey| home.delete(bucket, deletion, deleter).await;
         self.write_routed(&bucket.name, &deletion.key, delete).await
     }

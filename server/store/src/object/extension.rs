@@ -146,6 +146,7 @@ impl Objects {
         if name == VersionName::Null && found.lock.is_none() {
             return Err(NEEDS_AN_ID);
         }
+        self.import_key(&found, key).await?;
         let object = Key::new(Keyspace::Objects, found.incarnation, key);
         let rules = self.replication_queue().rules_for_key(&found, key).await?;
         let protect = async |home: RoutedKey| {

@@ -12,14 +12,17 @@ use crate::encryption::RequestedEncryption;
 use crate::error::{Error, Result};
 use crate::format::envelope::envelope_of;
 use crate::format::metadata::{decode_with_hold, parts_in, read_checksums};
+use crate::format::minio_stub::MinioStub;
 use crate::format::parts;
 use crate::format::replication_status::VersionReplication;
 use crate::format::tier_stub::{Stub, restore_of, tier_of};
+use crate::minio::awaits_import;
 use crate::payload::body::ObjectBody;
 use crate::payload::tier::data::TieredData;
 use crate::register::bucket_record::CachedBucket;
 use crate::span::Span;
 use crate::version::VersionName;
+use crate::version::archived_in;
 
 impl Objects {
     /// Returns the metadata of the current object or the given version.
@@ -44,8 +47,7 @@ impl Objects {
         let object = self.object(bucket, key, version, true).await?;
         let info = object.info(self.requested_encryption());
         let Some(span) = select(&info) else { return Ok((info, None)) };
-        let body =
-            self.body(&object.key, &object.record, object.copy, span).await?.with_admission();
+        let body = self.body(object, span).await?.with_admission();
         Ok((info, Some(body)))
     }
 
@@ -57,10 +59,7 @@ impl Objects {
         version: Option<VersionName>,
     ) -> Result<(ObjectInfo, Vec<ObjectPart>)> {
         let object = self.object(bucket, key, version, false).await?;
-        Ok((
-            object.info(self.requested_encryption()),
-            self.parts_of(&object.key, &object.record).await?,
-        ))
+        Ok((object.info(self.requested_encryption()), self.parts_of(&object).await?))
     }
 
     /// As [`Self::get`], for callers that select by part.
@@ -72,22 +71,31 @@ impl Objects {
         select: impl FnOnce(&ObjectInfo, &[ObjectPart]) -> Option<Span>,
     ) -> Result<(ObjectInfo, Vec<ObjectPart>, Option<ObjectBody>)> {
         let object = self.object(bucket, key, version, true).await?;
-        let (info, parts) = (
-            object.info(self.requested_encryption()),
-            self.parts_of(&object.key, &object.record).await?,
-        );
+        let (info, parts) =
+            (object.info(self.requested_encryption()), self.parts_of(&object).await?);
         let Some(span) = select(&info, &parts) else { return Ok((info, parts, None)) };
-        let body =
-            self.body(&object.key, &object.record, object.copy, span).await?.with_admission();
+        let body = self.body(object, span).await?.with_admission();
         Ok((info, parts, Some(body)))
     }
 
-    async fn parts_of(&self, key: &Key, record: &Record) -> Result<Vec<ObjectPart>> {
-        if record.etag().parts == 0 {
+    async fn parts_of(&self, object: &Object) -> Result<Vec<ObjectPart>> {
+        if object.record.etag().parts == 0 {
             return Ok(Vec::new());
         }
+        let table = match MinioStub::of(&object.record.extension()) {
+            Some(stub) => self.minio_part_table(object, stub).await?,
+            None => self.part_table(object).await?,
+        };
+        // A missing table is no data loss: the record came from elsewhere.
+        Ok(table.and_then(parts::decode).unwrap_or_default())
+    }
+
+    pub(super) async fn part_table(
+        &self,
+        Object { key, record, .. }: &Object,
+    ) -> Result<Option<Bytes>> {
         let payload_io = self.payload_io();
-        let table = match (Stub::of(&record.extension()), parts_in(record.checksums())) {
+        Ok(match (Stub::of(&record.extension()), parts_in(record.checksums())) {
             (Some((stub, _)), None) => {
                 let data = Box::pin(TieredData::locate(&payload_io, key, record, stub)).await;
                 Box::pin(data.manifest(&payload_io)).await?.map(|manifest| manifest.parts)
@@ -96,9 +104,7 @@ impl Objects {
                 Some(payload_io.whole_manifest(key, &record.payload(0)).await?.parts)
             }
             (_, table) => table,
-        };
-        // A missing table is no data loss: the record came from elsewhere.
-        Ok(table.and_then(parts::decode).unwrap_or_default())
+        })
     }
 
     /// Finds the key's current version, or the given one. The bucket's register is read only if
@@ -142,15 +148,25 @@ impl Objects {
         let find = async |home: RoutedKey| {
             let (set, first) = (home.place.set, home.place.first_drive);
             let read = home.registers().read_head(set, &stored, first, with_copy).await?;
+            if self.minio().backs(bucket, known.incarnation) && awaits_import(&read) {
+                return Ok(None);
+            }
             let version = match name {
                 None => home.registers().current_version(set, &stored, &read, with_copy).await?,
                 Some(name) => {
                     home.registers().version_named(set, &stored, &read, name, with_copy).await?
                 }
             };
-            Ok((set, version))
+            Ok(Some((set, version)))
         };
-        let (set, version) = self.read_routed(bucket, key, find).await?;
+        let (set, version) = loop {
+            if let Some(found) = self.read_routed(bucket, key, &find).await? {
+                break found;
+            }
+            if let Some(object) = self.object_in_minio((bucket, known), &stored, name).await? {
+                return self.with_customer_checksums(object).await;
+            }
+        };
         let missing = if name.is_some() { Error::NoSuchVersion } else { Error::NoSuchKey };
         let version = version.ok_or(missing)?;
         if version.record.kind() == Kind::Marker {
@@ -165,19 +181,20 @@ impl Objects {
         let name = keeps_versions.then(|| version.name());
         let key = version.key(stored);
         let record = self.repair().readable(set, &key, version.record).await?;
-        Ok(Object { key, name, record, copy: version.copy })
+        let object = Object { key, name, record, copy: version.copy, in_minio: None };
+        match self.requested_encryption() {
+            Some(_) => self.with_customer_checksums(object).await,
+            None => Ok(object),
+        }
     }
 
-    /// Opens `span` of the object that `record` describes. `copy` is its payload, if that was read
-    /// with the record. Every read of an object's bytes starts here.
-    pub(crate) async fn body(
-        &self,
-        key: &Key,
-        record: &Record,
-        copy: Option<Bytes>,
-        span: Span,
-    ) -> Result<ObjectBody> {
-        assert!(span.start <= span.end && span.end <= record.size());
+    /// Opens `span` of an object. Every read of an object's bytes starts here.
+    async fn body(&self, mut object: Object, span: Span) -> Result<ObjectBody> {
+        assert!(span.start <= span.end && span.end <= object.record.size());
+        if let Some(stub) = MinioStub::of(&object.record.extension()) {
+            return self.minio_body(&object, stub, span).await;
+        }
+        let (copy, Object { key, record, .. }) = (object.copy.take(), &object);
         let (mut body, extension) = (ObjectBody::of(&self.payload_io(), key), record.extension());
         match (envelope_of(&extension)?, &copy) {
             (Some(envelope), _) => body.decrypt_with(self.keyring().unwrap_key(&envelope).await?),
@@ -197,6 +214,7 @@ impl Objects {
 }
 
 /// The result of an object lookup.
+#[derive(Clone)]
 pub(crate) struct Object {
     /// The key of its record: the object's key, or an archive key.
     pub key: Key,
@@ -205,17 +223,25 @@ pub(crate) struct Object {
     pub record: Record,
     /// The payload, if it is stored with the record and was read with it.
     pub copy: Option<Bytes>,
+    /// MinIO's version, if the key awaits its import. The record is then not stored anywhere.
+    pub in_minio: Option<Box<basalt_minio::Version>>,
 }
 
 impl Object {
+    /// The key as clients name it.
+    pub(super) fn name_bytes(&self) -> Bytes {
+        archived_in(&self.key).map_or_else(|| self.key.name_bytes(), |(key, _)| key.name_bytes())
+    }
+
     /// The object's attributes, as seen by a request with these encryption parameters.
     fn info(&self, asked: Option<&RequestedEncryption>) -> ObjectInfo {
         let record = &self.record;
         assert_eq!(record.kind(), Kind::Data);
         let (metadata, tags, is_hold_off) = decode_with_hold(record.metadata()).unwrap_or_default();
         let extension = record.extension();
-        let (envelope, is_held) =
-            (envelope_of(&extension).unwrap_or_default(), extension.protection.is_held);
+        let envelope = envelope_of(&extension)
+            .unwrap_or_else(|_| MinioStub::of(&extension)?.envelope(&self.name_bytes()));
+        let is_held = extension.protection.is_held;
         let checksums = read_checksums(record.checksums(), || match asked? {
             RequestedEncryption::Customer(key) => envelope.as_ref()?.open(&key.0),
             RequestedEncryption::Server | RequestedEncryption::Master { .. } => None,
@@ -231,7 +257,7 @@ impl Object {
             tags,
             protection: extension.protection,
             stamps: VersionReplication::of(record.metadata()).stamps,
-            tier: tier_of(&extension),
+            tier: tier_of(&extension).or_else(|| MinioStub::of(&extension)?.tier),
             restore: restore_of(&extension),
             legal_hold: (is_held || is_hold_off).then_some(is_held),
             envelope,

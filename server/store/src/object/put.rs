@@ -14,6 +14,7 @@ use super::extension::check_extension;
 use super::routed::RoutedKey;
 use crate::api::bucket_config::DefaultEncryption;
 use crate::api::{Bucket, Put, Source, Written};
+use crate::api::{Condition, Versioning};
 use crate::bucket::quota::{QuotaReservation, replaced_bytes};
 use crate::encryption::envelope::ObjectKey;
 use crate::error::Result;
@@ -89,7 +90,12 @@ impl Objects {
             let metadata = encode_metadata(&put.metadata, &put.tags);
             check_length(&metadata)?;
             let read = async |home: RoutedKey| {
-                let (bucket, key, before) = home.read_bucket_and_key(put).await?;
+                let (bucket, key, mut before) = home.read_bucket_and_key(put).await?;
+                let replaces_all =
+                    bucket.versioning == Versioning::Unset && put.condition == Condition::None;
+                if !replaces_all && self.minio().backs(&bucket.name, bucket.incarnation) {
+                    before = home.import(&bucket, &key, before).await?;
+                }
                 home.registers()
                     .check_condition(home.place.set, &key, &before, &put.condition)
                     .await?;

@@ -170,6 +170,7 @@ impl Objects {
         Box::pin(async move {
             let (found, name) =
                 (self.registers().bucket_for_key(bucket, key).await?, name_of(original.id)?);
+            self.import_key(&found, key).await?;
             let object = Key::new(Keyspace::Objects, found.incarnation, key);
             let versioning = found.versioning_of(key);
             let mark = async |home: RoutedKey| {
@@ -277,6 +278,7 @@ impl Objects {
         change: ReplicaChange<'_>,
     ) -> Result<()> {
         let found = self.registers().bucket_for_key(bucket, key).await?;
+        self.import_key(&found, key).await?;
         let object = Key::new(Keyspace::Objects, found.incarnation, key);
         let rules = self.replication_queue().rules_for_key(&found, key).await?;
         let (has_moved, is_marker) = (Cell::new(false), Cell::new(false));
@@ -313,6 +315,7 @@ impl Objects {
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let found = self.registers().bucket_for_key(bucket, key).await?;
+            self.import_key(&found, key).await?;
             let object = Key::new(Keyspace::Objects, found.incarnation, key);
             self.write_routed(bucket, key, async |home: RoutedKey| home.reorder(&object).await)
                 .await

@@ -29,6 +29,7 @@ impl Objects {
     ) -> LocalBoxFuture<'a, Result<Option<VersionName>>> {
         Box::pin(async move {
             let found = self.registers().bucket_for_key(bucket, key).await?;
+            self.import_key(&found, key).await?;
             let object = Key::new(Keyspace::Objects, found.incarnation, key);
             let keeps_versions = found.versioning != Versioning::Unset;
             let rules = self.replication_queue().rules_for_key(&found, key).await?;

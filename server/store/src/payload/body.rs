@@ -13,6 +13,7 @@ use futures_util::FutureExt;
 use futures_util::future::{Either, join};
 
 use super::PayloadIo;
+use super::minio::MinioBody;
 use super::read::{PayloadReader, ReadAdmission};
 use super::tier::data::{TieredData, TieredDataReader};
 use crate::api::Body;
@@ -41,6 +42,7 @@ pub struct ObjectBody {
     decryptor: Option<Box<ChunkDecryptor>>,
     /// Where it is on a tier.
     fetching: Option<Box<TieredDataReader>>,
+    minio: Option<Box<MinioBody>>,
 }
 
 impl ObjectBody {
@@ -59,7 +61,7 @@ impl ObjectBody {
     /// Asks drives to keep all payloads for a later read. Returns whether they are present.
     pub async fn hold(&mut self) -> bool {
         self.kept = Some(self.payload_io.runtime().now());
-        self.later.is_empty() || self.keep().await
+        self.later.is_empty() && self.minio.is_none() || self.keep().await
     }
 
     pub(crate) fn of(payload_io: &PayloadIo, key: &Key) -> Self {
@@ -73,7 +75,18 @@ impl ObjectBody {
             turn: ReadAdmission::default(),
             decryptor: None,
             fetching: None,
+            minio: None,
         }
+    }
+
+    pub(crate) fn in_minio_encoding(self, body: MinioBody) -> Self {
+        Self { minio: Some(Box::new(body)), ..self }
+    }
+
+    /// Uses the memory budget of the body that reads this one.
+    pub(super) fn admit_as(&mut self, outer: &ReadAdmission) {
+        self.turn.admission.clone_from(&outer.admission);
+        self.turn.has_begun |= outer.has_begun;
     }
 
     pub(crate) fn decrypt_with(&mut self, key: ObjectKey) {
@@ -167,6 +180,9 @@ impl ObjectBody {
 
     /// Those of which bytes are still to come.
     fn payloads(&self) -> Vec<Layout> {
+        if let Some(inner) = self.minio.as_ref().and_then(|minio| minio.payloads()) {
+            return inner.payloads();
+        }
         let current = self.current.iter().map(|reader| reader.layout().clone());
         current.chain(self.later.iter().map(|(layout, _)| layout.clone())).collect()
     }
@@ -187,6 +203,11 @@ impl ObjectBody {
         }
         if let Some(fetching) = &mut self.fetching {
             let bytes = Box::pin(fetching.next(&self.payload_io, &self.turn)).await;
+            self.turn.has_begun = true;
+            return bytes;
+        }
+        if let Some(minio) = &mut self.minio {
+            let bytes = minio.next(&self.payload_io, &self.turn).await;
             self.turn.has_begun = true;
             return bytes;
         }

@@ -9,20 +9,18 @@
 //! client uploads; clients can neither see nor end it. The upload ends before the forwarding record
 //! that retains the old payloads.
 
-use basalt_engine::record::{Etag, Fields, Kind, Layout, PayloadForm, Record};
+use basalt_engine::record::{Fields, Layout, PayloadForm, Record};
 use basalt_engine::request::SmallShard;
-use basalt_engine::seam::{Clock, Random};
+use basalt_engine::seam::Random;
 use basalt_engine::units::{DriveIndex, Key, OperationId, SetIndex, VersionId};
-use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::Rebalancer;
 use super::payloads::ReferencedPayloads;
 use crate::api::{Condition, Source, StorageClass};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::format::manifest;
 use crate::format::tier_stub::restore_of;
-use crate::format::upload::{State, Upload};
 use crate::placement::KeyLocation;
 use crate::register::head::KeyRead;
 use crate::register::write::Write;
@@ -120,36 +118,15 @@ impl PayloadRewrite<'_> {
     async fn parts(&self, layouts: Vec<Layout>) -> Result<Vec<Layout>> {
         let object = archived_in(self.key).map_or_else(|| self.key.clone(), |(object, _)| object);
         let names = upload_of(self.place, &object, self.record.version());
-        self.begin(&names).await?;
+        self.rebalancer
+            .uploads()
+            .begin_internal(&names, StorageClass::from_stored(self.record.class()))
+            .await?;
         let parts = layouts.iter().zip(1u32..).map(|(layout, number)| {
             let names = &names;
             async move { self.part(names, number, layout).await }
         });
         stream::iter(parts).buffered(PARTS_IN_FLIGHT).try_collect().await
-    }
-
-    async fn begin(&self, names: &UploadLocation) -> Result<()> {
-        let (rebalancer, set) = (self.rebalancer, self.place.set);
-        let before = rebalancer.registers().read_key(set, &names.upload).await?;
-        if before.live().is_some() {
-            return Ok(());
-        }
-        let class = StorageClass::from_stored(self.record.class());
-        let upload = Upload {
-            state: State::Open,
-            class,
-            checksum: None,
-            attributes: Bytes::new(),
-            protection: Default::default(),
-            envelope: None,
-        };
-        let record = rebalancer.registers().system_record(upload.encode());
-        let write = Write::staged(names.upload.clone(), record, Condition::Absent, &before, None);
-        match rebalancer.registers().write_key(set, write).await {
-            // Another node is at it as well.
-            Err(Error::PreconditionFailed) => Ok(()),
-            written => written,
-        }
     }
 
     /// One payload of several, as the part of that number. It may be there from an earlier time.
@@ -170,23 +147,9 @@ impl PayloadRewrite<'_> {
         let operation = OperationId(self.rebalancer.runtime().random_u128());
         let mut body = self.body(layout);
         let staged = self.stage(&key, operation, layout.bytes, layout.part, &mut body).await?;
-        let moved = staged.layout.expect("a payload is not empty");
-        let record = Record::encode(&Fields {
-            operation,
-            version,
-            kind: Kind::Data,
-            class: self.record.class(),
-            incarnation: names.incarnation,
-            lineage: None,
-            modified_ms: self.rebalancer.runtime().wall().0,
-            size: layout.bytes,
-            etag: Etag { md5: staged.sums.md5, parts: 0 },
-            form: PayloadForm::Inline,
-            payloads: vec![moved.clone()],
-            checksums: Bytes::new(),
-            metadata: Bytes::new(),
-            extension: Default::default(),
-        });
+        let class = StorageClass::from_stored(self.record.class());
+        let record = self.rebalancer.uploads().internal_part(names, version, class, &staged);
+        let moved = record.payload(0);
         let write = Write::staged(key, record, Condition::None, &before, staged.copy);
         self.rebalancer.registers().write_key(set, write).await?;
         Ok(moved)

@@ -232,6 +232,11 @@ pub(crate) struct CachedBucket {
 }
 
 impl CachedBucket {
+    /// For reading a version by name, whether or not its bucket still exists.
+    pub(crate) fn versioned(incarnation: Incarnation) -> Self {
+        Self { incarnation, keeps_versions: true, rules: None, is_replicated: false }
+    }
+
     pub(crate) fn of(bucket: &Bucket) -> Self {
         let keeps_versions = bucket.versioning != Versioning::Unset;
         Self {

@@ -15,6 +15,7 @@ use super::skipped::{SkippedItems, or_skip};
 use crate::api::{Listed, ListedObject, StorageClass};
 use crate::error::Result;
 use crate::format::metadata::decode_checksums;
+use crate::format::minio_stub::MinioStub;
 use crate::format::tier_stub::tier_of;
 
 mod pages;
@@ -57,7 +58,7 @@ pub(crate) fn listed_object(key: Bytes, record: &Record) -> ListedObject {
     let extension = record.extension();
     ListedObject {
         key,
-        tier: tier_of(&extension),
+        tier: tier_of(&extension).or_else(|| MinioStub::of(&extension)?.tier),
         size: record.size(),
         etag: record.etag(),
         modified_ms: record.modified_ms(),

@@ -19,6 +19,7 @@ use super::Tiering;
 use super::reference::TierReference;
 use crate::api::RestoreStatus;
 use crate::error::{Error, Result};
+use crate::format::minio_stub::MinioStub;
 use crate::format::tier_stub::{Stub, restore_of, set_restore};
 use crate::object::routed::RoutedKey;
 use crate::object::update::ATTEMPTS;
@@ -64,6 +65,11 @@ impl Tiering {
     ) -> Result<(RestoreOutcome, Option<VersionName>)> {
         let object = self.objects().object(bucket, key, version, false).await?;
         let (extension, now_ms) = (object.record.extension(), self.sets().runtime().wall().0);
+        if let Some(tier) = MinioStub::of(&extension).and_then(|stub| stub.tier) {
+            return Err(Error::Takeover(format!(
+                "MinIO moved this version to tier {tier}. GET reads it without a restore; for a local copy, use CopyObject"
+            )));
+        }
         let Some((stub, _)) = Stub::of(&extension) else {
             return Ok((RestoreOutcome::NotTransitioned, object.name));
         };

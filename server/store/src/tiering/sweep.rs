@@ -13,6 +13,7 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 
 use super::Tiering;
+use super::minio::MinioTierReference;
 use super::reference::{self, TierReference};
 use crate::error::{Error, Result};
 use crate::format::tier_stub::Stub;
@@ -48,7 +49,7 @@ pub struct Sweep {
     outages: Outages,
 }
 
-enum ReferenceState {
+pub(super) enum ReferenceState {
     /// Of a version of that size, which may be the head of its key.
     Held {
         bytes: u64,
@@ -57,6 +58,26 @@ enum ReferenceState {
     /// The transition has not come to its end.
     Open,
     None,
+}
+
+enum Reference {
+    Own(TierReference),
+    Minio(MinioTierReference),
+}
+
+impl Reference {
+    fn decode(bytes: Bytes) -> Option<Self> {
+        let of_minio = || MinioTierReference::decode(&bytes).map(Self::Minio);
+        TierReference::decode(bytes.clone()).map(Self::Own).or_else(of_minio)
+    }
+
+    /// The bucket and the key, for messages.
+    fn object(&self) -> (&str, &[u8]) {
+        match self {
+            Self::Own(reference) => (&reference.bucket, &reference.key),
+            Self::Minio(reference) => reference.first_user(),
+        }
+    }
 }
 
 impl Sweep {
@@ -88,11 +109,11 @@ impl Sweep {
             while page.len() < PAGE
                 && let Some((_, bytes)) = self.references.next(&self.tiering.values()).await?
             {
-                page.extend(TierReference::decode(bytes));
+                page.extend(Reference::decode(bytes));
             }
-            let outcomes =
-                join_all(page.iter().map(|tier_reference| self.see_to(tier_reference))).await;
-            for (TierReference { stub, bucket, key, .. }, outcome) in page.iter().zip(outcomes) {
+            let outcomes = join_all(page.iter().map(|reference| self.sweep(reference))).await;
+            for (reference, outcome) in page.iter().zip(outcomes) {
+                let (bucket, key) = reference.object();
                 match outcome {
                     Ok(ReferenceState::Held { bytes, is_head }) => {
                         let usage = &mut self.usage;
@@ -101,7 +122,7 @@ impl Sweep {
                         usage.objects += u64::from(is_head);
                     }
                     Ok(ReferenceState::Open) => {}
-                    Ok(ReferenceState::None) => self.outages.note_success(&stub.tier),
+                    Ok(ReferenceState::None) => self.outages.note_success(&self.tier),
                     Err(error)
                         if self
                             .outages
@@ -150,6 +171,15 @@ impl Sweep {
         Err(Error::Conflict)
     }
 
+    async fn sweep(&self, reference: &Reference) -> Result<ReferenceState> {
+        match reference {
+            Reference::Own(reference) => self.see_to(reference).await,
+            Reference::Minio(reference) => {
+                self.tiering.sweep_minio_object(reference, self.outages.is_down(&self.tier)).await
+            }
+        }
+    }
+
     async fn see_to(&self, tier_reference: &TierReference) -> Result<ReferenceState> {
         let (tiering, stub) = (&self.tiering, &tier_reference.stub);
         tiering
@@ -195,10 +225,14 @@ impl Tiering {
     /// Whether any version is on the tier or in transition to it. Deletes unneeded tier chunks
     /// first.
     pub async fn needs_tier(&self, tier: &str) -> Result<bool> {
+        // Until then MinIO's files may name the tier.
+        if self.objects().minio().is_unconverted().await? {
+            return Ok(true);
+        }
         let mut sweep = Sweep::of(self, tier);
         while let Some((_, bytes)) = sweep.references.next(&self.values()).await? {
-            let Some(tier_reference) = TierReference::decode(bytes) else { return Ok(true) };
-            if !matches!(sweep.see_to(&tier_reference).await?, ReferenceState::None) {
+            let Some(tier_reference) = Reference::decode(bytes) else { return Ok(true) };
+            if !matches!(sweep.sweep(&tier_reference).await?, ReferenceState::None) {
                 return Ok(true);
             }
         }
@@ -211,12 +245,7 @@ impl Tiering {
         reference: &TierReference,
     ) -> Result<Option<Object>> {
         let TierReference { incarnation, bucket, version, key, .. } = reference;
-        let known = CachedBucket {
-            incarnation: *incarnation,
-            keeps_versions: true,
-            rules: None,
-            is_replicated: false,
-        };
+        let known = CachedBucket::versioned(*incarnation);
         match self.objects().object_in(bucket, known, key, Some(*version), false).await {
             Err(Error::NoSuchVersion | Error::IsMarker { .. }) => Ok(None),
             found => found.map(Some),

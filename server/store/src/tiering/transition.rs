@@ -12,6 +12,7 @@ use crate::api::Bucket;
 use crate::error::{Error, Result};
 use crate::format::envelope::envelope_of;
 use crate::format::manifest;
+use crate::format::minio_stub::MinioStub;
 use crate::format::tier_stub::Stub;
 use crate::object::routed::RoutedKey;
 use crate::payload::read::ReadAdmission;
@@ -57,7 +58,9 @@ impl Tiering {
             return Err(Error::PreconditionFailed);
         }
         // What this release cannot read it would not know how to give back.
-        envelope_of(&record.extension())?;
+        if MinioStub::of(&record.extension()).is_none() {
+            envelope_of(&record.extension())?;
+        }
         let (payloads, table) = match record.form() {
             PayloadForm::Manifest => {
                 let manifest =

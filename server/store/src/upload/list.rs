@@ -86,13 +86,19 @@ impl Uploads {
             routed.registers().take_over_all(names.place.set, &names.parts).await?;
             let mut range = Range::from(names.place.set, names.parts.clone(), from);
             let mut parts = Vec::new();
-            while let Some((key, record)) = range.next(&routed.registers()).await? {
-                if parts.len() == limit as usize {
-                    return Ok(PartListing { upload, parts, is_truncated: true });
-                }
+            while parts.len() <= limit as usize
+                && let Some((key, record)) = range.next(&routed.registers()).await?
+            {
                 parts.push(listed_part(&names, &key, &record));
             }
-            Ok(PartListing { upload, parts, is_truncated: false })
+            // The sort is stable, so a part that was sent again replaces MinIO's.
+            let in_files = self.minio_parts((bucket, key, id)).await?.into_iter();
+            parts.extend(in_files.map(|(part, _)| part).filter(|part| part.number > after));
+            parts.sort_by_key(|part| part.number);
+            parts.dedup_by_key(|part| part.number);
+            let is_truncated = parts.len() > limit as usize;
+            parts.truncate(limit as usize);
+            Ok(PartListing { upload, parts, is_truncated })
         })
     }
 }

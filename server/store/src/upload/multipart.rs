@@ -43,11 +43,11 @@ impl Upload {
 }
 
 /// The state of a part upload that has passed its checks and may read its body.
-struct PreparedPart {
+pub(super) struct PreparedPart {
     names: UploadLocation,
     upload: Upload,
     part: Key,
-    before: KeyRead,
+    pub before: KeyRead,
     object_key: Option<ObjectKey>,
     quota: Option<QuotaReservation>,
 }
@@ -133,21 +133,30 @@ impl Uploads {
     ) -> Result<Written> {
         assert!((1..=PART_NUMBER_MAX).contains(&number), "checked by the caller");
         let (routed, prepared) = self.prepare_part(bucket, key, id, number, size).await?;
-        let PreparedPart { names, upload, part, before, object_key, .. } = &prepared;
-        let stager = routed.stager();
-        let operation = OperationId(routed.runtime().random_u128());
-        let part_number = u16::try_from(number).expect("checked above");
+        let staged = routed.stage_part(&prepared, number, size, body).await?;
+        let etag = Etag { md5: staged.sums.md5, parts: 0 };
+        routed.commit_part(prepared, staged, size, etag).await
+    }
+
+    pub(super) async fn stage_part(
+        &self,
+        prepared: &PreparedPart,
+        number: u32,
+        size: u64,
+        body: &mut impl Source,
+    ) -> Result<Staged> {
+        let PreparedPart { names, upload, part, before, object_key, .. } = prepared;
+        let (stager, operation) = (self.stager(), OperationId(self.runtime().random_u128()));
+        let part_number = u16::try_from(number).expect("part numbers are checked");
         let bytes = ObjectKey::payload_bytes(object_key.as_ref(), size);
         let layout =
             stager.layout(operation, names.place, upload.class, bytes, part_number, before)?;
         let layout = layout.map(|layout| part_groups::adopt(&names.upload, layout));
-        let staged =
-            stager.stage_body((part, operation), layout, object_key.as_ref(), body).await?;
-        routed.commit_part(prepared, staged, size).await
+        stager.stage_body((part, operation), layout, object_key.as_ref(), body).await
     }
 
     /// Checks that the upload accepts the part. Also returns the handle that is routed to the upload.
-    fn prepare_part<'a>(
+    pub(super) fn prepare_part<'a>(
         &'a self,
         bucket: &'a str,
         key: &'a Bytes,
@@ -172,11 +181,12 @@ impl Uploads {
         })
     }
 
-    fn commit_part(
+    pub(super) fn commit_part(
         &self,
         prepared: PreparedPart,
         staged: Staged,
         size: u64,
+        etag: Etag,
     ) -> LocalBoxFuture<'_, Result<Written>> {
         Box::pin(async move {
             let PreparedPart { names, upload, part, before, quota: _reserved, .. } = prepared;
@@ -189,7 +199,7 @@ impl Uploads {
                 lineage: None,
                 modified_ms: self.runtime().wall().0,
                 size,
-                etag: Etag { md5: staged.sums.md5, parts: 0 },
+                etag,
                 form: if staged.layout.is_some() { PayloadForm::Inline } else { PayloadForm::None },
                 payloads: staged.layout.into_iter().collect(),
                 checksums: encode_checksums(&staged.checksums),

@@ -1,0 +1,54 @@
+//! Creates the buckets of a MinIO deployment.
+
+use futures_util::future::LocalBoxFuture;
+
+use super::{ATTEMPTS, Buckets};
+use crate::api::Versioning;
+use crate::api::bucket_config::Lock;
+use crate::api::versioning_exclusions::VersioningExclusions;
+use crate::error::{Error, Result};
+use crate::format::bucket::{State, Value};
+use crate::minio::Phase;
+
+impl Buckets {
+    /// Has no effect if the bucket exists or the import has finished.
+    pub fn import_from_minio<'a>(
+        &'a self,
+        name: &'a str,
+        created_ms: u64,
+        versioning: Versioning,
+        exempt: VersioningExclusions,
+        lock: Option<Lock>,
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let minio = self.minio();
+            self.sets().require_sets_upgraded("the import of MinIO's buckets").await?;
+            minio.note_bucket(name, false).await?;
+            let value = Value {
+                incarnation: minio.incarnation(name),
+                created_ms,
+                state: State::Open,
+                versioning,
+                exempt,
+                quota_bytes: None,
+                lock,
+                rules: None,
+                replication: None,
+                encryption: None,
+            };
+            for _ in 0..ATTEMPTS {
+                // In this order, so that a bucket which a client has deleted stays deleted.
+                let (before, existing) = self.registers().bucket_value(name).await?;
+                if minio.takeover("import a bucket").await?.phase != Phase::Importing {
+                    return Ok(());
+                }
+                let value = existing.as_ref().unwrap_or(&value);
+                match self.registers().write_bucket(name, value, &before).await {
+                    Err(Error::Conflict) => {}
+                    written => return written.map(drop),
+                }
+            }
+            Err(Error::Conflict)
+        })
+    }
+}

@@ -1,0 +1,272 @@
+//! Converts one key, and decides whether its files may be removed.
+//!
+//! Invariant: files are removed only if every drive has the key's head, and each of their versions was
+//! either deleted by a client, or is on every drive and was read back. A copy is committed only in
+//! place of the record that was read, so a client's change always wins.
+
+use basalt_engine::record::{Fields, Kind};
+use basalt_engine::units::{Key, Keyspace};
+use basalt_minio::{Deployment, Object, Version};
+use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+
+use super::Converter;
+use super::copy::{Copied, VersionCopy};
+use super::limits::Throttle;
+use super::pieces::PieceDigests;
+use super::verify::doubt;
+use crate::api::{Bucket, Condition};
+use crate::error::{Error, Result};
+use crate::format::minio_stub::MinioStub;
+use crate::minio::{awaits_import, records};
+use crate::object::get;
+use crate::object::routed::RoutedKey;
+use crate::register::head::KeyRead;
+use crate::register::write::Write;
+use crate::repair::settle::SettleOutcome;
+
+/// How often a version is copied before a read-back that differs is reported.
+const COPIES_MAX: u32 = 2;
+
+/// The bucket whose files are converted.
+pub(super) struct SourceBucket {
+    pub name: String,
+    /// `None` if clients have emptied and deleted it.
+    pub now: Option<Bucket>,
+}
+
+pub(super) enum Outcome {
+    /// The files are no longer needed.
+    Removable(Object),
+    /// The files stay, and are reported. If the key `is_unreadable`, conversion cannot end.
+    Kept { is_unreadable: bool },
+}
+
+pub(super) struct KeyConversion<'a> {
+    pub converter: &'a Converter,
+    pub deployment: &'a Deployment,
+    pub throttle: &'a Throttle,
+    /// The free space of the key's set before this batch.
+    pub free_bytes: u64,
+    pub home: RoutedKey,
+    pub bucket: &'a Bucket,
+    pub key: Key,
+}
+
+impl Converter {
+    /// Fails if the bucket is absent without a record of its deletion.
+    pub(super) async fn source_bucket(&self, name: &str) -> Result<SourceBucket> {
+        let now = match self.buckets().get(name).await {
+            Ok(bucket) if bucket.incarnation == self.minio().incarnation(name) => Some(bucket),
+            Ok(_) | Err(Error::NoSuchBucket) if self.minio().was_emptied(name).await? => None,
+            Ok(_) | Err(Error::NoSuchBucket) => {
+                return Err(Error::Takeover(format!(
+                    "the record of bucket {name} is missing; bring all drives online"
+                )));
+            }
+            Err(error) => return Err(error),
+        };
+        Ok(SourceBucket { name: name.to_owned(), now })
+    }
+
+    /// `found` is what all drives have of the key. After an error, a later attempt may succeed.
+    pub(super) fn convert_key<'a>(
+        &'a self,
+        (bucket, key): (&'a SourceBucket, &'a Bytes),
+        found: basalt_minio::Result<Object>,
+        limits: (&'a Throttle, u64),
+    ) -> LocalBoxFuture<'a, Result<Outcome>> {
+        Box::pin(async move {
+            let has_doubtful_versions = found.as_ref().map_or(true, |found| found.doubt.is_some());
+            let converted = async {
+                let found = found?;
+                self.convert_found((bucket, key), &found, limits).await?;
+                Ok::<_, Error>(found)
+            };
+            match converted.await {
+                Err(error) if error.is_of_minio_data() => {
+                    self.keep((&bucket.name, key), &error, has_doubtful_versions).await?;
+                    let is_unreadable =
+                        bucket.now.is_some() && self.is_unreadable(&bucket.name, key).await?;
+                    Ok(Outcome::Kept { is_unreadable })
+                }
+                converted => converted.map(Outcome::Removable),
+            }
+        })
+    }
+
+    /// Whether the end of the conversion would make a key look absent that may exist.
+    async fn is_unreadable(&self, bucket: &str, key: &[u8]) -> Result<bool> {
+        let found = self.minio().deployment()?.lookup(bucket, key).await;
+        let may_exist = found.map_or(true, |found| !found.versions.is_empty());
+        Ok(may_exist && awaits_import(&self.minio().read_log(bucket, key).await?))
+    }
+
+    async fn convert_found(
+        &self,
+        (source, key): (&SourceBucket, &Bytes),
+        found: &Object,
+        (throttle, free_bytes): (&Throttle, u64),
+    ) -> Result<()> {
+        if !found.is_complete {
+            let reason = "a drive with MinIO's files is offline".to_owned();
+            return Err(basalt_minio::Error::Unavailable(reason).into());
+        }
+        let (at, minio) = ((source.name.as_str(), &key[..]), self.minio());
+        let deployment = minio.deployment()?;
+        for version in found.versions.iter().chain(&found.hidden).filter(|one| one.tier.is_some()) {
+            Box::pin(self.tiering().refer_to_minio_object(at, version)).await?;
+        }
+        let has_deleted_versions = match &source.now {
+            Some(bucket) => {
+                self.queue_pending_deletes(bucket, key, found).await?;
+                let home = self.objects().route_to_write(&bucket.name, key).await?;
+                let converter = &self.with_scope(home.objects().scope());
+                let key = Key::new(Keyspace::Objects, bucket.incarnation, key);
+                let conversion = KeyConversion {
+                    converter,
+                    deployment,
+                    throttle,
+                    free_bytes,
+                    home,
+                    bucket,
+                    key,
+                };
+                conversion.run(&found.versions).await?
+            }
+            None => {
+                // Clients could not list, and so did not delete, a version that has no record.
+                for version in &found.versions {
+                    records::fields_of(at, version, deployment.keys())?;
+                }
+                !found.versions.is_empty()
+            }
+        };
+        if let Some(reason) = &found.doubt {
+            return Err(doubt(reason));
+        }
+        if has_deleted_versions && self.had_doubtful_versions(at).await? {
+            return Err(doubt(
+                "the files have a version that may have been unreadable at the import",
+            ));
+        }
+        Ok(())
+    }
+}
+
+impl KeyConversion<'_> {
+    /// Returns whether the key's log lacks any of the `versions`.
+    async fn run(&self, versions: &[Version]) -> Result<bool> {
+        if versions.is_empty() {
+            return Ok(false);
+        }
+        let read = self.home.registers().read_key(self.home.place.set, &self.key).await?;
+        if awaits_import(&read) {
+            if let ([only @ Version { is_marker: false, .. }], None) = (versions, read.head()) {
+                let copy = VersionCopy::new(self, only);
+                match self.import_with_data(&copy, &read).await {
+                    Ok(digests) => {
+                        self.throttle.note_import(versions);
+                        return Ok(!self.convert_version(&copy, digests).await?);
+                    }
+                    // A version whose data is unreadable is still imported.
+                    Err(error) if error.is_of_minio_data() => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            self.home.import_versions(self.bucket, &self.key, read, versions).await?;
+            self.throttle.note_import(versions);
+        }
+        let (mut lacks_any, mut damage) = (false, None);
+        for version in versions {
+            match self.convert_version(&VersionCopy::new(self, version), None).await {
+                Ok(exists) => lacks_any |= !exists,
+                Err(error) if error.is_of_minio_data() => damage = Some(error),
+                Err(error) => return Err(error),
+            }
+        }
+        damage.map_or(Ok(lacks_any), Err)
+    }
+
+    /// Imports and copies a key's only version with one commit.
+    async fn import_with_data(
+        &self,
+        copy: &VersionCopy<'_>,
+        read: &KeyRead,
+    ) -> Result<Option<Vec<PieceDigests>>> {
+        let versions = std::slice::from_ref(copy.version);
+        let fields = self.home.imported_fields(self.bucket, &self.key, versions).await?;
+        let Copied { record, copy, digests } =
+            copy.copy(&self.key, read, self.home.following(read, &fields[0])).await?;
+        let write = Write::staged(self.key.clone(), record, Condition::None, read, copy);
+        self.home.registers().write_key(self.home.place.set, write.in_next_slot_only()).await?;
+        Ok(digests)
+    }
+
+    /// Returns whether the version exists. `digests` are those of a copy that was just committed.
+    fn convert_version<'a>(
+        &'a self,
+        copy: &'a VersionCopy<'a>,
+        mut digests: Option<Vec<PieceDigests>>,
+    ) -> LocalBoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            let (registers, set) = (self.home.registers(), self.home.place.set);
+            let name = records::name_of(copy.version);
+            for copies in 0.. {
+                // Before the head is read, so that a version which has become noncurrent is settled too.
+                self.require_on_all_drives(&self.key).await?;
+                let head =
+                    registers.read_head(set, &self.key, self.home.place.first_drive, true).await?;
+                let found = registers.version_named(set, &self.key, &head, name, true).await?;
+                let Some(found) = found.filter(|found| found.record.version() == copy.id) else {
+                    Box::pin(copy.end_upload(None)).await?;
+                    return Ok(false);
+                };
+                let (at, record) = (found.key(self.key.clone()), found.record.clone());
+                // Without digests, another node may have committed the copy since.
+                if found.archived.is_some() || digests.is_none() {
+                    self.require_on_all_drives(&at).await?;
+                }
+                if record.kind() == Kind::Marker {
+                    return Ok(true);
+                }
+                if record.kind() == Kind::Data && !MinioStub::needs_files(&record.extension()) {
+                    let digests = match digests {
+                        Some(digests) => digests,
+                        None => Box::pin(copy.digest_files()).await?,
+                    };
+                    let (key, record) = (at.clone(), record.clone());
+                    let small = found.copy.filter(|_| record.payload_count() == 1);
+                    let object =
+                        get::Object { key, name: None, record, copy: small, in_minio: None };
+                    if copy.reads_back(&object, &digests).await? {
+                        Box::pin(copy.end_upload(Some((&at, &object.record)))).await?;
+                        return copy.confirm_files(&digests).await.map(|()| true);
+                    }
+                }
+                if copies == COPIES_MAX {
+                    break;
+                }
+                let before = registers.read_key(set, &at).await?;
+                let lineage = record.lineage().map(|lineage| found.which.after_update(lineage));
+                let copied = copy.copy(&at, &before, Fields { lineage, ..record.fields() }).await?;
+                let unchanged = Condition::Record(record.operation());
+                let write = Write::staged(at, copied.record, unchanged, &before, copied.copy);
+                registers.write_key(set, write).await?;
+                digests = copied.digests;
+            }
+            Err(doubt("the copy reads back differently; test the memory of the nodes"))
+        })
+    }
+
+    async fn require_on_all_drives(&self, key: &Key) -> Result<()> {
+        let set = self.home.place.set;
+        match self.converter.repair().settle_key(set, key).await? {
+            SettleOutcome::Fully => Ok(()),
+            SettleOutcome::Absent => {
+                Err(doubt("the files appeared after the conversion had ended"))
+            }
+            SettleOutcome::OnLiveDrives => Err(super::limits::needs_all_drives(set)),
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! The stored position and counters of one erasure set's conversion.
+
+use basalt_engine::seam::Clock;
+use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, SetIndex};
+use basalt_minio::Object;
+use serde::{Deserialize, Serialize};
+
+use super::Converter;
+use crate::api::Condition;
+use crate::error::Result;
+use crate::format::set_keys::MINIO_PROGRESS;
+use crate::minio::{from_json, to_json};
+use crate::register::write::Write;
+
+/// The rate is averaged over about this long.
+const RATE_WINDOW_MS: u64 = 60_000;
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) enum Pass {
+    /// Counts the keys, and imports those that lifecycle or replication need.
+    #[default]
+    Survey,
+    /// Waits for the operator, or for the next survey.
+    Surveyed,
+    /// Converts the keys that some drive lacks.
+    Degraded,
+    All,
+    Done,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Amount {
+    pub keys: u64,
+    /// As stored, before erasure coding.
+    pub bytes: u64,
+}
+
+impl Amount {
+    pub(super) fn of(found: &Object) -> Self {
+        let local = found.versions.iter().filter(|version| version.tier.is_none());
+        Self { keys: 1, bytes: local.map(|version| version.encoding.stored_size()).sum() }
+    }
+
+    pub(super) fn add(&mut self, other: Self) {
+        self.keys += other.keys;
+        self.bytes += other.bytes;
+    }
+}
+
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+pub(super) struct Progress {
+    pub pass: Pass,
+    pub bucket: String,
+    /// The last key that the pass has handled in the bucket.
+    pub after: Option<Vec<u8>>,
+    pub removing: Option<Removing>,
+    /// The keys that the survey has counted so far, and the usage of those in this bucket.
+    pub surveyed: Amount,
+    pub bucket_usage: [u64; 4],
+    pub degraded: u64,
+    /// The result of the last whole survey.
+    pub total: Option<Amount>,
+    pub converted: Amount,
+    /// The keys that this pass has left for the next, and the last reason.
+    pub deferred: u64,
+    pub obstacle: Option<String>,
+    /// The recently converted amount, and the milliseconds that it took.
+    pub recent: (Amount, u64),
+    pub pass_started_ms: u64,
+    pub saved_ms: u64,
+    #[serde(skip)]
+    pub record: Option<OperationId>,
+}
+
+/// The keys whose files are being removed. Without this, their remains would look like damage.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Removing {
+    /// The keys lie between this one and [`Progress::after`].
+    pub after: Option<Vec<u8>>,
+    pub hashes: Vec<u64>,
+}
+
+impl Progress {
+    pub(super) fn begin(&mut self, pass: Pass, now_ms: u64) {
+        (self.pass, self.pass_started_ms) = (pass, now_ms);
+        (self.bucket, self.after, self.deferred) = Default::default();
+        if pass == Pass::Survey {
+            (self.surveyed, self.bucket_usage, self.degraded) = Default::default();
+        }
+    }
+
+    pub(super) fn note_rate(&mut self, converted: Amount, took_ms: u64) {
+        let (amount, ms) = &mut self.recent;
+        if *ms > RATE_WINDOW_MS {
+            (amount.keys, amount.bytes, *ms) = (amount.keys / 2, amount.bytes / 2, *ms / 2);
+        }
+        amount.add(converted);
+        *ms += took_ms;
+    }
+
+    pub(super) fn defer(&mut self, reason: String) {
+        self.deferred += 1;
+        self.obstacle = Some(reason.chars().take(300).collect());
+    }
+}
+
+fn key() -> Key {
+    Key::new(Keyspace::System, Incarnation::default(), MINIO_PROGRESS.as_bytes())
+}
+
+impl Converter {
+    pub(super) async fn progress(&self, set: SetIndex) -> Result<Progress> {
+        let read = self.registers().read_key(set, &key()).await?;
+        let Some(record) = read.live() else {
+            return Ok(Progress {
+                pass_started_ms: self.runtime().wall().0,
+                ..Progress::default()
+            });
+        };
+        let progress = from_json(MINIO_PROGRESS, &record.metadata())?;
+        Ok(Progress { record: Some(record.operation()), ..progress })
+    }
+
+    /// Fails if another node has saved its progress since this was read.
+    pub(super) async fn save(&self, set: SetIndex, progress: &mut Progress) -> Result<()> {
+        let registers = self.registers();
+        progress.saved_ms = self.runtime().wall().0;
+        let record = registers.system_record(to_json(progress));
+        let unchanged = progress.record.map_or(Condition::Absent, Condition::Record);
+        let (operation, before) = (record.operation(), registers.read_key(set, &key()).await?);
+        registers.write_key(set, Write::staged(key(), record, unchanged, &before, None)).await?;
+        progress.record = Some(operation);
+        Ok(())
+    }
+}

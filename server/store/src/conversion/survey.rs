@@ -1,0 +1,153 @@
+//! The survey of MinIO's keys, which changes no file. It counts them, reports doubtful ones, and
+//! imports those with work for lifecycle or replication, whose workers see only imported keys.
+
+use basalt_engine::seam::Clock;
+use basalt_engine::units::OperationId;
+use basalt_engine::usage::Usage;
+use basalt_minio::{Object, Version};
+use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+use futures_util::{StreamExt, stream};
+
+use super::key::SourceBucket;
+use super::passes::Found;
+use super::progress::{Amount, Progress};
+use super::verify::doubt;
+use super::{Converter, JOB};
+use crate::api::{Bucket, DAY_MS};
+use crate::error::{Error, Result};
+use crate::format::set_keys::REMOVALS;
+use crate::minio::usage::{from_array, to_array, usage_of};
+use crate::minio::{awaits_import, records};
+use crate::replication_queue::PendingRemoval;
+use crate::replication_queue::tasks::task_key;
+use crate::rules::lifecycle::Rules;
+use crate::rules::lifecycle::succession::{ScannedVersion, VersionEvaluator};
+use crate::rules::order::NS_PER_MS;
+
+const KEYS_IN_FLIGHT: usize = 32;
+
+impl Converter {
+    pub(super) fn survey<'a>(
+        &'a self,
+        source: &'a SourceBucket,
+        keys: Vec<Found>,
+        progress: &'a mut Progress,
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            for found in keys.iter().filter_map(|(_, found)| found.as_ref().ok()) {
+                progress.surveyed.add(Amount::of(found));
+                progress.degraded += u64::from(found.is_degraded);
+            }
+            let Some(bucket) = &source.now else { return Ok(()) };
+            let rules = match self.buckets().rules(&bucket.name).await {
+                Err(Error::RulesUnreadable) => None,
+                rules => rules?.map(|(_, rules)| rules),
+            };
+            let survey = async |(key, found): Found| {
+                let usage = self.survey_key((bucket, &key), found, rules.as_deref()).await;
+                let report =
+                    |error: &_| self.registers().report_skipped(JOB, (&bucket.name, &key), error);
+                usage.inspect_err(report).unwrap_or_default()
+            };
+            let usages = stream::iter(keys).map(survey).buffer_unordered(KEYS_IN_FLIGHT);
+            let usages: Vec<Usage> = usages.collect().await;
+            let usage = usages.into_iter().fold(from_array(progress.bucket_usage), Usage::plus);
+            progress.bucket_usage = to_array(usage);
+            Ok(())
+        })
+    }
+
+    /// Returns the usage that stays in this set's files.
+    async fn survey_key(
+        &self,
+        (bucket, key): (&Bucket, &Bytes),
+        found: basalt_minio::Result<Object>,
+        lifecycle: Option<&Rules>,
+    ) -> Result<Usage> {
+        let at = (bucket.name.as_str(), &key[..]);
+        let usage = found.as_ref().map(|found| usage_of(&found.versions)).unwrap_or_default();
+        let found = self.in_all_pools(at, found).await.map_err(Error::from);
+        let damage = match &found {
+            Ok(found) => found.doubt.as_deref().filter(|_| found.is_complete).map(doubt),
+            Err(error) => Some(error.clone()).filter(Error::is_of_minio_data),
+        };
+        if let Some(damage) = damage {
+            self.keep(at, &damage, true).await?;
+        }
+        let found = found?;
+        self.queue_pending_deletes(bucket, key, &found).await?;
+        if !awaits_import(&self.minio().read_log(&bucket.name, key).await?) {
+            return Ok(Usage::default());
+        }
+        let replication = self.replication_queue().rules_for_key(bucket, key).await?;
+        let is_pending =
+            |one| !records::pending_targets(key, one, replication.as_deref()).is_empty();
+        let tomorrow_ms = self.runtime().wall().0 + DAY_MS;
+        if found.versions.iter().any(is_pending)
+            || lifecycle.is_some_and(|rules| may_expire(rules, key, &found.versions, tomorrow_ms))
+        {
+            return self.objects().import_key(bucket, key).await.map(|()| Usage::default());
+        }
+        Ok(usage)
+    }
+
+    /// Adds the versions in other pools to what one set has `found`.
+    pub(super) async fn in_all_pools(
+        &self,
+        (bucket, key): (&str, &[u8]),
+        found: basalt_minio::Result<Object>,
+    ) -> basalt_minio::Result<Object> {
+        match self.minio().deployment() {
+            Ok(deployment) if deployment.layout().pools.len() > 1 => {
+                deployment.inspect(bucket, key).await
+            }
+            _ => found,
+        }
+    }
+
+    /// Queues the deletes that MinIO had yet to replicate. Sending one twice does no harm.
+    pub(super) async fn queue_pending_deletes(
+        &self,
+        bucket: &Bucket,
+        key: &[u8],
+        found: &Object,
+    ) -> Result<()> {
+        for version in &found.hidden {
+            let targets = records::targets_of(&version.replication.pending_deletes);
+            let Some(name) = version.id_text().filter(|_| !targets.is_empty()) else { continue };
+            let removal = PendingRemoval {
+                key: String::from_utf8_lossy(key).into_owned(),
+                alias: name.clone(),
+                name,
+                owed: targets,
+                asked_ms: self.runtime().wall().0,
+                state: Default::default(),
+                is_repeated: false,
+            };
+            let id = records::version_id((&bucket.name, key), version).0;
+            let task = task_key(bucket.incarnation, &format!("{REMOVALS}{id:032x}"));
+            let set = self.registers().place(&bucket.name, key).set;
+            Box::pin(self.replication_queue().set_task(set, task, Some(&removal))).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether any version is due at `at_ms`. The lifecycle pass decides what really expires.
+fn may_expire(rules: &Rules, key: &Bytes, versions: &[Version], at_ms: u64) -> bool {
+    let mut evaluator = VersionEvaluator::default();
+    let mut scanned = versions.iter().enumerate().map(|(index, version)| ScannedVersion {
+        key: key.clone(),
+        name: records::name_of(version),
+        operation: OperationId(index as u128),
+        modified_ms: version.time_ns / NS_PER_MS,
+        size: (!version.is_marker).then_some(version.size),
+        tags: version.tags.clone(),
+        is_current: index == 0,
+        is_protected: false,
+        is_lost: false,
+        is_on_tier: version.tier.is_some(),
+    });
+    scanned.any(|one| evaluator.see(rules, one, at_ms).is_some()) || evaluator.end().is_some()
+}

@@ -1,0 +1,163 @@
+//! Imports a key's versions from MinIO's files into its log, oldest first and without their data.
+//! Every change of such a key starts with this, and then runs as on any other key.
+//!
+//! Invariants: all records but the last are marked as incomplete, so readers never see a part of the
+//! history and any node can continue. Each record is valid only in the slot after the head that was
+//! read, so a slow import cannot follow a client's write or delete.
+
+use basalt_engine::record::{Fields, Lineage, ObjectLockState, Record};
+use basalt_engine::seam::Random;
+use basalt_engine::units::{Key, Keyspace, OperationId};
+use basalt_minio::Version;
+use futures_util::future::LocalBoxFuture;
+
+use super::Objects;
+use super::routed::RoutedKey;
+use crate::api::{Bucket, Versioning};
+use crate::error::{Error, Result};
+use crate::format::replication_status::VersionReplication;
+use crate::minio::{awaits_import, records};
+use crate::register::head::KeyRead;
+use crate::register::noncurrent::lineage_after;
+use crate::register::write::Write;
+
+/// Failed proposals that an import tolerates, beyond one for each version.
+const RACES_MAX: usize = 64;
+
+impl Objects {
+    /// Must precede every change that depends on the key's versions.
+    pub(crate) async fn import_key(&self, bucket: &Bucket, key: &[u8]) -> Result<()> {
+        if !self.minio().backs(&bucket.name, bucket.incarnation) {
+            return Ok(());
+        }
+        self.route_and_import(bucket, key).await
+    }
+
+    fn route_and_import<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        key: &'a [u8],
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(self.write_routed(&bucket.name, key, async move |home: RoutedKey| {
+            let key = Key::new(Keyspace::Objects, bucket.incarnation, key);
+            let read = home.registers().read_key(home.place.set, &key).await?;
+            home.import(bucket, &key, read).await.map(drop)
+        }))
+    }
+}
+
+impl RoutedKey {
+    /// Imports the key that was `read`, if it awaits that. Returns its state afterwards.
+    pub(super) fn import<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        key: &'a Key,
+        read: KeyRead,
+    ) -> LocalBoxFuture<'a, Result<KeyRead>> {
+        Box::pin(async move {
+            if !awaits_import(&read) {
+                return Ok(read);
+            }
+            let minio = self.objects().minio();
+            let found = minio.deployment()?.lookup(&bucket.name, key.name()).await;
+            // Conversion may have removed files during the lookup.
+            let read = self.registers().read_key(self.place.set, key).await?;
+            if !awaits_import(&read) || found.is_err() && !minio.is_unconverted().await? {
+                return Ok(read);
+            }
+            self.import_versions(bucket, key, read, &found?.versions).await
+        })
+    }
+
+    /// As [`Self::import`], with `versions` that were looked up before the key was `read`.
+    pub(crate) fn import_versions<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        key: &'a Key,
+        mut read: KeyRead,
+        versions: &'a [Version],
+    ) -> LocalBoxFuture<'a, Result<KeyRead>> {
+        Box::pin(async move {
+            let (registers, set) = (self.registers(), self.place.set);
+            if !awaits_import(&read) {
+                return Ok(read);
+            }
+            let all = self.imported_fields(bucket, key, versions).await?;
+            let position = |metadata| VersionReplication::of(metadata).stamps.order_ns;
+            for _ in 0..all.len() + RACES_MAX {
+                if !awaits_import(&read) {
+                    return Ok(read);
+                }
+                let done = read.head().map_or(0, |(_, head)| {
+                    let reached = position(head.metadata());
+                    all.partition_point(|one| position(one.metadata.clone()) <= reached)
+                });
+                let write = match all.get(done) {
+                    None if read.head().is_none() => return Ok(read),
+                    None => return Err(missing_versions()),
+                    Some(next) => {
+                        let is_null = next.extension.external_id.is_none();
+                        registers.preserve_head(set, key, &read, is_null).await?;
+                        Write::shared(
+                            key.clone(),
+                            Record::encode(&self.following(&read, next)),
+                            &read,
+                        )
+                    }
+                };
+                match registers.write_key(set, write).await {
+                    Ok(()) | Err(Error::Busy | Error::Unknown { is_full: false, .. }) => {}
+                    Err(error) => return Err(error),
+                }
+                read = registers.read_key(set, key).await?;
+            }
+            Err(Error::Busy)
+        })
+    }
+
+    /// The records of all versions, oldest first. [`Self::following`] completes each.
+    pub(crate) async fn imported_fields(
+        &self,
+        bucket: &Bucket,
+        key: &Key,
+        versions: &[Version],
+    ) -> Result<Vec<Fields>> {
+        self.sets().require_upgraded(self.place.set, "changing an object that MinIO wrote").await?;
+        let rules = self.replication_queue().rules_for_key(bucket, key.name()).await?;
+        let minio = self.objects().minio();
+        let keys = minio.deployment()?.keys();
+        let translate = |(index, (position, version)): (usize, (u64, &Version))| {
+            let mut fields = records::fields_of((&bucket.name, key.name()), version, keys)?;
+            let mut state = VersionReplication::of(fields.metadata.clone());
+            state.owed = records::pending_targets(key.name(), version, rules.as_deref());
+            state.is_import_incomplete = index + 1 < versions.len();
+            let is_unversioned = versions.len() == 1
+                && version.id.is_none()
+                && !version.is_marker
+                && fields.extension.protection == ObjectLockState::default()
+                && state == VersionReplication::default();
+            if !is_unversioned {
+                fields.lineage = Some(Lineage::default());
+                state.stamps.order_ns = Some(position);
+                state.write(&mut fields);
+            }
+            Ok(fields)
+        };
+        records::oldest_first(versions).into_iter().enumerate().map(translate).collect()
+    }
+
+    /// An imported record as it is proposed after the head that was `read`.
+    pub(crate) fn following(&self, read: &KeyRead, fields: &Fields) -> Fields {
+        let has_id = fields.extension.external_id.is_some();
+        let versioning = if has_id { Versioning::Enabled } else { Versioning::Suspended };
+        let lineage = fields.lineage.and(lineage_after(versioning, read.head())).map(|lineage| {
+            Lineage { has_external_ids: lineage.has_external_ids || has_id, ..lineage }
+        });
+        Fields { operation: OperationId(self.runtime().random_u128()), lineage, ..fields.clone() }
+    }
+}
+
+fn missing_versions() -> Error {
+    let reason = "the key's newest versions vanished during its import; restore its files";
+    basalt_minio::Error::Damaged(reason.to_owned()).into()
+}

@@ -1,0 +1,138 @@
+//! The body of a version in MinIO's encoding. It decodes stored bytes that come from MinIO's files,
+//! from a tier or from payloads. If conversion removes the files, the read continues in the payloads.
+
+use std::ops::Range;
+
+use basalt_minio::{Decoder, Deployment, StoredReader, Version};
+use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+
+use super::PayloadIo;
+use super::admission::Permit;
+use super::body::ObjectBody;
+use super::read::ReadAdmission;
+use super::tier::TierRequest;
+use crate::api::Body;
+use crate::error::{Error, Result};
+use crate::span::Span;
+
+/// A reader gives up its memory after this many bytes. It is a multiple of MinIO's block sizes.
+const WINDOW_BYTES: u64 = 10 << 20;
+
+/// Opens a range of the stored bytes in the payloads; `None` if the version is not converted.
+pub(crate) type OpenConverted =
+    Box<dyn Fn(Range<u64>) -> LocalBoxFuture<'static, Result<Option<ObjectBody>>>>;
+
+pub(crate) enum StoredBytes {
+    Files { deployment: Deployment, version: Box<Version>, converted: OpenConverted },
+    Tier { tier: String, name: String },
+    Payloads(Box<ObjectBody>),
+}
+
+pub(crate) struct MinioBody {
+    source: StoredBytes,
+    /// The stored bytes that the decoder has yet to get.
+    remaining: Range<u64>,
+    decoder: Decoder,
+    window: Option<StoredReader>,
+    permit: Option<Permit>,
+}
+
+impl MinioBody {
+    pub(crate) fn new(source: StoredBytes, remaining: Range<u64>, decoder: Decoder) -> Self {
+        Self { source, remaining, decoder, window: None, permit: None }
+    }
+
+    pub(super) fn payloads(&self) -> Option<&ObjectBody> {
+        match &self.source {
+            StoredBytes::Payloads(body) => Some(body),
+            StoredBytes::Files { .. } | StoredBytes::Tier { .. } => None,
+        }
+    }
+
+    pub(super) fn next<'a>(
+        &'a mut self,
+        payload_io: &'a PayloadIo,
+        turn: &'a ReadAdmission,
+    ) -> LocalBoxFuture<'a, Result<Option<Bytes>>> {
+        Box::pin(async move {
+            loop {
+                match self.decoder.pull()? {
+                    Some(bytes) if bytes.is_empty() => continue,
+                    None if !self.decoder.is_done() => {}
+                    decoded => return Ok(decoded),
+                }
+                let stored = self.next_stored(payload_io, turn).await?;
+                self.remaining.start += stored.len() as u64;
+                self.decoder.push(stored);
+            }
+        })
+    }
+
+    async fn next_stored(&mut self, payload_io: &PayloadIo, turn: &ReadAdmission) -> Result<Bytes> {
+        let start = self.remaining.start;
+        let end = self.remaining.end.min((start + 1).next_multiple_of(WINDOW_BYTES));
+        if start >= end {
+            return Err(truncated().into());
+        }
+        loop {
+            match (&mut self.source, &mut self.window) {
+                (StoredBytes::Payloads(body), _) => {
+                    body.admit_as(turn);
+                    return Ok(body.next().await?.ok_or_else(truncated)?);
+                }
+                (StoredBytes::Tier { tier, name }, _) => {
+                    self.permit = None;
+                    let budget = payload_io.tier_budget(tier).downloads.clone();
+                    let turn = ReadAdmission {
+                        admission: turn.admission.clone().and(Some(budget)),
+                        ..*turn
+                    };
+                    self.permit = turn.wait(end - start, payload_io.runtime()).await?;
+                    let fetch =
+                        TierRequest::Fetch { name: name.clone(), span: Span { start, end } };
+                    let bytes = payload_io.request_tier(tier, fetch).await?;
+                    if bytes.len() as u64 != end - start {
+                        let reason = format!("its object {name} has the wrong length");
+                        return Err(Error::Tier { tier: tier.clone(), reason });
+                    }
+                    return Ok(bytes);
+                }
+                (StoredBytes::Files { deployment, version, .. }, None) => {
+                    let reader = deployment.read(version, start..end);
+                    self.permit =
+                        turn.wait(reader.buffer_bytes() as u64, payload_io.runtime()).await?;
+                    self.window = Some(reader);
+                }
+                (StoredBytes::Files { converted, .. }, Some(reader)) => {
+                    let failure = match reader.next().await {
+                        Ok(Some(bytes)) => return Ok(bytes),
+                        ended => ended.err(),
+                    };
+                    (self.window, self.permit) = (None, None);
+                    if let Some(failure) = failure {
+                        let body = converted(self.remaining.clone()).await?.ok_or(failure)?;
+                        self.source = StoredBytes::Payloads(Box::new(body));
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn truncated() -> basalt_minio::Error {
+    basalt_minio::Error::Damaged("the stored data ends early".to_owned())
+}
+
+/// Decodes MinIO's files for a caller that needs no memory budget.
+pub(crate) async fn next_decoded(
+    reader: &mut StoredReader,
+    decoder: &mut Decoder,
+) -> basalt_minio::Result<Option<Bytes>> {
+    loop {
+        match decoder.pull()? {
+            None if !decoder.is_done() => decoder.push(reader.next().await?.ok_or_else(truncated)?),
+            decoded => return Ok(decoded),
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! Continues the multipart uploads that clients began on MinIO. MinIO's files do not name an upload's
+//! key, so an upload gets its register when a request first names it. MinIO's parts stay in the files
+//! until a completion needs them.
+
+use basalt_engine::record::Etag;
+use basalt_minio::{Decoder, Sse, StoredReader, Version};
+use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use super::{UploadLocation, Uploads, new_id, parse_id};
+use crate::api::{BodyDigests, Checksum, ListedPart, PartName, Source, UploadChecksum};
+use crate::encryption::RequestedEncryption;
+use crate::error::{Error, Result, SourceError};
+use crate::format::upload::{State, Upload};
+use crate::minio::{derived_id, records};
+use crate::register::write::Write;
+use crate::rules::order::NS_PER_MS;
+
+const PARTS_IN_FLIGHT: usize = 8;
+
+impl Uploads {
+    /// As [`Self::upload_named`], for an id that Basalt did not issue.
+    pub(super) fn minio_upload_named<'a>(
+        &'a self,
+        bucket: &'a str,
+        key: &'a Bytes,
+        id: &'a str,
+    ) -> LocalBoxFuture<'a, Result<(Self, UploadLocation)>> {
+        Box::pin(async move {
+            let (found, minio) = (self.registers().read_bucket(bucket).await?, self.minio());
+            if !minio.is_attached() || found.incarnation != minio.incarnation(bucket) {
+                return Err(Error::NoSuchUpload);
+            }
+            let started_ms = minio.takeover("continue an upload").await?.started_ms;
+            let own_id = new_id(started_ms, derived_id(&[bucket.as_bytes(), key, id.as_bytes()]));
+            let (routed, names) = self.upload_place(bucket, key, own_id).await?;
+            // The mark outlasts the register's tombstone, so an ended upload is not imported again.
+            let mark = format!("minio/upload/{own_id:032x}");
+            let before = routed.registers().read_key(names.place.set, &names.upload).await?;
+            if minio.values().get(&mark).await?.is_some() {
+                return Ok((routed, names));
+            }
+            if before.head().is_none() {
+                let found = minio.deployment()?.upload(bucket, key, id).await?;
+                let upload = routed.translate(&names, found.ok_or(Error::NoSuchUpload)?).await?;
+                let write =
+                    Write::shared(names.upload.clone(), self.upload_record(&upload), &before);
+                if let Err(error) = routed.registers().write_key(names.place.set, write).await {
+                    let now = routed.registers().read_key(names.place.set, &names.upload).await?;
+                    now.head().ok_or(error)?;
+                }
+            }
+            minio.update(&mark, |_| Ok(true)).await?;
+            Ok((routed, names))
+        })
+    }
+
+    async fn translate(
+        &self,
+        names: &UploadLocation,
+        found: basalt_minio::Upload,
+    ) -> Result<Upload> {
+        let wanted = match found.version.encoding.encryption.clone() {
+            None => None,
+            Some(Sse::S3) => Some(RequestedEncryption::Server),
+            Some(Sse::Kms { context, .. }) => {
+                Some(RequestedEncryption::Master { name: None, context })
+            }
+            // A completion does not carry the key that the parts need. Clients start again.
+            Some(Sse::Customer(_)) => return Err(Error::NoSuchUpload),
+        };
+        Ok(Upload {
+            state: State::Open,
+            class: records::class_of(&found.version),
+            checksum: found.checksum.map(|(kind, composite)| UploadChecksum {
+                algorithm: records::algorithm_of(kind),
+                composite,
+            }),
+            attributes: records::attributes_of(&found.version)?,
+            protection: records::protection_of(&found.version),
+            envelope: self
+                .keyring()
+                .new_key(names.place.set, wanted)
+                .await?
+                .map(|key| key.envelope),
+        })
+    }
+
+    /// The parts in MinIO's files. An upload that began on Basalt has none.
+    pub(super) fn minio_parts<'a>(
+        &'a self,
+        (bucket, key, id): (&'a str, &'a Bytes, &'a str),
+    ) -> LocalBoxFuture<'a, Result<Vec<(ListedPart, Version)>>> {
+        Box::pin(async move {
+            if parse_id(id).is_ok() {
+                return Ok(Vec::new());
+            }
+            let minio = self.minio();
+            let deployment = minio.deployment()?;
+            let describe = |(number, part): (u32, Version)| {
+                let (md5, parts) = part.etag(deployment.keys())?;
+                let object_key = part.object_key(deployment.keys())?;
+                let listed = ListedPart {
+                    number,
+                    size: part.size,
+                    etag: Etag { md5, parts },
+                    modified_ms: part.time_ns / NS_PER_MS,
+                    checksums: records::checksums_of(&part.encoding, object_key.as_ref())?,
+                };
+                Ok((listed, part))
+            };
+            let found = deployment.upload(bucket, key, id).await?;
+            found.into_iter().flat_map(|upload| upload.parts).map(describe).collect()
+        })
+    }
+
+    /// Imports the object's key, and copies the `named` parts that are only in MinIO's files.
+    pub(super) fn prepare_minio_completion<'a>(
+        &'a self,
+        upload @ (bucket, key, _): (&'a str, &'a Bytes, &'a str),
+        named: &'a [PartName],
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            if self.minio().may_have_keys() {
+                let found = self.registers().bucket_for_key(bucket, key).await?;
+                self.objects().import_key(&found, key).await?;
+            }
+            let mut parts = self.minio_parts(upload).await?;
+            parts.retain(|(part, _)| {
+                named.binary_search_by_key(&part.number, |one| one.number).is_ok()
+            });
+            let copies = stream::iter(parts).map(|part| self.copy_minio_part(upload, part));
+            match copies.buffer_unordered(PARTS_IN_FLIGHT).try_collect().await {
+                // The upload is no longer open, and the completion reports its outcome.
+                Err(Error::NoSuchUpload) => Ok(()),
+                copied => copied,
+            }
+        })
+    }
+
+    async fn copy_minio_part(
+        &self,
+        (bucket, key, id): (&str, &Bytes, &str),
+        (listed, part): (ListedPart, Version),
+    ) -> Result<()> {
+        let (routed, prepared) =
+            self.prepare_part(bucket, key, id, listed.number, part.size).await?;
+        if prepared.before.live().is_some() {
+            return Ok(());
+        }
+        let minio = self.minio();
+        let object_key = part.object_key(minio.deployment()?.keys())?;
+        let (stored, decoder) = part.encoding.decoder(object_key.as_ref(), 0..part.size)?;
+        let reader = minio.deployment()?.read(&part, stored);
+        let mut body = PartBody { reader, decoder, checksums: listed.checksums, failure: None };
+        let staged = routed.stage_part(&prepared, listed.number, part.size, &mut body).await;
+        let staged = body.failure.map_or(staged, |failure| Err(failure.into()))?;
+        routed.commit_part(prepared, staged, part.size, listed.etag).await.map(drop)
+    }
+}
+
+struct PartBody {
+    reader: StoredReader,
+    decoder: Decoder,
+    checksums: Vec<Checksum>,
+    failure: Option<basalt_minio::Error>,
+}
+
+impl Source for PartBody {
+    async fn next(&mut self) -> std::result::Result<Option<Bytes>, SourceError> {
+        let next = crate::payload::minio::next_decoded(&mut self.reader, &mut self.decoder).await;
+        next.map_err(|failure| {
+            self.failure = Some(failure);
+            SourceError::Incomplete
+        })
+    }
+
+    fn finish(&mut self, _: &BodyDigests) -> std::result::Result<Vec<Checksum>, SourceError> {
+        Ok(std::mem::take(&mut self.checksums))
+    }
+}
