@@ -88,7 +88,7 @@ impl Stored {
         self.0.entry(section.name()).or_default().insert(setting.key.to_owned(), value);
     }
 
-    pub(crate) fn unset(&mut self, section: &Section<'_>, key: &str) {
+    pub fn unset(&mut self, section: &Section<'_>, key: &str) {
         let name = section.name();
         let Some(keys) = self.0.get_mut(&name) else { return };
         keys.remove(key);

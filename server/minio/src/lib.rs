@@ -21,6 +21,7 @@ mod msgpack;
 mod object;
 mod path;
 mod quorum;
+pub mod system;
 mod text;
 mod version;
 

@@ -4,6 +4,7 @@
 mod configuration;
 mod defaults;
 mod encryption;
+pub mod imported;
 pub mod lifecycle;
 mod list_metadata;
 pub(crate) mod list_objects;

@@ -12,3 +12,5 @@ mod queue;
 pub mod scheduler;
 mod targets;
 mod transfer;
+
+pub use targets::TARGETS_MAX;

@@ -85,7 +85,7 @@ impl BaseConfig {
 
     /// The effective configuration with these stored settings, or why they are invalid on this
     /// node.
-    pub(crate) fn consider(&self, stored: &Stored) -> Result<DynamicConfig, String> {
+    pub fn consider(&self, stored: &Stored) -> Result<DynamicConfig, String> {
         let environment = self.environment.over(stored.as_variables());
         DynamicConfig::decide(&self.set_drives, &environment).map_err(|error| error.one_line())
     }

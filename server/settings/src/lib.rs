@@ -150,6 +150,11 @@ impl Settings {
         })
     }
 
+    /// Replaces all stored settings, without a history entry.
+    pub fn import<'a>(&'a self, stored: &'a Stored) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(self.change(|_| Ok(stored.clone())))
+    }
+
     /// Resets a subsystem, or some of its keys, to the defaults: `subsystem key …`.
     pub fn reset<'a>(&'a self, text: &'a str) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {

@@ -8,9 +8,9 @@
 mod archive;
 mod groups;
 mod ldap;
-mod policies;
-mod service_accounts;
-mod users;
+pub(crate) mod policies;
+pub(crate) mod service_accounts;
+pub(crate) mod users;
 
 use std::io;
 
@@ -353,7 +353,7 @@ fn unreadable(what: &str, error: &serde_json::Error) -> AdminError {
 }
 
 /// Whether a policy or a group may have this name.
-fn check_name(name: &str) -> Result<(), AdminError> {
+pub(crate) fn check_name(name: &str) -> Result<(), AdminError> {
     let is_plain = |one: char| !one.is_control() && !matches!(one, ',' | '/');
     let is_good = !name.is_empty() && name.len() <= 256 && name.trim() == name;
     match is_good && name.chars().all(is_plain) {

@@ -8,7 +8,7 @@ use crate::catalog::{self, COMMENT, Effect, SUBSYSTEMS, Section, Setting, Subsys
 use crate::environment::Environment;
 
 /// A subsystem, key and value that MinIO exports by default, so it shows no intent of the operator.
-const USUAL_OF_MINIO: (&str, &str, &str) = ("heal", "bitrotscan", "off");
+pub const USUAL_OF_MINIO: (&str, &str, &str) = ("heal", "bitrotscan", "off");
 
 impl Stored {
     /// Returns these settings with the lines applied.
@@ -84,11 +84,13 @@ impl Stored {
         })
     }
 
-    fn lacks_endpoint(&self, section: &Section<'_>) -> bool {
+    /// Whether the section is a webhook without a stored endpoint.
+    pub fn lacks_endpoint(&self, section: &Section<'_>) -> bool {
         endpoint(section).is_some_and(|endpoint| self.get(&section.name(), endpoint.key).is_none())
     }
 
-    fn add(&mut self, section: &Section<'_>, key: &str, value: String) -> Result<(), String> {
+    /// Validates and sets one value. The error may quote it.
+    pub fn add(&mut self, section: &Section<'_>, key: &str, value: String) -> Result<(), String> {
         let setting = find_setting(section, key)?;
         if setting.effect == Effect::Refused && value != setting.usual {
             return Err(format!("{} {key}={value} is not supported", section.name()));

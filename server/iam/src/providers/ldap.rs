@@ -141,7 +141,12 @@ impl Directory {
     }
 
     /// The user with this distinguished name, login name and groups.
-    fn federated_user(&self, dn: &str, user: String, groups: &[String]) -> Option<FederatedUser> {
+    pub fn federated_user(
+        &self,
+        dn: &str,
+        user: String,
+        groups: &[String],
+    ) -> Option<FederatedUser> {
         let written = |dn: &str| Dn::parse(dn).map(|dn| dn.to_string());
         let groups = groups.iter().filter_map(|group| written(group)).collect();
         let source = Source::Ldap { directory: self.fingerprint(), user, groups };

@@ -162,6 +162,27 @@ impl Provider {
         Ok(Some(Self { name, config_url, client_id, grants, asks_userinfo, client }))
     }
 
+    /// The user `name` whom MinIO signed in with these claims; `None` if they are not from this
+    /// provider. `mapped` are the policies of the user's last sign-in, which replace the claim's.
+    pub fn user_from_minio(
+        &self,
+        name: &str,
+        claims: &serde_json::Map<String, Value>,
+        mapped: Option<&[String]>,
+    ) -> Option<FederatedUser> {
+        if claims.get("roleArn").and_then(Value::as_str) != self.role_arn() {
+            return None;
+        }
+        let policies = match (&self.grants, mapped) {
+            (Grants::Role { .. }, _) => Vec::new(),
+            (Grants::Claim(_), Some(mapped)) => mapped.to_vec(),
+            (Grants::Claim(claim), None) => named_by(claims, claim).ok()?,
+        };
+        let subject = claims.get("sub")?.as_str()?.to_owned();
+        let source = Source::OpenId { provider: self.fingerprint(), subject, policies };
+        Some(FederatedUser { name: name.to_owned(), source, says: said(claims) })
+    }
+
     pub fn role_arn(&self) -> Option<&str> {
         match &self.grants {
             Grants::Role { arn, .. } => Some(arn),

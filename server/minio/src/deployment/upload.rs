@@ -19,7 +19,9 @@ use crate::path::{self, FS_JSON, SYSTEM_BUCKET};
 use crate::quorum::{Metadata, SetVotes, Vote};
 use crate::text::from_base64;
 use crate::version::{Location, Name};
-use crate::{Checksum, ChecksumKind, Deployment, DriveId, Error, Kind, Result, Version};
+use crate::{
+    Checksum, ChecksumKind, Deployment, DriveId, Error, Kind, Result, Sse, Version, system,
+};
 use crate::{parse_uuid, uuid_text};
 
 #[derive(Clone, Debug)]
@@ -40,13 +42,40 @@ impl Deployment {
         let stored = Name::new(SYSTEM_BUCKET, path::upload_key(bucket, key, &directory).as_bytes());
         let (this, name) = (self.clone(), Name::new(bucket, key));
         match self.layout().kind {
-            Kind::Erasure => this.coded_upload(name, stored).boxed_local(),
+            Kind::Erasure => this.coded_upload(name, stored, self.sets_of(key)).boxed_local(),
             Kind::Plain => this.plain_upload(name, stored).boxed_local(),
         }
     }
 
-    async fn coded_upload(self, name: Arc<Name>, stored: Arc<Name>) -> Result<Option<Upload>> {
-        let sets = self.sets_of(&name.key);
+    /// The encryption of every upload, or why it is unreadable, by its directory in `.minio.sys`.
+    pub async fn uploads(&self) -> Result<BTreeMap<String, Result<Option<Sse>>>> {
+        let mut found = BTreeMap::new();
+        for set in 0..self.set_count() {
+            for (path, _) in system::list_in(self, "multipart/", Some(set)).await? {
+                let directory = path.split('/').take(3).collect::<Vec<_>>().join("/");
+                if found.contains_key(&directory) {
+                    continue;
+                }
+                let (this, stored) = (self.clone(), Name::new(SYSTEM_BUCKET, directory.as_bytes()));
+                let upload = match self.layout().kind {
+                    Kind::Erasure => this.coded_upload(stored.clone(), stored, vec![set]).await,
+                    Kind::Plain => this.plain_upload(stored.clone(), stored).await,
+                };
+                if let Some(upload) = upload.transpose() {
+                    found
+                        .insert(directory, upload.map(|upload| upload.version.encoding.encryption));
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    async fn coded_upload(
+        self,
+        name: Arc<Name>,
+        stored: Arc<Name>,
+        sets: Vec<u16>,
+    ) -> Result<Option<Upload>> {
         let object = self.clone().find(stored.clone(), sets, true).await?;
         let Some(Version { record, location: Location::Shards(set), .. }) = object.versions.first()
         else {

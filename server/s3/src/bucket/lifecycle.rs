@@ -60,10 +60,7 @@ impl BucketApi {
     ) -> Result<(), S3Error> {
         let has_lock = self.store.buckets().get(bucket).await?.lock.is_some();
         let (mut rules, filters) = document::parse(text)?;
-        if has_lock && rules.take_all_versions() {
-            let text = "ExpiredObjectAllVersions and DelMarkerExpiration cannot be used in a bucket with object lock.";
-            return Err(S3Error::new(Code::InvalidArgument, text));
-        }
+        check_against_lock(&rules, has_lock)?;
         self.check_tiers_of(&rules).await?;
         for rule in rules.0.iter_mut().filter(|rule| rule.id.is_empty()) {
             rule.id = format!("{:032x}", self.store.runtime().random_u128());
@@ -98,4 +95,12 @@ impl BucketApi {
         let reason = format!("There is no tier {name}; add it with `mc ilm tier add` first.");
         Err(S3Error::with_reason(Code::InvalidStorageClass, "Invalid storage class.", reason))
     }
+}
+
+pub(super) fn check_against_lock(rules: &Rules, has_lock: bool) -> Result<(), S3Error> {
+    if has_lock && rules.take_all_versions() {
+        let text = "ExpiredObjectAllVersions and DelMarkerExpiration cannot be used in a bucket with object lock.";
+        return Err(S3Error::new(Code::InvalidArgument, text));
+    }
+    Ok(())
 }

@@ -72,25 +72,11 @@ impl BucketApi {
     /// Puts a bucket under the policy that a document is.
     async fn set_policy(&self, bucket: &str, text: Bytes) -> Result<(), S3Error> {
         self.store.buckets().get(bucket).await?;
-        let malformed = |flaw: PolicyError| {
-            let reason = format!("The policy is not valid: {}.", flaw.reason);
-            let text = flaw.summary.unwrap_or_else(|| reason.clone());
-            S3Error::with_reason(Code::MalformedPolicy, text, reason)
-        };
-        // Kept as plain UTF-8, which clients and all releases read.
-        let text =
-            text_encoding::decode(&text).map_err(|error| malformed(error.to_string().into()))?;
-        let text = Bytes::from(text);
-        if compact(&text).count() > POLICY_BYTES_MAX {
-            return Err(too_large(POLICY_BYTES_MAX, "without"));
-        }
-        let policy = Policy::accept(&text, PolicyOwner::Bucket(bucket)).map_err(malformed)?;
+        let (policy, text) = validate(bucket, &text)?;
         if policy.is_public() && self.auth.public_access(bucket).await?.blocks_policy {
             let text = "The bucket's public access block does not allow public policies.";
             return Err(S3Error::new(Code::AccessDenied, text));
         }
-        // Nodes of earlier releases count the white space.
-        let text = if text.len() > POLICY_BYTES_MAX { compact(&text).collect() } else { text };
         Ok(self.store.buckets().set_setting(bucket, POLICY, Some(text)).await?)
     }
 
@@ -121,13 +107,32 @@ impl BucketApi {
     }
 }
 
+/// Returns the policy and its stored form.
+pub(super) fn validate(bucket: &str, text: &[u8]) -> Result<(Policy, Bytes), S3Error> {
+    let malformed = |flaw: PolicyError| {
+        let reason = format!("The policy is not valid: {}.", flaw.reason);
+        let text = flaw.summary.unwrap_or_else(|| reason.clone());
+        S3Error::with_reason(Code::MalformedPolicy, text, reason)
+    };
+    // Kept as plain UTF-8, which clients and all releases read.
+    let text = text_encoding::decode(text).map_err(|error| malformed(error.to_string().into()))?;
+    let text = Bytes::from(text);
+    if compact(&text).count() > POLICY_BYTES_MAX {
+        return Err(too_large(POLICY_BYTES_MAX, "without"));
+    }
+    let policy = Policy::accept(&text, PolicyOwner::Bucket(bucket)).map_err(malformed)?;
+    // Nodes of earlier releases count the white space.
+    let text = if text.len() > POLICY_BYTES_MAX { compact(&text).collect() } else { text };
+    Ok((policy, text))
+}
+
 fn too_large(bytes_max: usize, with: &str) -> S3Error {
     let text = format!("A policy may have at most {bytes_max} bytes {with} white space.");
     S3Error::new(Code::EntityTooLarge, text).with("MaxSizeAllowed", bytes_max.to_string())
 }
 
 /// Whether a document says so, and nothing else: a misspelt element must not end a policy.
-fn has_no_statements(text: &[u8]) -> bool {
+pub(super) fn has_no_statements(text: &[u8]) -> bool {
     let Ok(Json::Object(mut members)) = Json::parse(text) else { return false };
     members.retain(|(name, _)| !matches!(name.as_str(), "Version" | "Id" | "ID"));
     let none = [Json::Null, Json::List(Vec::new())];

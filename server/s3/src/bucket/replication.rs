@@ -3,7 +3,7 @@
 //! Invariant: rules refer only to targets configured for their bucket.
 
 pub mod config;
-mod document;
+pub(super) mod document;
 mod received;
 pub mod responses;
 mod resync;

@@ -20,12 +20,10 @@ use crate::auth::Authorized;
 use crate::error::S3Error;
 use crate::limits::timeouts::ConnectionWatchdog;
 use crate::protocol::body::document;
-use crate::protocol::notification::Rules;
+use crate::protocol::notification::{Rules, SETTING};
 use crate::protocol::request::Request;
 use crate::protocol::response::{self, S3Response};
 
-/// The setting of a bucket that holds them.
-const SETTING: &str = "notification";
 const FRESH: Duration = Duration::from_millis(500);
 const BUCKETS_REMEMBERED_MAX: usize = 10_000;
 /// For this long after a failed read, requests use the cached rules without waiting for the next

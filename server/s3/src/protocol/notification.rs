@@ -10,6 +10,8 @@ use basalt_wire::xml::Writer;
 use crate::error::{Code, S3Error};
 use crate::xml::{self, Element, malformed};
 
+/// The bucket setting that holds the rules.
+pub(crate) const SETTING: &str = "notification";
 const ROOT: &str = "NotificationConfiguration";
 const RULE: &str = "QueueConfiguration";
 const UNSUPPORTED: [&str; 3] =
@@ -56,6 +58,26 @@ impl Rules {
             rules.push(rule);
         }
         Ok(Self(rules))
+    }
+
+    /// Keeps the rules that can be served, and returns the destination and error of each other rule.
+    pub(crate) fn parse_supported(
+        document: &[u8],
+        is_target: &dyn Fn(&str) -> bool,
+    ) -> Result<(Self, Vec<(String, S3Error)>), S3Error> {
+        let (mut rules, mut dropped) = (Self::default(), Vec::new());
+        for element in &xml::parse(document, ROOT)?.children {
+            match Rule::parse(element, None, is_target) {
+                Ok(rule) if rules.0.contains(&rule) => {}
+                Ok(rule) => rules.0.push(rule),
+                Err(error) => {
+                    let destination = element.child_text("Queue").unwrap_or(&element.name);
+                    dropped.push((destination.to_owned(), error));
+                }
+            }
+        }
+        // Applies the limits of a whole document.
+        Ok((Self::parse(rules.document("").as_bytes(), None, is_target)?, dropped))
     }
 
     pub(crate) fn document(&self, region: &str) -> String {

@@ -22,7 +22,7 @@ use super::scheduler::Replicator;
 use crate::remote::{Remote, RemoteCall, RemoteError, region_of_location};
 
 /// A version's record lists each target for which it is pending.
-const TARGETS_MAX: usize = 16;
+pub const TARGETS_MAX: usize = 16;
 
 impl Replicator {
     /// Answers its ARN. One that leads to the same bucket as another is that one.

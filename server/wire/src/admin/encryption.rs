@@ -86,7 +86,7 @@ fn seal_as(
 }
 
 /// Decrypts a body in place. Only key derivation needs additional memory.
-pub fn decrypt_admin_body(secret: &str, mut body: Vec<u8>) -> Result<Vec<u8>, DecryptBodyError> {
+pub fn decrypt_admin_body(secret: &str, body: Vec<u8>) -> Result<Vec<u8>, DecryptBodyError> {
     let (head, _) = body.split_first_chunk::<HEAD_BYTES>().ok_or(DecryptBodyError)?;
     let (salt, rest) = head.split_first_chunk::<SALT_BYTES>().expect("it is longer");
     let (suite, nonce) = rest.split_first().expect("it is longer");
@@ -96,7 +96,26 @@ pub fn decrypt_admin_body(secret: &str, mut body: Vec<u8>) -> Result<Vec<u8>, De
         return Err(DecryptBodyError);
     }
     let cipher = Cipher::new(suite, secret, salt, nonce);
-    let (mut read, mut written) = (HEAD_BYTES, 0);
+    open_fragments(&cipher, body, HEAD_BYTES)
+}
+
+/// Decrypts fragments that have no header, with a key that needs no derivation. MinIO stores its
+/// configuration in this form if it has a KMS key.
+pub fn decrypt_fragments(
+    algorithm: &'static Algorithm,
+    key: &[u8; KEY_BYTES],
+    nonce: [u8; NONCE_BYTES],
+    fragments: Vec<u8>,
+) -> Result<Vec<u8>, DecryptBodyError> {
+    open_fragments(&Cipher::with_key(algorithm, key, nonce), fragments, 0)
+}
+
+fn open_fragments(
+    cipher: &Cipher,
+    mut body: Vec<u8>,
+    start: usize,
+) -> Result<Vec<u8>, DecryptBodyError> {
+    let (mut read, mut written) = (start, 0);
     for place in 1.. {
         let end = body.len().min(read + FRAGMENT_BYTES + TAG_BYTES);
         let is_last = end == body.len();
@@ -158,7 +177,15 @@ struct Cipher {
 
 impl Cipher {
     fn new(suite: Suite, secret: &str, salt: &[u8; SALT_BYTES], nonce: [u8; NONCE_BYTES]) -> Self {
-        let key = UnboundKey::new(suite.algorithm(), &suite.derive(secret, salt));
+        Self::with_key(suite.algorithm(), &suite.derive(secret, salt), nonce)
+    }
+
+    fn with_key(
+        algorithm: &'static Algorithm,
+        key: &[u8; KEY_BYTES],
+        nonce: [u8; NONCE_BYTES],
+    ) -> Self {
+        let key = UnboundKey::new(algorithm, key);
         let key = LessSafeKey::new(key.expect("of the right length"));
         let mut cipher = Self { key, nonce, first_tag: [0; TAG_BYTES] };
         let tag = cipher.key.seal_in_place_separate_tag(cipher.nonce(0), Aad::empty(), &mut []);

@@ -18,7 +18,7 @@ use serde::Serialize;
 use super::{Context, Result, check_name};
 
 /// Validates an identity policy and returns it in the form that is stored and reported.
-pub(super) fn validate_identity_policy(document: Json) -> Result<Json, AdminError> {
+pub(crate) fn validate_identity_policy(document: Json) -> Result<Json, AdminError> {
     let invalid = |reason: String| AdminError {
         reason: Reason::PolicyMalformed,
         message: format!("The policy is not valid: {reason}.").into(),

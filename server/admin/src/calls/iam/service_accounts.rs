@@ -65,7 +65,7 @@ fn given<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Jso
 }
 
 /// A service account's policy in stored form. An empty policy, which consoles send, means none.
-pub(super) fn policy(document: Json) -> Result<Option<String>, AdminError> {
+pub(crate) fn policy(document: Json) -> Result<Option<String>, AdminError> {
     let is_empty = |value: &Json| match value {
         Json::Null => true,
         Json::Text(text) => text.is_empty(),

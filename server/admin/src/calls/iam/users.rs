@@ -22,7 +22,7 @@ struct AddUserRequest {
     status: String,
 }
 
-pub(super) fn check_secret(secret: &str) -> Result<(), AdminError> {
+pub(crate) fn check_secret(secret: &str) -> Result<(), AdminError> {
     match secret.chars().count() >= SECRET_CHARACTERS_MIN {
         true => Ok(()),
         false => {
@@ -32,7 +32,7 @@ pub(super) fn check_secret(secret: &str) -> Result<(), AdminError> {
     }
 }
 
-pub(super) fn check_access_key(name: &str) -> Result<(), AdminError> {
+pub(crate) fn check_access_key(name: &str) -> Result<(), AdminError> {
     if name.len() < 3 {
         let what = "access key length should be between 3 and 20";
         return Err(AdminError::because(Reason::AccessKeyInvalid, what));

@@ -26,7 +26,25 @@ fn invalid(text: String) -> S3Error {
 }
 
 pub(super) fn parse(document: &[u8]) -> Result<Rules, S3Error> {
-    let root = xml::parse(document, "ReplicationConfiguration")?;
+    rules(&xml::parse(document, "ReplicationConfiguration")?)
+}
+
+/// Parses rules that MinIO stored. Its older releases name the only target in `Role`.
+pub(crate) fn parse_from_minio(document: &[u8]) -> Result<Rules, S3Error> {
+    let mut root = xml::parse(document, "ReplicationConfiguration")?;
+    if let Some(arn) = root.word("Role")?.map(str::to_owned) {
+        root.children.retain(|child| child.name != "Role");
+        let members = root.children.iter_mut().flat_map(|rule| &mut rule.children);
+        for destination in members.filter(|member| member.name == "Destination") {
+            for bucket in destination.children.iter_mut().filter(|child| child.name == "Bucket") {
+                bucket.text.clone_from(&arn);
+            }
+        }
+    }
+    rules(&root)
+}
+
+fn rules(root: &Element) -> Result<Rules, S3Error> {
     root.allow_only(&["Role"], &["Rule"])?;
     if root.word("Role")?.is_some() {
         let text = "Role is not implemented; leave it empty, and name the ARN of a target in each Destination.";

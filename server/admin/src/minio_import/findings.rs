@@ -1,0 +1,102 @@
+//! The items that cannot be carried over, and the errors of the import.
+
+use std::fmt::{self, Display};
+
+use serde::Serialize;
+
+/// An item that cannot be carried over. It never quotes a secret.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+pub struct Finding {
+    pub item: String,
+    pub reason: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remedy: Option<&'static str>,
+}
+
+impl Finding {
+    pub(super) fn new(item: impl Display, reason: impl Display) -> Self {
+        let reason = reason.to_string().trim_end_matches('.').to_owned();
+        Self { item: item.to_string(), reason, remedy: None }
+    }
+}
+
+impl Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Clients choose object names, and the operator's terminal shows them.
+        for character in format!("{}: {}", self.item, self.reason).chars() {
+            match character.is_control() {
+                true => write!(f, "{}", character.escape_default())?,
+                false => write!(f, "{character}")?,
+            }
+        }
+        self.remedy.map_or(Ok(()), |remedy| write!(f, "; {remedy}"))
+    }
+}
+
+/// Starts a new, indented line for each finding.
+pub(super) fn lines(findings: &[Finding]) -> String {
+    findings.iter().map(|finding| format!("\n  {finding}")).collect()
+}
+
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum Error {
+    /// The operator has to act.
+    #[error("these items prevent the takeover:{}", lines(.0))]
+    Refused(Vec<Finding>),
+    /// Another attempt may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl From<basalt_store::Error> for Error {
+    fn from(error: basalt_store::Error) -> Self {
+        Self::Unavailable(error.to_string())
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Findings {
+    pub refusals: Vec<Finding>,
+    pub left_behind: Vec<Finding>,
+}
+
+impl Findings {
+    pub(super) fn refuse(
+        &mut self,
+        item: impl Display,
+        reason: impl Display,
+        remedy: &'static str,
+    ) {
+        self.refusals.push(Finding { remedy: Some(remedy), ..Finding::new(item, reason) });
+    }
+
+    /// Refuses an item that MinIO accepts and Basalt does not.
+    pub(super) fn unsupported(&mut self, item: impl Display, reason: impl Display) {
+        self.refuse(item, reason, "change or remove it in MinIO first");
+    }
+
+    pub(super) fn leave(&mut self, item: impl Display, reason: impl Display) {
+        self.left_behind.push(Finding::new(item, reason));
+    }
+
+    /// Returns what was read, or refuses the item. Offline drives end the whole attempt.
+    pub(super) fn require<T>(
+        &mut self,
+        item: impl Display,
+        read: basalt_minio::Result<T>,
+    ) -> Result<Option<T>, Error> {
+        use basalt_minio::Error::{Damaged, Key, Unavailable, Unsupported};
+        match read {
+            Ok(value) => return Ok(Some(value)),
+            Err(Unavailable(reason)) => {
+                return Err(Error::Unavailable(format!("cannot read MinIO's {item}: {reason}")));
+            }
+            Err(Key(reason)) => {
+                self.refuse(item, reason, "use MinIO's root credentials and MINIO_KMS_SECRET_KEY");
+            }
+            Err(Damaged(reason)) => self.refuse(item, reason, "heal it or set it again in MinIO"),
+            Err(Unsupported(reason)) => self.unsupported(item, reason),
+        }
+        Ok(None)
+    }
+}
