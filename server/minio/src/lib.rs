@@ -22,6 +22,10 @@ mod object;
 mod path;
 mod quorum;
 pub mod system;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+#[cfg(test)]
+mod tests;
 mod text;
 mod version;
 
