@@ -5,7 +5,7 @@
 //! - [`doorbell`] wakes a core for external events: ring completions, messages from other cores,
 //!   the watchdog. [`event_loop`] holds the state of a core and handles those events.
 //! - [`ring`] and [`storage`] are drive I/O, each drive's on a thread of its own; other blocking
-//!   calls get separate threads.
+//!   calls get separate threads, or those of a [`thread_pool`].
 //! - Bounded queues carry messages between cores; [`net`] is TCP, with connections balanced across
 //!   cores.
 //! - [`signals`] is SIGTERM and SIGINT; [`limits`] checks resource limits; [`watchdog`] works
@@ -41,6 +41,7 @@ mod shrinking;
 pub mod signals;
 pub mod storage;
 mod tasks;
+pub mod thread_pool;
 mod timer;
 mod watchdog;
 

@@ -223,8 +223,12 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
 
     /// Asks the node itself. `None` where it is not connected, or the connection ended.
     pub async fn call(&self, node: NodeIndex, call: &Call) -> Option<CallAnswer> {
+        // MinIO's shards must not delay protocol steps. A node that starts has no payload channel.
+        let is_payload = matches!(call, Call::Minio(_))
+            && matches!(*self.line(node, ChannelKind::Payload).state.borrow(), State::Up(_));
+        let channel = if is_payload { ChannelKind::Payload } else { ChannelKind::Steps };
         let answer = {
-            match &mut *self.line(node, ChannelKind::Steps).state.borrow_mut() {
+            match &mut *self.line(node, channel).state.borrow_mut() {
                 State::Up(up) => up.call(call),
                 State::Down => return None,
             }

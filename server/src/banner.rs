@@ -235,7 +235,11 @@ mod tests {
             space_bytes: 1 << 40,
             file_max: None,
             label: None,
-            terms: DriveRequirements { allow_buffered: false, may_be_on_root: false },
+            terms: DriveRequirements {
+                allow_buffered: false,
+                may_be_on_root: false,
+                accepts_minio: false,
+            },
         };
         let this = NodeIndex(0);
         let local = topology.drives().filter(|place| place.node == this).map(drive).collect();
@@ -266,6 +270,7 @@ mod tests {
             cluster,
             topology,
             users: Vec::new(),
+            minio: Default::default(),
             wrapping: WrappingKeys::new([7; 32], Vec::new()),
             credentials: Credentials { user: "root-a".into(), secret: "the secret".into(), origin },
             listen: (Ipv4Addr::LOCALHOST, 9000).into(),

@@ -102,7 +102,7 @@ pub fn run(
     }
 }
 
-fn cluster(
+pub(crate) fn cluster(
     urls: &[String],
     global: &GlobalFlags,
     environment: &Environment,
@@ -156,7 +156,7 @@ fn access(environment: &Environment) -> Result<Access, CommandError> {
     let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     let missing = |cause| {
         let remedy = "export AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or BASALT_ROOT_USER and BASALT_ROOT_PASSWORD";
-        CommandError::usage("the benchmark needs credentials", cause, remedy)
+        CommandError::usage("the command needs credentials", cause, remedy)
     };
     match (variable("AWS_ACCESS_KEY_ID"), variable("AWS_SECRET_ACCESS_KEY")) {
         (Some(access), Some(secret)) => {
@@ -187,7 +187,7 @@ fn raise_file_limit() {
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
 
-fn print(text: &str) -> Result<(), CommandError> {
+pub(crate) fn print(text: &str) -> Result<(), CommandError> {
     match io::stdout().write_all(text.as_bytes()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(CommandError::machine(
             "cannot write the report",

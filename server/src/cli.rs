@@ -61,6 +61,9 @@ pub enum Command {
     /// Mark drives as lost and heal onto their empty replacements
     #[command(after_help = REPLACE_NOTES)]
     Replace(Replace),
+    /// Check, revert or convert a takeover of MinIO's drives
+    #[command(subcommand, after_help = crate::minio::NOTES)]
+    Minio(crate::minio::Minio),
     /// Check for environment files that systemd would misread
     CheckDefaults {
         /// Files such as /etc/default/basalt; missing files are skipped
@@ -203,12 +206,14 @@ fn question_among_drives(matches: &ArgMatches) -> Option<Vec<&str>> {
 
 pub(crate) fn command() -> clap::Command {
     let hidden = |name: &'static str| clap::Arg::new(name).long(name).hide(true);
-    Cli::command().mut_subcommand("server", |server| {
-        server
-            .after_help(server_notes())
+    let with_hidden = |command: clap::Command| {
+        command
             .args(WITHOUT_EFFECT.map(|name| hidden(name).num_args(1).value_name("VALUE")))
             .args(WITHOUT_EFFECT_SWITCHES.map(|name| hidden(name).action(clap::ArgAction::SetTrue)))
-    })
+    };
+    Cli::command()
+        .mut_subcommand("server", |server| with_hidden(server.after_help(server_notes())))
+        .mut_subcommand("minio", |minio| minio.mut_subcommand("check", with_hidden))
 }
 
 fn without_effect(matches: &ArgMatches) -> Vec<&'static str> {
@@ -238,6 +243,9 @@ Examples:
 
   With MinIO's unit and environment file (/etc/default/minio), unchanged:
     basalt server $MINIO_OPTS $MINIO_VOLUMES
+
+  On the drives of a stopped MinIO, keeping its objects, users and settings (see `basalt minio`):
+    basalt server --confirm minio /mnt/drive{{1...4}}
 
   A trial in a container, where nothing is kept:
     basalt server --allow-buffered /tmp/data{{1...4}}

@@ -28,6 +28,7 @@ use basalt_wire::trusted_proxies::TrustedProxies;
 use crate::cli::{GlobalFlags, Server};
 use crate::credentials::wrapping_keys::WrappingKeyConfig;
 use crate::credentials::{self, Credentials};
+use crate::minio::setup::MinioSetup;
 use crate::node::DriveSlot;
 use addresses::Addresses;
 
@@ -87,6 +88,7 @@ pub struct ServerConfig {
     pub environment: Environment,
     pub credentials: Credentials,
     pub wrapping: WrappingKeys,
+    pub minio: MinioSetup,
     pub users: Vec<User>,
     pub listen: SocketAddr,
     pub console: Option<ConsoleEndpoint>,

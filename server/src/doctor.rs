@@ -22,7 +22,7 @@ use crate::machine;
 const DEFAULT_PORT: u16 = 9000;
 
 pub fn run(arguments: &Doctor, environment: &Environment) -> Result<(), CommandError> {
-    let paths = drive_paths(arguments, environment)?;
+    let paths = drive_paths(&arguments.drives, environment)?;
     let (files, machine) = (SystemFiles::of_this_machine(), machine::read());
     let drives: Vec<_> = paths.iter().map(|path| examine(&files, path)).collect();
     let findings = [
@@ -50,11 +50,11 @@ pub fn run(arguments: &Doctor, environment: &Environment) -> Result<(), CommandE
 }
 
 /// The drives on the command line or else in the environment. A URL stands for its path.
-fn drive_paths(
-    arguments: &Doctor,
+pub(crate) fn drive_paths(
+    arguments: &[String],
     environment: &Environment,
 ) -> Result<Vec<PathBuf>, CommandError> {
-    let mut words = arguments.drives.clone();
+    let mut words = arguments.to_vec();
     if words.is_empty() {
         let Some(variable) = environment.first_of(&["ARGS", "VOLUMES", "ENDPOINTS"]) else {
             return Ok(Vec::new());
@@ -89,7 +89,8 @@ fn why_unusable(path: &Path) -> Option<Finding> {
             Finding::new(Severity::Warning, path.display(), "it does not exist on this machine");
         return Some(finding.advice("Mount or create it, unless it is a drive of another node."));
     }
-    let requirements = DriveRequirements { allow_buffered: false, may_be_on_root: true };
+    let requirements =
+        DriveRequirements { allow_buffered: false, may_be_on_root: true, accepts_minio: true };
     let State::Refused(fault) = drives::current_state(path, requirements) else { return None };
     Some(Finding::new(Severity::Error, path.display(), fault.cause).advice(&fault.remedy))
 }

@@ -12,6 +12,7 @@ pub mod doctor;
 pub mod inspect;
 mod machine;
 pub mod manual;
+pub mod minio;
 pub mod node;
 pub mod replace;
 pub mod start;

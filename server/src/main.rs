@@ -12,7 +12,7 @@ use basalt_notify::logging;
 use basalt_server::cli::{Cli, Command, GlobalFlags, Manual, Server};
 use basalt_server::config::Settings;
 use basalt_server::node::systemd;
-use basalt_server::{bench, doctor, inspect, manual, replace, start};
+use basalt_server::{bench, doctor, inspect, manual, minio, replace, start};
 
 /// What one core frees was often taken by another (messages, records), and in all sizes: the system's
 /// allocator spends a sixth of a small GET on it.
@@ -49,6 +49,7 @@ fn run(cli: &Cli) -> Result<(), CommandError> {
         Command::Doctor(doctor) => doctor::run(doctor, &environment?)?,
         Command::Inspect(inspect) => inspect::run(inspect)?,
         Command::Replace(replace) => replace::run(replace)?,
+        Command::Minio(command) => minio::run(command, &cli.global, &environment?)?,
         Command::Version => manual::print_version(),
         Command::Bench(options) => bench::run(options, &cli.global, &environment?)?,
         Command::Completion { shell } => manual::print_completion(*shell),

@@ -5,7 +5,7 @@
 //! stops accepting connections, lets requests finish and closes the drives.
 
 mod admission;
-mod bootstrap;
+pub(crate) mod bootstrap;
 mod console;
 mod drives;
 mod layout;
@@ -16,6 +16,7 @@ mod services;
 mod settings;
 mod shutdown;
 pub mod systemd;
+mod takeover;
 
 use std::cell::RefCell;
 use std::io::ErrorKind;
@@ -40,6 +41,7 @@ use basalt_cluster::runner::Runner;
 use basalt_cluster::shutdown::{ExitAction, ShutdownHandle};
 use basalt_cluster::supervisor::liveness::StallDetector;
 use basalt_cluster::workers::upgrade;
+use basalt_config::error::CommandError;
 use basalt_engine::Error;
 use basalt_engine::runtime::balancer::{ConnectionBalancer, ConnectionHandoff};
 use basalt_engine::runtime::core_queue::{CoreReceiver, Outbox, outbox};
@@ -58,11 +60,13 @@ use basalt_store::{Deployment, LOST_AFTER, PART_BYTES_MIN, Store};
 use basalt_transport::certificates::{Certificates, TrustRoots};
 use futures_util::future::{Either, join_all, select};
 
+use crate::minio::setup::MinioSetup;
 use bootstrap::{distributed, drive_paths, standalone};
 use drives::{own_supervisors, start_drive_workers};
 use listener::CoreListener;
 use services::{for_peers, forward, peers, serve_s3};
 use shutdown::{CoreShutdown, Stop};
+use takeover::NodeTakeover;
 
 /// Messages that may wait for one core.
 const QUEUE_MESSAGES: usize = 16 * 1024;
@@ -117,6 +121,7 @@ pub struct NodeConfig {
     pub public_metrics: bool,
     /// What can be changed while the node runs, as its environment has it.
     pub adjustable: DynamicConfig,
+    pub minio: MinioSetup,
 }
 
 impl NodeConfig {
@@ -139,6 +144,8 @@ pub enum StartFailure {
     CoreFailed(#[from] basalt_engine::runtime::CoreFailure),
     #[error("cannot install signal handlers: {0}")]
     Signals(std::io::Error),
+    #[error(transparent)]
+    Takeover(#[from] CommandError),
 }
 
 /// Runs a node until a stop is requested. `ready` is called once it serves.
@@ -158,6 +165,7 @@ pub fn run(
             basalt_store::set_name::of(set)
         );
     }
+    let takeover = NodeTakeover::of(&config, &plan)?;
     let ending = ShutdownHandle::default();
     let cores = config.cores;
     let (outbox, inlets) = outbox::<Envelope>(cores, QUEUE_MESSAGES);
@@ -195,6 +203,7 @@ pub fn run(
         reach: Reachability::new(config.cluster.as_ref().map_or(1, |cluster| cluster.nodes.len())),
         ready: Box::new(ready),
         ending: ending.clone(),
+        takeover: takeover.clone(),
         probes: services::probes(&config),
         config,
         plan,
@@ -202,6 +211,7 @@ pub fn run(
     let options = Options::new(cores, shared.config.arena_bytes).with_affinity(placement.affinity);
     let running = start(&options, move |runtime| core_main(runtime, Arc::clone(&shared)))?;
     running.join()?;
+    takeover.map_or(Ok(()), |takeover| takeover.finish())?;
     Ok(ending.ended())
 }
 
@@ -227,6 +237,7 @@ struct Shared {
     ready: Box<dyn Fn(&Plan) + Send + Sync>,
     ending: ShutdownHandle,
     probes: Probes,
+    takeover: Option<Arc<NodeTakeover>>,
 }
 
 /// The receiving ends of one core's queues.
@@ -242,7 +253,7 @@ struct CoreReceivers {
 /// Listening sockets are shared among the cores, so a second server on the address would not be
 /// noticed by binding them. After a process was killed, the kernel still listens for as long as
 /// accepts of its rings are in flight; so an address in use is looked at for a while.
-fn check_address(address: SocketAddr) -> Result<(), StartFailure> {
+pub(crate) fn check_address(address: SocketAddr) -> Result<(), StartFailure> {
     let mut looks = 0;
     loop {
         match std::net::TcpListener::bind(address) {
@@ -327,8 +338,9 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let gathering = CoreCollector::new(&runtime, shared.words.clone(), shared.config.cores);
     let witness = ActivityFeed::new(gathering.clone(), shared.plan.deployment, places.clone());
     let freeze = FreezeControl::new(gathering.clone(), nodes.clone(), places.clone());
-    let for_peers = for_peers(&runtime, &shared, &mailbox, &nodes, (&witness, &freeze));
     let store = Store::new(mailbox.clone(), runtime.clone(), deployment);
+    let minio = takeover::attach(&runtime, &shared, &store, peers.clone());
+    let for_peers = for_peers(&runtime, &shared, &mailbox, &nodes, (&witness, &freeze), &minio);
     let adjusted = Rc::new(RefCell::new(shared.config.adjustable.clone()));
     upgrade::refuse_earlier_releases(&store, &shared.reach);
     let runner = Runner::new(runtime.clone());
@@ -355,9 +367,10 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
         runtime.spawn(overview.clone().watch(runtime.clone(), store.clone(), looks, cores));
     }
     let seen = (overview.clone(), witness, freeze);
-    let server = serve_s3(&runtime, &shared, store.clone(), seen, pages);
-    drives::start_deployment_workers(&runner, &server, &store, &shared, peers.as_ref(), &adjusted);
-    drives::start_set_services(&runner, &server, &store, &shared, &adjusted);
+    let server = serve_s3(&runtime, &shared, store.clone(), seen, pages, minio.clone());
+    takeover::follow(&shared, &server, minio);
+    drives::start_deployment_workers(&runner, &store, &shared, peers.as_ref());
+    drives::start_services(&runner, &server, &shared, &adjusted);
     let telling = systemd::notify_forever(gathering.clone(), overview.clone());
     let sampled = (gathering.clone(), overview.clone());
     runtime.spawn(settings::follow(store, overview, server.clone(), adjusted));
@@ -408,7 +421,11 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
         }
     };
     if core == CoreId(0) {
-        (shared.ready)(&shared.plan);
+        let telling = async {
+            takeover::await_serving(&shared, &runtime).await;
+            (shared.ready)(&shared.plan);
+            telling.await;
+        };
         select(std::pin::pin!(await_signal(&runtime, &shared)), std::pin::pin!(telling)).await;
         systemd::notify_stopping(shared.ending.ended());
     }

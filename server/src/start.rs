@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use basalt_cluster::drives::{self, Drive, unmounted};
+use basalt_cluster::drives::{self, Drive, DriveRequirements, unmounted};
 use basalt_cluster::format::{FormatReason, LayoutMismatch as FormationRefusal};
 use basalt_cluster::peers::config::{Cluster, peer_key, topology_hash};
 use basalt_cluster::shutdown::ExitAction;
@@ -24,6 +24,8 @@ use basalt_settings::BaseConfig;
 use sha2::{Digest, Sha256};
 
 use crate::config::{ServerConfig, Settings};
+use crate::credentials::Credentials;
+use crate::minio::setup::{self, MinioSetup};
 use crate::node::{self, DriveSlot, NodeConfig, StartFailure};
 use crate::{banner, credentials, machine};
 
@@ -32,28 +34,45 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, CommandError> {
     for warning in &settings.warnings {
         tracing::warn!("{warning}");
     }
-    let this = this_node(&settings)?;
+    let (this, paths) = local_paths(&settings)?;
     let file_max = drives::file_max(&settings.environment)?;
-    let local = settings.topology.drives().filter(|place| place.node == this);
-    let paths: Vec<PathBuf> = local.map(|place| place.path.clone()).collect();
     let is_first_start = drives::is_first_start(&paths);
-    let mut doubts = settings.doubts;
+    let accepts_minio = setup::may_take_over(&settings, &paths, is_first_start)?;
+    let mut doubts = settings.doubts.clone();
     if is_first_start {
         doubts.extend(unmounted::doubt(&paths));
     }
     for warning in confirmation::enforce_checks(doubts, &settings.confirmed, is_first_start)? {
         tracing::warn!("{warning}");
     }
-    let mut examination = drives::examine(&paths, settings.allow_buffered)?;
+    let allow_buffered = settings.allow_buffered;
+    let terms = DriveRequirements { allow_buffered, may_be_on_root: true, accepts_minio };
+    let mut examination = drives::examine_with(&paths, terms)?;
     examination.drives.iter_mut().for_each(|drive| drive.file_max = file_max);
     for warning in &examination.warnings {
         tracing::warn!("{warning}");
     }
     // Made while the drives are still locked, so that of two first starts only one makes them.
-    let credentials = match settings.credentials {
+    let credentials = match settings.credentials.clone() {
         Some(given) => given,
         None => credentials::load_or_generate(&paths)?,
     };
+    Ok(server_config(settings, this, examination.drives, credentials))
+}
+
+/// This node, and the paths of its drives.
+pub(crate) fn local_paths(settings: &Settings) -> Result<(NodeIndex, Vec<PathBuf>), CommandError> {
+    let this = this_node(settings)?;
+    let local = settings.topology.drives().filter(|place| place.node == this);
+    Ok((this, local.map(|place| place.path.clone()).collect()))
+}
+
+pub(crate) fn server_config(
+    settings: Settings,
+    this: NodeIndex,
+    drives: Vec<Drive>,
+    credentials: Credentials,
+) -> ServerConfig {
     let cluster = (settings.topology.nodes.len() > 1).then(|| Cluster {
         nodes: settings.topology.nodes.clone(),
         this,
@@ -63,8 +82,9 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, CommandError> {
         peer_address: settings.peer_address,
     });
     let wrapping = settings.sealing.wrapping_keys(&credentials);
-    Ok(ServerConfig {
-        sets: seats(&settings.topology, this, examination.drives),
+    ServerConfig {
+        minio: MinioSetup::new(&settings, &credentials),
+        sets: seats(&settings.topology, this, drives),
         cluster,
         topology: settings.topology,
         credentials,
@@ -82,7 +102,7 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, CommandError> {
         trusted_proxies: settings.trusted_proxies,
         public_url: settings.public_url,
         output: settings.output,
-    })
+    }
 }
 
 fn this_node(settings: &Settings) -> Result<NodeIndex, CommandError> {
@@ -105,6 +125,13 @@ pub fn seats(topology: &Topology, this: NodeIndex, drives: Vec<Drive>) -> Vec<Ve
 
 /// Serves until a stop is requested.
 pub fn serve(config: ServerConfig) -> Result<ExitAction, CommandError> {
+    let memory = memory_budget(&config)?;
+    let node = node_config(&config, memory);
+    let config = Arc::new(config);
+    node::run(node, move |_| banner::announce(&config, memory)).map_err(refusal_of)
+}
+
+pub(crate) fn memory_budget(config: &ServerConfig) -> Result<memory::Budget, CommandError> {
     // Cores share the processors, if these are fewer.
     let number = |text: &str| text.parse().ok().filter(|cores: &u16| *cores > 0);
     let cores =
@@ -117,12 +144,10 @@ pub fn serve(config: ServerConfig) -> Result<ExitAction, CommandError> {
             memory.cores
         );
     }
-    let node = node_config(&config, memory);
-    let config = Arc::new(config);
-    node::run(node, move |_| banner::announce(&config, memory)).map_err(refusal_of)
+    Ok(memory)
 }
 
-fn node_config(config: &ServerConfig, memory: memory::Budget) -> NodeConfig {
+pub(crate) fn node_config(config: &ServerConfig, memory: memory::Budget) -> NodeConfig {
     let set_drives = config.sets.iter().map(Vec::len).collect();
     let basis = BaseConfig::new(set_drives, config.environment.clone());
     NodeConfig {
@@ -165,6 +190,7 @@ fn node_config(config: &ServerConfig, memory: memory::Budget) -> NodeConfig {
         },
         public_metrics: config.public_metrics,
         adjustable: config.adjustable.clone(),
+        minio: config.minio.clone(),
     }
 }
 
@@ -179,7 +205,7 @@ fn host_id() -> String {
     Sha256::digest(name).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn refusal_of(failure: StartFailure) -> CommandError {
+pub(crate) fn refusal_of(failure: StartFailure) -> CommandError {
     let cause = failure.to_string();
     match failure {
         StartFailure::Cores(StartError::Refused(limit)) => {
@@ -213,6 +239,7 @@ fn refusal_of(failure: StartFailure) -> CommandError {
             cause,
             "this is a defect: start it again, and report the log lines before this one",
         ),
+        StartFailure::Takeover(refusal) => refusal,
         StartFailure::Signals(_) => CommandError::machine(
             "the node cannot start",
             cause,

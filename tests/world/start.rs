@@ -213,6 +213,7 @@ pub async fn carry_out(
         | Call::Freeze { .. } => {
             panic!("only operators ask that")
         }
+        Call::Minio(_) => panic!("simulated nodes share MinIO's files in memory"),
     };
     obeyed.unwrap_or_else(|declined| CallAnswer::Refused(declined.to_string()))
 }

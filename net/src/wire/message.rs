@@ -19,7 +19,7 @@ use rkyv::rancor;
 use rkyv::util::AlignedVec;
 
 pub use call::{
-    Call, CallAnswer, Description, EventStreamFilter, PositionReport, PositionState,
+    Call, CallAnswer, Description, EventStreamFilter, MinioMessage, PositionReport, PositionState,
     ServedPosition, StreamBatch, Topic, TraceStreamFilter,
 };
 

@@ -47,6 +47,7 @@ use crate::bench::Probes;
 use crate::calls::providers;
 use crate::calls::streams::StreamView;
 use crate::route::AdminRoute;
+use crate::status::takeover::TakeoverCall;
 use crate::status::usage_cache::UsageCache;
 use crate::status::{NodeQueries, StatusQuery, degraded, pools};
 use bodies::AdminBody;
@@ -191,6 +192,16 @@ impl AdminApi {
             AdminRoute::HealSequence => {
                 let asked = heal::parse_heal_request(target, &body)?;
                 Ok(response::json((self.admin)(StatusQuery::Walk(asked)).await?))
+            }
+            AdminRoute::Takeover(operation) => {
+                let call =
+                    TakeoverCall::parse(method.as_str(), operation, &parameters(&target.query))?;
+                if call.is_only_for_root() && !asking.is_root {
+                    return Err(AdminError::from(Reason::AccessDenied).into());
+                }
+                let question = StatusQuery::Takeover(call);
+                asking.check(question.actions())?;
+                Ok(response::json((self.admin)(question).await?))
             }
             AdminRoute::Bench(call) => {
                 asking.check(&[Action::HealthInfo])?;

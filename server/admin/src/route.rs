@@ -35,6 +35,8 @@ pub enum AdminRoute<'a> {
     OfService,
     /// A heal sequence, described by path, query and body.
     HealSequence,
+    /// An operation of `basalt minio`.
+    Takeover(&'a str),
     /// A probe of `basalt bench`.
     Bench(bench::Call),
     OfSettings(settings::Call),
@@ -83,6 +85,9 @@ impl<'a> AdminRoute<'a> {
             ("GET", "accountinfo") => Self::OfAccount,
             ("GET", _) if let Some(bucket) = operation.strip_prefix("scanner/status/") => {
                 Self::Known(StatusQuery::ScanningOf(bucket.to_owned()))
+            }
+            _ if let Some(operation) = operation.strip_prefix("takeover/") => {
+                Self::Takeover(operation)
             }
             ("GET", "metrics") => Self::OfScanning,
             _ => {

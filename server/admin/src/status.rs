@@ -9,6 +9,7 @@ pub mod pools;
 mod rebalance;
 mod scanner;
 pub(crate) mod storage;
+pub mod takeover;
 #[cfg(test)]
 mod tests;
 mod usage;
@@ -19,6 +20,7 @@ use std::rc::Rc;
 
 use basalt_cluster::health::Overview;
 use basalt_cluster::shutdown::{Outcomes, ShutdownHandle, stop_all_nodes};
+use basalt_cluster::takeover::router::Router;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::DeploymentId;
 use basalt_iam::policy::action::Action;
@@ -43,6 +45,7 @@ pub enum StatusQuery {
     /// A page of the versions that have less than full redundancy.
     Degraded(degraded::Query),
     Pools,
+    Takeover(takeover::TakeoverCall),
     /// The background workers of this node.
     Workers,
     /// How far keys have moved to pools that were added.
@@ -73,6 +76,7 @@ impl StatusQuery {
     pub fn actions(&self) -> &'static [Action] {
         match self {
             Self::Info | Self::Workers => &[Action::ServerInfo],
+            Self::Takeover(call) => call.actions(),
             Self::StorageInfo => &[Action::StorageInfo],
             Self::DataUsageInfo => &[Action::DataUsageInfo],
             Self::Healing | Self::Degraded(_) | Self::Walk(_) => &[Action::Heal],
@@ -100,6 +104,8 @@ pub struct ClusterStatus {
     freeze: FreezeControl,
     metrics: MetricPages,
     usage_cache: UsageCache,
+    /// Set if the deployment was taken over from MinIO.
+    takeover: Option<Rc<Router>>,
 }
 
 impl ClusterStatus {
@@ -121,7 +127,12 @@ impl ClusterStatus {
             freeze,
             metrics,
             usage_cache: UsageCache::default(),
+            takeover: None,
         }
+    }
+
+    pub fn with_takeover(self, takeover: Option<Rc<Router>>) -> Self {
+        Self { takeover, ..self }
     }
 
     pub fn answer(self, question: StatusQuery) -> ReportFuture {
@@ -163,6 +174,7 @@ impl ClusterStatus {
                 let now = self.store.runtime().wall();
                 Ok(self.overview.look(|sets| pools::message(places, sets, now)).to_string())
             }
+            StatusQuery::Takeover(call) => Ok(self.take_over(call).await?.to_string()),
             StatusQuery::Workers => {
                 let all = self.metrics.workers().await.ok_or(basalt_store::Error::Busy)?;
                 Ok(workers::message(places, &all).to_string())

@@ -33,6 +33,7 @@ use contents::{Contents, permission_remedy};
 use device::Device;
 
 pub use label::Label;
+pub(crate) use notice::FILE as NOTICE_FILE;
 
 /// The first data file of a drive, in its directory.
 pub const DATA_FILE: &str = "basalt.data";
@@ -98,6 +99,8 @@ pub struct DriveRequirements {
     /// of their own it is a mount point without its mount, and filling it would put a drive's data
     /// on the root file system.
     pub may_be_on_root: bool,
+    /// A directory with MinIO's files counts as blank, although it is not taken over yet.
+    pub accepts_minio: bool,
 }
 
 /// The operator's limit for each data file.
@@ -126,7 +129,7 @@ pub fn current_state(path: &Path, terms: DriveRequirements) -> State {
         }
         let directory = Directory::open(path)?;
         directory.file_system(terms)?;
-        let state = Contents::of(path)?.state()?;
+        let state = Contents::of(path)?.accepting_minio(terms.accepts_minio).state()?;
         let unmounted = state == State::Blank && !terms.may_be_on_root;
         if unmounted && directory.device == root_device() {
             return Err(not_mounted());
@@ -142,8 +145,7 @@ impl Drive {
         self.state == State::Ours
     }
 
-    fn new(path: &Path, state: State, device: u64, allow_buffered: bool) -> Self {
-        let terms = DriveRequirements { allow_buffered, may_be_on_root: true };
+    fn new(path: &Path, state: State, device: u64, terms: DriveRequirements) -> Self {
         let path = path.to_path_buf();
         Self {
             path,
@@ -179,6 +181,29 @@ pub struct Examination {
 /// yet: later a directory that is missing is a drive that is missing, and an empty one in its place
 /// would be taken for its replacement.
 pub fn examine(paths: &[PathBuf], allow_buffered: bool) -> Result<Examination, CommandError> {
+    examine_with(
+        paths,
+        DriveRequirements { allow_buffered, may_be_on_root: true, accepts_minio: false },
+    )
+}
+
+/// Describes directories that MinIO may be using. Creates, locks and refuses nothing.
+pub fn describe_in_use(paths: &[PathBuf], allow_buffered: bool) -> Vec<Drive> {
+    let terms = DriveRequirements { allow_buffered, may_be_on_root: true, accepts_minio: true };
+    let describe = |path: &PathBuf| {
+        let device = fs::metadata(path).map_or(0, |found| found.dev());
+        Drive::new(path, current_state(path, terms), device, terms)
+    };
+    let mut drives: Vec<_> = paths.iter().map(describe).collect();
+    share_space(&mut drives);
+    drives
+}
+
+/// As [`examine`].
+pub fn examine_with(
+    paths: &[PathBuf],
+    terms: DriveRequirements,
+) -> Result<Examination, CommandError> {
     let first_start = is_first_start(paths);
     let open = |path: &Path| match device::is_device_path(path) {
         true => Device::open(path).map(Place::Device),
@@ -189,13 +214,12 @@ pub fn examine(paths: &[PathBuf], allow_buffered: bool) -> Result<Examination, C
     let opened: Vec<_> = paths.iter().map(|path| open(path)).collect();
     check_distinct(paths, &opened)?;
     let root_device = root_device();
-    let terms = DriveRequirements { allow_buffered, may_be_on_root: true };
 
     let mut drives = Vec::new();
     let mut locks = Vec::new();
     let mut warnings = Vec::new();
     for ((path, place), there) in paths.iter().zip(opened).zip(there) {
-        let mut drive = Drive::new(path, State::Blank, 0, allow_buffered);
+        let mut drive = Drive::new(path, State::Blank, 0, terms);
         drive.made = !there && matches!(place, Ok(Place::Directory(_)));
         let examined = place.and_then(|place| match place {
             Place::Device(device) => {
@@ -206,7 +230,7 @@ pub fn examine(paths: &[PathBuf], allow_buffered: bool) -> Result<Examination, C
             }
             Place::Directory(directory) => {
                 let warning = directory.file_system(terms)?;
-                let contents = Contents::of(path)?;
+                let contents = Contents::of(path)?.accepting_minio(terms.accepts_minio);
                 (drive.state, drive.device) = (contents.state()?, directory.device);
                 warnings.extend(warning.into_iter().chain(contents.warning()));
                 Ok(Some(directory))

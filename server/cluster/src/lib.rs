@@ -3,6 +3,7 @@
 //! [`drives`] examines paths and devices, and [`mod@format`] decides which to format. A [`supervisor`]
 //! keeps each drive open and in its erasure set. [`workers`] maintain the sets, scheduled by the
 //! [`runner`]. [`peers`] connects to the other nodes, and [`health`] reports the state of all sets.
+//! [`takeover`] fences, reads and returns the drives of a MinIO deployment.
 
 pub mod core_assignment;
 pub mod drives;
@@ -15,4 +16,5 @@ pub mod positions;
 pub mod runner;
 pub mod shutdown;
 pub mod supervisor;
+pub mod takeover;
 pub mod workers;

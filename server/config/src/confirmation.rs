@@ -11,6 +11,7 @@ use crate::error::CommandError;
 /// A check that the operator can override with `--confirm`.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StartupCheck {
+    Minio,
     Mounts,
     Names,
     PlainHttp,

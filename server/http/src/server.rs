@@ -15,14 +15,17 @@ pub(crate) mod connection;
 mod cors;
 mod freeze;
 mod router;
+mod takeover;
 mod trace;
 mod wiring;
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use basalt_admin::api::AdminApi;
 use basalt_admin::monitoring::Monitoring;
+use basalt_cluster::takeover::gate::Gate;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_iam::identity::Identities;
 use basalt_notify::events::Listeners;
@@ -83,6 +86,8 @@ struct Inner {
     audits: Rc<Webhooks>,
     reports: Rc<Webhooks>,
     freeze: freeze::FreezeGate,
+    /// Set if the deployment was taken over from MinIO.
+    takeover: OnceCell<Arc<Gate>>,
 }
 
 impl Server {

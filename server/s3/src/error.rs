@@ -287,7 +287,7 @@ impl From<basalt_store::Error> for S3Error {
             }
             E::NotUpgraded { .. } | E::NotLoaded { .. } => with_text(Code::ServiceUnavailable),
             E::Transformed { .. } => with_text(Code::NotImplemented),
-            E::Minio(_) => with_text(Code::ServiceUnavailable),
+            E::Minio(_) | E::TakeoverDelayed(_) => with_text(Code::ServiceUnavailable),
             E::Takeover(_) => with_text(Code::InvalidRequest),
             E::Tier { tier, reason } => {
                 tracing::warn!(tier, reason, "request to a remote tier failed");

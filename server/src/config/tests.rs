@@ -234,7 +234,11 @@ fn first_node(settings: Settings, space_bytes: &[u64]) -> ServerConfig {
             space_bytes,
             file_max: None,
             label: None,
-            terms: DriveRequirements { allow_buffered: false, may_be_on_root: false },
+            terms: DriveRequirements {
+                allow_buffered: false,
+                may_be_on_root: false,
+                accepts_minio: false,
+            },
         })
         .collect();
     ServerConfig {
@@ -246,6 +250,7 @@ fn first_node(settings: Settings, space_bytes: &[u64]) -> ServerConfig {
         adjustable: settings.adjustable,
         environment: Environment::of(&[]),
         users: Vec::new(),
+        minio: Default::default(),
         wrapping: WrappingKeys::new([7; 32], Vec::new()),
         credentials: Credentials {
             user: "root".into(),

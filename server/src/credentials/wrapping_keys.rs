@@ -61,6 +61,11 @@ impl WrappingKeyConfig {
         Self { key, former_key, former, encrypts_all }
     }
 
+    /// The current master key and the former one, each with its name.
+    pub(crate) fn master_keys(&self) -> [Option<(String, [u8; 32])>; 2] {
+        [self.key.clone(), self.former_key.clone()]
+    }
+
     /// Slow: a key that is derived from credentials costs tens of milliseconds.
     pub fn wrapping_keys(&self, root: &Credentials) -> WrappingKeys {
         let of_root = WrappingKeys::derive(&root.user, &root.secret);

@@ -3,3 +3,4 @@
 pub(super) mod distributed;
 pub(super) mod drive_paths;
 pub(super) mod standalone;
+pub(crate) mod takeover;

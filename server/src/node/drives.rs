@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use basalt_cluster::drives::location::LocalDriveLocation;
 use basalt_cluster::format::Plan;
@@ -24,7 +25,7 @@ use basalt_settings::dynamic::LiveSettings;
 use basalt_store::Store;
 
 use super::bootstrap::distributed;
-use super::{NodeConfig, Shared};
+use super::{NodeConfig, Shared, takeover};
 
 /// Creates the supervisor of a drive position, if the position is on this node.
 pub(super) fn new_supervisor(
@@ -102,15 +103,31 @@ pub(super) fn start_drive_workers(
             }
         });
         let adjusted = Rc::clone(adjusted);
-        workers.start(Setting::new(move || adjusted.borrow().upload_expiry));
+        let upload_expiry = Setting::new(move || adjusted.borrow().upload_expiry);
+        takeover::when_attached(shared, store, move || workers.start(upload_expiry));
     }
     let adjusted = Rc::clone(adjusted);
     let scrub_rate = Setting::new(move || adjusted.borrow().scrub);
     local_drives::start(hosts, runner, store, &shared.silences, &scrub_rate);
 }
 
+/// Starts the tasks that act on bucket settings and identities, once those are complete.
+pub(super) fn start_services(
+    runner: &Runner,
+    server: &Server,
+    shared: &Arc<Shared>,
+    adjusted: &LiveSettings,
+) {
+    let owned = (runner.clone(), server.clone(), Arc::clone(shared), Rc::clone(adjusted));
+    takeover::when_serving(shared, server.store(), move || {
+        let (runner, server, shared, adjusted) = &owned;
+        start_deployment_services(runner, server, server.store(), shared, adjusted);
+        start_set_services(runner, server, server.store(), shared, adjusted);
+    });
+}
+
 /// Starts replication, lifecycle, restores and event delivery for the erasure sets whose tasks run on this core.
-pub(super) fn start_set_services(
+fn start_set_services(
     runner: &Runner,
     server: &Server,
     store: &Store,
@@ -140,15 +157,12 @@ fn all_support_version(peers: Option<&NodePeers>) -> Box<dyn Fn(u8) -> bool> {
     Box::new(move |version| peers.as_ref().is_none_or(|peers| peers.all_support_version(version)))
 }
 
-/// Starts record sync, lifecycle, replication, site sync and LDAP sync on the first core. They run
-/// on one node at a time and stand by on the others.
+/// Starts record sync on the first core. It runs on one node at a time and stands by on the others.
 pub(super) fn start_deployment_workers(
     runner: &Runner,
-    server: &Server,
     store: &Store,
     shared: &Shared,
     peers: Option<&NodePeers>,
-    adjusted: &LiveSettings,
 ) {
     if store.runtime().core() != CoreId(0) {
         return;
@@ -161,6 +175,21 @@ pub(super) fn start_deployment_workers(
         shared.reach.clone(),
         all_support_version(peers),
     ));
+}
+
+/// Starts lifecycle, replication, site sync and LDAP sync in the same way.
+fn start_deployment_services(
+    runner: &Runner,
+    server: &Server,
+    store: &Store,
+    shared: &Shared,
+    adjusted: &LiveSettings,
+) {
+    if store.runtime().core() != CoreId(0) {
+        return;
+    }
+    let here = shared.config.this();
+    let ownership = deployment_ownership(store, distributed::nodes(&shared.config, here), here);
     let ldap = ownership.clone();
     store
         .runtime()

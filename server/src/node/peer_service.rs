@@ -9,6 +9,7 @@ use basalt_cluster::drives::Drive;
 use basalt_cluster::drives::location::LocalDriveLocation;
 use basalt_cluster::peers::nodes::Nodes;
 use basalt_cluster::shutdown::ShutdownHandle;
+use basalt_cluster::takeover::node::LocalService;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::runtime::GlommioRuntime;
 use basalt_engine::superblock::SetCount;
@@ -38,6 +39,7 @@ pub(super) struct RunningPeerService {
     pub(super) ending: ShutdownHandle,
     pub(super) witness: ActivityFeed,
     pub(super) freeze: FreezeControl,
+    pub(super) minio: Option<LocalService>,
 }
 
 impl Service for RunningPeerService {
@@ -63,6 +65,14 @@ impl Service for RunningPeerService {
                 std::future::ready(CallAnswer::Positions(self.seats.iter().map(in_place).collect()))
                     .boxed_local()
             }
+            Call::Minio(message) => match &self.minio {
+                Some(minio) => minio.answer(message),
+                None => {
+                    let refused =
+                        CallAnswer::Refused("this deployment has no MinIO drives".to_owned());
+                    std::future::ready(refused).boxed_local()
+                }
+            },
             Call::Describe => {
                 let description = CallAnswer::Description(self.nodes.describe());
                 std::future::ready(description).boxed_local()

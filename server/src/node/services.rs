@@ -16,6 +16,7 @@ use basalt_cluster::peers::config::Cluster;
 use basalt_cluster::peers::connection::{self, NodeDial, NodePeers};
 use basalt_cluster::peers::nodes::Nodes;
 use basalt_cluster::shutdown::ExitAction;
+use basalt_cluster::takeover::router::Router;
 use basalt_engine::runtime::{CoreId, GlommioRuntime};
 use basalt_engine::seam::Spawn;
 use basalt_http::server::{self, Server};
@@ -55,6 +56,7 @@ pub(super) fn for_peers(
     mailbox: &CoreMailbox,
     nodes: &Nodes,
     (witness, freeze): (&ActivityFeed, &FreezeControl),
+    minio: &Option<Rc<Router>>,
 ) -> Option<PeerEndpoint> {
     let cluster = shared.config.cluster.as_ref()?;
     let deployment = shared.plan.deployment;
@@ -72,6 +74,7 @@ pub(super) fn for_peers(
             ending: shared.ending.clone(),
             witness: witness.clone(),
             freeze: freeze.clone(),
+            minio: minio.as_ref().map(|router| router.local.clone()),
         }),
     })
 }
@@ -95,8 +98,10 @@ pub(super) fn serve_s3(
     store: Store,
     (overview, witness, freeze): (Overview, ActivityFeed, FreezeControl),
     pages: MetricPages,
+    minio: Option<Rc<Router>>,
 ) -> Server {
     let config = &shared.config;
+    let gate = minio.as_ref().map(|router| Arc::clone(&router.local.node.gate));
     let admin = ClusterStatus::new(
         store.clone(),
         overview.clone(),
@@ -105,7 +110,8 @@ pub(super) fn serve_s3(
         shared.ending.clone(),
         freeze,
         pages.clone(),
-    );
+    )
+    .with_takeover(minio);
     let admin = move |question| admin.clone().answer(question);
     let (are_public, seen, counting) = (config.public_metrics, overview.clone(), store.clone());
     let page = Box::new(move |page| {
@@ -131,10 +137,11 @@ pub(super) fn serve_s3(
     // Who has ordered a restart, and waits for it, may ask before the cores have begun to stop.
     let health = move |question| {
         let (overview, store, ending) = (overview.clone(), checked.clone(), ending.clone());
+        let is_open = gate.as_ref().is_none_or(|gate| gate.is_ready());
         let answer = async move {
             let mut answer = overview.health(&store, question).await;
-            answer.is_good &=
-                question == health::Health::Live || ending.ended() != ExitAction::ToStart;
+            answer.is_good &= question == health::Health::Live
+                || (is_open && ending.ended() != ExitAction::ToStart);
             answer
         };
         answer.boxed_local()

@@ -88,6 +88,9 @@ pub enum Error {
     /// The takeover from MinIO does not allow the request.
     #[error("{0}")]
     Takeover(String),
+    /// A step of the takeover that may succeed if it is repeated.
+    #[error("{0}")]
+    TakeoverDelayed(String),
     #[error("tier {tier} failed: {reason}")]
     Tier { tier: String, reason: String },
     #[error("the version is protected by {by}")]

@@ -149,7 +149,7 @@ impl Minio {
 
     /// The incarnation of an imported bucket. A bucket that is created again gets a random one, and
     /// so does not inherit MinIO's files.
-    pub(crate) fn incarnation(&self, bucket: &str) -> Incarnation {
+    pub fn incarnation(&self, bucket: &str) -> Incarnation {
         let id = derived_id(&[&self.state.sets.deployment().0.to_le_bytes(), bucket.as_bytes()]);
         Incarnation((id as u64).clamp(1, EVENTS_INCARNATION.0 - 1))
     }

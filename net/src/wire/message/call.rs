@@ -8,7 +8,7 @@ use basalt_engine::units::{DeploymentId, DriveId, DriveIndex, SetIndex};
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use super::parts::{Open, SetMap};
+use super::parts::{Open, SetMap, bytes};
 use super::{Body, access, archive};
 use crate::node::NodeIndex;
 use crate::wire::Malformed;
@@ -40,6 +40,16 @@ pub enum Call {
     Freeze { is_frozen: bool },
     /// Which drive position does each of your paths serve? A starting node refuses.
     Positions,
+    /// A request that concerns MinIO's files on the node's drives.
+    Minio(MinioMessage),
+}
+
+/// A message that `basalt_cluster::takeover` defines.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct MinioMessage {
+    /// JSON.
+    pub head: Bytes,
+    pub data: Bytes,
 }
 
 impl Call {
@@ -48,7 +58,7 @@ impl Call {
         match self {
             Self::Identify { .. } | Self::Format { .. } | Self::Mark { .. } | Self::Describe => 1,
             Self::End { .. } => 3,
-            Self::Positions => 10,
+            Self::Positions | Self::Minio(_) => 10,
             Self::Tell { topic: Topic::Events(_), .. } => 7,
             Self::Tell { .. } | Self::Freeze { .. } => 4,
         }
@@ -101,6 +111,7 @@ pub enum CallAnswer {
     Refused(String),
     Description(Description),
     Told(StreamBatch),
+    Minio(MinioMessage),
     Positions(Vec<ServedPosition>),
 }
 
@@ -161,6 +172,7 @@ enum WireCall {
     TellEvents { kinds: u64, bucket: Option<u64>, after: u64 },
     // Since version 10.
     Positions,
+    Minio { head: Bytes, data: Bytes },
 }
 
 #[derive(Archive, Serialize)]
@@ -188,6 +200,10 @@ enum WireAnswer {
     Positions(Vec<[(u16, u8); 2]>),
     /// With the removed pools that each drive records.
     SeatsAfterRemoval(Vec<(WireSeat, Vec<u8>)>),
+    Minio {
+        head: Bytes,
+        data: Bytes,
+    },
 }
 
 #[derive(Archive, Serialize)]
@@ -233,6 +249,9 @@ pub(super) fn pack(number: u32, call: &Call) -> Body {
             WireCall::Mark { ticket: *ticket, deployment: deployment.0, first: first.0 }
         }
         Call::Describe => WireCall::Describe,
+        Call::Minio(MinioMessage { head, data }) => {
+            WireCall::Minio { head: head.clone(), data: data.clone() }
+        }
         Call::Positions => WireCall::Positions,
         Call::End { restarts } => WireCall::End { restarts: *restarts },
         Call::Freeze { is_frozen } => WireCall::Freeze { is_frozen: *is_frozen },
@@ -267,6 +286,9 @@ pub(super) fn open(body: &Bytes) -> Result<(u32, Call), Malformed> {
             first: SetIndex(first.to_native()),
         },
         ArchivedWireCall::Describe => Call::Describe,
+        ArchivedWireCall::Minio { head, data } => {
+            Call::Minio(MinioMessage { head: bytes(body, head), data: bytes(body, data) })
+        }
         ArchivedWireCall::Positions => Call::Positions,
         ArchivedWireCall::End { restarts } => Call::End { restarts: *restarts },
         ArchivedWireCall::TellTraces { s3, internal, only_failed, nanos_min, after } => {
@@ -302,6 +324,9 @@ pub(super) fn pack_answer(number: u32, answer: &CallAnswer) -> Body {
         }
         CallAnswer::Seats(seats) => WireAnswer::Seats(seats.iter().map(WireSeat::from).collect()),
         CallAnswer::Done => WireAnswer::Done,
+        CallAnswer::Minio(MinioMessage { head, data }) => {
+            WireAnswer::Minio { head: head.clone(), data: data.clone() }
+        }
         CallAnswer::Refused(reason) => WireAnswer::Refused(reason.clone()),
         CallAnswer::Description(Description { version, up_seconds, connected }) => {
             WireAnswer::Description {
@@ -341,6 +366,9 @@ pub(super) fn open_answer(body: &Bytes) -> Result<(u32, CallAnswer), Malformed> 
             CallAnswer::Positions(all.collect())
         }
         ArchivedWireAnswer::Done => CallAnswer::Done,
+        ArchivedWireAnswer::Minio { head, data } => {
+            CallAnswer::Minio(MinioMessage { head: bytes(body, head), data: bytes(body, data) })
+        }
         ArchivedWireAnswer::Refused(reason) => CallAnswer::Refused(reason.as_str().to_owned()),
         ArchivedWireAnswer::Description { version, up_seconds, connected } => {
             CallAnswer::Description(Description {

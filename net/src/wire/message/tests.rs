@@ -306,7 +306,7 @@ fn payload_goes_to_the_request_and_the_reply_that_it_belongs_to() {
 }
 
 /// One of each kind.
-pub(in crate::wire) fn calls() -> [Call; 9] {
+pub(in crate::wire) fn calls() -> [Call; 10] {
     let (ticket, deployment, first) = (1 << 90, DeploymentId(3), SetIndex(700));
     let format = Call::Format { ticket, deployment, founded_sets: 600, first, maps: vec![map()] };
     let mark = Call::Mark { ticket, deployment, first };
@@ -319,11 +319,26 @@ pub(in crate::wire) fn calls() -> [Call; 9] {
         after: 9,
     };
     let (end, freeze) = (Call::End { restarts: true }, Call::Freeze { is_frozen: true });
-    [Call::Identify { ticket }, format, mark, Call::Describe, end, traces, log, freeze, events]
+    [
+        Call::Identify { ticket },
+        format,
+        mark,
+        Call::Describe,
+        end,
+        traces,
+        log,
+        freeze,
+        events,
+        Call::Minio(minio_message()),
+    ]
+}
+
+fn minio_message() -> super::MinioMessage {
+    super::MinioMessage { head: Bytes::from_static(b"{}"), data: Bytes::from_static(&[1, 2, 3]) }
 }
 
 /// One of each kind.
-pub(in crate::wire) fn call_answers() -> [CallAnswer; 5] {
+pub(in crate::wire) fn call_answers() -> [CallAnswer; 6] {
     let standings = [
         PositionState::Blank,
         PositionState::Unusable("it is a foreign directory".to_owned()),
@@ -350,7 +365,14 @@ pub(in crate::wire) fn call_answers() -> [CallAnswer; 5] {
     });
     let refused = CallAnswer::Refused("no".to_owned());
     let told = CallAnswer::Told(StreamBatch { until: 1 << 51, lines: "{}\n{}\n".to_owned() });
-    [CallAnswer::Seats(seats), CallAnswer::Done, refused, description, told]
+    [
+        CallAnswer::Seats(seats),
+        CallAnswer::Done,
+        refused,
+        description,
+        told,
+        CallAnswer::Minio(minio_message()),
+    ]
 }
 
 #[test]

@@ -14,14 +14,17 @@ use rustix::io::Errno;
 use rustix::process::{getegid, geteuid};
 
 use super::{DATA_FILE, Fault, REPLACE_MARKER_FILE, State, mounts, notice, unreadable};
+use crate::takeover::fence::{SET_ASIDE_PREFIX, SYSTEM_DIRECTORY as MINIO_DIRECTORY};
+use crate::takeover::marker::{MARKER_FILE, NEW_MARKER_FILE};
 
 /// Made by mkfs in the root of an ext4 file system.
 const LOST_AND_FOUND: &str = "lost+found";
-const MINIO_DIRECTORY: &str = ".minio.sys";
 
 pub(super) struct Contents<'a> {
     directory: &'a Path,
     has_data: bool,
+    /// MinIO's files, if there are any, are or will be taken over.
+    accepts_minio: bool,
     /// The name of one of its further data files.
     further: Option<String>,
     /// Names that are not ours, in order.
@@ -31,7 +34,13 @@ pub(super) struct Contents<'a> {
 impl<'a> Contents<'a> {
     pub(super) fn of(directory: &'a Path) -> Result<Self, Fault> {
         let unreadable = |error| unreadable(directory, &error);
-        let mut contents = Self { directory, has_data: false, further: None, strays: Vec::new() };
+        let mut contents = Self {
+            directory,
+            has_data: false,
+            accepts_minio: false,
+            further: None,
+            strays: Vec::new(),
+        };
         for entry in fs::read_dir(directory).map_err(unreadable)? {
             let entry = entry.map_err(unreadable)?;
             let name = entry.file_name().to_string_lossy().into_owned();
@@ -39,8 +48,11 @@ impl<'a> Contents<'a> {
             match name.as_str() {
                 DATA_FILE if kind.is_file() => contents.has_data = true,
                 REPLACE_MARKER_FILE | notice::FILE | notice::FORMER_FILE if kind.is_file() => {}
+                MARKER_FILE if kind.is_file() => contents.accepts_minio = true,
+                NEW_MARKER_FILE if kind.is_file() => {}
                 LOST_AND_FOUND => {}
-                _ if further_file_start(DATA_FILE, &name).is_some() => {
+                _ if kind.is_file() && name.starts_with(SET_ASIDE_PREFIX) => {}
+                _ if !kind.is_dir() && further_file_start(DATA_FILE, &name).is_some() => {
                     contents.further = Some(name)
                 }
                 _ => contents.strays.push(name),
@@ -48,6 +60,14 @@ impl<'a> Contents<'a> {
         }
         contents.strays.sort_unstable();
         Ok(contents)
+    }
+
+    pub(super) fn accepting_minio(self, accepts_minio: bool) -> Self {
+        Self { accepts_minio: self.accepts_minio || accepts_minio, ..self }
+    }
+
+    fn holds_minio(&self) -> bool {
+        self.strays.iter().any(|stray| stray == MINIO_DIRECTORY)
     }
 
     /// The directory's state, requiring read and write access.
@@ -81,22 +101,40 @@ impl<'a> Contents<'a> {
 
     /// A warning about unknown files beside the data file.
     pub(super) fn warning(&self) -> Option<String> {
+        if self.accepts_minio && self.holds_minio() {
+            return None;
+        }
         let (directory, strays) = (self.directory.display(), self.named_strays()?);
         Some(format!("{directory} holds {strays} beside {DATA_FILE}: not Basalt data, ignored"))
     }
 
+    fn minio_fault(&self) -> Option<Fault> {
+        if let Some(name) = self.strays.iter().find(|name| is_reserved(name)) {
+            return Some(Fault::new(
+                format!("MinIO's bucket {name:?} has the name of one of Basalt's files"),
+                "through MinIO, copy its objects to a bucket of another name and delete it",
+            ));
+        }
+        (!self.accepts_minio).then(|| {
+            Fault::new(
+                format!("it holds a MinIO drive ({MINIO_DIRECTORY}), which is not touched"),
+                "to take over the whole deployment in place, run `basalt minio check` with these \
+                 arguments, stop MinIO, and start with --confirm minio or BASALT_CONFIRM=minio. \
+                 MinIO cannot use the drives then, until `basalt minio revert` returns them. See \
+                 docs/getting-started/migration.md",
+            )
+        })
+    }
+
     fn foreign(&self) -> Option<Fault> {
+        if self.holds_minio() {
+            return self.minio_fault();
+        }
         let holds = |name| self.strays.iter().any(|stray| stray == name);
         Some(if holds(DATA_FILE) {
             Fault::new(
                 format!("its {DATA_FILE:?} is a link or a directory, and not a file"),
                 "name the directory that contains the file itself",
-            )
-        } else if holds(MINIO_DIRECTORY) {
-            Fault::new(
-                format!("it holds a MinIO drive ({MINIO_DIRECTORY}), which is not touched"),
-                "start on empty directories and copy the objects over; see \
-                 docs/getting-started/migration.md",
             )
         } else if let Some(below) = self.drive_below() {
             Fault::new(
@@ -141,6 +179,12 @@ impl<'a> Contents<'a> {
         let cause = format!("user {} may not use {}{whose}", geteuid().as_raw(), path.display());
         Err(Fault::new(cause, permission_remedy(self.directory)))
     }
+}
+
+/// Whether Basalt may need the name for a file.
+fn is_reserved(name: &str) -> bool {
+    [DATA_FILE, REPLACE_MARKER_FILE, notice::FILE, MARKER_FILE, NEW_MARKER_FILE].contains(&name)
+        || further_file_start(DATA_FILE, name).is_some()
 }
 
 /// The remedy for a permission error. It uses numeric ids, which unlike names are also valid

@@ -22,6 +22,8 @@ use super::{DATA_FILE, Drive, Fault, REPLACE_MARKER_FILE, State, mounts, notice}
 use crate::drives;
 use crate::format::{Identity, LocationContents};
 use crate::supervisor::DriveLocation;
+use crate::takeover::fence::SYSTEM_DIRECTORY;
+use crate::takeover::marker::MARKER_FILE;
 
 /// How long a killed process may take to let its files go.
 pub(crate) const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -278,6 +280,7 @@ impl DriveLocation for LocalDriveLocation {
             return Ok(storage);
         }
         self.take_lock().await?;
+        self.ask(check_fenced).await?;
         self.ask(|path| remove_blank(&path.join(DATA_FILE))).await?;
         DriveStorage::create(&self.runtime, &self.place.path.join(DATA_FILE), self.growth()).await
     }
@@ -304,6 +307,15 @@ fn lock_directory(path: &Path) -> Result<File, Error> {
         .map_err(|error| refused(path, format!("cannot be opened: {error}"), "Check the drive"))?;
     directory.try_lock().map_err(|_| Error::InUse { path: path.to_path_buf() })?;
     Ok(directory)
+}
+
+/// Only a takeover formats a directory with MinIO's files, and not, for example, an added pool.
+fn check_fenced(path: &Path) -> Result<(), Error> {
+    if path.join(SYSTEM_DIRECTORY).exists() && !path.join(MARKER_FILE).exists() {
+        let reason = "it holds a MinIO drive that this deployment has not taken over".to_owned();
+        return Err(refused(path, reason, "Name an empty directory"));
+    }
+    Ok(())
 }
 
 /// A blank data file is what an interrupted format leaves. That never has further files.

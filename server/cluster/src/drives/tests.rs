@@ -153,7 +153,8 @@ fn memory_is_refused_unless_allowed() {
     let allowed = examine(&paths, true).unwrap();
     assert_eq!(allowed.drives[0].state, State::Blank);
     assert!(allowed.warnings[0].contains("--allow-buffered"), "{:?}", allowed.warnings);
-    let strict = DriveRequirements { allow_buffered: false, may_be_on_root: true };
+    let strict =
+        DriveRequirements { allow_buffered: false, may_be_on_root: true, accepts_minio: false };
     assert!(fault_of(&current_state(&paths[0], strict)).cause.contains("tmpfs"));
     assert_eq!(current_state(&paths[0], allowed.drives[0].terms), State::Blank);
 }
@@ -169,7 +170,9 @@ fn file_systems_by_their_magic_number() {
 }
 
 fn drive(path: &str, state: State, device: u64) -> Drive {
-    Drive::new(Path::new(path), state, device, false)
+    let terms =
+        DriveRequirements { allow_buffered: false, may_be_on_root: true, accepts_minio: false };
+    Drive::new(Path::new(path), state, device, terms)
 }
 
 #[test]
@@ -207,7 +210,8 @@ fn where_drives_are_now_tells_where_they_may_be_later() {
 fn a_look_makes_nothing_and_minds_the_mount() {
     let place = tempfile::tempdir().unwrap();
     let path = place.path().join("d1");
-    let terms = DriveRequirements { allow_buffered: true, may_be_on_root: true };
+    let terms =
+        DriveRequirements { allow_buffered: true, may_be_on_root: true, accepts_minio: false };
     assert!(fault_of(&current_state(&path, terms)).cause.contains("cannot be read"));
     assert!(!path.exists());
     fs::create_dir(&path).unwrap();

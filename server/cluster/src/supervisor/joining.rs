@@ -177,7 +177,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             position: self.position.0,
             sets: self.sets,
             map,
-            allows_migrations: false,
+            allows_migrations: crate::takeover::is_takeover(self.deployment),
             journal_blocks: self.sizes.journal_blocks,
             segment_blocks: self.sizes.segment_blocks,
         };

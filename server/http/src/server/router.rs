@@ -214,6 +214,10 @@ impl Server {
         {
             return Ok(answer);
         }
+        let _write_permit = match self.inner.takeover.get() {
+            Some(gate) => Box::pin(self.pass_takeover_gate(gate, (method, uri, &headers))).await?,
+            None => None,
+        };
         if let Some(step) = Step::of(method, uri).filter(|_| hosted.is_none()) {
             return self.inner.tokens.sign_in_browser(step, uri, &headers, arrival).await;
         }

@@ -146,6 +146,7 @@ impl Server {
             counters: Rc::default(),
             trace_subscribers: Rc::new(TraceSubscribers::new(part.node)),
             freeze: freeze::FreezeGate::default(),
+            takeover: Default::default(),
         };
         Self { inner: Rc::new(inner) }
     }

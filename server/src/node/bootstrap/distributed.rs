@@ -20,6 +20,7 @@ use basalt_cluster::local_drives;
 use basalt_cluster::peers::config::Cluster;
 use basalt_cluster::peers::connection::{self, Caller, NodeDial};
 use basalt_cluster::supervisor::{DriveLocation, DriveSupervisor, Sizes};
+use basalt_cluster::takeover::node::LocalService;
 use basalt_engine::Error;
 use basalt_engine::request::{Reply, SetMap};
 use basalt_engine::runtime::GlommioRuntime;
@@ -40,6 +41,7 @@ use futures_util::FutureExt;
 use futures_util::future::{Either, LocalBoxFuture, join_all, select};
 use futures_util::lock::Mutex;
 
+use super::takeover;
 use crate::node::peer_service::LocalDriveSlots;
 use crate::node::{DriveSlot, NodeConfig, StartFailure};
 
@@ -65,7 +67,9 @@ pub(crate) async fn agree(
 ) -> Result<Plan, StartFailure> {
     let ground = Rc::new(RefCell::new(BootstrapState::default()));
     let seats = Rc::new(local_drive_slots(config));
-    let here = LocalBootstrap { runtime: runtime.clone(), ground, seats, turns: Rc::default() };
+    let minio = takeover::service(runtime, config);
+    let here =
+        LocalBootstrap { runtime: runtime.clone(), minio, ground, seats, turns: Rc::default() };
     let listening = here.listen(config, cluster)?;
     let dial = NodeDial::new(Rc::new(cluster.clone()), config.certificates.clone());
     let identity = connection::identity(cluster, None);
@@ -141,6 +145,7 @@ struct LocalBootstrap {
     /// Who looks at a drive, or writes to it, locks it, and two of this process would take each other for
     /// another one. So questions and orders have the drives in turn.
     turns: Rc<Mutex<()>>,
+    minio: LocalService,
 }
 
 /// The bootstrap service offered to peers.
@@ -163,6 +168,7 @@ impl ClusterBootstrap {
         let mut told = None;
         let mut grace = GracePeriod::default();
         loop {
+            takeover::check_not_refused(&self.here.minio)?;
             let ticket = runtime.random_u128();
             let found = self.find(ticket).await;
             let decision =
@@ -174,15 +180,18 @@ impl ClusterBootstrap {
                         return Ok(plan);
                     }
                 }
-                Decision::Form(plan) => match self.form(ticket, &plan).await {
+                Decision::Form(mut plan) => match self.form(config, ticket, &mut plan).await {
                     Ok(()) => {
                         log_formatted(config, &plan);
                         continue;
                     }
-                    Err(trouble) => tracing::warn!(
-                        trouble,
-                        "formatting the drives did not complete; will retry"
-                    ),
+                    Err(trouble) => {
+                        takeover::check_not_refused(&self.here.minio)?;
+                        tracing::warn!(
+                            trouble,
+                            "formatting the drives did not complete; will retry"
+                        );
+                    }
                 },
                 Decision::Wait(waiting) => {
                     let waiting = self.describe(&waiting);
@@ -231,7 +240,15 @@ impl ClusterBootstrap {
         seen
     }
 
-    async fn form(&self, ticket: BootstrapRound, plan: &Plan) -> Result<(), String> {
+    async fn form(
+        &self,
+        config: &NodeConfig,
+        ticket: BootstrapRound,
+        plan: &mut Plan,
+    ) -> Result<(), String> {
+        let router = takeover::router(config, self.here.minio.clone(), Some(self.peers.clone()));
+        let prepared = takeover::prepare(&self.here.runtime, config, &router, plan).await;
+        prepared.map_err(|obstacle| obstacle.to_string())?;
         let (deployment, founded_sets) = (plan.deployment, plan.founded_sets);
         let first = plan.forms.expect("a plan to form sets");
         let maps = plan.maps[usize::from(first.0)..].to_vec();
@@ -347,6 +364,7 @@ impl LocalBootstrap {
 
     async fn carry_out(self, asker: NodeIndex, call: Call) -> CallAnswer {
         let carried_out = match call {
+            Call::Minio(message) => Ok(self.minio.answer(message).await),
             Call::Identify { ticket } => self.tell(asker, ticket).await.map(CallAnswer::Seats),
             Call::Format { ticket, deployment, founded_sets, first, maps } => {
                 let formatted = self.format(ticket, deployment, founded_sets, first, &maps).await;

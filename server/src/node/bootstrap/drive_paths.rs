@@ -53,6 +53,7 @@ pub(crate) fn label(config: &mut NodeConfig, deployment: DeploymentId) {
     for (seats, set) in config.sets.iter_mut().zip((0..).map(SetIndex)) {
         for (seat, position) in seats.iter_mut().zip((0..).map(DriveIndex)) {
             if let DriveSlot::Here(drive) = seat {
+                drive.terms.accepts_minio = false;
                 drive.label = Some(Label { deployment, set, position, paths: Arc::clone(&paths) });
             }
         }

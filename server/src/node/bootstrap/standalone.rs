@@ -30,10 +30,11 @@ pub(crate) async fn form(
         });
         found.push(join_all(looks).await);
     }
-    let plan = format::plan(&found, || runtime.random_u128())?;
+    let mut plan = format::plan(&found, || runtime.random_u128())?;
     report_refused(config, &found);
     log_misplaced(config, &found, &plan);
     if plan.forms.is_some() {
+        super::takeover::prepare_alone(runtime, config, &mut plan).await?;
         found_drives(runtime, config, &plan).await?;
         log_formatted(config, &plan);
     }
