@@ -27,6 +27,7 @@ const POOLS: u64 = 120;
 const DECAYING: u64 = 60;
 const FORGETFUL: u64 = 50;
 const CHURNING: u64 = 150;
+const TAKEOVERS: u64 = 100;
 const LATE: u64 = 150;
 const MISREADING: u64 = 150;
 const LASTING: u64 = 40;
@@ -101,6 +102,11 @@ fn a_besieged_cluster_holds_the_invariants() {
 #[test]
 fn drives_that_are_mounted_late_keep_everything() {
     hold("drives_that_are_mounted_late_keep_everything", LATE, late_mounts::run);
+}
+
+#[test]
+fn a_takeover_from_minio_keeps_every_version() {
+    hold("a_takeover_from_minio_keeps_every_version", TAKEOVERS, world::takeover::run);
 }
 
 /// More drives than there is parity return wrong bytes, and later the right ones again.

@@ -34,6 +34,7 @@ pub mod scripted;
 pub mod set_outages;
 pub mod start;
 pub mod streams;
+pub mod takeover;
 pub mod versions;
 
 use std::cell::{Cell, RefCell};
@@ -256,6 +257,7 @@ fn machine(
         skews: Rc::new(options.skews.clone()),
         quorums,
         frames: options.frames,
+        minio: None,
         mends: true,
         compare_interval: basalt_cluster::workers::comparison::INTERVAL,
         purge_pause: options.purge_pause,

@@ -26,6 +26,8 @@ pub struct Place {
     unmounted: RefCell<Option<SimDisk>>,
     /// Unplugged: whatever it holds cannot be reached.
     unplugged: Cell<bool>,
+    /// The disk was taken away once, with the files beside its data file.
+    has_lost_files: Cell<bool>,
     /// It is the one of its set that may lose what it holds.
     pub may_fail: Cell<bool>,
     /// The end of its journal was lost, and nothing written since shows it: it cannot know.
@@ -52,6 +54,7 @@ impl Place {
             contents: RefCell::new(Contents::Blank),
             unmounted: RefCell::default(),
             unplugged: Cell::new(false),
+            has_lost_files: Cell::new(false),
             may_fail: Cell::new(false),
             forgets: Cell::new(false),
             given_up: Cell::new(false),
@@ -122,6 +125,14 @@ impl Place {
         *self.contents.borrow_mut() = Contents::Foreign;
     }
 
+    pub fn is_unplugged(&self) -> bool {
+        self.unplugged.get()
+    }
+
+    pub fn has_lost_files(&self) -> bool {
+        self.has_lost_files.get()
+    }
+
     pub fn is_foreign(&self) -> bool {
         matches!(&*self.contents.borrow(), Contents::Foreign)
     }
@@ -135,6 +146,7 @@ impl Place {
     }
 
     fn take_away(&self) {
+        self.has_lost_files.set(true);
         if let Some(disk) = self.disk() {
             disk.vanish();
             disk.release();

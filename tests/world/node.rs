@@ -49,6 +49,8 @@ pub struct Machine {
     pub quorums: fn(usize) -> Quorums,
     /// Nodes talk by the product's frames, and not by the model of its links.
     pub frames: bool,
+    /// The files of a MinIO deployment on the drives.
+    pub minio: Option<Rc<super::takeover::MinioFiles>>,
     /// Drives are scrubbed and compare what they hold.
     pub mends: bool,
     pub compare_interval: Duration,
@@ -185,7 +187,11 @@ impl Node {
             let mailbox = SimMailbox::new(core.clone(), number, hosts.clone(), wires, peers);
             let of = |map: &SetMap| (machine.quorums)(map.drive_count());
             let quorums = plan.maps.iter().map(of).collect();
-            Store::with_quorums(mailbox, core.clone(), deployment.clone(), quorums)
+            let store = Store::with_quorums(mailbox, core.clone(), deployment.clone(), quorums);
+            if let Some(files) = &machine.minio {
+                files.attach(&store, machine, number, core);
+            }
+            store
         };
         let stores: Vec<SimStore> = cores.iter().map(store).collect();
         let node = Self { number, cores, stores, hosts };
@@ -221,6 +227,9 @@ impl Node {
             core.spawn(workers.healing());
             core.spawn(workers.orphan_sweep());
             core.spawn(workers.relocation_sweep());
+            if let Some(conversion) = workers.conversion() {
+                core.spawn(conversion);
+            }
             if machine.mends {
                 core.spawn(workers.comparison(machine.compare_interval));
             }

@@ -118,6 +118,7 @@ pub fn tell<T: 'static>(
         skews: Rc::new(vec![WallSkew::default(); nodes]),
         quorums: Quorums::of,
         frames: setting.frames,
+        minio: None,
         mends: true,
         compare_interval: basalt_cluster::workers::comparison::INTERVAL,
         purge_pause: setting.purge_pause,

@@ -14,6 +14,8 @@ mod pieces;
 mod progress;
 pub(crate) mod status;
 mod survey;
+#[cfg(test)]
+mod tests;
 mod verify;
 
 use std::rc::Rc;

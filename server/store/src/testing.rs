@@ -1,5 +1,7 @@
 //! A store over simulated drives, for tests of the object layer and the layers above it.
 
+pub mod minio;
+
 use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

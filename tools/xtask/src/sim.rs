@@ -29,6 +29,8 @@ pub(crate) struct Options {
 enum Of {
     /// One node
     Node,
+    /// Clusters that serve and convert MinIO's files
+    Takeover,
     /// Two to four nodes
     Clusters,
     /// Clusters under continuous faults
@@ -51,6 +53,7 @@ impl Of {
     fn test(self) -> &'static str {
         match self {
             Self::Node => "every_seed_holds_the_invariants",
+            Self::Takeover => "a_takeover_from_minio_keeps_every_version",
             Self::Clusters => "every_seed_of_a_cluster_holds_the_invariants",
             Self::Besieged => "a_besieged_cluster_holds_the_invariants",
             Self::Growing => "a_growing_deployment_holds_the_invariants",

@@ -44,6 +44,13 @@ pub struct Written {
     pub set: u16,
 }
 
+impl Written {
+    /// The version id as clients see it.
+    pub fn id_text(&self) -> String {
+        self.id.as_ref().map_or("null".to_owned(), uuid_text)
+    }
+}
+
 impl Generator {
     pub fn new(seed: u64, layout: Layout, keys: Keys) -> Self {
         let mut generator = Self {

@@ -236,9 +236,9 @@ impl KeyConversion<'_> {
                         None => Box::pin(copy.digest_files()).await?,
                     };
                     let (key, record) = (at.clone(), record.clone());
-                    let small = found.copy.filter(|_| record.payload_count() == 1);
+
                     let object =
-                        get::Object { key, name: None, record, copy: small, in_minio: None };
+                        get::Object { key, name: None, record, copy: found.copy, in_minio: None };
                     if copy.reads_back(&object, &digests).await? {
                         Box::pin(copy.end_upload(Some((&at, &object.record)))).await?;
                         return copy.confirm_files(&digests).await.map(|()| true);

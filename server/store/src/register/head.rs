@@ -276,9 +276,9 @@ impl Registers {
     }
 }
 
-/// The head's payload, where a digest brought it along and it is sound.
+/// The head's only payload, where a digest brought it along and it is sound.
 fn copy_in(reading: &QuorumRead, head: Option<&Head>) -> Option<Bytes> {
-    let layout = head?.1.payloads().next()?;
+    let layout = head.filter(|(_, record)| record.payload_count() == 1)?.1.payload(0);
     let copies = reading.digests().values().filter_map(|digest| digest.copy.as_ref());
     let sound = |copy: &&SmallShard| copy.is_copy_of(&layout);
     copies.filter(|_| layout.is_co_staged()).find(sound).map(|copy| copy.bytes.clone())

@@ -1,0 +1,241 @@
+//! When conversion removes files, and when it keeps them.
+
+use std::time::Duration;
+
+use basalt_engine::request::{Reply, Request};
+use basalt_engine::seam::{Clock, Spawn, Storage};
+use basalt_engine::units::DriveIndex;
+use basalt_minio::testing::Put;
+use futures_util::future::join;
+
+use super::{PLAIN, VERSIONED, content, name, run};
+use crate::minio::Phase;
+use crate::register::bucket_record::bucket_key;
+use crate::testing::minio::{list_all, object_files, put, read};
+use crate::{Error, SetConversion};
+
+#[test]
+fn no_file_is_removed_until_every_drive_has_the_copy() {
+    run(async |mut test| {
+        test.minio.put(VERSIONED, "key", &Put::new(content(50_000)));
+        test.store.minio().start_conversion(None).await.unwrap();
+        // The drive fails after the worker has found the set healthy.
+        let (files, off) = (test.files(""), &test.store.test_mailbox().off);
+        let set = basalt_engine::units::SetIndex(0);
+        let mut worker = SetConversion::new(test.store.converter(), set).unwrap();
+        while worker.free.is_empty() {
+            worker.step().await.unwrap();
+        }
+        off.borrow_mut().push(DriveIndex(3));
+        for _ in 0..2 {
+            worker.step().await.unwrap();
+        }
+        assert!(test.store.minio().read_log(VERSIONED, b"key").await.unwrap().live().is_some());
+        let status = test.try_to_convert().await;
+        assert!(test.files("") == files && status.to_string().contains("offline"), "{status}");
+        off.borrow_mut().clear();
+        test.convert().await;
+    });
+}
+
+#[test]
+fn no_file_is_removed_until_the_copy_reads_back() {
+    run(async |mut test| {
+        test.minio.put(PLAIN, "key", &Put::new(content(50_000)));
+        let (files, corrupt) = (test.files(""), &test.store.test_mailbox().has_corrupt_shards);
+        corrupt.set(true);
+        assert_eq!((test.try_to_convert().await.phase, test.files("")), (Phase::Converting, files));
+        corrupt.set(false);
+        test.convert().await;
+    });
+}
+
+#[test]
+fn an_interrupted_removal_is_finished() {
+    for steps in 0..16 {
+        run(async move |mut test| {
+            for key in ["a", "b"] {
+                test.minio.put(PLAIN, key, &Put::new(content(2_000)));
+            }
+            test.remover.steps_left.set(steps);
+            assert_eq!(test.try_to_convert().await.phase, Phase::Converting);
+            test.remover.steps_left.set(usize::MAX);
+            test.convert().await;
+            assert_eq!(read(&test.store, PLAIN, "b", None).await.unwrap().1, content(2_000));
+        });
+    }
+}
+
+#[test]
+fn a_write_or_delete_during_the_copy_wins() {
+    run(async |mut test| {
+        let parts = Put::multipart((1..=4).map(|number| (number, content(10_000))).collect());
+        test.minio.put(PLAIN, "deleted", &parts);
+        test.minio.put(PLAIN, "overwritten", &parts);
+        test.store.minio().start_conversion(Some(10_000)).await.unwrap();
+        let client = async {
+            test.store.runtime().sleep(Duration::from_secs(2)).await;
+            test.delete(PLAIN, "deleted", None).await;
+            test.store.runtime().sleep(Duration::from_secs(4)).await;
+            put(&test.store, PLAIN, "overwritten", "new".into()).await.unwrap();
+            assert_eq!(test.files(""), 40, "the bandwidth limit has delayed both copies");
+        };
+        join(client, test.work(40, |status| status.phase == Phase::Converted)).await;
+        assert_eq!(test.files(""), 0);
+        assert_eq!(read(&test.store, PLAIN, "deleted", None).await, Err(Error::NoSuchKey));
+        assert_eq!(read(&test.store, PLAIN, "overwritten", None).await.unwrap().1, "new");
+    });
+}
+
+#[test]
+fn degraded_keys_go_first_and_a_pause_stops_the_others() {
+    run(async |mut test| {
+        test.minio.put(PLAIN, "healthy", &Put::new("a"));
+        test.minio.put(
+            VERSIONED,
+            "degraded",
+            &Put { positions: Some(vec![0, 1, 3]), ..Put::new("b") },
+        );
+        test.store.minio().start_conversion(None).await.unwrap();
+        test.work(40, |status| status.converted_keys > 0).await;
+        test.store.minio().pause_conversion().await.unwrap();
+        test.work(20, |_| false).await;
+        assert_eq!((test.files(PLAIN), test.files(VERSIONED)), (4, 0));
+        assert!(matches!(test.store.minio().revert().await, Err(Error::Takeover(_))));
+        test.convert().await;
+    });
+}
+
+#[test]
+fn doubtful_keys_are_kept_and_stop_no_others() {
+    run(async |mut test| {
+        for key in ["garbled", "rotten", "sound", "swapped"] {
+            test.minio.put(PLAIN, key, &Put::new(content(9_000)));
+        }
+        test.minio.put(PLAIN, "minority", &Put { positions: Some(vec![2]), ..Put::new("a") });
+        let part = |key: &str| {
+            let mut paths = object_files(&test.drive(0)).into_iter();
+            paths
+                .find(|path| {
+                    path[PLAIN.len() + 1..].starts_with(key.as_bytes()) && path.ends_with(b"part.1")
+                })
+                .unwrap()
+        };
+        let shards = [0, 1, 2, 3].map(|drive| test.drive(drive).content(part("swapped")).unwrap());
+        for drive in 0..4 {
+            assert!(test.drive(drive).corrupt("plain/garbled/xl.meta", 40));
+            assert!(test.drive(drive).corrupt(part("rotten"), 40));
+            test.drive(drive).write(part("swapped"), shards[usize::from(drive ^ 1)].clone());
+        }
+        let files = test.files("") - test.files("plain/sound");
+        let status = test.try_to_convert().await;
+        assert_eq!((status.phase, test.files("")), (Phase::Converting, files));
+        assert!(status.to_string().contains("plain/garbled"), "{status}");
+        assert_eq!(test.kept().await, ["garbled", "minority", "rotten", "swapped"]);
+        assert_eq!(list_all(&test.store, PLAIN, None, 9).await.unwrap().len(), 3);
+        for key in ["garbled", "rotten"] {
+            assert!(matches!(read(&test.store, PLAIN, key, None).await, Err(Error::Minio(_))));
+        }
+
+        (0..4).for_each(|drive| assert!(test.drive(drive).corrupt("plain/garbled/xl.meta", 40)));
+        assert_eq!(test.try_to_convert().await.phase, Phase::Converted);
+        assert_eq!(test.kept().await, ["minority", "rotten", "swapped"]);
+
+        test.drive(2).remove_tree("plain/minority");
+        test.delete(PLAIN, "rotten", None).await;
+        (0..4)
+            .zip(shards)
+            .for_each(|(drive, shard)| test.drive(drive).write(part("swapped"), shard));
+        test.convert().await;
+        for key in ["garbled", "sound", "swapped"] {
+            assert!(
+                read(&test.store, PLAIN, key, None).await.unwrap().1 == content(9_000),
+                "{key}"
+            );
+        }
+    });
+}
+
+#[test]
+fn a_version_that_was_restored_after_the_import_does_not_count_as_deleted() {
+    run(async |mut test| {
+        let lost = test.minio.put(
+            VERSIONED,
+            "key",
+            &Put { positions: Some(vec![0]), ..Put::new("1").versioned() },
+        );
+        let other = test.minio.put(VERSIONED, "key", &Put::new("2").versioned());
+        test.try_to_convert().await;
+        test.minio.put(
+            VERSIONED,
+            "key",
+            &Put { id: lost.id, time_ns: Some(lost.time_ns), ..Put::new("1").versioned() },
+        );
+        test.try_to_convert().await;
+        assert_eq!((test.kept().await, test.files("")), (vec!["key".to_owned()], 4));
+        assert_eq!(read(&test.store, VERSIONED, "key", name(&other)).await.unwrap().1, "2");
+    });
+}
+
+#[test]
+fn a_bucket_whose_record_is_missing_keeps_its_files() {
+    run(async |mut test| {
+        test.minio.put(PLAIN, "key", &Put::new("a"));
+        test.minio.put(VERSIONED, "key", &Put::new("a"));
+        let (before, _) = test.store.registers().bucket_value(PLAIN).await.unwrap();
+        test.store
+            .values()
+            .records()
+            .write(&bucket_key(PLAIN), before.unchanged(), None)
+            .await
+            .unwrap();
+        let status = test.try_to_convert().await;
+        assert_eq!(
+            (status.phase, test.files(PLAIN), test.files(VERSIONED)),
+            (Phase::Converting, 4, 0)
+        );
+    });
+}
+
+#[test]
+fn conversion_reuses_the_space_that_it_frees() {
+    run(async |mut test| {
+        test.minio.put(PLAIN, "0", &Put::new(content(4 << 20)));
+        for drive in (0..4).map(|position| test.drive(position)) {
+            for path in object_files(&drive) {
+                for key in 1..90 {
+                    let copy =
+                        [format!("plain/{key}").as_bytes(), &path["plain/0".len()..]].concat();
+                    drive.write(copy, drive.content(&path).unwrap());
+                }
+            }
+        }
+        // Beyond its reserve, each drive has room for a tenth of its files.
+        let status =
+            async || match test.store.test_mailbox().drives[0].handle(Request::Status).await {
+                Reply::Status(status) => status,
+                other => panic!("{other:?}"),
+            };
+        let empty = status().await;
+        for (position, disk) in (0..).zip(test.disks.clone()) {
+            let (files, runtime) = (test.drive(position), test.store.runtime().clone());
+            let drive = test.store.test_mailbox().drives[usize::from(position)].clone();
+            let storage = disk.look(test.store.sim_runtime());
+            let reserve = storage.geometry().length_max.bytes() - empty.free_bytes;
+            let total = (reserve + files.bytes_used() * 10 / 9) / 4096;
+            test.store.runtime().spawn(async move {
+                loop {
+                    let used = storage.geometry().length.0 + files.bytes_used() / 4096;
+                    disk.limit_free(Some(total.saturating_sub(used)));
+                    drive.probe().await.unwrap();
+                    runtime.sleep(Duration::from_millis(50)).await;
+                }
+            });
+        }
+        test.store.runtime().sleep(Duration::from_secs(15)).await;
+        assert!(status().await.free_bytes < test.drive(0).bytes_used() / 5, "{:?}", status().await);
+        test.store.minio().start_conversion(None).await.unwrap();
+        let status = test.work(2_000, |status| status.phase == Phase::Converted).await;
+        assert_eq!((status.converted_keys, test.files("")), (90, 0), "{status}");
+    });
+}
