@@ -35,10 +35,9 @@ impl PlannedSettings {
         findings: &mut Findings,
     ) -> Self {
         for (subsystem, key) in EXTERNAL_SERVICES {
-            if let Some(variable) =
-                base.environment.get(&format!("{subsystem}_{key}").to_uppercase())
-            {
-                findings.unsupported(format!("variable {}", variable.name), NEEDS_SERVICE);
+            let variable = format!("{subsystem}_{key}").to_uppercase();
+            if base.environment.names().any(|name| name == variable) {
+                findings.unsupported(format!("variable MINIO_{variable}"), NEEDS_SERVICE);
             }
         }
         let mut stored = Stored::default();
