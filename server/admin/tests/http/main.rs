@@ -4,5 +4,6 @@
 mod api;
 mod buckets;
 mod iam;
+mod minio_import;
 mod monitoring;
 mod streams;
