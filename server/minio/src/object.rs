@@ -10,7 +10,7 @@ use crate::metadata::{Record, json};
 use crate::path::{self, XL_JSON, XL_META};
 use crate::quorum::{SetVotes, Vote, precedence};
 use crate::version::{Location, Name};
-use crate::{Distribution, DriveId, Layout, Result, Version};
+use crate::{Distribution, DriveId, Error, Layout, Result, Version};
 
 /// The only drive of a plain-file deployment.
 pub(crate) const PLAIN_DRIVE: DriveId = DriveId { set: 0, position: 0 };
@@ -50,8 +50,8 @@ impl Object {
             object.is_degraded |= decision.is_degraded;
             object.is_complete &= !set.votes.iter().any(Vote::is_open);
             object.add_files(layout, set, &decision.counted);
-            if decision.counted.is_empty()
-                && let Some(error) = set.unreadable()
+            if let Some(error) = set.unreadable()
+                && (decision.counted.is_empty() || matches!(error, Error::Unsupported(_)))
             {
                 object.doubt = Some(error.to_string());
             }

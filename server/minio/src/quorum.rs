@@ -71,6 +71,11 @@ impl Vote {
         matches!(self, Self::Pending | Self::Offline(_))
     }
 
+    /// Whether the drive has the key but, since it is healing, perhaps not all its versions.
+    fn may_be_incomplete(&self) -> bool {
+        matches!(self, Self::Present(metadata) if metadata.is_healing)
+    }
+
     pub(crate) fn records(&self) -> &[Arc<Record>] {
         if let Self::Present(metadata) = self { &metadata.records } else { &[] }
     }
@@ -122,7 +127,12 @@ impl SetVotes {
 
     /// Fails if an acknowledged write may be only on drives that have no vote.
     pub(crate) fn exclude_unseen_writes(&self) -> Result<()> {
-        self.exclude(self.lost(), self.majority())
+        self.exclude(self.lost(), self.majority())?;
+        let healing = self.votes.iter().filter(|vote| vote.may_be_incomplete()).count();
+        if self.open() > 0 && self.open() + self.lost() + healing >= self.majority() {
+            return Err(self.unavailable());
+        }
+        Ok(())
     }
 
     /// Fails if `possible` drives, with those that may still vote, reach a write quorum.
@@ -176,12 +186,13 @@ impl SetVotes {
                 decision.counted.push(record.clone());
                 continue;
             }
-            if group.len() + open >= read_quorum {
+            // Another state may have a lower quorum, because it is on a tier.
+            let may_count = |record: &Record| group.len() + open >= self.read_quorum(record);
+            if may_count(record) || (!is_certain && group.iter().any(|it| may_count(it.1))) {
                 return Err(self.unavailable());
             }
             let healing = self.votes.iter().enumerate().filter(|(position, vote)| {
-                matches!(vote, Vote::Present(metadata) if metadata.is_healing)
-                    && !has_position(&group, *position)
+                vote.may_be_incomplete() && !has_position(&group, *position)
             });
             let possible = group.len() + self.lost() + healing.count();
             self.exclude(possible, read_quorum.max(self.majority()))?;
