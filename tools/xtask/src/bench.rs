@@ -7,6 +7,7 @@
 
 mod beside;
 mod cluster;
+mod conversion;
 mod crowd;
 mod healing;
 mod history;
@@ -73,7 +74,8 @@ pub(crate) struct Options {
     #[arg(long, value_parser = seconds)]
     seconds: Option<Duration>,
     /// Keys in the bucket that is listed [default: 100000, short: 5000, with --scenarios: 3000]; with
-    /// --healing: objects that the node misses [default: 10000, short: 2000]
+    /// --healing: objects that the node misses [default: 10000, short: 2000]; with --conversion: small
+    /// objects [default: 20000, short: 2000]
     #[arg(long)]
     keys: Option<u64>,
     /// Instead, measure requests, memory and a restart at each of these object counts on four
@@ -84,7 +86,7 @@ pub(crate) struct Options {
     /// after deletion
     #[arg(long, group = "crowd", conflicts_with = "nodes")]
     space: bool,
-    /// With --objects and --space: the memory of each node
+    /// With --objects, --space and --conversion: the memory of each node
     #[arg(long, env = "BASALT_MEMORY", default_value = "1GiB")]
     budget: String,
     /// With --objects and --space: how long to wait for deleted keys to be purged
@@ -130,6 +132,13 @@ pub(crate) struct Options {
     #[arg(long, group = "own_servers")]
     #[arg(conflicts_with_all = ["record", "memory", "profile", "server", "drives"])]
     identities: bool,
+    /// Instead, compare the conversion of MinIO's files with PUTs on the same drives, four by default
+    #[arg(long, group = "own_servers")]
+    #[arg(conflicts_with_all = ["record", "memory", "profile", "work", "beside", "pid", "crowd"])]
+    conversion: bool,
+    /// With --conversion: a single drive, which needs the fewest files for many keys
+    #[arg(long, requires = "conversion", conflicts_with = "drives")]
+    one_drive: bool,
     /// Profile the server with `perf record` during each workload; with --beside: only this server,
     /// in the last round
     #[arg(long)]
@@ -192,6 +201,9 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     }
     if options.healing {
         return healing::run(options, folder.path());
+    }
+    if options.conversion {
+        return conversion::run(options, folder.path());
     }
     if options.identities {
         return identities::run(options, folder.path());
