@@ -15,7 +15,7 @@ use basalt_tests::world::degraded::{self, Scenario};
 use basalt_tests::world::nemesis::Fault;
 use basalt_tests::world::pools::{self, Left};
 use basalt_tests::world::revocation::{self, Came};
-use basalt_tests::world::{self, Ran, bit_rot, late_mounts, set_outages};
+use basalt_tests::world::{self, Ran, bit_rot, decommission, late_mounts, set_outages};
 
 /// Seeds of a run without further orders: some two thousand with those of the tests below. A cluster
 /// takes twice the time of a node, which has the small sets, and the drives that all fail together, for itself.
@@ -23,6 +23,7 @@ const SEEDS: u64 = 700;
 const CLUSTERS: u64 = 350;
 const BESIEGED: u64 = 150;
 const GROWING: u64 = 220;
+const DECOMMISSIONS: u64 = 100;
 const POOLS: u64 = 120;
 const DECAYING: u64 = 60;
 const FORGETFUL: u64 = 50;
@@ -173,6 +174,11 @@ fn a_growing_deployment_holds_the_invariants() {
     hold("a_growing_deployment_holds_the_invariants", GROWING, growing);
 }
 
+#[test]
+fn a_decommissioned_pool_is_not_needed() {
+    hold("a_decommissioned_pool_is_not_needed", DECOMMISSIONS, decommission::run);
+}
+
 /// Keys are deleted, purged and written again while things go wrong.
 fn churning(seed: u64) -> Ran {
     match seed.is_multiple_of(2) {
@@ -277,6 +283,7 @@ fn seeds_that_were_found_stay_good() {
             "cluster" => world::run_cluster(seed),
             "besieged" => besieged(seed),
             "growing" => growing(seed),
+            "decommission" => decommission::run(seed),
             "churning" => churning(seed),
             "evicting" => evicting(seed),
             "late" => late_mounts::run(seed),

@@ -141,6 +141,7 @@ fn run(state: State) -> Latencies {
         eviction: Default::default(),
         lost_after: Duration::from_secs(3600),
         upload_expiry: None,
+        has_several_pools: false,
         growth: Growth::default(),
     };
     let measured = Rc::new(Cell::new(None));

@@ -14,6 +14,7 @@
 pub mod bit_rot;
 pub mod clients;
 mod convergence;
+pub mod decommission;
 pub mod degraded;
 pub mod drive_location;
 pub mod history;
@@ -266,6 +267,7 @@ fn machine(
         lost_after: options.lost_after,
         upload_expiry: options.workload.upload_expiry,
         growth: options.growth,
+        has_several_pools: options.decommission.is_some(),
     }
 }
 
@@ -306,6 +308,12 @@ async fn script(
             running.set(running.get() - 1);
         });
     }
+    let operator = options.decommission.clone().map(|scenario| {
+        decommission::Operator::start(
+            scenario,
+            client(options.workload.clients, &runtime, &mut prng, &shared),
+        )
+    });
     let (ended, strikes) = (running.clone(), options.strikes);
     runtime.spawn(async move {
         nemesis.run(strikes).await;
@@ -316,6 +324,10 @@ async fn script(
         runtime.sleep(pause).await;
         look(&shared).await;
     }
+    let machine = match operator {
+        Some(operator) => operator.finish(&runtime, &shared, machine).await,
+        None => machine,
+    };
     come_to_rest(&runtime, &shared, &machine).await;
     look(&shared).await;
     let readers = options.workload.clients;

@@ -111,7 +111,8 @@ pub struct CoreMailbox {
 struct Shared {
     runtime: GlommioRuntime,
     core: CoreId,
-    owners: Owners,
+    /// A drive of another node may move to a third one.
+    owners: Vec<Vec<Cell<Owner>>>,
     /// By set.
     is_divided: Vec<bool>,
     queueing_delay: Rc<QueueingDelay>,
@@ -143,7 +144,10 @@ impl CoreMailbox {
             batches: RefCell::default(),
             asked: Cell::new(0),
             runtime,
-            owners,
+            owners: owners
+                .into_iter()
+                .map(|set| set.into_iter().map(Cell::new).collect())
+                .collect(),
             outbox,
             serve,
             forward,
@@ -159,8 +163,9 @@ impl CoreMailbox {
     /// For another node: as [`Mailbox::send`], to drives of this node alone.
     pub fn send_to_own(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies {
         let owners = self.shared.owners.get(usize::from(set.0)).map_or(&[][..], |owners| owners);
-        let is_own =
-            |drive: &DriveIndex| matches!(owners.get(usize::from(drive.0)), Some(Owner::Core(_)));
+        let is_own = |drive: &DriveIndex| {
+            matches!(owners.get(usize::from(drive.0)).map(Cell::get), Some(Owner::Core(_)))
+        };
         let (own, strange): (Vec<_>, Vec<_>) =
             requests.into_iter().partition(|(drive, _)| is_own(drive));
         let (answers, refused) = Replies::expect(strange.len());
@@ -251,7 +256,7 @@ impl CoreMailbox {
         answers: &ReplySender,
     ) {
         let owners = &self.shared.owners[usize::from(set.0)];
-        let owner = |(drive, _): &(DriveIndex, Request)| owners[usize::from(drive.0)];
+        let owner = |(drive, _): &(DriveIndex, Request)| owners[usize::from(drive.0)].get();
         let is_node = |owner: &Owner| matches!(owner, Owner::Node(_));
         while let Some(Owner::Node(node)) = requests.iter().map(owner).find(is_node) {
             let of_node = requests.extract_if(.., |one| owner(one) == Owner::Node(node)).collect();
@@ -266,7 +271,7 @@ impl CoreMailbox {
         let (to, mut unfinished) =
             (ReplyTo(Destination::ThisCore(answers.clone())), Unfinished::new());
         for (drive, request) in requests {
-            match owners[usize::from(drive.0)] {
+            match owners[usize::from(drive.0)].get() {
                 Owner::Core(core) if core != self.shared.core => {
                     self.enclose(core, Message::Request { batch, set, drive, request });
                 }
@@ -331,13 +336,27 @@ fn may_wait_for_turn(request: &Request) -> bool {
     matches!(request, Request::Digest { .. } | Request::Accept { .. } | Request::Certify { .. })
 }
 
+impl CoreMailbox {
+    /// Sends future requests for a drive to `node`, unless this node serves the position.
+    pub fn reroute(&self, (set, drive): (SetIndex, DriveIndex), node: NodeIndex) {
+        let owner = self
+            .shared
+            .owners
+            .get(usize::from(set.0))
+            .and_then(|set| set.get(usize::from(drive.0)));
+        if let Some(owner) = owner.filter(|owner| matches!(owner.get(), Owner::Node(_))) {
+            owner.set(Owner::Node(node));
+        }
+    }
+}
+
 impl Mailbox for CoreMailbox {
     fn drive_count(&self, set: SetIndex) -> usize {
         self.shared.owners[usize::from(set.0)].len()
     }
 
     fn remote_node(&self, set: SetIndex, drive: DriveIndex) -> Option<NodeIndex> {
-        match self.shared.owners[usize::from(set.0)][usize::from(drive.0)] {
+        match self.shared.owners[usize::from(set.0)][usize::from(drive.0)].get() {
             Owner::Core(_) => None,
             Owner::Node(node) => Some(node),
         }

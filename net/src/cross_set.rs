@@ -11,10 +11,14 @@ const TOLERATED_MAX: usize = 2;
 /// How many changes a [`History`] remembers.
 pub const HISTORY_MAX: usize = 16;
 
-/// The sets that hold the records: the first `target` ones. While the records are copied to added
-/// sets, `source` is smaller, and a quorum must be one of both groups. Later memberships sort higher.
+/// The sets that hold the records: the first `target` ones. While the members change, `source` is
+/// their previous number, and a quorum must be one of both groups. Later memberships sort higher.
+///
+/// The caller numbers the sets without gaps, and those of a pool that is being removed last.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Members {
+    /// Twice the number of removed pools, plus one while a pool is being removed.
+    pub era: u8,
     pub target: u16,
     pub source: u16,
 }
@@ -24,28 +28,46 @@ impl Members {
     pub const LEGACY: Self = Self::stable(0);
 
     pub const fn stable(sets: u16) -> Self {
-        Self { target: sets, source: sets }
+        Self { era: 0, target: sets, source: sets }
     }
 
     pub fn count(self) -> u16 {
-        self.target.max(1)
+        self.target.max(self.source).max(1)
     }
 
-    pub fn is_growing(self) -> bool {
-        self.source < self.target
+    pub fn is_changing(self) -> bool {
+        self.source != self.target
+    }
+
+    pub fn is_shrinking(self) -> bool {
+        self.target < self.source
+    }
+
+    /// Whether there has only ever been one member, which stores its records without ballots.
+    pub fn is_plain(self) -> bool {
+        self.era == 0 && self.count() == 1
+    }
+
+    /// Identifies the target group. A change and the membership that ends it have the same one.
+    fn group(self) -> (u8, u16) {
+        (self.era.div_ceil(2), self.target.max(1))
     }
 
     /// The next membership on the way to `sets` members.
     pub fn towards(self, sets: u16) -> Self {
-        match self.is_growing() {
-            true => Self::stable(self.target),
-            false => Self { target: sets, source: self.count() },
+        match self.is_changing() {
+            true => Self { era: self.era.next_multiple_of(2), ..Self::stable(self.target) },
+            false => Self {
+                era: self.era + u8::from(sets < self.count()),
+                target: sets,
+                source: self.count(),
+            },
         }
     }
 
     /// The size of a read quorum of the target group.
     pub fn read_quorum(self) -> usize {
-        tolerated(self.count().into()) + 1
+        tolerated(self.target.max(1).into()) + 1
     }
 
     pub fn is_read_quorum(self, sets: impl Iterator<Item = u16> + Clone) -> bool {
@@ -63,7 +85,7 @@ impl Members {
     ) -> bool {
         let has_quorum =
             |size| sets.clone().filter(|set| *set < size).count() >= needed(size.into());
-        has_quorum(self.source.max(1)) && has_quorum(self.count())
+        has_quorum(self.source.max(1)) && has_quorum(self.target.max(1))
     }
 }
 
@@ -164,7 +186,7 @@ impl<'a> Copies<'a> {
         let source = Members::stable(self.members.source);
         let qualifies = |copy: &&CopyState| {
             // A value from before a growth was chosen by the previous members alone.
-            let is_older = copy.accepted.members.count() < self.members.count();
+            let is_older = copy.accepted.members.group() < self.members.group();
             let choosers = if is_older && !is_copied_once { source } else { self.members };
             choosers.is_read_quorum(self.sets(|state| state.accepted == copy.accepted))
                 && self.members.is_read_quorum(self.sets(|state| state.accepted <= copy.accepted))
@@ -211,10 +233,10 @@ impl<'a> Copies<'a> {
         }
     }
 
-    /// A ballot of fewer members has left no promises on the others.
+    /// The quorums of an earlier group need not intersect those of this one.
     fn is_of_members(&self, state: &CopyState) -> bool {
         state.accepted == Ballot::default()
-            || state.accepted.members.count() == self.members.count()
+            || state.accepted.members.group() == self.members.group()
     }
 
     fn sets(
@@ -355,14 +377,14 @@ mod tests {
         for (sets, target, source) in [(1, 1, 1), (4, 4, 1), (6, 4, 4), (6, 6, 4), (6, 6, 6)] {
             assert!(members.towards(sets) > members);
             members = members.towards(sets);
-            assert_eq!(members, Members { target, source });
+            assert_eq!(members, Members { era: 0, target, source });
         }
     }
 
     #[test]
     fn a_late_write_to_the_previous_members_is_not_read() {
         let (plain, absent) = (CopyState::plain(7), CopyState::default());
-        let members = Members { target: 4, source: 1 };
+        let members = Members { era: 0, target: 4, source: 1 };
         let copies = Copies { members, states: vec![(0, &plain), (2, &absent)] };
         assert_eq!([copies.acknowledged(false), copies.acknowledged(true)], [Some(&plain), None]);
     }

@@ -241,11 +241,7 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
     /// Applies a fresh read of the key after an outcome with [`Self::may_be_accepted`].
     /// `may_be_chosen` is false if the replies proved that the record cannot have been decided.
     pub fn reread(&mut self, found: &FoundHead, may_be_chosen: bool) -> RereadOutcome {
-        let slot = match &self.stage {
-            Stage::Idle => unreachable!("nothing was proposed"),
-            Stage::Proposing(proposal) => proposal.slot(),
-            Stage::Confirming(confirming) => confirming.slot,
-        };
+        let (slot, _) = self.proposed();
         let named = |(slot, record): &Head| (*slot, record.operation());
         let (head, base) = (found.head.as_ref().map(named), self.head.as_ref().map(named));
         let is_decided = self.short_of_shards().is_some();
@@ -271,6 +267,16 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
         } else {
             RereadOutcome::Unknown
         }
+    }
+
+    /// After an outcome with [`Self::may_be_accepted`]: the record, and the slot that may have it.
+    pub fn proposed(&self) -> (Slot, &Record) {
+        let slot = match &self.stage {
+            Stage::Idle => unreachable!("nothing was proposed"),
+            Stage::Proposing(proposal) => proposal.slot(),
+            Stage::Confirming(confirming) => confirming.slot,
+        };
+        (slot, &self.own.record)
     }
 
     /// The operation of the record that is to be written.

@@ -36,6 +36,7 @@ use basalt_cluster::format::{self, Plan};
 use basalt_cluster::health::{self, Overview, SetsSnapshot};
 use basalt_cluster::local_drives;
 use basalt_cluster::peers::config::Cluster;
+use basalt_cluster::peers::moved_drives;
 use basalt_cluster::peers::nodes::Nodes;
 use basalt_cluster::runner::Runner;
 use basalt_cluster::shutdown::{ExitAction, ShutdownHandle};
@@ -157,6 +158,7 @@ pub fn run(
     basalt_store::set_name::init(&config.pool_sets);
     check_address(config.address)?;
     let Some((config, plan)) = form(&config, &signals)? else { return Ok(ExitAction::ForGood) };
+    basalt_store::set_name::init_unlisted(plan.paths.unlisted().collect());
     for set in plan.sets_without_quorum() {
         tracing::warn!(
             set = set.0,
@@ -296,6 +298,8 @@ fn form(
                 }
             };
             let labelled = |plan: Plan| {
+                drive_paths::log_plan(&config, &plan);
+                let mut config = drive_paths::by_position(&config, &plan);
                 drive_paths::label(&mut config, plan.deployment);
                 (config, plan)
             };
@@ -327,6 +331,8 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let deployment = Deployment {
         id: shared.plan.deployment,
         founded_sets: shared.plan.founded_sets,
+        has_several_pools: shared.config.pool_sets.len() > 1,
+        removed: shared.plan.removed,
         maps: shared.plan.maps.clone(),
         parity: shared.config.adjustable.parity.clone(),
         part_bytes_min: PART_BYTES_MIN,
@@ -361,6 +367,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     );
     let gauges = Gauges::new(store.clone(), places.clone(), hosts.clone(), adjusted.clone());
     let overview = Overview::new(&runtime, places, nodes, inlets.looks);
+    runtime.spawn(moved_drives::follow(overview.clone(), mailbox.clone()));
     if core == CoreId(0) {
         runtime.spawn(memory::watch(runtime.clone(), shared.config.memory_bytes));
         let (looks, cores) = (shared.looks.clone(), shared.config.cores);

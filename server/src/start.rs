@@ -266,7 +266,8 @@ fn formation_remedy(refusal: &FormationRefusal) -> &'static str {
         }
         FormationRefusal::FewerSets { .. } | FormationRefusal::OtherOrder { .. } => {
             "name every pool in the order in which they were added, beginning with those of the \
-             first start. Pools cannot be removed"
+             first start. Leave a pool out only after `mc admin decommission status` shows it \
+             as complete"
         }
         FormationRefusal::Uncounted { .. } => {
             "if that set is new, start once without its pool, on all drives, and add it afterwards; \

@@ -191,7 +191,7 @@ impl Client<'_> {
             {
                 return Some(verdict);
             }
-            if members.count() == 1 {
+            if members.is_plain() {
                 let (change, before) = (change.as_mut()?, &copies[0].state.history);
                 let state =
                     if change.is_live { CopyState::plain(change.id) } else { CopyState::default() };
@@ -237,7 +237,12 @@ impl Client<'_> {
         let (world, count) = (self.world, self.world.count());
         let mut copies = world.read_copies(self.members).await;
         let is_live = copies.iter().any(|copy| copy.state.history.is_live);
-        if is_live || self.members != Members::stable(count) || world.proposers.get() > 0 {
+        let is_outdated = states(self.members, &copies).highest_promise().members > self.members;
+        if is_live
+            || is_outdated
+            || self.members != Members::stable(count)
+            || world.proposers.get() > 0
+        {
             return;
         }
         let ballot =
@@ -256,10 +261,10 @@ impl Client<'_> {
         }
     }
 
-    async fn grow(mut self) {
+    async fn resize(mut self, goal: u16) {
         let (world, count) = (self.world, self.world.count());
-        while self.members != Members::stable(count) {
-            if self.members.is_growing() {
+        while (self.members.target, self.members.source) != (goal, goal) {
+            if self.members.is_changing() {
                 let copies = world.read_copies(self.members).await;
                 let is_listed = copies.iter().any(|copy| copy.state != CopyState::default());
                 if !self.members.is_read_quorum(sets(&copies))
@@ -275,7 +280,7 @@ impl Client<'_> {
                     continue;
                 }
             }
-            self.members = self.members.towards(count);
+            self.members = self.members.towards(goal);
             for set in 0..count.into() {
                 world.deliver().await;
                 world.stored_members.borrow_mut()[set] = self.members;
@@ -367,7 +372,9 @@ fn walk(seed: u64, canary: Option<Canary>) -> Vec<Call> {
     let mut clients: Vec<_> = (0..3)
         .map(|_| Client { world, members, is_proposer: false }.work().boxed_local())
         .collect();
-    clients.push(Client { world, members, is_proposer: false }.grow().boxed_local());
+    let shrinks = members.target == count && seed.is_multiple_of(2);
+    let goal = if shrinks { 1 + prng.below(u64::from(count) - 1) as u16 } else { count };
+    clients.push(Client { world, members, is_proposer: false }.resize(goal).boxed_local());
     let context = &mut Context::from_waker(Waker::noop());
     while !clients.is_empty() {
         let (client, longest) = (prng.index(clients.len()), [2, 10, 100][prng.index(3)]);
@@ -392,7 +399,7 @@ fn cluster_records_are_linearizable() {
 /// Random walks reach this state too rarely to guard it.
 #[test]
 fn a_ballot_of_a_growth_is_not_chosen_by_the_previous_members_alone() {
-    let members = Members { target: 4, source: 1 };
+    let members = Members { era: 0, target: 4, source: 1 };
     let value = CopyState::accepted(Ballot { members, round: 1, proposer: 1 }, History::default());
     let absent = CopyState::default();
     let read =

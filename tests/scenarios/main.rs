@@ -5,6 +5,7 @@
 
 mod busy;
 mod corrupt_index;
+mod decommission;
 mod degraded;
 mod delayed;
 mod durability;

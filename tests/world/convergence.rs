@@ -97,9 +97,10 @@ pub(super) async fn unmoved(runtime: &SimRuntime, shared: &Rc<Shared>) -> Option
         let assignment =
             store.registers().current_assignment().await.map_err(|error| error.to_string())?;
         let counts = assignment.counts();
-        let has_ended =
-            assignment.moves().is_empty() && counts.len() == store.sets().indexes().count();
-        let all_have = counts.iter().all(|count| *count > 0);
+        let has_ended = !assignment.has_moves_left()
+            && assignment.decommission().is_none()
+            && counts.len() == usize::from(store.sets().count());
+        let all_have = assignment.has_decommissions() || counts.iter().all(|count| *count > 0);
         if has_ended && all_have { Ok(()) } else { Err(format!("keys move: {assignment:?}")) }
     };
     ask(runtime, shared, store).await.err()
@@ -138,7 +139,7 @@ pub(super) async fn come_to_rest(runtime: &SimRuntime, shared: &Rc<Shared>, mach
         if unrest.is_empty() && machine.purge_pause.is_some() {
             unrest = inspect::unpurged(&hosts, &shared.observer).await;
         }
-        if machine.growth.sets > 0 {
+        if machine.growth.sets > 0 || machine.has_several_pools {
             unrest.extend(unmoved(runtime, shared).await);
         }
         // A request whose client went away may still be on its way to its end.

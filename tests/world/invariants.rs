@@ -43,6 +43,8 @@ pub struct InvariantChecker {
     pub lost: BTreeSet<VersionId>,
     acknowledged: BTreeSet<VersionId>,
     pub answers: u64,
+    /// The keys for which each set was asked to accept a forwarding record.
+    forwarded: BTreeSet<(SetIndex, Key)>,
 }
 
 /// Drives that accepted; those that voted then.
@@ -112,6 +114,7 @@ impl InvariantChecker {
     /// A request has come to a drive; `None` where it is not about one key's slots.
     pub fn asks(&mut self, speaker: Speaker, request: &Request) -> Option<Asked> {
         let (set, drive) = (speaker.set, speaker.drive);
+        self.note_return(set, request);
         self.note_purge(speaker, request);
         self.note_rebuild(speaker);
         let (key, what) = match request {
@@ -153,6 +156,35 @@ impl InvariantChecker {
         } else if self.damaged_in.get(&drive).is_some_and(|damaged| *damaged < epoch) {
             self.damaged_in.remove(&drive);
             self.excuse(drive);
+        }
+    }
+
+    /// A log that left a set, and was purged there, may return with a head that another set has decided.
+    /// The slots of its forwarding record and tombstone are then used again.
+    fn note_return(&mut self, set: SetIndex, request: &Request) {
+        match request {
+            Request::Accept { key, record, .. } if record.kind() == Kind::Moved => {
+                self.forwarded.insert((set, key.clone()));
+            }
+            Request::Learn { epoch, key, .. } if self.forwarded.contains(&(set, key.clone())) => {
+                let here = (set, key.clone());
+                let is_purged = self.purged.get(&here).is_some_and(|(_, since)| epoch > since);
+                let has_left_again = self.forwarded.iter().any(|(other, moved)| {
+                    *other != set
+                        && moved.bucket() == key.bucket()
+                        && object_name(moved) == object_name(key)
+                });
+                if is_purged && has_left_again {
+                    let is_other = |place: &Place| (place.0, &place.1) != (set, key);
+                    self.votes.retain(|place, _| is_other(place));
+                    self.decided.retain(|place, _| is_other(place));
+                    self.epochs.retain(|(place, _), _| is_other(place));
+                    self.said.retain(|(_, about), _| about != key);
+                    self.purged.remove(&here);
+                    self.forwarded.remove(&here);
+                }
+            }
+            _ => {}
         }
     }
 
@@ -404,4 +436,8 @@ fn judge_ballots(
 
 fn ballots(slot: &SlotDigest) -> (Ballot, Option<Ballot>) {
     (slot.promised, slot.accepted.as_ref().map(|(ballot, _)| *ballot))
+}
+
+fn object_name(key: &Key) -> Option<&[u8]> {
+    key.name().split(|byte| *byte == 0).next()
 }

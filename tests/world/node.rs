@@ -17,7 +17,7 @@ use basalt_engine::drive::ScrubRate;
 use basalt_engine::request::SetMap;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{SimRuntime, WallSkew};
-use basalt_engine::units::{BlockCount, DriveIndex, SetIndex};
+use basalt_engine::units::{BlockCount, DriveIndex, SET_DRIVES_MAX, SetIndex};
 use basalt_net::cores::{Owner, Owners, cores_among};
 use basalt_net::node::NodeIndex;
 use basalt_net::quorum::Quorums;
@@ -32,7 +32,7 @@ use super::{peering, start};
 
 pub type SimStore = Store;
 
-/// The places by set, then by position.
+/// The places by set, then by position. A set that is left off the command line has none.
 pub type Places = Rc<Vec<Vec<Rc<Place>>>>;
 
 /// What stays the same from one life to the next, of all nodes.
@@ -65,6 +65,7 @@ pub struct Machine {
     /// Uploads that have rested for longer are ended.
     pub upload_expiry: Option<UploadExpiry>,
     pub growth: Growth,
+    pub has_several_pools: bool,
 }
 
 /// Sets that are added after the deployment was founded: the last ones. Keys move to them once a node has
@@ -118,8 +119,10 @@ impl Machine {
 
     /// The seats of a node, by set, then by position.
     pub fn seats_of(&self, node: usize) -> impl Iterator<Item = (SetIndex, DriveIndex)> + use<> {
-        let (seats, sets) = (self.wires.fleet.seats, self.places.len());
-        let sets = (0..sets).map(|set| SetIndex(set as u16));
+        let (seats, places) = (self.wires.fleet.seats, self.places.clone());
+        let sets = (0..places.len())
+            .filter(move |set| !places[*set].is_empty())
+            .map(|set| SetIndex(set as u16));
         sets.flat_map(move |set| (0..seats.drives).map(move |at| (set, DriveIndex(at as u8))))
             .filter(move |(set, position)| seats.node(*set, *position) == node)
     }
@@ -170,6 +173,8 @@ impl Node {
         let deployment = Deployment {
             id: plan.deployment,
             founded_sets: plan.founded_sets,
+            has_several_pools: machine.has_several_pools,
+            removed: plan.removed,
             maps: plan.maps.clone(),
             parity: vec![parity; plan.maps.len()],
             part_bytes_min: 1,
@@ -185,7 +190,12 @@ impl Node {
                 peers
             });
             let mailbox = SimMailbox::new(core.clone(), number, hosts.clone(), wires, peers);
-            let of = |map: &SetMap| (machine.quorums)(map.drive_count());
+            let of = |map: &SetMap| {
+                (machine.quorums)(match map.drive_count() {
+                    0 => SET_DRIVES_MAX,
+                    drives => drives,
+                })
+            };
             let quorums = plan.maps.iter().map(of).collect();
             let store = Store::with_quorums(mailbox, core.clone(), deployment.clone(), quorums);
             if let Some(files) = &machine.minio {
@@ -194,6 +204,7 @@ impl Node {
             store
         };
         let stores: Vec<SimStore> = cores.iter().map(store).collect();
+        stores.iter().for_each(|store| store.sets().allow_migrations());
         let node = Self { number, cores, stores, hosts };
         node.start_workers(machine, &owners);
         if machine.syncs_records {

@@ -7,6 +7,7 @@ use basalt_cluster::workers::eviction::Limits;
 use basalt_engine::sim::{Prng, WallSkew};
 
 use super::clients::{Weights, Workload};
+use super::decommission::Scenario;
 use super::mailbox::Wire;
 use super::nemesis::Fault;
 use super::node::Growth;
@@ -34,6 +35,7 @@ pub struct Options {
     /// Nodes talk by the product's frames over streams of bytes, and not by the model of its links.
     pub frames: bool,
     pub growth: Growth,
+    pub decommission: Option<Scenario>,
     /// Operators say of every empty place that its drive is gone for good.
     pub hasty_operators: bool,
     /// See [`super::node::Machine::purge_pause`].
@@ -77,6 +79,7 @@ impl Options {
             skews: vec![WallSkew::default()],
             frames: false,
             growth: Growth::default(),
+            decommission: None,
             hasty_operators: false,
             eviction: Limits::default(),
             lost_after: Duration::from_secs(20),

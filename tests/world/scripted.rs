@@ -127,6 +127,7 @@ pub fn tell<T: 'static>(
         lost_after: setting.lost_after,
         upload_expiry: None,
         growth,
+        has_several_pools: false,
     };
     let told = ScriptedCluster { world: world.clone(), machine, shared };
     let ended = simulation.block_on(&world, async move {

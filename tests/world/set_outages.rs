@@ -248,8 +248,10 @@ impl Run<'_> {
             return false;
         }
         let Ok(assignment) = store.registers().current_assignment().await else { return false };
-        let totals =
-            join_all(store.sets().indexes().map(|set| RebalanceTotals::read(store, set))).await;
+        let totals = join_all(
+            store.sets().indexes().map(|set| RebalanceTotals::read(store, set, &assignment)),
+        )
+        .await;
         !store.sets().has_grown()
             || totals
                 .into_iter()

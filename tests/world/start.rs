@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_cluster::format::grace::GracePeriod;
+use basalt_cluster::format::command_line::{Planner, Reports};
 use basalt_cluster::format::initialize::{BootstrapRejection, BootstrapRound};
-use basalt_cluster::format::{self, Decision, LayoutMismatch, LocationContents, Plan};
+use basalt_cluster::format::{Decision, LayoutMismatch, LocationContents, Plan};
 use basalt_cluster::supervisor::{DriveLocation, DriveSupervisor};
 use basalt_engine::request::SetMap;
 use basalt_engine::seam::{Clock, Random, Spawn};
@@ -69,10 +69,10 @@ pub async fn agree(
 impl Starting {
     async fn plan(&self) -> Result<Plan, LayoutMismatch> {
         let group = &self.process.group;
-        let mut grace = GracePeriod::default();
+        let mut planner = Planner::default();
         loop {
             let ticket = group.random_u128();
-            match self.decide(ticket, &mut grace).await? {
+            match self.decide(ticket, &mut planner).await? {
                 Decision::Start(plan) => {
                     if self.process.ground.borrow_mut().close().is_ok() {
                         return Ok(plan);
@@ -92,7 +92,7 @@ impl Starting {
     async fn decide(
         &self,
         ticket: BootstrapRound,
-        grace: &mut GracePeriod,
+        planner: &mut Planner,
     ) -> Result<Decision, LayoutMismatch> {
         let nodes = (0..self.machine.nodes()).map(|node| NodeIndex(node as u16));
         let told = self.order_all(nodes, &Call::Identify { ticket }).await;
@@ -110,10 +110,15 @@ impl Starting {
             }
         }
         let sets = (0..machine.places.len()).map(|set| SetIndex(set as u16));
+        let sets = sets.filter(|set| !machine.places[usize::from(set.0)].is_empty());
         let nodes: Vec<_> = sets.map(|set| seats.of_set(set)).collect();
         let this = NodeIndex(self.here as u16);
-        let decision = format::decide(&found, &nodes, this, || self.process.group.random_u128())?;
-        Ok(grace.apply(decision, &found, self.process.group.now()))
+        found.retain(|set| !set.is_empty());
+        // Simulated drives stay on their nodes.
+        let reports =
+            Reports { found: &found, nodes: &nodes, pool_sets: &[found.len()], served: None };
+        planner
+            .decide(&reports, this, self.process.group.now(), || self.process.group.random_u128())
     }
 
     /// Forms the sets that the plan wants formed.

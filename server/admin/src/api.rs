@@ -6,6 +6,7 @@ mod buckets;
 mod errors;
 mod heal;
 mod identities;
+mod pool_commands;
 mod remotes;
 mod services;
 mod settings;
@@ -140,16 +141,13 @@ impl AdminApi {
             }
             AdminRoute::Unsupported(unset) => {
                 asking.check(&[unset.action])?;
-                let told = unset.answer.map_err(|why| S3Error::new(Code::NotImplemented, why))?;
-                Ok(response::json(told.to_owned()))
+                Ok(response::json(unset.answer.to_owned()))
             }
-            AdminRoute::OfRebalance { starts } => {
-                asking.check(StatusQuery::Rebalance.actions())?;
-                match (self.store.sets().has_grown(), starts) {
-                    (true, _) => Ok(response::json((self.admin)(StatusQuery::Rebalance).await?)),
-                    (false, true) => Err(AdminError::from(Reason::RebalanceNeedless).into()),
-                    (false, false) => Err(AdminError::from(Reason::RebalanceNotStarted).into()),
-                }
+            AdminRoute::OfPools(call) => {
+                asking.check(&[call.action()])?;
+                Ok(response::json(
+                    Box::pin(self.manage_pools(call, &parameters(&target.query))).await?,
+                ))
             }
             AdminRoute::Stream(sight) => {
                 asking.check(&[sight.action()])?;

@@ -27,10 +27,7 @@ pub enum AdminRoute<'a> {
     OfDegraded,
     /// About one pool: the query says which.
     OfPool,
-    /// Rebalancing starts automatically, so a request that `starts` it only receives its progress.
-    OfRebalance {
-        starts: bool,
-    },
+    OfPools(PoolCall),
     /// Restarts, stops or freezes the nodes, as the query says.
     OfService,
     /// A heal sequence, described by path, query and body.
@@ -57,6 +54,16 @@ pub enum AdminRoute<'a> {
     OtherVersion(&'a str),
 }
 
+/// The calls that rebalance or decommission pools.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum PoolCall {
+    RebalanceStatus,
+    StartRebalance,
+    StopRebalance,
+    Decommission,
+    Cancel,
+}
+
 impl<'a> AdminRoute<'a> {
     pub fn of(method: &str, path: &'a str) -> Self {
         if let Some(below) = path.strip_prefix(KMS_PATH_PREFIX) {
@@ -79,8 +86,11 @@ impl<'a> AdminRoute<'a> {
             ("GET", "workers") => Self::Known(StatusQuery::Workers),
             ("GET", "pools/list") => Self::Known(StatusQuery::Pools),
             ("GET", "pools/status") => Self::OfPool,
-            ("GET", "rebalance/status") => Self::OfRebalance { starts: false },
-            ("POST", "rebalance/start") => Self::OfRebalance { starts: true },
+            ("GET", "rebalance/status") => Self::OfPools(PoolCall::RebalanceStatus),
+            ("POST", "rebalance/start") => Self::OfPools(PoolCall::StartRebalance),
+            ("POST", "rebalance/stop") => Self::OfPools(PoolCall::StopRebalance),
+            ("POST", "pools/decommission") => Self::OfPools(PoolCall::Decommission),
+            ("POST", "pools/cancel") => Self::OfPools(PoolCall::Cancel),
             ("GET", "datausageinfo") => Self::Known(StatusQuery::DataUsageInfo),
             ("GET", "accountinfo") => Self::OfAccount,
             ("GET", _) if let Some(bucket) = operation.strip_prefix("scanner/status/") => {

@@ -172,7 +172,14 @@ impl ClusterStatus {
             }
             StatusQuery::Pools => {
                 let now = self.store.runtime().wall();
-                Ok(self.overview.look(|sets| pools::message(places, sets, now)).to_string())
+                let moves = match self.store.sets().may_rebalance() {
+                    true => Some(rebalance::RebalanceInputs::read(&self.store).await?),
+                    false => None,
+                };
+                Ok(self
+                    .overview
+                    .look(|sets| pools::message(places, sets, moves.as_ref(), now))
+                    .to_string())
             }
             StatusQuery::Takeover(call) => Ok(self.take_over(call).await?.to_string()),
             StatusQuery::Workers => {

@@ -21,6 +21,7 @@
 //! node decides at once ([`plan`]). [`grace`] limits the wait for sets whose nodes are down.
 
 pub mod arrangement;
+pub mod command_line;
 mod error;
 pub mod grace;
 pub mod initialize;
@@ -28,6 +29,7 @@ pub mod initialize;
 use std::collections::BTreeSet;
 
 use basalt_engine::generation::turned;
+use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::request::{Member, SetMap};
 use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{DeploymentId, DriveId, DriveIndex, Epoch, SetIndex};
@@ -130,12 +132,19 @@ pub struct Plan {
     pub maps: Vec<SetMap>,
     /// By set, then by position.
     pub steps: Vec<Vec<Step>>,
+    pub removed: RemovedPools,
+    /// Where the command line lists each position. [`command_line::Planner`] fills this in.
+    pub paths: command_line::Paths,
 }
 
 impl Plan {
     /// The set count that drives record once the plan is carried out.
     pub fn set_count(&self) -> SetCount {
-        SetCount::new(self.founded_sets, count(self.maps.len()))
+        SetCount {
+            founded: self.founded_sets,
+            formed: count(self.maps.len()),
+            removed: self.removed,
+        }
     }
 
     /// Whether R members of the set were found. Otherwise its map may be outdated.
@@ -146,7 +155,9 @@ impl Plan {
     }
 
     pub fn sets_without_quorum(&self) -> impl Iterator<Item = SetIndex> {
-        (0..count(self.steps.len())).map(SetIndex).filter(|set| !self.has_quorum(*set))
+        (0..count(self.steps.len()))
+            .map(SetIndex)
+            .filter(|set| !self.removed.contains(*set) && !self.has_quorum(*set))
     }
 }
 
@@ -199,7 +210,7 @@ pub fn decide(
     }
     let deployment = deployment(found)?;
     let sets = count_sets(found, deployment)?;
-    let plan = resume(&found[..usize::from(sets.formed)], deployment, sets.founded)?;
+    let plan = resume(&found[..usize::from(sets.formed)], deployment, sets)?;
     if plan.maps.len() == found.len() {
         return Ok(Decision::Start(plan));
     }
@@ -210,7 +221,9 @@ pub fn decide(
             return Err(LayoutMismatch::OtherSeat { seat, found });
         }
     }
-    for (set, steps) in (0..).map(SetIndex).zip(&plan.steps) {
+    for (set, steps) in
+        (0..).map(SetIndex).zip(&plan.steps).filter(|(set, _)| !sets.removed.contains(*set))
+    {
         let shown = steps.iter().filter(|step| matches!(step, Step::Open(_))).count();
         let needed = Quorums::of(steps.len()).read;
         if shown >= needed {
@@ -276,8 +289,12 @@ fn form(
 /// A set of which less than R drives have shown themselves, while others still may. With R, the newest
 /// map among them is at least as new as any under which something was decided on those.
 fn too_few(found: &[Vec<LocationContents>], nodes: &[Vec<NodeIndex>]) -> Option<BootstrapWait> {
+    let removed = command_line::known_sets(found).removed;
     for ((drives, nodes), set) in found.iter().zip(nodes).zip(0u16..) {
         let set = SetIndex(set);
+        if removed.contains(set) {
+            continue;
+        }
         let at_its_seat = |(drive, position): &(&LocationContents, u8)| match drive {
             LocationContents::Ours(identity) => {
                 (identity.set, identity.position) == (set, DriveIndex(*position))
@@ -357,6 +374,8 @@ fn with_new_sets(
         forms: None,
         maps: Vec::new(),
         steps: Vec::new(),
+        removed: RemovedPools::default(),
+        paths: Default::default(),
     });
     plan.forms = Some(SetIndex(count(plan.maps.len())));
     // Logs bring their slots along, so no set is behind one whose keys it takes over.
@@ -378,6 +397,7 @@ fn reported_sets(found: &[Vec<LocationContents>], of: impl Fn(DeploymentId) -> b
     let mut told = SetCount::default();
     for (_, _, identity) in identities(found) {
         if identity.is_of_formed_set() && of(identity.deployment) {
+            told.removed = told.removed.max(identity.sets.removed);
             told.founded = told.founded.max(identity.sets.founded);
             told.formed =
                 told.formed.max(identity.sets.formed).max(identity.set.0.saturating_add(1));
@@ -393,7 +413,10 @@ fn count_sets(
 ) -> Result<SetCount, LayoutMismatch> {
     let told = reported_sets(found, |of| of == deployment);
     if usize::from(told.formed) > found.len() {
-        return Err(LayoutMismatch::FewerSets { formed: told.formed, given: found.len() });
+        return Err(LayoutMismatch::FewerSets {
+            formed: told.formed.saturating_sub(count(told.removed.set_count())),
+            given: found.iter().filter(|set| !set.is_empty()).count(),
+        });
     }
     let own = || identities(found).filter(|(_, _, identity)| identity.deployment == deployment);
     for (drives, set) in found.iter().zip((0..).map(SetIndex)) {
@@ -420,12 +443,12 @@ fn count_sets(
 fn resume(
     found: &[Vec<LocationContents>],
     deployment: DeploymentId,
-    founded_sets: u16,
+    SetCount { founded: founded_sets, removed, .. }: SetCount,
 ) -> Result<Plan, LayoutMismatch> {
     let mut maps = Vec::new();
     let mut steps = Vec::new();
     for (drives, set) in found.iter().zip(0u16..).map(|(drives, set)| (drives, SetIndex(set))) {
-        let map = match newest_map(found, set, deployment) {
+        let map = match newest_map(found, set, deployment).filter(|_| !drives.is_empty()) {
             Some(map) if map.drives.len() != drives.len() => {
                 let (formatted, given) = (map.drives.len(), drives.len());
                 return Err(LayoutMismatch::OtherSetSize { set, formatted, given });
@@ -443,7 +466,15 @@ fn resume(
         steps.push((0u8..).zip(drives).map(step).collect());
         maps.push(map);
     }
-    Ok(Plan { deployment, founded_sets, forms: None, maps, steps })
+    Ok(Plan {
+        deployment,
+        founded_sets,
+        forms: None,
+        maps,
+        steps,
+        removed,
+        paths: Default::default(),
+    })
 }
 
 /// The deployment of the formed drives. Of several, it is the one that has the majority in enough of
@@ -456,8 +487,10 @@ fn deployment(found: &[Vec<LocationContents>]) -> Result<DeploymentId, LayoutMis
         found[..sets].iter().filter(|set| 2 * set.iter().filter(is_own).count() > set.len()).count()
     };
     let has_most = |deployment: &DeploymentId| {
-        let sets = found.len().min(reported_sets(found, |of| of == *deployment).formed.into());
-        majorities(*deployment, sets) >= grace::sets_needed(sets)
+        let known = reported_sets(found, |of| of == *deployment);
+        let sets = found.len().min(known.formed.into());
+        majorities(*deployment, sets)
+            >= grace::sets_needed(sets.saturating_sub(known.removed.set_count()))
             && all.iter().all(|other| other == deployment || majorities(*other, sets) == 0)
     };
     let mut deployments = all.iter();

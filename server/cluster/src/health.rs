@@ -21,6 +21,7 @@ use std::time::Duration;
 use basalt_engine::runtime::core_queue::{CoreReceiver, Outbox, outbox};
 use basalt_engine::runtime::{CoreId, GlommioRuntime};
 use basalt_engine::seam::Clock;
+use basalt_engine::units::SetIndex;
 use basalt_store::Store;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, WeakShared, join_all};
@@ -43,6 +44,11 @@ const QUEUE_SNAPSHOTS: usize = 4;
 pub type SetsSnapshot = Arc<Vec<SetState>>;
 
 type Check = WeakShared<LocalBoxFuture<'static, Result<(), MaintenanceBlocker>>>;
+
+/// A snapshot has no removed sets, and none at all before the first poll.
+pub fn state_of(sets: &[SetState], set: SetIndex) -> Option<&SetState> {
+    sets.binary_search_by_key(&set, |state| state.set).ok().map(|at| &sets[at])
+}
 
 pub fn queues(cores: u16) -> (Outbox<SetsSnapshot>, Vec<CoreReceiver<SetsSnapshot>>) {
     outbox(cores, QUEUE_SNAPSHOTS)
@@ -67,7 +73,12 @@ impl Overview {
     ) -> Self {
         let overview = Self { sets: Rc::default(), check: Rc::default(), places, nodes };
         let sets = overview.sets.clone();
-        looks.attach(runtime, move |fresh| drop(sets.replace(fresh)));
+        let places = overview.places.clone();
+        looks.attach(runtime, move |fresh| {
+            let all = (0..places.seats.len() as u16).map(SetIndex);
+            places.removed.replace(all.filter(|set| state_of(&fresh, *set).is_none()).collect());
+            sets.replace(fresh);
+        });
         overview
     }
 
@@ -80,15 +91,20 @@ impl Overview {
         cores: u16,
     ) {
         let mut redundancy = Redundancy::new(self.places.clone());
-        let mut backlogs: Vec<Backlog> = store.sets().indexes().map(|_| Backlog::new()).collect();
+        let mut backlogs: Vec<Backlog> =
+            (0..store.sets().count()).map(|_| Backlog::new()).collect();
         let (mut looked, mut works) =
-            (runtime.now(), vec![SetProgress::new(); store.sets().indexes().count()]);
+            (runtime.now(), vec![SetProgress::new(); store.sets().count().into()]);
         loop {
-            let sets = store.sets().indexes().zip(&mut backlogs);
+            let sets = (0..)
+                .map(SetIndex)
+                .zip(&mut backlogs)
+                .filter(|(set, _)| !store.sets().removed().contains(*set));
             let fresh = sets.map(|(set, backlog)| probe::look(&store, &self.places, set, backlog));
             let mut fresh = join_all(fresh).await;
             let elapsed = runtime.now().since(std::mem::replace(&mut looked, runtime.now()));
-            for (set, works) in fresh.iter_mut().zip(&mut works) {
+            for set in &mut fresh {
+                let works = &mut works[usize::from(set.set.0)];
                 *works =
                     progress::update_progress(std::mem::take(works), set, elapsed, runtime.wall());
                 set.works.clone_from(works);

@@ -1,5 +1,5 @@
 //! The deployment's nodes, pools and drives under the names that operators use. Only the parity for
-//! new writes changes while a node runs.
+//! new writes and the removed sets change while a node runs.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -20,8 +20,10 @@ pub struct DeploymentInventory {
     pub pools: Vec<InventoryPool>,
     /// Of each pool, as the operator wrote it.
     pub arguments: Vec<String>,
-    /// By set, of what is written from now on. It alone may change.
+    /// Of new writes, for each set on the command line.
     pub parity: RefCell<Vec<ClassParity>>,
+    /// Sets that were decommissioned. Their drives are not reported, even if the command line has them.
+    pub removed: RefCell<Vec<SetIndex>>,
 }
 
 #[derive(Clone, Debug)]
@@ -48,9 +50,16 @@ pub struct InventoryPool {
     pub drives: usize,
 }
 
+impl InventoryPool {
+    pub fn set_numbers(&self) -> std::ops::Range<u16> {
+        self.first_set as u16..(self.first_set + self.sets) as u16
+    }
+}
+
 impl DeploymentInventory {
     pub fn parity(&self, set: usize) -> ClassParity {
-        self.parity.borrow()[set]
+        let unlisted = self.seats[..set].iter().filter(|seats| seats.is_empty()).count();
+        self.parity.borrow()[set - unlisted]
     }
 
     pub fn set_parity(&self, parity: Vec<ClassParity>) {
@@ -61,7 +70,7 @@ impl DeploymentInventory {
     pub(crate) fn has_default_classes(&self) -> bool {
         let by_default = |drives: usize| StorageClasses::default().on_set(drives).ok();
         let parity = self.parity.borrow();
-        let mut sets = self.seats.iter().zip(&*parity);
+        let mut sets = self.seats.iter().filter(|seats| !seats.is_empty()).zip(&*parity);
         sets.all(|(seats, parity)| by_default(seats.len()) == Some(*parity))
     }
 
@@ -79,7 +88,11 @@ impl DeploymentInventory {
     /// The number of drives of a node, or of the deployment.
     pub fn count(&self, of: Option<NodeIndex>) -> usize {
         let is_meant = |seat: &&InventoryDrive| of.is_none_or(|node| seat.node == node);
-        self.seats.iter().flatten().filter(is_meant).count()
+        self.sets_in_use().flat_map(|(_, seats)| seats).filter(is_meant).count()
+    }
+
+    pub fn sets_in_use(&self) -> impl Iterator<Item = (SetIndex, &Vec<InventoryDrive>)> {
+        (0..).map(SetIndex).zip(&self.seats).filter(|(set, _)| !self.removed.borrow().contains(set))
     }
 
     pub fn endpoint(&self, node: NodeIndex) -> &str {
@@ -95,12 +108,13 @@ impl DeploymentInventory {
 pub fn pools(pool_sets: &[usize], seats: &[Vec<InventoryDrive>]) -> Vec<InventoryPool> {
     let mut first_set = 0;
     let pool = |&sets: &usize| {
+        first_set += seats[first_set..].iter().take_while(|seats| seats.is_empty()).count();
         let pool = InventoryPool { first_set, sets, drives: seats[first_set].len() };
         first_set += sets;
         pool
     };
     let pools = pool_sets.iter().map(pool).collect();
-    assert_eq!(first_set, seats.len(), "every set is in a pool");
+    assert!(seats[first_set..].iter().all(Vec::is_empty), "every set is in a pool");
     pools
 }
 
@@ -147,6 +161,7 @@ pub mod testing {
             pools: pools(&[1, 2], &seats),
             arguments: vec!["/s0/d{0...3}".to_owned(), "/s{1...2}/d{0...3}".to_owned()],
             seats,
+            removed: RefCell::default(),
             parity: RefCell::new(vec![ClassParity { standard: 2, reduced_redundancy: 1 }; 3]),
         }
     }

@@ -2,4 +2,5 @@
 
 pub mod config;
 pub mod connection;
+pub mod moved_drives;
 pub mod nodes;

@@ -40,6 +40,7 @@ pub(super) fn of(config: &NodeConfig) -> DeploymentInventory {
         pools: pools(&config.pool_sets, &seats),
         arguments: config.pool_arguments.clone(),
         seats,
+        removed: RefCell::default(),
         parity: RefCell::new(config.adjustable.parity.clone()),
     }
 }

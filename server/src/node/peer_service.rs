@@ -1,5 +1,6 @@
 //! Answers the requests and calls of other nodes.
 
+use basalt_cluster::format::command_line::Paths;
 use basalt_cluster::supervisor::DriveLocation;
 use std::rc::Rc;
 
@@ -34,6 +35,7 @@ pub(super) struct RunningPeerService {
     pub(super) mailbox: CoreMailbox,
     pub(super) deployment: DeploymentId,
     pub(super) sets: SetCount,
+    pub(super) paths: Paths,
     pub(super) seats: Rc<LocalDriveSlots>,
     pub(super) nodes: Nodes,
     pub(super) ending: ShutdownHandle,
@@ -58,11 +60,11 @@ impl Service for RunningPeerService {
                 std::future::ready(refused).boxed_local()
             }
             Call::Positions => {
-                let in_place = |&(set, position, _): &_| ServedPosition {
-                    listed: (set, position),
+                let served = |&(set, position, _): &_| ServedPosition {
+                    listed: self.paths.path_of((set, position)),
                     served: (set, position),
                 };
-                std::future::ready(CallAnswer::Positions(self.seats.iter().map(in_place).collect()))
+                std::future::ready(CallAnswer::Positions(self.seats.iter().map(served).collect()))
                     .boxed_local()
             }
             Call::Minio(message) => match &self.minio {
@@ -101,6 +103,7 @@ impl RunningPeerService {
     fn look(&self, seat: usize) -> impl Future<Output = PositionReport> + use<> {
         let (set, position, drive) = self.seats[seat].clone();
         let (runtime, deployment, sets) = (self.runtime.clone(), self.deployment, self.sets);
+        let listed = self.paths.path_of((set, position));
         let mut replies = self.mailbox.send_to_own(set, vec![(position, Request::Status)]);
         async move {
             let state = match replies.next().await {
@@ -115,7 +118,7 @@ impl RunningPeerService {
                 },
                 _ => LocalDriveLocation::new(runtime, drive).look().await.into(),
             };
-            PositionReport { set, position, state }
+            PositionReport { set: listed.0, position: listed.1, state }
         }
     }
 }

@@ -69,6 +69,7 @@ pub(super) fn for_peers(
             mailbox: mailbox.clone(),
             deployment,
             sets: shared.plan.set_count(),
+            paths: shared.plan.paths.clone(),
             seats: Rc::new(distributed::local_drive_slots(&shared.config)),
             nodes: nodes.clone(),
             ending: shared.ending.clone(),

@@ -249,6 +249,12 @@ impl Follower {
             systemd::notify_status("importing MinIO's users and settings");
             let before = store.values().get_for_update(DESCRIPTION).await?;
             store.values().update(before, Some(serde_json::to_vec(&marker.minio)?.into())).await?;
+            // MinIO has filled its pools by capacity, and conversion has little space to spare.
+            let sets = marker.minio.sets.iter().zip(&config.adjustable.parity);
+            let usable = sets.map(|(set, parity)| {
+                set.drive_bytes * (set.positions.len() as u64 - u64::from(parity.standard))
+            });
+            store.rebalancer().assign_by_capacity(&usable.collect::<Vec<_>>()).await?;
             let (minio, _) = deployment(config, &self.router);
             let setup = config.minio.for_import(&config.settings.base_config);
             if let Err(error) =

@@ -397,12 +397,15 @@ impl Buckets {
                     .entries
                     .is_empty());
             }
-            for set in self.sets().indexes() {
-                if self.lister().has_versions(set, incarnation).await? {
-                    return Ok(false);
+            let scan = async || {
+                for set in self.sets().indexes() {
+                    if self.lister().has_versions(set, incarnation).await? {
+                        return Ok(false);
+                    }
                 }
-            }
-            Ok(true)
+                Ok(true)
+            };
+            self.registers().with_stable_assignment(scan).await
         })
     }
 }

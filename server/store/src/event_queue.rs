@@ -119,25 +119,30 @@ impl EventQueue {
         documents: &'a [Bytes],
     ) -> LocalBoxFuture<'a, Result<EventBatch>> {
         Box::pin(async move {
-            self.require_space(set).await?;
-            let (registers, runtime) = (self.registers(), self.sets().runtime());
-            let name = format!("{:016x}{:032x}", runtime.wall().0, runtime.random_u128());
-            let key = batch_key(target, &name);
-            let before = registers.read_key(set, &key).await?;
+            let add = async |set| {
+                self.require_space(set).await?;
+                let (registers, runtime) = (self.registers(), self.sets().runtime());
+                let name = format!("{:016x}{:032x}", runtime.wall().0, runtime.random_u128());
+                let key = batch_key(target, &name);
+                let before = registers.read_key(set, &key).await?;
 
-            let count = Bytes::copy_from_slice(&(documents.len() as u64).to_le_bytes());
-            let mut fields = registers.system_record(count).fields();
-            let lines = Bytes::from(documents.join(&b'\n'));
-            fields.size = lines.len() as u64;
-            let stager = self.layer(&self.state.stager);
-            let staged = stager.stage_value((set, &key), fields.operation, lines, &before).await?;
-            fields.etag.md5 = staged.md5;
-            let payloads = vec![staged.layout];
-            let record = Record::encode(&Fields { form: PayloadForm::Inline, payloads, ..fields });
+                let count = Bytes::copy_from_slice(&(documents.len() as u64).to_le_bytes());
+                let mut fields = registers.system_record(count).fields();
+                let lines = Bytes::from(documents.join(&b'\n'));
+                fields.size = lines.len() as u64;
+                let stager = self.layer(&self.state.stager);
+                let staged =
+                    stager.stage_value((set, &key), fields.operation, lines, &before).await?;
+                fields.etag.md5 = staged.md5;
+                let payloads = vec![staged.layout];
+                let record =
+                    Record::encode(&Fields { form: PayloadForm::Inline, payloads, ..fields });
 
-            let batch = EventBatch::new(set, key.clone(), &record);
-            let write = Write::staged(key, record, Condition::None, &before, staged.copy);
-            registers.write_key(set, write).await.map(|()| batch)
+                let batch = EventBatch::new(set, key.clone(), &record);
+                let write = Write::staged(key, record, Condition::None, &before, staged.copy);
+                registers.write_key(set, write).await.map(|()| batch)
+            };
+            self.registers().store_task(set, add).await
         })
     }
 

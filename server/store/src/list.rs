@@ -18,8 +18,7 @@ mod versions;
 use std::rc::Rc;
 
 use basalt_engine::request::ListAfter;
-use basalt_engine::units::Incarnation;
-use basalt_engine::units::{Key, Keyspace};
+use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
 use futures_util::future::LocalBoxFuture;
 
 use crate::api::{List, ListFrom, Listed, ListedObject, Listing, Metadata, Tags};
@@ -71,27 +70,31 @@ impl Lister {
                 ListFrom::Key(name) => ListAfter::Key(key(name)),
                 ListFrom::Prefix(name) => ListAfter::Prefix(key(name)),
             });
-            let mut sets: Vec<Range> = self
-                .sets()
-                .indexes()
-                .map(|set| {
-                    Range::from(set, key(&list.prefix), after.clone())
-                        .grouped_by(list.delimiter.clone())
-                        .in_pages_of(list.limit.saturating_add(1))
-                })
-                .collect();
-            self.merge_sets(&mut sets, list.limit as usize).await
+            let scan = async || {
+                let mut sets: Vec<Range> = self
+                    .sets()
+                    .indexes()
+                    .map(|set| {
+                        Range::from(set, key(&list.prefix), after.clone())
+                            .grouped_by(list.delimiter.clone())
+                            .in_pages_of(list.limit.saturating_add(1))
+                    })
+                    .collect();
+                self.merge_sets(&list.bucket, &mut sets, list.limit as usize).await
+            };
+            self.registers().with_stable_assignment(scan).await
         })
     }
 
     /// The next `limit` entries over all sets, in key order.
-    async fn merge_sets(&self, sets: &mut [Range], limit: usize) -> Result<Listing> {
+    async fn merge_sets(&self, bucket: &str, sets: &mut [Range], limit: usize) -> Result<Listing> {
         let mut listing = Listing::default();
         loop {
             for set in sets.iter_mut() {
                 set.fill(&self.registers()).await?;
             }
-            let Some(least) = least(sets) else { return Ok(listing) };
+            let rank = |key: &Key, set| self.registers().listing_rank(bucket, key, set);
+            let Some(least) = least(sets, rank) else { return Ok(listing) };
             if listing.entries.len() == limit {
                 listing.next = listing.entries.last().map(|last| match last {
                     Listed::Object(object) => ListFrom::Key(object.key.clone()),
@@ -100,14 +103,14 @@ impl Lister {
                 return Ok(listing);
             }
             let found = sets[least].found.pop_front().expect("it has the least entry");
-            // A key that two sets report has moved, and the newer one is right.
+            // A key that two sets report has moved, and the one that is right comes last.
             let is_listed_again = |range: &Range| {
                 range
                     .found
                     .front()
                     .is_some_and(|other| other.is_of_key() && other.key() == found.key())
             };
-            if found.is_of_key() && sets[least + 1..].iter().any(is_listed_again) {
+            if found.is_of_key() && sets.iter().any(is_listed_again) {
                 continue;
             }
             let found = match found {
@@ -134,10 +137,13 @@ impl Lister {
 }
 
 /// The set whose next entry is the least.
-fn least(sets: &[Range]) -> Option<usize> {
+fn least<R: Ord>(sets: &[Range], rank: impl Fn(&Key, SetIndex) -> R) -> Option<usize> {
     (0..sets.len())
         .filter_map(|set| sets[set].found.front().map(|found| (found.key(), set)))
-        .min()
+        .min_by(|(key, set), (other_key, other)| {
+            key.cmp(other_key)
+                .then_with(|| rank(key, sets[*set].set()).cmp(&rank(key, sets[*other].set())))
+        })
         .map(|(_, set)| set)
 }
 

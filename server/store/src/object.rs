@@ -17,6 +17,7 @@ use crate::replication_queue::{QueueState, ReplicationQueue};
 use crate::sets::ErasureSets;
 use crate::staging::{Stager, StagerState};
 
+mod commit;
 pub(crate) mod delete;
 pub(crate) mod extension;
 mod force_delete;

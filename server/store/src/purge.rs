@@ -105,7 +105,7 @@ impl Purge {
                 return purger.finish_advance(set).await.map(|()| purged);
             }
             let generation = purger.sets().generation(set);
-            if generation == 0 || purger.may_move().await? {
+            if generation == 0 || purger.may_move(set).await? {
                 return Ok(purged);
             }
             // Tombstones hide MinIO's files until conversion has removed them.
@@ -122,7 +122,7 @@ impl Purge {
             if !self.noted.is_empty() || !self.buckets.is_empty() {
                 let epoch = purger.sets().epoch(set);
                 // A move that begins from now on renews the map, and so comes after this turn or ends it.
-                if !purger.may_move().await? {
+                if !purger.may_move(set).await? {
                     purger.advance_generation(set, epoch).await?;
                     purged.keys += self.purge_expired().await?;
                 }
@@ -256,15 +256,18 @@ impl Purger {
         self.layer(&self.state.membership)
     }
 
-    /// Whether logs move between sets, or are about to.
-    async fn may_move(&self) -> Result<bool> {
-        if !self.sets().has_grown() {
+    /// Whether the purge of `set` has to wait for logs that move, or are about to.
+    async fn may_move(&self, set: SetIndex) -> Result<bool> {
+        if !self.sets().may_rebalance() {
             return Ok(false);
         }
         let now = self.registers().current_assignment().await?;
-        Ok(now.sets() < self.sets().indexes().count()
-            || !now.moves().is_empty()
-            || now.begun().is_some())
+        // A set has to purge the keys that left it before their partitions can return.
+        let is_affected = match now.has_decommissions() {
+            true => now.is_moving(set) || now.surplus(set) > 0,
+            false => now.has_moves_left(),
+        };
+        Ok(is_affected || now.sets() < usize::from(self.sets().count()))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Rebalancing of keys onto added erasure sets (`docs/operating/pools.md`). A key's log moves
+//! Rebalancing of keys between erasure sets (`docs/operating/pools.md`). A key's log moves
 //! first, and its payload follows.
 
 use std::rc::Rc;
@@ -15,14 +15,20 @@ use crate::sets::ErasureSets;
 use crate::staging::{Stager, StagerState};
 use crate::upload::{Uploads, UploadsState};
 
+mod closing;
+pub(crate) mod commands;
+#[cfg(test)]
+pub(crate) mod decommission_tests;
+mod open_uploads;
 pub(crate) mod partitions;
 pub(crate) mod payloads;
 mod rewrite;
+mod space;
 
 #[cfg(test)]
 mod tests;
 
-/// Moves partitions to added erasure sets.
+/// Moves partitions to added pools, and out of decommissioned ones.
 pub type Rebalancer = Handle<RebalancerState>;
 
 /// The layers that [`Rebalancer`] uses.
@@ -38,6 +44,11 @@ pub struct RebalancerState {
 }
 
 impl Rebalancer {
+    /// Whether any key may have changed its set, as far as this core knows.
+    pub fn may_have_moved_keys(&self) -> bool {
+        self.sets().has_grown() || self.registers().assignment_cache().known().has_decommissions()
+    }
+
     fn runtime(&self) -> &RuntimeHandle {
         self.state.sets.runtime()
     }

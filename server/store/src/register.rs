@@ -32,6 +32,7 @@ pub(crate) mod bucket_record;
 pub(crate) mod cluster;
 mod expired_write;
 pub(crate) mod head;
+mod moved_write;
 pub(crate) mod noncurrent;
 pub(crate) mod order;
 pub(crate) mod part_groups;
@@ -62,6 +63,8 @@ pub struct RegisterState {
     bucket_lookups: PerBucket<BucketLookups>,
     /// When the membership of the cluster records was last read.
     members_read_at: Cell<Option<Moment>>,
+    /// How many newer maps the core had learned when it last confirmed that membership.
+    members_confirmed_at: Cell<Option<u64>>,
     /// For each set, when a writer's read last found all drives online.
     all_online_at: Vec<Cell<Option<Moment>>>,
     version_cache: VersionCache,
@@ -85,6 +88,7 @@ impl RegisterState {
             unfinished_bucket_ops: RefCell::default(),
             bucket_lookups: PerBucket::default(),
             members_read_at: Cell::default(),
+            members_confirmed_at: Cell::default(),
             all_online_at: vec![Cell::default(); sets.count().into()],
             version_cache: VersionCache::default(),
             part_groups: RefCell::default(),

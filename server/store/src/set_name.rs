@@ -8,6 +8,13 @@ use basalt_engine::units::SetIndex;
 
 static SETS_PER_POOL: OnceLock<Vec<usize>> = OnceLock::new();
 
+static UNLISTED: OnceLock<Vec<SetIndex>> = OnceLock::new();
+
+/// Records the removed sets that the command line leaves out.
+pub fn init_unlisted(sets: Vec<SetIndex>) {
+    UNLISTED.get_or_init(|| sets);
+}
+
 /// Records how many sets each pool has. Pools do not change while a process runs.
 pub fn init(sets_per_pool: &[usize]) {
     SETS_PER_POOL.get_or_init(|| sets_per_pool.to_vec());
@@ -15,7 +22,10 @@ pub fn init(sets_per_pool: &[usize]) {
 
 /// `set 2`, or `set 2 of pool 3` if there are several pools.
 pub fn of(set: SetIndex) -> String {
-    in_pools(set, SETS_PER_POOL.get().map_or(&[], Vec::as_slice))
+    let Err(before) = UNLISTED.get().map_or(Err(0), |sets| sets.binary_search(&set)) else {
+        return "set of a removed pool".to_owned();
+    };
+    in_pools(SetIndex(set.0 - before as u16), SETS_PER_POOL.get().map_or(&[], Vec::as_slice))
 }
 
 fn in_pools(set: SetIndex, sets_per_pool: &[usize]) -> String {

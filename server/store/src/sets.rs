@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::request::{Request, SetMap};
 use basalt_engine::seam::Moment;
 use basalt_engine::subset::DriveSet;
@@ -25,6 +26,7 @@ pub(crate) mod maps;
 mod pending_replication;
 pub(crate) mod query;
 mod reachability;
+pub(crate) mod removed;
 pub(crate) mod uncommitted;
 mod upgrade;
 pub mod watermark;
@@ -35,9 +37,12 @@ pub struct Deployment {
     pub id: DeploymentId,
     /// How many sets the deployment was founded with; those behind them were added later.
     pub founded_sets: u16,
-    /// The map of each set as it was found at the start.
+    /// Whether the command line has more than one pool.
+    pub has_several_pools: bool,
+    pub removed: RemovedPools,
+    /// The map of each set as it was found at the start. That of a removed set may have no drives.
     pub maps: Vec<SetMap>,
-    /// Parity shards of each storage class, for each set.
+    /// Parity shards of each storage class, for each set that has drives.
     pub parity: Vec<ClassParity>,
     /// What every part of an upload but the last has at least.
     pub part_bytes_min: u64,
@@ -79,6 +84,12 @@ struct SetsState {
     allows_migrations: Cell<bool>,
     /// The latest membership of the cluster records that this core has learned.
     record_members: Cell<Members>,
+    has_several_pools: bool,
+    removed: Cell<RemovedPools>,
+    /// The removed pools, and one that is leaving the members of the cluster records.
+    removals: Cell<RemovedPools>,
+    /// By set: whether the command line has it.
+    is_listed: Rc<[bool]>,
 }
 
 impl ErasureSets {
@@ -89,16 +100,18 @@ impl ErasureSets {
         quorums: Vec<Quorums>,
     ) -> Self {
         let sets = deployment.maps.len();
-        assert_eq!(sets, deployment.parity.len());
+        let is_listed: Rc<[bool]> =
+            deployment.maps.iter().map(|map| !map.drives.is_empty()).collect();
+        let mailbox = removed::with_unlisted_sets(mailbox, &is_listed);
         let state = SetsState {
             latencies: DriveLatencies::new(runtime.clone(), mailbox.queueing_delay(), &quorums),
             mailbox,
             runtime,
             deployment: deployment.id,
             founded_sets: deployment.founded_sets,
-            parity: RefCell::new(deployment.parity.clone()),
+            parity: RefCell::new(removed::by_set(&deployment.parity, &is_listed)),
             quorums,
-            maps: RefCell::new(deployment.maps.clone()),
+            maps: RefCell::new(deployment.maps.iter().map(removed::or_placeholder).collect()),
             maps_learned: Cell::new(0),
             generations_learned: Cell::new(0),
             generation_learned_at: vec![Cell::new(0); sets],
@@ -107,6 +120,10 @@ impl ErasureSets {
             upgrade_wait_timed_out: Cell::new(false),
             allows_migrations: Cell::new(false),
             record_members: Cell::new(Members::LEGACY),
+            has_several_pools: deployment.has_several_pools,
+            removed: Cell::new(deployment.removed),
+            removals: Cell::new(deployment.removed),
+            is_listed,
         };
         Self { state: Rc::new(state) }
     }
@@ -134,10 +151,13 @@ impl ErasureSets {
         &*self.state.mailbox
     }
 
+    /// The sets in use, which excludes those of removed pools.
     pub fn indexes(&self) -> impl Iterator<Item = SetIndex> + use<> {
-        (0..self.count()).map(SetIndex)
+        let removed = self.removed();
+        (0..self.count()).map(SetIndex).filter(move |set| !removed.contains(*set))
     }
 
+    /// Includes removed sets.
     pub fn count(&self) -> u16 {
         u16::try_from(self.state.quorums.len()).expect("fewer than 2^16 sets")
     }
@@ -154,10 +174,9 @@ impl ErasureSets {
         }
     }
 
-    /// Sets the parity of each set for future writes.
+    /// Sets the parity of each set on the command line for future writes.
     pub fn set_parity(&self, parity: Vec<ClassParity>) {
-        assert_eq!(parity.len(), self.state.quorums.len(), "every set has its parity");
-        *self.state.parity.borrow_mut() = parity;
+        *self.state.parity.borrow_mut() = removed::by_set(&parity, &self.state.is_listed);
     }
 
     pub fn map(&self, set: SetIndex) -> SetMap {
@@ -257,6 +276,11 @@ impl ErasureSets {
 
     pub(crate) fn confirmed_current(&self, set: SetIndex) -> &Cell<Option<Moment>> {
         &self.state.confirmed_current[usize::from(set.0)]
+    }
+
+    /// Whether the assignment of partitions can differ from the initial one.
+    pub fn may_rebalance(&self) -> bool {
+        self.state.has_several_pools || self.has_grown() || !self.state.removals.get().is_empty()
     }
 
     /// Whether sets were added after the deployment was formatted.

@@ -25,6 +25,7 @@ use crate::register::{RegisterState, Registers};
 use crate::repair::{Repair, RepairState};
 use crate::replication::{Replication, ReplicationState};
 use crate::replication_queue::{QueueState, ReplicationQueue};
+use crate::sets::removed::or_placeholder;
 use crate::sets::{Deployment, ErasureSets};
 use crate::staging::{Stager, StagerState};
 use crate::tiering::{Tiering, TieringState};
@@ -215,7 +216,11 @@ impl Store {
         runtime: impl Into<RuntimeHandle>,
         deployment: Deployment,
     ) -> Self {
-        let quorums = deployment.maps.iter().map(|map| Quorums::of(map.drive_count())).collect();
+        let quorums = deployment
+            .maps
+            .iter()
+            .map(|map| Quorums::of(or_placeholder(map).drive_count()))
+            .collect();
         Self::with_quorums(mailbox, runtime, deployment, quorums)
     }
 

@@ -164,6 +164,16 @@ impl TestStore {
         Self::of_sets(1, WALL_START_MS, PART_BYTES_MIN, length, (sets.into(), sets), DEPLOYMENT)
     }
 
+    /// Several initial pools of one set each, on drives of that length. Parts may be short.
+    pub fn with_pools(seed: u64, pools: u8, length: BlockCount) -> Self {
+        let mut world =
+            Self::of_sets(seed, WALL_START_MS, 1, length, (pools.into(), pools), DEPLOYMENT);
+        world.deployment.has_several_pools = true;
+        world.store = world.other_core();
+        world.store.sets().allow_migrations();
+        world.upgraded()
+    }
+
     /// Two initial sets, and an added set to which nothing has moved yet.
     pub fn grown(seed: u64) -> Self {
         Self::of_sets(seed, WALL_START_MS, PART_BYTES_MIN, BlockCount(1 << 18), (2, 3), DEPLOYMENT)
@@ -210,6 +220,8 @@ impl TestStore {
         let deployment = Deployment {
             id,
             founded_sets,
+            has_several_pools: false,
+            removed: Default::default(),
             maps,
             parity: vec![parity; sets.into()],
             part_bytes_min,

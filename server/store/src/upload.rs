@@ -29,6 +29,7 @@ use crate::format::upload::{State, Upload};
 use crate::handle::Handle;
 use crate::keyring::{Keyring, KeyringState};
 use crate::minio::Minio;
+use crate::object::routed::retry_moved;
 use crate::object::{Objects, ObjectsState};
 use crate::payload::{PayloadIo, PayloadState};
 use crate::placement::KeyLocation;
@@ -184,7 +185,7 @@ impl Uploads {
         self.layer(&self.state.replication_queue)
     }
 
-    fn minio(&self) -> Minio {
+    pub(crate) fn minio(&self) -> Minio {
         self.objects().minio()
     }
 
@@ -221,6 +222,21 @@ impl Uploads {
         let names = UploadLocation { revision: found.replication, ..names };
         let routed = self.with_scope(home.objects().scope());
         Ok((routed, UploadLocation { versioning, quota, lock, replication, encryption, ..names }))
+    }
+
+    /// Runs a later step of a request, on the upload's new set if it has moved since it was routed.
+    async fn following_moves(
+        &self,
+        bucket: &str,
+        names: &UploadLocation,
+        step: impl AsyncFn(&Self, &UploadLocation) -> Result<()>,
+    ) -> Result<()> {
+        retry_moved(async || {
+            let home = self.objects().route_to_write(bucket, names.object.name()).await?;
+            let names = UploadLocation { place: home.place, ..names.clone() };
+            step(&self.with_scope(home.objects().scope()), &names).await
+        })
+        .await
     }
 
     pub(crate) async fn upload_value(&self, names: &UploadLocation) -> Result<(KeyRead, Upload)> {

@@ -145,7 +145,9 @@ impl SystemValues {
 
     /// Waits briefly after a first start, until drives store values under their drive keys.
     pub async fn await_drive_keys(&self) {
-        self.sets().await_upgrade(LEGACY_RECORD_SET).await;
+        if !self.sets().removed().contains(LEGACY_RECORD_SET) {
+            self.sets().await_upgrade(LEGACY_RECORD_SET).await;
+        }
     }
 }
 

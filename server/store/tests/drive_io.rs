@@ -119,6 +119,8 @@ impl Set {
         let deployment = Deployment {
             id: DEPLOYMENT,
             founded_sets: 1,
+            has_several_pools: false,
+            removed: Default::default(),
             maps: vec![self.drives[0].map()],
             parity: vec![ClassParity { standard: 4, reduced_redundancy: 1 }],
             part_bytes_min: PART_BYTES_MIN,

@@ -123,7 +123,7 @@ pub fn harm_settled(prng: &mut Prng, places: &Places, harmed: usize) -> bool {
     for places in places.iter() {
         let (mut chosen, mut left): (Vec<_>, Vec<_>) =
             places.iter().partition(|place| place.may_fail.get());
-        while chosen.len() < harmed.min(places.len() - 1) {
+        while chosen.len() < harmed.min(places.len().saturating_sub(1)) {
             chosen.push(left.swap_remove(prng.index(left.len())));
         }
         for place in chosen.into_iter().take(harmed) {

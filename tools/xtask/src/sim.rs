@@ -37,6 +37,8 @@ enum Of {
     Besieged,
     /// Deployments that gain erasure sets and rebalance
     Growing,
+    /// Deployments that decommission a pool
+    Decommission,
     /// Two or three deployments that replicate to each other
     Deployments,
 }
@@ -56,6 +58,7 @@ impl Of {
             Self::Takeover => "a_takeover_from_minio_keeps_every_version",
             Self::Clusters => "every_seed_of_a_cluster_holds_the_invariants",
             Self::Besieged => "a_besieged_cluster_holds_the_invariants",
+            Self::Decommission => "a_decommissioned_pool_is_not_needed",
             Self::Growing => "a_growing_deployment_holds_the_invariants",
             Self::Deployments => "simulation::deployments_converge",
         }

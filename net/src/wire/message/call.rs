@@ -24,6 +24,7 @@ pub enum Call {
         ticket: u128,
         deployment: DeploymentId,
         founded_sets: u16,
+        /// Counts the sets of removed pools too, unlike that of [`Call::Mark`].
         first: SetIndex,
         /// Of `first` and each set behind it.
         maps: Vec<engine::SetMap>,
@@ -38,7 +39,7 @@ pub enum Call {
     Tell { topic: Topic, after: u64 },
     /// Have requests of S3 wait, or go on.
     Freeze { is_frozen: bool },
-    /// Which drive position does each of your paths serve? A starting node refuses.
+    /// Which drive position does each of your paths serve? A starting node serves none.
     Positions,
     /// A request that concerns MinIO's files on the node's drives.
     Minio(MinioMessage),

@@ -3,6 +3,7 @@ use std::time::Duration;
 use basalt_engine::Error;
 use basalt_engine::buffer::SharedBuffer;
 use basalt_engine::record::{Etag, Fields, Kind, PayloadForm, Record};
+use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::request::{
     Certificate, Digest, DriveStatus, ListAfter, ListEntry, ListPage, ListRequest, ListedSlot,
     Member, Orphan, PageFingerprint, RangeHash, Refusal, RunRead, ScanEntry, SetMap, SlotDigest,
@@ -120,7 +121,12 @@ pub(in crate::wire) fn requests() -> Vec<Request> {
         Request::Purge { epoch, keys: vec![(key("a"), slot), (key("b"), slot.next())] },
         Request::Closed { after: Some(Incarnation(7)), limit: 11 },
         Request::Trim { key: key("a"), certificate: BASE },
+        Request::RecordRemovedPools(Box::new(removed_pools())),
     ]
+}
+
+fn removed_pools() -> RemovedPools {
+    RemovedPools::default().with(2..5).expect("the list is empty")
 }
 
 /// One of each kind, and of each reason to refuse or to fail.
@@ -306,7 +312,7 @@ fn payload_goes_to_the_request_and_the_reply_that_it_belongs_to() {
 }
 
 /// One of each kind.
-pub(in crate::wire) fn calls() -> [Call; 10] {
+pub(in crate::wire) fn calls() -> [Call; 11] {
     let (ticket, deployment, first) = (1 << 90, DeploymentId(3), SetIndex(700));
     let format = Call::Format { ticket, deployment, founded_sets: 600, first, maps: vec![map()] };
     let mark = Call::Mark { ticket, deployment, first };
@@ -330,6 +336,7 @@ pub(in crate::wire) fn calls() -> [Call; 10] {
         freeze,
         events,
         Call::Minio(minio_message()),
+        Call::Positions,
     ]
 }
 
@@ -338,7 +345,7 @@ fn minio_message() -> super::MinioMessage {
 }
 
 /// One of each kind.
-pub(in crate::wire) fn call_answers() -> [CallAnswer; 6] {
+pub(in crate::wire) fn call_answers() -> [CallAnswer; 8] {
     let standings = [
         PositionState::Blank,
         PositionState::Unusable("it is a foreign directory".to_owned()),
@@ -357,7 +364,11 @@ pub(in crate::wire) fn call_answers() -> [CallAnswer; 6] {
         position: DriveIndex(n),
         state,
     };
-    let seats = standings.into_iter().zip(0..).map(seat).collect();
+    let seats: Vec<_> = standings.into_iter().zip(0..).map(seat).collect();
+    let mut after_removal = seats.clone();
+    if let PositionState::Drive { sets, .. } = &mut after_removal[2].state {
+        sets.removed = removed_pools();
+    }
     let description = CallAnswer::Description(Description {
         version: "0.1.0".to_owned(),
         up_seconds: 1 << 40,
@@ -372,6 +383,11 @@ pub(in crate::wire) fn call_answers() -> [CallAnswer; 6] {
         description,
         told,
         CallAnswer::Minio(minio_message()),
+        CallAnswer::Positions(vec![super::ServedPosition {
+            listed: (SetIndex(1), DriveIndex(2)),
+            served: (SetIndex(3), DriveIndex(4)),
+        }]),
+        CallAnswer::Seats(after_removal),
     ]
 }
 

@@ -8,29 +8,17 @@ use basalt_iam::policy::Action;
 pub struct UnsupportedCall {
     call: (&'static str, &'static str),
     pub action: Action,
-    /// JSON; or why this is not done here.
-    pub answer: Result<&'static str, &'static str>,
+    /// JSON.
+    pub answer: &'static str,
 }
 
 const fn constant(path: &'static str, action: Action, answer: &'static str) -> UnsupportedCall {
-    UnsupportedCall { call: ("GET", path), action, answer: Ok(answer) }
+    UnsupportedCall { call: ("GET", path), action, answer }
 }
 
-const fn refused(path: &'static str, action: Action, why: &'static str) -> UnsupportedCall {
-    UnsupportedCall { call: ("POST", path), action, answer: Err(why) }
-}
-
-const POOLS_STAY: &str = "Decommissioning pools is not supported. Replace their drives one by one, or copy the buckets to \
- another deployment.";
-const KEYS_MOVE: &str =
-    "Rebalancing cannot be stopped; it runs until the new pool has its share of the keys.";
-
-const QUESTIONS: [UnsupportedCall; 5] = [
+const QUESTIONS: [UnsupportedCall; 2] = [
     constant("list-jobs", Action::ListBatchJobs, r#"{"jobs":[]}"#),
     constant("top/locks", Action::TopLocksInfo, "[]"),
-    refused("pools/cancel", Action::Decommission, POOLS_STAY),
-    refused("pools/decommission", Action::Decommission, POOLS_STAY),
-    refused("rebalance/stop", Action::Rebalance, KEYS_MOVE),
 ];
 
 impl UnsupportedCall {

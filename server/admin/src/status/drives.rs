@@ -1,7 +1,7 @@
 //! The JSON description of drives in the admin API.
 
 use basalt_cluster::health::progress::Progress;
-use basalt_cluster::health::{DriveState, SetState};
+use basalt_cluster::health::{DriveState, SetState, state_of};
 use basalt_cluster::layout::DeploymentInventory;
 use basalt_engine::request::DriveStatus;
 use basalt_engine::units::{DriveIndex, SetIndex};
@@ -14,7 +14,7 @@ pub(crate) fn used_bytes(status: &DriveStatus) -> u64 {
 
 /// The state of a drive. No drive counts as online before the first probe.
 pub(crate) fn state(sets: &[SetState], set: SetIndex, position: DriveIndex) -> DriveState {
-    sets.get(usize::from(set.0)).map_or(DriveState::Offline, |set| set.drive_state(position))
+    state_of(sets, set).map_or(DriveState::Offline, |set| set.drive_state(position))
 }
 
 /// Describes the drive at a position. The device number is always reported as 0:0.
@@ -45,7 +45,7 @@ pub(crate) fn drive(
         "set_index": set_in_pool,
         "disk_index": position.0,
     });
-    if let Some(known) = sets.get(usize::from(set.0)) {
+    if let Some(known) = state_of(sets, set) {
         // Of the drive that the set's map names for the seat.
         let member = &known.members[usize::from(position.0)];
         drive["uuid"] = member.drive.to_string().into();
@@ -83,7 +83,7 @@ fn heal_info(drive: &Value, fill: &Progress) -> Value {
 pub(crate) fn all_drive_positions(
     places: &DeploymentInventory,
 ) -> impl Iterator<Item = (SetIndex, DriveIndex)> + '_ {
-    places.seats.iter().zip(0..).flat_map(|(seats, set)| {
-        (0..seats.len() as u8).map(move |position| (SetIndex(set), DriveIndex(position)))
+    places.sets_in_use().flat_map(|(set, seats)| {
+        (0..seats.len() as u8).map(move |position| (set, DriveIndex(position)))
     })
 }

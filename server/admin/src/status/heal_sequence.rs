@@ -274,7 +274,7 @@ impl HealSequences<'_> {
             "versionId": "",
             "detail": "",
             "diskCount": found.len(),
-            "setCount": self.places.seats.len(),
+            "setCount": self.places.sets_in_use().count(),
             "before": drives,
             "after": drives,
             "objectSize": 0,

@@ -1,6 +1,6 @@
 //! Builds the response to `mc admin info`: nodes, drives, erasure sets and pools.
 
-use basalt_cluster::health::{SetState, State};
+use basalt_cluster::health::{SetState, State, state_of};
 use basalt_cluster::layout::DeploymentInventory;
 use basalt_cluster::peers::nodes::NodeState;
 use basalt_engine::request::DriveStatus;
@@ -119,7 +119,7 @@ fn backend(places: &DeploymentInventory, sets: &[SetState]) -> Value {
 /// By pool, then by set, numbers as text.
 fn pools(places: &DeploymentInventory, sets: &[SetState]) -> Value {
     let set = |number: usize, id: usize| {
-        let known = sets.get(number);
+        let known = state_of(sets, SetIndex(number as u16));
         let sum = |figure: fn(&DriveStatus) -> u64| -> u64 {
             known.map_or(0, |set| set.drives.iter().map(|(_, drive)| figure(drive)).sum())
         };

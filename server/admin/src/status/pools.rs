@@ -1,22 +1,33 @@
-//! Builds the pool list for `mc admin decommission status`. Decommissioning itself is not
-//! supported.
+//! Builds the pool list for `mc admin decommission status`.
+
+use std::ops::Range;
 
 use basalt_cluster::health::SetState;
 use basalt_cluster::layout::DeploymentInventory;
 use basalt_engine::request::DriveStatus;
 use basalt_engine::seam::WallMs;
+use basalt_engine::units::SetIndex;
+use basalt_store::placement::assignment::control::{Decommission, Phase};
 use basalt_wire::admin::call::Parameters;
 use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::date::iso;
 use serde_json::{Value, json};
 
+use super::rebalance::RebalanceInputs;
 use super::usage::NEVER;
 
-pub(crate) fn message(places: &DeploymentInventory, sets: &[SetState], now: WallMs) -> Value {
+pub(crate) fn message(
+    places: &DeploymentInventory,
+    sets: &[SetState],
+    moves: Option<&RebalanceInputs>,
+    now: WallMs,
+) -> Value {
     let pools = places.arguments.iter().enumerate().map(|(id, argument)| {
         let sum = |figure| sum_without_parity(places, sets, id, figure);
-        json!({
+        let numbers = places.pools[id].set_numbers();
+        let mut pool = json!({
             "id": id,
+            "sets": numbers,
             "cmdline": argument,
             "lastUpdate": iso(now.0),
             "decommissionInfo": {
@@ -33,9 +44,32 @@ pub(crate) fn message(places: &DeploymentInventory, sets: &[SetState], now: Wall
                 "bytesDecommissioned": 0,
                 "bytesDecommissionedFailed": 0,
             },
-        })
+        });
+        if let Some(moves) = moves
+            && let Some(decommission) = moves.assignment.decommission_of(SetIndex(numbers.start))
+        {
+            add_progress(&mut pool["decommissionInfo"], decommission, moves);
+        }
+        pool
     });
     pools.collect()
+}
+
+fn add_progress(info: &mut Value, decommission: &Decommission, moves: &RebalanceInputs) {
+    let totals = || decommission.sets.clone().map(|set| &moves.moved[usize::from(set)]);
+    let bytes: u64 = totals().map(|set| set.bytes).sum();
+    info["startTime"] = iso(decommission.started_ms).into();
+    info["startSize"] = decommission.free_bytes.into();
+    info["complete"] = (decommission.phase == Phase::Complete).into();
+    info["canceled"] = (decommission.phase == Phase::Canceled).into();
+    info["objectsDecommissioned"] =
+        totals().map(|set| set.keys + set.keys_of_open_move).sum::<u64>().into();
+    info["bytesDecommissioned"] = bytes.into();
+    if decommission.phase == Phase::Complete {
+        // Its drives are no longer polled.
+        info["totalSize"] = decommission.capacity_bytes.into();
+        info["currentSize"] = decommission.capacity_bytes.into();
+    }
 }
 
 /// Sums a figure over a pool's online drives and subtracts the parity share.
@@ -47,7 +81,10 @@ pub(crate) fn sum_without_parity(
 ) -> u64 {
     let pool = &places.pools[pool];
     let parity = u64::from(places.parity(pool.first_set).standard);
-    let drives = sets.iter().skip(pool.first_set).take(pool.sets).flat_map(|set| &set.drives);
+    let drives = sets
+        .iter()
+        .filter(|set| pool.set_numbers().contains(&set.set.0))
+        .flat_map(|set| &set.drives);
     let sum: u64 = drives.map(|(_, drive)| figure(drive)).sum();
     sum / pool.drives as u64 * (pool.drives as u64 - parity)
 }
@@ -65,4 +102,11 @@ pub fn named(all: &str, parameters: &Parameters) -> Result<String, AdminError> {
         let what = format!("there is no pool '{name}'; specify one of {}", there.join(", "));
         AdminError::because(Reason::InvalidArgument, what)
     })
+}
+
+/// The set numbers of the pool that [`named`] selects.
+pub(crate) fn sets_of(all: &str, parameters: &Parameters) -> Result<Range<u16>, AdminError> {
+    let mut pool: Value =
+        serde_json::from_str(&named(all, parameters)?).expect("it was written here");
+    Ok(serde_json::from_value(pool["sets"].take()).expect("it was written here"))
 }

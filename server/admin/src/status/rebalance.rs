@@ -10,6 +10,7 @@ use basalt_cluster::health::SetState;
 use basalt_cluster::layout::DeploymentInventory;
 use basalt_cluster::workers::rebalance::moved::RebalanceTotals;
 use basalt_engine::seam::Clock;
+use basalt_engine::units::SetIndex;
 use basalt_store::placement::assignment::Assignment;
 use basalt_store::{Result, Store};
 use futures_util::future::try_join_all;
@@ -22,25 +23,27 @@ use super::usage::NEVER;
 const NANOS_PER_MS: u64 = 1_000_000;
 
 pub(crate) struct RebalanceInputs {
-    assignment: Rc<Assignment>,
+    pub(super) assignment: Rc<Assignment>,
     /// By set.
-    moved: Vec<RebalanceTotals>,
+    pub(super) moved: Vec<RebalanceTotals>,
     now_ms: u64,
 }
 
 impl RebalanceInputs {
     pub(crate) async fn read(store: &Store) -> Result<Self> {
-        let moved =
-            try_join_all(store.sets().indexes().map(|set| RebalanceTotals::read(store, set)))
-                .await?;
         let assignment = store.registers().current_assignment().await?;
+        let read = |set| RebalanceTotals::read(store, SetIndex(set), &assignment);
+        let moved = try_join_all((0..store.sets().count()).map(read)).await?;
         Ok(Self { assignment, moved, now_ms: store.runtime().wall().0 })
     }
 
     pub(crate) fn message(&self, places: &DeploymentInventory, sets: &[SetState]) -> Value {
         let pools = places.pools.iter().enumerate().map(|(id, pool)| {
-            let is_newest = id + 1 == places.pools.len();
-            let mut told = match is_newest {
+            let only_receives =
+                id + 1 == places.pools.len() && !self.assignment.has_decommissions();
+            let mut told = match only_receives
+                || self.assignment.is_closed(SetIndex(pool.set_numbers().start))
+            {
                 true => json!({ "status": "None" }),
                 false => self.of_sources(&self.moved[pool.first_set..][..pool.sets]),
             };
@@ -57,16 +60,20 @@ impl RebalanceInputs {
     fn of_sources(&self, sets: &[RebalanceTotals]) -> Value {
         let assignment = &self.assignment;
         let is_completed = assignment.sets() == self.moved.len()
-            && assignment.moves().is_empty()
-            && assignment.begun().is_none()
+            && !assignment.has_moves_left()
             && sets.iter().all(|set| set.at_rest == Some(assignment.number));
         let each = |figure: fn(&RebalanceTotals) -> u64| sets.iter().map(figure);
         let began_ms = each(|set| set.began_ms).min().unwrap_or(self.now_ms);
         let ended_ms = each(|set| set.ended_ms).max().filter(|_| is_completed);
         let left_ms = each(|set| set.left_ms).max().unwrap_or(0);
         let keys: u64 = each(|set| set.keys + set.keys_of_open_move).sum();
+        let status = match is_completed {
+            _ if assignment.is_paused() => "Stopped",
+            true => "Completed",
+            false => "Started",
+        };
         json!({
-            "status": if is_completed { "Completed" } else { "Started" },
+            "status": status,
             "progress": {
                 "objects": keys,
                 "versions": keys,

@@ -216,7 +216,7 @@ fn cycles_and_drives_are_those_of_the_nodes_that_are_named() {
 fn a_pool_is_named_by_its_argument_or_its_number() {
     assert_eq!(AdminRoute::of("GET", "/minio/admin/v3/pools/status"), AdminRoute::OfPool);
     let places = places(2);
-    let all = pools::message(&places, &sets(), WallMs(0));
+    let all = pools::message(&places, &sets(), None, WallMs(0));
     let named = |pool: &str, by_id: &str| {
         let pairs = [("pool", pool), ("by-id", by_id)]
             .map(|(name, value)| (name.to_owned(), value.to_owned()));

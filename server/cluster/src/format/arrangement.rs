@@ -1,7 +1,7 @@
 //! Maps a node's paths to its drive positions, as a pure function of their contents. Device names
 //! and mounts can change at a reboot, so the superblock decides rather than the command-line order.
 //!
-//! Drives are reassigned only within their node. A path without a drive of this deployment gets an
+//! This step stays within one node. A path without a drive of this deployment gets an
 //! unclaimed position, so an empty path is never formatted for a drive that is at another path.
 
 use std::collections::BTreeMap;
@@ -30,6 +30,10 @@ pub fn moves(found: &[Vec<LocationContents>]) -> Vec<Move> {
         let set = found.get(usize::from(identity.set.0));
         set.is_some_and(|set| set.len() == identity.map.drives.len())
     };
+    // The sets on the command line may have other numbers, which only `command_line` works out.
+    if drives.iter().any(|(_, identity)| !identity.sets.removed.is_empty()) {
+        return Vec::new();
+    }
     // The command line describes other sets: formation refuses it, and says why.
     if !drives.iter().all(|(_, identity)| fits(identity)) {
         return Vec::new();
@@ -67,7 +71,7 @@ pub fn moves(found: &[Vec<LocationContents>]) -> Vec<Move> {
 }
 
 /// The drives of the deployment that has most of them here, each with its position on the command line.
-fn of_main_deployment(found: &[Vec<LocationContents>]) -> Vec<(SetPosition, &Identity)> {
+pub(super) fn of_main_deployment(found: &[Vec<LocationContents>]) -> Vec<(SetPosition, &Identity)> {
     let mut counts: BTreeMap<DeploymentId, usize> = BTreeMap::new();
     for (_, _, identity) in identities(found) {
         *counts.entry(identity.deployment).or_default() += 1;

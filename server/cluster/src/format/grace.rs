@@ -57,7 +57,8 @@ fn partial_plan(found: &[Vec<LocationContents>]) -> Option<Plan> {
     if usize::from(sets.formed) < found.len() {
         return None;
     }
-    let plan = resume(found, deployment, sets.founded).ok()?;
-    let readable = found.len() - plan.sets_without_quorum().count();
-    (readable >= sets_needed(found.len())).then_some(plan)
+    let plan = resume(found, deployment, sets).ok()?;
+    let in_use = found.len().saturating_sub(sets.removed.set_count());
+    let readable = in_use - plan.sets_without_quorum().count();
+    (readable >= sets_needed(in_use)).then_some(plan)
 }

@@ -282,5 +282,6 @@ fn a_stray_of_another_deployment_is_refused_and_the_others_go_on() {
     assert!(matches!(&plan.steps[0][1], Step::Refuse(reason) if reason.contains(&told)));
 }
 
+mod command_line;
 mod missing_sets;
 mod pools;

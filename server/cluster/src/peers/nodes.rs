@@ -7,7 +7,9 @@ use std::time::Duration;
 use basalt_engine::runtime::GlommioRuntime;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_net::node::NodeIndex;
-use basalt_net::wire::message::{Call, CallAnswer, Description, StreamBatch, Topic};
+use basalt_net::wire::message::{
+    Call, CallAnswer, Description, ServedPosition, StreamBatch, Topic,
+};
 use futures_util::future::{Either, join_all, select};
 
 use super::connection::NodePeers;
@@ -76,6 +78,19 @@ impl Nodes {
         match select(answer, limit).await {
             Either::Left((Some(CallAnswer::Told(told)), _)) => Some(told),
             Either::Left(_) | Either::Right(_) => None,
+        }
+    }
+
+    /// The drive positions that another node serves; none if it does not respond.
+    pub async fn positions_of(&self, node: NodeIndex) -> Vec<ServedPosition> {
+        let Some(peers) = self.peers.as_ref().filter(|_| node != self.this) else {
+            return Vec::new();
+        };
+        match select(pin!(peers.call(node, &Call::Positions)), pin!(self.runtime.sleep(TIMEOUT)))
+            .await
+        {
+            Either::Left((Some(CallAnswer::Positions(served)), _)) => served,
+            Either::Left(_) | Either::Right(_) => Vec::new(),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Rebalancing: moves keys to added erasure sets and reports progress (docs/operating/pools.md).
+//! Rebalancing: moves keys between erasure sets and reports progress (docs/operating/pools.md).
 //! For each set it runs on the node with the first responding drive. If two nodes run it at once,
 //! they make the same changes.
 
@@ -9,27 +9,32 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment, Runtime};
+use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
-use basalt_store::placement::assignment::Move;
-use basalt_store::{LogMoveProgress, PayloadMoveProgress, Result, Store};
+use basalt_store::placement::assignment::{Assignment, Move};
+use basalt_store::{LogMoveProgress, MoveStart, PayloadMoveProgress, Result, Store};
 use futures_util::future::join;
 
 use crate::positions::first_online_drive_of_deployment;
 use crate::runner::{
     Context, Next, Ownership, Reporter, Runner, Schedule, Scope, StepResult, Worker,
 };
-use moved::RebalanceTotals;
+use moved::{RebalanceTotals, latest_decommission};
 
 /// Between two steps, while keys are moving and otherwise.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
-const IDLE_INTERVAL: Duration = Duration::from_secs(30);
+const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+/// The pause after a step without progress doubles up to this.
+const STALLED_INTERVAL_MAX: Duration = Duration::from_secs(30);
+/// How long a decommission waits for an offline drive of its pool.
+const OFFLINE_DRIVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Between two lines about progress.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Returns at once if no pool was ever added.
+/// Returns at once if there has only ever been one pool.
 pub(super) async fn run(runner: Runner, store: Store, set: SetIndex, ownership: Ownership) {
-    if !store.sets().has_grown() {
+    if !store.sets().may_rebalance() {
         return;
     }
     let moved = Rc::new(Cell::new(None));
@@ -38,6 +43,9 @@ pub(super) async fn run(runner: Runner, store: Store, set: SetIndex, ownership: 
         set,
         at_rest: None,
         is_interrupted: false,
+        clean_at: None,
+        stalled_interval: BUSY_INTERVAL,
+        offline_since: None,
         moved: Rc::clone(&moved),
     };
     let task = runner.task(Scope::Set(set), ownership, |_| worker);
@@ -64,9 +72,21 @@ struct SetRebalancer {
     set: SetIndex,
     /// The number of the assignment under which nothing was left to do for the set.
     at_rest: Option<u32>,
+    /// The plan and the set's surplus when it last had no forwarding records. It gets none while both stay.
+    clean_at: Option<(u32, u16)>,
+    stalled_interval: Duration,
+    /// The drives that have held up the current move.
+    offline_since: Option<(DriveSet, Moment)>,
     is_interrupted: bool,
     /// `None` while another node works.
     moved: Rc<Cell<Option<RebalanceTotals>>>,
+}
+
+/// The result of a step.
+enum Activity {
+    Busy,
+    Stalled,
+    Idle,
 }
 
 impl Worker for SetRebalancer {
@@ -78,17 +98,26 @@ impl Worker for SetRebalancer {
     }
 
     async fn step(&mut self, context: &Context) -> StepResult {
-        let has_more = self.advance(context.reporter()).await;
+        let activity = self.advance(context.reporter()).await;
         if let (Err(error), false) =
-            (&has_more, std::mem::replace(&mut self.is_interrupted, has_more.is_err()))
+            (&activity, std::mem::replace(&mut self.is_interrupted, activity.is_err()))
         {
             tracing::info!(set = self.set.0, %error, "rebalancing interrupted; will retry");
         }
-        Ok(if has_more? { Next::After(BUSY_INTERVAL) } else { Next::Interval })
+        let stalled = std::mem::replace(&mut self.stalled_interval, BUSY_INTERVAL);
+        Ok(match activity? {
+            Activity::Busy => Next::After(BUSY_INTERVAL),
+            Activity::Stalled => {
+                self.stalled_interval = STALLED_INTERVAL_MAX.min(2 * stalled);
+                Next::After(stalled)
+            }
+            Activity::Idle => Next::Interval,
+        })
     }
 
     async fn skip(&mut self) -> Next {
         self.moved.set(None);
+        self.offline_since = None;
         Next::Interval
     }
 }
@@ -107,39 +136,123 @@ impl SetRebalancer {
         });
     }
 
-    /// Does what is next for the set. Answers whether there may be more soon.
-    async fn advance(&mut self, reporter: &Reporter) -> Result<bool> {
-        let set = self.set;
+    /// Does what is next for the set.
+    async fn advance(&mut self, reporter: &Reporter) -> Result<Activity> {
+        let (set, rebalancer) = (self.set, self.store.rebalancer());
+        self.store.registers().current_assignment().await?;
+        if !rebalancer.may_have_moved_keys() || self.store.sets().removed().contains(set) {
+            return Ok(Activity::Idle);
+        }
         // Writes wait for a move that was begun and not opened, so this must not depend on one set.
         let first = first_online_drive_of_deployment(&self.store).await;
-        if first.is_some_and(|(first, _)| first == set) {
-            self.store.rebalancer().begin_moves().await?;
-            self.open_moves().await?;
+        let is_first = first.is_some_and(|(first, _)| first == set);
+        if is_first {
+            rebalancer.begin_moves().await?;
+        }
+        self.open_moves(is_first).await?;
+        if is_first && rebalancer.finish_decommission().await? {
+            tracing::info!(
+                "decommission complete: remove the pool from the command line of all nodes"
+            );
         }
         let assignment = self.store.registers().current_assignment().await?;
-        if self.moved.get().is_none() {
-            self.moved.set(RebalanceTotals::read(&self.store, set).await.ok());
+        if self
+            .moved
+            .get()
+            .is_none_or(|moved| moved.decommission != latest_decommission(&assignment))
+        {
+            self.moved.set(RebalanceTotals::read(&self.store, set, &assignment).await.ok());
         }
         if self.at_rest == Some(assignment.number) {
             self.rest(assignment.number);
-            return Ok(false);
+            return Ok(Activity::Idle);
         }
         if let Some(one) = assignment.moves().iter().find(|one| one.from == set) {
-            // Where a drive has to come back first, nothing is gained by haste.
-            return Ok(!one.is_open || self.move_logs(one, reporter).await?.unheard.is_empty());
+            let unheard = if one.is_open {
+                self.move_logs(one, reporter).await?.unheard
+            } else {
+                DriveSet::EMPTY
+            };
+            if assignment.is_leaving(set) {
+                self.drop_offline_drives(unheard).await?;
+            }
+            return Ok(if unheard.is_empty() { Activity::Busy } else { Activity::Stalled });
         }
-        let followed = self.rebalance_payloads(reporter).await?;
-        if followed.ended == followed.seals && assignment.moves().is_empty() {
-            self.rest(assignment.number);
+        if assignment.is_paused() {
+            return Ok(Activity::Idle);
         }
-        // What is left may wait for the end of an upload.
-        Ok(followed.ended > 0)
+        self.advance_between_moves(&assignment, reporter).await
     }
 
-    async fn open_moves(&self) -> Result<()> {
+    /// Lets the data follow the keys that have moved, and then begins the next move.
+    async fn advance_between_moves(
+        &mut self,
+        assignment: &Assignment,
+        reporter: &Reporter,
+    ) -> Result<Activity> {
+        let (set, rebalancer) = (self.set, self.store.rebalancer());
+        let state =
+            assignment.has_decommissions().then(|| (assignment.plan(), assignment.surplus(set)));
+        let followed = match state.is_some() && self.clean_at == state {
+            true => PayloadMoveProgress::default(),
+            false => self.rebalance_payloads(reporter).await?,
+        };
+        let is_clean = followed.ended == followed.seals;
+        self.clean_at = state.filter(|_| is_clean);
+        match rebalancer.begin_move_from(set).await? {
+            MoveStart::NothingLeft => {}
+            MoveStart::Begun => return self.open_moves(false).await.map(|()| Activity::Busy),
+            MoveStart::Again => return Ok(Activity::Busy),
+            MoveStart::AwaitsPurge(to) => {
+                tracing::info!(
+                    from = set.0,
+                    to = to.0,
+                    "rebalancing is waiting for the destination to purge keys that left it earlier"
+                );
+                return Ok(Activity::Stalled);
+            }
+        }
+        let is_draining =
+            assignment.decommission().is_some_and(|one| one.draining.contains(&set.0));
+        if is_clean && is_draining {
+            return rebalancer.note_drained(assignment, set).await.map(|_| Activity::Busy);
+        }
+        if is_clean && assignment.moves().is_empty() {
+            self.rest(assignment.number);
+        }
+        Ok(match followed.ended {
+            1.. => Activity::Busy,
+            0 if self.clean_at.is_some() || self.at_rest == Some(assignment.number) => {
+                Activity::Idle
+            }
+            0 => Activity::Stalled,
+        })
+    }
+
+    /// A move needs every drive in the map, and nobody should have to replace one in order to retire it.
+    async fn drop_offline_drives(&mut self, offline: DriveSet) -> Result<()> {
+        let now = self.store.runtime().now();
+        self.offline_since.take_if(|(drives, _)| *drives != offline);
+        let (_, since) = *self.offline_since.get_or_insert((offline, now));
+        if !offline.is_empty() && now.since(since) >= OFFLINE_DRIVE_TIMEOUT {
+            self.offline_since = None;
+            self.store.membership().vacate(self.set, offline).await?;
+            self.stalled_interval = BUSY_INTERVAL;
+            tracing::warn!(set = self.set.0, positions = ?offline, "decommission continues without offline drives; if they return, they are healed");
+        }
+        Ok(())
+    }
+
+    /// A move is opened by the worker that begins it: that of its source once pools are decommissioned,
+    /// and before that of the first set.
+    async fn open_moves(&self, is_first: bool) -> Result<()> {
         loop {
             let assignment = self.store.registers().current_assignment().await?;
-            let Some(one) = assignment.moves().iter().find(|one| !one.is_open) else {
+            let is_own = |one: &Move| {
+                if assignment.has_decommissions() { one.from == self.set } else { is_first }
+            };
+            let Some(one) = assignment.moves().iter().find(|one| !one.is_open && is_own(one))
+            else {
                 return Ok(());
             };
             self.store.rebalancer().open_move(&assignment, one).await?;

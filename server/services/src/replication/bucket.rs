@@ -98,7 +98,7 @@ impl BucketQueues {
         if bucket.incarnation != self.incarnation {
             return Err(Error::NoSuchBucket);
         }
-        if store.sets().has_grown() {
+        if store.sets().may_rebalance() {
             store.registers().current_assignment().await?;
         }
         let rules = store.replication_queue().rules(&bucket).await?.unwrap_or_default();

@@ -203,7 +203,8 @@ impl Queue {
             return Ok(JobResult::NoWork);
         };
         let age_ms = store.runtime().wall().0.saturating_sub(removal.asked_ms);
-        let may_have_moved = store.sets().has_grown() && u128::from(age_ms) < HANDOVER.as_millis();
+        let may_have_moved =
+            store.rebalancer().may_have_moved_keys() && u128::from(age_ms) < HANDOVER.as_millis();
         if may_have_moved || self.sender.now() < self.sender.deletes_from.get() {
             return Ok(JobResult::Deferred);
         }

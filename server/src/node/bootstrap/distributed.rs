@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use basalt_cluster::drives::location::LocalDriveLocation;
 use basalt_cluster::drives::{self, Drive};
-use basalt_cluster::format::grace::GracePeriod;
+use basalt_cluster::format::command_line::{Planner, Reports};
 use basalt_cluster::format::initialize::{BootstrapRejection, BootstrapRound, BootstrapState};
 use basalt_cluster::format::{self, Decision, LocationContents, Plan, Step};
 use basalt_cluster::local_drives;
@@ -35,7 +35,7 @@ use basalt_net::peers::Peers;
 use basalt_net::reachability::Reachability;
 use basalt_net::service::{self, Service};
 use basalt_net::wire::handshake::{ChannelKind, Identity};
-use basalt_net::wire::message::{Call, CallAnswer, PositionReport, RequestBatch};
+use basalt_net::wire::message::{Call, CallAnswer, PositionReport, RequestBatch, ServedPosition};
 use basalt_transport::tls::Acceptor;
 use futures_util::FutureExt;
 use futures_util::future::{Either, LocalBoxFuture, join_all, select};
@@ -68,8 +68,14 @@ pub(crate) async fn agree(
     let ground = Rc::new(RefCell::new(BootstrapState::default()));
     let seats = Rc::new(local_drive_slots(config));
     let minio = takeover::service(runtime, config);
-    let here =
-        LocalBootstrap { runtime: runtime.clone(), minio, ground, seats, turns: Rc::default() };
+    let here = LocalBootstrap {
+        runtime: runtime.clone(),
+        minio,
+        ground,
+        seats,
+        listed_sets: config.sets.len(),
+        turns: Rc::default(),
+    };
     let listening = here.listen(config, cluster)?;
     let dial = NodeDial::new(Rc::new(cluster.clone()), config.certificates.clone());
     let identity = connection::identity(cluster, None);
@@ -85,8 +91,9 @@ pub(crate) async fn agree(
         }
     }
     let mut plan = agreed?;
-    for (set, position, drive) in
-        local_drive_slots(config).iter().filter(|(_, _, drive)| drive.made)
+    for (set, position, drive) in local_drive_slots(&super::drive_paths::by_position(config, &plan))
+        .iter()
+        .filter(|(_, _, drive)| drive.made)
     {
         leave_missing(drive, &mut plan.steps[usize::from(set.0)][usize::from(position.0)]);
     }
@@ -142,6 +149,8 @@ struct LocalBootstrap {
     runtime: GlommioRuntime,
     ground: Rc<RefCell<BootstrapState>>,
     seats: Rc<LocalDriveSlots>,
+    /// The number of sets on the command line.
+    listed_sets: usize,
     /// Who looks at a drive, or writes to it, locks it, and two of this process would take each other for
     /// another one. So questions and orders have the drives in turn.
     turns: Rc<Mutex<()>>,
@@ -166,14 +175,18 @@ impl ClusterBootstrap {
     async fn agree(self, config: &NodeConfig) -> Result<Plan, StartFailure> {
         let runtime = &self.here.runtime;
         let mut told = None;
-        let mut grace = GracePeriod::default();
+        let mut planner = Planner::default();
         loop {
             takeover::check_not_refused(&self.here.minio)?;
             let ticket = runtime.random_u128();
             let found = self.find(ticket).await;
-            let decision =
-                format::decide(&found, &self.nodes, self.this, || runtime.random_u128())?;
-            match grace.apply(decision, &found, runtime.now()) {
+            let reports = Reports {
+                found: &found,
+                nodes: &self.nodes,
+                pool_sets: &config.pool_sets,
+                served: self.served_positions().await,
+            };
+            match planner.decide(&reports, self.this, runtime.now(), || runtime.random_u128())? {
                 Decision::Start(plan) => {
                     if self.here.ground.borrow_mut().close().is_ok() {
                         log_misplaced(config, &found, &plan);
@@ -222,6 +235,19 @@ impl ClusterBootstrap {
         text
     }
 
+    /// `None` if a node is too old to say.
+    async fn served_positions(&self) -> Option<Vec<ServedPosition>> {
+        let mut all = Vec::new();
+        for (_, answer) in self.order_from(SetIndex(0), &Call::Positions).await {
+            match answer {
+                Some(CallAnswer::Positions(served)) => all.extend(served),
+                Some(_) => return None,
+                None => {}
+            }
+        }
+        Some(all)
+    }
+
     async fn find(&self, ticket: BootstrapRound) -> Vec<Vec<LocationContents>> {
         let told = self.order_from(SetIndex(0), &Call::Identify { ticket }).await;
         let unreached = |nodes: &Vec<NodeIndex>| vec![LocationContents::Unreached; nodes.len()];
@@ -253,6 +279,7 @@ impl ClusterBootstrap {
         let first = plan.forms.expect("a plan to form sets");
         let maps = plan.maps[usize::from(first.0)..].to_vec();
         let format = Call::Format { ticket, deployment, founded_sets, first, maps };
+        let first = plan.paths.listed_number(first);
         for order in [format, Call::Mark { ticket, deployment, first }] {
             for (node, answer) in self.order_from(first, &order).await {
                 let name = self.peers.name(node);
@@ -365,6 +392,7 @@ impl LocalBootstrap {
     async fn carry_out(self, asker: NodeIndex, call: Call) -> CallAnswer {
         let carried_out = match call {
             Call::Minio(message) => Ok(self.minio.answer(message).await),
+            Call::Positions => Ok(CallAnswer::Positions(Vec::new())),
             Call::Identify { ticket } => self.tell(asker, ticket).await.map(CallAnswer::Seats),
             Call::Format { ticket, deployment, founded_sets, first, maps } => {
                 let formatted = self.format(ticket, deployment, founded_sets, first, &maps).await;
@@ -373,11 +401,9 @@ impl LocalBootstrap {
             Call::Mark { ticket, deployment, first } => {
                 self.mark(ticket, deployment, first).await.map(|()| CallAnswer::Done)
             }
-            Call::Describe
-            | Call::Positions
-            | Call::End { .. }
-            | Call::Tell { .. }
-            | Call::Freeze { .. } => Err("this node is still starting".to_owned()),
+            Call::Describe | Call::End { .. } | Call::Tell { .. } | Call::Freeze { .. } => {
+                Err("this node is still starting".to_owned())
+            }
         };
         carried_out.unwrap_or_else(CallAnswer::Refused)
     }
@@ -420,6 +446,13 @@ impl LocalBootstrap {
     ) -> Result<(), String> {
         let formed = u16::try_from(usize::from(first.0) + maps.len());
         let sets = SetCount::new(founded, formed.map_err(|_| "the plan has too many sets")?);
+        // The new sets end the command line, which may leave out removed sets before them.
+        let unlisted = sets
+            .formed
+            .checked_sub(self.listed_sets as u16)
+            .filter(|unlisted| *unlisted <= first.0)
+            .ok_or("the plan does not fit the command line")?;
+        let first = SetIndex(first.0 - unlisted);
         let found = self.look(first).await;
         self.ground.borrow_mut().format(ticket, &found).map_err(text)?;
         let _turn = self.turns.lock().await;
@@ -427,7 +460,7 @@ impl LocalBootstrap {
             let map = maps.get(usize::from(set.0 - first.0)).ok_or("the plan lacks a set")?;
             let member =
                 map.drives.get(usize::from(position.0)).ok_or("the plan lacks a drive position")?;
-            let host = self.host(deployment, sets, *set, *position, drive);
+            let host = self.host(deployment, sets, SetIndex(set.0 + unlisted), *position, drive);
             let formatted = local_drives::format(&host, member.drive, map.clone()).await;
             formatted.map_err(|error| format!("{}: {error}", host.name()))
         });
@@ -499,7 +532,9 @@ impl Service for LocalBootstrap {
 
 /// Logs the deployment or pools that this start formatted.
 pub(crate) fn log_formatted(config: &NodeConfig, plan: &Plan) {
-    let Some(first) = plan.forms.map(|set| usize::from(set.0)) else { return };
+    let Some(first) = plan.forms.map(|set| usize::from(plan.paths.listed_number(set).0)) else {
+        return;
+    };
     if first == 0 {
         let drives: usize = config.sets.iter().map(Vec::len).sum();
         tracing::info!(deployment = %plan.deployment, drives, "deployment formatted");
@@ -517,7 +552,8 @@ pub(crate) fn log_formatted(config: &NodeConfig, plan: &Plan) {
 }
 
 pub(crate) fn log_misplaced(config: &NodeConfig, found: &[Vec<LocationContents>], plan: &Plan) {
-    let misplaced = format::misplaced(found, plan, &config.names);
+    let misplaced =
+        format::misplaced(&plan.paths.arrange(found), plan, &plan.paths.arrange(&config.names));
     if !misplaced.is_empty() {
         tracing::error!(
             "drives belong to another node, or to a position that already has a drive. They \

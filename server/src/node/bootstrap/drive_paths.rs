@@ -7,6 +7,7 @@ use std::sync::Arc;
 use basalt_cluster::drives::Label;
 use basalt_cluster::drives::location::LocalDriveLocation;
 use basalt_cluster::format::LocationContents;
+use basalt_cluster::format::Plan;
 use basalt_cluster::format::arrangement::{self, Move};
 use basalt_cluster::supervisor::DriveLocation;
 use basalt_engine::runtime::GlommioRuntime;
@@ -42,6 +43,42 @@ pub(crate) async fn arrange(runtime: &GlommioRuntime, config: &mut NodeConfig) {
         tracing::info!(
             "drives have changed places, and are identified by their superblocks: {}",
             told.join("; ")
+        );
+    }
+}
+
+/// The configuration with each path at the position that it serves, and no drives for unlisted sets.
+pub(crate) fn by_position(config: &NodeConfig, plan: &Plan) -> NodeConfig {
+    NodeConfig {
+        sets: plan.paths.arrange(&config.sets),
+        names: plan.paths.arrange(&config.names),
+        ..config.clone()
+    }
+}
+
+/// Logs where the plan differs from the command line.
+pub(crate) fn log_plan(config: &NodeConfig, plan: &Plan) {
+    let name = |(set, drive): arrangement::SetPosition| {
+        &config.names[usize::from(set.0)][usize::from(drive.0)]
+    };
+    let moved: Vec<String> = plan
+        .paths
+        .iter()
+        .filter_map(|one| {
+            let usual = (plan.paths.listed_number(one.served.0), one.served.1);
+            (one.listed != usual)
+                .then(|| format!("{} takes the place of {}", name(one.listed), name(usual)))
+        })
+        .collect();
+    if !moved.is_empty() {
+        tracing::info!(
+            "drives have moved, and are identified by their superblocks: {}",
+            moved.join("; ")
+        );
+    }
+    if plan.paths.unlisted().count() < plan.removed.set_count() {
+        tracing::warn!(
+            "a decommissioned pool is still on the command line and is not used; remove it on all nodes and restart them together"
         );
     }
 }

@@ -2,11 +2,12 @@
 //! sets.
 
 use basalt_cluster::drives::location::LocalDriveLocation;
-use basalt_cluster::format::{self, LocationContents, Plan, Step};
+use basalt_cluster::format::command_line::{Planner, Reports};
+use basalt_cluster::format::{Decision, LocationContents, Plan, Step};
 use basalt_cluster::local_drives;
 use basalt_cluster::supervisor::{DriveLocation, DriveSupervisor};
 use basalt_engine::runtime::GlommioRuntime;
-use basalt_engine::seam::Random;
+use basalt_engine::seam::{Clock, Random};
 use futures_util::future::{join_all, try_join_all};
 
 use super::distributed::{log_formatted, log_misplaced};
@@ -30,12 +31,23 @@ pub(crate) async fn form(
         });
         found.push(join_all(looks).await);
     }
-    let mut plan = format::plan(&found, || runtime.random_u128())?;
+    let (here, nodes) = (config.this(), super::distributed::nodes(config, config.this()));
+    let reports = Reports {
+        found: &found,
+        nodes: &nodes,
+        pool_sets: &config.pool_sets,
+        served: Some(Vec::new()),
+    };
+    let mut plan =
+        match Planner::default().decide(&reports, here, runtime.now(), || runtime.random_u128())? {
+            Decision::Start(plan) | Decision::Form(plan) => plan,
+            Decision::Wait(waiting) => unreachable!("there is no node to wait for: {waiting}"),
+        };
     report_refused(config, &found);
     log_misplaced(config, &found, &plan);
     if plan.forms.is_some() {
         super::takeover::prepare_alone(runtime, config, &mut plan).await?;
-        found_drives(runtime, config, &plan).await?;
+        found_drives(runtime, &super::drive_paths::by_position(config, &plan), &plan).await?;
         log_formatted(config, &plan);
     }
     Ok(plan)

@@ -47,3 +47,11 @@ pub(crate) fn belongs_to_set(key: &Key) -> bool {
     ];
     prefixes.iter().any(|prefix| key.name().starts_with(prefix.as_bytes()))
 }
+
+/// Whether the key is queued work, which has to outlive its set. Other keys only describe the set.
+pub(crate) fn is_task(key: &Key) -> bool {
+    let prefixes =
+        [RESTORES, REMOVALS, REPEATED_REMOVALS, CATCHING_UP, RESCAN, RESYNCS, REPLICA_UPLOADS];
+    key.bucket() == EVENTS_INCARNATION
+        || prefixes.iter().any(|prefix| key.name().starts_with(prefix.as_bytes()))
+}

@@ -47,7 +47,8 @@ impl Lister {
         if self.minio().backs(&list.bucket, incarnation) {
             return self.list_versions_with_minio(incarnation, list, skip_log).await;
         }
-        self.list_versions_on(None, incarnation, list, skip_log).await
+        let scan = async || self.list_versions_on(None, incarnation, list.clone(), skip_log).await;
+        self.registers().with_stable_assignment(scan).await
     }
 
     /// As [`Self::list_versions_for`], optionally for `only` one set. Both sets of a moving key may list it.
@@ -68,9 +69,14 @@ impl Lister {
             for walk in &mut walks {
                 walk.fill(this).await?;
             }
+            let rank = |key: &Key, walk: usize| {
+                this.registers().listing_rank(&list.bucket, key, walks[walk].set)
+            };
             let least = (0..walks.len())
                 .filter_map(|walk| Some((walks[walk].ready.front()?.order().clone(), walk)))
-                .min();
+                .min_by(|(key, walk), (other_key, other)| {
+                    key.cmp(other_key).then_with(|| rank(key, *walk).cmp(&rank(key, *other)))
+                });
             let Some((_, least)) = least else {
                 listing.next = None;
                 return Ok(listing);
@@ -79,12 +85,13 @@ impl Lister {
                 return Ok(listing);
             }
             let entry = walks[least].ready.pop_front().expect("it has the least entry");
-            // A key that two sets report has moved, and the newer one is right.
+            // A key that two sets report has moved, and the one that is right comes last.
             let is_listed_again = |walk: &Walk| {
                 let next = walk.ready.front();
                 next.is_some_and(|next| next.is_of_key() && next.order() == entry.order())
             };
-            if entry.is_of_key() && walks[least + 1..].iter().any(is_listed_again) {
+            let mut others = walks[..least].iter().chain(&walks[least + 1..]);
+            if entry.is_of_key() && others.any(is_listed_again) {
                 continue;
             }
             if let Entry::Forwarded(key) = entry {

@@ -175,7 +175,8 @@ impl Objects {
         let condition = put.condition;
         let write = Write::staged(key, Record::encode(&fields), condition, &before, staged.copy);
         let write = write.in_bucket(bucket.versioning_of(&put.key));
-        let decided = home.registers().write_key_at(home.place.set, write).await;
+        let decided =
+            home.objects().commit_staged((&put.bucket, &put.key), home.place.set, write).await;
         self.replication_queue().catch_up_behind_write(&put.bucket, bucket.replication, begun);
         let decided = decided?;
         if let Some(quota) = quota {

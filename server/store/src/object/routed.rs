@@ -23,6 +23,17 @@ pub(crate) struct RoutedKey {
     pub place: KeyLocation,
 }
 
+/// Runs an operation that routes its key, and again if the key moves meanwhile.
+pub(crate) async fn retry_moved<T>(operation: impl AsyncFn() -> Result<T>) -> Result<T> {
+    for _ in 0..MOVES_MAX {
+        match operation().await {
+            Err(Error::Moved) => {}
+            done => return done,
+        }
+    }
+    Err(Error::Moved)
+}
+
 impl Objects {
     /// Runs `read` on the key's set, and again if the key moves meanwhile.
     pub(crate) async fn read_routed<T>(

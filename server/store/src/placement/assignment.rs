@@ -4,8 +4,10 @@
 //! This is a plain value without I/O. One register holds the current assignment, and each change
 //! derives the next from it.
 //!
-//! Invariants: a set takes part in at most one move. Partitions only move to sets added later than
-//! their source, so a partition never returns.
+//! Invariants: a set takes part in at most one move. Until a pool is decommissioned, partitions only
+//! move to sets added later than their source. [`control`] plans the moves from then on.
+
+pub mod control;
 
 use std::ops::Range;
 
@@ -13,6 +15,8 @@ use basalt_engine::units::SetIndex;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::{PARTITIONS, Partition, set_of};
+
+use control::Control;
 
 /// Longest encoded assignment: it stands in a record.
 const BYTES_MAX: usize = 12 * 1024;
@@ -28,6 +32,7 @@ pub struct Assignment {
     /// What each set counts for next to others; none before a pool was added.
     shares: Vec<u32>,
     moves: Vec<Move>,
+    control: Control,
 }
 
 /// A run of partitions that leaves one set for another; their logs follow.
@@ -52,13 +57,34 @@ impl Assignment {
         let begins = |partition: &u16| *partition == 0 || of(*partition) != of(*partition - 1);
         let runs = (0..PARTITIONS).filter(begins).map(|partition| (partition, of(partition)));
         let (runs, shares, moves) = (runs.collect(), Vec::new(), Vec::new());
-        Self { number: 0, founded: sets, runs, shares, moves }
+        Self { number: 0, founded: sets, runs, shares, moves, control: Control::default() }
+    }
+
+    /// The first assignment of a deployment without objects, in proportion to `shares`.
+    pub fn weighted(shares: Vec<u32>) -> Self {
+        let initial = Self::founded(shares.len() as u16);
+        let mut next = Self { number: 1, runs: Vec::new(), shares, ..initial };
+        let mut first = 0;
+        for (count, set) in next.wanted().into_iter().zip(0..).filter(|(count, _)| *count > 0) {
+            next.runs.push((first, SetIndex(set)));
+            first += count;
+        }
+        next
+    }
+
+    /// The move that a partition takes part in.
+    pub fn move_of(&self, partition: Partition) -> Option<&Move> {
+        self.moves.iter().find(|one| one.partitions.contains(&partition.0))
+    }
+
+    /// Whether the set is the source or the destination of a move.
+    pub fn is_moving(&self, set: SetIndex) -> bool {
+        self.moves.iter().any(|one| one.from == set || one.to == set)
     }
 
     /// Where the keys of a partition are read and written.
     pub fn set(&self, partition: Partition) -> SetIndex {
-        let moving = self.moves.iter().find(|one| one.partitions.contains(&partition.0));
-        moving.map_or_else(|| self.owner(partition), |one| one.to)
+        self.move_of(partition).map_or_else(|| self.owner(partition), |one| one.to)
     }
 
     fn owner(&self, partition: Partition) -> SetIndex {
@@ -107,17 +133,22 @@ impl Assignment {
         assert!(shares.len() > self.sets() && shares.iter().all(|share| *share > 0));
         let known = self.shares.iter();
         let shares = known.chain(&shares[self.shares.len()..]).copied().collect();
-        Self { number: self.number + 1, shares, ..self.clone() }
+        Self {
+            number: self.number + 1,
+            shares,
+            control: self.control.after_growth(),
+            ..self.clone()
+        }
     }
 
     /// Starts the next move, if an added set is below its share, an older set is above its share,
     /// and neither is in a move.
     pub fn begun(&self) -> Option<Self> {
+        if self.is_paused() || self.has_decommissions() {
+            return None;
+        }
         let (counts, wanted) = (self.counts(), self.wanted());
-        let is_free = |set: &usize| {
-            let set = SetIndex(*set as u16);
-            !self.moves.iter().any(|one| one.from == set || one.to == set)
-        };
+        let is_free = |set: &usize| !self.is_moving(SetIndex(*set as u16));
         let lacks = |set: usize| wanted[set].saturating_sub(counts[set]);
         let spares = |set: usize| counts[set].saturating_sub(wanted[set]);
         let free = || (0..wanted.len()).filter(is_free);
@@ -173,10 +204,14 @@ impl Assignment {
 
     /// Partitions of each set by its share.
     fn wanted(&self) -> Vec<u16> {
-        let all: u64 = self.shares.iter().map(|share| u64::from(*share)).sum();
+        let share = |(share, set): (&u32, u16)| {
+            if self.is_leaving(SetIndex(set)) { 0 } else { u64::from(*share) }
+        };
+        let shares = self.shares.iter().zip(0..).map(share);
+        let all: u64 = shares.clone().sum();
         let (mut before, mut begun) = (0, 0);
-        let wanted = self.shares.iter().map(|share| {
-            before += u64::from(*share);
+        let wanted = shares.map(|share| {
+            before += share;
             let end = u64::from(PARTITIONS) * before / all;
             let count = end - std::mem::replace(&mut begun, end);
             u16::try_from(count).expect("no more than there are")
@@ -186,7 +221,7 @@ impl Assignment {
 
     /// Number (u32), sets of the founding (u16), number of runs (u16) and for each its first partition and
     /// its set (u16 each), number of shares (u16) and each of them (u32), number of moves (u16) and for each
-    /// the two sets, the first partition and the end (u16 each), and whether it is open (u8).
+    /// the two sets, the first partition and the end (u16 each), and whether it is open (u8). Then the [`Control`], if any.
     pub fn encode(&self) -> Result<Bytes, TooLong> {
         let mut out = BytesMut::new();
         let count = |length: usize| u16::try_from(length).expect("there are fewer partitions");
@@ -206,6 +241,7 @@ impl Assignment {
             }
             out.put_u8(u8::from(one.is_open));
         }
+        self.control.encode(&mut out);
         if out.len() > BYTES_MAX { Err(TooLong(self.sets())) } else { Ok(out.freeze()) }
     }
 
@@ -222,8 +258,9 @@ impl Assignment {
             let partitions = bytes.try_get_u16_le().ok()?..bytes.try_get_u16_le().ok()?;
             Some(Move { from, to, partitions, is_open: bytes.try_get_u8().ok()? == 1 })
         })?;
+        let control = Control::decode(&mut bytes)?;
         let is_sound = runs.first().is_some_and(|(first, _)| *first == 0) && !bytes.has_remaining();
-        is_sound.then_some(Self { number, founded, runs, shares, moves })
+        is_sound.then_some(Self { number, founded, runs, shares, moves, control })
     }
 }
 

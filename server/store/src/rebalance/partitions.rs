@@ -3,13 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use basalt_engine::generation::turned;
 use basalt_engine::request::{DriveStatus, Reply, Request};
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, SetIndex};
-use futures_util::future::join_all;
+use basalt_engine::units::{DriveIndex, Incarnation, Key, SetIndex};
+use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::Rebalancer;
-use crate::api::StorageClass;
+use super::space::shares;
 use crate::error::{Error, Result};
 use crate::format::forwarding::sealed;
 use crate::placement::assignment::{Assignment, Move};
@@ -20,8 +21,6 @@ use crate::register::routing::assignment_key;
 const IN_FLIGHT: usize = 16;
 /// Keys that one scan request asks for.
 const SCAN_KEYS: u32 = 512;
-/// The unit of what a set counts for.
-const SHARE_BYTES: u64 = 1 << 20;
 
 /// The progress of a scan over a source set's keys.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -33,6 +32,18 @@ pub struct LogMoveProgress {
     pub failed: u64,
     /// Drives of the source that did not answer throughout.
     pub unheard: DriveSet,
+}
+
+/// The result of [`Rebalancer::begin_move_from`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum MoveStart {
+    /// The caller has to open the move.
+    Begun,
+    NothingLeft,
+    /// No destination is ready yet.
+    Again,
+    /// This set had the partitions before, and has not purged their keys yet.
+    AwaitsPurge(SetIndex),
 }
 
 /// Some of the keys that drives of a set know.
@@ -51,7 +62,7 @@ impl Rebalancer {
         statuses.iter().map(|status| status.keys).max().unwrap_or(0)
     }
 
-    async fn statuses(&self, set: SetIndex) -> Vec<DriveStatus> {
+    pub(super) async fn statuses(&self, set: SetIndex) -> Vec<DriveStatus> {
         let drives = self.sets().drive_count(set) as u8;
         let requests = (0..drives).map(|drive| (DriveIndex(drive), Request::Status)).collect();
         let mut replies = self.sets().mailbox().send(set, requests);
@@ -67,40 +78,22 @@ impl Rebalancer {
     /// Adds new sets to the assignment and starts the moves that are due. Returns whether anything
     /// changed.
     pub async fn begin_moves(&self) -> Result<bool> {
-        let there = self.sets().indexes().count();
-        let mut changed = false;
-        if self.registers().current_assignment().await?.sets() < there {
-            let shares = self.shares().await?;
-            let enter = |now: &Assignment| (now.sets() < there).then(|| now.entered(&shares));
-            changed |= self.change_assignment(enter).await?;
-        }
-        while self.change_assignment(Assignment::begun).await? {
+        let mut changed = self.enter_added_sets().await?;
+        while self.registers().change_assignment(Assignment::begun).await? {
             changed = true;
         }
         Ok(changed)
     }
 
-    /// What each set counts for: what it can hold of objects, in MiB.
-    async fn shares(&self) -> Result<Vec<u32>> {
-        let mut shares = Vec::new();
-        for set in self.sets().indexes() {
-            let statuses = self.statuses(set).await;
-            let needed = self.sets().quorums(set).accept;
-            let least = statuses.iter().map(|status| status.capacity_bytes).min();
-            let Some(least) = least.filter(|_| statuses.len() >= needed) else {
-                let short_by = u32::try_from(needed - statuses.len()).expect("at most sixteen");
-                return Err(Error::Unavailable {
-                    set,
-                    action: "take part in rebalancing",
-                    short_by,
-                });
-            };
-            let parity = self.sets().parity(set, StorageClass::Standard);
-            let data = self.sets().drive_count(set) as u64 - u64::from(parity);
-            let share = (least * data / SHARE_BYTES).max(1);
-            shares.push(u32::try_from(share).unwrap_or(u32::MAX));
+    pub(super) async fn enter_added_sets(&self) -> Result<bool> {
+        let there = usize::from(self.sets().count());
+        if self.registers().current_assignment().await?.sets() >= there {
+            return Ok(false);
         }
-        Ok(shares)
+        let shares = shares(&self.spaces().await?);
+        self.registers()
+            .change_assignment(|now| (now.sets() < there).then(|| now.entered(&shares)))
+            .await
     }
 
     /// Opens a pending move of `seen`, announcing it to all cores through newer maps of both sets.
@@ -124,7 +117,7 @@ impl Rebalancer {
                 Err(_) => now.taken_back(one.to),
             })
         };
-        self.change_assignment(change).await?;
+        self.registers().change_assignment(change).await?;
         renewed
     }
 
@@ -141,9 +134,7 @@ impl Rebalancer {
         mut progress: impl FnMut(LogMoveProgress),
     ) -> Result<LogMoveProgress> {
         let fenced = self.sets().install(one.from, &self.sets().map(one.from)).await?;
-        let buckets = self.registers().read_buckets(Consistency::Linearizable).await?.into_iter();
-        let buckets: BTreeMap<Incarnation, String> =
-            buckets.map(|bucket| (bucket.incarnation, bucket.name)).collect();
+        let moves = self.key_filter(one).await?;
         let unheard = self.sets().voting_drives(one.from) - fenced;
         let mut walked = LogMoveProgress { unheard, ..LogMoveProgress::default() };
         let mut after: Option<Key> = None;
@@ -151,13 +142,8 @@ impl Rebalancer {
             let ScanPage { keys, next, unheard } = self.scan_page(one.from, after).await?;
             walked.keys += keys.len() as u64;
             walked.unheard |= unheard;
-            let moves = |key: &Key| {
-                let bucket = buckets.get(&key.bucket()).filter(|_| key.space() != Keyspace::System);
-                let partition =
-                    bucket.and_then(|bucket| self.registers().partition_of(bucket, key));
-                partition.is_some_and(|partition| one.partitions.contains(&partition.0))
-            };
-            let moving: Vec<Key> = keys.into_iter().filter(moves).collect();
+
+            let moving: Vec<Key> = keys.into_iter().filter(&moves).collect();
             walked.moving += moving.len() as u64;
             for keys in moving.chunks(IN_FLIGHT) {
                 let taken = join_all(keys.iter().map(|key| self.end_at_source(one, key))).await;
@@ -177,9 +163,80 @@ impl Rebalancer {
         if walked.failed == 0 && walked.unheard.is_empty() {
             let ended =
                 |now: &Assignment| (now.move_to(one.to) == Some(one)).then(|| now.ended(one.to));
-            self.change_assignment(ended).await?;
+            self.registers().change_assignment(ended).await?;
         }
         Ok(walked)
+    }
+
+    /// Selects the keys of the move's partitions.
+    async fn key_filter(&self, one: &Move) -> Result<impl Fn(&Key) -> bool> {
+        let buckets = self.registers().read_buckets(Consistency::Linearizable).await?.into_iter();
+        let buckets: BTreeMap<Incarnation, String> =
+            buckets.map(|bucket| (bucket.incarnation, bucket.name)).collect();
+        Ok(move |key: &Key| {
+            let partition = buckets
+                .get(&key.bucket())
+                .and_then(|bucket| self.registers().partition_of(bucket, key));
+            partition.is_some_and(|partition| one.partitions.contains(&partition.0))
+        })
+    }
+
+    /// Begins the next move out of `from`, in a deployment that decommissions pools.
+    pub fn begin_move_from(&self, from: SetIndex) -> LocalBoxFuture<'_, Result<MoveStart>> {
+        Box::pin(async move {
+            let seen = self.registers().current_assignment().await?;
+            if seen.surplus(from) == 0 {
+                return Ok(MoveStart::NothingLeft);
+            }
+            let most =
+                self.space(from).await?.partitions_per_move(seen.counts()[usize::from(from.0)]);
+            let Some(one) = seen.next_move(from, most) else { return Ok(MoveStart::Again) };
+            for set in [from, one.to] {
+                self.membership().count_quorum(set).await;
+            }
+            // Writes wait while a move opens, so the destination catches up before, one step at a time.
+            if self.sets().generation(one.to) < turned(self.sets().generation(from)) {
+                self.purger()
+                    .for_records()
+                    .advance_generation(one.to, self.sets().epoch(one.to))
+                    .await?;
+                return Ok(MoveStart::Again);
+            }
+            if (one.to < from || seen.has_moved_back()) && self.has_former_logs(&one).await? {
+                return Ok(MoveStart::AwaitsPurge(one.to));
+            }
+            let begin =
+                |now: &Assignment| now.with_move(&one).filter(|_| now.plan() == seen.plan());
+            Ok(if self.registers().change_assignment(begin).await? {
+                MoveStart::Begun
+            } else {
+                MoveStart::Again
+            })
+        })
+    }
+
+    /// Whether any drive of the destination still has a key from when the partitions were there before.
+    /// Its forwarding record or tombstone would outrank the head that returns.
+    async fn has_former_logs(&self, one: &Move) -> Result<bool> {
+        let (moves, set) = (self.key_filter(one).await?, one.to);
+        let mut next = Some(None);
+        while let Some(after) = next {
+            let page = self.scan_page(set, after).await?;
+            let unheard =
+                page.unheard | (self.sets().occupied(set) - self.sets().voting_drives(set));
+            if !unheard.is_empty() {
+                return Err(Error::Unavailable {
+                    set,
+                    action: "receive keys from a newer pool",
+                    short_by: unheard.len() as u32,
+                });
+            }
+            if page.keys.iter().any(&moves) {
+                return Ok(true);
+            }
+            next = page.next.map(Some);
+        }
+        Ok(false)
     }
 
     /// Has the log of a key end at the source of its move, whatever its destination knows by now. What too few
@@ -225,31 +282,5 @@ impl Rebalancer {
             keys.retain(|key| key <= bound);
         }
         Ok(ScanPage { keys, next: bound, unheard: asked - heard })
-    }
-
-    /// Decides what `change` makes of the assignment. Returns whether it did: somebody else may have
-    /// changed it.
-    async fn change_assignment(
-        &self,
-        change: impl Fn(&Assignment) -> Option<Assignment>,
-    ) -> Result<bool> {
-        let (records, key) = (self.registers().cluster_records(), assignment_key());
-        let before = records.read(&key, Consistency::Linearizable).await?;
-        self.registers().learn_assignment(&before)?;
-        let Some(next) = change(&self.registers().assignment_cache().known()) else {
-            return Ok(false);
-        };
-        let value = next.encode().map_err(|error| {
-            tracing::error!(%error, "cannot rebalance onto the added erasure sets");
-            Error::Full { set: before.set() }
-        })?;
-        match records.write(&key, before.unchanged(), Some(records.content(value))).await {
-            Ok(_) => {
-                self.registers().assignment_cache().learn(next);
-                Ok(true)
-            }
-            Err(Error::Conflict) => Ok(false),
-            Err(error) => Err(error),
-        }
     }
 }

@@ -12,9 +12,11 @@
 //! The forwarding records of one object are processed together, so its versions are scanned once.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use basalt_engine::record::{Fields, Kind, Layout, Record};
+use basalt_engine::record::{Fields, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::Orphan;
+use basalt_engine::seam::Clock;
 use basalt_engine::units::{Key, Keyspace, OperationId, PayloadId, SetIndex};
 use futures_util::future::join_all;
 
@@ -23,6 +25,7 @@ use crate::api::Condition;
 use crate::error::{Error, Result};
 use crate::format::forwarding::sealed;
 use crate::format::upload::object_key;
+use crate::handle::KeyScope;
 use crate::register::head::KeyRead;
 use crate::register::range::Range;
 use crate::register::skipped::SkippedItems;
@@ -30,9 +33,11 @@ use crate::register::write::Write;
 use crate::repair::settle::SettleOutcome;
 use crate::version::{VersionSelector, archived_in, archives_of, may_have_archives};
 
-const JOB: &str = "rebalance";
+pub(super) const JOB: &str = "rebalance";
 /// Objects that are worked on at the same time.
 const IN_FLIGHT: usize = 4;
+/// How often a pass checks whether it was paused.
+const PAUSE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Seals of one object that are in memory together.
 const FORWARDED_MAX: usize = 8192;
 /// Keyspaces whose logs move, in the order in which their payload does.
@@ -57,7 +62,7 @@ pub(super) struct ReferencedPayloads {
     pub has_lost: bool,
 }
 
-type ForwardedKey = (Key, Record);
+pub(super) type ForwardedKey = (Key, Record);
 
 /// The forwarding records of one keyspace and bucket on a set, grouped by object.
 struct ForwardedKeys {
@@ -84,6 +89,7 @@ impl Rebalancer {
         mut progress: impl FnMut(PayloadMoveProgress),
     ) -> Result<PayloadMoveProgress> {
         let (mut followed, skip_log) = (PayloadMoveProgress::default(), SkippedItems::new(JOB));
+        let mut checked_at = self.runtime().now();
         for space in SPACES {
             for incarnation in self.sets().incarnations(set, &[space]).await? {
                 let range = Range::all(set, Key::new(space, incarnation, b""));
@@ -94,6 +100,16 @@ impl Rebalancer {
                     let objects = self.next_forwarded(set, &mut seals).await?;
                     if objects.is_empty() {
                         break;
+                    }
+                    if self.runtime().now().since(checked_at) >= PAUSE_CHECK_INTERVAL {
+                        self.registers().read_assignment().await?;
+                        checked_at = self.runtime().now();
+                    }
+                    if self.registers().assignment_cache().known().is_paused() {
+                        return Ok(PayloadMoveProgress {
+                            seals: followed.seals + objects.len() as u64,
+                            ..followed
+                        });
                     }
                     let ends =
                         objects.iter().map(|seals| self.delete_forwarding_records(set, seals));
@@ -154,28 +170,53 @@ impl Rebalancer {
         set: SetIndex,
         seals: &'a [ForwardedKey],
     ) -> Result<Vec<&'a Record>> {
-        let (home, object) = (self.registers().set_of(&seals[0].0).await?, object_of(&seals[0].0));
-        let mut at_home = vec![None; seals.len()];
-        if let Some(home) = home {
-            for ((key, _), at_home) in seals.iter().zip(&mut at_home) {
-                // The node that sealed it may have died before it moved the log.
-                let read = self.registers().read_key(home, key).await?;
-                *at_home = read.head().map(|(_, record)| record.operation());
-            }
-            if let Some(object) = &object
-                && !self.move_payloads(home, object).await?
-            {
+        let (mut at_home, mut listed, mut released) =
+            (vec![None; seals.len()], None, BTreeSet::new());
+        let mut home = None;
+        if let Some(partition) = self.registers().partition_of_key(&seals[0].0).await? {
+            let assignment = self.registers().assignment().await?;
+            if assignment.move_of(partition).is_some() {
                 return Ok(Vec::new());
             }
+            let set = assignment.set(partition);
+            // Every step on the new set fails if the partition moves on.
+            let routed = self.with_scope(KeyScope::Request { partition, home: set });
+            for ((key, _), at_home) in seals.iter().zip(&mut at_home) {
+                let read = routed.registers().read_key(set, key).await?;
+                *at_home = read.head().map(|(_, record)| record.operation());
+            }
+            released = Box::pin(routed.move_open_parts(set, seals)).await;
+            if let Some(object) = &object_of(&seals[0].0) {
+                let has_parts = |(key, seal): &ForwardedKey| {
+                    key.space() != Keyspace::Objects
+                        || seal.lineage().is_some()
+                        || seal.etag().parts > 0
+                        || seal.payload_count() > 1
+                        || seal.form() == PayloadForm::Manifest
+                };
+                // In this order: an upload that begins later may still be needed.
+                let rewritings = match seals.iter().any(has_parts) {
+                    true => routed.rewritings(set, object, seals).await?,
+                    false => Vec::new(),
+                };
+                if !routed.move_payloads(set, object).await? {
+                    return Ok(Vec::new());
+                }
+                for names in &rewritings {
+                    routed.end_rewriting(names, &mut listed).await?;
+                }
+            }
+            home = Some((routed, set));
         }
-        let (mut ended, mut listed) = (Vec::new(), None);
+        let mut ended = Vec::new();
         for (seal, at_home) in seals.iter().zip(at_home) {
             let ending = async {
-                match home {
-                    Some(home)
-                        if self
-                            .needs_forwarding_record(home, seal, at_home, &mut listed)
-                            .await? =>
+                match &home {
+                    Some((routed, home))
+                        if !released.contains(&seal.0)
+                            && routed
+                                .needs_forwarding_record(*home, seal, at_home, &mut listed)
+                                .await? =>
                     {
                         Ok(false)
                     }
@@ -200,9 +241,8 @@ impl Rebalancer {
         listed: &mut Option<ReferencedPayloads>,
     ) -> Result<bool> {
         let (object, head) = (object_of(key), sealed(seal).map(|sealed| sealed.head.1));
-        if let (Some(object), Some(head)) = (&object, &head) {
-            self.end_rewriting(home, object, head.version(), listed).await?;
-        }
+
+        let head_is_lost = head.as_ref().is_some_and(|head| head.kind() == Kind::Lost);
         let operation = head.map_or(seal.operation(), |record| record.operation());
         let is_current = at_home == Some(operation);
         let Some(Layout { payload, .. }) = seal.payloads().next() else {
@@ -211,11 +251,14 @@ impl Rebalancer {
                 && self.repair().settle_key(home, key).await? == SettleOutcome::OnLiveDrives);
         };
         if let (Some(object), Keyspace::Objects | Keyspace::Versions) = (&object, key.space()) {
+            if is_current && head_is_lost {
+                return Err(Error::Lost { set: home, version: seal.version() });
+            }
             // A payload that no version lists is never listed again, so the walk may be older than this seal's turn.
             let listed = self.listed_once(home, object, listed).await?;
             return Ok(is_current || listed.payloads.contains(&payload));
         }
-        let (key, idle) = (key.clone(), std::time::Duration::ZERO);
+        let (key, idle) = (key.clone(), Duration::ZERO);
         let orphan = Orphan { payload, key, operation, predates_restart: true, sealed: true, idle };
         self.repair().needs_orphan(home, &orphan).await
     }

@@ -12,17 +12,19 @@
 use basalt_engine::record::{Fields, Layout, PayloadForm, Record};
 use basalt_engine::request::SmallShard;
 use basalt_engine::seam::Random;
-use basalt_engine::units::{DriveIndex, Key, OperationId, SetIndex, VersionId};
+use basalt_engine::units::{DriveIndex, Key, Keyspace, OperationId, SetIndex, VersionId};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::Rebalancer;
-use super::payloads::ReferencedPayloads;
+use super::payloads::{ForwardedKey, ReferencedPayloads};
 use crate::api::{Condition, Source, StorageClass};
 use crate::error::Result;
 use crate::format::manifest;
 use crate::format::tier_stub::restore_of;
+use crate::format::upload::names_in;
 use crate::placement::KeyLocation;
 use crate::register::head::KeyRead;
+use crate::register::range::Range;
 use crate::register::write::Write;
 use crate::staging::restage::FromDrives;
 use crate::staging::stage::{self, Staged};
@@ -51,27 +53,58 @@ impl Rebalancer {
         Ok((Fields { operation, payloads, ..record.fields() }, copy))
     }
 
-    /// Ends the upload by which that version of `object` was brought to the set `home`: its payloads belong to
-    /// the object, if that lists them.
-    pub(super) async fn end_rewriting(
+    /// The internal uploads by which versions of `object` are brought to the set `home`.
+    pub(super) async fn rewritings(
         &self,
         home: SetIndex,
         object: &Key,
-        version: VersionId,
+        seals: &[ForwardedKey],
+    ) -> Result<Vec<UploadLocation>> {
+        let place = KeyLocation { set: home, first_drive: DriveIndex(0) };
+        // The separator, and the time in the id.
+        let prefix =
+            Key::new(Keyspace::Uploads, object.bucket(), &[object.name(), &[0; 7]].concat());
+        let (mut range, mut found) = (Range::all(home, prefix), Vec::new());
+        while let Some((key, _)) = range.next(&self.registers()).await? {
+            found.extend(
+                names_in(key.name())
+                    .map(|(name, id)| UploadLocation::new(place, key.bucket(), name, id)),
+            );
+        }
+        if self.uploads().minio().may_have_keys() {
+            // The others may belong to the conversion.
+            found.retain(|names| {
+                seals.iter().any(|(_, seal)| {
+                    upload_of(place, object, seal.version()).upload == names.upload
+                })
+            });
+        }
+        Ok(found)
+    }
+
+    /// Ends one of the [`Self::rewritings`], after its version has moved or was deleted.
+    pub(super) async fn end_rewriting(
+        &self,
+        names: &UploadLocation,
         listed: &mut Option<ReferencedPayloads>,
     ) -> Result<()> {
-        let place = KeyLocation { set: home, first_drive: DriveIndex(0) };
-        let names = upload_of(place, object, version);
-        let before = self.registers().read_key(home, &names.upload).await?;
+        let before = self.registers().read_key(names.place.set, &names.upload).await?;
         if before.live().is_none() {
             return Ok(());
         }
+        self.end_parts_of(names, listed).await?;
+        self.uploads().end_upload(names, &before).await
+    }
+
+    /// Ends the keys of an upload's parts. Their payloads belong to the object, if that lists them.
+    pub(super) async fn end_parts_of(
+        &self,
+        names: &UploadLocation,
+        listed: &mut Option<ReferencedPayloads>,
+    ) -> Result<()> {
         let ReferencedPayloads { payloads, has_lost } =
-            self.listed_once(home, object, listed).await?;
-        self.uploads()
-            .end_parts(&names, |payload| *has_lost || payloads.contains(&payload))
-            .await?;
-        self.uploads().end_upload(&names, &before).await
+            self.listed_once(names.place.set, &names.object, listed).await?;
+        self.uploads().end_parts(names, |payload| *has_lost || payloads.contains(&payload)).await
     }
 }
 

@@ -47,7 +47,10 @@ fn look_up(
 ) -> Read<Rc<Bucket>> {
     Box::pin(async move {
         let records = registers.cluster_records();
-        if registers.sets().count() == 1 || !records.are_on_all_sets() {
+        if registers.sets().count() == 1
+            || !records.are_on_all_sets()
+            || registers.sets().removed().contains(set)
+        {
             return registers.read_bucket(&name).await.map(Rc::new);
         }
         let fetch = || fetch(registers.clone(), name.clone()).boxed_local();

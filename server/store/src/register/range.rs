@@ -147,6 +147,10 @@ impl Range {
         Self { next: None, ..self }
     }
 
+    pub(crate) fn set(&self) -> SetIndex {
+        self.set
+    }
+
     pub(crate) fn has_more(&self) -> bool {
         self.next.is_some()
     }

@@ -104,7 +104,12 @@ impl Registers {
         let mut has_waited = false;
         while self.assignment_cache().known().move_to(set).is_some_and(|one| !one.is_open) {
             if self.runtime().now() >= give_up {
-                return Err(Error::Moved);
+                // The node that began the move may have stopped.
+                let take_back = |now: &Assignment| {
+                    now.move_to(set).filter(|one| !one.is_open).map(|_| now.taken_back(set))
+                };
+                // Whatever becomes of this change, the caller has written nothing.
+                Box::pin(self.change_assignment(take_back)).await.map_err(|_| Error::Moved)?;
             }
             has_waited = true;
             self.runtime().clone().sleep(OPENING_LOOK).await;
@@ -157,7 +162,8 @@ impl Registers {
 
     /// The assignment, no older than this core's maps.
     pub(crate) async fn assignment(&self) -> Result<Rc<Assignment>> {
-        if self.sets().has_grown() && self.assignment_cache().is_due(self.sets().maps_learned()) {
+        if self.sets().may_rebalance() && self.assignment_cache().is_due(self.sets().maps_learned())
+        {
             self.read_assignment().await?;
         }
         Ok(self.assignment_cache().known())
@@ -217,6 +223,80 @@ impl Registers {
             generation: self.sets().generation(set).max(1),
             proposer: if is_map { proposer_of_map(random, voting) } else { random },
         })
+    }
+
+    /// Decides what `change` makes of the assignment. Returns whether it did: somebody else may have
+    /// changed it.
+    pub(crate) async fn change_assignment(
+        &self,
+        change: impl Fn(&Assignment) -> Option<Assignment>,
+    ) -> Result<bool> {
+        let (records, key) = (self.cluster_records(), assignment_key());
+        let before = records.read(&key, Consistency::Linearizable).await?;
+        self.learn_assignment(&before)?;
+        let Some(next) = change(&self.assignment_cache().known()) else {
+            return Ok(false);
+        };
+        let value = next.encode().map_err(|error| {
+            tracing::error!(%error, "cannot move more partitions");
+            Error::Full { set: before.set() }
+        })?;
+        match records.write(&key, before.unchanged(), Some(records.content(value))).await {
+            Ok(_) => {
+                self.assignment_cache().learn(next);
+                Ok(true)
+            }
+            Err(Error::Conflict) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Runs a scan of several sets. Scans read older sets first, so they could miss a key that moves to an
+    /// older set. Such a scan is repeated if a move began or ended meanwhile.
+    pub(crate) async fn with_stable_assignment<T>(
+        &self,
+        scan: impl AsyncFn() -> Result<T>,
+    ) -> Result<T> {
+        loop {
+            let before = self.assignment().await?;
+            let result = scan().await?;
+            let after = match before.has_moved_back() && !before.moves().is_empty() {
+                true => self.current_assignment().await?,
+                false => self.assignment().await?,
+            };
+            if !after.has_moved_back() || after.number == before.number {
+                return Ok(result);
+            }
+        }
+    }
+
+    /// Of several sets that list a key, the one with the highest rank is right, and among equals the newest.
+    pub(crate) fn listing_rank(&self, bucket: &str, key: &Key, set: SetIndex) -> (bool, bool) {
+        let assignment = self.assignment_cache().known();
+        if !assignment.has_moved_back() {
+            return (false, false);
+        }
+        let partition = self.partition(bucket, key.name());
+        (
+            assignment.set(partition) == set,
+            assignment.move_of(partition).is_some_and(|one| one.from == set),
+        )
+    }
+
+    /// Stores a task on `set`, or on its successor if a decommission has closed it. The tasks of a closed
+    /// set are moved after its map is renewed, so a write that is too late for that learns of it.
+    pub(crate) async fn store_task<T>(
+        &self,
+        mut set: SetIndex,
+        store: impl AsyncFn(SetIndex) -> Result<T>,
+    ) -> Result<T> {
+        loop {
+            set = self.assignment().await?.task_set(set);
+            let stored = store(set).await?;
+            if !self.assignment().await?.is_closed(set) {
+                return Ok(stored);
+            }
+        }
     }
 
     /// Reads the current assignment, bypassing the cache.

@@ -69,7 +69,7 @@ impl Registers {
         }
         let now = self.assignment().await?;
         let mut moving = now.move_to(set);
-        if moving.is_some() && self.sets().generation(set) > 1 {
+        if moving.is_some() && (self.sets().generation(set) > 1 || now.has_moved_back()) {
             // What came by an earlier move may be purged here, and still sealed over there.
             let partition = Box::pin(self.partition_of_key(key)).await?;
             moving =
@@ -207,6 +207,12 @@ impl Registers {
         while let Some(ForwardingRecord { to, .. }) =
             read.head().and_then(|(_, record)| sealed(record))
         {
+            // The key may have moved on from a set that is removed by now.
+            let to = match self.sets().removed().contains(to) {
+                true => Box::pin(self.moved_to(set, key)).await?,
+                false => Some(to),
+            };
+            let Some(to) = to else { break };
             (set, read) = (to, self.read_key(to, key).await?);
         }
         Ok((set, read))

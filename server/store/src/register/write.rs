@@ -21,6 +21,7 @@ use futures_util::future::LocalBoxFuture;
 use super::Registers;
 use super::expired_write::{CountedMachine, PossibleAccepts};
 use super::head::{KeyRead, certificate_of, live};
+use super::moved_write::MovedWrite;
 use super::noncurrent::keeps_versions;
 use crate::api::{Condition, Versioning};
 use crate::error::{Error, Result};
@@ -35,6 +36,7 @@ const RACES_MAX: u32 = 64;
 const READ_LASTS: Duration = Duration::from_secs(2);
 
 /// One write of one key.
+#[derive(Clone)]
 pub(crate) struct Write {
     key: Key,
     record: Record,
@@ -134,6 +136,20 @@ impl Write {
         Self { removes: true, ..Self::staged(key, record, condition, before, None) }
     }
 
+    pub(crate) fn contents(&self) -> (&Key, &Record, Option<&SmallShard>) {
+        (&self.key, &self.record, self.copy.as_ref())
+    }
+
+    /// The same write with a payload that was staged again after `before` was read.
+    pub(crate) fn with_contents(
+        &self,
+        record: Record,
+        copy: Option<SmallShard>,
+        before: KeyRead,
+    ) -> Self {
+        Self { record, copy, before, ..self.clone() }
+    }
+
     /// The payloads that perhaps no other record refers to.
     fn uncommitted(&self) -> UncommittedPayloads {
         let listed = self.record.payloads().filter(|layout| !layout.is_co_staged());
@@ -184,8 +200,10 @@ impl Registers {
         self.runtime().spawn(async move {
             let payloads: Vec<(PayloadId, Vec<DriveIndex>)> = staged_payloads(&write);
             let result = this.write_to_end(set, write).await;
+            // After a move, the caller may copy the payload to the new set.
             if let Err(error) = &result
                 && is_certain(error)
+                && *error != Error::Moved
             {
                 for (payload, drives) in payloads {
                     this.sets().discard(set, payload, &drives);
@@ -413,7 +431,23 @@ impl Registers {
                     if let Some(record) = update.short_of_shards() {
                         Box::pin(self.payload_io().rebuild_missing_shards(set, key, record)).await;
                     }
-                    let mut context = self.proposal_context(set, key).await.map_err(unknown)?;
+                    let mut context = match self.proposal_context(set, key).await {
+                        Err(Error::Moved) => match self
+                            .resolve_moved_write(set, key, update.proposed())
+                            .await
+                            .map_err(unknown)?
+                        {
+                            MovedWrite::Resume(context) => context,
+                            MovedWrite::Written => {
+                                return Ok((
+                                    Outcome::Written(update.proposed().0),
+                                    self.sets().ask(set, Vec::new()),
+                                ));
+                            }
+                            MovedWrite::NotWritten => return Err(Error::Moved),
+                        },
+                        context => context.map_err(unknown)?,
+                    };
                     if update.has_expired(&context) {
                         let fate =
                             Box::pin(self.resolve_expired_write(set, key, update, &mut exposure))
@@ -520,7 +554,8 @@ impl Registers {
     {
         let this = self.clone();
         self.runtime().spawn(async move {
-            let certificate = update.certificate().expect("it was written");
+            // There is none if a takeover of the log decided the record.
+            let Some(certificate) = update.certificate() else { return };
             let start = this.runtime().now();
             for wait in [HEDGE_DELAY_MAX, STEP_DEADLINE] {
                 while !update.everywhere() {

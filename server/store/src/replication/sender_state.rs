@@ -15,6 +15,7 @@ use crate::error::Result;
 use crate::format::set_keys::{REPLICA_UPLOADS, REPLICATION_STATISTICS};
 use crate::payload::admission::Admission;
 use crate::register::head::KeyRead;
+use crate::register::range::Range;
 use crate::register::write::Write;
 use crate::replication_queue::tasks::task_key;
 use crate::rules::replication::TargetId;
@@ -88,6 +89,24 @@ impl Replication {
         Ok(self.registers().read_key(set, &key).await?.live().map(|record| record.metadata()))
     }
 
+    /// The statistics of this `name` that removed sets have left. Unreadable sets are left out.
+    pub async fn inherited_statistics(&self, bucket: &Bucket, name: &str) -> Vec<Bytes> {
+        let prefix = task_key(bucket.incarnation, &format!("{REPLICATION_STATISTICS}{name}@"));
+        let (removed, mut found) = (self.sets().removed(), BTreeMap::new());
+        for set in self.sets().indexes().filter(|_| !removed.is_empty()) {
+            let mut range = Range::all(set, prefix.clone());
+            while let Ok(Some((key, record))) = range.next(&self.registers()).await {
+                let origin = String::from_utf8_lossy(&key.name()[prefix.name().len()..])
+                    .parse()
+                    .map(SetIndex);
+                if let Some(origin) = origin.ok().filter(|origin| removed.contains(*origin)) {
+                    found.insert(origin, record.metadata());
+                }
+            }
+        }
+        found.into_values().collect()
+    }
+
     pub async fn set_statistics(
         &self,
         set: SetIndex,
@@ -107,10 +126,12 @@ impl Replication {
     pub async fn received(&self, bucket: &Bucket) -> (u64, u64) {
         let (registers, key) = (self.registers(), received_key(bucket));
         let reads = join_all(self.sets().indexes().map(|set| registers.read_key(set, &key))).await;
+        let inherited = self.inherited_statistics(bucket, "received").await;
         reads
             .iter()
             .flatten()
             .map(received_in)
+            .chain(inherited.iter().flat_map(|stored| serde_json::from_slice(stored)))
             .fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
     }
 

@@ -103,7 +103,9 @@ impl Replication {
         left: &PendingRemoval,
     ) -> Result<()> {
         let left = Some(left).filter(|left| !left.owed.is_empty());
-        self.replication_queue().set_task(set, task_key(bucket.incarnation, task), left).await
+        self.replication_queue().set_task_on(set, task_key(bucket.incarnation, task), left).await?;
+        // The caller ends its own copy next, which may be the one on the closed set's successor.
+        if self.registers().assignment().await?.is_closed(set) { Err(Error::Moved) } else { Ok(()) }
     }
 
     /// Marks the next page of existing versions as pending under rules that are newer than they

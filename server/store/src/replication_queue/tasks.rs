@@ -174,6 +174,21 @@ impl ReplicationQueue {
         key: Key,
         task: Option<&impl Serialize>,
     ) -> Result<()> {
+        let write = async |set| Box::pin(self.set_task_on(set, key.clone(), task)).await;
+        if task.is_some() {
+            self.registers().store_task(set, write).await
+        } else {
+            write(set).await
+        }
+    }
+
+    /// As [`Self::set_task`], even if a decommission has closed the set.
+    pub(crate) async fn set_task_on(
+        &self,
+        set: SetIndex,
+        key: Key,
+        task: Option<&impl Serialize>,
+    ) -> Result<()> {
         let this = self.for_records();
         let before = this.registers().read_key(set, &key).await?;
         this.write_task(set, key, (&before, Condition::None), task).await
@@ -231,7 +246,11 @@ impl ReplicationQueue {
     }
 
     async fn has_task(&self, prefix: Key, is_wanted: fn(&Record) -> bool) -> Result<bool> {
-        for set in self.sets().indexes() {
+        // Tasks move out of a pool that is being decommissioned, so it is read first.
+        let (assignment, mut sets) =
+            (self.registers().assignment().await?, Vec::from_iter(self.sets().indexes()));
+        sets.sort_by_key(|set| !assignment.is_leaving(*set));
+        for set in sets {
             let mut tasks = Range::all(set, prefix.clone());
             while let Some((_, task)) = tasks.next(&self.registers()).await? {
                 if is_wanted(&task) {

@@ -53,7 +53,7 @@ impl ErasureSets {
 
     /// Whether this core knows that no node of release 0.1.0 remains. Every set has a generation then.
     pub fn has_record_members(&self) -> bool {
-        self.record_members() > Members::LEGACY
+        self.record_members() > Members::LEGACY || !self.removed().is_empty()
     }
 
     /// Whether this core knows that every node supports drive format 6.
@@ -67,10 +67,6 @@ impl ErasureSets {
 
     pub(crate) fn record_members(&self) -> Members {
         self.state.record_members.get()
-    }
-
-    pub(crate) fn learn_record_members(&self, members: Members) {
-        self.state.record_members.update(|known| known.max(members));
     }
 
     /// Whether the set has a generation, or gets one shortly. After one timeout it no longer waits:

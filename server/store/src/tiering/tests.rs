@@ -15,11 +15,13 @@ use futures_util::FutureExt;
 use futures_util::future::join4;
 use md5::{Digest, Md5};
 
+use super::restore::worker::Restorer;
 use super::sweep::{Sweep, TierUsage};
 use crate::api::versioning_exclusions::VersioningExclusions;
 use crate::encryption::{CustomerKey, RequestedEncryption};
 use crate::error::{Error, Result};
 use crate::payload::tier::TierRequest;
+use crate::rebalance::decommission_tests::{LENGTH, decommission, switch_off};
 use crate::register::range;
 use crate::rules::lifecycle::{DueTransition, Rule, Rules, Transition, TransitionTime};
 use crate::span::Span;
@@ -68,7 +70,10 @@ struct Tested {
 }
 
 fn run(seed: u64, story: impl AsyncFnOnce(Tested) + 'static) {
-    let world = TestStore::with_parts(seed, 1_700_000_000_000, 1).upgraded();
+    run_in(&TestStore::with_parts(seed, 1_700_000_000_000, 1).upgraded(), story);
+}
+
+fn run_in(world: &TestStore, story: impl AsyncFnOnce(Tested) + 'static) {
     world.mailbox.way.set(Duration::from_millis(2));
     let tier = Rc::new(InMemory { trips_left: Cell::new(usize::MAX), ..InMemory::default() });
     let (there, runtime, store) = (Rc::clone(&tier), world.runtime.clone(), world.store.clone());
@@ -373,4 +378,31 @@ fn whatever_races_with_a_transition_every_version_is_whole_and_no_parcel_is_left
         *outcomes.entry(left.get()).or_insert(0) += 1;
     }
     assert!(outcomes.len() == 2 && outcomes.values().all(|count| *count >= 10), "{outcomes:?}");
+}
+
+#[test]
+fn a_stub_its_restore_task_and_its_restored_copy_outlive_their_pools() {
+    run_in(&TestStore::with_pools(1, 3, LENGTH), async |tested| {
+        let (store, body) = (&tested.store, bytes(300_000));
+        let remove_its_pool = async || {
+            let set = store.registers().place(BUCKET, &KEY).set.0;
+            Box::pin(decommission(store, set)).await;
+            switch_off(store, set);
+        };
+        tested.put(&body, 0).await;
+        tested.leave(&tested.head(None).await).await.unwrap();
+        store.tiering().restore(BUCKET, &KEY, None, 1).await.unwrap();
+        remove_its_pool().await;
+        tested.sweep().await;
+        for set in store.sets().indexes() {
+            Restorer::new(&store.tiering(), set, Rc::new(|_| async {}.boxed_local()))
+                .start_due()
+                .await
+                .unwrap();
+        }
+        store.runtime().sleep(Duration::from_secs(10)).await;
+        remove_its_pool().await;
+        tested.tier.trips_left.set(0);
+        assert!(tested.read(None, 0, body.len()).await.unwrap() == body);
+    });
 }

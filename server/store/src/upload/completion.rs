@@ -56,13 +56,14 @@ impl Uploads {
         outcome: Outcome<'_>,
     ) -> Result<Written> {
         let begun = self.runtime().now();
-        let (routed, names) = self.upload_named(bucket, key, id).await?;
+        let (mut routed, mut names) = self.upload_named(bucket, key, id).await?;
         if self.minio().is_attached() {
             self.prepare_minio_completion((bucket, key, id), parts).await?;
         }
         for _ in 0..RACES_MAX {
             match routed.complete_as_it_is(&names, parts, &condition, outcome).await {
                 Err(Error::Conflict) => {}
+                Err(Error::Moved) => (routed, names) = self.upload_named(bucket, key, id).await?,
                 outcome => {
                     self.replication_queue().catch_up_behind_write(bucket, names.revision, begun);
                     return outcome;

@@ -17,6 +17,7 @@ use crate::api::{
 use crate::error::Result;
 use crate::format::metadata::decode_checksums;
 use crate::format::upload::{Upload, names_in, uploads_of};
+use crate::object::routed::retry_moved;
 use crate::register::range::Range;
 use crate::register::skipped::SkippedItems;
 
@@ -25,7 +26,8 @@ impl Uploads {
     pub fn list(&self, list: ListUploads) -> LocalBoxFuture<'_, Result<UploadListing>> {
         Box::pin(async move {
             let incarnation = self.registers().read_bucket(&list.bucket).await?.incarnation;
-            self.list_on(None, incarnation, list, None).await
+            let scan = async || self.list_on(None, incarnation, list.clone(), None).await;
+            self.registers().with_stable_assignment(scan).await
         })
     }
 
@@ -78,7 +80,7 @@ impl Uploads {
         after: u32,
         limit: u32,
     ) -> LocalBoxFuture<'a, Result<PartListing>> {
-        Box::pin(async move {
+        Box::pin(retry_moved(async move || {
             let (routed, names) = self.upload_named(bucket, key, id).await?;
             let upload = routed.visible_upload(&names).await?;
             let upload = upload.info(key);
@@ -99,7 +101,7 @@ impl Uploads {
             let is_truncated = parts.len() > limit as usize;
             parts.truncate(limit as usize);
             Ok(PartListing { upload, parts, is_truncated })
-        })
+        }))
     }
 }
 

@@ -156,7 +156,7 @@ impl Uploads {
         let mut body = PartBody { reader, decoder, checksums: listed.checksums, failure: None };
         let staged = routed.stage_part(&prepared, listed.number, part.size, &mut body).await;
         let staged = body.failure.map_or(staged, |failure| Err(failure.into()))?;
-        routed.commit_part(prepared, staged, part.size, listed.etag).await.map(drop)
+        routed.commit_part(bucket, prepared, staged, part.size, listed.etag).await.map(drop)
     }
 }
 

@@ -20,6 +20,7 @@ use crate::error::{Error, Result};
 use crate::format::envelope::enveloped;
 use crate::format::metadata::{check_length, decode_metadata, encode_checksums, encode_metadata};
 use crate::format::upload::{State, Upload};
+use crate::object::routed::retry_moved;
 use crate::register::head::KeyRead;
 use crate::register::part_groups;
 use crate::register::range::Range;
@@ -70,7 +71,7 @@ impl Uploads {
         key: &'a Bytes,
         new: NewUpload,
     ) -> LocalBoxFuture<'a, Result<(String, Option<Envelope>)>> {
-        Box::pin(async move {
+        Box::pin(retry_moved(async move || {
             let id = new_id(self.runtime().wall().0, self.runtime().random_u128());
             let (routed, names) = self.upload_place(bucket, key, id).await?;
             let attributes =
@@ -105,7 +106,7 @@ impl Uploads {
             let write = Write::staged(names.upload, record, Condition::Absent, &absent, None);
             routed.registers().write_key(names.place.set, write).await?;
             Ok((id_text(id), upload.envelope))
-        })
+        }))
     }
 
     /// Describes an upload that is in progress.
@@ -115,11 +116,11 @@ impl Uploads {
         key: &'a Bytes,
         id: &'a str,
     ) -> LocalBoxFuture<'a, Result<UploadInfo>> {
-        Box::pin(async move {
+        Box::pin(retry_moved(async move || {
             let (routed, names) = self.upload_named(bucket, key, id).await?;
             let upload = routed.visible_upload(&names).await?;
             Ok(upload.info(key))
-        })
+        }))
     }
 
     pub async fn put_part(
@@ -135,7 +136,7 @@ impl Uploads {
         let (routed, prepared) = self.prepare_part(bucket, key, id, number, size).await?;
         let staged = routed.stage_part(&prepared, number, size, body).await?;
         let etag = Etag { md5: staged.sums.md5, parts: 0 };
-        routed.commit_part(prepared, staged, size, etag).await
+        routed.commit_part(bucket, prepared, staged, size, etag).await
     }
 
     pub(super) async fn stage_part(
@@ -164,7 +165,7 @@ impl Uploads {
         number: u32,
         size: u64,
     ) -> LocalBoxFuture<'a, Result<(Self, PreparedPart)>> {
-        Box::pin(async move {
+        Box::pin(retry_moved(async move || {
             let (routed, names) = self.upload_named(bucket, key, id).await?;
             let (_, upload) = routed.open_upload(&names).await?;
             self.keyring().check_key(upload.envelope.as_ref())?;
@@ -178,16 +179,17 @@ impl Uploads {
             let part = names.part(number);
             let before = routed.registers().read_key(names.place.set, &part).await?;
             Ok((routed, PreparedPart { names, upload, part, before, object_key, quota }))
-        })
+        }))
     }
 
-    pub(super) fn commit_part(
-        &self,
+    pub(super) fn commit_part<'a>(
+        &'a self,
+        bucket: &'a str,
         prepared: PreparedPart,
         staged: Staged,
         size: u64,
         etag: Etag,
-    ) -> LocalBoxFuture<'_, Result<Written>> {
+    ) -> LocalBoxFuture<'a, Result<Written>> {
         Box::pin(async move {
             let PreparedPart { names, upload, part, before, quota: _reserved, .. } = prepared;
             let fields = Fields {
@@ -211,12 +213,19 @@ impl Uploads {
             };
             let record = Record::encode(&fields);
             let write = Write::staged(part.clone(), record, Condition::None, &before, staged.copy);
-            self.registers().write_key(names.place.set, write).await?;
+            self.objects()
+                .commit_staged((bucket, names.object.name()), names.place.set, write)
+                .await?;
             // A part that arrives after the upload has ended is removed by its own request.
-            if let Err(gone) = self.open_upload(&names).await {
-                self.remove_part(&names, &part, Kind::Tombstone).await?;
-                return Err(gone);
-            }
+            let check =
+                async |routed: &Self, names: &UploadLocation| match routed.open_upload(names).await
+                {
+                    Err(gone) if gone != Error::Moved => {
+                        routed.remove_part(names, &part, Kind::Tombstone).await.and(Err(gone))
+                    }
+                    open => open.map(drop),
+                };
+            self.following_moves(bucket, &names, check).await?;
             let checksums = staged.checksums;
             let Fields { etag, version, modified_ms, .. } = fields;
             let (tags, envelope) = (Vec::new(), upload.envelope);
@@ -232,7 +241,7 @@ impl Uploads {
         key: &'a Bytes,
         id: &'a str,
     ) -> LocalBoxFuture<'a, Result<()>> {
-        Box::pin(async move {
+        Box::pin(retry_moved(async move || {
             let (routed, names) = self.upload_named(bucket, key, id).await?;
             for _ in 0..RACES_MAX {
                 let (before, upload) = routed.upload_value(&names).await?;
@@ -252,11 +261,16 @@ impl Uploads {
                     // Somebody completes it, or aborted it as well.
                     Err(Error::Conflict) => {}
                     Err(error) => return Err(error),
-                    Ok(()) => return routed.remove_parts(&names, &[]).await,
+                    Ok(()) => {
+                        let remove = async |routed: &Self, names: &UploadLocation| {
+                            routed.remove_parts(names, &[]).await
+                        };
+                        return routed.following_moves(bucket, &names, remove).await;
+                    }
                 }
             }
             Err(Error::Busy)
-        })
+        }))
     }
 
     /// Ends the parts' keys: those whose payloads are in `kept` release them, the others free them.

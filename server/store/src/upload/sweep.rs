@@ -180,8 +180,16 @@ impl Sweep<'_> {
         record: &Record,
         slot: Slot,
     ) -> Result<()> {
-        let is_there =
-            self.uploads.registers().version_exists(self.set, &names.object, slot, record).await?;
+        // Without parts, nothing depends on the manifest, which may have moved to another set since.
+        let registers = self.uploads.registers();
+        registers.take_over_all(self.set, &names.parts).await?;
+        let has_parts = Range::all(self.set, names.parts.clone()).next(&registers).await?.is_some();
+        let is_there = has_parts
+            && self
+                .uploads
+                .registers()
+                .version_exists(self.set, &names.object, slot, record)
+                .await?;
         let kept = match is_there {
             true => self.uploads.payload_io().parts_payloads(&names.object, record).await?,
             false => Vec::new(),

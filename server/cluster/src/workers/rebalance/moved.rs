@@ -1,9 +1,10 @@
-//! Counts the data that an erasure set has moved out since the last pool was added. The counts are
+//! Counts the data that an erasure set has moved out since a pool was last added or decommissioned. The counts are
 //! stored, so every node can report them, even after a restart. Rebalancing does not depend on
 //! them.
 
 use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
+use basalt_store::placement::assignment::Assignment;
 use basalt_store::{Result, Store};
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +13,8 @@ use serde::{Deserialize, Serialize};
 pub struct RebalanceTotals {
     /// The number of sets in the deployment. Counting restarts when it grows.
     pub sets: usize,
+    /// The id of the latest decommission. Counting restarts with each.
+    pub decommission: u32,
     pub began_ms: u64,
     /// Of moves that have ended.
     pub keys: u64,
@@ -27,22 +30,24 @@ pub struct RebalanceTotals {
 }
 
 impl RebalanceTotals {
-    pub async fn read(store: &Store, set: SetIndex) -> Result<Self> {
-        let (sets, began_ms) = (store.sets().indexes().count(), store.runtime().wall().0);
+    pub async fn read(store: &Store, set: SetIndex, assignment: &Assignment) -> Result<Self> {
+        let decommission = latest_decommission(assignment);
+        let (sets, began_ms) = (usize::from(store.sets().count()), store.runtime().wall().0);
         let kept = decode(store.values().get(&name(set)).await?.as_deref());
-        Ok(kept.filter(|kept| kept.sets == sets).unwrap_or(Self {
-            sets,
-            began_ms,
-            ..Self::default()
-        }))
+        Ok(kept
+            .filter(|kept| (kept.sets, kept.decommission) == (sets, decommission))
+            .unwrap_or(Self { sets, decommission, began_ms, ..Self::default() }))
     }
 
     /// Stores the counts, unless another node has stored more progress: that node may never write
     /// again.
     pub async fn write(self, store: &Store, set: SetIndex) -> Result<()> {
         let before = store.values().get_for_update(&name(set)).await?;
-        let stays =
-            |kept: Self| kept == self || (kept.sets, kept.at_rest) > (self.sets, self.at_rest);
+        let stays = |kept: Self| {
+            kept == self
+                || (kept.sets, kept.decommission, kept.at_rest)
+                    > (self.sets, self.decommission, self.at_rest)
+        };
         if decode(before.bytes.as_deref()).is_some_and(stays) {
             return Ok(());
         }
@@ -51,6 +56,10 @@ impl RebalanceTotals {
             .update(before, Some(serde_json::to_vec(&self).expect("numbers").into()))
             .await
     }
+}
+
+pub(super) fn latest_decommission(assignment: &Assignment) -> u32 {
+    assignment.decommissions().last().map_or(0, |last| last.id)
 }
 
 fn name(set: SetIndex) -> String {

@@ -72,6 +72,13 @@ impl ReplicationConfig {
         for (_, statistics) in self.statistics_by_set(bucket, target).await {
             sum.add(&statistics);
         }
+        for stored in
+            self.store.replication().inherited_statistics(bucket, &target.to_string()).await
+        {
+            if let Ok(statistics) = serde_json::from_slice::<TargetStatistics>(&stored) {
+                sum.add(&statistics.at(self.store.runtime().wall().0));
+            }
+        }
         Ok(sum)
     }
 

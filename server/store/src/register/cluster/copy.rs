@@ -16,6 +16,7 @@ use crate::format::copy_state;
 use crate::payload::body::refuse_lost;
 use crate::register::head::KeyRead;
 use crate::register::write::Write;
+use crate::sets::ErasureSets;
 use crate::span::Span;
 
 #[derive(Clone)]
@@ -48,8 +49,13 @@ impl SetCopy {
     }
 }
 
-pub(super) fn states(members: Members, copies: &[SetCopy]) -> Copies<'_> {
-    Copies { members, states: copies.iter().map(|copy| (copy.set.0, &copy.state)).collect() }
+pub(super) fn states<'a>(
+    sets: &ErasureSets,
+    members: Members,
+    copies: &'a [SetCopy],
+) -> Copies<'a> {
+    let states = copies.iter().map(|copy| (sets.rank(members, copy.set), &copy.state));
+    Copies { members, states: states.collect() }
 }
 
 pub(super) fn change_id(version: VersionId) -> u64 {

@@ -32,10 +32,6 @@ impl Targets {
         let sets: Vec<_> = sets.collect();
         Self { first: sets.len(), sets, patience: WRITE_PATIENCE }
     }
-
-    pub(super) fn members(members: Members) -> Self {
-        Self::all((0..members.count()).map(SetIndex))
-    }
 }
 
 pub(super) struct Gathered<T> {
@@ -53,13 +49,33 @@ impl<T> Gathered<T> {
 impl ClusterRecords {
     /// Starts at a random member, so that all sets share the reads.
     pub(super) fn read_targets(&self, members: Members) -> Targets {
-        let mut sets: Vec<_> = (0..members.count()).map(SetIndex).collect();
+        let first = if members.is_changing() {
+            members.count().into()
+        } else {
+            members.read_quorum().max(2)
+        };
+        self.some_of(self.sets().member_sets(members).collect(), first)
+    }
+
+    pub(super) fn all_members(&self, members: Members) -> Targets {
+        Targets::all(self.sets().member_sets(members))
+    }
+
+    pub(super) fn is_write_quorum(
+        &self,
+        members: Members,
+        sets: impl Iterator<Item = SetIndex> + Clone,
+    ) -> bool {
+        members.is_write_quorum(sets.map(|set| self.sets().rank(members, set)))
+    }
+
+    pub(super) fn some_of(&self, mut sets: Vec<SetIndex>, first: usize) -> Targets {
         if sets.len() > 1 {
             let start = self.runtime().random_u64() % sets.len() as u64;
             sets.rotate_left(start as usize);
             sets.sort_by_cached_key(|set| self.is_suspect(*set));
         }
-        let first = if members.is_growing() { sets.len() } else { members.read_quorum().max(2) };
+
         Targets { sets, first, patience: HEDGE_DELAY_MAX }
     }
 

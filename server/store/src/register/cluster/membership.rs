@@ -2,7 +2,8 @@
 //!
 //! Invariant: records are copied to new members only after every set stores the growing
 //! membership. An operation under an earlier membership is therefore valid if any one set still
-//! stores that membership afterwards.
+//! stores that membership afterwards. A core that takes all sets for members checks this only after it
+//! has learned a newer map, so the removal of a pool renews all maps before it copies records.
 
 use std::time::Duration;
 
@@ -27,9 +28,12 @@ fn members_key() -> Key {
 }
 
 impl ClusterRecords {
-    /// Whether this core knows that every set is a member. That changes only with a restart.
+    /// Whether this core knows that every set is a member.
     pub fn are_on_all_sets(&self) -> bool {
-        self.sets().record_members() == Members::stable(self.sets().count())
+        let members = self.sets().record_members();
+        !members.is_changing()
+            && usize::from(members.target) + self.sets().removed().set_count()
+                == usize::from(self.sets().count())
     }
 
     /// The membership under which an operation starts.
@@ -48,24 +52,45 @@ impl ClusterRecords {
         if self.sets().count() == 1 {
             return Ok(true);
         }
-        copies
-            .iter()
-            .for_each(|copy| self.sets().learn_record_members(copy.state.promised.members));
-        if !self.are_on_all_sets() {
+        let promised =
+            copies.iter().map(|copy| copy.state.promised.members).max().unwrap_or_default();
+        self.sets().learn_record_members(promised);
+        if promised > self.sets().record_members() {
+            // Only the stored membership names the pool that is being removed.
+            self.read_members(Targets::all(self.sets().indexes())).await?;
+            self.sets().learn_record_members(promised);
+            return if promised > self.sets().record_members() {
+                Err(Error::Busy)
+            } else {
+                Ok(false)
+            };
+        }
+        let (confirmed_at, maps) =
+            (&self.registers.state.members_confirmed_at, Some(self.sets().maps_learned()));
+        if !self.are_on_all_sets() || self.sets().may_rebalance() && confirmed_at.get() != maps {
             self.refresh_members().await?;
         }
-        Ok(self.sets().record_members() == members)
+        let is_valid = self.sets().record_members() == members;
+        if is_valid {
+            confirmed_at.set(maps);
+        }
+        Ok(is_valid)
     }
 
     /// Reads the membership from at least one set.
     pub fn refresh_members(&self) -> LocalBoxFuture<'_, Result<()>> {
+        let sets: Vec<_> = self.sets().indexes().collect();
+        let first = Members::stable(sets.len() as u16).read_quorum().max(2);
+        // The end of a change may have reached only some sets.
+        self.read_members(match self.sets().record_members().is_changing() {
+            true => Targets::all(sets.into_iter()),
+            false => self.some_of(sets, first),
+        })
+    }
+
+    fn read_members(&self, targets: Targets) -> LocalBoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let key = members_key();
-            // The end of a growth may have reached only some sets.
-            let targets = match self.sets().record_members().is_growing() {
-                true => Targets::all(self.sets().indexes()),
-                false => self.read_targets(Members::stable(self.sets().count())),
-            };
             let query = |set| self.read_copy(set, &key);
             // A set that was just added stores no membership, whatever the others do.
             let knows = |copy: &SetCopy| copy.record().is_some() || copy.set == LEGACY_RECORD_SET;
@@ -111,15 +136,16 @@ impl ClusterRecords {
         if self.learn_stored_members(&before)? >= membership {
             return Ok(());
         }
-        let content = self.content(encode_membership(membership));
+        let content = self.content(encode_membership(membership, self.sets().removals()));
         self.write_plain(&key, &before, before.unchanged(), Some(&content)).await
     }
 
     fn learn_stored_members(&self, copy: &SetCopy) -> Result<StoredMembership> {
         let Some(record) = copy.record() else { return Ok((Members::LEGACY, false)) };
-        let membership = decode_membership(&record.metadata())
-            .filter(|(members, _)| members.target <= self.sets().count())
+        let (membership, removals) = decode_membership(&record.metadata())
+            .filter(|((members, _), _)| members.count() <= self.sets().count())
             .ok_or(Error::Unreadable { set: copy.set, short_by: 1 })?;
+        self.sets().learn_removals(removals);
         self.sets().learn_record_members(membership.0);
         Ok(membership)
     }

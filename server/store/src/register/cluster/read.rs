@@ -8,7 +8,7 @@ use futures_util::future::LocalBoxFuture;
 
 use super::ClusterRecords;
 use super::copy::{SetCopy, states};
-use super::gather::Targets;
+
 use crate::error::{Error, Result};
 
 /// How often a read starts again because the record or the membership changed meanwhile.
@@ -91,31 +91,32 @@ impl ClusterRecords {
                 let targets = if attempt == 0 {
                     self.read_targets(members)
                 } else {
-                    Targets::members(members)
+                    self.all_members(members)
                 };
                 let query = |set| self.read_copy(set, key);
                 let suffice = |copies: &[SetCopy]| {
-                    states(members, copies).current().is_some()
+                    states(self.sets(), members, copies).current().is_some()
                         && consistency.allows(members, copies.len())
-                        || members.is_write_quorum(copies.iter().map(|copy| copy.set.0))
+                        || self.is_write_quorum(members, copies.iter().map(|copy| copy.set))
                 };
                 let gathered = self.gather(targets, &query, &suffice).await;
                 let copies = &gathered.replies;
                 if !self.is_valid(members, copies).await? {
                     continue;
                 }
-                let states = states(members, copies);
+                let states = states(self.sets(), members, copies);
                 if let Some(current) = states.current()
                     && Consistency::Linearizable.allows(members, copies.len())
                 {
                     return Ok(RecordRead::new(copies, current, Consistency::Linearizable));
                 }
-                let error = match members.is_write_quorum(copies.iter().map(|copy| copy.set.0)) {
+                let error = match self.is_write_quorum(members, copies.iter().map(|copy| copy.set))
+                {
                     true => self.complete(key).await.err(),
                     false => Some(gathered.error()),
                 };
                 let Some(error) = error else { continue };
-                let is_copied_once = match copies.first().filter(|_| members.is_growing()) {
+                let is_copied_once = match copies.first().filter(|_| members.is_changing()) {
                     Some(copy) => self.is_copied_once(copy.set, members).await?,
                     None => false,
                 };

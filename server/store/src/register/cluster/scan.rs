@@ -89,7 +89,7 @@ impl RecordScan {
         let page = page?;
         self.next = page.next.map(Some);
         self.found.extend(page.records.into_iter().map(|(key, copies)| {
-            let current = states(members, &copies).current();
+            let current = states(records.sets(), members, &copies).current();
             (key, current.map(|state| RecordRead::new(&copies, state, self.consistency)))
         }));
         Ok(())
@@ -111,7 +111,7 @@ impl ClusterRecords {
                 self.set_page(set, range.skipping_failures(skip_log)).boxed_local()
             };
             let suffice = |pages: &[SetPage]| {
-                members.is_read_quorum(pages.iter().map(|page| page.set.0))
+                members.is_read_quorum(pages.iter().map(|page| self.sets().rank(members, page.set)))
                     && consistency.allows(members, pages.len())
             };
             let gathered = self.gather(targets, &query, &suffice).await;

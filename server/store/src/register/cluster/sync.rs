@@ -2,6 +2,7 @@
 //! missed a change, and removes deleted records.
 
 use basalt_engine::record::{Kind, Record};
+use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Incarnation, Key, Keyspace};
 use basalt_net::cross_set::{CopyState, History, Members};
@@ -10,7 +11,8 @@ use futures_util::{StreamExt, stream};
 
 use super::ClusterRecords;
 use super::copy::{SetCopy, states};
-use super::gather::Targets;
+use crate::sets::ErasureSets;
+
 use super::read::Consistency;
 use super::write::is_contention;
 use crate::api::DAY_MS;
@@ -61,16 +63,49 @@ impl ClusterRecords {
             let mut counts = SyncCounts::default();
             while !self.are_on_all_sets() && counts.failed == 0 {
                 let members = self.sets().record_members();
-                if members.is_growing() {
+                if members.is_shrinking() {
+                    // The decommission finishes this change.
+                    break;
+                }
+                let sets = self.sets().indexes().count() as u16;
+                if members.is_changing() {
                     self.announce(members).await?;
                     counts = self.copy_to(members, progress).await?;
                 }
                 if counts.failed == 0 {
-                    self.announce(members.towards(self.sets().count())).await?;
+                    self.announce(members.towards(sets)).await?;
                 }
             }
             Ok(counts)
         })
+    }
+
+    /// Starts to remove the last of the `removed` pools from the members, or repeats that. Returns the
+    /// joint membership, or `None` if the pool is no member any more.
+    pub(crate) async fn begin_shrinking(&self, removed: RemovedPools) -> Result<Option<Members>> {
+        self.sets().learn_removals(removed);
+        // An interrupted announcement may have reached a single set.
+        self.announce(Members::LEGACY).await?;
+        let mut members = self.sets().record_members();
+        let is_removed = usize::from(members.era / 2) >= removed.len();
+        if !is_removed && !members.is_shrinking() {
+            if !self.are_on_all_sets() {
+                return Err(Error::Conflict);
+            }
+            members = members.towards(self.sets().count() - removed.set_count() as u16);
+        }
+        self.announce(members).await?;
+        Ok((!is_removed).then_some(members))
+    }
+
+    /// Rewrites all records and ends the change, unless a record fails. The maps of all sets must have
+    /// been renewed since [`Self::begin_shrinking`].
+    pub(crate) async fn finish_shrinking(&self, members: Members) -> Result<SyncCounts> {
+        let counts = self.copy_to(members, &|_| ()).await?;
+        if counts.failed == 0 {
+            self.announce(members.towards(members.target)).await?;
+        }
+        Ok(counts)
     }
 
     /// The second pass finds records that a late writer created, and that a reader may have seen.
@@ -112,7 +147,7 @@ impl ClusterRecords {
         let mut counts = SyncCounts::default();
         self.sync_keys_of(Incarnation::default(), members, &mut counts, progress).await;
         // A growth must not miss a bucket; a repair finds it in the next pass.
-        let consistency = if members.is_growing() {
+        let consistency = if members.is_changing() {
             Consistency::Linearizable
         } else {
             Consistency::Acknowledged
@@ -132,7 +167,7 @@ impl ClusterRecords {
     ) {
         let (prefix, mut next) = (Key::new(Keyspace::System, bucket, b""), Some(None));
         while let Some(after) = next {
-            let sets = (members, Targets::members(members), Consistency::Acknowledged);
+            let sets = (members, self.all_members(members), Consistency::Acknowledged);
             let page = match self.merged_page(sets, &prefix, after.clone(), None).await {
                 Ok(page) => page,
                 Err(error) => return counts.add(&after.unwrap_or(prefix), Err(error)),
@@ -159,12 +194,12 @@ impl ClusterRecords {
                 _ => Ok(false),
             };
         }
-        if is_in_sync(members, copies) {
+        if is_in_sync(self.sets(), members, copies) {
             return Ok(false);
         }
         let mut writable = self.read_all(key, members).await.replies;
         writable.retain(|copy| self.require_writable(copy).is_ok());
-        if is_in_sync(members, &writable) {
+        if is_in_sync(self.sets(), members, &writable) {
             return Ok(false);
         }
         self.repair(key).await.map(|_| true)
@@ -178,7 +213,7 @@ impl ClusterRecords {
         };
         let is_old = |record: &Record| now_ms.abs_diff(record.modified_ms()) >= kept_ms;
         self.are_on_all_sets()
-            && copies.len() == usize::from(self.sets().count())
+            && copies.len() == self.sets().indexes().count()
             && copies
                 .iter()
                 .all(|copy| copy.record().is_none() && copy.read.live().is_none_or(is_old))
@@ -188,10 +223,13 @@ impl ClusterRecords {
     /// may keep an accepted ballot: each step must have reached every set before the next begins.
     async fn remove_deleted(&self, key: &Key, members: Members) -> Result<()> {
         let copies = self.read_all(key, members).await.replies;
-        if !self.is_removable(key, &copies) || members.is_growing() {
+        if !self.is_removable(key, &copies)
+            || members.is_changing()
+            || !self.is_valid(members, &copies).await?
+        {
             return Ok(());
         }
-        let ballot = self.next_ballot(&states(members, &copies));
+        let ballot = self.next_ballot(&states(self.sets(), members, &copies));
         let loaded = self.load_contents(key, &copies).await;
         let mut written = self.promise(key, ballot, &loaded).await?;
         for state in [
@@ -214,9 +252,9 @@ impl ClusterRecords {
 }
 
 /// Whether writing the record again would change none of these copies.
-fn is_in_sync(members: Members, copies: &[SetCopy]) -> bool {
+fn is_in_sync(sets: &ErasureSets, members: Members, copies: &[SetCopy]) -> bool {
     let is_lost = |copy: &SetCopy| copy.record().is_some_and(|record| record.kind() == Kind::Lost);
     let can_restore = copies.iter().any(is_lost) && !copies.iter().all(is_lost);
-    let states = states(members, copies);
-    states.agree() && !can_restore && (states.is_complete() || !members.is_growing())
+    let states = states(sets, members, copies);
+    states.agree() && !can_restore && (states.is_complete() || !members.is_changing())
 }

@@ -94,10 +94,9 @@ impl ClusterRecords {
 
     /// Reads the copies of all members, waiting for a quorum of writable ones.
     pub(super) async fn read_all(&self, key: &Key, members: Members) -> Gathered<SetCopy> {
-        let suffice =
-            |copies: &[SetCopy]| members.is_write_quorum(self.writable(copies).map(|set| set.0));
+        let suffice = |copies: &[SetCopy]| self.is_write_quorum(members, self.writable(copies));
         let query = |set| self.read_copy_to_write(set, key);
-        let mut gathered = self.gather(Targets::members(members), &query, &suffice).await;
+        let mut gathered = self.gather(self.all_members(members), &query, &suffice).await;
         let read_only =
             gathered.replies.iter().filter_map(|copy| self.require_writable(copy).err());
         gathered.errors.extend(read_only);
@@ -166,7 +165,7 @@ impl ClusterRecords {
         write: &dyn Fn(SetIndex) -> LocalBoxFuture<'a, Result<(SetIndex, OperationId)>>,
     ) -> Result<Written> {
         let suffice = |written: &[(SetIndex, OperationId)]| {
-            members.is_write_quorum(written.iter().map(|(set, _)| set.0))
+            self.is_write_quorum(members, written.iter().map(|(set, _)| *set))
         };
         let mut gathered = self.gather(targets, write, &suffice).await;
         gathered.errors.sort_by_key(|error| !is_contention(error));
@@ -245,7 +244,7 @@ impl Writer {
         if !self.records.is_valid(members, copies).await? {
             return Ok(Attempt::MembersChanged);
         }
-        let states = states(members, copies);
+        let states = states(self.records.sets(), members, copies);
         let verdict = match &mut self.goal {
             Goal::Change(change, _) => {
                 change.observe(&states);
@@ -258,10 +257,10 @@ impl Writer {
             let holders = copies.iter().filter(|copy| copy.state.accepted == newest.accepted);
             return Ok(finished(verdict, members, holders.count()));
         }
-        if !members.is_write_quorum(self.records.writable(copies).map(|set| set.0)) {
+        if !self.records.is_write_quorum(members, self.records.writable(copies)) {
             return Ok(Attempt::NoQuorum(gathered.error()));
         }
-        if members.count() == 1 {
+        if members.is_plain() {
             return self.write_to_sole_member(members, &copies[0]).await;
         }
         if states.unfinished_ballot().is_some_and(|ballot| self.waits_for(ballot)) {

@@ -54,9 +54,14 @@ impl RestoreTask {
         value.put_u128_le(self.follows.0);
         value.put_u64_le(self.requested_ms);
         value.put_slice(&self.reference.encode());
-        let before = registers.read_key(set, &key).await?;
-        let record = registers.system_record(value.into());
-        registers.write_key(set, Write::staged(key, record, Condition::None, &before, None)).await
+        let store = async |set| {
+            let before = registers.read_key(set, &key).await?;
+            let record = registers.system_record(value.clone().into());
+            registers
+                .write_key(set, Write::staged(key.clone(), record, Condition::None, &before, None))
+                .await
+        };
+        registers.store_task(set, store).await
     }
 
     pub(super) fn decode(mut bytes: Bytes) -> Option<Self> {

@@ -1,0 +1,90 @@
+//! `mc admin decommission start` and `cancel`, and `mc admin rebalance`.
+
+use basalt_engine::units::SetIndex;
+use basalt_iam::policy::Action;
+use basalt_s3::error::S3Error;
+use basalt_store::PoolError;
+use basalt_store::minio::Phase;
+use basalt_wire::admin::call::Parameters;
+use basalt_wire::admin::error::{AdminError, Reason};
+
+use super::AdminApi;
+use crate::route::PoolCall;
+use crate::status::{StatusQuery, pools};
+
+impl PoolCall {
+    pub(super) fn action(self) -> Action {
+        match self {
+            Self::RebalanceStatus | Self::StartRebalance | Self::StopRebalance => Action::Rebalance,
+            Self::Decommission | Self::Cancel => Action::Decommission,
+        }
+    }
+}
+
+impl AdminApi {
+    pub(super) async fn manage_pools(
+        &self,
+        call: PoolCall,
+        parameters: &Parameters,
+    ) -> Result<String, S3Error> {
+        match call {
+            PoolCall::Decommission | PoolCall::Cancel => {
+                self.decommission(call, parameters).await.map(|()| String::new())
+            }
+            _ => self.rebalance(call).await,
+        }
+    }
+
+    async fn decommission(&self, call: PoolCall, parameters: &Parameters) -> Result<(), S3Error> {
+        let sets = pools::sets_of(&(self.admin)(StatusQuery::Pools).await?, parameters)?;
+        let (rebalancer, pool) = (self.store.rebalancer(), parameters.one("pool"));
+        let refused = |error| refusal(Reason::DecommissionRefused, error);
+        if call == PoolCall::Cancel {
+            rebalancer.cancel_decommission(SetIndex(sets.start)).await.map_err(refused)?;
+            tracing::info!(pool, "decommission cancelled");
+        } else {
+            self.require_converted().await?;
+            rebalancer.start_decommission(sets).await.map_err(refused)?;
+            tracing::info!(pool, "decommission started");
+        }
+        Ok(())
+    }
+
+    /// Objects in MinIO's files would not move.
+    async fn require_converted(&self) -> Result<(), S3Error> {
+        let Some(takeover) = self.store.minio().state().await? else { return Ok(()) };
+        let reason = if takeover.phase != Phase::Converted {
+            "objects are still in MinIO's files; finish the conversion first"
+        } else if !self.store.converter().kept(None, 1).await?.0.is_empty() {
+            "the conversion has kept some keys in MinIO's files; resolve them first"
+        } else {
+            return Ok(());
+        };
+        Err(AdminError::because(Reason::DecommissionRefused, reason).into())
+    }
+
+    async fn rebalance(&self, call: PoolCall) -> Result<String, S3Error> {
+        let rebalancer = self.store.rebalancer();
+        if self.store.sets().may_rebalance() {
+            self.store.registers().current_assignment().await?;
+        }
+        let done = match (call, rebalancer.may_have_moved_keys()) {
+            (PoolCall::StartRebalance, false) => {
+                return Err(AdminError::from(Reason::RebalanceNeedless).into());
+            }
+            (_, false) => return Err(AdminError::from(Reason::RebalanceNotStarted).into()),
+            (PoolCall::StartRebalance, true) => rebalancer.resume().await,
+            (PoolCall::StopRebalance, true) => rebalancer.pause().await,
+            (_, true) => Ok(()),
+        };
+        done.map_err(|error| refusal(Reason::RebalanceRefused, error))?;
+        Ok((self.admin)(StatusQuery::Rebalance).await?)
+    }
+}
+
+fn refusal(reason: Reason, error: PoolError) -> S3Error {
+    match error {
+        PoolError::Store(error) => error.into(),
+        refused => AdminError::because(reason, refused).into(),
+    }
+}

@@ -1,0 +1,86 @@
+//! Commits a body that a client has sent. If the key has moved to another erasure set while the body
+//! arrived, the payload is copied there, because only the client could send it again. The first copy
+//! becomes an ordinary orphan.
+
+use basalt_engine::record::{Fields, Record};
+use basalt_engine::seam::Random;
+use basalt_engine::units::{Keyspace, OperationId, SetIndex};
+use basalt_net::reader::Head;
+
+use super::Objects;
+use super::routed::RoutedKey;
+use crate::api::StorageClass;
+use crate::error::{Error, Result};
+use crate::format::upload::upload_key;
+use crate::register::part_groups::adopt;
+use crate::register::write::Write;
+use crate::staging::restage::FromDrives;
+use crate::staging::stage::{BytesSource, stage};
+
+impl Objects {
+    /// Decides the record of an object or part, whose one payload was staged on `set`.
+    pub(crate) async fn commit_staged(
+        &self,
+        (bucket, object): (&str, &[u8]),
+        set: SetIndex,
+        write: Write,
+    ) -> Result<Option<Head>> {
+        let spare = self.sets().may_rebalance().then(|| Box::new(write.clone()));
+        match (self.registers().write_key_at(set, write).await, spare) {
+            (Err(Error::Moved), Some(write)) => {
+                let again = async |home: RoutedKey| home.stage_and_commit(&write).await;
+                Box::pin(self.write_routed(bucket, object, again)).await
+            }
+            (decided, _) => decided,
+        }
+    }
+}
+
+impl RoutedKey {
+    async fn stage_and_commit(&self, write: &Write) -> Result<Option<Head>> {
+        let ((key, record, copy), stager) = (write.contents(), self.stager());
+        let before = self.registers().read_key(self.place.set, key).await?;
+        let operation = OperationId(self.runtime().random_u128());
+        let (mut fields, mut new_copy) = (Fields { operation, ..record.fields() }, None);
+        if let Some(first) = record.payloads().next() {
+            let class = StorageClass::from_stored(record.class());
+            let layout =
+                stager.layout(operation, self.place, class, first.bytes, first.part, &before)?;
+            let mut layout = layout.expect("a payload is not empty");
+            if key.space() == Keyspace::Parts
+                && let Some(upload) = upload_key(key)
+            {
+                layout = adopt(&upload, layout);
+            }
+            let staged = match copy {
+                Some(copy) => {
+                    stage(
+                        &stager,
+                        key,
+                        operation,
+                        layout,
+                        &mut BytesSource::new(copy.bytes.clone()),
+                    )
+                    .await
+                }
+                None => {
+                    stage(
+                        &stager,
+                        key,
+                        operation,
+                        layout,
+                        &mut FromDrives::new(&stager, key, &first),
+                    )
+                    .await
+                }
+            };
+            let staged = staged.map_err(|error| match error {
+                Error::Body(_) => Error::Unreadable { set: SetIndex(first.set), short_by: 1 },
+                error => error,
+            })?;
+            (fields.payloads, new_copy) = (staged.layout.into_iter().collect(), staged.copy);
+        }
+        let write = write.with_contents(Record::encode(&fields), new_copy, before);
+        self.registers().write_key_at(self.place.set, write).await
+    }
+}

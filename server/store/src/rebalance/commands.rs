@@ -1,0 +1,184 @@
+//! The operator's commands for pools. Each only changes the assignment, which the workers follow.
+
+use std::ops::Range;
+
+use basalt_engine::removed_pools::RemovedPools;
+use basalt_engine::seam::Clock;
+use basalt_engine::units::SetIndex;
+use futures_util::future::LocalBoxFuture;
+
+use super::Rebalancer;
+use super::space::{FILL_PERCENT_MAX, share, shares, shortage};
+use crate::error::Error;
+use crate::placement::assignment::Assignment;
+use crate::placement::assignment::control::Phase;
+use crate::register::routing::assignment_key;
+use crate::set_name;
+
+/// How often a command is retried because a worker has changed the assignment.
+const ATTEMPTS: usize = 32;
+
+/// Why a command was not carried out.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum PoolError {
+    #[error("it is the only pool in use; add another pool first")]
+    LastPool,
+    #[error("a pool is being decommissioned; wait until that is complete, or cancel it")]
+    InProgress,
+    #[error("the pool is already decommissioned; remove it from the command line")]
+    AlreadyRemoved,
+    #[error("the pool is not being decommissioned")]
+    NotStarted,
+    #[error("all objects have left the pool, and the last step cannot be cancelled")]
+    TooLate,
+    #[error(
+        "a deployment can decommission at most {} pools; replace the drives one by one instead",
+        RemovedPools::MAX
+    )]
+    TooMany,
+    #[error("the other pools lack space: erasure {} would receive {} MiB, but can take only {} MiB before it is {FILL_PERCENT_MAX} % full; add a pool or delete objects", set_name::of(*set), needed.div_ceil(1 << 20), available >> 20)]
+    NoSpace { set: SetIndex, needed: u64, available: u64 },
+    #[error(transparent)]
+    Store(#[from] Error),
+}
+
+type Outcome<'a> = LocalBoxFuture<'a, Result<(), PoolError>>;
+
+impl Rebalancer {
+    /// Starts to decommission the pool that has these `sets`, unless that is in progress already.
+    pub fn start_decommission(&self, sets: Range<u16>) -> Outcome<'_> {
+        Box::pin(async move {
+            self.require_upgraded("decommissioning").await?;
+            let spaces = self.spaces().await?;
+            let pool = &spaces[sets.start.into()..sets.end.into()];
+            let size =
+                (pool.iter().map(|set| set.capacity).sum(), pool.iter().map(|set| set.free).sum());
+            self.command(&|now| {
+                if let Some(current) = now.decommission() {
+                    return if current.sets == sets {
+                        Ok(None)
+                    } else {
+                        Err(PoolError::InProgress)
+                    };
+                }
+                if sets.clone().any(|set| now.is_leaving(SetIndex(set))) {
+                    return Err(PoolError::AlreadyRemoved);
+                }
+                let next = now.decommissioning(
+                    sets.clone(),
+                    shares(&spaces),
+                    self.runtime().wall().0,
+                    size,
+                );
+                if self.sets().indexes().all(|set| next.is_leaving(set)) {
+                    return Err(PoolError::LastPool);
+                }
+                next.removed_pools().ok_or(PoolError::TooMany)?;
+                match shortage(&next, &spaces) {
+                    Some((set, needed, available)) => {
+                        Err(PoolError::NoSpace { set, needed, available })
+                    }
+                    None => Ok(Some(next)),
+                }
+            })
+            .await
+        })
+    }
+
+    /// Cancels the decommission of the pool that has `set`.
+    pub fn cancel_decommission(&self, set: SetIndex) -> Outcome<'_> {
+        Box::pin(async move {
+            self.command(
+                &|now| match now.decommission_of(set).ok_or(PoolError::NotStarted)?.phase {
+                    Phase::Draining | Phase::Canceled => {
+                        Ok(now.canceled().filter(|_| now.is_leaving(set)))
+                    }
+                    Phase::Closing => Err(PoolError::TooLate),
+                    Phase::Complete => Err(PoolError::AlreadyRemoved),
+                },
+            )
+            .await
+        })
+    }
+
+    pub fn pause(&self) -> Outcome<'_> {
+        Box::pin(async move {
+            self.require_upgraded("stopping a rebalance").await?;
+            // Entering a new pool later would restart the rebalance.
+            self.enter_added_sets().await?;
+            self.command(&|now| {
+                now.decommission().map_or_else(|| Ok(now.paused()), |_| Err(PoolError::InProgress))
+            })
+            .await
+        })
+    }
+
+    /// Moves partitions until every set has its share.
+    pub fn resume(&self) -> Outcome<'_> {
+        Box::pin(async move {
+            self.command(&|now| {
+                now.decommission().map_or_else(|| Ok(now.resumed()), |_| Err(PoolError::InProgress))
+            })
+            .await
+        })
+    }
+
+    /// Divides the partitions by the usable capacity of each set, without moving anything. It must return
+    /// before the first object is written. It changes nothing for a single pool, or a second time.
+    pub fn assign_by_capacity<'a>(
+        &'a self,
+        capacities: &'a [u64],
+    ) -> LocalBoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            if !self.sets().may_rebalance() || self.sets().has_grown() {
+                return Ok(());
+            }
+            assert_eq!(
+                capacities.len(),
+                usize::from(self.sets().count()),
+                "every set has a capacity"
+            );
+            let weighted = Assignment::weighted(capacities.iter().copied().map(share).collect());
+            self.registers()
+                .change_assignment(|now| (now.number == 0).then(|| weighted.clone()))
+                .await?;
+            self.announce_assignment(self.sets().indexes()).await
+        })
+    }
+
+    /// Makes every core reread the assignment before it uses one of `sets` again.
+    pub(super) async fn announce_assignment(
+        &self,
+        sets: impl Iterator<Item = SetIndex>,
+    ) -> Result<(), Error> {
+        self.registers().cluster_records().complete(&assignment_key()).await?;
+        for set in sets {
+            self.membership().renew_map(set).await?;
+        }
+        Ok(())
+    }
+
+    async fn require_upgraded(&self, what: &'static str) -> Result<(), Error> {
+        self.registers().cluster_records().refresh_members().await?;
+        match self.sets().allows_migrations() && self.sets().has_record_members() {
+            true => Ok(()),
+            false => Err(Error::NotUpgraded { what }),
+        }
+    }
+
+    /// `decide` returns the next assignment, or `None` if there is nothing to do.
+    async fn command(
+        &self,
+        decide: &dyn Fn(&Assignment) -> Result<Option<Assignment>, PoolError>,
+    ) -> Result<(), PoolError> {
+        for _ in 0..ATTEMPTS {
+            let seen = self.registers().current_assignment().await?;
+            if decide(&seen)?.is_none()
+                || self.registers().change_assignment(|now| decide(now).ok().flatten()).await?
+            {
+                return Ok(());
+            }
+        }
+        Err(Error::Conflict.into())
+    }
+}

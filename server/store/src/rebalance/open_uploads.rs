@@ -1,0 +1,125 @@
+//! Moves the parts of unfinished multipart uploads, which may stay open for days.
+//!
+//! A completion may have chosen a part's old payload before the part was rewritten. The upload's
+//! record is therefore written again afterwards, which makes such a completion choose again.
+
+use std::collections::BTreeSet;
+
+use basalt_engine::record::{Fields, Kind, Record};
+use basalt_engine::seam::Clock;
+use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
+
+use super::Rebalancer;
+use super::payloads::{ForwardedKey, JOB};
+use crate::api::Condition;
+use crate::error::Result;
+use crate::format::upload::{State, Upload, names_in, upload_key};
+use crate::placement::KeyLocation;
+use crate::register::write::Write;
+use crate::repair::settle::SettleOutcome;
+use crate::upload::{UploadLocation, is_of_store};
+
+/// After this long, no client is assumed to wait for a completion any more.
+const COMPLETION_TIMEOUT_MS: u64 = 60_000;
+
+impl Rebalancer {
+    /// Returns the parts among `seals` whose old payloads nothing can refer to any more.
+    pub(super) async fn move_open_parts(
+        &self,
+        home: SetIndex,
+        seals: &[ForwardedKey],
+    ) -> BTreeSet<Key> {
+        let parts: Vec<&Key> = seals
+            .iter()
+            .filter(|(key, seal)| key.space() == Keyspace::Parts && seal.payload_count() > 0)
+            .map(|(key, _)| key)
+            .collect();
+        let mut released = BTreeSet::new();
+        for parts in parts.chunk_by(|one, next| upload_key(one) == upload_key(next)) {
+            match self.move_parts_of_upload(home, parts).await {
+                Ok(moved) => released.extend(moved),
+                Err(error) => self.registers().report_skipped_key(JOB, parts[0], &error).await,
+            }
+        }
+        released
+    }
+
+    async fn move_parts_of_upload(&self, home: SetIndex, parts: &[&Key]) -> Result<Vec<Key>> {
+        let mut moved = Vec::new();
+        let Some((name, id)) = names_in(parts[0].name()).filter(|(_, id)| !is_of_store(*id)) else {
+            return Ok(moved);
+        };
+        let place = KeyLocation { set: home, first_drive: DriveIndex(0) };
+        let names = UploadLocation::new(place, parts[0].bucket(), name, id);
+        let before = self.registers().read_key(home, &names.upload).await?;
+        let Some((record, upload)) =
+            before.live().and_then(|record| Some((record, Upload::of(record)?)))
+        else {
+            // An abort was interrupted.
+            if before.live().is_none() {
+                self.uploads().remove_parts(&names, &[]).await?;
+            }
+            return Ok(moved);
+        };
+        match upload.state.clone() {
+            State::Open => {}
+            State::Completing(object, base) => {
+                if self.runtime().wall().0.abs_diff(record.modified_ms()) >= COMPLETION_TIMEOUT_MS {
+                    let versioning =
+                        self.registers().bucket_of(&names.object).await?.versioning_of(name);
+                    let names = UploadLocation { versioning, ..names };
+                    Box::pin(self.uploads().finish_completion(&names, upload, object, base, None))
+                        .await?;
+                }
+                return Ok(moved);
+            }
+            State::Completed(..) => {
+                // A completion may have been interrupted before it ended the parts' keys.
+                self.end_parts_of(&names, &mut None).await?;
+                return Ok(moved);
+            }
+        }
+        for part in parts {
+            match self.move_part(home, part).await {
+                Ok(is_whole) => moved.extend(is_whole.then(|| Key::clone(part))),
+                Err(error) => self.registers().report_skipped_key(JOB, part, &error).await,
+            }
+        }
+        if !moved.is_empty() {
+            let again = Fields {
+                modified_ms: record.modified_ms(),
+                ..self.uploads().upload_record(&upload).fields()
+            };
+            let write = Write::staged(
+                names.upload,
+                Record::encode(&again),
+                before.condition(),
+                &before,
+                None,
+            );
+            self.registers().write_key(home, write).await?;
+        }
+        Ok(moved)
+    }
+
+    /// Returns whether every drive of `home` has the part.
+    async fn move_part(&self, home: SetIndex, part: &Key) -> Result<bool> {
+        let before = self.registers().read_key(home, part).await?;
+        if let Some(record) =
+            before.live().filter(|record| record.payloads().any(|layout| layout.set != home.0))
+        {
+            if record.kind() != Kind::Data {
+                return Ok(false);
+            }
+            let (fields, copy) = self.rewritten(home, part, record, &before).await?;
+            let unchanged = Condition::Record(record.operation());
+            self.registers()
+                .write_key(
+                    home,
+                    Write::staged(part.clone(), Record::encode(&fields), unchanged, &before, copy),
+                )
+                .await?;
+        }
+        Ok(self.repair().settle_key(home, part).await? == SettleOutcome::Fully)
+    }
+}

@@ -1,0 +1,83 @@
+//! The space of erasure sets, which decides their shares and whether a pool can be decommissioned.
+
+use basalt_engine::units::SetIndex;
+
+use super::Rebalancer;
+use crate::api::StorageClass;
+use crate::error::{Error, Result};
+use crate::placement::PARTITIONS;
+use crate::placement::assignment::Assignment;
+
+/// The unit of a share.
+const SHARE_BYTES: u64 = 1 << 20;
+/// An estimate of what a key takes in the index of a drive.
+const KEY_BYTES: u64 = 256;
+/// How full a decommission may make a set.
+pub(super) const FILL_PERCENT_MAX: u64 = 95;
+/// A full set is drained in about this many moves. A cancellation takes effect between two.
+const MOVES_PER_SET: u64 = 16;
+
+/// In bytes of objects, without parity.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Space {
+    pub capacity: u64,
+    pub used: u64,
+    pub free: u64,
+}
+
+impl Space {
+    /// For a set that has `partitions`.
+    pub(super) fn partitions_per_move(self, partitions: u16) -> u16 {
+        let per_partition = self.used / u64::from(partitions.max(1));
+        (self.capacity / MOVES_PER_SET / per_partition.max(1)).clamp(1, PARTITIONS.into()) as u16
+    }
+}
+
+pub(super) fn share(capacity: u64) -> u32 {
+    u32::try_from((capacity / SHARE_BYTES).max(1)).unwrap_or(u32::MAX)
+}
+
+pub(super) fn shares(spaces: &[Space]) -> Vec<u32> {
+    spaces.iter().map(|space| share(space.capacity)).collect()
+}
+
+/// A set that would get too full under `next`, with the bytes that it would receive and can take.
+/// Keys are hashed, so all partitions are assumed to be of the same size.
+pub(super) fn shortage(next: &Assignment, spaces: &[Space]) -> Option<(SetIndex, u64, u64)> {
+    let used: u128 = spaces.iter().map(|space| u128::from(space.used)).sum();
+    let mut sets = (0..).map(SetIndex).zip(spaces.iter().zip(next.counts_at_most()));
+    sets.find_map(|(set, (space, partitions))| {
+        let needed = ((used * u128::from(partitions) / u128::from(PARTITIONS)) as u64)
+            .saturating_sub(space.used);
+        let available = space.free.saturating_sub(space.capacity / 100 * (100 - FILL_PERCENT_MAX));
+        (!next.is_leaving(set) && needed > available).then_some((set, needed, available))
+    })
+}
+
+impl Rebalancer {
+    /// By set number. Removed sets have no space.
+    pub(super) async fn spaces(&self) -> Result<Vec<Space>> {
+        let mut spaces = vec![Space::default(); self.sets().count().into()];
+        for set in self.sets().indexes() {
+            spaces[usize::from(set.0)] = self.space(set).await?;
+        }
+        Ok(spaces)
+    }
+
+    /// The smallest and the fullest drive count for all.
+    pub(super) async fn space(&self, set: SetIndex) -> Result<Space> {
+        let drives = self.statuses(set).await;
+        if let short_by @ 1.. = self.sets().quorums(set).accept.saturating_sub(drives.len()) as u32
+        {
+            return Err(Error::Unavailable { set, action: "take part in rebalancing", short_by });
+        }
+        let parity = self.sets().parity(set, StorageClass::Standard);
+        let data = self.sets().drive_count(set) as u64 - u64::from(parity);
+        let used = drives.iter().map(|drive| drive.payload_bytes + drive.keys * KEY_BYTES);
+        Ok(Space {
+            capacity: data * drives.iter().map(|drive| drive.capacity_bytes).min().unwrap_or(0),
+            used: data * used.max().unwrap_or(0),
+            free: data * drives.iter().map(|drive| drive.free_bytes).min().unwrap_or(0),
+        })
+    }
+}

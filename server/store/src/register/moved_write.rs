@@ -1,0 +1,100 @@
+//! Resolves a write whose record was in flight when its partition began to move. It may not propose on
+//! the old set any more, so it takes the log over like any writer, and looks at how that log ended.
+
+use basalt_engine::record::Record;
+use basalt_engine::request::Digest;
+use basalt_engine::units::{Key, SetIndex, Slot};
+use basalt_net::proposer::ProposalContext;
+use basalt_net::reader::Head;
+use basalt_net::update::WriteIntent;
+use futures_util::future::LocalBoxFuture;
+
+use super::Registers;
+use crate::error::{Error, Result};
+use crate::format::forwarding::sealed;
+use crate::handle::KeyScope;
+
+pub(super) enum MovedWrite {
+    /// The move was rolled back.
+    Resume(ProposalContext),
+    Written,
+    /// The record is not in the key's log, and never will be.
+    NotWritten,
+}
+
+impl Registers {
+    /// Fails if the outcome cannot be determined.
+    pub(super) fn resolve_moved_write<'a>(
+        &'a self,
+        set: SetIndex,
+        key: &'a Key,
+        (slot, own): (Slot, &'a Record),
+    ) -> LocalBoxFuture<'a, Result<MovedWrite>> {
+        Box::pin(async move {
+            let KeyScope::Request { partition, .. } = self.scope() else {
+                return Err(Error::Moved);
+            };
+            let home = loop {
+                let home = self.assignment().await?.set(partition);
+                if !self.wait_for_opening(home).await? {
+                    break home;
+                }
+            };
+            if home == set {
+                return self.proposal_context(set, key).await.map(MovedWrite::Resume);
+            }
+            let at_home = self.with_scope(KeyScope::Request { partition, home });
+            let (mut read, tombstone) = (at_home.read_key(home, key).await?, self.tombstone());
+            if read.head().is_none() {
+                let (digests, epoch) =
+                    (self.sets().digests(set, key).await, self.sets().epoch(set));
+                let has_nothing = |digest: &Digest| {
+                    digest.epoch == epoch && digest.slots.iter().all(|slot| slot.accepted.is_none())
+                };
+                if self
+                    .sets()
+                    .occupied(set)
+                    .iter()
+                    .all(|drive| digests.get(&drive).is_some_and(has_nothing))
+                {
+                    return Ok(MovedWrite::NotWritten);
+                }
+                // A tombstone would hide a key in MinIO's files. A decommission proves that there are none.
+                if !self.assignment_cache().known().has_decommissions() {
+                    return Err(Error::Busy);
+                }
+                // Some drive may hold the record. Once the new set has a log, the old one no longer counts.
+                let if_absent = |head: Option<&Head>| {
+                    if head.is_none() { WriteIntent::Write } else { WriteIntent::Nothing }
+                };
+                at_home.write_after(home, key, tombstone.clone(), read.found, if_absent).await?;
+                read = at_home.read_key(home, key).await?;
+            }
+            let mut last = read.head().cloned().ok_or(Error::Busy)?;
+            if last.1.operation() == tombstone.operation() {
+                return Ok(MovedWrite::NotWritten);
+            }
+            if last.0 > slot {
+                let there = self.for_records().read_key_here(set, key).await?;
+                let forwarded = there.head().and_then(|(_, record)| sealed(record));
+                // The new set need not have taken over a log that began with this very record.
+                last = forwarded
+                    .filter(|one| one.head.0 <= slot && slot.sequence > 1)
+                    .ok_or(Error::Busy)?
+                    .head;
+            }
+            if last.1.operation() != own.operation() {
+                return Ok(MovedWrite::NotWritten);
+            }
+            let is_durable =
+                async || !own.needs_payload() || self.sets().may_be_acknowledged(own).await;
+            if !is_durable().await {
+                self.payload_io().rebuild_missing_shards(set, key, own).await;
+                if !is_durable().await {
+                    return Err(Error::Unreadable { set, short_by: 1 });
+                }
+            }
+            Ok(MovedWrite::Written)
+        })
+    }
+}
