@@ -24,74 +24,79 @@ const VARIABLES: [(&str, &str); 4] = [
 ];
 const VERSIONING: &[u8] =
     b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
-const NODES: usize = 4;
+const NODES: usize = 5;
 
-/// Four nodes on consecutive ports, each in its own directory with one drive of every pool.
 struct Cluster {
     directory: tempfile::TempDir,
-    first_port: u16,
-    pools: Vec<&'static str>,
+    ports: [u16; NODES],
+    /// Of each node. With a pattern, each node is a pool; otherwise they form one together.
+    drives: &'static str,
+    /// The nodes on the command line.
+    listed: Vec<usize>,
     nodes: [Option<Running>; NODES],
 }
 
 impl Cluster {
-    fn new(pools: &[&'static str]) -> Self {
-        let ports = std::iter::repeat_with(free_ports::<5>).find(|ports| ports[4] == ports[0] + 4);
+    fn new(drives: &'static str, listed: &[usize]) -> Self {
         let mut cluster = Self {
             directory: tempfile::tempdir().expect("a directory"),
-            first_port: ports.expect("there are thousands")[0],
-            pools: Vec::new(),
+            ports: free_ports(),
+            drives,
+            listed: Vec::new(),
             nodes: Default::default(),
         };
-        cluster.restart(pools);
+        cluster.restart(listed);
         cluster.client(0).put("/photos", &[]);
         cluster
     }
 
-    fn port(&self, node: usize) -> u16 {
-        self.first_port + node as u16
-    }
-
     fn home(&self, node: usize) -> PathBuf {
-        self.directory.path().join(self.port(node).to_string())
+        self.directory.path().join(format!("node{node}"))
     }
 
     fn client(&self, node: usize) -> Client {
-        Client { address: format!("127.0.0.1:{}", self.port(node)) }
+        Client { address: format!("127.0.0.1:{}", self.ports[node]) }
     }
 
+    /// Kills these nodes if they run, and starts them.
     fn start(&mut self, nodes: &[usize]) {
+        let url = |&node: &usize| {
+            format!(
+                "http://{}{}/{}",
+                self.client(node).address,
+                self.home(node).display(),
+                self.drives
+            )
+        };
+        let urls: Vec<String> = self.listed.iter().map(url).collect();
+        nodes.iter().for_each(|node| self.nodes[*node] = None);
         for &node in nodes {
-            let mut arguments = vec!["--address".to_owned(), self.client(node).address];
-            for pool in &self.pools {
-                fs::create_dir_all(self.home(node).join(pool)).expect("a directory");
-                // A pattern needs the same path on every node.
-                arguments.push(format!(
-                    "http://127.0.0.1:{{{}...{}}}/proc/self/cwd/{pool}",
-                    self.port(0),
-                    self.port(NODES - 1)
-                ));
-            }
-            let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+            let address = self.client(node).address;
+            let mut arguments = vec!["--address", &address, "--confirm", "pools"];
+            arguments.extend(urls.iter().map(String::as_str));
             let log =
                 File::options().append(true).create(true).open(self.directory.path().join("log"));
-            self.nodes[node] =
-                Some(Running::begin(&self.home(node), &arguments, &VARIABLES, log.expect("a log")));
+            self.nodes[node] = Some(Running::begin(
+                self.directory.path(),
+                &arguments,
+                &VARIABLES,
+                log.expect("a log"),
+            ));
         }
         for &node in nodes {
             self.nodes[node].as_mut().expect("it was started").await_serving();
         }
-        for node in 0..NODES {
+        for node in (0..NODES).filter(|node| self.nodes[*node].is_some()) {
             wait_until("all drives are online", || {
                 self.admin(node, "info")["backend"]["offlineDisks"] == 0
             });
         }
     }
 
-    /// Kills all nodes, and starts them with these pools.
-    fn restart(&mut self, pools: &[&'static str]) {
-        (self.nodes, self.pools) = (Default::default(), pools.to_vec());
-        self.start(&[0, 1, 2, 3]);
+    /// Kills all nodes, and starts with a new command line.
+    fn restart(&mut self, listed: &[usize]) {
+        (self.nodes, self.listed) = (Default::default(), listed.to_vec());
+        self.start(listed);
     }
 
     fn admin(&self, node: usize, call: &str) -> Value {
@@ -100,16 +105,16 @@ impl Cluster {
     }
 
     fn command(&self, call: &str) -> Result<(), String> {
-        let answer = self.client(0).ask("POST", &format!("/minio/admin/v3/{call}"), &[], &[]);
+        let answer = self.client(1).ask("POST", &format!("/minio/admin/v3/{call}"), &[], &[]);
         if answer.status == 200 { Ok(()) } else { Err(text(&answer.body)) }
     }
 
     fn status(&self, pool: usize) -> Value {
-        self.admin(0, "pools/list")[pool]["decommissionInfo"].take()
+        self.admin(1, "pools/list")[pool]["decommissionInfo"].take()
     }
 
     fn drive_ids(&self) -> Vec<String> {
-        let drives = self.admin(0, "storageinfo")["Disks"].take();
+        let drives = self.admin(1, "storageinfo")["Disks"].take();
         drives.as_array().expect("a list").iter().map(|drive| drive["uuid"].to_string()).collect()
     }
 }
@@ -174,9 +179,9 @@ fn work(client: &Client, mut count: usize, is_over: &AtomicBool) -> usize {
 
 #[test]
 fn pools_are_decommissioned_while_nodes_are_killed() {
-    let mut cluster = Cluster::new(&["a", "b", "c"]);
+    let mut cluster = Cluster::new("d{1...4}", &[0, 1, 2]);
     let (client, mut prng, mut count) =
-        (cluster.client(3), Prng::new(std::process::id().into()), 40);
+        (cluster.client(1), Prng::new(std::process::id().into()), 40);
     client.put("/photos?versioning=", VERSIONING);
     (0..count).map(object).for_each(|(path, body)| client.put(&path, &body));
     client.put("/uploads", &[]);
@@ -193,7 +198,7 @@ fn pools_are_decommissioned_while_nodes_are_killed() {
     };
     let uploads: Vec<_> = (0..12).map(begin).collect();
 
-    // The first pool, while one node after another is killed under a client that never retries.
+    // The first pool, and then its node, go away under a client that never retries.
     let is_over = AtomicBool::new(false);
     count = std::thread::scope(|scope| {
         let worker = scope.spawn(|| work(&client, count, &is_over));
@@ -205,39 +210,34 @@ fn pools_are_decommissioned_while_nodes_are_killed() {
                 .unwrap_err()
                 .contains("wait until")
         );
-        for node in [0, 1, 0, 2, 0] {
-            std::thread::sleep(prng.duration(Duration::ZERO..Duration::from_secs(4)));
-            let may_stop = || {
-                cluster
-                    .client(node)
-                    .exchange("GET", "/minio/health/cluster?maintenance=true", &[], &[])
-                    .status
-                    == 200
-            };
-            wait_until("the node can be spared", may_stop);
-            cluster.nodes[node] = None;
-            cluster.start(&[node]);
-        }
+
         wait_until("the first pool is empty", || cluster.status(0)["complete"] == true);
+        cluster.nodes[0] = None;
+        once(&cluster.client(2), "PUT", "/later", &[]);
+        for (path, body) in (0..count).map(object) {
+            assert!(once(&cluster.client(2), "GET", &path, &[]) == body);
+        }
         drop(stop);
         worker.join().unwrap()
     });
-    cluster.restart(&["a", "b", "c"]);
+    cluster.start(&[1, 2]);
     assert_eq!(cluster.status(0)["complete"], true);
-    cluster.restart(&["b", "c"]);
+    cluster.restart(&[1, 2]);
     check(&client, count);
 
-    // The last pool, while all nodes are killed together.
+    // The last pool, while nodes are killed at random points.
     cluster.command("pools/decommission?by-id=true&pool=1").unwrap();
     cluster.command("pools/cancel?by-id=true&pool=1").unwrap();
     assert_eq!(cluster.status(1)["canceled"], true);
     cluster.command("pools/decommission?by-id=true&pool=1").unwrap();
-    for _ in 0..4 {
-        std::thread::sleep(prng.duration(Duration::ZERO..Duration::from_secs(2)));
-        cluster.restart(&["b", "c"]);
+    for _ in 0..8 {
+        (count..count + 5).map(object).for_each(|(path, body)| client.put(&path, &body));
+        count += 5;
+        std::thread::sleep(prng.duration(Duration::ZERO..Duration::from_secs(1)));
+        cluster.start([&[1][..], &[2], &[1, 2]][prng.index(3)]);
     }
     wait_until("the last pool is empty", || cluster.status(1)["complete"] == true);
-    cluster.restart(&["b"]);
+    cluster.restart(&[1]);
     assert!(
         cluster.command("pools/decommission?by-id=true&pool=0").unwrap_err().contains("only pool")
     );
@@ -250,7 +250,7 @@ fn pools_are_decommissioned_while_nodes_are_killed() {
         assert!(client.get(&format!("/uploads/{number}")) == object(number).1);
     }
 
-    cluster.restart(&["b", "d"]);
+    cluster.restart(&[1, 3]);
     let rebalance = || cluster.admin(1, "rebalance/status")["pools"][0].take();
     cluster.command("rebalance/stop").unwrap();
     assert_eq!(rebalance()["status"], "Stopped");
@@ -262,15 +262,15 @@ fn pools_are_decommissioned_while_nodes_are_killed() {
 
 #[test]
 fn nodes_are_renamed_and_drives_change_nodes_without_healing() {
-    let mut cluster = Cluster::new(&["a"]);
+    let mut cluster = Cluster::new("a", &[0, 1, 2, 3]);
     (0..20).map(object).for_each(|(path, body)| cluster.client(0).put(&path, &body));
     let ids = cluster.drive_ids();
 
-    // The first node gets the name after the last one, which shifts every drive in the pattern.
+    // The first node gets the name after the last one, which shifts every drive on the command line.
     cluster.nodes = Default::default();
-    fs::rename(cluster.home(0), cluster.home(NODES)).unwrap();
-    cluster.first_port += 1;
-    cluster.restart(&["a"]);
+    fs::rename(cluster.home(0), cluster.home(4)).unwrap();
+
+    cluster.restart(&[1, 2, 3, 4]);
     check(&cluster.client(3), 20);
 
     // Two nodes swap their drives while the others keep running.
@@ -283,8 +283,8 @@ fn nodes_are_renamed_and_drives_change_nodes_without_healing() {
     cluster.start(&[1, 2]);
     assert_eq!(cluster.drive_ids(), ids);
     cluster.nodes[3] = None;
-    (20..30).map(object).for_each(|(path, body)| cluster.client(0).put(&path, &body));
-    (0..3).for_each(|node| check(&cluster.client(node), 30));
+    (20..30).map(object).for_each(|(path, body)| cluster.client(4).put(&path, &body));
+    [1, 2, 4].into_iter().for_each(|node| check(&cluster.client(node), 30));
     let log = fs::read_to_string(cluster.directory.path().join("log")).unwrap();
     assert!(!log.contains("membership changed"));
 }

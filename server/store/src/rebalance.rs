@@ -1,4 +1,4 @@
-//! Rebalancing of keys between erasure sets (`docs/operating/pools.md`). A key's log moves
+//! Rebalancing of keys between erasure sets (`docs/internals/rebalancing.md`). A key's log moves
 //! first, and its payload follows.
 
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! Rebalancing: moves keys between erasure sets and reports progress (docs/operating/pools.md).
+//! Rebalancing: moves keys between erasure sets and reports progress (docs/internals/rebalancing.md).
 //! For each set it runs on the node with the first responding drive. If two nodes run it at once,
 //! they make the same changes.
 

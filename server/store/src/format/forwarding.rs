@@ -1,5 +1,5 @@
 //! Forwarding records, which end a key's log on its old set. Each holds the last head, with which
-//! the log starts on the new set, and identifies that set (`docs/operating/pools.md`).
+//! the log starts on the new set, and identifies that set (`docs/internals/rebalancing.md`).
 //!
 //! A forwarding record references the payloads of the record that it replaces, so the old set keeps
 //! and heals them until a tombstone follows.

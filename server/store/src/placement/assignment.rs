@@ -1,5 +1,5 @@
 //! The assignment of partitions to erasure sets, including moves in progress
-//! (`docs/operating/pools.md`).
+//! (`docs/internals/rebalancing.md`).
 //!
 //! This is a plain value without I/O. One register holds the current assignment, and each change
 //! derives the next from it.

@@ -1,4 +1,4 @@
-//! The steps of a partition move (`docs/operating/pools.md`). Any node may run any step,
+//! The steps of a partition move (`docs/internals/rebalancing.md`). Any node may run any step,
 //! concurrently or repeatedly. The next step depends only on the assignment.
 
 use std::collections::{BTreeMap, BTreeSet};

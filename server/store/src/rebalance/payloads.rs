@@ -1,5 +1,5 @@
 //! The second phase of a partition move: copies payloads to the new set and deletes the forwarding
-//! records (`docs/operating/pools.md`).
+//! records (`docs/internals/rebalancing.md`).
 //!
 //! A forwarding record retains the payloads of the record that it replaced. On the new set they may
 //! be needed by the key's head, a noncurrent version, a part or a multipart object. Needed payloads

@@ -1,5 +1,5 @@
 //! Routes keys to erasure sets, using this core's cached partition assignment
-//! (`docs/operating/pools.md`).
+//! (`docs/internals/rebalancing.md`).
 //!
 //! Rebalancing relies on one rule: a core that has learned a newer map of any set rereads the
 //! assignment before it serves another request or treats a key as absent. Once a set's map is

@@ -1,4 +1,4 @@
-//! Takes over the log of a key whose partition has moved to this set (`docs/operating/pools.md`).
+//! Takes over the log of a key whose partition has moved to this set (`docs/internals/rebalancing.md`).
 //!
 //! During a move, a key that is absent on the new set may still be on the source. A reader looks
 //! there. A writer first decides a forwarding record on the source, then copies the last head to W
