@@ -12,6 +12,7 @@ mod limits;
 pub(crate) mod passes;
 mod pieces;
 mod progress;
+mod removal;
 pub(crate) mod status;
 mod survey;
 #[cfg(test)]

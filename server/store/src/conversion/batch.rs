@@ -1,12 +1,9 @@
 //! Converts a batch of keys and removes their files. A batch takes at most a part of the free space,
 //! and its removal frees about as much, so conversion works on nearly full drives.
 
-use std::collections::BTreeMap;
-
 use basalt_engine::seam::{Clock, Moment};
-use basalt_minio::{DriveError, DriveId, KeyFiles};
 use bytes::Bytes;
-use futures_util::future::{LocalBoxFuture, join_all};
+use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, stream};
 
 use super::JOB;
@@ -14,17 +11,13 @@ use super::key::{Outcome, SourceBucket};
 use super::limits::needs_all_drives;
 use super::passes::{Found, SetConversion};
 use super::progress::{Amount, Pass, Progress, Removing};
+use super::removal::hash;
 use crate::error::{Error, Result};
-use crate::minio::{Removal, derived_id};
 
 const KEYS_IN_FLIGHT: usize = 128;
 const BATCH_BYTES_MAX: u64 = 2 << 30;
 /// Under a bandwidth limit, a batch takes about this long, so that progress stays current.
 const BATCH_SECONDS: u64 = 2;
-
-fn hash(key: &[u8]) -> u64 {
-    derived_id(&[key]) as u64
-}
 
 fn amount((_, found): &Found) -> Amount {
     found.as_ref().map(Amount::of).unwrap_or_default()
@@ -51,14 +44,14 @@ impl SetConversion {
             let convert =
                 async |one: Found| (one.0.clone(), amount(&one), self.convert(bucket, one).await);
             let outcomes = stream::iter(keys).map(convert).buffer_unordered(KEYS_IN_FLIGHT);
-            let (mut converted, mut hashes, mut files) =
+            let (mut converted, mut removable, mut files) =
                 (Amount::default(), Vec::new(), Vec::new());
             for (key, amount, outcome) in outcomes.collect::<Vec<_>>().await {
                 let name = || format!("{}/{}", bucket.name, String::from_utf8_lossy(&key));
                 match outcome {
                     Ok(Outcome::Removable(found)) => {
                         converted.add(amount);
-                        hashes.push(hash(&key));
+                        removable.push(key);
                         files.extend(found.files);
                     }
                     Ok(Outcome::Kept { is_unreadable: false }) => {}
@@ -81,6 +74,11 @@ impl SetConversion {
                     }
                 }
             }
+            Box::pin(self.hide_directories(bucket, &removable)).await?;
+            if converted.keys > 0 && progress.deferred == 0 {
+                progress.obstacle = None;
+            }
+            let hashes: Vec<u64> = removable.iter().map(|key| hash(key)).collect();
             let after = progress.after.replace(last.to_vec());
             progress.removing = (!hashes.is_empty()).then_some(Removing { after, hashes });
             progress.converted.add(converted);
@@ -119,45 +117,5 @@ impl SetConversion {
         let free = *self.free.get(&set).ok_or_else(|| needs_all_drives(set))?;
         let found = converter.in_all_pools((&bucket.name, &key), found).await;
         converter.convert_key((bucket, &key), found, (&self.throttle, free)).await
-    }
-
-    /// Finishes a removal that was interrupted.
-    pub(super) async fn resume_removal(&self, progress: &mut Progress) -> Result<()> {
-        let Some(Removing { mut after, hashes }) = progress.removing.take() else { return Ok(()) };
-        let minio = self.converter.minio();
-        loop {
-            let (keys, next) = self.page(&progress.bucket, after.as_deref()).await?;
-            let mut files = Vec::new();
-            for (key, _) in keys.iter().filter(|(key, _)| hashes.contains(&hash(key))) {
-                files.extend(minio.deployment()?.files_of(&progress.bucket, key).await?);
-            }
-            self.remove(files).await?;
-            after = next.map(Vec::from);
-            if after.is_none() || after >= progress.after {
-                return Ok(());
-            }
-        }
-    }
-
-    /// This set comes last, because an interrupted removal finds its keys there.
-    pub(super) async fn remove(&self, files: Vec<(DriveId, KeyFiles)>) -> Result<()> {
-        let mut by_drive: [BTreeMap<DriveId, Vec<KeyFiles>>; 2] = Default::default();
-        for (drive, files) in files {
-            by_drive[usize::from(drive.set == self.set.0)].entry(drive).or_default().push(files);
-        }
-        for drives in by_drive {
-            let remove = |(drive, keys)| self.remove_from(drive, Removal::Keys(keys));
-            join_all(drives.into_iter().map(remove)).await.into_iter().collect::<Result<()>>()?;
-        }
-        Ok(())
-    }
-
-    pub(super) async fn remove_from(&self, drive: DriveId, removal: Removal) -> Result<()> {
-        match self.converter.minio().remover()?.remove(drive, removal).await {
-            Ok(()) | Err(DriveError::Blank) => Ok(()),
-            Err(DriveError::Offline(reason)) => {
-                Err(Error::Takeover(format!("MinIO's files could not be removed: {reason}")))
-            }
-        }
     }
 }

@@ -25,8 +25,17 @@ struct Stored {
     bucket: String,
     key: Vec<u8>,
     reason: String,
+    finding: Finding,
+}
+
+/// A later finding replaces an earlier one only if it is further down this list.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Finding {
+    DoubtfulData,
     /// The import may have missed a version, so its absence from the log does not prove a delete.
-    had_doubtful_versions: bool,
+    DoubtfulVersions,
+    /// The key is converted, and only the removal of its files has failed.
+    Unremovable,
 }
 
 fn name_of((bucket, key): (&str, &[u8])) -> String {
@@ -40,19 +49,23 @@ impl Converter {
     }
 
     pub(super) async fn had_doubtful_versions(&self, at: (&str, &[u8])) -> Result<bool> {
-        Ok(self.kept_record(at).await?.is_some_and(|kept| kept.had_doubtful_versions))
+        Ok(self
+            .kept_record(at)
+            .await?
+            .is_some_and(|kept| kept.finding == Finding::DoubtfulVersions))
     }
 
     pub(super) fn keep<'a>(
         &'a self,
         at @ (bucket, key): (&'a str, &'a [u8]),
         error: &'a Error,
-        has_doubtful_versions: bool,
+        finding: Finding,
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let reason = error.to_string();
             let is_same = |kept: Stored| {
-                kept.reason == reason && kept.had_doubtful_versions >= has_doubtful_versions
+                kept.finding == Finding::Unremovable
+                    || kept.reason == reason && kept.finding >= finding
             };
             if self.kept_record(at).await?.is_some_and(is_same) {
                 return Ok(());
@@ -62,10 +75,9 @@ impl Converter {
                 "MinIO's files of this key are kept; see `basalt minio convert status`"
             );
             let store = |old: Option<Stored>| {
-                let had_doubtful_versions =
-                    has_doubtful_versions || old.is_some_and(|old| old.had_doubtful_versions);
+                let finding = old.map_or(finding, |old| old.finding.max(finding));
                 let (bucket, key, reason) = (bucket.to_owned(), key.to_vec(), reason.clone());
-                Ok(Stored { bucket, key, reason, had_doubtful_versions })
+                Ok(Stored { bucket, key, reason, finding })
             };
             self.minio().update(&name_of(at), store).await
         })
@@ -111,8 +123,8 @@ impl SetConversion {
             let (values, mut remaining) = (self.converter.minio().values(), 0);
             let mut scan = values.scan(FOLDER);
             while let Some((name, bytes)) = scan.next(&values).await? {
-                let Stored { bucket, key, .. } = from_json(&name, &bytes)?;
-                let retried = self.retry(&bucket, &key.clone().into()).await;
+                let Stored { bucket, key, finding, .. } = from_json(&name, &bytes)?;
+                let retried = self.retry(&bucket, &key.clone().into(), finding).await;
                 if let Err(error) = &retried {
                     self.converter.registers().report_skipped(JOB, (&bucket, &key), error);
                 }
@@ -122,13 +134,18 @@ impl SetConversion {
         })
     }
 
-    async fn retry(&self, bucket: &str, key: &Bytes) -> Result<bool> {
+    async fn retry(&self, bucket: &str, key: &Bytes, finding: Finding) -> Result<bool> {
         let (converter, minio) = (&self.converter, self.converter.minio());
-        let source = converter.source_bucket(bucket).await?;
-        let found = minio.deployment()?.inspect(bucket, key).await;
-        let outcome = converter.convert_key((&source, key), found, (&self.throttle, u64::MAX));
-        let Outcome::Removable(found) = outcome.await? else { return Ok(false) };
-        self.remove(found.files).await?;
+        let files = if finding == Finding::Unremovable {
+            minio.deployment()?.files_of(bucket, key).await?
+        } else {
+            let source = converter.source_bucket(bucket).await?;
+            let found = minio.deployment()?.inspect(bucket, key).await;
+            let outcome = converter.convert_key((&source, key), found, (&self.throttle, u64::MAX));
+            let Outcome::Removable(found) = outcome.await? else { return Ok(false) };
+            found.files
+        };
+        self.remove(files).await?;
         let before = minio.values().get_for_update(&name_of((bucket, key))).await?;
         minio.values().update(before, None).await.map(|()| true)
     }

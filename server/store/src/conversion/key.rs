@@ -12,6 +12,7 @@ use futures_util::future::LocalBoxFuture;
 
 use super::Converter;
 use super::copy::{Copied, VersionCopy};
+use super::kept::Finding;
 use super::limits::Throttle;
 use super::pieces::PieceDigests;
 use super::verify::doubt;
@@ -77,7 +78,10 @@ impl Converter {
         limits: (&'a Throttle, u64),
     ) -> LocalBoxFuture<'a, Result<Outcome>> {
         Box::pin(async move {
-            let has_doubtful_versions = found.as_ref().map_or(true, |found| found.doubt.is_some());
+            let finding = match &found {
+                Ok(Object { doubt: None, .. }) => Finding::DoubtfulData,
+                _ => Finding::DoubtfulVersions,
+            };
             let converted = async {
                 let found = found?;
                 self.convert_found((bucket, key), &found, limits).await?;
@@ -85,7 +89,7 @@ impl Converter {
             };
             match converted.await {
                 Err(error) if error.is_of_minio_data() => {
-                    self.keep((&bucket.name, key), &error, has_doubtful_versions).await?;
+                    self.keep((&bucket.name, key), &error, finding).await?;
                     let is_unreadable =
                         bucket.now.is_some() && self.is_unreadable(&bucket.name, key).await?;
                     Ok(Outcome::Kept { is_unreadable })

@@ -15,7 +15,7 @@ use super::Converter;
 use super::limits::{Throttle, needs_all_drives};
 use super::progress::{Pass, Progress};
 use crate::api::DAY_MS;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::minio::usage::from_array;
 use crate::minio::{Phase, Removal, Takeover};
 
@@ -93,7 +93,11 @@ impl SetConversion {
                 None => self.converter.progress(self.set).await?,
             };
             let before = progress.converted.keys;
-            let rest = self.advance(&mut progress).await?;
+            let rest = self.advance(&mut progress).await;
+            if let Err(error @ (Error::Takeover(_) | Error::Minio(_))) = &rest {
+                Box::pin(self.converter.note_stall(self.set, error)).await?;
+            }
+            let rest = rest?;
             let position = progress.total.map(|total| (progress.converted.keys, total.keys));
             let step =
                 ConversionStep { converted: progress.converted.keys - before, position, rest };
@@ -133,7 +137,7 @@ impl SetConversion {
             return self.next_bucket(progress).await;
         };
         let bucket = match self.converter.source_bucket(&bucket).await {
-            Err(crate::Error::Takeover(reason)) => {
+            Err(Error::Takeover(reason)) => {
                 progress.defer(reason);
                 return self.next_bucket(progress).await;
             }

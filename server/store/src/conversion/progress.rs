@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Converter;
 use crate::api::Condition;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::format::set_keys::MINIO_PROGRESS;
 use crate::minio::{from_json, to_json};
 use crate::register::write::Write;
@@ -100,8 +100,12 @@ impl Progress {
 
     pub(super) fn defer(&mut self, reason: String) {
         self.deferred += 1;
-        self.obstacle = Some(reason.chars().take(300).collect());
+        self.obstacle = Some(shortened(&reason));
     }
+}
+
+fn shortened(reason: &str) -> String {
+    reason[..reason.floor_char_boundary(400)].to_owned()
 }
 
 fn key() -> Key {
@@ -119,6 +123,15 @@ impl Converter {
         };
         let progress = from_json(MINIO_PROGRESS, &record.metadata())?;
         Ok(Progress { record: Some(record.operation()), ..progress })
+    }
+
+    /// Lets the status say why the set makes no progress.
+    pub(super) async fn note_stall(&self, set: SetIndex, error: &Error) -> Result<()> {
+        let (stored, obstacle) = (self.progress(set).await?, Some(shortened(&error.to_string())));
+        if stored.obstacle == obstacle {
+            return Ok(());
+        }
+        self.save(set, &mut Progress { obstacle, recent: Default::default(), ..stored }).await
     }
 
     /// Fails if another node has saved its progress since this was read.

@@ -78,6 +78,7 @@ impl Converter {
                     }
                 }
             }
+            status.obstacles.dedup();
             Ok(status)
         })
     }

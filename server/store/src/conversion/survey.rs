@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, stream};
 
+use super::kept::Finding;
 use super::key::SourceBucket;
 use super::passes::Found;
 use super::progress::{Amount, Progress};
@@ -73,7 +74,7 @@ impl Converter {
             Err(error) => Some(error.clone()).filter(Error::is_of_minio_data),
         };
         if let Some(damage) = damage {
-            self.keep(at, &damage, true).await?;
+            self.keep(at, &damage, Finding::DoubtfulVersions).await?;
         }
         let found = found?;
         self.queue_pending_deletes(bucket, key, &found).await?;

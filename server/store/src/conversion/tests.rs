@@ -55,8 +55,12 @@ struct TakenOver {
 }
 
 fn run(test: impl AsyncFnOnce(TakenOver) + 'static) {
+    run_on(layout(&[(1, 4)]), test);
+}
+
+fn run_on(layout: basalt_minio::Layout, test: impl AsyncFnOnce(TakenOver) + 'static) {
     let world = TestStore::with_parts(1, WALL_START_MS, 1).upgraded();
-    let mut minio = Generator::new(1, layout(&[(1, 4)]), keys());
+    let mut minio = Generator::new(1, layout, keys());
     minio.inline_limit = 1_000;
     let remover = Rc::new(Remover { drives: minio.drives(), steps_left: Cell::new(usize::MAX) });
     let (store, tier) = (world.store.clone(), Rc::<RefCell<BTreeMap<_, _>>>::default());

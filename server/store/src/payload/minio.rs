@@ -83,7 +83,11 @@ impl MinioBody {
                 }
                 (StoredBytes::Tier { tier, name }, _) => {
                     self.permit = None;
-                    let budget = payload_io.tier_budget(tier).downloads.clone();
+                    let budgets = payload_io.tier_budget(tier);
+                    let budget = match payload_io.is_anonymous() {
+                        true => budgets.anonymous_downloads.clone(),
+                        false => budgets.downloads.clone(),
+                    };
                     let turn = ReadAdmission {
                         admission: turn.admission.clone().and(Some(budget)),
                         ..*turn

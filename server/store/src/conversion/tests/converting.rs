@@ -8,7 +8,7 @@ use basalt_engine::units::DriveIndex;
 use basalt_minio::testing::Put;
 use futures_util::future::join;
 
-use super::{PLAIN, VERSIONED, content, name, run};
+use super::{PLAIN, VERSIONED, content, name, run, run_on};
 use crate::minio::Phase;
 use crate::register::bucket_record::bucket_key;
 use crate::testing::minio::{list_all, object_files, put, read};
@@ -58,7 +58,9 @@ fn an_interrupted_removal_is_finished() {
                 test.minio.put(PLAIN, key, &Put::new(content(2_000)));
             }
             test.remover.steps_left.set(steps);
-            assert_eq!(test.try_to_convert().await.phase, Phase::Converting);
+            test.store.minio().start_conversion(None).await.unwrap();
+            let status = test.work(40, |status| status.converted_keys > 0).await;
+            assert!(test.files("") > 0 && status.to_string().contains("interrupted"), "{status}");
             test.remover.steps_left.set(usize::MAX);
             test.convert().await;
             assert_eq!(read(&test.store, PLAIN, "b", None).await.unwrap().1, content(2_000));
@@ -237,5 +239,31 @@ fn conversion_reuses_the_space_that_it_frees() {
         test.store.minio().start_conversion(None).await.unwrap();
         let status = test.work(2_000, |status| status.phase == Phase::Converted).await;
         assert_eq!((status.converted_keys, test.files("")), (90, 0), "{status}");
+    });
+}
+
+#[test]
+fn files_that_cannot_be_removed_stop_no_other_key() {
+    run(async |mut test| {
+        test.minio.put(PLAIN, "stuck", &Put::new(content(2_000)));
+        test.minio.put(VERSIONED, "later", &Put::new("a"));
+        test.remover.steps_left.set(6);
+        assert_eq!(test.try_to_convert().await.converted_keys, 2);
+        assert_eq!(test.kept().await, ["later", "stuck"]);
+        test.remover.steps_left.set(usize::MAX);
+        test.convert().await;
+    });
+}
+
+#[test]
+fn a_directory_that_a_removal_has_emptied_is_no_object() {
+    run_on(basalt_minio::testing::plain_layout(), async |mut test| {
+        test.minio.put(PLAIN, "a/b/key", &Put::new("a"));
+        test.store.minio().start_conversion(None).await.unwrap();
+        test.work(40, |status| status.converted_keys > 0).await;
+        test.drive(0).create_dir("plain/a/b");
+        assert_eq!(list_all(&test.store, PLAIN, None, 9).await.unwrap().len(), 1);
+        test.convert().await;
+        assert_eq!(read(&test.store, PLAIN, "a/b/", None).await, Err(Error::NoSuchKey));
     });
 }
