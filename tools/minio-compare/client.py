@@ -41,10 +41,10 @@ class Response:
 
 
 class Client:
-    """One connection to one node on the loopback interface."""
+    """One connection to one node."""
 
-    def __init__(self, port: int, tls: ssl.SSLContext, user: str, secret: str) -> None:
-        self.host, self.user, self.secret = f"127.0.0.1:{port}", user, secret
+    def __init__(self, address: str, tls: ssl.SSLContext, user: str, secret: str) -> None:
+        self.host, self.user, self.secret = address, user, secret
         self.connection = http.client.HTTPSConnection(self.host, timeout=120, context=tls)
         self.last_used = 0.0
 

@@ -1,4 +1,4 @@
-"""Runs MinIO or Basalt as processes on the loopback interface, with the same drives and environment."""
+"""Runs MinIO or Basalt as processes on this machine, with the same drives and environment."""
 
 import http.client
 import os
@@ -28,26 +28,28 @@ def wait_for(what: str, condition: Callable[[], bool]) -> None:
         time.sleep(0.2)
 
 
-def free_ports() -> range:
+def free_ports(host: str) -> range:
+    # Fails if the address is not one of this machine.
+    socket.create_server((host, 0)).close()
     while True:
         first = random.randrange(12_000, 19_000)
         ports = range(first, first + NODES)
         try:
             for port in [*ports, *(port + CHECK_PORT_OFFSET for port in ports)]:
-                socket.create_server(("127.0.0.1", port)).close()
+                socket.create_server((host, port)).close()
         except OSError:
             continue
         return ports
 
 
-def create_certificates(directory: Path) -> Path:
+def create_certificates(directory: Path, host: str) -> Path:
     """SSE-C needs HTTPS. Returns the certificate of the CA."""
     (directory / "CAs").mkdir(parents=True)
     request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 7"
     authority = "-subj /CN=authority -keyout ca.key -out CAs/ca.crt -addext keyUsage=keyCertSign"
     server = (
         "-subj /CN=node -keyout private.key -out public.crt -CA CAs/ca.crt -CAkey ca.key "
-        "-addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
+        f"-addext subjectAltName=IP:{host} -addext basicConstraints=CA:FALSE"
     )
     for arguments in [authority, server]:
         subprocess.run(f"{request} {arguments}".split(), cwd=directory, check=True, capture_output=True)
@@ -55,13 +57,13 @@ def create_certificates(directory: Path) -> Path:
 
 
 class Cluster:
-    def __init__(self, directory: Path, pools: int) -> None:
-        self.directory, self.ports = directory, free_ports()
-        self.tls = ssl.create_default_context(cafile=create_certificates(directory / ".minio/certs"))
+    def __init__(self, directory: Path, host: str, pools: int) -> None:
+        self.directory, self.addresses = directory, [f"{host}:{port}" for port in free_ports(host)]
+        self.tls = ssl.create_default_context(cafile=create_certificates(directory / ".minio/certs", host))
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         # A pool is one argument, and nodes on one host cannot share a path. So each of two pools has one node.
         self.nodes = list(range(NODES if pools == 1 else pools))
-        self.urls = [f"https://127.0.0.1:{port}" for port in self.ports]
+        self.urls = [f"https://{address}" for address in self.addresses]
         names = ["drive1", "drive2"] if pools == 1 else ["drive{1...4}"]
         self.paths = [(node, f"{directory}/node{node}/{name}") for name in names for node in self.nodes]
         self.environment = {
@@ -83,14 +85,14 @@ class Cluster:
         }
 
     def client(self, node: int) -> Client:
-        return Client(self.ports[node], self.tls, USER, SECRET)
+        return Client(self.addresses[node], self.tls, USER, SECRET)
 
     def clients(self) -> list[Client]:
         return [self.client(node) for node in sorted(self.processes)]
 
     def spawn(self, command: list[str], node: int, log: str, alone: bool = False) -> subprocess.Popen[bytes]:
         drives = [path if alone else self.urls[owner] + path for owner, path in self.paths]
-        arguments = [*command, "--address", f"127.0.0.1:{self.ports[node]}", *drives]
+        arguments = [*command, "--address", self.addresses[node], *drives]
         with (self.directory / f"{log}{node}.log").open("ab") as output:
             return subprocess.Popen(arguments, env=self.environment, stdout=output, stderr=output)
 

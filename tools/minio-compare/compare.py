@@ -22,7 +22,7 @@ DIFFERENCES_SHOWN = 10
 class Comparison:
     def __init__(self, options: argparse.Namespace, directory: Path) -> None:
         self.options, self.basalt = options, str(options.basalt.resolve())
-        self.cluster, self.workload = Cluster(directory, options.pools), Workload(options.seed)
+        self.cluster, self.workload = Cluster(directory, options.host, options.pools), Workload(options.seed)
         self.expected: answers.Answers = {}
         self.failures = 0
 
@@ -40,6 +40,7 @@ class Comparison:
         create_buckets(self.cluster.client(0))
         self.workload.run(self.cluster.clients(), self.options.operations * 3 // 4)
         self.run_degraded(self.options.operations // 4)
+        self.workload.remove_unlisted(self.cluster.client(0))
         self.workload.leave_uploads(self.cluster.client(0))
         print("operations that MinIO accepted:", dict(self.workload.succeeded))
         self.expected = self.record("minio")
@@ -125,6 +126,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("minio", type=Path, help="MinIO's program")
     parser.add_argument("basalt", type=Path, help="Basalt's program")
+    parser.add_argument("--host", default="127.0.0.1", help="the IPv4 address of this machine that the nodes listen on")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
     parser.add_argument("--operations", type=int, default=400)
     parser.add_argument("--pools", type=int, choices=[1, 2], default=1)

@@ -1,5 +1,6 @@
 """Compares answers field by field, and recognises where the two servers differ for their own objects too."""
 
+import re
 from collections.abc import Iterator
 
 from answers import Answers
@@ -14,8 +15,38 @@ def differences(expected: Answers, found: Answers) -> Iterator[tuple[str, str | 
         for name in names:
             if minio.get(name) != basalt.get(name):
                 text = f"{question}: {name} was {minio.get(name)!r}, is {basalt.get(name)!r}"
-                yield text, known_reason(question, name, minio, basalt)
+                yield text, known_reason(question, name, expected, basalt)
 
 
-def known_reason(question: str, name: str, minio: Fields, basalt: Fields) -> str | None:
-    return None
+def of_parts(attributes: Fields, member: str) -> list[int]:
+    return sorted(int(value) for name, value in attributes.items() if re.fullmatch(rf"/ObjectParts/Part\d*/{member}", name))
+
+
+def known_reason(question: str, name: str, expected: Answers, basalt: Fields) -> str | None:
+    minio = expected.get(question, {})
+    change = (name, minio.get(name), basalt.get(name))
+    attributes = expected.get(re.sub(r"'partNumber': .*", "'attributes': ''}", question), {})
+    numbers = of_parts(attributes, "PartNumber")
+    has_gaps = numbers != list(range(1, len(numbers) + 1))
+    reasons = {
+        "MinIO repeats a common prefix on the next page": (
+            name == "order of CommonPrefixes" and basalt == expected.get(question.replace("'3'", "'1000'"))
+        ),
+        "MinIO omits a null version id and a size of 0": (
+            change in [("x-amz-version-id", None, "null"), ("/ObjectSize", None, "0")]
+        ),
+        "a missing retention or legal hold is 404 instead of 400": (
+            change == ("status", "400", "404") and minio["code"] == basalt["code"] == "NoSuchObjectLockConfiguration"
+        ),
+        "MinIO's attributes list a part for a single PUT": (
+            name.startswith("/ObjectParts/") and name not in basalt and "-" not in minio["/ETag"]
+        ),
+        "MinIO's attributes have the stored sizes of compressed and encrypted parts": (
+            name.endswith("/Size")
+            and sum(of_parts(minio, "Size")) != sum(of_parts(basalt, "Size")) == int(minio.get("/ObjectSize", 0))
+        ),
+        "if part numbers have gaps, MinIO counts parts by position and Basalt by number": (
+            has_gaps and ("'partNumber'" in question or name == "/ObjectParts/IsTruncated")
+        ),
+    }
+    return next((reason for reason, applies in reasons.items() if applies), None)

@@ -6,7 +6,7 @@ import zlib
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 from client import Client, Fields, Response, b64
 
@@ -26,7 +26,8 @@ CUSTOMER_KEY = {
     f"{SSE}-customer-key-md5": b64(hashlib.md5(bytes(range(32))).digest()),
 }
 KMS = {SSE: "aws:kms", f"{SSE}-aws-kms-key-id": MASTER_KEY}
-ENCRYPTIONS = [{}, {}, {}, {SSE: "AES256"}, KMS, KMS | {f"{SSE}-context": b64(b'{"team":"a"}')}, CUSTOMER_KEY]
+KMS_WITH_CONTEXT = KMS | {f"{SSE}-context": b64(b'{"team":"a"}')}
+ENCRYPTIONS = [{}, {}, {}, {SSE: "AES256"}, KMS, KMS_WITH_CONTEXT, CUSTOMER_KEY]
 CHECKSUMS: dict[str, Callable[[bytes], bytes]] = {
     "crc32": lambda data: zlib.crc32(data).to_bytes(4, "big"),
     "sha1": lambda data: hashlib.sha1(data).digest(),
@@ -157,6 +158,17 @@ class Workload:
             for suffix in ["", ".log"]:
                 self.unfinished.append(self.start_upload(client, f"/versioned/unfinished{index}{suffix}", encryption))
 
+    def remove_unlisted(self, client: Client) -> None:
+        """With a stale drive, MinIO may hide an acknowledged overwrite, and serve it only by its version id."""
+        for path, version in sorted(set(self.written)):
+            if client.send("HEAD", path, {"versionId": version}).status not in (200, 400):
+                continue
+            bucket, _, key = path[1:].partition("/")
+            listed = client.send("GET", f"/{bucket}", {"versions": "", "prefix": key}).ok().xml()
+            if (key, version) not in [(entry.findtext("Key"), entry.findtext("VersionId")) for entry in listed]:
+                print(f"MinIO serves {path} (version {version}) but does not list it; deleting it")
+                client.send("DELETE", path, {"versionId": version}).ok()
+
     def multipart(self, client: Client) -> Response:
         path, encryption = self.path(), self.random.choice(ENCRYPTIONS)
         upload = self.start_upload(client, path, encryption)
@@ -164,8 +176,13 @@ class Workload:
 
     def copy(self, client: Client) -> Response:
         source, version = self.version()
+        version = self.random.choice([version, {}])
+        found = client.send("HEAD", source, version).headers
         path = self.path() if source.endswith("/") or self.random.random() < 0.7 else source
-        headers = {"x-amz-copy-source": quote(source) + self.random.choice(["", f"?versionId={version['versionId']}"])}
+        # MinIO cannot read its own copy of an object that has an encryption context.
+        if f"{SSE}-context" in found:
+            return self.put(client)
+        headers = {"x-amz-copy-source": quote(source) + (f"?{urlencode(version)}" if version else "")}
         if path == source or self.random.random() < 0.5:
             headers |= self.headers(path) | {"x-amz-metadata-directive": "REPLACE"}
         if path != source:
