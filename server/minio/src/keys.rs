@@ -140,7 +140,9 @@ impl Envelope {
     /// `None` if the object is not encrypted.
     pub(crate) fn parse(attributes: &Attributes) -> Result<Option<Self>> {
         const PREFIX: &str = "server-side-encryption-";
-        if !attributes.internal.keys().any(|name| name.starts_with(PREFIX)) {
+        let mut names = attributes.internal.keys().filter_map(|name| name.strip_prefix(PREFIX));
+        // MinIO leaves the context on an unencrypted copy of an SSE-KMS object.
+        if names.all(|name| name == "context") {
             return Ok(None);
         }
         let text = |name: &str| attributes.internal_text(&format!("{PREFIX}{name}"));

@@ -64,6 +64,13 @@ fn unknown_encodings_are_refused() {
 }
 
 #[test]
+fn an_encryption_context_alone_is_no_encryption() {
+    let mut fixture = Fixture::one_set(1);
+    fixture.put(Put::new("data").header("X-Minio-Internal-Server-Side-Encryption-Context", "e30="));
+    assert_eq!(fixture.get(), Ok(Some("data".into())));
+}
+
+#[test]
 fn keys_hash_to_known_sets() {
     let mut layout = layout(&[(9973, 4), (9973, 4)]);
     layout.pools[1].distribution = Distribution::CrcMod;
