@@ -35,6 +35,9 @@ def known_reason(question: str, name: str, expected: Answers, basalt: Fields) ->
         "MinIO omits a null version id and a size of 0": (
             change in [("x-amz-version-id", None, "null"), ("/ObjectSize", None, "0")]
         ),
+        "Basalt lists the parts of an upload without milliseconds": (
+            "'uploadId'" in question and name.endswith("/LastModified") and basalt.get(name) == f"{minio.get(name, '')[:19]}Z"
+        ),
         "a missing retention or legal hold is 404 instead of 400": (
             change == ("status", "400", "404") and minio["code"] == basalt["code"] == "NoSuchObjectLockConfiguration"
         ),
