@@ -51,6 +51,7 @@ fn the_pool_keeps_its_data_until_a_failed_drive_of_the_destination_is_replaced()
         cluster.store().rebalancer().start_decommission(0..1).await.unwrap();
         assert!(!is_removed_after(cluster, 0, 3).await);
         cluster.machine.places[1][2].exchange();
+        cluster.machine.places[1][2].plug_in();
         assert!(is_removed_after(cluster, 0, 3).await);
     });
 }

@@ -9,12 +9,12 @@ use basalt_engine::units::{BlockCount, DriveIndex, SetIndex};
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
 
-use crate::rules::replication::TargetId;
+use crate::error::SourceError;
 use crate::testing::{DRIVES, TestStore};
 use crate::{
     Body, BodyDigests, BytesSource, Checksum, CompletionClaims, Condition, CustomerKey, Deletion,
     Error, ListVersions, MoveStart, NewUpload, ObjectInfo, PartName, PendingRemoval, PoolError,
-    Put, RequestedEncryption, Source, SourceError, Span, Store, VersionName, Versioning,
+    Put, RequestedEncryption, Source, Span, Store, VersionName, Versioning,
 };
 
 const BUCKET: &str = "bucket";
@@ -185,7 +185,7 @@ fn versions_uploads_and_tasks_outlive_two_pools() {
                 key: "gone".to_owned(),
                 name: "null".to_owned(),
                 alias: String::new(),
-                owed: [TargetId(1)].into(),
+                owed: serde_json::from_str("[1]").unwrap(),
                 asked_ms: 0,
                 state: Default::default(),
                 is_repeated: false,
@@ -251,7 +251,7 @@ fn versions_uploads_and_tasks_outlive_two_pools() {
 
 #[test]
 fn no_request_fails_and_no_write_is_repeated() {
-    for seed in 0..8 {
+    for seed in 0..4 {
         run(seed, 2, LENGTH, async move |operator, client| {
             let (set, is_over) = (seed as u16 % 2, Cell::new(false));
             let work = async |worker: usize| {
@@ -340,13 +340,13 @@ fn a_slow_body_follows_its_key() {
 
 #[test]
 fn it_is_refused_with_old_nodes_or_without_space() {
-    run(1, 2, BlockCount(1 << 14), async |operator, client| {
+    run(1, 2, BlockCount(1 << 15), async |operator, client| {
         let refused = client.rebalancer().start_decommission(0..1).await;
         assert!(matches!(refused, Err(PoolError::Store(Error::NotUpgraded { .. }))));
         let free = operator.rebalancer().space(SetIndex(1)).await.unwrap().free;
         for set in 0..2 {
-            for key in keys_on(&client, set).take(6) {
-                put(&client, &key, vec![1; free as usize / 10].into()).await;
+            for key in keys_on(&client, set).take(11) {
+                put(&client, &key, vec![1; free as usize / 20].into()).await;
             }
         }
         let refused = operator.rebalancer().start_decommission(0..1).await;

@@ -157,7 +157,7 @@ fn an_interrupted_change_does_not_block_requests_when_one_of_two_sets_is_lost() 
             let copies = records.read_all(&key, members).await.replies;
             let loaded = records.load_contents(&key, &copies).await;
             records
-                .promise(&key, states(members, &copies).next_ballot(1, 0), &loaded)
+                .promise(&key, states(records.sets(), members, &copies).next_ballot(1, 0), &loaded)
                 .await
                 .unwrap();
         }
