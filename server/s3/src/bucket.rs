@@ -59,7 +59,15 @@ pub struct BucketApi {
     pub replication: Rc<ReplicationConfig>,
 }
 
+/// Formats a time in a listing.
+type TimeFormat = fn(u64) -> String;
+
 impl BucketApi {
+    /// MinIO lists milliseconds. After a takeover, sync tools must not see every time change.
+    fn time_format(&self) -> TimeFormat {
+        if self.store.minio().is_attached() { date::precise } else { date::iso }
+    }
+
     pub(crate) async fn list_buckets(
         &self,
         request: &Request,
@@ -99,7 +107,7 @@ impl BucketApi {
                 return Err(refusal);
             }
         }
-        Ok(response::xml(bucket_list(&buckets, limit, prefix)))
+        Ok(response::xml(bucket_list(self.time_format(), &buckets, limit, prefix)))
     }
 
     /// The first `limit` of `buckets` that the caller may list or locate, and one more if there is
@@ -339,7 +347,7 @@ impl CreateBucketConfiguration {
 /// The region that clients take for granted.
 const DEFAULT_REGION: &str = "us-east-1";
 
-fn bucket_list(buckets: &[Bucket], limit: usize, prefix: &str) -> String {
+fn bucket_list(time: TimeFormat, buckets: &[Bucket], limit: usize, prefix: &str) -> String {
     let mut xml = Writer::s3("ListAllMyBucketsResult");
     owner(&mut xml);
     let page = &buckets[..limit.min(buckets.len())];
@@ -347,7 +355,7 @@ fn bucket_list(buckets: &[Bucket], limit: usize, prefix: &str) -> String {
         for bucket in page {
             xml.element("Bucket", |xml| {
                 xml.text("Name", &bucket.name);
-                xml.text("CreationDate", &date::iso(bucket.created_ms));
+                xml.text("CreationDate", &time(bucket.created_ms));
             });
         }
     });

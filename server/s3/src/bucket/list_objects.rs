@@ -1,7 +1,6 @@
 //! Handles ListObjects and ListObjectsV2, which list a bucket's current objects.
 
 use basalt_store::{List, ListFrom, Listed, ListedObject, Listing};
-use basalt_wire::date;
 use basalt_wire::percent::encode_into;
 use basalt_wire::xml::Writer;
 use base64::Engine;
@@ -89,7 +88,7 @@ impl BucketApi {
             Listed::CommonPrefix(_) => None,
         });
         let extras = self.extras(page.request, requester, objects).await?;
-        Ok(response::xml(page.document(&listing, &extras)))
+        Ok(response::xml(page.document(&listing, &extras, self.time_format())))
     }
 }
 
@@ -153,7 +152,12 @@ impl<'a> ListObjectsQuery<'a> {
     }
 
     /// `extras` are those of the objects, in order, where they are asked for.
-    fn document(&self, listing: &Listing, extras: &[ListedMetadata]) -> String {
+    fn document(
+        &self,
+        listing: &Listing,
+        extras: &[ListedMetadata],
+        time: super::TimeFormat,
+    ) -> String {
         let mut extras = extras.iter();
         let mut xml = Writer::s3("ListBucketResult");
         xml.text("Name", self.request.bucket());
@@ -169,7 +173,7 @@ impl<'a> ListObjectsQuery<'a> {
         self.position(listing, &mut xml);
         for entry in &listing.entries {
             if let Listed::Object(object) = entry {
-                self.object(object, extras.next(), &mut xml);
+                self.object(object, extras.next(), time, &mut xml);
             }
         }
         for entry in &listing.entries {
@@ -210,10 +214,16 @@ impl<'a> ListObjectsQuery<'a> {
         }
     }
 
-    fn object(&self, object: &ListedObject, extras: Option<&ListedMetadata>, xml: &mut Writer) {
+    fn object(
+        &self,
+        object: &ListedObject,
+        extras: Option<&ListedMetadata>,
+        time: super::TimeFormat,
+        xml: &mut Writer,
+    ) {
         xml.element("Contents", |xml| {
             xml.text("Key", &self.shown_bytes(&object.key));
-            xml.text("LastModified", &date::iso(object.modified_ms));
+            xml.text("LastModified", &time(object.modified_ms));
             xml.text("ETag", &format!("\"{}\"", object.etag));
             for one in &object.checksums {
                 xml.text("ChecksumAlgorithm", one.algorithm.name());
@@ -345,16 +355,20 @@ mod tests {
     fn keys_with_control_characters_are_shown_as_references_or_encoded() {
         let listing = listing(b"a b\x01<+/", b"p/");
         let plain = request("/bucket?delimiter=/");
-        let document = ListObjectsQuery::of(&plain, ListApiVersion::V1)
-            .expect("valid")
-            .document(&listing, &[]);
+        let document = ListObjectsQuery::of(&plain, ListApiVersion::V1).expect("valid").document(
+            &listing,
+            &[],
+            basalt_wire::date::iso,
+        );
         assert!(document.contains("<Key>a b&#x1;&lt;+/</Key>"), "{document}");
         assert!(document.contains("<NextMarker>p/</NextMarker>"), "{document}");
         assert!(document.contains("<ETag>&quot;01010101010101010101010101010101-2&quot;</ETag>"));
         let encoded = request("/bucket?list-type=2&encoding-type=url");
-        let document = ListObjectsQuery::of(&encoded, ListApiVersion::V2)
-            .expect("valid")
-            .document(&listing, &[]);
+        let document = ListObjectsQuery::of(&encoded, ListApiVersion::V2).expect("valid").document(
+            &listing,
+            &[],
+            basalt_wire::date::iso,
+        );
         assert!(document.contains("<Key>a%20b%01%3C%2B/</Key>"), "{document}");
         assert!(document.contains("<KeyCount>2</KeyCount>"), "{document}");
         assert!(!document.contains("<Owner>"), "{document}");

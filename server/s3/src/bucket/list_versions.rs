@@ -3,7 +3,6 @@
 use basalt_store::{
     ListVersions, ListedObject, ListedVersion, VersionListing, VersionName, VersionsFrom,
 };
-use basalt_wire::date;
 use basalt_wire::xml::Writer;
 use bytes::Bytes;
 
@@ -25,6 +24,7 @@ struct ListVersionsQuery<'a> {
     delimiter: Option<&'a str>,
     limit: u32,
     shown: NameEncoding,
+    time: super::TimeFormat,
 }
 
 impl BucketApi {
@@ -33,7 +33,7 @@ impl BucketApi {
         request: &Request,
         authorized: Authorized,
     ) -> Result<S3Response, S3Error> {
-        let page = ListVersionsQuery::of(request)?;
+        let page = ListVersionsQuery::of(request, self.time_format())?;
         let after = page.after()?;
         check_key(page.prefix.as_bytes())?;
         let listing = if page.limit == 0 {
@@ -59,7 +59,7 @@ impl BucketApi {
 }
 
 impl<'a> ListVersionsQuery<'a> {
-    fn of(request: &'a Request) -> Result<Self, S3Error> {
+    fn of(request: &'a Request, time: super::TimeFormat) -> Result<Self, S3Error> {
         let query = &request.target.query;
         Ok(Self {
             request,
@@ -67,6 +67,7 @@ impl<'a> ListVersionsQuery<'a> {
             delimiter: query.filled("delimiter"),
             limit: limit(request, "max-keys", KEYS_MAX)?,
             shown: NameEncoding::of(request)?,
+            time,
         })
     }
 
@@ -149,7 +150,7 @@ impl<'a> ListVersionsQuery<'a> {
             xml.text("Key", &self.shown.bytes(&object.key));
             xml.text("VersionId", &name.to_string());
             xml.flag("IsLatest", is_latest);
-            xml.text("LastModified", &date::iso(object.modified_ms));
+            xml.text("LastModified", &(self.time)(object.modified_ms));
             if !is_marker {
                 xml.text("ETag", &format!("\"{}\"", object.etag));
                 for one in &object.checksums {
