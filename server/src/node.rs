@@ -345,7 +345,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let witness = ActivityFeed::new(gathering.clone(), shared.plan.deployment, places.clone());
     let freeze = FreezeControl::new(gathering.clone(), nodes.clone(), places.clone());
     let store = Store::new(mailbox.clone(), runtime.clone(), deployment);
-    let minio = takeover::attach(&runtime, &shared, &store, peers.clone());
+    let minio = takeover::attach(&runtime, &shared, &store, peers.clone(), &mailbox);
     let for_peers = for_peers(&runtime, &shared, &mailbox, &nodes, (&witness, &freeze), &minio);
     let adjusted = Rc::new(RefCell::new(shared.config.adjustable.clone()));
     upgrade::refuse_earlier_releases(&store, &shared.reach);

@@ -16,7 +16,7 @@ use basalt_cluster::peers::config::Cluster;
 use basalt_cluster::peers::connection::{self, Caller, NodeDial, NodePeers};
 use basalt_cluster::takeover::calls::{Call, Conclusion};
 use basalt_cluster::takeover::node::{LocalService, Mode};
-use basalt_cluster::takeover::router::Router;
+use basalt_cluster::takeover::router::{RECONNECT_TIMEOUT, Router};
 use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
 use basalt_engine::runtime::net::{Listener, ListenerHandle, TcpStream};
@@ -141,12 +141,15 @@ async fn take_part(
         return Ok(());
     }
     tracing::info!("the first node is checking the drives, and shows the progress");
+    let mut connected_at = runtime.now();
     loop {
-        let is_connected = router.peers.iter().all(|it| it.is_connected(BOOTSTRAP_COORDINATOR));
+        if router.peers.iter().all(|it| it.is_connected(BOOTSTRAP_COORDINATOR)) {
+            connected_at = runtime.now();
+        }
         runtime.sleep(POLL_INTERVAL).await;
         match router.local.node.conclusion.get() {
             Some(_) => return Ok(()),
-            None if is_connected => {}
+            None if runtime.now().since(connected_at) < RECONNECT_TIMEOUT => {}
             None => return Err(interrupted("the first node is no longer connected")),
         }
     }

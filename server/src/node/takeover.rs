@@ -22,12 +22,14 @@ use basalt_cluster::takeover::{fence, is_takeover};
 use basalt_config::error::CommandError;
 use basalt_engine::runtime::{CoreId, GlommioRuntime};
 use basalt_engine::seam::{Clock, Spawn};
+use basalt_engine::units::SetIndex;
 use basalt_http::server::Server;
 use basalt_minio::Deployment;
+use basalt_net::cores::CoreMailbox;
 use basalt_store::Store;
 use basalt_store::minio::Phase;
 
-use super::bootstrap::takeover as bootstrap;
+use super::bootstrap::{distributed, takeover as bootstrap};
 use super::{DriveSlot, NodeConfig, Shared, systemd};
 
 /// The cluster record with MinIO's layout, for nodes whose drives have no marker.
@@ -97,16 +99,19 @@ pub(super) fn attach(
     shared: &Arc<Shared>,
     store: &Store,
     peers: Option<NodePeers>,
+    mailbox: &CoreMailbox,
 ) -> Option<Rc<Router>> {
     let takeover = shared.takeover.clone()?;
     let node = Arc::clone(&takeover.node);
-    let router = bootstrap::router(&shared.config, LocalService::new(runtime, node.clone()), peers);
+    let (local, this) = (LocalService::new(runtime, node.clone()), shared.config.this());
+    let owners = distributed::nodes(&shared.config, this);
+    let router = Router::new(local, this, peers, owners, Some(mailbox.clone()));
     let (shared, minio, used) = (Arc::clone(shared), store.minio(), Rc::clone(&router));
     when(
         store,
         move || node.takeover.get().is_some(),
         move || {
-            let (deployment, drives) = deployment(&shared.config, &used);
+            let (deployment, drives) = deployment(&shared, &used);
             minio.attach(deployment, drives);
             takeover.attached_cores.fetch_add(1, SeqCst);
         },
@@ -114,17 +119,17 @@ pub(super) fn attach(
     Some(router)
 }
 
-fn deployment(config: &NodeConfig, router: &Rc<Router>) -> (Deployment, Rc<MinioDrives>) {
+fn deployment(shared: &Shared, router: &Rc<Router>) -> (Deployment, Rc<MinioDrives>) {
     let minio = &router.local.node.takeover.get().expect("the layout is known").minio;
     let drives = MinioDrives::new(Rc::clone(router), minio.clone());
     let (mut decommissioned, mut first_set) = (Vec::new(), 0);
     for (index, pool) in minio.layout.pools.iter().enumerate() {
-        if config.sets.get(first_set).is_none_or(Vec::is_empty) {
+        if shared.plan.removed.contains(SetIndex(first_set)) {
             decommissioned.push(index);
         }
-        first_set += usize::from(pool.sets);
+        first_set += pool.sets;
     }
-    let all = Deployment::new(minio.layout.clone(), drives.clone(), config.minio.keys());
+    let all = Deployment::new(minio.layout.clone(), drives.clone(), shared.config.minio.keys());
     (all.without_pools(&decommissioned), drives)
 }
 
@@ -255,7 +260,7 @@ impl Follower {
                 set.drive_bytes * (set.positions.len() as u64 - u64::from(parity.standard))
             });
             store.rebalancer().assign_by_capacity(&usable.collect::<Vec<_>>()).await?;
-            let (minio, _) = deployment(config, &self.router);
+            let (minio, _) = deployment(&self.shared, &self.router);
             let setup = config.minio.for_import(&config.settings.base_config);
             if let Err(error) =
                 minio_import::run(store, self.server.identities(), &minio, &setup, true).await

@@ -82,7 +82,7 @@ enum Access {
 #[derive(Clone)]
 pub struct LocalService {
     pub node: Arc<Node>,
-    runtime: GlommioRuntime,
+    pub(super) runtime: GlommioRuntime,
     threads: PoolClient,
 }
 

@@ -1,9 +1,15 @@
 //! Sends takeover calls to the node that has the drive, and gives the store MinIO's drives.
 
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::time::Duration;
 
+use basalt_engine::seam::{Clock, Moment};
+use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_minio::{DriveError, DriveId, Drives, Reply, Request};
+use basalt_net::cores::CoreMailbox;
+use basalt_net::mailbox::Mailbox;
 use basalt_net::node::NodeIndex;
 use basalt_net::wire::message::{self, CallAnswer};
 use basalt_store::minio::{FileRemover, Removal};
@@ -16,16 +22,33 @@ use super::node::LocalService;
 use super::removal;
 use crate::peers::connection::NodePeers;
 
+/// How long a check waits for a node that has lost its connection.
+pub const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
 /// One core's way to every node.
 pub struct Router {
     pub local: LocalService,
     pub this: NodeIndex,
     pub peers: Option<NodePeers>,
-    /// The node of each drive, by set and position.
-    pub owners: Vec<Vec<NodeIndex>>,
+    /// The node of each drive, by set and position, at the start.
+    owners: Vec<Vec<NodeIndex>>,
+    /// On a running node, it knows where drives have moved since.
+    mailbox: Option<CoreMailbox>,
+    unreachable_since: RefCell<BTreeMap<NodeIndex, Moment>>,
 }
 
 impl Router {
+    pub fn new(
+        local: LocalService,
+        this: NodeIndex,
+        peers: Option<NodePeers>,
+        owners: Vec<Vec<NodeIndex>>,
+        mailbox: Option<CoreMailbox>,
+    ) -> Rc<Self> {
+        Rc::new(Self { local, this, peers, owners, mailbox, unreachable_since: RefCell::default() })
+    }
+
     /// Calls this node only.
     pub fn call_here(&self, call: Call) -> LocalBoxFuture<'_, Outcome> {
         Box::pin(self.local.perform(call, Bytes::new()))
@@ -50,8 +73,28 @@ impl Router {
         answers.filter_map(|(name, answer)| Some(format!("{name}: {}", answer.err()?))).collect()
     }
 
-    /// A peer times out its own drives, and a call to a silent peer fails within seconds.
+    /// No client repeats the calls of a check, and a brief disconnection must not look like damage.
     async fn call(&self, node: NodeIndex, call: Call, data: Bytes) -> Outcome {
+        if !matches!(call, Call::Survey | Call::Preview(_)) {
+            return self.call_once(node, call, data).await;
+        }
+        let runtime = &self.local.runtime;
+        loop {
+            let outcome = self.call_once(node, call.clone(), data.clone()).await;
+            if !matches!(outcome, Err(Failure::Unreachable)) {
+                self.unreachable_since.borrow_mut().remove(&node);
+                return outcome;
+            }
+            let since = *self.unreachable_since.borrow_mut().entry(node).or_insert(runtime.now());
+            if runtime.now().since(since) >= RECONNECT_TIMEOUT {
+                return outcome;
+            }
+            runtime.sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// A peer times out its own drives, and a call to a silent peer fails within seconds.
+    async fn call_once(&self, node: NodeIndex, call: Call, data: Bytes) -> Outcome {
         let Some(peers) = self.peers.as_ref().filter(|_| node != self.this) else {
             return Box::pin(self.local.perform(call, data)).await;
         };
@@ -87,7 +130,11 @@ impl MinioDrives {
         let owners = self.router.owners.get(usize::from(slot.set));
         let is_blank = self.blank.as_ref().is_some_and(|blank| blank.contains(&slot));
         match owners.and_then(|owners| owners.get(usize::from(slot.position))) {
-            Some(node) if !is_blank => Ok((*node, slot)),
+            Some(node) if !is_blank => {
+                let (set, position) = (SetIndex(slot.set), DriveIndex(slot.position));
+                let now = self.router.mailbox.as_ref().and_then(|it| it.remote_node(set, position));
+                Ok((now.unwrap_or(*node), slot))
+            }
             _ => Err(DriveError::Blank),
         }
     }
