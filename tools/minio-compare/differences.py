@@ -22,6 +22,17 @@ def of_parts(attributes: Fields, member: str) -> list[int]:
     return sorted(int(value) for name, value in attributes.items() if re.fullmatch(rf"/ObjectParts/Part\d*/{member}", name))
 
 
+def prefixes_with_keys(question: str, expected: Answers) -> list[str]:
+    """MinIO's common prefixes, once each, below which its own listing without a delimiter has a key."""
+    flat = expected[re.sub("'prefix': .*", "'prefix': '', 'delimiter': '', 'max-keys': '1000'}", question)]
+    keys = [name.partition(" ")[2] for name in flat if not name.startswith("order of ")]
+    return [prefix for prefix in dict.fromkeys(prefixes(expected[question])) if any(key.startswith(prefix) for key in keys)]
+
+
+def prefixes(listing: Fields) -> list[str]:
+    return [entry.removesuffix(" ") for entry in listing.get("order of CommonPrefixes", "").split("|")[1:]]
+
+
 def known_reason(question: str, name: str, expected: Answers, basalt: Fields) -> str | None:
     minio = expected.get(question, {})
     change = (name, minio.get(name), basalt.get(name))
@@ -29,8 +40,11 @@ def known_reason(question: str, name: str, expected: Answers, basalt: Fields) ->
     numbers = of_parts(attributes, "PartNumber")
     has_gaps = numbers != list(range(1, len(numbers) + 1))
     reasons = {
-        "MinIO repeats a common prefix on the next page": (
-            name == "order of CommonPrefixes" and basalt == expected.get(question.replace("'3'", "'1000'"))
+        "MinIO repeats a common prefix on the next page, or lists one whose keys are all deleted": (
+            "CommonPrefixes" in name and prefixes(basalt) == prefixes_with_keys(question, expected)
+        ),
+        "MinIO reports every unfinished upload as STANDARD": (
+            "'uploadId'" in question and change == ("/StorageClass", "STANDARD", "REDUCED_REDUNDANCY")
         ),
         "MinIO omits a null version id and a size of 0": (
             change in [("x-amz-version-id", None, "null"), ("/ObjectSize", None, "0")]
