@@ -1,0 +1,18 @@
+//! Takes over MinIO's drives with real processes, over HTTPS and as a user other than root.
+//!
+//! `BASALT_MINIO_IMAGES` names a directory with drives that MinIO wrote and their `check.py`. The
+//! other tests generate their drives. `BASALT_TEST_SEED` repeats the delays before each kill.
+#![expect(clippy::unwrap_used, reason = "a failed step of a helper fails its test")]
+
+mod cluster;
+mod generated;
+mod images;
+mod refusals;
+mod steps;
+
+use std::io::Write;
+
+/// Bypasses the capture of a passing test's output.
+fn skip(reason: &str) {
+    writeln!(std::io::stdout(), "SKIPPED: {reason}").unwrap();
+}
