@@ -125,6 +125,7 @@ fn run(state: State) -> Latencies {
         Rc::new(Place::new(name, position as u64, length, latency.clone()))
     };
     let machine = Machine {
+        minio: None,
         places: Rc::new(vec![(0..DRIVES).map(place).collect()]),
         cores: 1,
         parity: PARITY,

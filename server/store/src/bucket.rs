@@ -39,6 +39,7 @@ use crate::list::{Lister, ListerState};
 use crate::minio::Minio;
 use crate::register::bucket_record::{bucket_key, writer_of};
 use crate::register::cluster::{Consistency, RecordRead};
+use crate::register::skipped::SkippedItems;
 use crate::register::{RegisterState, Registers};
 use crate::sets::ErasureSets;
 use crate::shared_read::PerBucket;
@@ -390,12 +391,12 @@ impl Buckets {
             if self.minio().backs(name, incarnation) {
                 let (bucket, prefix) = (name.to_owned(), Default::default());
                 let list = ListVersions { bucket, prefix, delimiter: None, after: None, limit: 1 };
-                return Ok(self
+                let unreadable = SkippedItems::new("bucket deletion");
+                let listing = self
                     .lister()
-                    .list_versions_with_minio(incarnation, list, None)
-                    .await?
-                    .entries
-                    .is_empty());
+                    .list_versions_with_minio(incarnation, list, Some(&unreadable))
+                    .await?;
+                return Ok(listing.entries.is_empty() && unreadable.count() == 0);
             }
             let scan = async || {
                 for set in self.sets().indexes() {

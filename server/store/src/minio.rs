@@ -3,6 +3,7 @@
 //! Invariant: a key is read from MinIO's files exactly until its log has all of MinIO's versions. A
 //! tombstone therefore hides those files, and no tombstone is purged until conversion has ended.
 
+pub(crate) mod kept;
 mod phase;
 pub(crate) mod records;
 pub(crate) mod usage;
@@ -12,7 +13,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment, Spawn};
-use basalt_engine::units::{Incarnation, Key, Keyspace};
+use basalt_engine::units::{Incarnation, Key, Keyspace, OBJECT_KEY_BYTES_MAX};
 use basalt_minio::{Deployment, DriveError, DriveId, KeyFiles};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
@@ -96,6 +97,11 @@ pub(crate) fn awaits_import(read: &KeyRead) -> bool {
             head.kind().is_version() && VersionReplication::of(head.metadata()).is_import_incomplete
         }
     }
+}
+
+/// Whether S3 cannot name this path, which someone put on the drives by hand.
+pub(crate) fn is_too_long(key: &[u8]) -> bool {
+    key.len() > OBJECT_KEY_BYTES_MAX
 }
 
 /// An id that every node derives from the same `fields`.

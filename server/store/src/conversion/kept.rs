@@ -1,6 +1,6 @@
-//! The keys whose files conversion does not remove, with the reasons. Each is a cluster record, which
-//! lasts as long as the files do.
+//! Lists the keys whose files are kept, and retries them.
 
+use basalt_minio::{Entry, ListQuery};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
@@ -8,10 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::key::Outcome;
 use super::passes::SetConversion;
 use super::{Converter, JOB};
-use crate::error::{Error, Result};
-use crate::minio::{derived_id, from_json};
-
-const FOLDER: &str = "minio/kept/";
+use crate::error::Result;
+use crate::minio::kept::{FOLDER, Finding, Stored, name_of};
+use crate::minio::{from_json, is_too_long};
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct KeptKey {
@@ -20,69 +19,7 @@ pub struct KeptKey {
     pub reason: String,
 }
 
-#[derive(Serialize, Deserialize)]
-struct Stored {
-    bucket: String,
-    key: Vec<u8>,
-    reason: String,
-    finding: Finding,
-}
-
-/// A later finding replaces an earlier one only if it is further down this list.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) enum Finding {
-    DoubtfulData,
-    /// The import may have missed a version, so its absence from the log does not prove a delete.
-    DoubtfulVersions,
-    /// The key is converted, and only the removal of its files has failed.
-    Unremovable,
-}
-
-fn name_of((bucket, key): (&str, &[u8])) -> String {
-    format!("{FOLDER}{bucket}/{:032x}", derived_id(&[key]))
-}
-
 impl Converter {
-    async fn kept_record(&self, at: (&str, &[u8])) -> Result<Option<Stored>> {
-        let name = name_of(at);
-        self.minio().values().get(&name).await?.map(|bytes| from_json(&name, &bytes)).transpose()
-    }
-
-    pub(super) async fn had_doubtful_versions(&self, at: (&str, &[u8])) -> Result<bool> {
-        Ok(self
-            .kept_record(at)
-            .await?
-            .is_some_and(|kept| kept.finding == Finding::DoubtfulVersions))
-    }
-
-    pub(super) fn keep<'a>(
-        &'a self,
-        at @ (bucket, key): (&'a str, &'a [u8]),
-        error: &'a Error,
-        finding: Finding,
-    ) -> LocalBoxFuture<'a, Result<()>> {
-        Box::pin(async move {
-            let reason = error.to_string();
-            let is_same = |kept: Stored| {
-                kept.finding == Finding::Unremovable
-                    || kept.reason == reason && kept.finding >= finding
-            };
-            if self.kept_record(at).await?.is_some_and(is_same) {
-                return Ok(());
-            }
-            tracing::warn!(
-                bucket, key = ?String::from_utf8_lossy(key), reason,
-                "MinIO's files of this key are kept; see `basalt minio convert status`"
-            );
-            let store = |old: Option<Stored>| {
-                let finding = old.map_or(finding, |old| old.finding.max(finding));
-                let (bucket, key, reason) = (bucket.to_owned(), key.to_vec(), reason.clone());
-                Ok(Stored { bucket, key, reason, finding })
-            };
-            self.minio().update(&name_of(at), store).await
-        })
-    }
-
     /// A page of the kept keys, and the position of the next page.
     pub fn kept(
         &self,
@@ -139,13 +76,49 @@ impl SetConversion {
         let files = if finding == Finding::Unremovable {
             minio.deployment()?.files_of(bucket, key).await?
         } else {
+            if is_too_long(key) {
+                return self.forget_if_gone(bucket, key).await;
+            }
             let source = converter.source_bucket(bucket).await?;
             let found = minio.deployment()?.inspect(bucket, key).await;
             let outcome = converter.convert_key((&source, key), found, (&self.throttle, u64::MAX));
             let Outcome::Removable(found) = outcome.await? else { return Ok(false) };
+            if !found.files.is_empty() {
+                // After a crash, the remains must not look like damage.
+                let removing = |_| {
+                    Ok(Stored {
+                        bucket: bucket.to_owned(),
+                        key: key.to_vec(),
+                        reason: "the key is converted, and its files are being removed".to_owned(),
+                        finding: Finding::Unremovable,
+                    })
+                };
+                minio.update(&name_of((bucket, key)), removing).await?;
+            }
             found.files
         };
         self.remove(files).await?;
+        self.forget_if_gone(bucket, key).await
+    }
+
+    /// Lists every set, since a lookup misses files in a set where the key does not belong.
+    async fn forget_if_gone(&self, bucket: &str, key: &Bytes) -> Result<bool> {
+        let minio = self.converter.minio();
+        for set in 0..minio.deployment()?.set_count() {
+            let query = ListQuery {
+                bucket: bucket.to_owned(),
+                prefix: key.clone(),
+                after: None,
+                folders: false,
+                only_set: Some(set),
+                limit: 1,
+            };
+            let page = minio.deployment()?.list(&query).await?;
+            if matches!(page.entries.first(), Some(Entry::Key(first, _)) if first == key || is_too_long(key))
+            {
+                return Ok(false);
+            }
+        }
         let before = minio.values().get_for_update(&name_of((bucket, key))).await?;
         minio.values().update(before, None).await.map(|()| true)
     }

@@ -4,7 +4,7 @@
 //! either deleted by a client, or is on every drive and was read back. A copy is committed only in
 //! place of the record that was read, so a client's change always wins.
 
-use basalt_engine::record::{Fields, Kind};
+use basalt_engine::record::{Etag, Fields, Kind};
 use basalt_engine::units::{Key, Keyspace};
 use basalt_minio::{Deployment, Object, Version};
 use bytes::Bytes;
@@ -12,13 +12,14 @@ use futures_util::future::LocalBoxFuture;
 
 use super::Converter;
 use super::copy::{Copied, VersionCopy};
-use super::kept::Finding;
 use super::limits::Throttle;
 use super::pieces::PieceDigests;
 use super::verify::doubt;
 use crate::api::{Bucket, Condition};
 use crate::error::{Error, Result};
 use crate::format::minio_stub::MinioStub;
+use crate::minio::is_too_long;
+use crate::minio::kept::Finding;
 use crate::minio::{awaits_import, records};
 use crate::object::get;
 use crate::object::routed::RoutedKey;
@@ -89,9 +90,10 @@ impl Converter {
             };
             match converted.await {
                 Err(error) if error.is_of_minio_data() => {
-                    self.keep((&bucket.name, key), &error, finding).await?;
-                    let is_unreadable =
-                        bucket.now.is_some() && self.is_unreadable(&bucket.name, key).await?;
+                    self.minio().keep((&bucket.name, key), &error, finding).await?;
+                    let is_unreadable = bucket.now.is_some()
+                        && !is_too_long(key)
+                        && self.is_unreadable(&bucket.name, key).await?;
                     Ok(Outcome::Kept { is_unreadable })
                 }
                 converted => converted.map(Outcome::Removable),
@@ -113,14 +115,14 @@ impl Converter {
         (throttle, free_bytes): (&Throttle, u64),
     ) -> Result<()> {
         if !found.is_complete {
+            // This names the drive and the cause.
+            self.minio().deployment()?.files_of(&source.name, key).await?;
             let reason = "a drive with MinIO's files is offline".to_owned();
             return Err(basalt_minio::Error::Unavailable(reason).into());
         }
         let (at, minio) = ((source.name.as_str(), &key[..]), self.minio());
         let deployment = minio.deployment()?;
-        for version in found.versions.iter().chain(&found.hidden).filter(|one| one.tier.is_some()) {
-            Box::pin(self.tiering().refer_to_minio_object(at, version)).await?;
-        }
+
         let has_deleted_versions = match &source.now {
             Some(bucket) => {
                 self.queue_pending_deletes(bucket, key, found).await?;
@@ -149,10 +151,13 @@ impl Converter {
         if let Some(reason) = &found.doubt {
             return Err(doubt(reason));
         }
-        if has_deleted_versions && self.had_doubtful_versions(at).await? {
+        if has_deleted_versions && minio.finding(at).await? == Some(Finding::DoubtfulVersions) {
             return Err(doubt(
                 "the files have a version that may have been unreadable at the import",
             ));
+        }
+        for version in found.versions.iter().chain(&found.hidden).filter(|one| one.tier.is_some()) {
+            Box::pin(self.tiering().refer_to_minio_object(at, version)).await?;
         }
         Ok(())
     }
@@ -180,6 +185,12 @@ impl KeyConversion<'_> {
             }
             self.home.import_versions(self.bucket, &self.key, read, versions).await?;
             self.throttle.note_import(versions);
+        } else if read.head().is_none()
+            && self.converter.minio().finding((&self.bucket.name, self.key.name())).await?
+                == Some(Finding::DoubtfulData)
+        {
+            // Conversion could not have ended without this key's log, so its tombstone was purged.
+            return Ok(true);
         }
         let (mut lacks_any, mut damage) = (false, None);
         for version in versions {
@@ -233,6 +244,14 @@ impl KeyConversion<'_> {
                 }
                 if record.kind() == Kind::Marker {
                     return Ok(true);
+                }
+                let Etag { md5, parts } = record.etag();
+                if (record.size(), (md5, parts))
+                    != (copy.version.size, copy.version.etag(self.deployment.keys())?)
+                {
+                    return Err(doubt(
+                        "the size or ETag in the files has changed since the import",
+                    ));
                 }
                 if record.kind() == Kind::Data && !MinioStub::needs_files(&record.extension()) {
                     let digests = match digests {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment};
-use basalt_engine::units::SetIndex;
+use basalt_engine::units::{OBJECT_KEY_BYTES_MAX, SetIndex};
 use basalt_minio::{After, Entry, ListQuery, Object};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
@@ -17,7 +17,7 @@ use super::progress::{Pass, Progress};
 use crate::api::DAY_MS;
 use crate::error::{Error, Result};
 use crate::minio::usage::from_array;
-use crate::minio::{Phase, Removal, Takeover};
+use crate::minio::{Phase, Removal, Takeover, is_too_long};
 
 /// The hashes of a page's keys must fit into the progress record.
 const PAGE_KEYS: usize = 256;
@@ -172,18 +172,26 @@ impl SetConversion {
         let query = ListQuery {
             bucket: bucket.to_owned(),
             prefix: Bytes::new(),
-            after: after.map(|key| After::Key(Bytes::copy_from_slice(key))),
+            after: after
+                .map(Bytes::copy_from_slice)
+                .map(|key| if is_too_long(&key) { After::Prefix(key) } else { After::Key(key) }),
             folders: false,
             only_set: Some(self.set.0),
             limit: PAGE_KEYS,
         };
         let page = self.converter.minio().deployment()?.list(&query).await?;
         assert!(page.entries.len() <= PAGE_KEYS);
+        // Paths that are too long are reported and passed by their beginning.
+        let cut = |key: Bytes| key.slice(..key.len().min(OBJECT_KEY_BYTES_MAX + 1));
         let keys = page.entries.into_iter().filter_map(|entry| match entry {
+            Entry::Key(key, _) if is_too_long(&key) => {
+                let reason = "the path is longer than any key".to_owned();
+                Some((cut(key), Err(basalt_minio::Error::Unsupported(reason))))
+            }
             Entry::Key(key, found) => Some((key, found)),
             Entry::Folder(_) => None,
         });
-        Ok((keys.collect(), page.next.map(|(After::Key(key) | After::Prefix(key))| key)))
+        Ok((keys.collect(), page.next.map(|(After::Key(key) | After::Prefix(key))| cut(key))))
     }
 
     async fn next_bucket(&mut self, progress: &mut Progress) -> Result<Duration> {

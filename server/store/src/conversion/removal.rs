@@ -7,11 +7,11 @@ use basalt_minio::{DriveError, DriveId, KeyFiles, Kind};
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 
-use super::kept::Finding;
 use super::key::SourceBucket;
 use super::passes::SetConversion;
 use super::progress::{Progress, Removing};
 use crate::error::{Error, Result};
+use crate::minio::kept::Finding;
 use crate::minio::{Removal, derived_id};
 use crate::register::write::Write;
 
@@ -72,7 +72,7 @@ impl SetConversion {
             }
         }
         for (key, error) in unremovable {
-            self.converter.keep((bucket, &key), &error, Finding::Unremovable).await?;
+            self.converter.minio().keep((bucket, &key), &error, Finding::Unremovable).await?;
         }
         Ok(())
     }

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, stream};
 
-use super::kept::Finding;
 use super::key::SourceBucket;
 use super::passes::Found;
 use super::progress::{Amount, Progress};
@@ -18,6 +17,7 @@ use super::{Converter, JOB};
 use crate::api::{Bucket, DAY_MS};
 use crate::error::{Error, Result};
 use crate::format::set_keys::REMOVALS;
+use crate::minio::kept::Finding;
 use crate::minio::usage::{from_array, to_array, usage_of};
 use crate::minio::{awaits_import, records};
 use crate::replication_queue::PendingRemoval;
@@ -70,11 +70,11 @@ impl Converter {
         let usage = found.as_ref().map(|found| usage_of(&found.versions)).unwrap_or_default();
         let found = self.in_all_pools(at, found).await.map_err(Error::from);
         let damage = match &found {
-            Ok(found) => found.doubt.as_deref().filter(|_| found.is_complete).map(doubt),
+            Ok(found) => found.doubt.as_deref().map(doubt),
             Err(error) => Some(error.clone()).filter(Error::is_of_minio_data),
         };
         if let Some(damage) = damage {
-            self.keep(at, &damage, Finding::DoubtfulVersions).await?;
+            self.minio().keep(at, &damage, Finding::DoubtfulVersions).await?;
         }
         let found = found?;
         self.queue_pending_deletes(bucket, key, &found).await?;
@@ -99,12 +99,17 @@ impl Converter {
         (bucket, key): (&str, &[u8]),
         found: basalt_minio::Result<Object>,
     ) -> basalt_minio::Result<Object> {
-        match self.minio().deployment() {
-            Ok(deployment) if deployment.layout().pools.len() > 1 => {
-                deployment.inspect(bucket, key).await
-            }
-            _ => found,
-        }
+        let minio = self.minio();
+        let Some(deployment) = minio.deployment().ok().filter(|one| one.layout().pools.len() > 1)
+        else {
+            return found;
+        };
+        // A lookup would miss an unreadable directory, and files in the wrong set.
+        let found = found?;
+        let all = deployment.inspect(bucket, key).await?;
+        let has_files = |(drive, _): &(_, _)| all.files.iter().any(|(other, _)| other == drive);
+        let is_misplaced = found.versions.is_empty() && !found.files.iter().any(has_files);
+        Ok(if is_misplaced { found } else { all })
     }
 
     /// Queues the deletes that MinIO had yet to replicate. Sending one twice does no harm.

@@ -1,6 +1,7 @@
 //! A store that has taken over generated MinIO drives. The tests run the conversion step by step.
 
 mod converting;
+mod repairs;
 mod serving;
 
 use std::cell::{Cell, RefCell};
@@ -59,7 +60,11 @@ fn run(test: impl AsyncFnOnce(TakenOver) + 'static) {
 }
 
 fn run_on(layout: basalt_minio::Layout, test: impl AsyncFnOnce(TakenOver) + 'static) {
-    let world = TestStore::with_parts(1, WALL_START_MS, 1).upgraded();
+    let world = match layout.set_count() {
+        1 => TestStore::with_parts(1, WALL_START_MS, 1),
+        sets => TestStore::with_sets(1, sets as u8),
+    }
+    .upgraded();
     let mut minio = Generator::new(1, layout, keys());
     minio.inline_limit = 1_000;
     let remover = Rc::new(Remover { drives: minio.drives(), steps_left: Cell::new(usize::MAX) });

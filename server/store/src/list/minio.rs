@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use basalt_engine::record::Record;
-use basalt_engine::units::Incarnation;
+use basalt_engine::units::{Incarnation, Key, Keyspace, OBJECT_KEY_BYTES_MAX};
 use basalt_minio::{After, Entry, ListQuery, Object};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
@@ -17,7 +17,7 @@ use crate::api::{
     List, ListFrom, ListVersions, Listed, ListedVersion, Listing, VersionListing, VersionsFrom,
 };
 use crate::error::{Error, Result};
-use crate::minio::{awaits_import, records};
+use crate::minio::{awaits_import, is_too_long, records};
 use crate::register::range::listed_object;
 use crate::register::skipped::SkippedItems;
 use crate::version::VersionName;
@@ -113,7 +113,10 @@ impl<'a> Merge<'a> {
     }
 
     async fn own_page(&self, limit: u32) -> Result<VersionListing> {
-        let list = ListVersions { limit, ..self.list.clone() };
+        let mut list = ListVersions { limit, ..self.list.clone() };
+        if let Some(key) = list.after.as_ref().map(key_of).filter(|key| is_too_long(key)) {
+            list.after = Some(VersionsFrom::Key(key.slice(..OBJECT_KEY_BYTES_MAX)));
+        }
         if self.has_all_versions {
             return self
                 .lister
@@ -200,13 +203,24 @@ impl<'a> Merge<'a> {
     }
 
     async fn state_of(&self, key: &Bytes, found: basalt_minio::Result<Object>) -> Result<KeyState> {
+        if is_too_long(key) {
+            return Ok(KeyState::InFiles(Vec::new()));
+        }
         let read = self.lister.minio().read_log(&self.list.bucket, key).await?;
         if !awaits_import(&read) {
             return Ok(KeyState::Imported { is_live: read.live().is_some() });
         }
         match found.map_err(Error::from).and_then(|found| self.entries_of(key, &found)) {
             Err(error) if error.is_of_minio_data() => {
-                self.lister.registers().report_skipped("listing", (&self.list.bucket, key), &error);
+                let skip_log =
+                    self.skip_log.clone().unwrap_or_else(|| SkippedItems::new("listing"));
+                skip_log
+                    .add(
+                        &self.lister.registers(),
+                        &Key::new(Keyspace::Objects, self.bucket, key),
+                        &error,
+                    )
+                    .await;
                 Ok(KeyState::InFiles(Vec::new()))
             }
             entries => entries.map(KeyState::InFiles),

@@ -16,6 +16,7 @@ use super::routed::RoutedKey;
 use crate::api::{Bucket, Versioning};
 use crate::error::{Error, Result};
 use crate::format::replication_status::VersionReplication;
+use crate::minio::kept::Finding;
 use crate::minio::{awaits_import, records};
 use crate::register::head::KeyRead;
 use crate::register::noncurrent::lineage_after;
@@ -65,7 +66,12 @@ impl RoutedKey {
             if !awaits_import(&read) || found.is_err() && !minio.is_unconverted().await? {
                 return Ok(read);
             }
-            self.import_versions(bucket, key, read, &found?.versions).await
+            let found = found?;
+            if let Some(doubt) = found.doubt {
+                let doubt = basalt_minio::Error::Damaged(doubt).into();
+                minio.keep((&bucket.name, key.name()), &doubt, Finding::DoubtfulVersions).await?;
+            }
+            self.import_versions(bucket, key, read, &found.versions).await
         })
     }
 

@@ -1,7 +1,7 @@
 //! Tier references for the objects that MinIO put on a tier. Conversion stores one before it removes
 //! the metadata that names such an object.
 //!
-//! Invariant: several versions can share one object, so none is deleted until conversion has ended
+//! Invariant: several versions can share one object, so none is deleted until all keys are converted
 //! and the references list all of them.
 
 use basalt_engine::units::Keyspace;
@@ -83,7 +83,7 @@ impl Tiering {
                 Err(error) => return Err(error),
             }
         }
-        if is_tier_down || minio.is_unconverted().await? {
+        if is_tier_down || minio.has_files().await? {
             return Ok(ReferenceState::Open);
         }
         let before = self.values().get_for_update(&name_of(tier, object)).await?;

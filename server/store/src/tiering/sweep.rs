@@ -225,8 +225,7 @@ impl Tiering {
     /// Whether any version is on the tier or in transition to it. Deletes unneeded tier chunks
     /// first.
     pub async fn needs_tier(&self, tier: &str) -> Result<bool> {
-        // Until then MinIO's files may name the tier.
-        if self.objects().minio().is_unconverted().await? {
+        if self.objects().minio().has_files().await? {
             return Ok(true);
         }
         let mut sweep = Sweep::of(self, tier);

@@ -159,27 +159,6 @@ fn doubtful_keys_are_kept_and_stop_no_others() {
 }
 
 #[test]
-fn a_version_that_was_restored_after_the_import_does_not_count_as_deleted() {
-    run(async |mut test| {
-        let lost = test.minio.put(
-            VERSIONED,
-            "key",
-            &Put { positions: Some(vec![0]), ..Put::new("1").versioned() },
-        );
-        let other = test.minio.put(VERSIONED, "key", &Put::new("2").versioned());
-        test.try_to_convert().await;
-        test.minio.put(
-            VERSIONED,
-            "key",
-            &Put { id: lost.id, time_ns: Some(lost.time_ns), ..Put::new("1").versioned() },
-        );
-        test.try_to_convert().await;
-        assert_eq!((test.kept().await, test.files("")), (vec!["key".to_owned()], 4));
-        assert_eq!(read(&test.store, VERSIONED, "key", name(&other)).await.unwrap().1, "2");
-    });
-}
-
-#[test]
 fn a_bucket_whose_record_is_missing_keeps_its_files() {
     run(async |mut test| {
         test.minio.put(PLAIN, "key", &Put::new("a"));

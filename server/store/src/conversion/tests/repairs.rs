@@ -1,0 +1,114 @@
+//! Damaged files, and files that an operator repairs after the takeover.
+
+use basalt_engine::units::SetIndex;
+use basalt_minio::TierObject;
+use basalt_minio::testing::{Put, layout, plain_layout};
+
+use super::{PLAIN, VERSIONED, content, run, run_on};
+use crate::minio::Phase;
+use crate::testing::minio::{list_all, object_files, put};
+use crate::testing::settle_all;
+use crate::{Error, Purge};
+
+#[test]
+fn a_version_that_was_restored_after_the_import_does_not_count_as_deleted() {
+    for is_imported_by_client in [false, true] {
+        run(async move |mut test| {
+            let tier = Some(TierObject {
+                tier: "COLD".into(),
+                name: "only copy".into(),
+                version: String::new(),
+            });
+            let version = Put { tier, ..Put::new("1").versioned() };
+            let lost = test.minio.put(
+                VERSIONED,
+                "key",
+                &Put { positions: Some(vec![0]), ..version.clone() },
+            );
+            test.tier.borrow_mut().insert("only copy".into(), lost.stored);
+            test.minio.put(VERSIONED, "key", &Put::new("2").versioned());
+            if is_imported_by_client {
+                put(&test.store, VERSIONED, "key", "3".into()).await.unwrap();
+            } else {
+                test.try_to_convert().await;
+            }
+            test.minio.put(
+                VERSIONED,
+                "key",
+                &Put { id: lost.id, time_ns: Some(lost.time_ns), ..version },
+            );
+            assert_eq!(test.try_to_convert().await.phase, Phase::Converted);
+            assert_eq!(test.store.tiering().needs_tier("COLD").await, Ok(true));
+            assert_eq!(
+                (test.kept().await.len(), test.files(""), test.tier.borrow().len()),
+                (1, 4, 1)
+            );
+        });
+    }
+}
+
+#[test]
+fn files_whose_metadata_was_repaired_after_the_import_are_kept() {
+    run_on(plain_layout(), async |mut test| {
+        test.minio.put(PLAIN, "key", &Put { is_compressed: true, ..Put::new(content(9_000)) });
+        for _ in ["damage", "repair"] {
+            assert!(test.drive(0).corrupt(".minio.sys/buckets/plain/key/fs.json", 0));
+            test.try_to_convert().await;
+            assert_eq!((test.kept().await.len(), test.files("")), (1, 1));
+        }
+    });
+}
+
+#[test]
+fn a_path_that_is_longer_than_any_key_is_kept() {
+    run_on(plain_layout(), async |mut test| {
+        test.drive(0).write(format!("plain/{}", vec!["x".repeat(200); 15].join("/")), "a");
+        test.minio.put(PLAIN, "z", &Put::new("a"));
+        assert_eq!(list_all(&test.store, PLAIN, None, 1).await.unwrap().len(), 1);
+        assert_eq!(test.try_to_convert().await.phase, Phase::Converted);
+        assert_eq!((test.kept().await.len(), test.files("")), (1, 1));
+    });
+}
+
+#[test]
+fn an_unreadable_directory_in_one_of_several_pools_is_not_skipped() {
+    run_on(layout(&[(1, 4), (1, 4)]), async |mut test| {
+        test.minio.put(PLAIN, "folder/key", &Put::new("a"));
+        (0..4).for_each(|drive| test.drive(drive).fail_reads(Some(b"plain/folder/")));
+        let status = test.try_to_convert().await;
+        assert!(
+            status.converted_keys == 0 && status.to_string().contains("plain/folder"),
+            "{status}"
+        );
+    });
+}
+
+#[test]
+fn a_bucket_with_an_unreadable_key_is_not_empty() {
+    run(async |mut test| {
+        test.minio.put(PLAIN, "key", &Put::new("a"));
+        (0..4).for_each(|drive| assert!(test.drive(drive).corrupt("plain/key/xl.meta", 40)));
+        assert_eq!(test.store.buckets().delete(PLAIN).await, Err(Error::BucketNotEmpty));
+    });
+}
+
+#[test]
+fn a_corrupt_object_that_is_deleted_and_purged_is_no_longer_kept() {
+    run(async |mut test| {
+        test.minio.put(PLAIN, "key", &Put::new(content(9_000)));
+        let part = object_files(&test.drive(0))
+            .into_iter()
+            .find(|path| path.ends_with(b"part.1"))
+            .unwrap();
+        (0..4).for_each(|drive| assert!(test.drive(drive).corrupt(&part, 40)));
+        assert_eq!(test.try_to_convert().await.kept_keys, 1);
+        test.delete(PLAIN, "key", None).await;
+        settle_all(&test.store).await;
+        let mut purge = Purge::new(&test.store.purger(), SetIndex(0));
+        for _ in 0..4 {
+            purge.round().await.unwrap();
+        }
+        assert!(test.store.minio().read_log(PLAIN, b"key").await.unwrap().head().is_none());
+        test.convert().await;
+    });
+}
