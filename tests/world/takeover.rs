@@ -202,6 +202,9 @@ impl Run {
         super::look(&self.shared).await;
         nemesis::harm_settled(&mut prng, &self.machine.places, options.parity.into());
         self.read_all().await;
+        let (lost, judged) = self.shared.observer.verdict();
+        self.shared.note_judged(judged);
+        self.shared.note_lost(lost);
     }
 
     /// Without those of replaced drives.

@@ -8,7 +8,7 @@ use basalt_engine::units::DriveIndex;
 use basalt_minio::testing::Put;
 use futures_util::future::join;
 
-use super::{PLAIN, VERSIONED, content, name, run, run_on};
+use super::{PLAIN, VERSIONED, content, run, run_on};
 use crate::minio::Phase;
 use crate::register::bucket_record::bucket_key;
 use crate::testing::minio::{list_all, object_files, put, read};
