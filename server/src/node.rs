@@ -346,7 +346,8 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let freeze = FreezeControl::new(gathering.clone(), nodes.clone(), places.clone());
     let store = Store::new(mailbox.clone(), runtime.clone(), deployment);
     let minio = takeover::attach(&runtime, &shared, &store, peers.clone(), &mailbox);
-    let for_peers = for_peers(&runtime, &shared, &mailbox, &nodes, (&witness, &freeze), &minio);
+    let for_peers =
+        for_peers(&runtime, &shared, &mailbox, &store, &nodes, (&witness, &freeze), &minio);
     let adjusted = Rc::new(RefCell::new(shared.config.adjustable.clone()));
     upgrade::refuse_earlier_releases(&store, &shared.reach);
     let runner = Runner::new(runtime.clone());

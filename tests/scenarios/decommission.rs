@@ -72,3 +72,17 @@ fn a_stopped_rebalance_survives_a_restart_and_its_pool_can_be_removed_again() {
         assert!(is_removed_after(cluster, 1, 10).await);
     });
 }
+
+#[test]
+fn a_new_pool_with_a_failed_drive_is_removed_before_its_rebalance_has_ended() {
+    with_added_pool(async |cluster: &ScriptedCluster| {
+        cluster.machine.places[1][2].unplug();
+        cluster.pass(MINUTE).await;
+        assert_eq!(
+            cluster.store().registers().current_assignment().await.unwrap().counts()[1],
+            8192
+        );
+        cluster.store().rebalancer().start_decommission(1..2).await.unwrap();
+        assert!(is_removed_after(cluster, 1, 12).await);
+    });
+}

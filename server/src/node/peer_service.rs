@@ -2,6 +2,7 @@
 
 use basalt_cluster::format::command_line::Paths;
 use basalt_cluster::supervisor::DriveLocation;
+use basalt_store::Store;
 use std::rc::Rc;
 
 use basalt_admin::freeze::FreezeControl;
@@ -35,6 +36,7 @@ pub(super) struct RunningPeerService {
     pub(super) mailbox: CoreMailbox,
     pub(super) deployment: DeploymentId,
     pub(super) sets: SetCount,
+    pub(super) store: Store,
     pub(super) paths: Paths,
     pub(super) seats: Rc<LocalDriveSlots>,
     pub(super) nodes: Nodes,
@@ -103,6 +105,7 @@ impl RunningPeerService {
     fn look(&self, seat: usize) -> impl Future<Output = PositionReport> + use<> {
         let (set, position, drive) = self.seats[seat].clone();
         let (runtime, deployment, sets) = (self.runtime.clone(), self.deployment, self.sets);
+        let sets = SetCount { removed: self.store.sets().removed(), ..sets };
         let listed = self.paths.path_of((set, position));
         let mut replies = self.mailbox.send_to_own(set, vec![(position, Request::Status)]);
         async move {

@@ -97,7 +97,7 @@ impl EventQueueState {
             payload_io: payload_io.clone(),
             registers: registers.clone(),
             stager: stager.clone(),
-            space: sets.indexes().map(|_| SpaceCheck::default()).collect(),
+            space: (0..sets.count()).map(|_| SpaceCheck::default()).collect(),
         })
     }
 }

@@ -248,8 +248,11 @@ impl TestStore {
     }
 
     fn core_over(&self, mailbox: TestMailbox) -> Store {
-        let maps = self.store.sets().indexes().map(|set| self.store.sets().map(set)).collect();
-        let deployment = Deployment { maps, ..self.deployment.clone() };
+        let maps = (0..self.store.sets().count())
+            .map(|set| self.store.sets().map(SetIndex(set)))
+            .collect();
+        let deployment =
+            Deployment { maps, removed: self.store.sets().removed(), ..self.deployment.clone() };
         Store::new(mailbox, self.runtime.clone(), deployment)
     }
 

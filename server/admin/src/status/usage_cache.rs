@@ -50,6 +50,10 @@ impl UsageCache {
             Ok(buckets) => last.buckets = buckets,
             Err(error) => failure = Some(error),
         }
+        if last.sets.keys().any(|at| *at >= sets.len()) {
+            // A pool was removed, so the other sets have new places in the list.
+            last.sets.clear();
+        }
         for (set, told) in sets.into_iter().enumerate() {
             match told {
                 Ok(usages) => drop(last.sets.insert(set, (now, usages))),

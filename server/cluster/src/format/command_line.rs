@@ -76,6 +76,8 @@ fn at<T>(table: &[Vec<T>], (set, drive): SetPosition) -> &T {
 pub struct Planner {
     grace: GracePeriod,
     awaits_new_pool_since: Option<Moment>,
+    /// Whether another node was running before the latest reports were collected.
+    has_running_peer: bool,
 }
 
 impl Planner {
@@ -96,18 +98,35 @@ impl Planner {
             }
             Ok(decision)
         };
-        let decision = decide_for(true)?;
-        // Silent nodes at the end of the command line may be those of a removed pool, and switched off.
-        if matches!(
-            decision,
-            Decision::Wait(BootstrapWait::Nodes { occasion: FormatReason::NewPool, .. })
-        ) && reports.found.last().is_some_and(|set| !set.contains(&LocationContents::Blank))
-            && now.since(*self.awaits_new_pool_since.get_or_insert(now)) >= GRACE_PERIOD
+        let decision = decide_for(true);
+        // What looks like a new pool may be a removed one that was switched off or lost its drives.
+        let has_empty_drives =
+            reports.found.last().is_some_and(|set| set.contains(&LocationContents::Blank));
+        let may_be_removed = match &decision {
+            Ok(Decision::Start(_)) => false,
+            // No node starts before a new pool is formatted.
+            _ if self.has_running_peer => true,
+            _ if has_empty_drives => false,
+            Err(LayoutMismatch::NotAllBlank { .. })
+            | Ok(Decision::Wait(BootstrapWait::Drive { .. })) => true,
+            Ok(Decision::Wait(BootstrapWait::Nodes {
+                occasion: FormatReason::NewPool, ..
+            })) => now.since(*self.awaits_new_pool_since.get_or_insert(now)) >= GRACE_PERIOD,
+            _ => false,
+        };
+        self.has_running_peer = reports.served.as_ref().is_some_and(|served| !served.is_empty());
+        if may_be_removed
+            && reports.numbered(false) != reports.numbered(true)
             && let Ok(start @ Decision::Start(_)) = decide_for(false)
         {
             return Ok(start);
         }
-        Ok(decision)
+        match decision {
+            Ok(Decision::Form(_)) if self.has_running_peer => {
+                Ok(Decision::Wait(BootstrapWait::Founder(FormatReason::NewPool)))
+            }
+            decision => decision,
+        }
     }
 }
 

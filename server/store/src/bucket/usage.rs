@@ -72,16 +72,19 @@ impl Buckets {
         sets.try_fold(Usage::default(), |sum, usage| Ok(sum.plus(usage?)))
     }
 
-    /// The usage of one bucket on each set.
+    /// The usage of one bucket, by set number.
     pub(super) async fn usage_by_set(&self, bucket: Incarnation) -> Vec<Result<Usage>> {
         let before = bucket.0.checked_sub(1).map(Incarnation);
         let on_set = async |set| {
+            if self.sets().removed().contains(set) {
+                return Ok(Usage::default());
+            }
             let (found, _) = self.usage_on_drives(set, before, 1).await?;
             let own = found.into_iter().find(|(found, _)| *found == bucket);
             let all = self.minio().usage(set, Some(bucket)).await?.into_iter().chain(own);
             Ok(all.fold(Usage::default(), |sum, (_, usage)| sum.plus(usage)))
         };
-        join_all(self.sets().indexes().map(on_set)).await
+        join_all((0..self.sets().count()).map(SetIndex).map(on_set)).await
     }
 
     async fn usage_on_drives(

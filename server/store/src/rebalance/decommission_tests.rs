@@ -373,3 +373,15 @@ fn every_core_places_keys_by_capacity() {
         assert_eq!(client.registers().assignment_cache().known().counts(), [2048, 14_336]);
     });
 }
+
+#[test]
+fn a_core_that_starts_after_the_removal_queues_events() {
+    let world = TestStore::with_pools(1, 2, LENGTH);
+    let operator = world.store.clone();
+    world.simulation.block_on(&world.runtime, async move { decommission(&operator, 0).await });
+    let queue = world.other_core().event_queue();
+    world.simulation.block_on(&world.runtime, async move {
+        let batch = queue.add(SetIndex(1), "hook", &["event".into()]).await.unwrap();
+        assert_eq!(queue.read(&batch).await.unwrap(), ["event"]);
+    });
+}

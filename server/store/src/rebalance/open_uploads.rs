@@ -16,7 +16,7 @@ use crate::error::Result;
 use crate::format::upload::{State, Upload, names_in, upload_key};
 use crate::placement::KeyLocation;
 use crate::register::write::Write;
-use crate::repair::settle::SettleOutcome;
+
 use crate::upload::{UploadLocation, is_of_store};
 
 /// After this long, no client is assumed to wait for a completion any more.
@@ -102,7 +102,7 @@ impl Rebalancer {
         Ok(moved)
     }
 
-    /// Returns whether every drive of `home` has the part.
+    /// Returns whether the part is safe on `home`.
     async fn move_part(&self, home: SetIndex, part: &Key) -> Result<bool> {
         let before = self.registers().read_key(home, part).await?;
         if let Some(record) =
@@ -120,6 +120,6 @@ impl Rebalancer {
                 )
                 .await?;
         }
-        Ok(self.repair().settle_key(home, part).await? == SettleOutcome::Fully)
+        self.is_safe_on(home, part).await
     }
 }

@@ -247,8 +247,7 @@ impl Rebalancer {
         let is_current = at_home == Some(operation);
         let Some(Layout { payload, .. }) = seal.payloads().next() else {
             // Markers and uploads have no payload to wait for, and are not to rest on fewer drives than before.
-            return Ok(is_current
-                && self.repair().settle_key(home, key).await? == SettleOutcome::OnLiveDrives);
+            return Ok(is_current && !self.is_safe_on(home, key).await?);
         };
         if let (Some(object), Keyspace::Objects | Keyspace::Versions) = (&object, key.space()) {
             if is_current && head_is_lost {
@@ -261,6 +260,22 @@ impl Rebalancer {
         let (key, idle) = (key.clone(), Duration::ZERO);
         let orphan = Orphan { payload, key, operation, predates_restart: true, sealed: true, idle };
         self.repair().needs_orphan(home, &orphan).await
+    }
+
+    /// Whether every drive of `home` has the key. On a set that is being decommissioned, what a write
+    /// needs is enough: the key can return only after its first set has released it.
+    pub(super) async fn is_safe_on(&self, home: SetIndex, key: &Key) -> Result<bool> {
+        let outcome = self.repair().settle_key(home, key).await?;
+        if outcome != SettleOutcome::OnLiveDrives
+            || !self.registers().assignment_cache().known().is_leaving(home)
+        {
+            return Ok(outcome == SettleOutcome::Fully);
+        }
+        let Some((_, record)) = self.registers().decide_head(home, key).await? else {
+            return Ok(false);
+        };
+        let payloads = self.payload_io().payloads_of(key, &record).await?;
+        Ok(self.sets().keep_to_acknowledge(payloads.into_iter()).await)
     }
 
     /// What the versions of `object` list, unless that is `known` already.
@@ -343,7 +358,7 @@ impl Rebalancer {
         }
         let is_elsewhere = |layout: &Layout| layout.set != home.0;
         if !self.payload_io().payloads_of(key, record).await?.iter().any(is_elsewhere) {
-            return Ok(matches!(self.repair().settle_key(home, key).await?, SettleOutcome::Fully));
+            return self.is_safe_on(home, key).await;
         }
         let (fields, copy) = self.rewritten(home, key, record, before).await?;
         let lineage = record.lineage().map(|lineage| which.after_update(lineage));

@@ -94,16 +94,18 @@ impl Registers {
         let incarnation = value.incarnation;
         let claim = Request::ClaimClosing { incarnation, by: operation };
         let sets = self.sets();
-        let claims =
-            join_all(sets.indexes().map(|set| sets.on_quorum(set, sets.all_drives(set), &claim)))
-                .await;
+        let in_use: Vec<_> = sets.indexes().collect();
+        let claims = join_all(
+            in_use.iter().copied().map(|set| sets.on_quorum(set, sets.all_drives(set), &claim)),
+        )
+        .await;
         // Any later closing of the bucket voids the claims.
         self.held_by(name, operation).await?;
         let reopen = Request::ReopenBucket { incarnation, by: Some(operation) };
         let reopen_on =
             async |(set, claimed): (_, Result<_>)| sets.on_quorum(set, claimed?, &reopen).await;
         // A set that is offline is reopened by the first write that it rejects.
-        let reopened = join_all(sets.indexes().zip(claims).map(reopen_on)).await;
+        let reopened = join_all(in_use.into_iter().zip(claims).map(reopen_on)).await;
         reopened.into_iter().reduce(Result::or).expect("there is a set")?;
         let before = self.held_by(name, operation).await?;
         let open = Value { state: State::Open, ..value };

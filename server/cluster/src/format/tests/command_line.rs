@@ -48,6 +48,8 @@ fn a_removed_pool_may_be_listed_switched_off_left_out_or_replaced() {
         assert_eq!(outcome(&found), Ok(Some((vec![], None))));
         found[usize::from(removed)].clone_from(&silent);
         assert_eq!(outcome(&found), Ok(Some((vec![], None))));
+        found[usize::from(removed)].fill(LocationContents::Unusable("gone".to_owned()));
+        assert_eq!(outcome(&found), Ok(Some((vec![], None))));
         found.remove(removed.into());
         assert_eq!(outcome(&found), Ok(Some((vec![SetIndex(removed)], None))));
         assert!(matches!(
