@@ -145,6 +145,7 @@ impl InvariantChecker {
             _ => return None,
         };
         let said = self.said.get(&(drive, key.clone())).cloned().unwrap_or_default();
+        let said = self.without_purged(set, key, said);
         Some(Asked { drive, key: key.clone(), what, said })
     }
 
@@ -219,6 +220,14 @@ impl InvariantChecker {
         }
     }
 
+    fn without_purged(&self, set: SetIndex, key: &Key, mut said: Said) -> Said {
+        if let Some((purged, _)) = self.purged.get(&(set, key.clone())) {
+            said.head = said.head.filter(|head| head > purged);
+            said.promised.retain(|slot, _| slot > purged);
+        }
+        said
+    }
+
     /// The drive has confirmed a map. Until then, a failure can take it back to its previous one.
     pub fn installed(&mut self, drive: DriveId, generation: u32) {
         let known = self.generations.entry(drive).or_default();
@@ -232,11 +241,7 @@ impl InvariantChecker {
             return;
         }
         self.answers += 1;
-        let mut said = asked.said.clone();
-        if let Some((purged, _)) = self.purged.get(&(speaker.set, asked.key.clone())) {
-            said.head = said.head.filter(|head| head > purged);
-            said.promised.retain(|slot, _| slot > purged);
-        }
+        let said = self.without_purged(speaker.set, &asked.key, asked.said.clone());
         match (reply, &asked.what) {
             (Reply::Digest(digest) | Reply::Refused { digest, .. }, _) => {
                 self.note_digest(speaker, &asked.key, &said, digest);

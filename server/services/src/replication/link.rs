@@ -68,7 +68,7 @@ pub(super) struct Link {
 
 impl Link {
     pub(super) fn new(sender: &Rc<Sender>, target: TargetId) -> Self {
-        let senders = sender.store().sets().indexes().count() / sender.sets.len();
+        let senders = (sender.store().sets().indexes().count() / sender.sets.len()).max(1);
         Self {
             target,
             merges: Cell::new(None),
