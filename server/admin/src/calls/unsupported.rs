@@ -35,9 +35,8 @@ mod tests {
     fn every_answer_is_json() {
         for question in QUESTIONS {
             assert_eq!(UnsupportedCall::of(question.call.0, question.call.1), Some(question));
-            if let Ok(answer) = question.answer {
-                assert!(serde_json::from_str::<serde_json::Value>(answer).is_ok(), "{answer}");
-            }
+            let answer = question.answer;
+            assert!(serde_json::from_str::<serde_json::Value>(answer).is_ok(), "{answer}");
         }
         assert_eq!(UnsupportedCall::of("PUT", "list-jobs"), None);
     }

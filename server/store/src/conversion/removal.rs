@@ -17,6 +17,8 @@ use crate::register::write::Write;
 
 /// If more keys of a batch cannot be removed, conversion waits, since it would fill the drives.
 const UNREMOVABLE_KEYS_MAX: usize = 16;
+/// The keys of one request. A drive gets several at once, since each unlink may wait for the device.
+const REMOVAL_KEYS: usize = 64;
 
 pub(super) fn hash(key: &[u8]) -> u64 {
     derived_id(&[key]) as u64
@@ -84,8 +86,11 @@ impl SetConversion {
             by_drive[usize::from(drive.set == self.set.0)].entry(drive).or_default().push(files);
         }
         for drives in by_drive {
-            let remove = |(drive, keys)| self.remove_from(drive, Removal::Keys(keys));
-            join_all(drives.into_iter().map(remove)).await.into_iter().collect::<Result<()>>()?;
+            let removals = drives.iter().flat_map(|(drive, keys)| {
+                keys.chunks(REMOVAL_KEYS)
+                    .map(|keys| self.remove_from(*drive, Removal::Keys(keys.to_vec())))
+            });
+            join_all(removals).await.into_iter().collect::<Result<()>>()?;
         }
         Ok(())
     }
