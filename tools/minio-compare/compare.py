@@ -51,6 +51,8 @@ class Comparison:
         if self.options.pools == 1 and not self.options.single_process:
             cluster.kill([last])
             self.workload.run(cluster.clients(), count)
+            # A node that rejoins alone may answer before it has loaded the bucket settings.
+            self.stop()
         else:
             offline = cluster.directory / f"node{last}" / ("" if self.options.pools == 1 else "drive4")
             self.stop()

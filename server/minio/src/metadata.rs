@@ -122,6 +122,7 @@ impl Record {
         self.attributes.internal_text("transition-status") == Some("complete")
     }
 
+    /// Only a hint: a copy inherits the mark of its source, and may have part files all the same.
     pub(crate) fn is_inline(&self) -> bool {
         self.attributes.internal.contains_key("inline-data") && !self.is_tiered()
     }
@@ -136,7 +137,6 @@ impl Record {
     pub(crate) fn part_paths(&self, directory: &[u8], number: u32) -> Vec<Bytes> {
         let below = |folder: &str| path::join(directory, format!("{folder}part.{number}"));
         match &self.data_directory {
-            _ if self.is_inline() => Vec::new(),
             Some(id) => vec![below(&(uuid_text(id) + "/"))],
             None => vec![below(""), below("legacy/")],
         }

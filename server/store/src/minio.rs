@@ -54,6 +54,8 @@ pub trait FileRemover {
 pub enum Removal {
     /// Data files first, then metadata files, then the directories that became empty.
     Keys(Vec<KeyFiles>),
+    /// All directories without a file below them in this bucket. An interrupted removal leaves some.
+    EmptyDirectories(String),
     /// Unfinished uploads and temporary files.
     Uploads,
 }

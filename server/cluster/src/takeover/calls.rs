@@ -27,6 +27,8 @@ pub enum Call {
     /// The data lists the files.
     RemoveKeys(Slot),
     RemoveUploads(Slot),
+    /// The data is the bucket's name.
+    RemoveEmptyDirectories(Slot),
     /// Advances the markers. At [`Stage::Reverted`], also unfences the drives.
     Mark(Stage),
     /// Rejects further writes, and succeeds once none is in flight.

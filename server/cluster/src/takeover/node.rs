@@ -125,6 +125,13 @@ impl LocalService {
                 };
                 self.run(slot, Access::Write, remove).await?;
             }
+            (Call::RemoveEmptyDirectories(slot), Mode::Running) => {
+                let takeover = self.takeover()?;
+                let remove = move |it: &LocalDrive| {
+                    it.remove(&takeover, |path| removal::remove_empty_directories(path, &data))
+                };
+                self.run(slot, Access::Write, remove).await?;
+            }
             (Call::RemoveUploads(slot), Mode::Running) => {
                 let takeover = self.takeover()?;
                 let remove = move |it: &LocalDrive| it.remove(&takeover, removal::remove_uploads);

@@ -3,9 +3,11 @@
 //! Only files inside a bucket and their fs.json can be named, and no symbolic link is followed.
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use basalt_minio::KeyFiles;
@@ -64,6 +66,23 @@ pub(super) fn remove_uploads(directory: &Path) -> io::Result<()> {
         if_present(fs::remove_dir_all(system.join(name)))?;
     }
     File::open(system)?.sync_all()
+}
+
+/// A directory that cannot be read or removed stays: it holds nothing that conversion has to free.
+pub(super) fn remove_empty_directories(directory: &Path, bucket: &[u8]) -> io::Result<()> {
+    fn prune(directory: &Path) {
+        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                prune(&entry.path());
+                _ = fs::remove_dir(entry.path());
+            }
+        }
+    }
+    check_path(&[bucket, b"/key"].concat())?;
+    if open_directory(&File::open(directory)?, bucket).is_ok() {
+        prune(&directory.join(OsStr::from_bytes(bucket)));
+    }
+    Ok(())
 }
 
 fn check_path(path: &[u8]) -> io::Result<()> {
@@ -165,6 +184,18 @@ mod tests {
                 [1, 1, 0, 0]
             );
         }
+    }
+
+    #[test]
+    fn directories_that_an_interrupted_removal_has_left_are_pruned() {
+        let drive = drive(&["b/kept/xl.meta"]);
+        fs::create_dir_all(drive.path().join("b/key/data")).unwrap();
+        remove_empty_directories(drive.path(), b"b").unwrap();
+        assert_eq!(
+            ["b/key", "b/kept/xl.meta"].map(|path| drive.path().join(path).exists()),
+            [false, true]
+        );
+        assert!(remove_empty_directories(drive.path(), b"..").is_err());
     }
 
     #[test]

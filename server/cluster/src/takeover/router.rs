@@ -170,6 +170,9 @@ impl FileRemover for MinioDrives {
             let (node, slot) = place?;
             let (call, batches) = match removal {
                 Removal::Keys(keys) => (Call::RemoveKeys(slot), removal::encode(&keys)),
+                Removal::EmptyDirectories(bucket) => {
+                    (Call::RemoveEmptyDirectories(slot), vec![bucket.into()])
+                }
                 Removal::Uploads => (Call::RemoveUploads(slot), vec![Bytes::new()]),
             };
             let mut outcome = Ok(());

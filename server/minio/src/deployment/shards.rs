@@ -253,10 +253,18 @@ impl Shards {
         let ask = |path, inline| {
             self.deployment.ask_range(self.drive(position), path, inline, range.clone())
         };
-        for path in record.part_paths(&self.directory, number) {
-            if let Some(bytes) = ask(path, None).await? {
-                return Ok(Some((shard, bytes)));
+        let in_files = async || {
+            for path in record.part_paths(&self.directory, number) {
+                if let Some(bytes) = ask(path, None).await? {
+                    return Ok(Some((shard, bytes)));
+                }
             }
+            Ok(None)
+        };
+        if !record.is_inline()
+            && let Some(found) = in_files().await?
+        {
+            return Ok(Some(found));
         }
         // The first releases with inline data did not mark it, so it is tried without a mark too.
         let bytes = match file {
@@ -272,7 +280,10 @@ impl Shards {
                 ask(path::join(&self.directory, XL_META), Some(self.inline_name.clone())).await?
             }
         };
-        Ok(bytes.map(|bytes| (shard, bytes)))
+        match bytes {
+            None if record.is_inline() => in_files().await,
+            bytes => Ok(bytes.map(|bytes| (shard, bytes))),
+        }
     }
 
     fn too_few(&self, batch: &Batch) -> Error {

@@ -154,7 +154,9 @@ impl Generator {
             }
             return Written { id, time_ns, etag, stored, set };
         }
-        if record.has_local_data() && !put.is_multipart && record.stored_size <= self.inline_limit {
+        let is_inline =
+            record.has_local_data() && !put.is_multipart && record.stored_size <= self.inline_limit;
+        if is_inline {
             record.attributes.internal.insert("inline-data".into(), b"true".into());
         }
         let directory = path::key_directory(bucket, key);
@@ -162,12 +164,12 @@ impl Generator {
         let shards: Vec<_> = local.map(|part| xl_meta::shards(part, record.coding)).collect();
         for drive in self.targets(set, put) {
             let shard = usize::from(record.distribution[usize::from(drive.position)]) - 1;
-            for (part, shards) in record.parts.iter().zip(&shards) {
+            for (part, shards) in record.parts.iter().zip(&shards).filter(|_| !is_inline) {
                 for path in record.part_paths(&directory, part.number) {
                     self.drives[&drive].write(path, shards[shard].clone());
                 }
             }
-            let inline = shards.first().filter(|_| record.is_inline()).map(|it| it[shard].clone());
+            let inline = shards.first().filter(|_| is_inline).map(|it| it[shard].clone());
             self.replace(drive, &directory, id, Some((record.clone(), inline)));
         }
         Written { id, time_ns, etag, stored, set }

@@ -9,7 +9,7 @@ use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{OBJECT_KEY_BYTES_MAX, SetIndex};
 use basalt_minio::{After, Entry, ListQuery, Object};
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{LocalBoxFuture, try_join_all};
 
 use super::Converter;
 use super::limits::{Throttle, needs_all_drives};
@@ -201,6 +201,13 @@ impl SetConversion {
         let usage = from_array(std::mem::take(&mut progress.bucket_usage));
         if is_counted && !progress.bucket.is_empty() {
             minio.change_usage((self.set, &progress.bucket), usage, |_, new| new).await?;
+            if progress.pass == Pass::All {
+                let drives = minio.deployment()?.drives_of(self.set.0).into_iter();
+                let prune = |drive| {
+                    self.remove_from(drive, Removal::EmptyDirectories(progress.bucket.clone()))
+                };
+                try_join_all(drives.map(prune)).await?;
+            }
         }
         if self.buckets.is_none() {
             self.buckets = Some(minio.buckets().await?);

@@ -22,8 +22,13 @@ pub type RemovalStep = Box<dyn Fn(&MemoryFiles)>;
 
 /// The file operations of a removal, in their order.
 pub fn removal_steps(removal: Removal) -> Vec<RemovalStep> {
-    let Removal::Keys(keys) = removal else {
-        return vec![Box::new(|files| _ = files.remove_tree(".minio.sys/multipart"))];
+    let keys = match removal {
+        Removal::Keys(keys) => keys,
+        // The steps below remove a file together with its empty directories.
+        Removal::EmptyDirectories(_) => Vec::new(),
+        Removal::Uploads => {
+            return vec![Box::new(|files| _ = files.remove_tree(".minio.sys/multipart"))];
+        }
     };
     let data = keys.iter().flat_map(|key| &key.data);
     let remove = |path: Bytes| -> RemovalStep {

@@ -313,3 +313,14 @@ fn a_revert_lists_the_changes_and_excludes_conversion() {
         assert_eq!((&changes[..], next), (&expected[..], None));
     });
 }
+
+#[test]
+fn a_copy_with_part_files_and_the_inline_mark_of_its_source_is_read() {
+    run(async |mut test| {
+        let headers = vec![("x-minio-internal-inline-data".into(), "true".into())];
+        test.minio.put(PLAIN, "key", &Put { headers, ..Put::new(content(9_000)) });
+        assert_eq!(test.files(""), 8);
+        assert!(read(&test.store, PLAIN, "key", None).await.unwrap().1 == content(9_000));
+        test.convert().await;
+    });
+}
