@@ -155,7 +155,10 @@ fn a_drive_continues_in_further_files_whatever_the_limit_is_later() {
     assert!(files.iter().all(|file| fs::metadata(file).unwrap().len() <= FILE_BYTES));
     let (is_sound, said) = inspected(&place, "d");
     assert!(is_sound && said.contains(&format!("data files   {}", files.len())), "{said}");
-    assert!(["4", "5"].iter().any(|at| said.contains(&format!("format       {at}"))), "{said}");
+    assert!(
+        ["4", "5", "6"].iter().any(|at| said.contains(&format!("format       {at}"))),
+        "{said}"
+    );
 
     let server = Server::on(&place, &["d"], &ROOT);
     server.check(BYTES);

@@ -15,5 +15,5 @@ use std::io::Write;
 
 /// Bypasses the capture of a passing test's output.
 fn skip(reason: &str) {
-    writeln!(std::io::stdout(), "SKIPPED: {reason}").unwrap();
+    let _ = writeln!(std::io::stdout(), "SKIPPED: {reason}");
 }

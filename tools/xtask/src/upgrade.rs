@@ -189,7 +189,7 @@ impl Story<'_> {
             fleet.await_whole(LIMIT)?;
             self.await_round()?;
         }
-        self.await_that("all drives have format 5", || all_have_format(fleet, 5))?;
+        self.await_that("all drives have format 6", || all_have_format(fleet, 6))?;
         self.await_round()?;
         fleet.ensure_alive()
     }

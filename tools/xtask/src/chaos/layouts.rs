@@ -1,5 +1,5 @@
 //! Formats clusters of several layouts, restarts them half at a time, and swaps the drives of two
-//! nodes. Swapped drives must be rejected by name until they are moved back.
+//! nodes. Swapped drives must serve from their new nodes.
 
 use std::fs;
 use std::path::Path;
@@ -71,7 +71,7 @@ fn walk(
     verdict.check(&format!("{shape}: half of the nodes serve reads"), halved);
     ensure!(have_met, "given up");
     let exchanged = exchange(&mut fleet, &field);
-    verdict.check(&format!("{shape}: exchanged drives are refused"), exchanged);
+    verdict.check(&format!("{shape}: exchanged drives serve"), exchanged);
     let bad = total(&register.tally.lost) + total(&register.tally.wrong);
     ensure!(bad == 0, "{bad} answers were lost or wrong");
     Ok(())
@@ -113,12 +113,11 @@ fn exchange(fleet: &mut Fleet, field: &Field<'_>) -> Result<String> {
     swap(&one, &other)?;
     fleet.start(nodes)?;
     for node in nodes {
-        let path = fleet.drive(node, 0);
-        let (drive, shown) = (path.to_string_lossy(), node + 1);
-        let said = fleet.server(node).await_line(0, &["drive stays offline", &drive], TELL_LIMIT);
-        said.with_context(|| format!("node {shown}"))?;
+        let said = fleet.server(node).await_line(0, &["drives have moved"], TELL_LIMIT);
+        said.with_context(|| format!("node {}", node + 1))?;
     }
     fleet.await_ready(START_LIMIT).context("with exchanged drives")?;
+    fleet.settle(SETTLE_LIMIT).context("with exchanged drives")?;
     field.verify_all().context("with exchanged drives")?;
     fleet.stop(nodes)?;
     swap(&one, &other)?;
