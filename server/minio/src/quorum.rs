@@ -144,7 +144,7 @@ impl SetVotes {
             return Err(self.unavailable());
         }
         Err(self.unreadable().cloned().unwrap_or_else(|| {
-            damaged(format!("too many drives of erasure set {} are blank or healing", self.set))
+            damaged(format!("too many drives of erasure set {} are blank or healing", self.set + 1))
         }))
     }
 
@@ -164,7 +164,7 @@ impl SetVotes {
             "{} of {} drives in erasure set {} cannot be read ({})",
             self.open(),
             self.votes.len(),
-            self.set,
+            self.set + 1,
             cause.unwrap_or("no reply")
         ))
     }

@@ -83,7 +83,7 @@ pub(super) fn run(
                 true => Err(CommandError::machine(
                     "not everything can be carried over",
                     "the report names the problems",
-                    "correct them in MinIO, and run the check again",
+                    "follow its remedies, and run the check again",
                 )),
             }
         }

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::client::Admin;
 use crate::cli::GlobalFlags;
 
-const FAILURE: &str = "the revert did not finish";
+const FAILURE: &str = "cannot revert";
 const REMEDY: &str = "repeat the command when the server runs. If it cannot start, stop all nodes \
                       and run `basalt minio revert --offline DIR...` on each";
 

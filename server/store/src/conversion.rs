@@ -11,6 +11,7 @@ mod key;
 mod limits;
 pub(crate) mod passes;
 mod pieces;
+mod pools;
 mod progress;
 mod removal;
 pub(crate) mod status;

@@ -179,8 +179,10 @@ impl Merge<'_> {
         let mut object = Object::decide(self.layout, &votes)?;
         for set in holders.iter().filter(|set| !homes.contains(set)) {
             object.add_files(self.layout, &self.votes(*set, name), &[]);
-            object.doubt =
-                Some(format!("the key has files in erasure set {set}, where it does not belong"));
+            object.doubt = Some(format!(
+                "the key has files in erasure set {}, where it does not belong",
+                set + 1
+            ));
         }
         Ok(object)
     }

@@ -289,7 +289,9 @@ impl Shards {
     fn too_few(&self, batch: &Batch) -> Error {
         let problem = format!(
             "part {} has fewer than {} readable shards in erasure set {}",
-            batch.number, self.record.coding.data, self.set.set
+            batch.number,
+            self.record.coding.data,
+            self.set.set + 1
         );
         match self.drives.iter().find_map(|drive| drive.offline.borrow().clone()) {
             Some(cause) => Error::Unavailable(format!("{problem} ({cause})")),

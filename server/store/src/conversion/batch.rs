@@ -115,7 +115,6 @@ impl SetConversion {
         let converter = &self.converter;
         let set = converter.registers().place(&bucket.name, &key).set;
         let free = *self.free.get(&set).ok_or_else(|| needs_all_drives(set))?;
-        let found = converter.in_all_pools((&bucket.name, &key), found).await;
         converter.convert_key((bucket, &key), found, (&self.throttle, free)).await
     }
 }

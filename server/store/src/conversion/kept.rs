@@ -84,6 +84,9 @@ impl SetConversion {
             let outcome = converter.convert_key((&source, key), found, (&self.throttle, u64::MAX));
             let Outcome::Removable(found) = outcome.await? else { return Ok(false) };
             if !found.files.is_empty() {
+                if minio.is_unconverted().await? {
+                    Box::pin(self.hide_directories(&source, std::slice::from_ref(key))).await?;
+                }
                 // After a crash, the remains must not look like damage.
                 let removing = |_| {
                     Ok(Stored {

@@ -52,6 +52,8 @@ pub struct SetConversion {
     buckets: Option<Vec<String>>,
     is_confirmed: bool,
     has_removed_uploads: bool,
+    /// When the first set next retries the kept keys.
+    kept_due: Moment,
 }
 
 impl SetConversion {
@@ -59,6 +61,7 @@ impl SetConversion {
     pub fn new(converter: Converter, set: SetIndex) -> Option<Self> {
         (set.0 < converter.minio().deployment().ok()?.set_count()).then(|| Self {
             throttle: Throttle::new(&converter),
+            kept_due: converter.runtime().now(),
             converter,
             set,
             free: BTreeMap::new(),
@@ -101,6 +104,12 @@ impl SetConversion {
             let position = progress.total.map(|total| (progress.converted.keys, total.keys));
             let step =
                 ConversionStep { converted: progress.converted.keys - before, position, rest };
+            if self.is_confirmed
+                && !rest.is_zero()
+                && self.converter.runtime().now() >= self.kept_due
+            {
+                self.review_kept().await?;
+            }
             self.progress = rest.is_zero().then_some(progress);
             Ok(step)
         })
@@ -143,6 +152,7 @@ impl SetConversion {
             }
             bucket => bucket?,
         };
+        let keys = self.own_keys(keys, progress).await?;
         if progress.pass == Pass::Survey {
             self.converter.survey(&bucket, keys, progress).await?;
             progress.after = Some(last.to_vec());
@@ -229,7 +239,10 @@ impl SetConversion {
                 (Pass::Surveyed, Duration::ZERO)
             }
             Pass::All if progress.deferred == 0 => (Pass::Done, Duration::ZERO),
-            Pass::All => (Pass::All, took.clamp(RETRY_MIN, 12 * RETRY_MIN)),
+            Pass::All => {
+                progress.recent = Default::default();
+                (Pass::All, took.clamp(RETRY_MIN, 12 * RETRY_MIN))
+            }
             _ => (Pass::All, Duration::ZERO),
         };
         if progress.deferred == 0 {
@@ -267,10 +280,16 @@ impl SetConversion {
             }
             self.has_removed_uploads = true;
         }
-        let began = runtime.now();
-        if self.set.0 > 0 || self.retry_kept().await? == 0 {
-            return Ok(RETRY_MAX);
-        }
-        Ok((runtime.now().since(began) * 100).max(12 * RETRY_MIN))
+        self.review_kept().await
+    }
+
+    /// Returns how long to wait before the next retry, which may read all the kept data again.
+    async fn review_kept(&mut self) -> Result<Duration> {
+        let began = self.converter.runtime().now();
+        let remaining = if self.set.0 == 0 { self.retry_kept().await? } else { 0 };
+        let now = self.converter.runtime().now();
+        let rest = (now.since(began) * 100).max(6 * RETRY_MIN);
+        self.kept_due = now.plus(rest);
+        Ok(if remaining == 0 { RETRY_MAX } else { rest })
     }
 }

@@ -146,7 +146,7 @@ impl fmt::Display for ConversionStatus {
             write!(f, "; {degraded_keys} keys stay degraded until they are converted")?;
         }
         if *kept_keys > 0 {
-            write!(f, "; the files of {kept_keys} keys are kept")?;
+            write!(f, "; kept keys: {kept_keys}")?;
         }
         self.obstacles.iter().try_for_each(|obstacle| write!(f, "\n  {obstacle}"))
     }

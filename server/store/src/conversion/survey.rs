@@ -59,7 +59,7 @@ impl Converter {
         })
     }
 
-    /// Returns the usage that stays in this set's files.
+    /// Returns the usage that stays in the files.
     async fn survey_key(
         &self,
         (bucket, key): (&Bucket, &Bytes),
@@ -68,7 +68,7 @@ impl Converter {
     ) -> Result<Usage> {
         let at = (bucket.name.as_str(), &key[..]);
         let usage = found.as_ref().map(|found| usage_of(&found.versions)).unwrap_or_default();
-        let found = self.in_all_pools(at, found).await.map_err(Error::from);
+        let found = found.map_err(Error::from);
         let damage = match &found {
             Ok(found) => found.doubt.as_deref().map(doubt),
             Err(error) => Some(error.clone()).filter(Error::is_of_minio_data),
@@ -91,25 +91,6 @@ impl Converter {
             return self.objects().import_key(bucket, key).await.map(|()| Usage::default());
         }
         Ok(usage)
-    }
-
-    /// Adds the versions in other pools to what one set has `found`.
-    pub(super) async fn in_all_pools(
-        &self,
-        (bucket, key): (&str, &[u8]),
-        found: basalt_minio::Result<Object>,
-    ) -> basalt_minio::Result<Object> {
-        let minio = self.minio();
-        let Some(deployment) = minio.deployment().ok().filter(|one| one.layout().pools.len() > 1)
-        else {
-            return found;
-        };
-        // A lookup would miss an unreadable directory, and files in the wrong set.
-        let found = found?;
-        let all = deployment.inspect(bucket, key).await?;
-        let has_files = |(drive, _): &(_, _)| all.files.iter().any(|(other, _)| other == drive);
-        let is_misplaced = found.versions.is_empty() && !found.files.iter().any(has_files);
-        Ok(if is_misplaced { found } else { all })
     }
 
     /// Queues the deletes that MinIO had yet to replicate. Sending one twice does no harm.

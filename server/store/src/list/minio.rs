@@ -223,7 +223,12 @@ impl<'a> Merge<'a> {
                     .await;
                 Ok(KeyState::InFiles(Vec::new()))
             }
-            entries => entries.map(KeyState::InFiles),
+            // Leaving the key out would turn a passing fault into a wrong listing.
+            Err(error) => Err(Error::TakeoverDelayed(format!(
+                "{} cannot be listed: {error}; check the drives, and that the server's user owns the key's files",
+                String::from_utf8_lossy(key)
+            ))),
+            Ok(entries) => Ok(KeyState::InFiles(entries)),
         }
     }
 

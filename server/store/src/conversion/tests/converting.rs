@@ -246,3 +246,24 @@ fn a_directory_that_a_removal_has_emptied_is_no_object() {
         assert_eq!(read(&test.store, PLAIN, "a/b/", None).await, Err(Error::NoSuchKey));
     });
 }
+
+#[test]
+fn a_key_in_two_pools_is_counted_and_converted_once() {
+    run_on(basalt_minio::testing::layout(&[(1, 4), (1, 4)]), async |mut test| {
+        for pool in [0, 1, 0, 1] {
+            test.minio.put(VERSIONED, "key", &Put { pool, ..Put::new(content(9_000)).versioned() });
+        }
+        test.store.minio().start_conversion(Some(9_000)).await.unwrap();
+        let mut second =
+            SetConversion::new(test.store.converter(), basalt_engine::units::SetIndex(1)).unwrap();
+        let runtime = test.store.runtime().clone();
+        test.store.runtime().spawn(async move {
+            loop {
+                runtime.sleep(second.step().await.unwrap().rest).await;
+            }
+        });
+        let status =
+            test.work(60, |status| status.kept_keys > 0 || status.phase == Phase::Converted).await;
+        assert_eq!(status.to_string(), "finished: 1 of 1 keys, 35.2 KiB of 35.2 KiB");
+    });
+}
