@@ -16,8 +16,8 @@ use crate::verdict::Verdict;
 use blame::Blame;
 use steps::{Queue, Step};
 
-/// A step that takes longer hangs: the slowest, a build from nothing on two cores, takes minutes.
-const LIMIT: Duration = Duration::from_secs(40 * 60);
+/// A step that takes longer hangs. The slowest is the simulation, on the CPU that other steps leave.
+const LIMIT: Duration = Duration::from_secs(60 * 60);
 /// A check that cannot run on this machine prints this to standard output, followed by the reason.
 const SKIPPED: &str = "SKIPPED: ";
 
