@@ -216,7 +216,8 @@ fn conversion_reuses_the_space_that_it_frees() {
         test.store.runtime().sleep(Duration::from_secs(15)).await;
         assert!(status().await.free_bytes < test.drive(0).bytes_used() / 5, "{:?}", status().await);
         test.store.minio().start_conversion(None).await.unwrap();
-        let status = test.work(2_000, |status| status.phase == Phase::Converted).await;
+        // Until the drives measure their capacity again, each deferred key takes a step.
+        let status = test.work(5_000, |status| status.phase == Phase::Converted).await;
         assert_eq!((status.converted_keys, test.files("")), (90, 0), "{status}");
     });
 }
