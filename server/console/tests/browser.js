@@ -64,6 +64,8 @@ export class Person {
   sees = (text) => this.front.getByText(text).first().waitFor();
   edit = (card) => this.role("region", card).getByRole("button", { name: "Edit" }).click();
 
+  choose = (field, label) => this.field(field).selectOption({ label });
+
   async fill(values) {
     for (const [label, value] of Object.entries(values)) {
       await (typeof value === "boolean"

@@ -64,15 +64,15 @@ export function Field({ label, hint, ...input }: FieldProps) {
   );
 }
 
-export function Select(props: {
+export function Select<T extends string | number>(props: {
   label: string;
   name?: string;
-  initial: number;
-  options: [string, number][];
-  onChange?: (value: number) => void;
+  initial: T;
+  options: [string, T][];
+  onChange?: (value: T) => void;
 }) {
   const [id, [value, setValue]] = [useId(), useState(props.initial)];
-  const choose = (chosen: number) => {
+  const choose = (chosen: T) => {
     setValue(chosen);
     props.onChange?.(chosen);
   };
@@ -83,7 +83,7 @@ export function Select(props: {
         id={id}
         name={props.name}
         value={value}
-        onChange={(event) => choose(Number(event.currentTarget.value))}
+        onChange={(event) => choose(props.options[event.currentTarget.selectedIndex][1])}
       >
         {props.options.map(([title, value]) => (
           <option value={value}>{title}</option>
