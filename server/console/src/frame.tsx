@@ -1,63 +1,16 @@
 // The frame around all views, and which view an address means.
 
-import {
-  Activity,
-  Database,
-  Gauge,
-  IdCard,
-  HardDrive,
-  KeyRound,
-  LockKeyhole,
-  LogOut,
-  type LucideIcon,
-  Menu,
-  ScrollText,
-  ShieldCheck,
-  SlidersHorizontal,
-  SunMoon,
-  User,
-  Users as People,
-} from "lucide-preact";
-import type { ComponentType } from "preact";
+import { LockKeyhole, LogOut, Menu, SunMoon } from "lucide-preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { Groups } from "./access/groups";
-import { Keys } from "./access/keys";
-import { Policies } from "./access/policies";
 import { Brand, OwnSecret } from "./access/sign-in";
-import { Users } from "./access/users";
 import { type Session, may, signOut } from "./api/session";
-import { Buckets } from "./buckets/list";
 import "./main"; // See build.js.
+import { MENU } from "./menu";
 import { Uploads } from "./objects/uploads";
-import { Drives } from "./operation/drives";
-import { Log, Trace } from "./operation/live";
-import { Overview } from "./operation/overview";
-import { Providers, Settings } from "./operation/settings";
 import { href, route } from "./state";
 import { switchTheme } from "./theme";
 import { Overlays, show } from "./ui/dialog";
 import { IconButton } from "./ui/parts";
-
-/** `needs` is the admin action without which the menu leaves it out. */
-type View = [path: string, title: string, icon: LucideIcon, view: ComponentType, needs?: string];
-
-const MENU: Record<string, View[]> = {
-  Storage: [["buckets", "Buckets", Database, Buckets]],
-  Operation: [
-    ["overview", "Overview", Gauge, Overview, "ServerInfo"],
-    ["drives", "Nodes and drives", HardDrive, Drives, "ServerInfo"],
-    ["trace", "Trace", Activity, Trace, "ServerTrace"],
-    ["log", "Log", ScrollText, Log, "ConsoleLog"],
-    ["settings", "Settings", SlidersHorizontal, Settings, "ConfigUpdate"],
-  ],
-  Identity: [
-    ["users", "Users", User, Users, "ListUsers"],
-    ["groups", "Groups", People, Groups, "ListGroups"],
-    ["policies", "Policies", ShieldCheck, Policies, "ListUserPolicies"],
-    ["keys", "Access keys", KeyRound, Keys],
-    ["providers", "OpenID and LDAP", IdCard, Providers, "ConfigUpdate"],
-  ],
-};
 
 export function Frame({ session }: { session: Session }) {
   const { path, query } = route.use();
