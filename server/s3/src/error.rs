@@ -354,7 +354,7 @@ impl From<identity::Error> for S3Error {
         match error {
             identity::Error::Store(error) => error.into(),
             other => {
-                tracing::error!("{other}");
+                tracing::error!("identity lookup failed: {other}");
                 let text = "The identity lookup failed; see the server log for the cause.";
                 Self::new(Code::InternalError, text)
             }
