@@ -346,8 +346,6 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let freeze = FreezeControl::new(gathering.clone(), nodes.clone(), places.clone());
     let store = Store::new(mailbox.clone(), runtime.clone(), deployment);
     let minio = takeover::attach(&runtime, &shared, &store, peers.clone(), &mailbox);
-    let for_peers =
-        for_peers(&runtime, &shared, &mailbox, &store, &nodes, (&witness, &freeze), &minio);
     let adjusted = Rc::new(RefCell::new(shared.config.adjustable.clone()));
     upgrade::refuse_earlier_releases(&store, &shared.reach);
     let runner = Runner::new(runtime.clone());
@@ -366,6 +364,8 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
         shared.config.memory_bytes,
         shared.config.settings.wrapping.master_key().is_some(),
     );
+    let admin = (&witness, &freeze, pages.activity_reporter());
+    let for_peers = for_peers(&runtime, &shared, &mailbox, &store, &nodes, admin, &minio);
     let gauges = Gauges::new(store.clone(), places.clone(), hosts.clone(), adjusted.clone());
     let overview = Overview::new(&runtime, places, nodes, inlets.looks);
     runtime.spawn(moved_drives::follow(overview.clone(), mailbox.clone()));
@@ -402,6 +402,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
                 CoreReport::Lines(server.listeners().poll(awaited, after, until))
             }
             CoreQuery::Workers => CoreReport::Workers(runner.statuses()),
+            CoreQuery::Services => CoreReport::Services(Box::new(server.service_status())),
             CoreQuery::Pulse => CoreReport::Done,
             CoreQuery::Background { wants_scan } => {
                 CoreReport::Background(Box::new(gauges.read(wants_scan)))

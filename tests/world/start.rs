@@ -213,6 +213,7 @@ pub async fn carry_out(
         }
         Call::Describe
         | Call::Positions
+        | Call::Report { .. }
         | Call::End { .. }
         | Call::Tell { .. }
         | Call::Freeze { .. } => {

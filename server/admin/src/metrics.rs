@@ -28,6 +28,7 @@ use basalt_net::node::NodeIndex;
 use basalt_s3::stats::{ApiCounts, BucketCounts, Counts, FIRST_BYTE_MS, Rejection};
 use basalt_store::Bucket;
 
+use crate::status::activity::ActivityReporter;
 use gather::CoreCollector;
 use process::Reading;
 
@@ -122,6 +123,10 @@ impl MetricPages {
     /// The workers of this node; `None` if a core does not answer.
     pub(crate) async fn workers(&self) -> Option<Vec<WorkerStatus>> {
         self.collector.workers().await
+    }
+
+    pub fn activity_reporter(&self) -> ActivityReporter {
+        ActivityReporter { collector: self.collector.clone(), inventory: Rc::clone(&self.places) }
     }
 
     /// What only this node knows.

@@ -84,6 +84,7 @@ impl<'a> AdminRoute<'a> {
             ("POST", operation) if operation.starts_with("heal/") => Self::HealSequence,
             ("GET", "degraded-objects") => Self::OfDegraded,
             ("GET", "workers") => Self::Known(StatusQuery::Workers),
+            ("GET", "activity") => Self::Known(StatusQuery::Activity),
             ("GET", "pools/list") => Self::Known(StatusQuery::Pools),
             ("GET", "pools/status") => Self::OfPool,
             ("GET", "rebalance/status") => Self::OfPools(PoolCall::RebalanceStatus),

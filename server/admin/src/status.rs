@@ -1,5 +1,6 @@
 //! Answers the admin calls that report on the cluster, and those that stop or freeze its nodes.
 
+pub mod activity;
 pub(crate) mod degraded;
 mod drives;
 pub(crate) mod heal_sequence;
@@ -48,6 +49,8 @@ pub enum StatusQuery {
     Takeover(takeover::TakeoverCall),
     /// The background workers of this node.
     Workers,
+    /// The workers and outbound queues of every node.
+    Activity,
     /// How far keys have moved to pools that were added.
     Rebalance,
     /// What drives have of the versions in a bucket.
@@ -75,7 +78,7 @@ impl StatusQuery {
     /// The caller needs permission for one of these actions.
     pub fn actions(&self) -> &'static [Action] {
         match self {
-            Self::Info | Self::Workers => &[Action::ServerInfo],
+            Self::Info | Self::Workers | Self::Activity => &[Action::ServerInfo],
             Self::Takeover(call) => call.actions(),
             Self::StorageInfo => &[Action::StorageInfo],
             Self::DataUsageInfo => &[Action::DataUsageInfo],
@@ -185,6 +188,10 @@ impl ClusterStatus {
             StatusQuery::Workers => {
                 let all = self.metrics.workers().await.ok_or(basalt_store::Error::Busy)?;
                 Ok(workers::message(places, &all).to_string())
+            }
+            StatusQuery::Activity => {
+                let reporter = self.metrics.activity_reporter();
+                Ok(reporter.of_cluster(&self.overview.nodes).await.to_string())
             }
             StatusQuery::Rebalance => {
                 let about = rebalance::RebalanceInputs::read(&self.store).await?;

@@ -22,7 +22,7 @@ use futures_util::future::LocalBoxFuture;
 
 pub use context::{Context, Ownership, Reporter};
 pub use pacing::{Budget, Next, Schedule, Setting, SettingWatch};
-pub use status::{LastError, Progress, Scope, WorkerState, WorkerStatus};
+pub use status::{Progress, Scope, WorkerState, WorkerStatus};
 
 /// After an error, the runner records it and waits for [`Schedule::retry`].
 pub type StepResult = Result<Next, Box<dyn Error>>;

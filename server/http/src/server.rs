@@ -25,6 +25,7 @@ use std::sync::Arc;
 
 use basalt_admin::api::AdminApi;
 use basalt_admin::monitoring::Monitoring;
+use basalt_admin::status::activity::ServiceStatus;
 use basalt_cluster::takeover::gate::Gate;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_iam::identity::Identities;
@@ -157,6 +158,18 @@ impl Server {
     /// Freezes or unfreezes S3 requests.
     pub fn freeze(&self, is_frozen: bool) {
         self.inner.freeze.set(is_frozen);
+    }
+
+    pub fn service_status(&self) -> ServiceStatus {
+        let webhooks: [&Webhooks; 3] =
+            [&self.inner.audits, &self.inner.reports, &self.inner.events.targets];
+        ServiceStatus {
+            is_frozen: self.inner.freeze.is_frozen(),
+            webhooks: webhooks.into_iter().flat_map(Webhooks::statuses).collect(),
+            tiers: self.store().payload_io().tier_stats(),
+            replication_errors: self.inner.replicator.state.last_errors.borrow().clone(),
+            site_errors: self.inner.administration.sites.last_errors.borrow().clone(),
+        }
     }
 
     /// What this core counted so far.

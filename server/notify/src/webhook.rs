@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::Clock;
+use basalt_store::LastError;
 use basalt_transport::outbound::{OutboundClient, Service, Transport};
 use bytes::Bytes;
 
@@ -65,6 +66,24 @@ impl DeliveryStats {
         self.waiting += other.waiting;
         self.skipped += other.skipped;
         self.sending += other.sending;
+    }
+}
+
+/// What the admin API reports about one target.
+#[derive(Default)]
+pub struct WebhookStatus {
+    /// Scheme and host. The rest of the URL may be secret.
+    pub origin: String,
+    pub stats: DeliveryStats,
+    pub last_error: Option<LastError>,
+}
+
+impl WebhookStatus {
+    /// Adds another core's status of the same target.
+    pub fn add(&mut self, other: Self) {
+        self.origin = other.origin;
+        self.stats.add(&other.stats);
+        self.last_error = self.last_error.take().max(other.last_error);
     }
 }
 
@@ -150,6 +169,11 @@ impl Webhooks {
     pub fn sent(&self) -> BTreeMap<String, DeliveryStats> {
         let workers = self.workers.borrow();
         workers.iter().map(|(name, worker)| (name.clone(), worker.sent())).collect()
+    }
+
+    pub fn statuses(&self) -> BTreeMap<String, WebhookStatus> {
+        let workers = self.workers.borrow();
+        workers.iter().map(|(name, worker)| (name.clone(), worker.status())).collect()
     }
 
     /// Waits until an exit would lose no entry, or until a timeout.

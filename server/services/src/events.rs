@@ -63,6 +63,7 @@ impl Worker for EventDelivery {
         self.queues.retain(|_, queue| !queue.webhook.is_removed());
         let is_owner = self.webhooks.is_active() && context.is_owner().await;
         self.queues.values().for_each(|queue| queue.is_owned.set(is_owner));
+        context.reporter().set_backlog(self.queues.values().map(|queue| queue.length.get()).sum());
         is_owner
     }
 

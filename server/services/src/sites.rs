@@ -19,9 +19,11 @@ mod status;
 mod sync;
 mod update;
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use basalt_engine::seam::Clock;
 use basalt_iam::admin_caller::AdminCaller;
 use basalt_iam::identity::{IamRecord, Identities, IdentityUpdateError, Membership, Site};
 use basalt_s3::auth::Authorizer;
@@ -31,6 +33,7 @@ use basalt_s3::error::S3Error;
 use basalt_s3::events::Notifier;
 use basalt_s3::protocol::response::{self, S3Response};
 use basalt_s3::protocol::target::Query;
+use basalt_store::LastError;
 use basalt_store::Store;
 
 use crate::remote::RemoteClient;
@@ -53,6 +56,8 @@ pub struct SiteReplicator {
     pub buckets: Rc<BucketApi>,
     pub replication: Rc<ReplicationConfig>,
     pub client: RemoteClient,
+    /// The sync task's failures, by the peer site's host and port.
+    pub last_errors: RefCell<BTreeMap<String, LastError>>,
 }
 
 impl SiteReplicator {
@@ -75,6 +80,11 @@ impl SiteReplicator {
             Call::Exchange => self.answer_site(calls::caller_site_id(asking)?, body).await?,
         };
         Ok(response::json(told))
+    }
+
+    fn record_error(&self, peer: &Site, message: String) {
+        let error = LastError { at: self.store.runtime().wall(), message };
+        self.last_errors.borrow_mut().insert(peer.address.endpoint.clone(), error);
     }
 
     async fn site_group(&self) -> Result<Option<SiteGroup<'_>>, S3Error> {

@@ -1,5 +1,6 @@
 //! Answers the requests and calls of other nodes.
 
+use basalt_admin::status::activity::{self, ActivityReporter};
 use basalt_cluster::format::command_line::Paths;
 use basalt_cluster::supervisor::DriveLocation;
 use basalt_store::Store;
@@ -43,6 +44,7 @@ pub(super) struct RunningPeerService {
     pub(super) ending: ShutdownHandle,
     pub(super) witness: ActivityFeed,
     pub(super) freeze: FreezeControl,
+    pub(super) reporter: ActivityReporter,
     pub(super) minio: Option<LocalService>,
 }
 
@@ -93,6 +95,7 @@ impl Service for RunningPeerService {
                 };
                 freezing.map(answer).boxed_local()
             }
+            Call::Report { name } => self.report(name),
             Call::Tell { topic, after } => {
                 self.witness.clone().poll(topic, after).map(CallAnswer::Told).boxed_local()
             }
@@ -101,6 +104,17 @@ impl Service for RunningPeerService {
 }
 
 impl RunningPeerService {
+    fn report(&self, name: String) -> LocalBoxFuture<'static, CallAnswer> {
+        let reporter = self.reporter.clone();
+        Box::pin(async move {
+            let report = match name.as_str() {
+                activity::REPORT => reporter.of_node().await,
+                _ => Err(format!("its release has no report named {name}")),
+            };
+            report.map_or_else(CallAnswer::Refused, |json| CallAnswer::Report(json.to_string()))
+        })
+    }
+
     /// What stands at one of this node's seats: the drive that is open there says it itself.
     fn look(&self, seat: usize) -> impl Future<Output = PositionReport> + use<> {
         let (set, position, drive) = self.seats[seat].clone();

@@ -8,6 +8,7 @@ use basalt_admin::freeze::FreezeControl;
 use basalt_admin::metrics::{self, MetricPages};
 use basalt_admin::monitoring;
 use basalt_admin::status::ClusterStatus;
+use basalt_admin::status::activity::ActivityReporter;
 use basalt_admin::stream_source::ActivityFeed;
 use basalt_bench::probe;
 use basalt_cluster::drives::DATA_FILE;
@@ -56,7 +57,7 @@ pub(super) fn for_peers(
     mailbox: &CoreMailbox,
     store: &Store,
     nodes: &Nodes,
-    (witness, freeze): (&ActivityFeed, &FreezeControl),
+    (witness, freeze, reporter): (&ActivityFeed, &FreezeControl, ActivityReporter),
     minio: &Option<Rc<Router>>,
 ) -> Option<PeerEndpoint> {
     let cluster = shared.config.cluster.as_ref()?;
@@ -77,6 +78,7 @@ pub(super) fn for_peers(
             ending: shared.ending.clone(),
             witness: witness.clone(),
             freeze: freeze.clone(),
+            reporter,
             minio: minio.as_ref().map(|router| router.local.clone()),
         }),
     })

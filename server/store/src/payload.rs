@@ -2,6 +2,7 @@
 //! This layer owns the read memory budget. [`crate::staging`] writes new payloads.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use basalt_engine::handle::RuntimeHandle;
@@ -12,6 +13,7 @@ use admission::Admission;
 use read::WindowCounts;
 use tier::TierTransport;
 use tier::budgets::TierBudgets;
+use tier::stats::TierStats;
 
 pub(crate) mod admission;
 pub(crate) mod body;
@@ -38,6 +40,7 @@ pub struct PayloadState {
     windows: RefCell<WindowCounts>,
     tier_transport: RefCell<Option<TierTransport>>,
     tier_budgets: TierBudgets,
+    tier_stats: RefCell<BTreeMap<String, TierStats>>,
 }
 
 impl PayloadState {
@@ -49,6 +52,7 @@ impl PayloadState {
             windows: RefCell::default(),
             tier_transport: RefCell::default(),
             tier_budgets: TierBudgets::new(budget_bytes),
+            tier_stats: RefCell::default(),
             read_budget,
         })
     }

@@ -43,6 +43,8 @@ pub enum Call {
     Positions,
     /// A request that concerns MinIO's files on the node's drives.
     Minio(MinioMessage),
+    /// Requests a status report for the admin API. A node refuses a name that it does not know.
+    Report { name: String },
 }
 
 /// A message that `basalt_cluster::takeover` defines.
@@ -59,7 +61,7 @@ impl Call {
         match self {
             Self::Identify { .. } | Self::Format { .. } | Self::Mark { .. } | Self::Describe => 1,
             Self::End { .. } => 3,
-            Self::Positions | Self::Minio(_) => 10,
+            Self::Positions | Self::Minio(_) | Self::Report { .. } => 10,
             Self::Tell { topic: Topic::Events(_), .. } => 7,
             Self::Tell { .. } | Self::Freeze { .. } => 4,
         }
@@ -114,6 +116,8 @@ pub enum CallAnswer {
     Told(StreamBatch),
     Minio(MinioMessage),
     Positions(Vec<ServedPosition>),
+    /// JSON.
+    Report(String),
 }
 
 /// A path on the command line, and the drive position that it serves.
@@ -174,6 +178,7 @@ enum WireCall {
     // Since version 10.
     Positions,
     Minio { head: Bytes, data: Bytes },
+    Report { name: String },
 }
 
 #[derive(Archive, Serialize)]
@@ -205,6 +210,7 @@ enum WireAnswer {
         head: Bytes,
         data: Bytes,
     },
+    Report(String),
 }
 
 #[derive(Archive, Serialize)]
@@ -254,6 +260,7 @@ pub(super) fn pack(number: u32, call: &Call) -> Body {
             WireCall::Minio { head: head.clone(), data: data.clone() }
         }
         Call::Positions => WireCall::Positions,
+        Call::Report { name } => WireCall::Report { name: name.clone() },
         Call::End { restarts } => WireCall::End { restarts: *restarts },
         Call::Freeze { is_frozen } => WireCall::Freeze { is_frozen: *is_frozen },
         Call::Tell { topic: Topic::Events(EventStreamFilter { kinds, bucket }), after } => {
@@ -291,6 +298,7 @@ pub(super) fn open(body: &Bytes) -> Result<(u32, Call), Malformed> {
             Call::Minio(MinioMessage { head: bytes(body, head), data: bytes(body, data) })
         }
         ArchivedWireCall::Positions => Call::Positions,
+        ArchivedWireCall::Report { name } => Call::Report { name: name.to_string() },
         ArchivedWireCall::End { restarts } => Call::End { restarts: *restarts },
         ArchivedWireCall::TellTraces { s3, internal, only_failed, nanos_min, after } => {
             let (s3, internal, only_failed) = (*s3, *internal, *only_failed);
@@ -313,6 +321,7 @@ pub(super) fn open(body: &Bytes) -> Result<(u32, Call), Malformed> {
 
 pub(super) fn pack_answer(number: u32, answer: &CallAnswer) -> Body {
     let answer = match answer {
+        CallAnswer::Report(json) => WireAnswer::Report(json.clone()),
         CallAnswer::Positions(all) => {
             let pair = |one: &ServedPosition| {
                 [one.listed, one.served].map(|(set, drive)| (set.0, drive.0))
@@ -358,6 +367,7 @@ pub(super) fn open_answer(body: &Bytes) -> Result<(u32, CallAnswer), Malformed> 
             });
             CallAnswer::Seats(seats.collect::<Result<_, Malformed>>()?)
         }
+        ArchivedWireAnswer::Report(json) => CallAnswer::Report(json.to_string()),
         ArchivedWireAnswer::Positions(pairs) => {
             let all = pairs.iter().map(|pair| {
                 let [listed, served] =

@@ -312,7 +312,7 @@ fn payload_goes_to_the_request_and_the_reply_that_it_belongs_to() {
 }
 
 /// One of each kind.
-pub(in crate::wire) fn calls() -> [Call; 11] {
+pub(in crate::wire) fn calls() -> [Call; 12] {
     let (ticket, deployment, first) = (1 << 90, DeploymentId(3), SetIndex(700));
     let format = Call::Format { ticket, deployment, founded_sets: 600, first, maps: vec![map()] };
     let mark = Call::Mark { ticket, deployment, first };
@@ -337,6 +337,7 @@ pub(in crate::wire) fn calls() -> [Call; 11] {
         events,
         Call::Minio(minio_message()),
         Call::Positions,
+        Call::Report { name: "activity".to_owned() },
     ]
 }
 
@@ -345,7 +346,7 @@ fn minio_message() -> super::MinioMessage {
 }
 
 /// One of each kind.
-pub(in crate::wire) fn call_answers() -> [CallAnswer; 8] {
+pub(in crate::wire) fn call_answers() -> [CallAnswer; 9] {
     let standings = [
         PositionState::Blank,
         PositionState::Unusable("it is a foreign directory".to_owned()),
@@ -388,6 +389,7 @@ pub(in crate::wire) fn call_answers() -> [CallAnswer; 8] {
             served: (SetIndex(3), DriveIndex(4)),
         }]),
         CallAnswer::Seats(after_removal),
+        CallAnswer::Report("{}".to_owned()),
     ]
 }
 

@@ -18,6 +18,7 @@ use futures_util::StreamExt;
 use futures_util::future::{Either, select};
 
 use super::background::Background;
+use crate::status::activity::ServiceStatus;
 
 /// Words that may wait for one core; more senders wait for room.
 const QUEUE_WORDS: usize = 64;
@@ -34,6 +35,7 @@ pub enum CollectorMessage {
 pub enum CoreQuery {
     Counts,
     Workers,
+    Services,
     Background {
         wants_scan: bool,
     },
@@ -61,6 +63,7 @@ pub enum CoreReport {
     Background(Box<Background>),
     Lines(Vec<(Moment, String)>),
     Workers(Vec<WorkerStatus>),
+    Services(Box<ServiceStatus>),
     Done,
 }
 
@@ -235,6 +238,7 @@ mod tests {
                     CoreQuery::Background { .. }
                     | CoreQuery::Freeze(_)
                     | CoreQuery::Workers
+                    | CoreQuery::Services
                     | CoreQuery::Pulse => CoreReport::Done,
                 });
                 let wanted = TraceStreamFilter {

@@ -2,6 +2,7 @@
 
 use basalt_cluster::layout::DeploymentInventory;
 use basalt_cluster::runner::WorkerStatus;
+use basalt_store::LastError;
 use basalt_wire::date::precise;
 use serde_json::{Value, json};
 
@@ -10,11 +11,12 @@ pub(super) fn message(inventory: &DeploymentInventory, workers: &[WorkerStatus])
     json!({ "node": inventory.endpoint(inventory.this), "workers": workers })
 }
 
+pub(super) fn describe_error(error: &LastError) -> Value {
+    json!({ "time": precise(error.at.0), "message": error.message })
+}
+
 fn entry(inventory: &DeploymentInventory, worker: &WorkerStatus) -> Value {
     let WorkerStatus { scope, schedule, budget, progress, last_error, .. } = worker;
-    let last_error = last_error
-        .as_ref()
-        .map(|error| json!({ "time": precise(error.at.0), "message": error.message }));
     json!({
         "name": worker.name,
         "set": scope.set().map(|set| set.0),
@@ -24,7 +26,7 @@ fn entry(inventory: &DeploymentInventory, worker: &WorkerStatus) -> Value {
         "wakesAt": worker.wakes_at.map(|at| precise(at.0)),
         "steps": worker.steps,
         "errors": worker.errors,
-        "lastError": last_error,
+        "lastError": last_error.as_ref().map(describe_error),
         "progress": {
             "unit": worker.unit,
             "processed": progress.processed,

@@ -153,6 +153,7 @@ fn listing_workers_needs_the_server_info_permission() {
             format!("set-user-or-group-policy?userOrGroup=ann&isGroup=false&policyName={name}");
         ask(&world, ROOT, "PUT", &attach).is_done();
         assert_eq!(ask(&world, ANN, "GET", "workers").status, status, "{action}");
+        assert_eq!(ask(&world, ANN, "GET", "activity").status, status, "{action}");
     }
 }
 

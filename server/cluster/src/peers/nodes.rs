@@ -70,6 +70,18 @@ impl Nodes {
         }
     }
 
+    /// Another node's status report in JSON, or the reason why there is none.
+    pub async fn report(&self, node: NodeIndex, name: &str) -> Result<String, String> {
+        let peers = self.peers.as_ref().ok_or("there is no other node")?;
+        let call = Call::Report { name: name.to_owned() };
+        match select(pin!(peers.call(node, &call)), pin!(self.runtime.sleep(TIMEOUT))).await {
+            Either::Left((Some(CallAnswer::Report(json)), _)) => Ok(json),
+            Either::Left((Some(CallAnswer::Refused(reason)), _)) => Err(reason),
+            Either::Left(_) => Err("it is not connected".to_owned()),
+            Either::Right(_) => Err("it did not respond in time".to_owned()),
+        }
+    }
+
     /// Another node's entries for `topic` after `after`; `None` if the node does not respond.
     pub async fn told_by(&self, node: NodeIndex, topic: Topic, after: u64) -> Option<StreamBatch> {
         let call = Call::Tell { topic, after };

@@ -8,11 +8,12 @@ use std::time::Duration;
 use basalt_config::pacing::sleep_unless_changed;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, WallMs};
+use basalt_store::LastError;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 
 use super::pacing::{Budget, Schedule, SettingWatch};
-use super::status::{LastError, Progress, Scope, WorkerState, WorkerStatus};
+use super::status::{Progress, Scope, WorkerState, WorkerStatus};
 
 /// Which node does a worker's work.
 #[derive(Clone)]
@@ -140,6 +141,14 @@ impl Reporter {
 
     pub fn set_backlog(&self, count: u64) {
         self.status.borrow_mut().progress.backlog = Some(count);
+    }
+
+    /// Deducts a finished item between two counts. Only a count may report an empty backlog,
+    /// because operators wait for that and new items may have arrived.
+    pub fn reduce_backlog(&self) {
+        if let Some(count @ 2..) = &mut self.status.borrow_mut().progress.backlog {
+            *count -= 1;
+        }
     }
 
     /// `total` may be an estimate, or 0 if it is unknown.

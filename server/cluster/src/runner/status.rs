@@ -2,6 +2,7 @@
 
 use basalt_engine::seam::WallMs;
 use basalt_engine::units::{DriveIndex, SetIndex};
+use basalt_store::LastError;
 
 use super::pacing::{Budget, Schedule};
 
@@ -66,12 +67,6 @@ pub struct Progress {
     pub pass_ratio: Option<f64>,
     /// When the last full pass ended.
     pub last_pass: Option<WallMs>,
-}
-
-#[derive(Clone, Debug)]
-pub struct LastError {
-    pub at: WallMs,
-    pub message: String,
 }
 
 #[derive(Clone, Debug)]

@@ -182,6 +182,7 @@ impl Healer {
         self.report.note_finished(is_settled, now);
         if is_settled {
             reporter.add_processed(1);
+            reporter.reduce_backlog();
             return self.triage.forget(&candidate.key);
         }
         let error = result.inspect_err(|error| reporter.error(error)).err();

@@ -28,6 +28,10 @@ impl FreezeGate {
         }
     }
 
+    pub(super) fn is_frozen(&self) -> bool {
+        self.0.borrow().is_some()
+    }
+
     /// Waits until the service is not frozen.
     pub(super) async fn passes(&self) {
         let thawed = self.0.borrow().as_ref().map(|frozen| frozen.thawed.clone());

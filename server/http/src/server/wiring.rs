@@ -240,6 +240,7 @@ fn admin_api(api: &S3Api, settings: &basalt_settings::Settings, node: &NodeServi
         buckets: Rc::clone(&api.buckets),
         replication: Rc::clone(&api.replication),
         client,
+        last_errors: RefCell::default(),
     };
     AdminApi {
         store: store.clone(),

@@ -11,6 +11,7 @@ use std::time::Duration;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Spawn, SpawnBlocking};
 use basalt_engine::units::SetIndex;
+use basalt_store::LastError;
 use basalt_transport::outbound::{OutboundClient, OutboundRequest, retry_after};
 use bytes::Bytes;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
@@ -21,7 +22,7 @@ use http::{HeaderMap, HeaderValue, Method};
 use super::queue_dir::{self, QueueFile};
 use super::status::FailureState;
 use super::target::Target;
-use super::{CoreShare, DeliveryStats};
+use super::{CoreShare, DeliveryStats, WebhookStatus};
 
 /// Documents that are packed together at most.
 const PACK_DOCUMENTS_MAX: usize = 1000;
@@ -51,6 +52,7 @@ struct DeliveryState {
     endpoint: FailureState,
     directory: FailureState,
     sent: Cell<DeliveryStats>,
+    last_error: RefCell<Option<LastError>>,
     /// Of those that wait, the ones that would be lost with this process.
     unsettled: Cell<usize>,
     /// Of all that wait. Those of a pack count until its last document is through.
@@ -139,6 +141,7 @@ impl DeliveryQueue {
             endpoint: FailureState::new(target.name.clone()),
             directory: FailureState::new(format!("queue_dir of {}", target.name)),
             sent: Cell::default(),
+            last_error: RefCell::default(),
             unsettled: Cell::new(0),
             bytes: Cell::new(0),
             backlog: RefCell::default(),
@@ -176,6 +179,14 @@ impl DeliveryQueue {
         let mut sent = self.way.sent.get();
         sent.waiting += self.way.backlog.borrow().values().sum::<u64>();
         sent
+    }
+
+    pub(super) fn status(&self) -> WebhookStatus {
+        WebhookStatus {
+            origin: self.way.target.borrow().origin(),
+            stats: self.sent(),
+            last_error: self.way.last_error.borrow().clone(),
+        }
     }
 
     pub(super) fn webhook(&self) -> Webhook {
@@ -368,6 +379,7 @@ impl DeliveryState {
         let place = self.target.borrow().place();
         self.endpoint
             .begins(&format!("cannot deliver to {place}, so entries stay queued: {trouble}"));
+        self.last_error.replace(Some(LastError { at: self.runtime.wall(), message: trouble }));
         Err(asked_pause.unwrap_or_default())
     }
 }

@@ -14,6 +14,7 @@ use basalt_iam::identity::RemoteTarget;
 use basalt_s3::error::S3Error;
 use basalt_s3::stats::replication::Sample;
 use basalt_s3::stats::{Amount, ReplicationCounts};
+use basalt_store::LastError;
 use basalt_store::rules::replication::{Rules, TargetId};
 use basalt_store::{Bucket, RESYNC_DELAY_MS};
 use futures_util::lock::Mutex;
@@ -168,6 +169,14 @@ impl Link {
             Some(config) => format!("{}/{}", config.target.endpoint, config.target.bucket),
             None => self.target.to_string(),
         };
+        if let Err(error) = result
+            && let Some(config) = self.last_config()
+        {
+            let at = self.sender.store().runtime().wall();
+            let error = LastError { at, message: format!("bucket {bucket}: {error}") };
+            let mut errors = self.sender.replicator.state.last_errors.borrow_mut();
+            errors.insert(config.target.endpoint.clone(), error);
+        }
         let mut has_resumed = false;
         match result {
             Err(error) if error.is_of_target => {

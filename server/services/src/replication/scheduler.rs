@@ -18,6 +18,7 @@ use basalt_s3::bucket::replication::config::ReplicationConfig;
 use basalt_s3::events::Notifier;
 use basalt_s3::stats::ReplicationCounts;
 use basalt_s3::stats::replication::TargetMetrics;
+use basalt_store::LastError;
 use basalt_store::Store;
 use basalt_store::rules::replication::TargetId;
 
@@ -57,6 +58,8 @@ pub struct Replicator {
 pub struct ReplicatorState {
     pub(super) budgets: Budgets,
     pub(super) metrics: RefCell<BTreeMap<(SetIndex, Incarnation, TargetId), TargetMetrics>>,
+    /// By the target's host and port.
+    pub last_errors: RefCell<BTreeMap<String, LastError>>,
 }
 
 impl Replicator {

@@ -151,6 +151,9 @@ impl SiteSync {
             let now = server.store.runtime().now();
             if link.silent_since.is_none_or(|since| now.since(since) >= RETRIED_AFTER) {
                 let heard = self.take_from(&site_group, (ticket, site), &mut link).await;
+                if let Err(error) = &heard {
+                    server.record_error(site, error.to_string());
+                }
                 let site = &site.address.name;
                 match (&heard, link.silent_since) {
                     (Err(remote_error), None) => {
@@ -317,6 +320,7 @@ impl SiteSync {
                 has_changed |= taken.is_ok() && *kind != Kind::Bucket;
                 if let Err(S3Error { message, .. }) = taken {
                     link.left.insert(item.page(), now);
+                    server.record_error(site, format!("a change could not be applied: {message}"));
                     let site = &site.address.name;
                     self.warn_once(
                         now,

@@ -401,9 +401,11 @@ impl LocalBootstrap {
             Call::Mark { ticket, deployment, first } => {
                 self.mark(ticket, deployment, first).await.map(|()| CallAnswer::Done)
             }
-            Call::Describe | Call::End { .. } | Call::Tell { .. } | Call::Freeze { .. } => {
-                Err("this node is still starting".to_owned())
-            }
+            Call::Describe
+            | Call::End { .. }
+            | Call::Tell { .. }
+            | Call::Freeze { .. }
+            | Call::Report { .. } => Err("this node is still starting".to_owned()),
         };
         carried_out.unwrap_or_else(CallAnswer::Refused)
     }

@@ -1,5 +1,6 @@
 //! Runs the transitions that a lifecycle pass has found on one page, and reports their results.
 
+use basalt_engine::abort_guard::AbortGuard;
 use futures_util::stream::{self, StreamExt};
 
 use super::{LifecyclePass, has_changed};
@@ -12,6 +13,7 @@ const TRANSITIONS_IN_FLIGHT: usize = 64;
 
 impl LifecyclePass {
     pub(super) async fn transition_all(&self, dues: &[DueTransition]) {
+        let queued: Vec<_> = dues.iter().map(|due| (due, self.count_as_queued(due))).collect();
         // Every attempt stores a tier reference, so an offline tier is detected first.
         for due in dues {
             if self.checked.borrow_mut().insert(due.tier.clone()) {
@@ -22,9 +24,19 @@ impl LifecyclePass {
                 }
             }
         }
-        stream::iter(dues)
-            .for_each_concurrent(TRANSITIONS_IN_FLIGHT, |due| self.transition(due))
+        stream::iter(queued)
+            .for_each_concurrent(TRANSITIONS_IN_FLIGHT, async |(due, counted)| {
+                self.transition(due).await;
+                drop(counted);
+            })
             .await;
+    }
+
+    /// Counts a transition as queued until the result is dropped.
+    fn count_as_queued(&self, due: &DueTransition) -> impl Sized {
+        let payload_io = self.lifecycle.payload_io();
+        payload_io.count_tier(&due.tier, |stats| stats.queued += 1);
+        AbortGuard::new(move || payload_io.count_tier(&due.tier, |stats| stats.queued -= 1))
     }
 
     async fn transition(&self, due: &DueTransition) {
@@ -38,6 +50,7 @@ impl LifecyclePass {
         };
         let Err(error) = attempt.await else {
             self.outages.note_success(&due.tier);
+            self.lifecycle.payload_io().count_tier(&due.tier, |stats| stats.transitioned += 1);
             return self.publish(TierEventKind::Transitioned, due).await;
         };
         if !has_changed(&error) {

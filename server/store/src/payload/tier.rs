@@ -4,17 +4,19 @@ pub(crate) mod budgets;
 pub(crate) mod data;
 pub(crate) mod outages;
 pub(crate) mod reader;
+pub(crate) mod stats;
 
 use std::pin::pin;
 use std::rc::Rc;
 
-use basalt_engine::seam::Spawn;
+use basalt_engine::seam::{Clock, Spawn};
 use bytes::Bytes;
 use futures_channel::oneshot;
 use futures_util::future::{Either, LocalBoxFuture, select};
 
 use super::PayloadIo;
 use crate::error::{Error, Result};
+use crate::last_error::LastError;
 use crate::span::Span;
 use budgets::TierBudget;
 
@@ -70,10 +72,22 @@ impl PayloadIo {
     }
 
     pub(crate) async fn request_tier(&self, tier: &str, trip: TierRequest) -> Result<Bytes> {
+        let sent = if let TierRequest::Send { bytes, .. } = &trip { bytes.len() } else { 0 };
         let made = match self.tier_transport() {
             Some(transport) => transport(tier.to_owned(), trip).await,
             None => Err("this core serves no requests".to_owned()),
         };
+        self.count_tier(tier, |stats| match &made {
+            Ok(body) => {
+                stats.sent_bytes += sent as u64;
+                stats.received_bytes += body.len() as u64;
+            }
+            Err(reason) => {
+                stats.errors += 1;
+                stats.last_error =
+                    Some(LastError { at: self.runtime().wall(), message: reason.clone() });
+            }
+        });
         made.map_err(|reason| Error::Tier { tier: tier.to_owned(), reason })
     }
 
