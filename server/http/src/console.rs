@@ -7,6 +7,7 @@
 mod archive;
 mod assets;
 pub mod history;
+mod permissions;
 mod relay;
 mod reply;
 mod session;
@@ -21,6 +22,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use basalt_admin::metrics::MetricsPage;
+use basalt_cluster::health::Health;
 use basalt_iam::policy::{Action, Policy, PolicyOwner};
 use basalt_s3::auth::Arrival;
 use basalt_s3::error::{Code, S3Error};
@@ -167,6 +169,7 @@ impl ConsoleRequest {
         let asked = (self.head.method.as_str(), call);
         let page = self.page_token(asked)?;
         match asked {
+            ("GET", "health") => return Ok(self.health().await),
             ("GET", "session") => return self.session_info(&page).await,
             ("POST", "session") => return self.sign_in(&page, body).await,
             ("DELETE", "session") => return self.sign_out(&page).await,
@@ -183,6 +186,7 @@ impl ConsoleRequest {
             ("POST", "archive") => self.archive(console_user, body).await,
             ("POST", "link") => self.link(&console_user),
             ("POST", "check") => self.check_policy(body).await,
+            ("GET", "permissions") => self.permissions(&console_user).await,
             ("GET", "figures") => self.figures(&console_user).await,
             _ => Err(S3Error::not_implemented(&format!("The console API call {call:.32}"))),
         }
@@ -247,6 +251,12 @@ impl ConsoleRequest {
         Ok(reply::json(
             &json!({ "fault": Policy::accept(&document, home).err().map(|flaw| flaw.reason) }),
         ))
+    }
+
+    /// The headers of the public health check. It needs no session, which an outage may end.
+    async fn health(&self) -> Reply {
+        let check = (self.server.monitoring().health)(Health::Cluster).await;
+        reply::json(&check.headers.into_iter().collect())
     }
 
     /// Current metrics and their history. Requires permission to read metrics.

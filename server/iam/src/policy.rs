@@ -16,6 +16,7 @@ mod json;
 mod key;
 mod normalize;
 mod pattern;
+mod possible;
 mod principal;
 
 pub use action::{Action, Scope};
@@ -26,6 +27,7 @@ pub use error::PolicyError;
 pub use json::{Json, compact};
 pub use key::{ConditionValue, ConditionValues, Key, Kind, Name};
 pub use normalize::{combined, normalize_policy};
+pub use possible::{Candidates, PlannedRequest};
 pub use principal::{ACCOUNT, Caller, USER_NAMES, is_user_name};
 
 use document::Statement;
@@ -55,6 +57,12 @@ impl Resource<'_> {
             Self::Object(bucket, key) => [bucket, "/", key].concat(),
             Self::MasterKey(name) => name.to_owned(),
         }
+    }
+
+    /// In MinIO's dialect, a pattern also names a bucket if it matches the name with a slash.
+    fn is_named_by(self, path: &str, is_minios: bool, matches: impl Fn(&str) -> bool) -> bool {
+        let may_end_in_slash = is_minios && matches!(self, Self::Bucket(_));
+        matches(path) || (may_end_in_slash && matches(&format!("{path}/")))
     }
 }
 
@@ -149,17 +157,18 @@ impl Policy {
 }
 
 impl Statement {
+    fn covers(&self, caller: &Caller, action: Action) -> bool {
+        self.principals.as_ref().is_none_or(|principals| principals.include(caller))
+            && self.actions.contains(&action)
+    }
+
     fn applies(&self, question: &AccessRequest<'_>, path: &str) -> bool {
-        let is_meant =
-            self.principals.as_ref().is_none_or(|principals| principals.include(question.caller));
-        if !is_meant || !self.actions.contains(&question.action) {
+        if !self.covers(question.caller, question.action) {
             return false;
         }
         let is_among = |patterns: &[pattern::Pattern]| {
             let has = |path: &str| patterns.iter().any(|one| one.matches(path, question.facts));
-            let may_end_in_slash =
-                self.is_read_as_by_minio && matches!(question.resource, Resource::Bucket(_));
-            (has(path) || (may_end_in_slash && has(&format!("{path}/")))) != self.not_resources
+            question.resource.is_named_by(path, self.is_read_as_by_minio, has) != self.not_resources
         };
         let is_there = match (question.action.scope(), question.resource) {
             (Scope::Administration | Scope::Tokens, _) => true,

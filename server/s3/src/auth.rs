@@ -14,6 +14,7 @@ mod lookup;
 mod mismatch;
 mod missing_hash;
 pub(crate) mod permissions;
+mod possible;
 pub(crate) mod post_policy;
 mod signature_fields;
 mod token;
@@ -55,6 +56,7 @@ pub(super) use lookup::access_key_of_form;
 pub(super) use permissions::{
     DELETE, GET, GET_TAGS, RequiredPermission, RequiredPermissions, of_copied_tags,
 };
+pub use possible::Location;
 pub use token::check_federated_user;
 pub(super) use users::ClaimedIdentity;
 pub use users::Credentials;

@@ -146,6 +146,10 @@ fn forms(method: &Method, uri: &Uri) -> (BodyFormat, BodyFormat) {
     match paths::operation(uri.path()).map(|_| AdminRoute::of(method.as_str(), uri.path())) {
         Some(AdminRoute::OfIdentities(call)) => (call.carries(), call.answers()),
         Some(AdminRoute::OfSettings(call)) => (call.carries(), call.answers()),
+        Some(AdminRoute::OfProviders(call)) => (call.carries(), call.answers()),
+        Some(AdminRoute::OfTiers(call)) => (call.carries(), BodyFormat::Plain),
+        Some(AdminRoute::OfTargets(call)) => (call.carries(), BodyFormat::Plain),
+        Some(AdminRoute::OfSites(call)) => (call.line().2, BodyFormat::Plain),
         _ => (BodyFormat::Plain, BodyFormat::Plain),
     }
 }

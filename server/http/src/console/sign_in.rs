@@ -6,25 +6,24 @@ use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Random, Spawn};
 use basalt_iam::identity::{TemporaryCredentials, User};
-use basalt_iam::policy::{Action, Scope};
+use basalt_iam::policy::Action;
 use basalt_notify::trace::Signer;
-use basalt_s3::auth::AuthHead;
 use basalt_s3::error::{Code, S3Error};
 use basalt_s3::protocol::target::Target;
 use basalt_wire::secret::Secret;
 use futures_util::future::{Either, select};
 use http::header::{COOKIE, SET_COOKIE};
-use http::{HeaderValue, Request, StatusCode, Uri};
+use http::{HeaderValue, StatusCode, Uri};
 use hyper::body::Incoming;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::permissions::AdminPermissions;
 use super::reply::{self, Reply};
 use super::session::{PageToken, SESSION_LIFETIME_SECONDS, Session, UnverifiedSession};
 use super::signing::ConsoleUser;
 use super::{ConsoleRequest, unclear};
 use crate::sts::browser::CALLBACK_PATH;
-use crate::sts::pages::name_of;
 
 const SHOWN_BYTES_MAX: usize = 16 << 10;
 /// The delay after a failed sign-in.
@@ -40,15 +39,6 @@ enum SignInCredentials {
     Secret { name: String, secret: String },
     /// The sealed attempt, and the query that the provider has sent the browser back with.
     Code { attempt: String, query: String },
-}
-
-/// The user's admin API identity and permissions. Pages use them to hide actions that would be
-/// denied.
-pub(super) struct AdminPermissions {
-    name: String,
-    /// It is a user that the store keeps, and has signed in with that one's own secret.
-    owns_secret: bool,
-    pub(super) actions: Vec<Action>,
 }
 
 impl ConsoleRequest {
@@ -134,32 +124,6 @@ impl ConsoleRequest {
         };
         let offered = all.openid.iter().filter(|one| one.client.is_offered);
         offered.map(|one| json!({ "name": one.name, "title": one.client.title })).collect()
-    }
-
-    pub(super) async fn admin_permissions(
-        &self,
-        console_user: &ConsoleUser,
-    ) -> Result<AdminPermissions, S3Error> {
-        let mut request = Request::new(());
-        console_user.sign(&mut request, &self.server)?;
-        let (target, headers) = (&Target::parse("/", None)?, request.headers());
-        let mut head =
-            AuthHead { method: "GET", target, headers, body_sha256: None, claimant: None };
-        let claimant = self.server.authorizer().claimant(&head).await?;
-        head.claimant = claimant.as_ref();
-        let administrator = self.server.authorizer().authenticator.administrator(
-            &head,
-            self.arrival,
-            self.arrival.now_ms,
-        )?;
-        let verdict = |action, about| administrator.verdict(action, &about);
-        let asking = administrator.asking_by(&verdict);
-        let may = |action: &Action| action.scope() == Scope::Administration && asking.may(*action);
-        Ok(AdminPermissions {
-            name: asking.guest.map_or(asking.user, name_of).to_owned(),
-            owns_secret: claimant.is_some() && asking.user == asking.access_key,
-            actions: Action::ALL.iter().copied().filter(may).collect(),
-        })
     }
 
     pub(super) async fn sign_in(

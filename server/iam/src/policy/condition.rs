@@ -214,6 +214,11 @@ impl Condition {
         }
     }
 
+    /// Whether the result depends on a part of the request that `facts` lacks.
+    pub(super) fn depends_on_request(&self, facts: &ConditionValues) -> bool {
+        self.uses_existing_tags() || (self.key.is_from_request() && facts.get(&self.key).is_none())
+    }
+
     pub(super) fn uses_existing_tags(&self) -> bool {
         let variable = match &self.test {
             Test::Text(patterns) | Test::FoldedText(patterns) => {

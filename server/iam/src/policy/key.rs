@@ -145,6 +145,17 @@ impl Key {
         matches!(self, Self::Named(name) if name.text() == text)
     }
 
+    /// Whether the value comes from the request, and not from the caller or its connection.
+    pub(crate) fn is_from_request(&self) -> bool {
+        match self {
+            Self::Named(Name::Referer | Name::UserAgent)
+            | Self::ExistingObjectTag(_)
+            | Self::RequestObjectTag(_) => true,
+            Self::Named(name) => name.text().starts_with("s3:"),
+            Self::TypeOfCredentials => false,
+        }
+    }
+
     pub fn kind(&self) -> Kind {
         match self {
             Self::Named(name) => name.kind(),

@@ -103,6 +103,36 @@ impl Pattern {
         self.find_parts(text, facts).is_some()
     }
 
+    /// Whether it matches `prefix` followed by any text.
+    pub(super) fn matches_all_with_prefix(&self, prefix: &str, facts: &ConditionValues) -> bool {
+        self.pieces.last() == Some(&Piece::Any) && self.matches(prefix, facts)
+    }
+
+    /// Whether it matches `folder` followed by some name without a slash.
+    pub(super) fn matches_some_in_folder(&self, folder: &str, facts: &ConditionValues) -> bool {
+        let last_slash = self.pieces.iter().rposition(|piece| *piece == Piece::Character('/'));
+        self.begins_with(folder, last_slash.map_or(0, |at| at + 1), facts)
+    }
+
+    /// Whether it matches some object in `bucket`.
+    pub(super) fn matches_some_in_bucket(&self, bucket: &str, facts: &ConditionValues) -> bool {
+        let ends_name = |piece: &Piece| matches!(piece, Piece::Character('/') | Piece::Any);
+        let end = self.pieces.iter().position(ends_name);
+        end.is_some_and(|at| self.begins_with(&format!("{bucket}/"), at + 1, facts))
+    }
+
+    /// Whether `text` is matched by the first `length` pieces, or by those up to the next star.
+    fn begins_with(&self, text: &str, length: usize, facts: &ConditionValues) -> bool {
+        let star = self.pieces[length..].iter().position(|piece| *piece == Piece::Any);
+        let mut lengths = [length].into_iter().chain(star.map(|at| length + at + 1));
+        lengths.any(|length| Self { pieces: self.pieces[..length].to_vec() }.matches(text, facts))
+    }
+
+    pub(super) fn has_only_stars_after_slash(&self) -> bool {
+        let from_slash = self.pieces.iter().skip_while(|piece| **piece != Piece::Character('/'));
+        from_slash.skip(1).all(|piece| *piece == Piece::Any)
+    }
+
     /// The first part must begin the text and the last must end it. The leftmost match of each part in between leaves the
     /// most room for the others, so nothing is tried twice.
     fn find_parts(&self, text: &str, facts: &ConditionValues) -> Option<()> {

@@ -35,7 +35,7 @@ use crate::protocol::version_id::parse_name;
 /// The caller, with the policies that apply in the buckets that the request names.
 pub struct Requester {
     identity: Identity,
-    caller: Caller,
+    pub(super) caller: Caller,
     facts: ConditionValues,
     /// Of each bucket that the request names; `None` where it has none.
     policies: BTreeMap<String, Option<Rc<Policy>>>,
@@ -235,7 +235,7 @@ impl Requester {
     }
 
     /// The policies that have a say in a bucket.
-    fn policies<'a>(&'a self, bucket: Option<&str>) -> impl Iterator<Item = &'a Policy> {
+    pub(super) fn policies<'a>(&'a self, bucket: Option<&str>) -> impl Iterator<Item = &'a Policy> {
         let of_bucket = bucket.and_then(|bucket| self.policies.get(bucket));
         self.own().iter().map(Rc::as_ref).chain(of_bucket.and_then(Option::as_deref))
     }
@@ -439,7 +439,7 @@ impl Authorizer {
     }
 
     /// A bucket that does not exist is decided about like one without a policy. Only a request that is allowed finds out.
-    async fn add_policy_if_any(
+    pub(super) async fn add_policy_if_any(
         &self,
         requester: &mut Requester,
         bucket: &str,
