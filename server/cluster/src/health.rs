@@ -5,6 +5,7 @@
 //! the responses.
 
 mod backlog;
+mod capacity;
 mod maintenance;
 mod probe;
 pub mod progress;
@@ -29,10 +30,12 @@ use futures_util::future::{LocalBoxFuture, WeakShared, join_all};
 use crate::layout::DeploymentInventory;
 use crate::peers::nodes::Nodes;
 use backlog::Backlog;
+use capacity::LastReported;
 use maintenance::MaintenanceBlocker;
 use progress::SetProgress;
 use state_log::Redundancy;
 
+pub use capacity::Capacity;
 pub use state::{DriveState, SetState, State};
 
 const REFRESH: Duration = Duration::from_secs(1);
@@ -93,6 +96,7 @@ impl Overview {
         let mut redundancy = Redundancy::new(self.places.clone());
         let mut backlogs: Vec<Backlog> =
             (0..store.sets().count()).map(|_| Backlog::new()).collect();
+        let mut capacities = vec![LastReported::default(); store.sets().count().into()];
         let (mut looked, mut works) =
             (runtime.now(), vec![SetProgress::new(); store.sets().count().into()]);
         loop {
@@ -108,6 +112,7 @@ impl Overview {
                 *works =
                     progress::update_progress(std::mem::take(works), set, elapsed, runtime.wall());
                 set.works.clone_from(works);
+                set.capacity = capacities[usize::from(set.set.0)].update(set);
                 progress::log_progress(set, &self.places, elapsed);
             }
             let fresh = Arc::new(fresh);

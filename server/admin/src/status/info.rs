@@ -126,6 +126,7 @@ fn pools(places: &DeploymentInventory, sets: &[SetState]) -> Value {
         json!({
             "id": id,
             "state": known.map_or(State::Unavailable, SetState::state).name(),
+            "capacity": known.and_then(|set| set.capacity),
             // Bytes of the drives that answer.
             "rawUsage": sum(drives::used_bytes),
             "rawCapacity": sum(|drive| drive.capacity_bytes),

@@ -6,6 +6,7 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_net::quorum::Quorums;
 
+use super::Capacity;
 use super::progress::SetProgress;
 
 /// What an erasure set can do, from best to worst.
@@ -112,6 +113,8 @@ pub struct SetState {
     /// Objects are pending heal, not counting writes in flight.
     pub(crate) has_backlog: bool,
     pub works: SetProgress,
+    /// `None` if no drive has been online since this node started.
+    pub capacity: Option<Capacity>,
 }
 
 impl SetState {
@@ -147,6 +150,7 @@ impl SetState {
             drives: statuses,
             has_backlog: false,
             works: SetProgress::new(),
+            capacity: None,
         }
     }
 
