@@ -83,10 +83,9 @@ pub fn run(
         sizes: if includes(Part::S3) { bench.sizes.clone() } else { Vec::new() },
         connections: bench.connections.into(),
         duration: bench.duration,
-        shows_progress: !global.quiet,
     };
     let mut report = Report::default();
-    let outcome = basalt_bench::run(cluster, &plan, &mut report);
+    let outcome = basalt_bench::run(cluster, &plan, !global.quiet, &mut report);
     let printed = match report.is_empty() {
         true => Ok(()),
         false => print(&if global.json { report.json() + "\n" } else { report.to_string() }),

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use basalt_bench::hosted::{self, CONNECTIONS_MAX, OBJECT_BYTES_MAX};
 use basalt_bench::probe::{self, DURATION_MAX, Probe, Scope, network};
 use basalt_bench::s3::{Access, Credentials, Trust};
+use basalt_bench::{Cluster, Failure, Plan, units};
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::SpawnBlocking;
+use basalt_engine::seam::{Spawn, SpawnBlocking};
 use basalt_s3::auth::Administrator;
 use basalt_s3::error::{Code, S3Error};
 use basalt_s3::protocol::response::{self, S3Response, S3ResponseBody};
@@ -14,10 +16,12 @@ use basalt_s3::protocol::target::Query;
 use basalt_transport::certificates::TrustRoots;
 use basalt_wire::duration::nanos;
 use bytes::Bytes;
+use futures_channel::mpsc;
 use futures_util::{StreamExt, stream};
 use http::HeaderMap;
 use rustix::process::getpid;
 use rustix::thread::{sched_getaffinity, sched_setaffinity};
+use serde_json::json;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Call {
@@ -26,6 +30,8 @@ pub enum Call {
     Network,
     /// Generated data for the network probe of a peer or client.
     Data,
+    /// The whole benchmark, with this node as the load generator.
+    Run,
 }
 
 impl Call {
@@ -34,6 +40,7 @@ impl Call {
             ("GET", "bench/cpu") => Some(Self::Cpu),
             ("POST", "bench/drives") => Some(Self::Drives),
             ("POST", "bench/network") => Some(Self::Network),
+            ("POST", "bench/run") => Some(Self::Run),
             ("GET", "bench/data") => Some(Self::Data),
             _ => None,
         }
@@ -43,8 +50,10 @@ impl Call {
 #[derive(Clone, Default)]
 pub struct Probes {
     pub node: Arc<probe::Node>,
-    /// Set if the node has peers and they serve HTTPS.
-    pub peer_authorities: Option<TrustRoots>,
+    /// Set if the nodes serve HTTPS.
+    pub authorities: Option<TrustRoots>,
+    /// The address that a single node's certificate is valid for, if the operator has named one.
+    pub certified_address: Option<String>,
 }
 
 impl Probes {
@@ -59,30 +68,86 @@ impl Probes {
             Call::Cpu => Probe::Cpu,
             Call::Drives => Probe::Drives(duration(query)?),
             Call::Network => Probe::Network(duration(query)?),
+            Call::Run => {
+                return Ok(self.clone().run(runtime, plan(query)?, access(caller, headers)));
+            }
             Call::Data => {
                 let pieces = stream::iter(network::data().map(Bytes::from_static));
                 return Ok(S3Response::new(S3ResponseBody::endless(pieces.boxed_local())));
             }
         };
         let scope = if query.get("local") == Some("true") { Scope::Local } else { Scope::Cluster };
-        let (Self { node, peer_authorities }, mut access) = (self.clone(), access(caller, headers));
+        let (probes, access) = (self.clone(), access(caller, headers));
+        let has_peers = self.node.addresses().len() > 1;
+        let contacts_peers = has_peers && (scope == Scope::Cluster || call == Call::Network);
         let work = move || {
-            // The threads of the probe may use all CPUs of the process, as the cores together do.
-            sched_getaffinity(Some(getpid()))
-                .and_then(|cpus| sched_setaffinity(None, &cpus))
-                .map_err(|error| format!("cannot set the CPUs of the probe: {error}"))?;
-            // Loading the authorities would count as CPU time of the workload.
-            let contacts_peers = scope == Scope::Cluster || call == Call::Network;
-            if let Some(authorities) = peer_authorities.filter(|_| contacts_peers) {
-                access.trust =
-                    Some(Trust(authorities.load(b"http/1.1").map_err(|error| error.to_string())?));
-            }
-            Ok::<_, String>(node.run(probe, scope, &access))
+            let access = probes.prepare_thread(access, contacts_peers)?;
+            Ok::<_, String>(probes.node.run(probe, scope, &access))
         };
-
         let json = runtime.spawn_compute(work).await.map_err(S3Error::no_thread)?;
         json.map(response::json).map_err(|error| S3Error::new(Code::InternalError, error))
     }
+
+    /// Streams the run's JSON lines. The run notices when the response is dropped.
+    fn run(self, runtime: &RuntimeHandle, plan: Plan, access: Access) -> S3Response {
+        let (sender, lines) = mpsc::unbounded::<String>();
+        let failures = sender.clone();
+        let work = move || {
+            let access = self.prepare_thread(access, true)?;
+            let addresses =
+                self.certified_address.map_or_else(|| self.node.addresses(), |only| vec![only]);
+            let send = |line| sender.unbounded_send(line).is_ok();
+            hosted::run(&self.node, Cluster { addresses, access }, &plan, &send);
+            Ok::<_, String>(())
+        };
+        let threads = runtime.clone();
+        runtime.spawn(async move {
+            let outcome = threads.spawn_compute(work).await;
+            if let Err(cause) = outcome.unwrap_or_else(|error| Err(error.to_string())) {
+                let what = "cannot start the benchmark".to_owned();
+                let failure = Failure { what, cause, remedy: "run `basalt bench` instead" };
+                // The client may have disconnected.
+                let _ = failures.unbounded_send(format!("{}\n", json!({ "failure": failure })));
+            }
+        });
+        response::json("").map(|_| S3ResponseBody::endless(lines.map(Bytes::from).boxed_local()))
+    }
+
+    /// Lets this thread use all CPUs of the process, as the cores together do. Loads the
+    /// authorities only if it `connects`, because that would count as CPU time of a workload.
+    fn prepare_thread(&self, mut access: Access, connects: bool) -> Result<Access, String> {
+        sched_getaffinity(Some(getpid()))
+            .and_then(|cpus| sched_setaffinity(None, &cpus))
+            .map_err(|error| format!("cannot set the CPUs of the probe: {error}"))?;
+        if let Some(authorities) = self.authorities.as_ref().filter(|_| connects) {
+            access.trust =
+                Some(Trust(authorities.load(b"http/1.1").map_err(|error| error.to_string())?));
+        }
+        Ok(access)
+    }
+}
+
+fn plan(query: &Query) -> Result<Plan, S3Error> {
+    let invalid = |text: String| S3Error::new(Code::InvalidArgument, text);
+    let size = |text: &str| {
+        let size = units::parse_size(text.trim()).ok().filter(|size| *size <= OBJECT_BYTES_MAX);
+        size.ok_or_else(|| {
+            let most = units::size(OBJECT_BYTES_MAX);
+            invalid(format!("{text:?} is not an object size such as 4KiB, of at most {most}."))
+        })
+    };
+    let sizes = query.get("sizes").unwrap_or_default().split_terminator(',').map(size);
+    let connections = query.get("connections").and_then(|text| text.parse().ok());
+    let connections = connections.filter(|count| (1..=CONNECTIONS_MAX).contains(count));
+    Ok(Plan {
+        probes_drives: query.get("drives") == Some("true"),
+        probes_network: query.get("network") == Some("true"),
+        sizes: sizes.collect::<Result<_, _>>()?,
+        connections: connections.ok_or_else(|| {
+            invalid(format!("The parameter connections must be between 1 and {CONNECTIONS_MAX}."))
+        })?,
+        duration: duration(query)?,
+    })
 }
 
 fn access(caller: &Administrator, headers: &HeaderMap) -> Access {

@@ -65,8 +65,13 @@ impl Owner {
     }
 
     pub(crate) fn has_ended(&self, this_run: &Self) -> bool {
+        // A process has one run at a time.
+        let is_over = || {
+            (self.process == this_run.process && self.started < this_run.started)
+                || test_kill_process(self.process) == Err(Errno::SRCH)
+        };
         ABANDONED_AFTER_SECONDS < this_run.started - self.started
-            || (self.host == this_run.host && test_kill_process(self.process) == Err(Errno::SRCH))
+            || (self.host == this_run.host && is_over())
     }
 }
 
@@ -152,7 +157,9 @@ mod tests {
         let remote = Owner { host: "other".to_owned(), ..killed.clone() };
         let old =
             Owner { started: this_run.started - ABANDONED_AFTER_SECONDS - 1, ..remote.clone() };
-        let ended = [&this_run, &killed, &remote, &old].map(|owner| owner.has_ended(&this_run));
-        assert_eq!(ended, [false, true, false, true]);
+        let earlier = Owner { started: this_run.started - 1, ..this_run.clone() };
+        let ended =
+            [&this_run, &killed, &remote, &old, &earlier].map(|owner| owner.has_ended(&this_run));
+        assert_eq!(ended, [false, true, false, true, true]);
     }
 }

@@ -1,18 +1,18 @@
 //! The steps of a run: check the cluster, delete leftovers, probe, send S3 load, and clean up.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag;
 
 use crate::bucket::{self, Owner};
 use crate::cluster::Cluster;
-use crate::failure::Failure;
+use crate::failure::{Abort, Failure};
 use crate::probe::{self, Probe, network};
-use crate::progress::Progress;
+use crate::progress::{Output, Progress};
 use crate::report::{Method, Report};
 use crate::workload::{self, Generator};
 use crate::{limit, units};
@@ -25,11 +25,45 @@ pub struct Plan {
     pub connections: usize,
     /// Of each step.
     pub duration: Duration,
-    pub shows_progress: bool,
+}
+
+/// The process that generates the load.
+pub(crate) struct Runner<'a> {
+    /// A node has its own signal handlers, and reports its own CPU time.
+    pub(crate) is_node: bool,
+    pub(crate) output: Output<'a>,
+    pub(crate) is_interrupted: Arc<AtomicBool>,
+}
+
+impl Runner<'_> {
+    fn check_interruption(&self) -> Result<()> {
+        ensure!(!self.is_interrupted.load(Ordering::Relaxed), Abort::Interrupted);
+        Ok(())
+    }
 }
 
 /// Measures the cluster. After a failure, `report` holds the results of the completed steps.
-pub fn run(mut cluster: Cluster, plan: &Plan, report: &mut Report) -> Result<(), Failure> {
+pub fn run(
+    cluster: Cluster,
+    plan: &Plan,
+    shows_progress: bool,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let output = if shows_progress { Output::StandardError } else { Output::Hidden };
+    measure(
+        cluster,
+        plan,
+        Runner { is_node: false, output, is_interrupted: Arc::default() },
+        report,
+    )
+}
+
+pub(crate) fn measure(
+    mut cluster: Cluster,
+    plan: &Plan,
+    runner: Runner<'_>,
+    report: &mut Report,
+) -> Result<(), Failure> {
     let others = connect(&mut cluster)?;
     report.connections = plan.connections;
     match cluster.layout(plan.connections) {
@@ -40,15 +74,19 @@ pub fn run(mut cluster: Cluster, plan: &Plan, report: &mut Report) -> Result<(),
         Err(error) => report.notes.push(format!("CPU time and limits are unknown: {error:#}.")),
     }
     let has_peers = report.cluster.as_ref().is_some_and(|layout| 1 < layout.nodes);
-    let probes = [plan.probes_drives, plan.probes_network, plan.probes_network && has_peers];
+    let probes = [
+        plan.probes_drives,
+        plan.probes_network && !runner.is_node,
+        plan.probes_network && has_peers,
+    ];
     let steps = probes.into_iter().map(usize::from).sum::<usize>() + 3 * plan.sizes.len();
-    let progress = Progress::new(plan.shows_progress, steps);
+    let progress = Progress::new(runner.output, steps);
     let owner = Owner::this_run().map_err(|error| Failure {
         what: "cannot identify this process".to_owned(),
         cause: format!("{error:#}"),
         remedy: "mount /proc",
     })?;
-    let mut run = Run { cluster: &cluster, plan, owner, progress, report };
+    let mut run = Run { cluster: &cluster, plan, runner, owner, progress, report };
     run.delete_leftovers(&others);
     run.probe(has_peers).map_err(|error| Failure::of_admin("a probe failed", &error))?;
     if plan.sizes.is_empty() { Ok(()) } else { run.measure_s3() }
@@ -78,8 +116,9 @@ fn delete(cluster: &Cluster, owner: &Owner) -> Result<(), Failure> {
 struct Run<'a> {
     cluster: &'a Cluster,
     plan: &'a Plan,
+    runner: Runner<'a>,
     owner: Owner,
-    progress: Progress,
+    progress: Progress<'a>,
     report: &'a mut Report,
 }
 
@@ -101,16 +140,17 @@ impl Run<'_> {
     }
 
     fn probe(&mut self, has_peers: bool) -> Result<()> {
-        let Self { cluster, plan, progress, report, .. } = self;
+        let Self { cluster, plan, runner, progress, report, .. } = self;
         let duration = plan.duration.min(probe::DURATION_MAX);
         if plan.probes_drives {
             report.drives = progress.step("Drives", |_| cluster.probe(Probe::Drives(duration)))?;
         }
+        runner.check_interruption()?;
         if plan.probes_network && has_peers {
             report.node_network = progress
                 .step("Network between nodes", |_| cluster.probe(Probe::Network(duration)))?;
         }
-        if plan.probes_network {
+        if plan.probes_network && !runner.is_node {
             report.client_network = progress.step("Network to this client", |_| {
                 network::measure(&cluster.addresses, &cluster.access, duration)
             });
@@ -120,11 +160,12 @@ impl Run<'_> {
 
     fn measure_s3(&mut self) -> Result<(), Failure> {
         // Up to here a signal may end the process, because the probes leave nothing behind.
-        let is_interrupted = Arc::default();
-        catch_signals(&is_interrupted)
+        let Runner { is_node, is_interrupted, .. } = &self.runner;
+        let caught = if *is_node { Ok(()) } else { catch_signals(is_interrupted) };
+        caught
             .and_then(|()| bucket::create(self.cluster, &self.owner))
             .map_err(|error| Failure::of_s3("cannot create a test bucket", &error))?;
-        let measured = self.run_workloads(&is_interrupted);
+        let measured = self.run_workloads();
         if let Err(error) = &measured {
             self.progress.say(&format!("Deleting the test bucket ({error:#})"));
         }
@@ -134,8 +175,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn run_workloads(&mut self, is_interrupted: &AtomicBool) -> Result<()> {
-        let Self { cluster, plan, owner, progress, report } = self;
+    fn run_workloads(&mut self) -> Result<()> {
+        let Self { cluster, plan, runner, owner, progress, report } = self;
         bucket::check(cluster, owner)?;
         let generator = Generator {
             cluster,
@@ -143,7 +184,7 @@ impl Run<'_> {
             connections: plan.connections,
             duration: plan.duration,
             has_probes: report.cluster.is_some(),
-            is_interrupted,
+            is_interrupted: &runner.is_interrupted,
         };
         for &size in &plan.sizes {
             let mut keys = workload::key_count(size, plan.connections, report.cluster.as_ref())
@@ -152,7 +193,8 @@ impl Run<'_> {
                 let title = format!("{} {}", method.name(), units::size(size));
                 let measured =
                     progress.step(&title, |started| generator.run(method, size, keys, started));
-                let (mut workload, cpu) = measured.context(title)?;
+                let (mut workload, mut cpu) = measured.context(title)?;
+                cpu.client.take_if(|_| runner.is_node);
                 // GET reads only the keys that PUT has reached.
                 keys = keys.min(workload.requests);
                 workload.limits = limit::of(&workload, &cpu, report);
@@ -167,12 +209,18 @@ impl Run<'_> {
     fn note_caveats(&mut self) {
         let Some(layout) = &self.report.cluster else { return };
         let (used, all) = (layout.entry_nodes.len(), layout.nodes);
-        if used < all {
+        if self.runner.is_node {
+            self.report.notes.push(format!(
+                "{} generated the load, which counts towards its CPU time and network use. For the \
+                 cluster's full speed, run `basalt bench` on another machine.",
+                self.cluster.addresses[0]
+            ));
+        } else if used < all {
             self.report.notes.push(format!(
                 "Requests went to {used} of {all} nodes. Give every node's URL to use them all."
             ));
         }
-        if !self.report.has_all_probes() {
+        if !self.report.has_all_probes(self.plan.probes_network) {
             self.report.notes.push(
                 "The limits leave out the drive and network figures that were not measured."
                     .to_owned(),

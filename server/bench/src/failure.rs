@@ -2,7 +2,7 @@
 
 use crate::s3::Rejection;
 
-#[derive(Debug)]
+#[derive(Debug, serde::Serialize)]
 pub struct Failure {
     pub what: String,
     pub cause: String,

@@ -14,6 +14,7 @@ mod bucket;
 mod cluster;
 mod command;
 mod failure;
+pub mod hosted;
 mod limit;
 pub mod load;
 pub mod probe;

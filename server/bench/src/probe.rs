@@ -104,6 +104,7 @@ pub struct Node {
     cores: usize,
     drives: Vec<Arc<Drive>>,
     network_in_use: Mutex<()>,
+    pub(crate) run_in_progress: Mutex<()>,
 }
 
 impl Node {
@@ -111,15 +112,27 @@ impl Node {
     pub fn new(mut addresses: Vec<String>, this: usize, cores: usize, drives: Vec<Drive>) -> Self {
         let (address, drives) =
             (addresses.remove(this), drives.into_iter().map(Arc::new).collect());
-        Self { address, peers: addresses, cores, drives, network_in_use: Mutex::default() }
+        Self {
+            address,
+            peers: addresses,
+            cores,
+            drives,
+            network_in_use: Mutex::default(),
+            run_in_progress: Mutex::default(),
+        }
+    }
+
+    /// The addresses of all nodes, beginning with this one's.
+    pub fn addresses(&self) -> Vec<String> {
+        [&self.address].into_iter().chain(&self.peers).cloned().collect()
     }
 
     /// Runs a probe on all nodes of `scope` at the same time, and returns the response's JSON.
     pub fn run(&self, probe: Probe, scope: Scope, caller: &Access) -> String {
-        let mut nodes = vec![self.address.clone()];
-        if scope == Scope::Cluster {
-            nodes.extend_from_slice(&self.peers);
-        }
+        let nodes = match scope {
+            Scope::Cluster => self.addresses(),
+            Scope::Local => vec![self.address.clone()],
+        };
         let outcomes = load::for_each(&nodes, &|node| match node == self.address {
             true => self.measure(probe, caller),
             false => ask_peer(node, probe, caller),

@@ -1,4 +1,5 @@
-//! Shows progress on standard error: a line for each step, which a terminal sees updated in place.
+//! Reports the progress of a run: as a line for each step on standard error, which a terminal sees
+//! updated in place, or to the client of a node.
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,55 +7,97 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use serde::Serialize;
+
 const INTERVAL: Duration = Duration::from_millis(500);
 const CLEAR_LINE: &str = "\r\x1b[K";
 
-pub(crate) struct Progress {
-    is_shown: bool,
+#[derive(Clone, Copy)]
+pub(crate) enum Output<'a> {
+    Hidden,
+    StandardError,
+    Client(&'a (dyn Fn(Step<'_>) + Sync)),
+}
+
+/// The state of the step that is running.
+#[derive(Clone, Copy, Serialize)]
+pub(crate) struct Step<'a> {
+    /// From 1.
+    step: usize,
+    steps: usize,
+    title: &'a str,
+    seconds: f64,
+    requests: u64,
+}
+
+pub(crate) struct Progress<'a> {
+    output: Output<'a>,
     steps: usize,
     current: usize,
 }
 
-impl Progress {
-    pub(crate) fn new(is_shown: bool, steps: usize) -> Self {
-        Self { is_shown, steps, current: 0 }
+impl<'a> Progress<'a> {
+    pub(crate) fn new(output: Output<'a>, steps: usize) -> Self {
+        Self { output, steps, current: 0 }
     }
 
     /// Runs `work`, which may count its requests in the argument.
     pub(crate) fn step<T>(&mut self, title: &str, work: impl FnOnce(&AtomicU64) -> T) -> T {
         self.current += 1;
-        let (line, requests) =
-            (format!("[{}/{}] {title}", self.current, self.steps), AtomicU64::new(0));
-        if !self.is_shown || !io::stderr().is_terminal() {
-            self.say(&line);
-            return work(&requests);
+        let step = Step { step: self.current, steps: self.steps, title, seconds: 0.0, requests: 0 };
+        match self.output {
+            Output::Client(send) => step.follow(send, work),
+            Output::StandardError if io::stderr().is_terminal() => {
+                let result = step.follow(&redraw, work);
+                show("\n");
+                result
+            }
+            Output::StandardError | Output::Hidden => {
+                self.say(&step.heading());
+                work(&AtomicU64::new(0))
+            }
         }
-        thread::scope(|scope| {
-            let (_running, ended) = mpsc::channel();
-            scope.spawn(|| redraw(&line, &requests, ended));
-            work(&requests)
-        })
     }
 
     pub(crate) fn say(&self, line: &str) {
-        if self.is_shown {
+        if matches!(self.output, Output::StandardError) {
             show(&format!("{line}\n"));
         }
     }
 }
 
-fn redraw(line: &str, requests: &AtomicU64, ended: mpsc::Receiver<()>) {
-    let start = Instant::now();
-    show(line);
-    while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-        let seconds = start.elapsed().as_secs_f64();
-        let rate = match requests.load(Ordering::Relaxed) {
-            0 => String::new(),
-            count => format!(", {:.0} requests/s", count as f64 / seconds),
-        };
-        show(&format!("{CLEAR_LINE}{line}: {seconds:.0} s{rate}"));
+impl Step<'_> {
+    fn heading(&self) -> String {
+        format!("[{}/{}] {}", self.step, self.steps, self.title)
     }
-    show("\n");
+
+    /// Calls `report` at the start of `work`, and then at intervals.
+    fn follow<T>(
+        self,
+        report: &(dyn Fn(Step<'_>) + Sync),
+        work: impl FnOnce(&AtomicU64) -> T,
+    ) -> T {
+        let (start, counter) = (Instant::now(), &AtomicU64::new(0));
+        report(self);
+        thread::scope(|scope| {
+            let (_running, ended) = mpsc::channel::<()>();
+            scope.spawn(move || {
+                while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                    let requests = counter.load(Ordering::Relaxed);
+                    report(Step { seconds: start.elapsed().as_secs_f64(), requests, ..self });
+                }
+            });
+            work(counter)
+        })
+    }
+}
+
+fn redraw(step: Step<'_>) {
+    let rate = match step.requests {
+        0 => String::new(),
+        count => format!(", {:.0} requests/s", count as f64 / step.seconds),
+    };
+    show(&format!("{CLEAR_LINE}{}: {:.0} s{rate}", step.heading(), step.seconds));
 }
 
 fn show(text: &str) {

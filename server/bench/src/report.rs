@@ -87,10 +87,10 @@ impl Report {
         self.drives.is_empty() && self.client_network.is_empty() && self.workloads.is_empty()
     }
 
-    pub(crate) fn has_all_probes(&self) -> bool {
+    pub(crate) fn has_all_probes(&self, probed_network: bool) -> bool {
         let mut speeds = results(&self.drives).flat_map(|(_, drives)| results(drives));
         !self.drives.is_empty()
-            && !self.client_network.is_empty()
+            && probed_network
             && self.errors().is_empty()
             && speeds.all(|(_, speed)| speed.write_bytes_per_second.is_some())
     }

@@ -25,6 +25,7 @@ use basalt_net::cores::{CoreMailbox, Forward};
 use basalt_net::peers::Peers;
 use basalt_notify::webhook::CoreShare;
 use basalt_store::Store;
+use basalt_transport::outbound::Origin;
 use basalt_transport::{http_transport, tcp_dialer};
 use futures_util::FutureExt;
 
@@ -90,10 +91,13 @@ pub(super) fn probes(config: &NodeConfig) -> Probes {
     let drives = config.sets.iter().flatten().filter_map(DriveSlot::here);
     let drives = drives.map(|drive| probe::Drive::new(drive.path.clone(), DATA_FILE)).collect();
     let node = probe::Node::new(addresses, config.this().0.into(), config.cores.into(), drives);
-    let has_secure_peers = config.cluster.is_some() && config.certificates.is_some();
+    let is_secure = config.certificates.is_some();
+    let public = config.public_url.get().and_then(|url| Origin::of(&url.parse().ok()?));
+    let certified = public.filter(|url| is_secure && url.is_secure && config.cluster.is_none());
     Probes {
         node: Arc::new(node),
-        peer_authorities: has_secure_peers.then(|| config.authorities.clone()),
+        authorities: is_secure.then(|| config.authorities.clone()),
+        certified_address: certified.map(|url| url.to_string()),
     }
 }
 
