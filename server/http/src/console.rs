@@ -261,7 +261,7 @@ impl ConsoleRequest {
 
     /// Current metrics and their history. Requires permission to read metrics.
     async fn figures(&self, console_user: &ConsoleUser) -> Result<Reply, S3Error> {
-        if !self.admin_permissions(console_user).await?.actions.contains(&Action::Prometheus) {
+        if !self.may(console_user, Action::Prometheus).await? {
             return Err(S3Error::new(
                 Code::AccessDenied,
                 "Viewing metrics requires the admin:Prometheus permission.",

@@ -7,7 +7,8 @@ import { may } from "./session";
 
 /**
  * Without `bucket`, an action is allowed if it may be allowed on some bucket. Without `key`, an
- * object action is allowed if it may be allowed on some key that starts with `prefix`.
+ * object action is allowed if it may be allowed on some key directly in the folder `prefix`, or
+ * anywhere in the bucket if that is undefined.
  */
 export interface Resource {
   bucket?: string;

@@ -9,6 +9,13 @@ export interface Session {
   readToken: string;
   ownsSecret: boolean;
   actions: string[];
+  /** The owner of the key. A node of an earlier release omits this and the next three. */
+  user?: string;
+  isRoot?: boolean;
+  /** The key has a policy of its own. */
+  isRestricted?: boolean;
+  /** The admin actions that the user may apply to itself. */
+  ownActions?: string[];
   endpoint: string;
   version: string;
 }

@@ -1,11 +1,12 @@
 //! Reports what the signed-in user may do, so that pages leave out actions that would be denied.
 
+use basalt_iam::admin_caller::ActionDetails;
 use basalt_iam::policy::{Action, Scope};
 use basalt_s3::auth::{Administrator, AuthHead, Location};
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::target::Target;
 use http::Request;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::reply::{self, Reply};
 use super::signing::ConsoleUser;
@@ -15,25 +16,48 @@ use crate::sts::pages::name_of;
 /// S3's limit for a key. It bounds the time for matching policies.
 const NAME_BYTES_MAX: usize = 1024;
 
-/// The user's identity and permissions in the admin API.
-pub(super) struct AdminPermissions {
-    pub(super) name: String,
-    /// The user is a stored one, and has signed in with its own secret.
-    pub(super) owns_secret: bool,
-    pub(super) actions: Vec<Action>,
-}
+/// Users need no policy to do these to themselves, but a policy may deny them.
+const OWN_ACTIONS: [Action; 4] = [
+    Action::CreateServiceAccount,
+    Action::ListServiceAccounts,
+    Action::RemoveServiceAccount,
+    Action::CreateUser,
+];
+/// The shortest lifetime of an access key, which passes any upper limit in a policy.
+const KEY_SECONDS_MIN: i64 = 900;
 
 impl ConsoleRequest {
-    pub(super) async fn admin_permissions(
+    /// The user's identity and permissions in the admin API.
+    pub(super) async fn describe_user(&self, console_user: &ConsoleUser) -> Result<Value, S3Error> {
+        let (administrator, is_stored) = self.authenticate(console_user).await?;
+        Ok(administrator.asking(|asking| {
+            let may_for_self = |action: &Action| {
+                let details = match action {
+                    Action::CreateServiceAccount => ActionDetails::Lasting(KEY_SECONDS_MIN),
+                    _ => ActionDetails::Deployment,
+                };
+                asking.check_for(asking.user, *action, details).is_ok()
+            };
+            let has_own_key = is_stored && asking.user == asking.access_key;
+            json!({
+                "name": asking.guest.map_or(asking.user, name_of),
+                "user": asking.user,
+                "isRoot": asking.is_root,
+                "isRestricted": asking.is_bound,
+                "ownsSecret": has_own_key && may_for_self(&Action::CreateUser),
+                "actions": names(admin_actions(&administrator)),
+                "ownActions": names(OWN_ACTIONS.into_iter().filter(may_for_self)),
+            })
+        }))
+    }
+
+    pub(super) async fn may(
         &self,
         console_user: &ConsoleUser,
-    ) -> Result<AdminPermissions, S3Error> {
-        let (administrator, is_stored) = self.authenticate(console_user).await?;
-        Ok(administrator.asking(|asking| AdminPermissions {
-            name: asking.guest.map_or(asking.user, name_of).to_owned(),
-            owns_secret: is_stored && asking.user == asking.access_key,
-            actions: admin_actions(&administrator),
-        }))
+        action: Action,
+    ) -> Result<bool, S3Error> {
+        let (administrator, _) = self.authenticate(console_user).await?;
+        Ok(administrator.asking(|asking| asking.may(action)))
     }
 
     /// The admin actions, and the S3 actions that may be allowed at the query's location.
@@ -51,8 +75,7 @@ impl ConsoleRequest {
         let mut actions = admin_actions(&administrator);
         let authorizer = self.server.authorizer();
         actions.extend(authorizer.possible_actions(administrator.requester, location).await?);
-        let actions: Vec<String> = actions.iter().map(Action::to_string).collect();
-        Ok(reply::json(&json!({ "actions": actions })))
+        Ok(reply::json(&json!({ "actions": names(actions) })))
     }
 
     /// Authenticates the user as a relayed request would. Also returns whether its key is stored.
@@ -72,6 +95,10 @@ impl ConsoleRequest {
             authorizer.authenticator.administrator(&head, self.arrival, self.arrival.now_ms)?;
         Ok((administrator, claimant.is_some()))
     }
+}
+
+fn names(actions: impl IntoIterator<Item = Action>) -> Vec<String> {
+    actions.into_iter().map(|action| action.to_string()).collect()
 }
 
 fn admin_actions(administrator: &Administrator) -> Vec<Action> {

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Random, Spawn};
 use basalt_iam::identity::{TemporaryCredentials, User};
-use basalt_iam::policy::Action;
 use basalt_notify::trace::Signer;
 use basalt_s3::error::{Code, S3Error};
 use basalt_s3::protocol::target::Target;
@@ -18,7 +17,6 @@ use hyper::body::Incoming;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::permissions::AdminPermissions;
 use super::reply::{self, Reply};
 use super::session::{PageToken, SESSION_LIFETIME_SECONDS, Session, UnverifiedSession};
 use super::signing::ConsoleUser;
@@ -102,16 +100,10 @@ impl ConsoleRequest {
             let (providers, url) = (self.providers().await, self.console.site.public_url());
             return Ok(reply::json(&json!({ "providers": providers, "url": url })));
         };
-        let AdminPermissions { name, owns_secret, actions } =
-            self.admin_permissions(&console_user).await?;
-        let session = json!({
-            "name": name,
-            "readToken": page.hash(),
-            "ownsSecret": owns_secret,
-            "actions": actions.iter().map(Action::to_string).collect::<Vec<_>>(),
-            "endpoint": self.url_of_s3()?,
-            "version": env!("CARGO_PKG_VERSION"),
-        });
+        let mut session = self.describe_user(&console_user).await?;
+        session["readToken"] = page.hash().into();
+        session["endpoint"] = self.url_of_s3()?.into();
+        session["version"] = env!("CARGO_PKG_VERSION").into();
         Ok(reply::json(&json!({ "session": session })))
     }
 
