@@ -11,6 +11,7 @@ import {
   ScrollText,
   ShieldCheck,
   SlidersHorizontal,
+  Timer,
   User,
   Users as People,
 } from "lucide-preact";
@@ -19,6 +20,7 @@ import { Groups } from "./access/groups";
 import { Keys } from "./access/keys";
 import { Policies } from "./access/policies";
 import { Users } from "./access/users";
+import { Benchmark } from "./benchmark/page";
 import { Buckets } from "./buckets/list";
 import { Drives } from "./operation/drives";
 import { Log, Trace } from "./operation/live";
@@ -33,6 +35,7 @@ export const MENU: Record<string, View[]> = {
   Operation: [
     ["overview", "Overview", Gauge, Overview, "ServerInfo"],
     ["drives", "Nodes and drives", HardDrive, Drives, "ServerInfo"],
+    ["benchmark", "Benchmark", Timer, Benchmark, "OBDInfo"],
     ["trace", "Trace", Activity, Trace, "ServerTrace"],
     ["log", "Log", ScrollText, Log, "ConsoleLog"],
     ["settings", "Settings", SlidersHorizontal, Settings, "ConfigUpdate"],

@@ -17,8 +17,9 @@ export async function* follow<T>(
   call: string,
   query: Query,
   signal: AbortSignal,
+  method = "GET",
 ): AsyncGenerator<T[]> {
-  const answer = await relay("GET", target(call, query), { signal });
+  const answer = await relay(method, target(call, query), { signal });
   const reader = answer.body!.pipeThrough(new TextDecoderStream()).getReader();
   yield [];
   let rest = "";
