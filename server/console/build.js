@@ -5,6 +5,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { basename } from "node:path";
 import { build } from "esbuild";
 import { gzipSync } from "fflate";
+import { runbooksPage } from "./build-runbooks.js";
 
 const OPTIONS = {
   external: ["./parquet.js", "./pdf.js"],
@@ -34,6 +35,7 @@ const others = await build({
     // For scanned pages. The worker asks for them by these names.
     jbig2_nowasm_fallback: "pdfjs-dist/wasm/jbig2_nowasm_fallback.js",
     openjpeg_nowasm_fallback: "pdfjs-dist/wasm/openjpeg_nowasm_fallback.js",
+    runbooks: "src/runbooks.ts",
   },
 });
 const outputFiles = [...pages.outputFiles, ...others.outputFiles].filter(
@@ -50,6 +52,7 @@ const licenses = [
 const files = [
   ...outputFiles.map((file) => [basename(file.path), file.contents]),
   ...["index.html", "icon.svg"].map((name) => [name, readFileSync(`src/${name}`)]),
+  ["runbooks.html", runbooksPage()],
   ["licenses.txt", Buffer.from(licenses.join("\n\n"))],
 ];
 

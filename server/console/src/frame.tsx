@@ -7,17 +7,24 @@ import { type Session, may, signOut } from "./api/session";
 import "./main"; // See build.js.
 import { MENU } from "./menu";
 import { Uploads } from "./objects/uploads";
+import { Banner } from "./operation/banner";
 import { href, route } from "./state";
 import { switchTheme } from "./theme";
 import { Overlays, show } from "./ui/dialog";
-import { IconButton } from "./ui/parts";
+import { Empty, IconButton, Page } from "./ui/parts";
+
+export { Banner };
+
+const isAllowed = ([, , , , needs]: (typeof MENU)[string][number]) =>
+  !needs || [needs].flat().some(may);
 
 export function Frame({ session }: { session: Session }) {
   const { path, query } = route.use();
   const [isOpen, setOpen] = useState(false);
   const main = useRef<HTMLElement>(null);
   const views = Object.values(MENU).flat();
-  const [current, , , Current] = views.find((view) => view[0] === path) ?? views[0];
+  const view = views.find((view) => view[0] === path) ?? views[0];
+  const [current, title, , Current, needs] = view;
   // As after a link to another page: keyboards and screen readers begin at the new content.
   useLayoutEffect(() => {
     main.current!.focus();
@@ -42,7 +49,7 @@ export function Frame({ session }: { session: Session }) {
         </div>
         <nav aria-label="Main" onClick={() => setOpen(false)}>
           {Object.entries(MENU).map(([section, views]) => {
-            const allowed = views.filter(([, , , , needs]) => !needs || may(needs));
+            const allowed = views.filter(isAllowed);
             return (
               allowed.length > 0 && (
                 <>
@@ -75,7 +82,16 @@ export function Frame({ session }: { session: Session }) {
         </div>
       </header>
       <main ref={main} tabIndex={-1}>
-        <Current />
+        <Banner />
+        {isAllowed(view) ? (
+          <Current />
+        ) : (
+          <Page title={title}>
+            <Empty icon={LockKeyhole} title="Your policies do not allow this page">
+              It needs the permission admin:{[needs].flat().join(" or admin:")}.
+            </Empty>
+          </Page>
+        )}
       </main>
       <Uploads />
       <Overlays />

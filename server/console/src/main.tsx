@@ -7,21 +7,29 @@ import { Shared } from "./state";
 import { followTheme } from "./theme";
 import { Problem } from "./ui/parts";
 
-const frame = new Shared<ComponentType<{ session: Session }>>(() => null);
+const rest = new Shared<{ Frame?: ComponentType<{ session: Session }>; Banner?: ComponentType }>(
+  {},
+);
 
 const NoFrame = () => <Problem error={new Error("The console failed to load. Reload the page.")} />;
 
 function App() {
-  const [now, Frame] = [standing.use(), frame.use()];
+  const [now, { Frame, Banner }] = [standing.use(), rest.use()];
   if (!now) return null;
-  return now.session ? <Frame key={now.session.name} session={now.session} /> : <SignIn {...now} />;
+  if (now.session) return Frame && <Frame key={now.session.name} session={now.session} />;
+  return (
+    <>
+      {Banner && <Banner />}
+      <SignIn {...now} />
+    </>
+  );
 }
 
 function loadRest() {
   begin();
   import("./frame").then(
-    ({ Frame }) => frame.set(Frame),
-    () => frame.set(NoFrame),
+    (loaded) => rest.set(loaded),
+    () => rest.set({ Frame: NoFrame }),
   );
 }
 

@@ -125,6 +125,8 @@ fn pools(places: &DeploymentInventory, sets: &[SetState]) -> Value {
         };
         json!({
             "id": id,
+            // As in metrics and logs, which count the sets of removed pools too.
+            "number": number,
             "state": known.map_or(State::Unavailable, SetState::state).name(),
             "capacity": known.and_then(|set| set.capacity),
             // Bytes of the drives that answer.

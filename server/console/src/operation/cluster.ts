@@ -15,6 +15,9 @@ export interface Drive {
   set_index: number;
   disk_index: number;
   healing?: boolean;
+  /** Why the drive is offline, and the command that lets an empty one replace its predecessor. */
+  offlineReason?: string;
+  replaceCommand?: string;
   totalspace?: number;
   usedspace?: number;
   heal_info?: {
@@ -25,12 +28,23 @@ export interface Drive {
   };
 }
 
+/** Raw bytes, including those of offline drives. */
+export interface Capacity {
+  totalBytes: number;
+  usedBytes: number;
+  usableFreeBytes: number;
+  offlineDrives: number;
+}
+
 interface Info {
   buckets: { count: number; error?: string };
   objects: { count: number };
   usage: { size: number };
   backend: { totalSets: number[] };
-  pools: Record<number, Record<number, { state: string }>>;
+  pools: Record<
+    number,
+    Record<number, { number?: number; state: string; capacity?: Capacity | null }>
+  >;
   servers: {
     endpoint: string;
     state: string;
@@ -47,6 +61,9 @@ export interface Sample {
   receivedBytes: number;
   sentBytes: number;
   usedBytes: number;
+  /** The nodes and erasure sets that these figures lack. */
+  missingNodes?: number;
+  missingSets?: number;
 }
 
 export interface ErasureSet {
@@ -56,6 +73,7 @@ export interface ErasureSet {
   state: string;
   drives: Drive[];
   online: number;
+  capacity?: Capacity;
   writeQuorum?: number;
   readQuorum?: number;
 }
@@ -78,33 +96,43 @@ function readMetrics(page: string) {
     values.get([name, set, position].join());
 }
 
-async function look(seconds: number) {
-  const [info, figures] = await Promise.all([
-    tell<Info>("info"),
-    may("Prometheus")
-      ? json<{ metrics: string; samples: Sample[] }>(call("GET", "figures", { seconds }))
-      : undefined,
-  ]);
-  const metric = readMetrics(figures?.metrics ?? "");
+export async function loadLayout() {
+  const info = await tell<Info>("info");
   const drives = info.servers
     .flatMap((node) => node.drives)
     .sort((one, other) => one.disk_index - other.disk_index);
   const places = info.backend.totalSets.flatMap((length, pool) =>
     Array.from({ length }, (_, set) => [pool, set]),
   );
-  const sets = places.map(([pool, set], number): ErasureSet => {
+  const sets = places.map(([pool, set], index): ErasureSet => {
     const own = drives.filter((drive) => drive.pool_index === pool && drive.set_index === set);
+    const { number = index, state, capacity } = info.pools[pool][set];
     return {
       number,
       title: `Erasure set ${set + 1} (pool ${pool + 1})`,
-      state: info.pools[pool][set].state,
+      state,
+      capacity: capacity ?? undefined,
       drives: own,
       online: own.filter(isOnline).length,
-      writeQuorum: metric("minio_cluster_health_erasure_set_write_quorum", number),
-      readQuorum: metric("minio_cluster_health_erasure_set_read_quorum", number),
     };
   });
-  return { info, drives, sets, metric, samples: figures?.samples };
+  // The sets of a decommissioned pool have no drives.
+  return { info, drives, sets: sets.filter((set) => set.drives.length > 0) };
+}
+
+async function look(seconds: number) {
+  const [layout, figures] = await Promise.all([
+    loadLayout(),
+    may("Prometheus")
+      ? json<{ metrics: string; samples: Sample[] }>(call("GET", "figures", { seconds }))
+      : undefined,
+  ]);
+  const metric = readMetrics(figures?.metrics ?? "");
+  for (const set of layout.sets) {
+    set.writeQuorum = metric("minio_cluster_health_erasure_set_write_quorum", set.number);
+    set.readQuorum = metric("minio_cluster_health_erasure_set_read_quorum", set.number);
+  }
+  return { ...layout, metric, samples: figures?.samples };
 }
 
 /** The worst that is true of any of these sets. */

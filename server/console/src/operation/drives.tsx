@@ -2,7 +2,9 @@
 
 import { HardDrive, Server } from "lucide-preact";
 import { bytes, count, duration } from "../format";
+import { Copyable } from "../ui/form";
 import { Badge, Bar, Card, Loaded, Page } from "../ui/parts";
+import { RunbookLink } from "../ui/runbook";
 import { Table } from "../ui/table";
 import { type Cluster, type Drive, type ErasureSet, health, isOnline, useCluster } from "./cluster";
 
@@ -115,7 +117,7 @@ function DriveTile({ drive, figure }: Of) {
         )}
       </div>
       {!isOnline(drive) ? (
-        <small>This drive is not serving requests. See the log for the cause.</small>
+        <NotOnline drive={drive} />
       ) : drive.healing ? (
         <Healing drive={drive} figure={figure} />
       ) : (
@@ -134,6 +136,34 @@ function DriveTile({ drive, figure }: Of) {
         </>
       )}
     </li>
+  );
+}
+
+function NotOnline({ drive }: { drive: Drive }) {
+  const { offlineReason, replaceCommand, condition } = drive;
+  if (condition === "joining")
+    return <small>The drive waits for its erasure set to admit it.</small>;
+  const cause =
+    condition === "damaged"
+      ? "The drive cannot read its journal or part of its index"
+      : offlineReason
+        ? `The drive is offline: ${offlineReason}`
+        : "The drive does not respond. See the log of its node";
+  return (
+    <>
+      <small>
+        {cause}.{" "}
+        <RunbookLink name={replaceCommand ? "replace-a-drive" : "degraded-set"}>
+          What to do
+        </RunbookLink>
+      </small>
+      {replaceCommand && (
+        <Copyable
+          label="If the previous drive is permanently lost, run on this drive's node as the server's user"
+          value={replaceCommand}
+        />
+      )}
+    </>
   );
 }
 

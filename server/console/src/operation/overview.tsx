@@ -5,7 +5,15 @@ import { bytes, count, number, sum } from "../format";
 import { href } from "../state";
 import { Select } from "../ui/form";
 import { Bar, type Children, Loaded, Page } from "../ui/parts";
-import { type Cluster, type Sample, health, isOnline, useCluster } from "./cluster";
+import {
+  type Capacity,
+  type Cluster,
+  type ErasureSet,
+  type Sample,
+  health,
+  isOnline,
+  useCluster,
+} from "./cluster";
 import { Graph } from "./graph";
 
 const SPANS: [string, number][] = [
@@ -47,11 +55,9 @@ const Tile = (props: { title: string; value: Children; children: Children }) => 
   </div>
 );
 
-function Tiles({ info, drives, sets, metric }: Cluster) {
+function Tiles({ info, drives, sets }: Cluster) {
   const [tone, state] = health(sets);
-  const used = sum(drives.map((drive) => drive.usedspace ?? 0));
-  const total = sum(drives.map((drive) => drive.totalspace ?? 0));
-  const free = metric("minio_cluster_capacity_usable_free_bytes");
+
   const nodes = info.servers.filter((node) => node.state === "online").length;
   const isCounted = !info.buckets.error;
   return (
@@ -75,26 +81,45 @@ function Tiles({ info, drives, sets, metric }: Cluster) {
           ? `${count(info.objects.count, "object")} in ${count(info.buckets.count, "bucket")}`
           : "Too few drives are online"}
       </Tile>
-      <Tile
-        title={free === undefined ? "Free on drives" : "Free for objects"}
-        value={bytes(free ?? total - used)}
-      >
-        {bytes(used)} of {bytes(total)} raw in use
-        <Bar
-          label="Capacity in use"
-          value={used}
-          of={total}
-          tone={used > 0.9 * total ? "bad" : undefined}
-        />
-      </Tile>
+      <CapacityTile sets={sets} />
     </div>
+  );
+}
+
+function CapacityTile({ sets }: { sets: ErasureSet[] }) {
+  const unknown = sets.filter((set) => !set.capacity).length;
+  if (unknown > 0)
+    return (
+      <Tile title="Capacity in use" value="Unknown">
+        {count(unknown, "erasure set has", "erasure sets have")} been offline since this node
+        started
+      </Tile>
+    );
+  const total = (figure: keyof Capacity) => sum(sets.map((set) => set.capacity![figure]));
+  const [used, all, offline] = [total("usedBytes"), total("totalBytes"), total("offlineDrives")];
+  return (
+    <Tile title="Capacity in use" value={bytes(used)}>
+      of {bytes(all)} raw{offline > 0 && `, estimated for ${count(offline, "offline drive")}`} ·{" "}
+      {bytes(total("usableFreeBytes"))} free for objects
+      <Bar
+        label="Capacity in use"
+        value={used}
+        of={all}
+        tone={used > 0.9 * all ? "bad" : undefined}
+      />
+    </Tile>
   );
 }
 
 function Graphs({ samples }: { samples: Sample[] }) {
   const later = samples.slice(1);
   const times = later.map((sample) => sample.atMs);
-  const rate = (name: keyof Sample) =>
+  const missing = samples.at(-1)?.missingNodes;
+  const nodes = missing
+    ? `${count(missing, "node is", "nodes are")} not reporting`
+    : "On all nodes";
+  const complete = later.filter((sample) => !sample.missingSets);
+  const rate = (name: "requests" | "failures" | "sentBytes" | "receivedBytes") =>
     later.map(
       (sample, at) =>
         (1000 * (sample[name] - samples[at][name])) / Math.max(1, sample.atMs - samples[at].atMs),
@@ -104,7 +129,7 @@ function Graphs({ samples }: { samples: Sample[] }) {
       <div class="columns large">
         <Graph
           title="Requests"
-          about="On this node"
+          about={nodes}
           times={times}
           base={1000}
           format={(value) => `${number(value)}/s`}
@@ -112,7 +137,7 @@ function Graphs({ samples }: { samples: Sample[] }) {
         />
         <Graph
           title="Throughput"
-          about="On this node"
+          about={nodes}
           times={times}
           base={1024}
           format={(value) => `${bytes(value)}/s`}
@@ -121,11 +146,11 @@ function Graphs({ samples }: { samples: Sample[] }) {
       </div>
       <Graph
         title="Capacity"
-        about="On all drives, parity included"
-        times={times}
+        about="On all drives, including parity and offline drives"
+        times={complete.map((sample) => sample.atMs)}
         base={1024}
         format={bytes}
-        lines={{ "In use": later.map((sample) => sample.usedBytes) }}
+        lines={{ "In use": complete.map((sample) => sample.usedBytes) }}
       />
     </>
   );

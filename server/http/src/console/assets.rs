@@ -24,7 +24,7 @@ macro_rules! asset {
     };
 }
 
-static ASSETS: [Asset; 11] = [
+static ASSETS: [Asset; 13] = [
     asset!("index.html", "text/html; charset=utf-8"),
     asset!("console.css", "text/css; charset=utf-8"),
     asset!("console.js", "text/javascript; charset=utf-8"),
@@ -34,6 +34,8 @@ static ASSETS: [Asset; 11] = [
     asset!("pdf-worker.js", "text/javascript; charset=utf-8"),
     asset!("jbig2_nowasm_fallback.js", "text/javascript; charset=utf-8"),
     asset!("openjpeg_nowasm_fallback.js", "text/javascript; charset=utf-8"),
+    asset!("runbooks.html", "text/html; charset=utf-8"),
+    asset!("runbooks.js", "text/javascript; charset=utf-8"),
     asset!("icon.svg", "image/svg+xml"),
     asset!("licenses.txt", "text/plain; charset=utf-8"),
 ];

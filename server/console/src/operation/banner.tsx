@@ -1,0 +1,78 @@
+// The banner that every page shows while an erasure set is not healthy. The state is public, as in
+// the health checks. Users with admin:ServerInfo also see which sets it concerns.
+
+import { TriangleAlert } from "lucide-preact";
+import { call, json, unless } from "../api/http";
+import { may } from "../api/session";
+import { count } from "../format";
+import { href, useLoad } from "../state";
+import type { Children, Tone } from "../ui/parts";
+import { RunbookLink } from "../ui/runbook";
+import { isOnline, loadLayout } from "./cluster";
+
+const POLL_MS = 5000;
+const TIMEOUT_MS = 15_000;
+
+const OUTAGES: Record<string, [tone: Tone, effect: string, runbook: string]> = {
+  degraded: ["warn", "Reads and writes continue with less redundancy.", "degraded-set"],
+  "read-only": ["bad", "Writes and deletes fail until more drives are online.", "read-only-set"],
+  unavailable: ["bad", "Reads and writes fail until more drives are online.", "read-only-set"],
+};
+
+async function loadState(): Promise<string | undefined> {
+  const answer = call("GET", "health", {}, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+  // A node of an earlier release lacks the call.
+  const headers = await json<Record<string, string>>(answer).catch(unless("NotImplemented", null));
+  return headers?.["x-basalt-state"];
+}
+
+async function describe(state: string): Promise<string | undefined> {
+  if (!may("ServerInfo")) return undefined;
+  const sets = (await loadLayout()).sets.filter((set) => set.state === state);
+  if (sets.length === 0) return undefined;
+  const drives = sets.flatMap((set) => set.drives);
+  const [online, healing] = [drives.filter(isOnline), drives.filter((drive) => drive.healing)];
+  const facts = [`${online.length} of ${count(drives.length, "drive")} online`];
+  if (healing.length > 0) facts.push(`${healing.length} healing`);
+  else if (online.length === drives.length) facts.push("objects are pending heal");
+  const subject = sets.length === 1 ? `${sets[0].title} is` : `${sets.length} erasure sets are`;
+  return `${subject} ${state}: ${facts.join(", ")}.`;
+}
+
+const Note = (props: { tone: Tone; children: Children }) => (
+  <div class={`note ${props.tone}`}>
+    <TriangleAlert />
+    <div class="row">{props.children}</div>
+  </div>
+);
+
+function Outage({ state }: { state: string }) {
+  const [tone, effect, runbook] = OUTAGES[state];
+  const details = useLoad(() => describe(state), [state], POLL_MS).data;
+  return (
+    <Note tone={tone}>
+      <p>
+        <strong>{details ?? `An erasure set is ${state}.`}</strong> {effect}
+      </p>
+      {may("ServerInfo") && <a href={href("drives")}>Show the drives</a>}
+      <RunbookLink name={runbook}>Open the runbook</RunbookLink>
+    </Note>
+  );
+}
+
+export function Banner() {
+  const { data: state, error } = useLoad(loadState, [], POLL_MS);
+  return (
+    <section class="banner" aria-label="Cluster health" aria-live="polite">
+      {state && state in OUTAGES && <Outage state={state} />}
+      {error && (
+        <Note tone="bad">
+          <p>
+            <strong>This node does not respond.</strong> The page may be out of date. If this lasts,
+            open the console of another node.
+          </p>
+        </Note>
+      )}
+    </section>
+  );
+}
