@@ -6,6 +6,7 @@ mod drives;
 pub(crate) mod heal_sequence;
 mod healing;
 mod info;
+pub mod offline_drives;
 pub mod pools;
 mod rebalance;
 mod scanner;
@@ -13,6 +14,7 @@ pub(crate) mod storage;
 pub mod takeover;
 #[cfg(test)]
 mod tests;
+pub mod traffic;
 mod usage;
 pub mod usage_cache;
 mod workers;
@@ -157,7 +159,10 @@ impl ClusterStatus {
                     region: region.as_deref(),
                     used: used.as_deref().map_err(ToString::to_string),
                 };
-                Ok(self.overview.look(|sets| info::message(places, sets, &about)).to_string())
+                let mut info = self.overview.look(|sets| info::message(places, sets, &about));
+                let reporter = self.metrics.activity_reporter();
+                offline_drives::explain(&mut info, &self.overview, &reporter).await;
+                Ok(info.to_string())
             }
             StatusQuery::StorageInfo => {
                 Ok(self.overview.look(|sets| storage::message(places, sets)).to_string())

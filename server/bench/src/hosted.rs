@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::command::{self, Plan, Runner};
 use crate::probe::Node;
 use crate::progress::{Output, Step};
-use crate::s3::Client;
+use crate::s3::{Client, Request};
 use crate::{Cluster, Failure, Report};
 
 /// The load generator shares the node's memory and file descriptors.
@@ -49,7 +49,11 @@ pub fn run(node: &Node, cluster: Cluster, plan: &Plan, send: &(dyn Fn(String) ->
 /// Leaves out offline nodes. The first address is this node's.
 fn reachable(Cluster { addresses, access }: Cluster) -> Result<Cluster, Failure> {
     let checks = crate::load::for_each(&addresses, &|address| {
-        Client::with_access(address, &access, LIVENESS_TIMEOUT).probe("/minio/health/live")?;
+        Client::with_access(address, &access, LIVENESS_TIMEOUT).fetch(&Request::new(
+            "GET",
+            "minio",
+            "health/live",
+        ))?;
         Ok(address.to_owned())
     });
     if let Err(error) = &checks[0] {

@@ -44,6 +44,7 @@ pub use metrics::MeterSnapshot;
 
 /// Naps for which what a drive has in memory is kept after it fell silent: a minute.
 const POLLS_KEPT: u32 = 240;
+const SILENT: &str = "it does not answer";
 
 /// A drive location: a directory, a block device, or a simulation of one.
 pub trait DriveLocation: 'static {
@@ -337,6 +338,14 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         }
     }
 
+    pub fn offline_reason(&self) -> Option<String> {
+        match &*self.state.borrow() {
+            State::Open(_) => None,
+            State::Silent(_) => Some(SILENT.to_owned()),
+            State::Down(reason) => Some(reason.clone()),
+        }
+    }
+
     /// Whether the drive is formatted but in no map yet.
     fn is_candidate(&self, drive: &Drive<R, B::Storage>) -> bool {
         !drive.is_in_its_map(self.position)
@@ -446,7 +455,6 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         drive: &Rc<Drive<R, B::Storage>>,
         probe: Pin<&mut impl Future<Output = Result<(), Error>>>,
     ) -> Result<(), String> {
-        const SILENT: &str = "it does not answer";
         if !self.has(drive) {
             return Err(SILENT.to_owned());
         }

@@ -6,12 +6,13 @@ use std::net::{SocketAddr, TcpListener};
 use std::rc::Rc;
 
 use basalt_admin::metrics::gather::CoreCollector;
-use basalt_cluster::health::Overview;
+use basalt_admin::status::traffic;
+use basalt_cluster::health::{Overview, SetState};
 use basalt_engine::runtime::GlommioRuntime;
 use basalt_engine::runtime::net::Listener;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_http::console::Console;
-use basalt_http::console::history::{INTERVAL, Sample};
+use basalt_http::console::history::INTERVAL;
 use basalt_http::console_endpoint::ConsoleEndpoint;
 
 use super::listener::CoreListener;
@@ -35,9 +36,7 @@ pub(super) fn open<F: Future<Output = ()> + Clone + 'static>(
     let (runtime, door) = (runtime.clone(), door.clone());
     runtime.clone().spawn(async move {
         loop {
-            if let Some(sample) = sample(&runtime, &gathering, &overview).await {
-                console.history.borrow_mut().add(sample);
-            }
+            add_sample(&console, &gathering, &overview).await;
             runtime.sleep(INTERVAL).await;
             if console.site.listening().is_none() && listen(&runtime, &console, &door).is_ok() {
                 tracing::info!("the console is now listening");
@@ -67,24 +66,13 @@ fn listen<F: Future<Output = ()> + Clone + 'static>(
     outcome
 }
 
-/// `None` while a core does not answer, or the drives were not looked at yet.
-async fn sample(
-    runtime: &GlommioRuntime,
-    gathering: &CoreCollector,
-    overview: &Overview,
-) -> Option<Sample> {
-    let used_bytes = overview.look(|sets| {
-        let drives = sets.iter().flat_map(|set| &set.drives);
-        let used = drives.map(|(_, drive)| drive.capacity_bytes.saturating_sub(drive.free_bytes));
-        (!sets.is_empty()).then(|| used.sum())
-    })?;
-    let counts = gathering.sum().await?;
-    Some(Sample {
-        at_ms: runtime.wall().0,
-        requests: counts.apis.values().map(|api| api.requests).sum(),
-        failures: counts.apis.values().map(|api| api.errors_5xx).sum(),
-        received_bytes: counts.received_bytes,
-        sent_bytes: counts.sent_bytes,
-        used_bytes,
-    })
+async fn add_sample(console: &Console, collector: &CoreCollector, overview: &Overview) {
+    let used = |set: &SetState| set.capacity.map(|capacity| capacity.used_bytes);
+    let used_bytes: Vec<_> = overview.look(|sets| sets.iter().map(used).collect());
+    // No set is known before the first poll of the drives.
+    if !used_bytes.is_empty() {
+        let at_ms = collector.runtime().wall().0;
+        let nodes = traffic::of_cluster(overview, collector).await;
+        console.history.borrow_mut().add(at_ms, &nodes, &used_bytes);
+    }
 }

@@ -1,9 +1,11 @@
 //! Answers the requests and calls of other nodes.
 
 use basalt_admin::status::activity::{self, ActivityReporter};
+use basalt_admin::status::{offline_drives, traffic};
 use basalt_cluster::format::command_line::Paths;
 use basalt_cluster::supervisor::DriveLocation;
 use basalt_store::Store;
+use serde_json::json;
 use std::rc::Rc;
 
 use basalt_admin::freeze::FreezeControl;
@@ -109,6 +111,8 @@ impl RunningPeerService {
         Box::pin(async move {
             let report = match name.as_str() {
                 activity::REPORT => reporter.of_node().await,
+                offline_drives::REPORT => offline_drives::of_node(&reporter).await,
+                traffic::REPORT => traffic::of_node(&reporter.collector).await.map(|it| json!(it)),
                 _ => Err(format!("its release has no report named {name}")),
             };
             report.map_or_else(CallAnswer::Refused, |json| CallAnswer::Report(json.to_string()))

@@ -30,6 +30,7 @@ type SetPosition = (SetIndex, DriveIndex);
 #[derive(Default)]
 pub struct Background {
     drives: BTreeMap<SetPosition, Drive>,
+    pub(crate) offline_reasons: BTreeMap<SetPosition, String>,
     sent_bytes: u64,
     received_bytes: u64,
     expiry: ExpiryCounts,
@@ -47,6 +48,7 @@ struct Drive {
 impl Background {
     pub(crate) fn add(&mut self, other: Self) {
         self.drives.extend(other.drives);
+        self.offline_reasons.extend(other.offline_reasons);
         self.sent_bytes += other.sent_bytes;
         self.received_bytes += other.received_bytes;
         self.expiry.add(other.expiry);
@@ -93,6 +95,8 @@ impl Gauges {
             let free_inodes = host.drive().and_then(|_| self.free_inodes(*seat));
             (*seat, Drive { measured: host.measured(), free_inodes })
         });
+        let offline =
+            self.hosts.iter().filter_map(|(at, host)| Some((*at, host.offline_reason()?)));
         let scanned = self.scanner.as_ref().filter(|_| wants_scan).map(|scanner| {
             scanner.begin_if_due();
             scanner.scanned()
@@ -100,6 +104,7 @@ impl Gauges {
         let (settled, settled_at) = self.store.repair().settled();
         Background {
             drives: drives.collect(),
+            offline_reasons: offline.collect(),
             sent_bytes: link::bytes_sent(),
             received_bytes: link::bytes_received(),
             expiry: self.store.lifecycle().expiry_counts(),

@@ -22,7 +22,7 @@ use basalt_engine::units::DriveId;
 use basalt_store::Store;
 use basalt_store::membership::QuorumCount;
 
-use super::replacement::EmptyLocation;
+use super::replacement::{self, EmptyLocation};
 use super::rollback::Freshness;
 use super::{DriveLocation, DriveSupervisor};
 use crate::format::Identity;
@@ -130,10 +130,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         if let Err(hesitation) = vacancy.is_free() {
             let mut reason = hesitation.to_string();
             if hesitation.may_be_overruled() && !is_given_up {
-                let command = format!("basalt replace {}", self.location.name());
-                reason += &format!(
-                    ". If the previous drive is permanently lost, run on this machine: {command}"
-                );
+                replacement::append_command(&mut reason, &self.location.name());
             }
             return Err(reason);
         }

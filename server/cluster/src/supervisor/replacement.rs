@@ -71,6 +71,21 @@ impl ReplacementBlocker {
     }
 }
 
+const BEFORE_COMMAND: &str = ". If the previous drive is permanently lost, run on this machine: ";
+
+/// Adds the shell command that overrides `reason` for the drive at `path`.
+pub(super) fn append_command(reason: &mut String, path: &str) {
+    let quoted = shlex::try_quote(path).expect("a path has no NUL byte");
+    reason.extend([BEFORE_COMMAND, "basalt replace ", &quoted]);
+}
+
+/// Splits the reason why a drive is offline into the cause and the command, if it has one.
+pub fn split_command(reason: &str) -> (&str, Option<&str>) {
+    reason
+        .split_once(BEFORE_COMMAND)
+        .map_or((reason, None), |(cause, command)| (cause, Some(command)))
+}
+
 impl EmptyLocation {
     /// Checks whether the location may be formatted now.
     pub fn is_free(&self) -> Result<(), ReplacementBlocker> {
