@@ -2,8 +2,9 @@
 
 import { indented } from "../format";
 import { admin, tell } from "./admin";
+import { get, parse, put, replaceRule, setting } from "./configuration";
 import { json, relay, unless } from "./http";
-import { ask, checked, target } from "./s3";
+import { ask, target } from "./s3";
 import * as xml from "./xml";
 
 export interface Bucket {
@@ -12,7 +13,12 @@ export interface Bucket {
   size?: number;
   objects?: number;
   access?: { read: boolean; write: boolean };
-  details?: { versioning: boolean; quota: { size: number } | null };
+  details?: {
+    versioning: boolean;
+    locking: boolean;
+    replication: boolean;
+    quota: { size: number } | null;
+  };
 }
 
 /** S3 knows which there are just now; the account has their sizes, and those that may not be listed. */
@@ -29,24 +35,108 @@ export async function all(): Promise<Bucket[]> {
   return [...known.values()].sort((one, other) => (one.name < other.name ? -1 : 1));
 }
 
-export const make = (bucket: string) => relay("PUT", target({ bucket }));
+export const make = (bucket: string, withLock: boolean) =>
+  relay("PUT", target({ bucket }), {
+    headers: withLock ? { "x-amz-bucket-object-lock-enabled": "true" } : {},
+  });
 export const remove = (bucket: string, withObjects: boolean) =>
   relay("DELETE", target({ bucket }), {
     headers: withObjects ? { "x-minio-force-delete": "true" } : {},
   });
 
-const setting = (bucket: string, name: string) => target({ bucket }, { [name]: "" });
+export interface Versioning {
+  /** `Enabled`, `Suspended`, or empty if versioning was never enabled. */
+  status: string;
+  excludesFolders?: boolean;
+  excludedPrefixes?: string[];
+}
 
-/** An empty document removes the setting. */
-const put = async (bucket: string, name: string, document: string) =>
-  document
-    ? relay("PUT", setting(bucket, name), await checked(document))
-    : relay("DELETE", setting(bucket, name));
+export async function versioning(bucket: string): Promise<Versioning> {
+  const root = await parse(await relay("GET", setting(bucket, "versioning")));
+  return {
+    status: xml.text(root, "Status"),
+    excludesFolders: xml.text(root, "ExcludeFolders") === "true",
+    excludedPrefixes: xml.children(root, "ExcludedPrefixes").map((one) => xml.text(one, "Prefix")),
+  };
+}
 
-export const versioning = async (bucket: string) =>
-  xml.text(await ask("GET", setting(bucket, "versioning")), "Status");
-export const setVersioning = (bucket: string, Status: "Enabled" | "Suspended") =>
-  put(bucket, "versioning", xml.write("VersioningConfiguration", { Status }));
+export const setVersioning = (bucket: string, value: Versioning) =>
+  put(
+    bucket,
+    "versioning",
+    xml.write("VersioningConfiguration", {
+      Status: value.status,
+      ExcludeFolders: value.excludesFolders || undefined,
+      ExcludedPrefixes: value.excludedPrefixes?.map((Prefix) => ({ Prefix })),
+    }),
+  );
+
+export interface DefaultRetention {
+  mode: string;
+  period: number;
+  unit: string;
+}
+
+export interface Lock {
+  isEnabled: boolean;
+  retention?: DefaultRetention;
+}
+
+export async function lock(bucket: string): Promise<Lock> {
+  const root = await get(bucket, "object-lock", "ObjectLockConfigurationNotFoundError");
+  const [mode, period] = [xml.find(root, "Mode"), root?.querySelector("Days, Years")];
+  if (!mode || !period) return { isEnabled: root !== null };
+  return {
+    isEnabled: true,
+    retention: { mode, period: Number(period.textContent), unit: period.localName },
+  };
+}
+
+export const setLock = (bucket: string, retention?: DefaultRetention) =>
+  put(
+    bucket,
+    "object-lock",
+    xml.write("ObjectLockConfiguration", {
+      ObjectLockEnabled: "Enabled",
+      Rule: retention && {
+        DefaultRetention: { Mode: retention.mode, [retention.unit]: retention.period },
+      },
+    }),
+  );
+
+export interface Encryption {
+  algorithm?: string;
+  keyId?: string;
+  bucketKey?: string;
+  /** `SSE-C` or `NONE`. */
+  blocked?: string;
+}
+
+export async function encryption(bucket: string): Promise<Encryption> {
+  const root = await get(bucket, "encryption", "ServerSideEncryptionConfigurationNotFoundError");
+  return {
+    algorithm: xml.find(root, "SSEAlgorithm"),
+    keyId: xml.find(root, "KMSMasterKeyID"),
+    bucketKey: xml.find(root, "BucketKeyEnabled"),
+    blocked: xml.find(root, "EncryptionType"),
+  };
+}
+
+export function setEncryption(
+  bucket: string,
+  { algorithm, keyId, bucketKey, blocked }: Encryption,
+) {
+  const Rule = {
+    ApplyServerSideEncryptionByDefault: algorithm && {
+      SSEAlgorithm: algorithm,
+      KMSMasterKeyID: keyId,
+    },
+    BucketKeyEnabled: bucketKey,
+    BlockedEncryptionTypes: blocked && { EncryptionType: blocked },
+  };
+  const document = xml.write("ServerSideEncryptionConfiguration", { Rule });
+  return put(bucket, "encryption", algorithm || blocked ? document : "");
+}
 
 export const policy = (bucket: string) =>
   json(relay("GET", setting(bucket, "policy"))).then(indented, unless("NoSuchBucketPolicy", ""));
@@ -65,25 +155,27 @@ export const setQuota = (bucket: string, size: number) =>
 export type CorsRule = Record<string, string[]>;
 
 export async function cors(bucket: string): Promise<CorsRule[]> {
-  const told = await ask("GET", setting(bucket, "cors")).catch(
-    unless("NoSuchCORSConfiguration", null),
-  );
-  return [...(told?.children ?? [])].map((rule) =>
+  const root = await get(bucket, "cors", "NoSuchCORSConfiguration");
+  return [...(root?.children ?? [])].map((rule) =>
     Object.fromEntries(
       [...rule.children].map(({ localName }) => [localName, xml.texts(rule, localName)]),
     ),
   );
 }
 
-export const setCors = (bucket: string, CORSRule: CorsRule[]) =>
-  put(bucket, "cors", CORSRule.length > 0 ? xml.write("CORSConfiguration", { CORSRule }) : "");
+export async function changeCors(bucket: string, before?: CorsRule, after?: CorsRule) {
+  const CORSRule = replaceRule(await cors(bucket), before, after);
+  await put(
+    bucket,
+    "cors",
+    CORSRule.length > 0 ? xml.write("CORSConfiguration", { CORSRule }) : "",
+  );
+}
 
 /** The names of the blocks that are on. */
 export async function blocks(bucket: string): Promise<string[]> {
-  const told = await ask("GET", setting(bucket, "publicAccessBlock")).catch(
-    unless("NoSuchPublicAccessBlockConfiguration", null),
-  );
-  return [...(told?.children ?? [])]
+  const root = await get(bucket, "publicAccessBlock", "NoSuchPublicAccessBlockConfiguration");
+  return [...(root?.children ?? [])]
     .filter((one) => one.textContent === "true")
     .map((one) => one.localName);
 }
@@ -97,10 +189,8 @@ export function setBlocks(bucket: string, names: string[]) {
 }
 
 export async function ownership(bucket: string): Promise<string> {
-  const told = await ask("GET", setting(bucket, "ownershipControls")).catch(
-    unless("OwnershipControlsNotFoundError", null),
-  );
-  return told?.querySelector("ObjectOwnership")?.textContent ?? "";
+  const root = await get(bucket, "ownershipControls", "OwnershipControlsNotFoundError");
+  return root?.querySelector("ObjectOwnership")?.textContent ?? "";
 }
 
 export const setOwnership = (bucket: string, ObjectOwnership: string) =>

@@ -18,7 +18,23 @@ export const texts = (of: Element, name: string) =>
   children(of, name).map((child) => child.textContent ?? "");
 export const text = (of: Element, name: string) => texts(of, name)[0] ?? "";
 
-type Content = string | number | boolean | undefined | Content[] | { [name: string]: Content };
+/** The text of the first descendant that matches a CSS selector. */
+export const find = (of: Element | null, selector: string) =>
+  of?.querySelector(selector)?.textContent ?? undefined;
+
+export type Members = { [name: string]: Content };
+
+/** An element's children, in the form in which `write` reproduces them. */
+export function members(of: Element): Members {
+  const found: Record<string, Content[]> = {};
+  for (const child of of.children)
+    (found[child.localName] ??= []).push(
+      child.children.length > 0 ? members(child) : (child.textContent ?? ""),
+    );
+  return found;
+}
+
+type Content = string | number | boolean | undefined | Content[] | Members;
 
 /** A list repeats its element; what is undefined is left out. */
 export function write(name: string, content: Content): string {

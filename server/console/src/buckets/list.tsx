@@ -2,14 +2,15 @@
 
 import { Database, Plus, Settings } from "lucide-preact";
 import * as buckets from "../api/buckets";
+import { useCan } from "../api/permissions";
 import { isBucketName } from "../api/s3";
 import { bytes, count, moment, number, sum } from "../format";
 import { Browser } from "../objects/browser";
-import { go, href, route, useLoad } from "../state";
-import { FormDialog, show } from "../ui/dialog";
-import { Check, Field, type Values } from "../ui/form";
+import { href, route, useLoad } from "../state";
+import { show } from "../ui/dialog";
 import { Badge, Button, Empty, Page } from "../ui/parts";
 import { List, actions } from "../ui/table";
+import { Create } from "./create";
 import { BucketSettings } from "./settings";
 
 export function Buckets() {
@@ -22,6 +23,7 @@ export function Buckets() {
 
 function All() {
   const load = useLoad(buckets.all);
+  const can = useCan({});
   const about = load.data
     ? `${count(load.data.length, "bucket")} · ${bytes(sum(load.data.map((one) => one.size ?? 0)))}`
     : "\u00a0";
@@ -30,9 +32,11 @@ function All() {
       title="Buckets"
       about={about}
       actions={
-        <Button kind="primary" icon={Plus} onClick={() => show(<Create />)}>
-          Create bucket
-        </Button>
+        can("s3:CreateBucket") && (
+          <Button kind="primary" icon={Plus} onClick={() => show(<Create can={can} />)}>
+            Create bucket
+          </Button>
+        )
       }
     >
       <List
@@ -54,6 +58,8 @@ function All() {
                   {name}
                 </a>
                 {details?.versioning && <Badge>Versioned</Badge>}
+                {details?.locking && <Badge>Object lock</Badge>}
+                {details?.replication && <Badge>Replicated</Badge>}
                 {details?.quota && <Badge>Quota {bytes(details.quota.size)}</Badge>}
                 {access?.write === false && <Badge>Read only</Badge>}
               </span>
@@ -80,25 +86,5 @@ function All() {
         ]}
       />
     </Page>
-  );
-}
-
-function Create() {
-  const create = async (values: Values) => {
-    const bucket = values.text("name");
-    await buckets.make(bucket);
-    if (values.has("versioning")) await buckets.setVersioning(bucket, "Enabled");
-    go(href("buckets", { bucket }));
-  };
-  return (
-    <FormDialog title="Create bucket" verb="Create" done="Bucket created" onSubmit={create}>
-      <Field
-        label="Name"
-        name="name"
-        required
-        hint="3 to 63 lower-case letters, digits, hyphens and dots."
-      />
-      <Check label="Enable versioning" name="versioning" />
-    </FormDialog>
   );
 }

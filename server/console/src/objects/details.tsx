@@ -3,7 +3,7 @@
 import { Download, History, Pencil, Share2, Trash2 } from "lucide-preact";
 import { useState } from "preact/hooks";
 import * as s3 from "../api/s3";
-import { Tags } from "../buckets/settings";
+import { Tags } from "../buckets/tags";
 import { bytes, count, exactMoment, fileName, moment } from "../format";
 import { type Query, go, href, useLoad } from "../state";
 import { Dialog, FormDialog, confirmDeletion, show } from "../ui/dialog";

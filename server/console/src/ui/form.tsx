@@ -8,6 +8,8 @@ import { Button, type Children, IconButton } from "./parts";
 export class Values extends FormData {
   text = (name: string) => String(this.get(name) ?? "");
   list = (name: string) => this.getAll(name).map(String);
+  /** Undefined if the field is empty or absent. */
+  number = (name: string) => (this.text(name) ? Number(this.text(name)) : undefined);
   /** Of the form's `PairFields`. */
   pairs = (): Pairs =>
     this.list("pair-name").map((name, at) => [name, this.list("pair-value")[at]]);
@@ -35,13 +37,15 @@ interface FieldProps {
   hint?: Children;
   defaultValue?: string;
   placeholder?: string;
-  type?: "password" | "number" | "datetime-local";
+  type?: "password" | "number" | "date" | "datetime-local";
   autocomplete?: string;
   required?: boolean;
   disabled?: boolean;
   pattern?: string;
   minLength?: number;
+  maxLength?: number;
   min?: number;
+  max?: number;
   step?: "any";
 }
 

@@ -1,0 +1,141 @@
+// The settings that control who can use a bucket: policy, public access block, ownership and CORS.
+
+import { PolicyEditor } from "../access/editor";
+import * as buckets from "../api/buckets";
+import { useLoad } from "../state";
+import { FormDialog, show } from "../ui/dialog";
+import { Check, Choices, Field, Select, type Values } from "../ui/form";
+import { Badge, Badges, Code } from "../ui/parts";
+import { type BucketProps, Rules, Setting } from "./cards";
+
+const BLOCKS: Record<string, string> = {
+  BlockPublicPolicy: "Block public policies",
+  RestrictPublicBuckets: "Ignore a public policy",
+  BlockPublicAcls: "Block public ACLs",
+  IgnorePublicAcls: "Ignore public ACLs",
+};
+
+export const Blocks = ({ bucket, can }: BucketProps) => (
+  <Setting
+    title="Public access block"
+    about="Prevents making the bucket public by mistake."
+    mayEdit={can("s3:PutBucketPublicAccessBlock")}
+    load={() => buckets.blocks(bucket)}
+    view={(on) => <Badges of={on.map((name) => BLOCKS[name])} />}
+    fields={(on) =>
+      Object.entries(BLOCKS).map(([name, label]) => (
+        <Check label={label} name="on" value={name} initial={on.includes(name)} />
+      ))
+    }
+    save={(values) => buckets.setBlocks(bucket, values.list("on"))}
+  />
+);
+
+const OWNERSHIPS = ["", "BucketOwnerEnforced", "BucketOwnerPreferred", "ObjectWriter"];
+
+export const Ownership = ({ bucket, can }: BucketProps) => (
+  <Setting
+    title="Object ownership"
+    about="BucketOwnerEnforced rejects ACLs that grant access to others."
+    mayEdit={can("s3:PutBucketOwnershipControls")}
+    load={() => buckets.ownership(bucket)}
+    view={(rule) => <Badge>{rule || "Not set"}</Badge>}
+    fields={(rule) => (
+      <Select
+        label="Rule"
+        name="rule"
+        initial={OWNERSHIPS.indexOf(rule)}
+        options={OWNERSHIPS.map((one, at) => [one || "Not set", at])}
+      />
+    )}
+    save={(values) => buckets.setOwnership(bucket, OWNERSHIPS[Number(values.text("rule"))])}
+  />
+);
+
+export const Policy = ({ bucket, can }: BucketProps) => (
+  <Setting
+    title="Access policy"
+    about="Controls access to this bucket, including anonymous access."
+    shape="wide"
+    mayEdit={can("s3:PutBucketPolicy")}
+    load={() => buckets.policy(bucket)}
+    view={(policy) =>
+      policy ? <Code label="Bucket policy">{policy}</Code> : <Badge tone="good">Private</Badge>
+    }
+    fields={(policy) => <PolicyEditor bucket={bucket} initial={policy} />}
+    save={(values) => buckets.setPolicy(bucket, values.text("policy"))}
+  />
+);
+
+const CORS_LABELS = {
+  AllowedOrigin: "Origins",
+  AllowedMethod: "Methods",
+  AllowedHeader: "Allowed headers",
+  ExposeHeader: "Exposed headers",
+  MaxAgeSeconds: "Max age in seconds",
+};
+
+export const Cors = ({ bucket, can }: BucketProps) => (
+  <Rules
+    title="CORS"
+    about="Which web pages may use this bucket. Without rules, the server's setting applies."
+    load={useLoad(() => buckets.cors(bucket))}
+    mayEdit={can("s3:PutBucketCORS")}
+    name={(rule) => rule.ID?.[0]}
+    facts={(rule) =>
+      Object.entries(CORS_LABELS).map(([name, label]) => [label, rule[name]?.join(", ")])
+    }
+    edit={(rule) =>
+      show(
+        <CorsForm
+          rule={rule ?? { AllowedMethod: ["GET"] }}
+          save={(changed) => buckets.changeCors(bucket, rule, changed)}
+        />,
+      )
+    }
+    remove={(rule) => buckets.changeCors(bucket, rule)}
+    removal="If no rule remains, the server's allowed origins apply."
+  />
+);
+
+function CorsForm({
+  rule,
+  save,
+}: {
+  rule: buckets.CorsRule;
+  save: (rule: buckets.CorsRule) => Promise<unknown>;
+}) {
+  const named = (name: string) => ({ name, defaultValue: rule[name]?.join(", ") });
+  const submit = (values: Values) => {
+    const typed = ["AllowedOrigin", "AllowedHeader", "ExposeHeader", "MaxAgeSeconds"].map(
+      (name) => [
+        name,
+        values
+          .text(name)
+          .split(/[\s,]+/)
+          .filter(Boolean),
+      ],
+    );
+    return save({ ...rule, ...Object.fromEntries(typed), AllowedMethod: values.list("methods") });
+  };
+  return (
+    <FormDialog title="CORS rule" done="CORS rule saved" onSubmit={submit}>
+      <Field
+        label="Origins"
+        {...named("AllowedOrigin")}
+        required
+        placeholder="https://app.example.com"
+        hint="Separate with commas. Use * as a wildcard."
+      />
+      <Choices
+        label="Methods"
+        name="methods"
+        options={["GET", "HEAD", "PUT", "POST", "DELETE"]}
+        chosen={rule.AllowedMethod}
+      />
+      <Field label="Allowed headers" {...named("AllowedHeader")} />
+      <Field label="Exposed headers" {...named("ExposeHeader")} />
+      <Field label="Max age in seconds" {...named("MaxAgeSeconds")} type="number" min={0} />
+    </FormDialog>
+  );
+}
