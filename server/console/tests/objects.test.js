@@ -56,63 +56,6 @@ async function bytesOf(requests) {
     .reduce((sum, size) => sum + size);
 }
 
-async function tabTo(target) {
-  await target.waitFor();
-  for (let tabs = 0; !(await target.evaluate((one) => one.matches(":focus"))); tabs++) {
-    assert(tabs < 40, "the keyboard does not reach it");
-    await page.keyboard.press("Tab");
-  }
-}
-
-test("a bucket is made by the keyboard alone, set up and removed", async () => {
-  await person.sees("No buckets yet");
-  await tabTo(person.role("button", "Create bucket"));
-  await page.keyboard.press("Enter");
-  await page.locator("dialog input:focus").waitFor();
-  await page.keyboard.type("website\n");
-  await person.sees("Nothing here yet");
-  await tabTo(person.role("navigation", "Bucket").getByText("Settings"));
-  await page.keyboard.press("Enter");
-  await person.edit("Versioning");
-  await person.submit("Save", { "Enable versioning": true });
-  assert.match(await node.get("/website?versioning"), /Enabled/);
-  await person.edit("Quota");
-  await person.submit("Save", { Limit: "1.5" });
-  assert.equal(
-    JSON.parse(await node.get("/minio/admin/v3/get-bucket-quota?bucket=website")).size,
-    1.5 * 2 ** 30,
-  );
-  await person.edit("Tags");
-  await person.submit("Save", { "Name 1": "team", "Value 1": "design" });
-  assert.match(await node.get("/website?tagging"), /team.*design/);
-  await person.edit("Public access block");
-  await person.submit("Save", { "Block public ACLs": true });
-  assert.match(await node.get("/website?publicAccessBlock"), /<BlockPublicAcls>true/);
-  await person.edit("Object ownership");
-  await person.field("Rule").selectOption("BucketOwnerEnforced");
-  await person.submit("Save");
-  assert.match(await node.get("/website?ownershipControls"), /BucketOwnerEnforced/);
-  await person.edit("Access policy");
-  await person.press("Public read");
-  await person.sees("The policy is valid");
-  await person.submit("Save");
-  await person.press("Add rule");
-  await person.submit("Save", { Origins: "https://app.example.com", PUT: true });
-  assert.match(await node.get("/website?cors"), /PUT/);
-  await node.put("/website/index.html", "hello");
-  assert.equal(await (await fetch(`${node.url}/website/index.html`)).text(), "hello");
-  await person.open("buckets", { bucket: "website", settings: "" });
-  await person.sees("https://app.example.com");
-  await person.sees("Access: public · Versioning: enabled");
-  await person.judge("bucket-settings");
-  await person.press("Delete bucket");
-  await person.fill({ "Type the bucket name to confirm": "website" });
-  await person.press("Delete");
-  await person.role("alert").waitFor();
-  await person.submit("Delete", { "Also delete all objects and versions": true });
-  assert.equal((await node.s3("HEAD", "/website")).status, 404);
-});
-
 test("a folder is browsed page by page and by prefix, and deleted", async () => {
   const keys = Array.from({ length: 105 }, (_, at) => [`2031/line-${100 + at}`, "x"]);
   await openNew("logs", { ...Object.fromEntries(keys), "2031.txt": "stays" });

@@ -5,7 +5,7 @@ import type { Filter } from "../api/configuration";
 import { UNITS } from "../format";
 import { useLoad } from "../state";
 import { Check, Field, PairFields, Select, type Values } from "../ui/form";
-import { type Children, Loaded } from "../ui/parts";
+import type { Children } from "../ui/parts";
 
 /** The index of the largest unit in which a size has at most two decimals. */
 const exactUnit = (size: number) =>
@@ -115,31 +115,29 @@ export function NameField(props: {
   ifEmpty: string;
 }) {
   const { label, name, initial } = props;
+  const listed = useLoad(() => props.list().catch(() => null)).data;
+  if (listed === null || listed?.length === 0)
+    return (
+      <Field
+        label={label}
+        name={name}
+        defaultValue={initial}
+        placeholder={props.placeholder}
+        hint={listed && props.ifEmpty}
+        required
+      />
+    );
+  // While the list loads, the form can be submitted with the initial name.
+  const names = [...new Set([...(initial ? [initial] : []), ...(listed ?? [])])];
   return (
-    <Loaded load={useLoad(() => props.list().catch(() => null))}>
-      {(listed) => {
-        if (!listed?.length)
-          return (
-            <Field
-              label={label}
-              name={name}
-              defaultValue={initial}
-              placeholder={props.placeholder}
-              hint={listed && props.ifEmpty}
-              required
-            />
-          );
-        const names = [...new Set([initial ?? listed[0], ...listed])];
-        return (
-          <Select
-            label={label}
-            name={name}
-            initial={names[0]}
-            options={names.map((one) => [one, one])}
-          />
-        );
-      }}
-    </Loaded>
+    <Select
+      key={names[0]}
+      label={label}
+      name={name}
+      initial={names[0]}
+      options={names.map((one) => [one, one])}
+      required
+    />
   );
 }
 

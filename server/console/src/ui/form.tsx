@@ -72,6 +72,7 @@ export function Select<T extends string | number>(props: {
   label: string;
   name?: string;
   initial: T;
+  required?: boolean;
   options: [string, T][];
   onChange?: (value: T) => void;
 }) {
@@ -87,6 +88,7 @@ export function Select<T extends string | number>(props: {
         id={id}
         name={props.name}
         value={value}
+        required={props.required}
         onChange={(event) => choose(props.options[event.currentTarget.selectedIndex][1])}
       >
         {props.options.map(([title, value]) => (

@@ -1,6 +1,6 @@
 // Predicts when lifecycle rules delete the versions of one key, if no client changes it. It repeats
 // the server's scan (server/store/src/rules/lifecycle/succession.rs) at each time at which the
-// result can change. tests/lifecycle.test.js compares the two.
+// result can change. tests/lifecycle-sample.test.js compares the two.
 
 import type { Rule } from "../../api/lifecycle";
 

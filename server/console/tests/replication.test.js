@@ -1,0 +1,174 @@
+// Bucket replication between real deployments, set up and watched in the console.
+
+import assert from "node:assert/strict";
+import { after, test } from "node:test";
+import { allow, makeVersioned, seesIn, setUp, texts } from "./bucket-settings.js";
+import { review, save } from "./lifecycle-rules.js";
+import { ROOT, startNode, until } from "./server.js";
+
+const [{ node, root, person, userWith }, remote] = await Promise.all([
+  setUp({ MINIO_SCANNER_SPEED: "fastest" }),
+  startNode(),
+]);
+after(() => remote.stop());
+
+const open = (bucket, user = person) => user.open("buckets", { bucket, settings: "replication" });
+const targets = async (bucket) =>
+  JSON.parse(await node.get(`/minio/admin/v3/list-remote-targets?bucket=${bucket}`));
+const login = (server, bucket) => ({
+  Endpoint: server.url,
+  "Remote bucket": bucket,
+  "Access key": ROOT.name,
+  "Secret key": ROOT.secret,
+});
+
+async function isRejected(values, reason) {
+  await person.fill(values);
+  await person.press("Save");
+  await person.role("alert").getByText(reason).waitFor();
+}
+
+async function beginRule(bucket, server = remote) {
+  await Promise.all([makeVersioned(node, bucket), makeVersioned(server, bucket)]);
+  await open(bucket);
+  await person.press("Add rule");
+  await person.fill({ "Rule ID": "backup", ...login(server, bucket) });
+}
+
+test("a rule and its target are added together, edited and removed", async () => {
+  await beginRule("lake");
+  await node.put("/lake/raw/existing", "content");
+  await isRejected({ Endpoint: `${remote.url}/lake` }, "The endpoint must be");
+  await isRejected({ Endpoint: remote.url, "Secret key": "a wrong secret" }, /signature/i);
+  await person.front.getByText("Connection options").click();
+  await person.judge("replication-form");
+  await person.choose("Storage class", "STANDARD");
+  await person.submit("Save", {
+    "Secret key": ROOT.secret,
+    Prefix: "raw/",
+    "Permanent deletes": false,
+    "Bandwidth per second": "20",
+    "Health check interval in seconds": "7",
+  });
+  await until(
+    "the object is replicated",
+    async () => (await remote.s3("HEAD", "/lake/raw/existing")).ok,
+  );
+  await seesIn(person, "Replication status", "1 version, 7 B");
+
+  await person.press(`Edit ${remote.url}/lake`);
+  await isRejected({ "Access key": "another" }, "Enter the secret key");
+  await person.submit("Save", {
+    "Access key": ROOT.name,
+    "Synchronous: writes wait for the target": true,
+  });
+  const [target] = await targets("lake");
+  assert.deepEqual(
+    [target.replicationSync, target.bandwidthlimit, target.healthCheckDuration],
+    [true, 20 << 20, 7e9],
+  );
+  await node.put("/lake?replication-reset");
+  for (const text of ["20 MiB/s", /^Online$/, "Completed · started"])
+    await seesIn(person, "Targets", text);
+
+  const stored = await node.get("/lake?replication");
+  assert.match(stored, /<Prefix>raw\/<.*STANDARD.*<DeleteReplication><Status>Disabled/);
+  await person.press("Edit backup");
+  await person.submit("Save", { Enabled: false });
+  assert.equal(await node.get("/lake?replication"), stored.replace("Enabled", "Disabled"));
+  await seesIn(person, "Replication rules", "Disabled");
+  await person.press("Delete backup");
+  await person.submit("Delete");
+  await person.sees("No rules");
+  assert.deepEqual(await targets("lake"), []);
+});
+
+test("a rejected rule leaves no target behind, and an unused target can be removed", async () => {
+  await beginRule("twice");
+  await person.submit("Save");
+  await makeVersioned(remote, "second");
+  await person.role("button", "Edit backup").waitFor();
+  await person.press("Add rule");
+  await person.choose("Target", "New target");
+  await isRejected(login(remote, "twice"), "This target exists already");
+  await isRejected({ "Remote bucket": "second", Priority: "1" }, "Two rules have the priority 1");
+  assert.equal((await targets("twice")).length, 1);
+  await person.submit("Save", { Priority: "2" });
+  await person.press("Delete backup");
+  await person.submit("Delete");
+  await person.press(`Delete ${remote.url}/twice`);
+  await person.submit("Delete");
+  assert.deepEqual(
+    (await targets("twice")).map((one) => one.targetbucket),
+    ["second"],
+  );
+});
+
+test("an offline target shows its backlog, which also blocks lifecycle deletions", async (t) => {
+  const failing = await startNode();
+  t.after(() => failing.stop());
+  await beginRule("outage", failing);
+  await person.submit("Save", { "Existing objects": false });
+  await failing.stop();
+  for (const text of ["first", "second"]) await node.put("/outage/report.csv", text);
+  await seesIn(person, "Targets", "Offline since");
+  await seesIn(person, "Replication status", "2 changes");
+  await seesIn(person, "Replication status", /[1-9]\d* in total/);
+  await person.judge("replication");
+  await person.press("Show backlog");
+  await person.sees("report.csv");
+  await person.sees("Failed");
+  await person.judge("replication-backlog");
+  await person.press("Close");
+
+  const auditor = await userWith("auditor", allow(["s3:Get*", "s3:List*"]));
+  await open("outage", auditor);
+  await auditor.sees("2 changes");
+  await seesIn(auditor, "Replication rules", (await targets("outage"))[0].arn);
+  assert.equal(await auditor.page.locator("main").locator("button, [role=alert]").count(), 0);
+
+  await person.follow("Lifecycle");
+  await person.role("heading", "Lifecycle rules").waitFor();
+  await person.press("Add rule");
+  await person.fill({ "Expire current versions": true });
+  await person.choose("When", "From a date");
+  const rows = await review(person, {
+    Date: "2020-01-01",
+    "Delete noncurrent versions": true,
+    "Noncurrent versions to keep": "1",
+  });
+  assert.deepEqual(
+    rows.map(({ effect, when }) => [effect, when]),
+    [
+      ["Gets a delete marker", "Now"],
+      ["Deleted permanently", "Blocked"],
+    ],
+  );
+  await save(person);
+  await until(
+    "the object expires",
+    async () => (await node.s3("HEAD", "/outage/report.csv")).status === 404,
+  );
+  assert.equal(texts(await node.get("/outage?versions"), "Version").length, 2);
+});
+
+test("the rules of site replication are read-only", async (t) => {
+  const site = await startNode();
+  t.after(() => site.stop());
+  await node.put("/everywhere");
+  const sites = Object.entries({ berlin: node, paris: site }).map(([name, { url }]) => ({
+    name,
+    endpoints: url,
+    accessKey: ROOT.name,
+    secretKey: ROOT.secret,
+  }));
+  await root.admin("PUT", "site-replication/add", sites);
+  await until(
+    "the bucket has its rule",
+    async () => (await node.s3("GET", "/everywhere?replication")).ok,
+  );
+  await open("everywhere");
+  await person.sees("Site replication manages");
+  await seesIn(person, "Targets", `${site.url}/everywhere`);
+  assert.deepEqual(await person.page.locator("main button").allTextContents(), ["Show backlog"]);
+});
