@@ -1,5 +1,7 @@
 //! The state of a set and the maintenance check, over simulated drives.
 
+mod documented;
+
 use std::cell::Cell;
 
 use basalt_engine::seam::Spawn;
