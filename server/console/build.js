@@ -8,7 +8,7 @@ import { gzipSync } from "fflate";
 import { runbooksPage } from "./build-runbooks.js";
 
 const OPTIONS = {
-  external: ["./parquet.js", "./pdf.js"],
+  external: ["./brotli.js", "./parquet.js", "./text.js", "./pdf.js"],
   bundle: true,
   minify: true,
   format: "esm",
@@ -29,7 +29,9 @@ const others = await build({
   ...OPTIONS,
   entryPoints: {
     console: "src/styles/all.css",
-    parquet: "src/objects/parquet.ts",
+    brotli: "src/preview/brotli.ts",
+    parquet: "src/preview/parquet.ts",
+    text: "src/preview/text.ts",
     pdf: "src/objects/pdf.ts",
     "pdf-worker": "pdfjs-dist/legacy/build/pdf.worker.mjs",
     // For scanned pages. The worker asks for them by these names.
@@ -45,6 +47,7 @@ const outputFiles = [...pages.outputFiles, ...others.outputFiles].filter(
 const bundled = Object.keys(JSON.parse(readFileSync("package.json")).dependencies);
 const licenses = [
   ...bundled.map((name) => `${name}/LICENSE`),
+  "@uwdata/wk-geojson/LICENSE",
   ...["JBIG2", "PDFJS_JBIG2", "OPENJPEG", "PDFJS_OPENJPEG"].map(
     (name) => `pdfjs-dist/wasm/LICENSE_${name}`,
   ),

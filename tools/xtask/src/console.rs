@@ -53,8 +53,23 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
 
 /// What has to be installed before the console can be tested.
 pub(crate) fn missing_program() -> Option<String> {
-    let has_both = chromium().is_some() && command::find_program("npm").is_some();
-    (!has_both).then(|| "Install Chromium and Node.js 20.".to_owned())
+    let mut python = Command::new("python3");
+    let has_venv = command::output(python.args(["-c", "import ensurepip, venv"]), LIMIT).is_ok();
+    let has_all = has_venv && chromium().is_some() && command::find_program("npm").is_some();
+    (!has_all).then(|| "Install Chromium, Node.js 20 and python3-venv.".to_owned())
+}
+
+/// Installs the libraries that write the preview tests' Parquet files, and returns their interpreter.
+fn python_for_samples() -> Result<PathBuf> {
+    let venv = std::path::absolute(command::target().join("console-python"))?;
+    command::output(Command::new("python3").args(["-m", "venv"]).arg(&venv), LIMIT)
+        .context("creating a Python environment: install python3-venv")?;
+    let python = venv.join("bin/python");
+    let requirements = command::repository().join("server/console/tests/previews/requirements.txt");
+    let mut pip = Command::new(&python);
+    pip.args(["-m", "pip", "install", "--quiet", "--no-deps", "--requirement"]);
+    command::output(pip.arg(requirements), LIMIT)?;
+    Ok(python)
 }
 
 fn chromium() -> Option<PathBuf> {
@@ -74,6 +89,7 @@ fn with_browser(script: &str, options: &Options) -> Result<Command> {
 
 fn in_browser(options: &Options) -> Result<Verdict> {
     let mut tests = with_browser("test", options)?;
+    tests.env("PYTHON", python_for_samples()?);
     if let Some(folder) = &options.screenshots {
         tests.env("SCREENSHOTS", std::path::absolute(folder)?);
     }

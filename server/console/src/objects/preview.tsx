@@ -4,22 +4,20 @@
 import { File, FileAudio, FileImage, FileSpreadsheet, FileText, FileVideo } from "lucide-preact";
 import { useState } from "preact/hooks";
 import * as s3 from "../api/s3";
-import { bytes, count, fileName } from "../format";
+import { fileName } from "../format";
+import { isParquet, readContent } from "../preview/read";
+import { Rows } from "../preview/rows";
+import type { Source } from "../preview/sheet";
 import { useLoad } from "../state";
 import { Code, Empty, Loaded } from "../ui/parts";
-import { Table } from "../ui/table";
 import { Pdf } from "./paper";
-import { type Sheet, readCsv } from "./sheet";
-
-const TEXT_BYTES = 256 << 10;
 
 const KINDS = [
   ["image", FileImage, /\.(png|jpe?g|gif|webp|avif|bmp|ico|svg)$/i, /^image\//],
   ["video", FileVideo, /\.(mp4|m4v|webm|mov|mkv|ogv)$/i, /^video\//],
   ["audio", FileAudio, /\.(mp3|m4a|wav|flac|ogg|opus)$/i, /^audio\//],
   ["pdf", FileText, /\.pdf$/i, /^application\/pdf/],
-  ["parquet", FileSpreadsheet, /\.(parquet|pq)$/i, /parquet/],
-  ["csv", FileSpreadsheet, /\.[ct]sv$/i, /^text\/(csv|tab-separated)/],
+  ["table", FileSpreadsheet, /\.(parquet|pq|[ct]sv|jsonl|ndjson)(\.(gz|zstd?))?$/i, /parquet|csv/],
   ["text", FileText, /\.(txt|md|log|json|ya?ml|xml|html?)$/i, /^text\//],
 ] as const;
 
@@ -29,16 +27,18 @@ export const iconOf = (key: string) => kindOf(key)?.[1] ?? File;
 
 type Of = { place: s3.ObjectPlace; head: s3.Head };
 
-const None = () => (
-  <Empty icon={File} title="No preview">
-    Download the object to open it.
-  </Empty>
-);
+const sourceOf = ({ place, head }: Of): Source => ({
+  name: fileName(place.key),
+  size: head.size,
+  contentType: head.type,
+  contentEncoding: new Map(head.kept).get("x-stored-content-encoding") ?? "",
+  range: (from, to) => s3.range(place, head, from, to),
+});
 
 export function Preview({ place, head }: Of) {
   const [hasFailed, setFailed] = useState(false);
   if (head.size === 0) return <Empty icon={File} title="This object is empty" />;
-  if (hasFailed) return <None />;
+  if (hasFailed) return <Data place={place} head={head} />;
   const name = fileName(place.key);
   const isSvg = /\.svg$/i.test(name) || head.type.startsWith("image/svg");
   // A page keeps the images that it has shown, by their address.
@@ -53,67 +53,44 @@ export function Preview({ place, head }: Of) {
     case "audio":
       return <audio {...media} controls preload="metadata" aria-label={name} />;
     case "pdf":
-      return <Pdf place={place} head={head} />;
-    case "parquet":
-      return <Parquet place={place} head={head} />;
+      return <PdfUnlessParquet place={place} head={head} />;
     default:
-      return <Text place={place} head={head} isTable={kind === "csv"} />;
+      return <Data place={place} head={head} />;
   }
 }
 
-function Text({ place, head, isTable }: Of & { isTable: boolean }) {
-  const isCut = head.size > TEXT_BYTES;
-  const load = useLoad(async () =>
-    new TextDecoder().decode(await s3.range(place, head, 0, TEXT_BYTES), { stream: isCut }),
-  );
+function PdfUnlessParquet(object: Of) {
+  const load = useLoad(() => isParquet(sourceOf(object)));
   return (
     <Loaded load={load}>
-      {(text) => {
-        if (text.includes("\0")) return <None />;
-        if (isTable) return <Rows sheet={readCsv(text, isCut)} />;
-        return (
-          <>
-            {isCut && <p class="muted">The first {bytes(TEXT_BYTES)}.</p>}
-            <Code label="Content">{text}</Code>
-          </>
-        );
-      }}
+      {(isTable) => (isTable ? <Data {...object} /> : <Pdf {...object} />)}
     </Loaded>
   );
 }
 
-function Parquet({ place, head }: Of) {
-  const load = useLoad(async () => {
-    const { readParquet } = await import("./parquet.js");
-    return readParquet(head.size, (from, to) => s3.range(place, head, from, to));
-  });
-  return <Loaded load={load}>{(sheet) => <Rows sheet={sheet} />}</Loaded>;
-}
-
-function Rows({ sheet: { columns, rows, total, hindrance } }: { sheet: Sheet }) {
-  const shown =
-    total === rows.length
-      ? count(total, "row")
-      : `first ${rows.length} ${total ? `of ${count(total, "row")}` : "rows"}`;
+function Data(object: Of) {
+  const load = useLoad(() => readContent(sourceOf(object)));
   return (
-    <>
-      <p class="muted">
-        {count(columns.length, "column")} · {shown}
-      </p>
-      <div class="card sheet">
-        <Table
-          label="Rows"
-          rows={rows}
-          columns={columns.map(({ name, type }, at) => [
-            <>
-              {name}
-              <small class="mono">{type}</small>
-            </>,
-            (row: string[]) => row[at],
-          ])}
-        />
-      </div>
-      {hindrance && <p class="note warn">The rows cannot be shown: {hindrance}</p>}
-    </>
+    <Loaded load={load}>
+      {({ sheet, text, isTruncated, notes }) =>
+        !sheet && text === undefined ? (
+          <Empty icon={File} title="No preview">
+            {[...notes, "Download the object to open it."].join(" ")}
+          </Empty>
+        ) : (
+          <>
+            {notes.map((note) => (
+              <p class="note warn">{note}</p>
+            ))}
+            {isTruncated && <p class="muted">Only the start of this object is shown.</p>}
+            {sheet ? (
+              <Rows {...sheet} />
+            ) : (
+              <Code label="Content">{isTruncated ? `${text}…` : text!}</Code>
+            )}
+          </>
+        )
+      }
+    </Loaded>
   );
 }
