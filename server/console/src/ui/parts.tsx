@@ -52,6 +52,20 @@ export function Card(props: {
   );
 }
 
+/** One of several items in a card. */
+export const Subsection: typeof Card = (props) => (
+  <div class="subsection stack" role="group" aria-label={props.title}>
+    <div class="row apart">
+      <div>
+        <h3>{props.title}</h3>
+        {props.about && <p class="muted">{props.about}</p>}
+      </div>
+      <div class="row">{props.actions}</div>
+    </div>
+    {props.children}
+  </div>
+);
+
 interface ButtonProps {
   icon?: LucideIcon;
   kind?: "primary" | "danger";

@@ -19,9 +19,16 @@ export function Table<T>(props: {
   rows: T[];
   columns: Column<T>[];
   name?: (row: T) => string;
+  /** Where space is short, each row becomes a block with labelled cells. */
+  isStacked?: boolean;
 }) {
   return (
-    <div class="table" tabIndex={0} role="group" aria-label={props.label}>
+    <div
+      class={props.isStacked ? "table stacked" : "table"}
+      tabIndex={0}
+      role="group"
+      aria-label={props.label}
+    >
       <table>
         <thead>
           <tr>
@@ -35,8 +42,10 @@ export function Table<T>(props: {
         <tbody>
           {props.rows.map((row) => (
             <tr key={props.name?.(row)}>
-              {props.columns.map(([, cell, classes]) => (
-                <td class={classes}>{cell(row)}</td>
+              {props.columns.map(([title, cell, classes]) => (
+                <td class={classes} data-label={props.isStacked ? title : undefined}>
+                  {cell(row)}
+                </td>
               ))}
             </tr>
           ))}
@@ -54,6 +63,7 @@ export function List<T>(props: {
   name: (row: T) => string;
   columns: Column<T>[];
   empty: Children;
+  isStacked?: boolean;
 }) {
   const [filter, setFilter] = useState("");
   const [limit, setLimit] = useState(ROWS_AT_ONCE);

@@ -1,0 +1,150 @@
+// The background workers of all nodes: one row for each kind, and its instances in a dialog.
+
+import { useState } from "preact/hooks";
+import { bytes, count, moment, number } from "../../format";
+import { Dialog } from "../../ui/dialog";
+import { Badge, Page, type Tone } from "../../ui/parts";
+import { type Column, List, Table } from "../../ui/table";
+import {
+  type Instance,
+  type Worker,
+  nodesOf,
+  summarise,
+  total,
+  useActivity,
+  workersNamed,
+} from "./activity";
+import { LastErrorOf, known, perSecond, percent, timeLeft } from "./figures";
+import { Notices } from "./notices";
+
+const PURPOSES: Record<string, string> = {
+  comparison: "Finds keys that differ between drives",
+  conversion: "Converts MinIO's files",
+  events: "Delivers queued bucket events",
+  healing: "Rebuilds missing and corrupt shards",
+  lifecycle: "Expires and transitions objects",
+  "orphan-sweep": "Frees the shards of unfinished writes",
+  purge: "Removes deleted keys from the index",
+  rebalance: "Moves objects between pools",
+  "record-sync": "Compares cluster records between sets",
+  "relocation-sweep": "Frees the shards of deleted multipart objects",
+  replication: "Sends changes to targets and sites",
+  restore: "Restores objects from tiers",
+  scrub: "Verifies checksums and counts corrupt shards",
+  "site-sync": "Exchanges identities and buckets with sites",
+  "upload-sweep": "Aborts idle multipart uploads",
+};
+
+/** A row shows the first of these that any of its instances is in. */
+const STATES: [string, Tone][] = [
+  ["Stopped", "bad"],
+  ["Retrying", "warn"],
+  ["Running", "good"],
+  ["Sleeping", "plain"],
+  ["Standby", "plain"],
+];
+
+type Row = ReturnType<typeof rowOf>;
+
+function rowOf(all: Instance<Worker>[]) {
+  const [first] = all;
+  const { unit } = first.progress;
+  const amount =
+    unit === "bytes" ? bytes : (value: number) => count(value, unit.replace(/s$/, ""), unit);
+  return { all, first, amount, ...summarise(all) };
+}
+
+function State({ all, first }: Row) {
+  const [title, tone] = STATES.find(([name]) =>
+    all.some(({ state }) => state === name.toLowerCase()),
+  ) ?? [first.state];
+  return <Badge tone={tone}>{title}</Badge>;
+}
+
+function queueOf({ queued, passRatio, amount }: Row) {
+  if (queued !== undefined) return amount(queued);
+  return passRatio === undefined ? "–" : `Pass at ${percent(passRatio)}`;
+}
+
+const FIGURES: Column<Row>[] = [
+  ["State", (row) => <State {...row} />],
+  ["Queue", queueOf, "figure"],
+  ["Rate", (row) => perSecond(row.perSecond, row.amount), "figure"],
+  [
+    "Time left",
+    (row) => ((row.queued ?? row.passRatio) === undefined ? "–" : timeLeft(row.secondsLeft)),
+    "figure",
+  ],
+  ["Processed", (row) => known(row.processed, row.amount), "figure"],
+  [
+    "Errors",
+    ({ all }) =>
+      known(
+        total(all, ({ errors }) => errors),
+        number,
+      ),
+    "figure",
+  ],
+];
+
+export function Workers() {
+  const [activity, [opened, setOpened]] = [useActivity(), useState("")];
+  const names = new Set(
+    nodesOf(activity.data).flatMap(({ workers }) => workers.map(({ name }) => name)),
+  );
+  const title = ({ first: { name }, all }: Row) => (
+    <>
+      <button class="name" onClick={() => setOpened(name)}>
+        {name}
+      </button>
+      <small>{PURPOSES[name]}</small>
+      <LastErrorOf all={all} />
+    </>
+  );
+  return (
+    <Page
+      title="Background workers"
+      about="Totals of all nodes since each started. Select a worker to see it by node."
+    >
+      <Notices load={activity} />
+      {names.size > 0 && (
+        <div class="card">
+          <Table
+            label="Workers"
+            isStacked
+            rows={[...names].sort().map((name) => rowOf(workersNamed(activity.data, name)))}
+            name={({ first }) => first.name}
+            columns={[["Worker", title, "main"], ...FIGURES]}
+          />
+        </div>
+      )}
+      {opened && (
+        <Dialog title={opened} shape="drawer" onClose={() => setOpened("")}>
+          <List
+            label="Instances"
+            isStacked
+            load={{
+              error: activity.error,
+              data: workersNamed(activity.data, opened).map((one) => rowOf([one])),
+            }}
+            name={({ first }) => `${first.node} ${scopeOf(first)}`}
+            columns={[["Node", (row) => <Location {...row} />, "main"], ...FIGURES]}
+            empty={<p class="note plain">No responding node runs this worker.</p>}
+          />
+        </Dialog>
+      )}
+    </Page>
+  );
+}
+
+const scopeOf = ({ set, drive }: Worker) =>
+  drive ?? (set === null ? "Whole cluster" : `Erasure set ${set + 1}`);
+
+const Location = ({ first, all }: Row) => (
+  <>
+    {first.node}
+    <small>{scopeOf(first)}</small>
+    {first.progress.lastPass && <small>Last pass: {moment(first.progress.lastPass)}</small>}
+    <LastErrorOf all={all} />
+  </>
+);
