@@ -92,7 +92,7 @@ pub(super) fn probes(config: &NodeConfig) -> Probes {
     let drives = drives.map(|drive| probe::Drive::new(drive.path.clone(), DATA_FILE)).collect();
     let node = probe::Node::new(addresses, config.this().0.into(), config.cores.into(), drives);
     let is_secure = config.certificates.is_some();
-    let public = config.public_url.get().and_then(|url| Origin::of(&url.parse().ok()?));
+    let public = config.settings.public_url.get().and_then(|url| Origin::of(&url.parse().ok()?));
     let certified = public.filter(|url| is_secure && url.is_secure && config.cluster.is_none());
     Probes {
         node: Arc::new(node),

@@ -1,6 +1,6 @@
 //! Reports what the signed-in user may do, so that pages leave out actions that would be denied.
 
-use basalt_iam::admin_caller::ActionDetails;
+use basalt_iam::admin_caller::{ActionDetails, AdminCaller};
 use basalt_iam::policy::{Action, Scope};
 use basalt_s3::auth::{Administrator, AuthHead, Location};
 use basalt_s3::error::S3Error;
@@ -40,7 +40,7 @@ impl ConsoleRequest {
             };
             let has_own_key = is_stored && asking.user == asking.access_key;
             json!({
-                "name": asking.guest.map_or(asking.user, name_of),
+                "name": display_name(asking),
                 "user": asking.user,
                 "isRoot": asking.is_root,
                 "isRestricted": asking.is_bound,
@@ -49,6 +49,11 @@ impl ConsoleRequest {
                 "ownActions": names(OWN_ACTIONS.into_iter().filter(may_for_self)),
             })
         }))
+    }
+
+    pub(super) async fn user_name(&self, console_user: &ConsoleUser) -> Result<String, S3Error> {
+        let (administrator, _) = self.authenticate(console_user).await?;
+        Ok(administrator.asking(display_name))
     }
 
     pub(super) async fn may(
@@ -95,6 +100,10 @@ impl ConsoleRequest {
             authorizer.authenticator.administrator(&head, self.arrival, self.arrival.now_ms)?;
         Ok((administrator, claimant.is_some()))
     }
+}
+
+fn display_name(caller: &AdminCaller<'_>) -> String {
+    caller.guest.map_or(caller.user, name_of).to_owned()
 }
 
 fn names(actions: impl IntoIterator<Item = Action>) -> Vec<String> {

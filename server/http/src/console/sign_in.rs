@@ -197,10 +197,8 @@ impl ConsoleRequest {
         let status = match outcome {
             Ok(console_user) => {
                 let access_key = console_user.session.access_key.clone();
-                let admin_permissions = self.admin_permissions(console_user).await.ok();
-                traced.is_signed_by(
-                    admin_permissions.map(|one| Signer { access_key, user: one.name }),
-                );
+                let user = self.user_name(console_user).await.ok();
+                traced.is_signed_by(user.map(|user| Signer { access_key, user }));
                 StatusCode::OK
             }
             Err(failure) => {
