@@ -38,7 +38,11 @@ const fn library(name: &'static str, short: bool, origin: Origin) -> Client {
 }
 
 /// `package` of the environment of `requirements`, used by `script`.
-const fn script(requirements: &'static str, package: &'static str, script: &'static str) -> Origin {
+pub(super) const fn script(
+    requirements: &'static str,
+    package: &'static str,
+    script: &'static str,
+) -> Origin {
     Origin::Python(Python { requirements, package, program: "python", script: Some(script) })
 }
 
@@ -72,7 +76,7 @@ const OPENLDAP: Origin = Origin::Beside {
 const SPARK: Origin =
     Origin::Maven { project: "s3a", client: &script("spark", "pyspark", "use_spark.py") };
 
-static CLIENTS: [Client; 24] = [
+static CLIENTS: [Client; 25] = [
     command("aws", true, python_command("awscli", "aws"), aws::run),
     library("boto3", true, script("aws", "boto3", "use_boto3.py")),
     library("minio-py", true, script("aws", "minio", "use_minio.py")),
@@ -97,6 +101,7 @@ static CLIENTS: [Client; 24] = [
     library("pyiceberg", true, script("tables", "pyiceberg", "use_pyiceberg.py")),
     library("zarr", false, script("tables", "zarr", "use_zarr.py")),
     library("spark", false, SPARK),
+    library("data-tools", true, script("tables", "pyarrow", "use_data_tools.py")),
 ];
 
 /// Those of the form that was asked for, or those named.

@@ -1,0 +1,22 @@
+"""Reads code blocks from the manual, so that tests run the text that readers copy."""
+
+import re
+from pathlib import Path
+
+DOCS = Path(__file__).resolve().parents[4] / "docs"
+
+
+def block(page: str, heading: str, language: str) -> str:
+    """Returns the only code block in `language` under a second-level heading."""
+    section = (DOCS / page).read_text().partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+    found: list[str] = re.findall(rf"^```{language}\n(.*?)^```$", section, re.MULTILINE | re.DOTALL)
+    assert len(found) == 1, f"{page} has {len(found)} {language} blocks under {heading!r}"
+    return found[0]
+
+
+def substitute(text: str, replacements: dict[str, str]) -> str:
+    """Replaces in order. A missing placeholder is an error, or a changed page could make a test use a real address."""
+    for old, new in replacements.items():
+        assert old in text, f"the example no longer contains {old!r}"
+        text = text.replace(old, new)
+    return text
