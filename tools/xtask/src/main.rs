@@ -51,6 +51,8 @@ enum Task {
     Lint,
     /// Run real S3 clients against a server of its own, or against a running one
     Clients(clients::Options),
+    /// Run the manual's nginx and HAProxy configurations in front of a cluster
+    Proxies(clients::proxies::Options),
     /// Check and build the pages of the console, and use them in a headless Chromium
     Console(console::Options),
     /// Lose drives and kill the server under load; nothing acknowledged may be lost
@@ -76,6 +78,7 @@ fn main() -> ExitCode {
         Task::Ci(options) => ci::run(&options),
         Task::Lint => lint::run(),
         Task::Clients(options) => clients::run(&options),
+        Task::Proxies(options) => clients::proxies::run(&options),
         Task::Console(options) => console::run(&options),
         Task::Chaos(options) => chaos::run(&options),
         Task::Upgrade(options) => upgrade::run(&options),

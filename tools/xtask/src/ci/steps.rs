@@ -6,7 +6,7 @@ use anyhow::Result;
 
 use super::aarch64;
 use crate::workspace::Workspace;
-use crate::{command, console, package, upgrade};
+use crate::{clients, command, console, package, upgrade};
 
 /// When a step runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -75,6 +75,7 @@ pub(super) fn all(is_built: bool) -> Result<Vec<Step>> {
         ("dashboards", "dashboards", no_prometheus.then(|| "Install Prometheus.".to_owned())),
         ("upgrade", "upgrade", upgrade::released::hindrance()),
         ("clients", "clients --short", None),
+        ("proxies", "proxies", clients::proxies::missing_program()),
         ("console", "console", console::missing_program()),
         ("package", "package --test", package::hindrance()),
     ] {
