@@ -1,5 +1,6 @@
 // The form that creates a bucket.
 
+import { useState } from "preact/hooks";
 import * as buckets from "../api/buckets";
 import type { Can } from "../api/permissions";
 import { go, href } from "../state";
@@ -15,7 +16,7 @@ async function create(values: Values) {
     await attempt("The bucket was created without default retention", () =>
       buckets.setLock(bucket, retention),
     );
-  if (values.has("versioning") && !values.has("lock"))
+  if (values.has("versioning"))
     await attempt("The bucket was created without versioning", () =>
       buckets.setVersioning(bucket, { status: "Enabled" }),
     );
@@ -30,11 +31,22 @@ export const Create = ({ can }: { can: Can }) => (
       required
       hint="3 to 63 lower-case letters, digits, hyphens and dots."
     />
-    {can("s3:PutBucketVersioning") && (
-      <>
-        <Check label="Enable versioning" name="versioning" />
-        {can("s3:PutBucketObjectLockConfiguration") && <EnableLock />}
-      </>
-    )}
+    {can("s3:PutBucketVersioning") && <Protection can={can} />}
   </FormDialog>
 );
+
+function Protection({ can }: { can: Can }) {
+  const [hasLock, setLock] = useState(false);
+  return (
+    <>
+      <Check
+        key={hasLock}
+        label="Enable versioning"
+        name="versioning"
+        initial={hasLock}
+        disabled={hasLock}
+      />
+      {can("s3:PutBucketObjectLockConfiguration") && <EnableLock onChange={setLock} />}
+    </>
+  );
+}

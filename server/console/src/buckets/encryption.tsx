@@ -11,7 +11,7 @@ const MODES: Record<string, string> = { "": "Not set", AES256: "SSE-S3", "aws:km
 export const Encryption = ({ bucket, can }: BucketProps) => (
   <Setting
     title="Default encryption"
-    about="Applies to new objects that request no encryption themselves."
+    about="Applies to uploads that specify no encryption."
     mayEdit={can("s3:PutEncryptionConfiguration")}
     load={() => buckets.encryption(bucket)}
     view={({ algorithm = "", keyId, bucketKey, blocked }) => (

@@ -83,12 +83,17 @@ export function Optional(props: {
   label: string;
   name: string;
   initial: boolean;
+  onChange?: (isOn: boolean) => void;
   children: Children;
 }) {
   const [isOn, setOn] = useState(props.initial);
+  const toggle = (is: boolean) => {
+    setOn(is);
+    props.onChange?.(is);
+  };
   return (
     <div>
-      <Check label={props.label} name={props.name} initial={props.initial} onChange={setOn} />
+      <Check label={props.label} name={props.name} initial={props.initial} onChange={toggle} />
       {isOn && (
         <div class="dependent-fields stack" role="group" aria-label={`${props.label}: options`}>
           {props.children}

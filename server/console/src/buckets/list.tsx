@@ -21,12 +21,16 @@ export function Buckets() {
   return <Browser key={`${bucket}/${prefix}`} bucket={bucket} prefix={prefix} />;
 }
 
+function totals(all: buckets.Bucket[]) {
+  const sizes = all.flatMap(({ size }) => size ?? []);
+  const bound = sizes.length < all.length ? "at least " : "";
+  return count(all.length, "bucket") + (sizes.length > 0 ? ` · ${bound}${bytes(sum(sizes))}` : "");
+}
+
 function All() {
   const load = useLoad(buckets.all);
   const can = useCan({});
-  const about = load.data
-    ? `${count(load.data.length, "bucket")} · ${bytes(sum(load.data.map((one) => one.size ?? 0)))}`
-    : "\u00a0";
+  const about = load.data ? totals(load.data) : "\u00a0";
   return (
     <Page
       title="Buckets"

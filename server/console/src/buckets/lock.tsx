@@ -19,7 +19,7 @@ const describe = ({ mode, period, unit }: buckets.DefaultRetention) =>
 export const ObjectLock = ({ bucket, can }: BucketProps) => (
   <Setting
     title="Object lock"
-    about="Protects versions from deletion with retention and legal holds."
+    about="Protects versions from deletion."
     mayEdit={can("s3:PutBucketObjectLockConfiguration")}
     load={() => buckets.lock(bucket)}
     view={({ isEnabled, retention }) => (
@@ -47,8 +47,8 @@ export const ObjectLock = ({ bucket, can }: BucketProps) => (
   />
 );
 
-export const EnableLock = () => (
-  <Optional label="Enable object lock" name="lock" initial={false}>
+export const EnableLock = (props: { onChange?: (isOn: boolean) => void }) => (
+  <Optional label="Enable object lock" name="lock" initial={false} {...props}>
     <RetentionFields isEnabled={false} />
   </Optional>
 );

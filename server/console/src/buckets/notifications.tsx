@@ -53,7 +53,8 @@ function RuleForm({ bucket, before }: { bucket: string; before?: notifications.R
     await notifications.change(bucket, before, {
       id: values.text("id"),
       arn: values.text("arn"),
-      events: [...events],
+      // Events that the rule had keep their order.
+      events: [...new Set([...chosen, ...events])].filter((name) => events.has(name)),
       filter: {
         prefix: values.text("prefix") || undefined,
         suffix: values.text("suffix") || undefined,

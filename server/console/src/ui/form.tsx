@@ -104,6 +104,7 @@ export const Check = (props: {
   name?: string;
   value?: string;
   initial?: boolean;
+  disabled?: boolean;
   onChange?: (is: boolean) => void;
 }) => (
   <label class="check">
@@ -112,6 +113,7 @@ export const Check = (props: {
       name={props.name}
       value={props.value ?? "on"}
       defaultChecked={props.initial}
+      disabled={props.disabled}
       onChange={(event) => props.onChange?.(event.currentTarget.checked)}
     />
     {props.label}

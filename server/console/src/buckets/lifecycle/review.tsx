@@ -10,7 +10,7 @@ import { Badge, Loaded, type Tone } from "../../ui/parts";
 import { Table } from "../../ui/table";
 import { GivenFacts } from "../cards";
 import { describe, utcDate } from "./describe";
-import { type Effect, type Sample, sample } from "./sample";
+import { type Effect, type Sample, byTime, sample } from "./sample";
 
 /** For each kind of effect, so that a frequent kind does not hide the others. */
 const EXAMPLES_MAX = 25;
@@ -96,7 +96,7 @@ function SampleView({ effects, scope, caveats }: Sample) {
   const groups = Object.keys(KINDS)
     .map((kind) => effects.filter((effect) => effect.kind === kind))
     .filter((group) => group.length > 0);
-  const shown = new Set(groups.flatMap((group) => group.slice(0, EXAMPLES_MAX)));
+  const shown = groups.flatMap((group) => group.slice(0, EXAMPLES_MAX)).sort(byTime);
   return (
     <div class="lifecycle-sample stack">
       <div role="status">
@@ -124,7 +124,7 @@ function SampleView({ effects, scope, caveats }: Sample) {
           <div class="card">
             <Table
               label="Sample"
-              rows={effects.filter((effect) => shown.has(effect))}
+              rows={shown}
               columns={[
                 [
                   "Object",
@@ -144,7 +144,7 @@ function SampleView({ effects, scope, caveats }: Sample) {
             />
           </div>
           <small>
-            {shown.size < effects.length &&
+            {shown.length < effects.length &&
               `The earliest ${EXAMPLES_MAX} of each effect are listed. `}
             Dates assume that the objects do not change.
           </small>

@@ -30,7 +30,7 @@ export interface Sample {
   caveats: string[];
 }
 
-const byTime = (one: Effect, other: Effect) => (one.at === other.at ? 0 : one.at - other.at);
+export const byTime = (one: Effect, other: Effect) => (one.at === other.at ? 0 : one.at - other.at);
 const unknown = () => undefined;
 
 export async function sample(
