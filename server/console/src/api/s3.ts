@@ -45,6 +45,7 @@ export interface Entry {
   modified: string;
   versionId?: string;
   isLatest: boolean;
+  storageClass?: string;
 }
 
 export interface Listing {
@@ -79,6 +80,7 @@ export async function list(bucket: string, query: Query): Promise<Listing> {
     modified: xml.text(one, "LastModified"),
     versionId: xml.text(one, "VersionId") || undefined,
     isLatest: xml.text(one, "IsLatest") !== "false",
+    storageClass: xml.text(one, "StorageClass") || undefined,
   }));
   const next = ofVersions
     ? {
@@ -118,7 +120,8 @@ export async function removeKeys(bucket: string, keys: string[]) {
   if (error) throw new Error(`${xml.text(error, "Key")}: ${xml.text(error, "Message")}`);
 }
 
-export const remove = (place: ObjectPlace) => relay("DELETE", target(place));
+export const remove = (place: ObjectPlace, headers?: Sent["headers"]) =>
+  relay("DELETE", target(place), { headers });
 
 export interface Head {
   size: number;
@@ -130,13 +133,14 @@ export interface Head {
   metadata: Pairs;
   /** Headers that a copy has to be given again, or it loses these attributes. */
   kept: Pairs;
+  headers: Headers;
 }
 
 const utf8 = (binary: string) =>
   new TextDecoder().decode(Uint8Array.from(binary, (one) => one.charCodeAt(0)));
 
 /** Metadata beyond ASCII travels as UTF-8, or in the encoded words of RFC 2047. */
-function fromHeader(value: string): string {
+export function fromHeader(value: string): string {
   const byte = (_: string, hex: string) => String.fromCharCode(parseInt(hex, 16));
   const word = (whole: string, form: string, text: string) => {
     if (/q/i.test(form)) return text.replaceAll("_", " ").replace(/=(\w\w)/g, byte);
@@ -149,19 +153,14 @@ function fromHeader(value: string): string {
   return utf8(value.replace(/=\?utf-8\?([bq])\?([^?]*)\?=(?: (?==\?))?/gi, word));
 }
 
-const toHeader = (value: string) =>
+export const toHeader = (value: string) =>
   /^[ -~]*$/.test(value)
     ? value
     : `=?UTF-8?B?${btoa(String.fromCharCode(...new TextEncoder().encode(value)))}?=`;
 
-function isKept(name: string, value: string, all: Headers): boolean {
+function isKept(name: string, value: string): boolean {
   // The class of a version on a tier is the tier's name, which no copy can ask for.
   if (name === "x-amz-storage-class") return value === "REDUCED_REDUNDANCY";
-  if (name === "x-amz-object-lock-legal-hold") return value === "ON";
-  if (name.startsWith("x-amz-object-lock-")) {
-    const until = all.get("x-amz-object-lock-retain-until-date") ?? "";
-    return Date.parse(until) > Date.now();
-  }
   return /^x-(stored-|amz-website-|amz-server-side-encryption)/.test(name);
 }
 
@@ -181,7 +180,8 @@ export async function head(place: ObjectPlace): Promise<Head> {
     storageClass: headers.get("x-amz-storage-class") ?? "STANDARD",
     checksums: below("x-amz-checksum-").filter(([name]) => name !== "type"),
     metadata: below("x-amz-meta-"),
-    kept: [...headers].filter(([name, value]) => isKept(name, value, headers)),
+    kept: [...headers].filter(([name, value]) => isKept(name, value)),
+    headers,
   };
 }
 
@@ -192,32 +192,27 @@ export async function range(place: ObjectPlace, head: Head, from: number, to: nu
   return (await relay("GET", target(place), { headers })).arrayBuffer();
 }
 
-/** Makes a copy of this version the current one, with the attributes of `head` unless `changes` names others. */
-async function copy(place: ObjectPlace, head: Head, changes: Record<string, string> = {}) {
-  const send = (kept: Pairs) =>
+/** An undefined value removes the header. */
+export type HeaderChanges = Record<string, string | undefined>;
+
+/** Makes a copy of this version the current one, with the attributes of `head` and `changes`. */
+export async function copy(place: ObjectPlace, head: Head, changes: HeaderChanges) {
+  const wanted = Object.entries({
+    ...Object.fromEntries(head.kept),
+    "x-amz-copy-source": target(place),
+    "x-amz-copy-source-if-match": head.etag,
+    ...changes,
+  }).filter(([, value]) => value !== undefined);
+  const send = (headers: Pairs) =>
     relay("PUT", target({ ...place, versionId: undefined }), {
-      headers: {
-        ...Object.fromEntries(kept),
-        "x-amz-copy-source": target(place),
-        "x-amz-copy-source-if-match": head.etag,
-        ...changes,
-      },
+      headers: Object.fromEntries(headers),
     });
-  return send(head.kept).catch((error) => {
+  return send(wanted).catch((error) => {
     // A former master key only decrypts. The copy is encrypted under the current one.
     if (!(error instanceof Refusal && error.code === "KMS.NotFoundException")) throw error;
-    return send(head.kept.filter(([name]) => !name.endsWith("-aws-kms-key-id")));
+    return send(wanted.filter(([name]) => !name.endsWith("-aws-kms-key-id")));
   });
 }
-
-export const restore = async (place: ObjectPlace) => copy(place, await head(place));
-
-export const setMetadata = (place: ObjectPlace, head: Head, type: string, metadata: Pairs) =>
-  copy(place, head, {
-    ...Object.fromEntries(metadata.map(([name, value]) => [`x-amz-meta-${name}`, toHeader(value)])),
-    "x-stored-content-type": type,
-    "x-amz-metadata-directive": "REPLACE",
-  });
 
 export async function tags(place: Place): Promise<Pairs> {
   const told = await ask("GET", target(place, { tagging: "" })).catch(unless("NoSuchTagSet", null));

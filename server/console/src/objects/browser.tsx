@@ -11,23 +11,27 @@ import {
   RefreshCw,
   SearchX,
   Share2,
-  Trash2,
   Upload,
 } from "lucide-preact";
 import { useState } from "preact/hooks";
-import { relay, unless } from "../api/http";
+import { isTier } from "../api/object-status";
+import { type Can, usePermissions } from "../api/permissions";
 import * as s3 from "../api/s3";
+import { isDenied } from "../api/unknown";
 import { BucketTabs, Summary } from "../buckets/settings";
 import { bytes, count, moment } from "../format";
-import { type Query, go, href, refresh, route, useLoad } from "../state";
-import { FormDialog, attempt, show } from "../ui/dialog";
-import { Check, Field, type Values } from "../ui/form";
-import { Badge, Button, Empty, Filter, IconButton, Loaded, Page } from "../ui/parts";
+import { type Query, href, refresh, route, useLoad } from "../state";
+import { show } from "../ui/dialog";
+import { Check } from "../ui/form";
+import { Badge, Button, Empty, Filter, IconButton, Page } from "../ui/parts";
+import { Permitted } from "../ui/permitted";
 import { type Column, Table, actions } from "../ui/table";
-import { Details, Share } from "./details";
+import { Details } from "./details";
 import { type Where, choose, useDrop } from "./files";
+import { Path, Unlisted, createFolder } from "./folders";
 import { iconOf } from "./preview";
-import { Deletion, download } from "./several";
+import { Selection } from "./several";
+import { Share } from "./share";
 
 const PAGE_KEYS = 100;
 
@@ -49,109 +53,113 @@ export function Browser(where: Where) {
     versions: withDeleted ? "" : undefined,
     ...pages.at(-1),
   };
-  const load = useLoad(() => s3.list(bucket, asked), [asked]);
+  const listing = useLoad(() => s3.list(bucket, asked), [asked]);
+  const rights = usePermissions(where);
+  // The table's columns depend on the permissions, so it waits for them.
+  const load: typeof listing = rights.data ? listing : { error: rights.error };
   // The empty object that stands for this folder is no entry of it.
   const entries =
     load.data?.entries.filter((one) => one.isLatest && (one.key !== prefix || one.size > 0)) ?? [];
   const chosen = entries.filter((one) => one.kind !== "marker" && ticked.includes(one.key));
   const [key, versionId] = [query.get("key"), query.get("versionId") ?? undefined];
-  const isDragging = useDrop(where);
+  const can = rights.data ?? (() => false);
+  const mayUpload = can("s3:PutObject");
+  const maySelect = can("s3:GetObject") || can("s3:DeleteObject");
+  const isDragging = useDrop(where, mayUpload);
   const next = load.data?.next;
   return (
     <Page
       title={bucket}
       about={<Summary bucket={bucket} />}
       actions={
-        <>
-          <Button icon={FolderPlus} onClick={() => show(<NewFolder {...where} />)}>
-            New folder
-          </Button>
-          <Button icon={FolderUp} onClick={() => choose(where, "folder")}>
-            Upload folder
-          </Button>
-          <Button kind="primary" icon={Upload} onClick={() => choose(where, "files")}>
-            Upload files
-          </Button>
-        </>
+        mayUpload && (
+          <>
+            <Button icon={FolderPlus} onClick={() => createFolder(where)}>
+              New folder
+            </Button>
+            <Button icon={FolderUp} onClick={() => choose(where, "folder")}>
+              Upload folder
+            </Button>
+            <Button kind="primary" icon={Upload} onClick={() => choose(where, "files")}>
+              Upload files
+            </Button>
+          </>
+        )
       }
     >
       <BucketTabs bucket={bucket} current="Objects" />
       <Path {...where} />
-      <div class="card">
-        <div class="toolbar">
-          <Filter label="Find by prefix" value={filter} onChange={(filter) => change({ filter })} />
-          <div class="row">
-            {chosen.length > 0 && (
-              <>
-                <span class="muted">{chosen.length} selected</span>
-                <Button
-                  icon={Download}
-                  onClick={() => attempt("Nothing was downloaded", () => download(where, chosen))}
-                >
-                  Download as zip
-                </Button>
-                <Button
-                  icon={Trash2}
-                  kind="danger"
-                  onClick={() =>
-                    show(<Deletion bucket={bucket} entries={chosen} onDone={() => setTicked([])} />)
-                  }
-                >
-                  Delete
-                </Button>
-              </>
-            )}
-            <Check label="Show deleted" onChange={(withDeleted) => change({ withDeleted })} />
-            <IconButton icon={RefreshCw} label="Refresh" onClick={refresh} />
+      {isDenied(load.error) && !filter && !withDeleted ? (
+        <Unlisted {...where} mayUpload={mayUpload} />
+      ) : (
+        <div class="card">
+          <div class="toolbar">
+            <Filter
+              label="Find by prefix"
+              value={filter}
+              onChange={(filter) => change({ filter })}
+            />
+            <div class="row">
+              {chosen.length > 0 && (
+                <Selection where={where} entries={chosen} onDeleted={() => setTicked([])} />
+              )}
+              {can("s3:ListBucketVersions") && (
+                <Check label="Show deleted" onChange={(withDeleted) => change({ withDeleted })} />
+              )}
+              <IconButton icon={RefreshCw} label="Refresh" onClick={refresh} />
+            </div>
           </div>
-        </div>
-        <Loaded load={load}>
-          {() => {
-            if (entries.length > 0)
+          <Permitted load={load} what="list this prefix">
+            {() => {
+              if (entries.length > 0)
+                return (
+                  <Table
+                    label="Objects"
+                    rows={entries}
+                    name={(one) => one.key}
+                    columns={[
+                      ...(maySelect ? [ticks(entries, ticked, setTicked)] : []),
+                      ...columns(where, can),
+                    ]}
+                  />
+                );
+              if (next || pages.length > 1)
+                return <Empty icon={SearchX} title="Nothing on this page" />;
+              if (filter)
+                return (
+                  <Empty icon={SearchX} title="No objects match this prefix">
+                    Prefixes are case-sensitive.
+                  </Empty>
+                );
               return (
-                <Table
-                  label="Objects"
-                  rows={entries}
-                  name={(one) => one.key}
-                  columns={[ticks(entries, ticked, setTicked), ...columns(where)]}
-                />
-              );
-            if (next || pages.length > 1)
-              return <Empty icon={SearchX} title="Nothing on this page" />;
-            if (filter)
-              return (
-                <Empty icon={SearchX} title="No objects match this prefix">
-                  Prefixes are case-sensitive.
+                <Empty icon={CloudUpload} title="Nothing here yet">
+                  {mayUpload && "Drop files or folders anywhere on this page."}
                 </Empty>
               );
-            return (
-              <Empty icon={CloudUpload} title="Nothing here yet">
-                Drop files or folders anywhere on this page.
-              </Empty>
-            );
-          }}
-        </Loaded>
-        <footer>
-          <span class="muted" role="status">
-            Page {pages.length}
-            {load.data && ` · ${count(entries.length, "entry", "entries")}`}
-          </span>
-          <div class="row tight">
-            <IconButton
-              icon={ChevronLeft}
-              label="Previous page"
-              disabled={pages.length === 1}
-              onClick={() => change({ pages: pages.slice(0, -1) })}
-            />
-            <IconButton
-              icon={ChevronRight}
-              label="Next page"
-              disabled={!next}
-              onClick={() => change({ pages: [...pages, next!] })}
-            />
-          </div>
-        </footer>
-      </div>
+            }}
+          </Permitted>
+          <footer>
+            <span class="muted" role="status">
+              Page {pages.length}
+              {load.data && ` · ${count(entries.length, "entry", "entries")}`}
+            </span>
+            <div class="row tight">
+              <IconButton
+                icon={ChevronLeft}
+                label="Previous page"
+                disabled={pages.length === 1}
+                onClick={() => change({ pages: pages.slice(0, -1) })}
+              />
+              <IconButton
+                icon={ChevronRight}
+                label="Next page"
+                disabled={!next}
+                onClick={() => change({ pages: [...pages, next!] })}
+              />
+            </div>
+          </footer>
+        </div>
+      )}
       {isDragging && (
         <div class="drop">
           <Empty icon={CloudUpload} title={`Drop to upload to ${bucket}/${prefix}`} />
@@ -193,8 +201,8 @@ function ticks(
   ];
 }
 
-function columns({ bucket, prefix }: Where): Column<s3.Entry>[] {
-  const name = ({ key, kind }: s3.Entry) => {
+function columns({ bucket, prefix }: Where, can: Can): Column<s3.Entry>[] {
+  const name = ({ key, kind, storageClass }: s3.Entry) => {
     const Icon = kind === "folder" ? Folder : iconOf(key);
     const to =
       kind === "folder"
@@ -207,6 +215,7 @@ function columns({ bucket, prefix }: Where): Column<s3.Entry>[] {
           <bdi>{key.slice(prefix.length) || key}</bdi>
         </a>
         {kind === "marker" && <Badge tone="warn">Deleted</Badge>}
+        {isTier(storageClass) && <Badge>Tier {storageClass}</Badge>}
       </span>
     );
   };
@@ -216,7 +225,8 @@ function columns({ bucket, prefix }: Where): Column<s3.Entry>[] {
     ["Modified", ({ modified }) => modified && moment(modified), "figure minor"],
     actions(
       ({ key, kind }) =>
-        kind === "object" && (
+        kind === "object" &&
+        can("s3:GetObject") && (
           <span class="minor">
             <IconButton
               icon={Share2}
@@ -236,39 +246,4 @@ function columns({ bucket, prefix }: Where): Column<s3.Entry>[] {
         ),
     ),
   ];
-}
-
-function Path({ bucket, prefix }: Where) {
-  const folders = prefix.split("/").slice(0, -1);
-  return (
-    <nav class="path" aria-label="Path">
-      <a href={href("buckets")}>Buckets</a>
-      {[bucket, ...folders].map((name, depth) => (
-        <>
-          <ChevronRight />
-          <a
-            href={href("buckets", { bucket, prefix: [...folders.slice(0, depth), ""].join("/") })}
-            aria-current={depth === folders.length ? "location" : undefined}
-          >
-            <bdi>{name || "/"}</bdi>
-          </a>
-        </>
-      ))}
-    </nav>
-  );
-}
-
-function NewFolder({ bucket, prefix }: Where) {
-  const create = async (values: Values) => {
-    const key = `${prefix}${values.text("name").replace(/^\/+|\/+$/g, "")}/`;
-    await relay("PUT", s3.target({ bucket, key }), { headers: { "if-none-match": "*" } }).catch(
-      unless("PreconditionFailed", null),
-    );
-    go(href("buckets", { bucket, prefix: key }));
-  };
-  return (
-    <FormDialog title="New folder" verb="Create" onSubmit={create}>
-      <Field label="Name" name="name" required />
-    </FormDialog>
-  );
 }

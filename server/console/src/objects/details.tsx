@@ -1,118 +1,164 @@
-// One object, or a version of it: what it holds, what is known of it, its past, links to it.
+// The panel for one object or version: its status, the allowed actions, and its tabs.
 
-import { Download, History, Pencil, Share2, Trash2 } from "lucide-preact";
-import { useState } from "preact/hooks";
+import { Download, History, KeyRound, Pencil, Share2, Trash2 } from "lucide-preact";
+import { bucketLock } from "../api/object-lock";
+import { type Status, statusOf } from "../api/object-status";
+import { type Can, usePermissions } from "../api/permissions";
 import * as s3 from "../api/s3";
 import { Tags } from "../buckets/tags";
-import { bytes, count, exactMoment, fileName, moment } from "../format";
+import { bytes, count, fileName, moment } from "../format";
 import { type Query, go, href, useLoad } from "../state";
-import { Dialog, FormDialog, confirmDeletion, show } from "../ui/dialog";
-import { Copyable, Field, PairFields, Select } from "../ui/form";
-import { Badge, Button, Card, Facts, IconButton, Loaded, Tabs } from "../ui/parts";
-import { Table, actions } from "../ui/table";
+import { Dialog, show } from "../ui/dialog";
+import { Copyable } from "../ui/form";
+import { Button, Card, Empty, Facts, Loaded, Tabs } from "../ui/parts";
+import { NotPermitted } from "../ui/permitted";
+import { StatusBadges } from "./badges";
+import { MetadataForm, mayCopy } from "./copies";
+import { deleteObject, deleteVersion } from "./deletion";
 import { Preview } from "./preview";
+import { Share } from "./share";
+import { StatusCard, Unreadable } from "./status";
+import { Versions } from "./versions";
 
-type Of = { place: s3.ObjectPlace };
+type Of = { status: Status; can: Can };
 
-const PAGE_VERSIONS = 100;
-
-export function Details({ place, prefix, tab }: Of & { prefix: string; tab: string }) {
-  const load = useLoad(() => s3.head(place), [place]);
+export function Details({
+  place,
+  prefix,
+  tab,
+}: {
+  place: s3.ObjectPlace;
+  prefix: string;
+  tab: string;
+}) {
+  const { bucket, key, versionId } = place;
+  const load = useLoad(async () => statusOf(place, await bucketLock(bucket)), [place]);
   const to = (changes: Query) => href("buckets", { ...place, prefix, ...changes });
-  const close = () => go(href("buckets", { bucket: place.bucket, prefix }));
-  const remove = () =>
-    confirmDeletion(
-      fileName(place.key),
-      "This cannot be undone unless versioning is enabled.",
-      () => s3.remove(place).then(close),
-    );
+  const close = () => go(href("buckets", { bucket, prefix }));
+  const showVersions = () => go(to({ versionId: undefined, tab: "Versions" }));
   return (
-    <Dialog title={fileName(place.key)} shape="drawer" onClose={close}>
-      {load.data && (
-        <div class="row apart">
-          <span class="muted">
-            {bytes(load.data.size)} · {moment(load.data.modified)}
-          </span>
-          <div class="row">
-            {!place.versionId && (
-              <Button icon={Trash2} kind="danger" onClick={remove}>
-                Delete
-              </Button>
+    <Dialog title={fileName(key)} shape="drawer" onClose={close}>
+      <Loaded load={usePermissions({ bucket, key, prefix: key })}>
+        {(can) => (
+          <>
+            {load.data && (
+              <Header status={load.data} can={can} onDeleted={versionId ? showVersions : close} />
             )}
-            <Button icon={Share2} onClick={() => show(<Share place={place} />)}>
-              Share
-            </Button>
-            <a class="button primary" href={s3.source(place)} download="">
-              <Download />
-              Download
-            </a>
-          </div>
-        </div>
-      )}
-      {place.versionId && (
-        <p class="note warn">
-          <History />
-          <span>
-            This is version {place.versionId}.{" "}
-            <a href={to({ versionId: undefined })}>Show the current one</a>
-          </span>
-        </p>
-      )}
-      <Tabs
-        label="Object"
-        current={tab}
-        tabs={["Preview", "Details", "Versions"].map((tab) => [tab, to({ tab })])}
-      />
-      {tab === "Versions" ? (
-        <Versions place={place} to={to} />
-      ) : (
-        <Loaded load={load}>
-          {(head) =>
-            tab === "Details" ? (
-              <Known place={place} head={head} />
+            {versionId && (
+              <p class="note warn">
+                <History />
+                <span>
+                  This is version {versionId}.{" "}
+                  <a href={to({ versionId: undefined })}>Show the current one</a>
+                </span>
+              </p>
+            )}
+            <Tabs
+              label="Object"
+              current={tab}
+              tabs={[
+                "Preview",
+                "Details",
+                ...(can("s3:ListBucketVersions") ? ["Versions"] : []),
+              ].map((tab) => [tab, to({ tab })])}
+            />
+            {tab === "Versions" ? (
+              <Versions place={place} can={can} to={to} />
             ) : (
-              <Preview key={head.etag} place={place} head={head} />
-            )
-          }
-        </Loaded>
-      )}
+              <Loaded load={load}>
+                {(status) =>
+                  tab === "Details" ? (
+                    <Properties status={status} can={can} />
+                  ) : (
+                    <Content status={status} />
+                  )
+                }
+              </Loaded>
+            )}
+          </>
+        )}
+      </Loaded>
     </Dialog>
   );
 }
 
-function Known({ place, head }: Of & { head: s3.Head }) {
-  const edit = () =>
-    show(
-      <FormDialog
-        title="Metadata"
-        done="Metadata saved"
-        onSubmit={(values) => s3.setMetadata(place, head, values.text("type"), values.pairs())}
-      >
-        <Field
-          label="Content type"
-          name="type"
-          defaultValue={head.type}
-          required
-          hint="Saving rewrites the object. With versioning enabled, this creates a new version."
-        />
-        <PairFields noun="entry" initial={head.metadata} pattern="[\w.\-]+" />
-      </FormDialog>,
-    );
-  const checksums: s3.Pairs = head.checksums.map(([name, value]) => [name.toUpperCase(), value]);
-  const stored: s3.Pairs = head.kept
-    .filter(([name]) => name.startsWith("x-stored-"))
-    .map(([name, value]) => [name.replace("x-stored-", ""), value]);
+function Header({ status, can, onDeleted }: Of & { onDeleted: () => void }) {
+  const { place, head, size, modified } = status;
+  const remove = () =>
+    place.versionId ? deleteVersion(place, can, onDeleted) : deleteObject(place, onDeleted);
   return (
     <>
+      <div class="row apart">
+        <span class="muted">{modified && `${bytes(size!)} · ${moment(modified)}`}</span>
+        <div class="row">
+          {can(place.versionId ? "s3:DeleteObjectVersion" : "s3:DeleteObject") && (
+            <Button icon={Trash2} kind="danger" onClick={remove}>
+              Delete
+            </Button>
+          )}
+          {head && (
+            <>
+              <Button icon={Share2} onClick={() => show(<Share place={place} />)}>
+                Share
+              </Button>
+              <a class="button primary" href={s3.source(place)} download="">
+                <Download />
+                Download
+              </a>
+            </>
+          )}
+        </div>
+      </div>
+      <StatusBadges status={status} />
+    </>
+  );
+}
+
+const shellQuoted = (text: string) => `'${text.replaceAll("'", "'\\''")}'`;
+
+function Content({ status: { place, head, unreadable } }: { status: Status }) {
+  if (head) return <Preview key={head.etag} place={place} head={head} />;
+  if (unreadable === "denied")
+    return <NotPermitted what="read this object, or it does not exist" />;
+  const version = place.versionId ? ` --version-id ${shellQuoted(place.versionId)}` : "";
+  const source = shellQuoted(`ALIAS/${place.bucket}/${place.key}`);
+  return (
+    <>
+      <Empty icon={KeyRound} title="Encrypted with a customer-provided key">
+        Reading this object requires its SSE-C key, which the server does not store.
+      </Empty>
+      <Copyable
+        label="Download it with mc, over HTTPS"
+        value={`mc cp --enc-c ALIAS/${place.bucket}/=KEY${version} ${source} .`}
+      />
+    </>
+  );
+}
+
+const storedHeaders = ({ kept }: s3.Head): s3.Pairs =>
+  kept
+    .filter(([name]) => /^x-(stored|amz-website)-/.test(name))
+    .map(([name, value]) => [name.replace("x-stored-", ""), s3.fromHeader(value)]);
+
+function Properties(of: Of) {
+  const { place, head, size, versionId } = of.status;
+  const unknown = <Unreadable status={of.status} />;
+  const optional: s3.Pairs = (head?.checksums ?? []).map(([name, sum]) => [
+    name.toUpperCase(),
+    sum,
+  ]);
+  if (versionId) optional.push(["Version ID", versionId]);
+  return (
+    <>
+      <StatusCard {...of} />
       <Card title="Properties">
         <div class="card-body">
           <Facts
             of={[
               ["Address", `s3://${place.bucket}/${place.key}`],
-              ["Size", count(head.size, "byte")],
-              ["Storage class", head.storageClass],
-              ["ETag", head.etag.replaceAll('"', "")],
-              ...checksums,
+              ["Size", size === undefined ? unknown : count(size, "byte")],
+              ["ETag", head?.etag.replaceAll('"', "") ?? unknown],
+              ...optional,
             ]}
           />
         </div>
@@ -120,147 +166,19 @@ function Known({ place, head }: Of & { head: s3.Head }) {
       <Card
         title="Metadata"
         actions={
-          !place.versionId && (
-            <Button icon={Pencil} onClick={edit}>
+          !place.versionId &&
+          mayCopy(of) && (
+            <Button icon={Pencil} onClick={() => show(<MetadataForm {...of} />)}>
               Edit
             </Button>
           )
         }
       >
         <div class="card-body">
-          <Facts of={[...stored, ...head.metadata]} />
+          {head ? <Facts of={[...storedHeaders(head), ...head.metadata]} /> : unknown}
         </div>
       </Card>
       <Tags place={place} />
     </>
-  );
-}
-
-function Versions({ place, to }: Of & { to: (changes: Query) => string }) {
-  const [from, setFrom] = useState<Query>();
-  const load = useLoad(
-    () =>
-      s3.list(place.bucket, {
-        versions: "",
-        prefix: place.key,
-        "max-keys": PAGE_VERSIONS,
-        ...from,
-      }),
-    [from],
-  );
-  const restore = ({ versionId, modified }: s3.Entry) =>
-    show(
-      <FormDialog
-        title="Restore this version?"
-        verb="Restore"
-        done="Version restored"
-        onSubmit={() => s3.restore({ ...place, versionId })}
-      >
-        <p>A copy of the version from {exactMoment(modified)} becomes the current one.</p>
-      </FormDialog>,
-    );
-  const remove = ({ versionId, kind }: s3.Entry) =>
-    confirmDeletion(
-      "this version",
-      kind === "marker"
-        ? "If this delete marker is the latest version, deleting it restores the object."
-        : "The version is deleted permanently.",
-      () => s3.remove({ ...place, versionId }),
-    );
-  return (
-    <Loaded load={load}>
-      {({ entries, next }) => {
-        const hasOlder = next?.["key-marker"] === place.key;
-        return (
-          <div class="card">
-            <Table
-              label="Versions"
-              rows={entries.filter((one) => one.key === place.key)}
-              name={(one) => one.versionId!}
-              columns={[
-                [
-                  "Version",
-                  ({ kind, versionId, modified, isLatest }) => (
-                    <>
-                      <span class="row">
-                        {kind === "marker" ? (
-                          exactMoment(modified)
-                        ) : (
-                          <a
-                            class="name"
-                            href={to({ versionId: isLatest ? undefined : versionId })}
-                          >
-                            {exactMoment(modified)}
-                          </a>
-                        )}
-                        {kind === "marker" ? (
-                          <Badge tone="warn">Delete marker</Badge>
-                        ) : (
-                          isLatest && <Badge tone="good">Current</Badge>
-                        )}
-                      </span>
-                      <small class="mono minor">{versionId}</small>
-                    </>
-                  ),
-                  "main",
-                ],
-                ["Size", ({ kind, size }) => kind === "object" && bytes(size), "figure"],
-                actions<s3.Entry>((one) => (
-                  <>
-                    {one.kind === "object" && !one.isLatest && (
-                      <Button onClick={() => restore(one)}>Restore</Button>
-                    )}
-                    <IconButton
-                      icon={Trash2}
-                      label={`Delete version ${one.versionId}`}
-                      onClick={() => remove(one)}
-                    />
-                  </>
-                )),
-              ]}
-            />
-            {(from || hasOlder) && (
-              <div class="toolbar">
-                <Button disabled={!from} onClick={() => setFrom(undefined)}>
-                  Newest
-                </Button>
-                <Button disabled={!hasOlder} onClick={() => setFrom(next)}>
-                  Older
-                </Button>
-              </div>
-            )}
-          </div>
-        );
-      }}
-    </Loaded>
-  );
-}
-
-const LIFETIMES: [string, number][] = [
-  ["15 minutes", 900],
-  ["1 hour", 3600],
-  ["12 hours", 43_200],
-  ["1 day", 86_400],
-  ["3 days", 259_200],
-  ["7 days", 604_800],
-];
-
-export function Share({ place }: Of) {
-  const [seconds, setSeconds] = useState(86_400);
-  return (
-    <Dialog title={`Share ${fileName(place.key)}`}>
-      <Select label="Expires after" initial={seconds} options={LIFETIMES} onChange={setSeconds} />
-      <Loaded load={useLoad(() => s3.link(place, seconds), [seconds])}>
-        {({ url, endsMs }) => (
-          <>
-            <Copyable label="Link" value={url} />
-            <p class="muted">
-              Anyone with this presigned URL can download the object until {moment(endsMs)}, as long
-              as you still have access to it.
-            </p>
-          </>
-        )}
-      </Loaded>
-    </Dialog>
   );
 }

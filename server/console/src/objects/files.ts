@@ -2,6 +2,7 @@
 
 import { useLayoutEffect, useState } from "preact/hooks";
 import { attempt } from "../ui/dialog";
+import { confirmUpload } from "./default-retention";
 import { enqueue } from "./uploads";
 
 export type Where = { bucket: string; prefix: string };
@@ -17,8 +18,12 @@ export function choose(where: Where, what: "files" | "folder") {
     webkitdirectory: what === "folder",
   });
   input.onchange = input.oncancel = () => {
-    for (const file of input.files!) add(where, file.webkitRelativePath || file.name, file);
+    const files = [...input.files!];
     input.remove();
+    if (files.length === 0) return;
+    confirmUpload(where.bucket, () => {
+      for (const file of files) add(where, file.webkitRelativePath || file.name, file);
+    });
   };
   document.body.append(input);
   input.click();
@@ -38,7 +43,7 @@ async function addEntry(where: Where, entry: FileSystemEntry) {
 }
 
 /** Takes what is dropped on the window, and tells whether files are held over it. */
-export function useDrop(where: Where): boolean {
+export function useDrop(where: Where, mayUpload: boolean): boolean {
   const [isOver, setOver] = useState(false);
   useLayoutEffect(() => {
     const leaving = new AbortController();
@@ -51,7 +56,8 @@ export function useDrop(where: Where): boolean {
         (event) => {
           if (!event.dataTransfer?.types.includes("Files")) return;
           event.preventDefault();
-          if (!document.querySelector("dialog")) take(event);
+          if (mayUpload && !document.querySelector("dialog")) take(event);
+          else event.dataTransfer.dropEffect = "none";
         },
         { signal: leaving.signal },
       );
@@ -61,14 +67,19 @@ export function useDrop(where: Where): boolean {
     on("dragleave", (event) => setOver(event.relatedTarget !== null));
     on("drop", (event) => {
       setOver(false);
-      for (const item of event.dataTransfer!.items) {
-        const [entry, file] = [item.webkitGetAsEntry(), item.getAsFile()];
-        if (entry?.isDirectory)
-          attempt(`${entry.name} could not be read completely`, () => addEntry(where, entry));
-        else if (file) add(where, file.name, file);
-      }
+      // The items are readable only during the event.
+      const dropped = [...event.dataTransfer!.items].map(
+        (item) => [item.webkitGetAsEntry(), item.getAsFile()] as const,
+      );
+      confirmUpload(where.bucket, () => {
+        for (const [entry, file] of dropped) {
+          if (entry?.isDirectory)
+            attempt(`${entry.name} could not be read completely`, () => addEntry(where, entry));
+          else if (file) add(where, file.name, file);
+        }
+      });
     });
     return () => leaving.abort();
-  }, [where.bucket, where.prefix]);
+  }, [where.bucket, where.prefix, mayUpload]);
   return isOver;
 }

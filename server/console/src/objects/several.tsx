@@ -1,19 +1,69 @@
 // What is done to several objects and folders at once.
 
+import { Download, Trash2 } from "lucide-preact";
 import { useEffect, useState } from "preact/hooks";
 import { address } from "../api/http";
+import { type Can, permissions } from "../api/permissions";
 import * as s3 from "../api/s3";
 import { readToken } from "../api/session";
 import { count, fileName } from "../format";
-import { FormDialog, say } from "../ui/dialog";
+import { useLoad } from "../state";
+import { FormDialog, attempt, say, show } from "../ui/dialog";
+import { Button } from "../ui/parts";
+import { DeleteEffect } from "./deletion";
 import type { Where } from "./files";
 
 /** What the server takes for one archive. */
 const ARCHIVE_KEYS_MAX = 50_000;
 const ARCHIVE_FORM_BYTES_MAX = 8 << 20;
 
+/** Offers the actions that are allowed on every selected entry. */
+export function Selection({
+  where,
+  entries,
+  onDeleted,
+}: {
+  where: Where;
+  entries: s3.Entry[];
+  onDeleted: () => void;
+}) {
+  const { bucket } = where;
+  const [cache] = useState(new Map<string, Can>());
+  const missing = entries.filter(({ key }) => !cache.has(key));
+  const lookUp = async ({ key, kind }: s3.Entry) =>
+    cache.set(
+      key,
+      await permissions(kind === "folder" ? { bucket, prefix: key } : { bucket, key }),
+    );
+  useLoad(() => Promise.all(missing.map(lookUp)), entries);
+  const known = entries.flatMap(({ key }) => cache.get(key) ?? []);
+  const can: Can = (action) => known.length > 0 && known.every((allows) => allows(action));
+  return (
+    <>
+      <span class="muted">{entries.length} selected</span>
+      {can("s3:GetObject") && (
+        <Button
+          icon={Download}
+          onClick={() => attempt("Nothing was downloaded", () => download(where, entries))}
+        >
+          Download as zip
+        </Button>
+      )}
+      {can("s3:DeleteObject") && (
+        <Button
+          icon={Trash2}
+          kind="danger"
+          onClick={() => show(<Deletion bucket={bucket} entries={entries} onDone={onDeleted} />)}
+        >
+          Delete
+        </Button>
+      )}
+    </>
+  );
+}
+
 /** By a form, whose answer the browser writes to a file as it comes. */
-export async function download({ bucket, prefix }: Where, entries: s3.Entry[]) {
+async function download({ bucket, prefix }: Where, entries: s3.Entry[]) {
   const tooMany = new Error(
     "There are too many objects for one zip. Select fewer, or use mc mirror.",
   );
@@ -51,7 +101,7 @@ function post(action: string, wanted: string): Promise<never> {
 }
 
 /** Closing the dialog stops it after the page of keys that it is at. */
-export function Deletion({
+function Deletion({
   bucket,
   entries,
   onDone,
@@ -83,7 +133,7 @@ export function Deletion({
       {entries.some((one) => one.kind === "folder") && (
         <p>Folders are deleted with everything in them.</p>
       )}
-      <p>This cannot be undone unless versioning is enabled.</p>
+      <DeleteEffect bucket={bucket} />
       {deleted > 0 && (
         <p class="muted" role="status">
           {count(deleted, "object")} deleted so far.
