@@ -6,22 +6,34 @@ import { may } from "../api/session";
 import { count } from "../format";
 import { useLoad } from "../state";
 import { FormDialog, confirmDeletion, show } from "../ui/dialog";
-import { Check, Choices, Field, type Values } from "../ui/form";
+import { Field, type Values } from "../ui/form";
 import { Badges, Button, Empty, Enabled, IconButton, Page } from "../ui/parts";
+import { UnknownValue } from "../ui/permitted";
 import { List, actions } from "../ui/table";
+import { EnabledField, NamesField, PoliciesField, namesIn } from "./fields";
 import {
   type Group,
+  groupInfo,
   groupNames,
-  groups,
   join,
   leave,
   names,
-  policyNames,
   removeGroup,
   setPolicies,
   users,
   without,
 } from "./identities";
+import { mayAttach, mayLeave, maySetStatus } from "./rights";
+
+/** `group` is missing if the user may only list the names. */
+type Row = { name: string; group?: Group };
+
+const toRow = async (name: string): Promise<Row> => ({
+  name,
+  group: may("GetGroup") ? await groupInfo(name) : undefined,
+});
+const userNames = async () => (await users()).map((user) => user.name);
+const mayEdit = (group: Group) => mayLeave() || mayAttach() || maySetStatus("Group", group.status);
 
 export function Groups() {
   const remove = (group: Group) =>
@@ -44,7 +56,7 @@ export function Groups() {
     >
       <List
         label="Groups"
-        load={useLoad(groups)}
+        load={useLoad(async () => Promise.all((await groupNames()).map(toRow)))}
         name={(group) => group.name}
         empty={
           <Empty icon={People} title="No groups yet">
@@ -54,30 +66,59 @@ export function Groups() {
         columns={[
           [
             "Name",
-            (group) => (
-              <button class="name" onClick={() => show(<GroupForm group={group} />)}>
-                <People />
-                {group.name}
-              </button>
-            ),
+            ({ name, group }) =>
+              !group ? (
+                <span class="name">
+                  <People />
+                  {name}
+                </span>
+              ) : (
+                <button class="name" onClick={() => show(<GroupForm group={group} />)}>
+                  <People />
+                  {group.name}
+                </button>
+              ),
           ],
-          ["Status", (group) => <Enabled is={group.status === "enabled"} />],
-          ["Members", (group) => count(group.members.length, "user"), "minor"],
-          ["Policies", (group) => <Badges of={names(group.policy)} />, "minor"],
-          actions<Group>((group) => (
-            <>
-              <IconButton
-                icon={Pencil}
-                label={`Edit ${group.name}`}
-                onClick={() => show(<GroupForm group={group} />)}
-              />
-              <IconButton
-                icon={Trash2}
-                label={`Delete ${group.name}`}
-                onClick={() => remove(group)}
-              />
-            </>
-          )),
+          [
+            "Status",
+            ({ group }) =>
+              group ? (
+                <Enabled is={group.status === "enabled"} />
+              ) : (
+                <UnknownValue needs="admin:GetGroup" />
+              ),
+          ],
+          [
+            "Members",
+            ({ group }) => (group ? count(group.members.length, "user") : "Unknown"),
+            "minor",
+          ],
+          [
+            "Policies",
+            ({ group }) => (group ? <Badges of={names(group.policy)} /> : "Unknown"),
+            "minor",
+          ],
+          actions<Row>(
+            ({ group }) =>
+              group && (
+                <>
+                  {mayEdit(group) && (
+                    <IconButton
+                      icon={Pencil}
+                      label={`Edit ${group.name}`}
+                      onClick={() => show(<GroupForm group={group} />)}
+                    />
+                  )}
+                  {mayLeave() && (
+                    <IconButton
+                      icon={Trash2}
+                      label={`Delete ${group.name}`}
+                      onClick={() => remove(group)}
+                    />
+                  )}
+                </>
+              ),
+          ),
         ]}
       />
     </Page>
@@ -90,35 +131,38 @@ function GroupForm({ group }: { group?: Group }) {
     const name = group?.name ?? values.text("name").trim();
     if (!group && (await groupNames()).includes(name))
       throw new Error("A group with this name already exists.");
-    const joining = without(values.list("members"), members);
+    const joining = without(namesIn(values, "members"), members);
     if (!group || joining.length > 0) await join(name, joining);
-    await leave(name, without(members, values.list("members")));
-    const status = values.has("enabled") ? "enabled" : "disabled";
-    if (status !== (group?.status ?? "enabled"))
-      await admin("PUT", "set-group-status", { group: name, status });
-    await setPolicies(name, true, policies, values.list("policies"));
+    await leave(name, without(members, namesIn(values, "members")));
+    const [wasEnabled, isEnabled] = [group?.status !== "disabled", values.has("enabled")];
+    const setStatus = (status: string) => admin("PUT", "set-group-status", { group: name, status });
+    // The policies of a disabled group cannot change.
+    if (isEnabled && !wasEnabled) await setStatus("enabled");
+    await setPolicies({ kind: "group", name }, policies, namesIn(values, "policies"));
+    if (wasEnabled && !isEnabled) await setStatus("disabled");
   };
   return (
     <FormDialog
       title={group ? `Group ${group.name}` : "Create group"}
       verb={group ? "Save" : "Create"}
       done="Group saved"
+      isReadOnly={group && !mayEdit(group)}
       onSubmit={save}
     >
       {!group && <Field label="Name" name="name" required />}
-      <Choices
+      <NamesField
         label="Members"
         name="members"
-        options={useLoad(users).data?.map((user) => user.name)}
         chosen={members}
+        list={may("ListUsers") && userNames}
+        mayAdd={may("AddUserToGroup")}
+        mayRemove={mayLeave()}
       />
-      <Choices
-        label="Policies"
-        name="policies"
-        options={useLoad(policyNames).data}
-        chosen={policies}
+      <PoliciesField chosen={policies} />
+      <EnabledField
+        is={group?.status !== "disabled"}
+        mayChange={maySetStatus("Group", group?.status)}
       />
-      <Check label="Enabled" name="enabled" initial={group?.status !== "disabled"} />
     </FormDialog>
   );
 }

@@ -1,6 +1,8 @@
 // Users, groups and policies, as the admin API has them.
 
 import { admin, tell } from "../api/admin";
+import { unless } from "../api/http";
+import { may } from "../api/session";
 
 export interface User {
   name: string;
@@ -30,8 +32,7 @@ export async function users(): Promise<User[]> {
 }
 
 export const groupNames = async () => (await tell<string[] | null>("groups")) ?? [];
-export const groups = async () =>
-  Promise.all((await groupNames()).map((group) => tell<Group>("group", { group })));
+export const groupInfo = (group: string) => tell<Group>("group", { group });
 export const policies = async () =>
   Object.entries(await tell<Record<string, Policy>>("list-canned-policies"));
 export const policyNames = async () => (await policies()).map(([name]) => name);
@@ -51,17 +52,56 @@ export async function removeGroup({ name, members }: Group) {
   await admin("PUT", "update-group-members", {}, { group: name, isRemove: true });
 }
 
-/** In one step, so that nobody has more in between than before or after. */
-export async function setPolicies(
-  userOrGroup: string,
-  isGroup: boolean,
+export type Provider = "builtin" | "ldap";
+export interface Entity {
+  kind: "user" | "group";
+  name: string;
+}
+export type Mapping = Entity & { policies: string[] };
+
+/** The users and groups of a provider that have policies attached. */
+export async function mappings(provider: Provider): Promise<Mapping[]> {
+  type Entities = { policyMappings?: { policy: string; users: string[]; groups: string[] }[] };
+  const { policyMappings = [] } = await tell<Entities>(`idp/${provider}/policy-entities`);
+  return (["group", "user"] as const).flatMap((kind) => {
+    const byName = new Map<string, string[]>();
+    for (const one of policyMappings)
+      for (const name of one[`${kind}s`])
+        byName.set(name, [...(byName.get(name) ?? []), one.policy]);
+    return [...byName.keys()].sort().map((name) => ({ kind, name, policies: byName.get(name)! }));
+  });
+}
+
+/** Attaches before it detaches, so that no Deny is missing in between. */
+export async function changePolicies(
+  provider: Provider,
+  { kind, name }: Entity,
   before: string[],
   after: string[],
 ) {
-  if (before.length === after.length && without(before, after).length === 0) return;
+  const steps = { attach: without(after, before), detach: without(before, after) };
+  for (const [step, changed] of Object.entries(steps)) {
+    if (changed.length === 0) continue;
+    await admin(
+      "POST",
+      `idp/${provider}/policy/${step}`,
+      {},
+      { [kind]: name, policies: changed },
+    ).catch(unless("XMinioAdminPolicyChangeAlreadyApplied", null));
+  }
+}
+
+/** Applies only the difference, so that it keeps another administrator's changes. */
+export async function setPolicies(entity: Entity, before: string[], after: string[]) {
+  const [added, removed] = [without(after, before), without(before, after)];
+  if (added.length === 0 || removed.length === 0 || !may("AttachUserOrGroupPolicy"))
+    return changePolicies("builtin", entity, before, after);
+  // In one step, so that the entity never has both the old and the new permissions.
+  const { kind, name } = entity;
+  const current = (await mappings("builtin")).find((one) => one.kind === kind && one.name === name);
   await admin("PUT", "set-user-or-group-policy", {
-    userOrGroup,
-    isGroup,
-    policyName: after.join(","),
+    userOrGroup: name,
+    isGroup: kind === "group",
+    policyName: [...without(current?.policies ?? [], removed), ...added].join(","),
   });
 }

@@ -4,13 +4,25 @@ import { Pencil, Plus, ShieldCheck, Trash2 } from "lucide-preact";
 import { admin } from "../api/admin";
 import { may } from "../api/session";
 import { indented } from "../format";
-import { useLoad } from "../state";
+import { href, route, useLoad } from "../state";
 import { FormDialog, confirmDeletion, show } from "../ui/dialog";
 import { Field, type Values } from "../ui/form";
-import { Badges, Button, Empty, IconButton, Page } from "../ui/parts";
+import {
+  Badges,
+  Button,
+  type Children,
+  Code,
+  Empty,
+  Facts,
+  IconButton,
+  Loaded,
+  Page,
+  Tabs,
+} from "../ui/parts";
 import { List, actions } from "../ui/table";
 import { PolicyEditor } from "./editor";
-import { type Policy, policies, policyNames } from "./identities";
+import { type Policy, mappings, policies } from "./identities";
+import { LdapMappings } from "./ldap";
 
 const ACTIONS_SHOWN = 4;
 
@@ -22,6 +34,21 @@ function allowed(policy: Policy): string[] {
 }
 
 export function Policies() {
+  const isLdap = route.use().query.has("ldap");
+  const tabs = (
+    <Tabs
+      label="Policies"
+      current={isLdap ? "LDAP mappings" : "Definitions"}
+      tabs={[
+        ["Definitions", href("policies")],
+        ["LDAP mappings", href("policies", { ldap: "" })],
+      ]}
+    />
+  );
+  return isLdap ? <LdapMappings tabs={tabs} /> : <Definitions tabs={tabs} />;
+}
+
+function Definitions({ tabs }: { tabs: Children }) {
   const remove = (name: string) =>
     confirmDeletion(
       `policy ${name}`,
@@ -40,6 +67,7 @@ export function Policies() {
         )
       }
     >
+      {tabs}
       <List
         label="Policies"
         load={useLoad(policies)}
@@ -61,11 +89,13 @@ export function Policies() {
           ["Allows", ([, policy]) => <Badges of={allowed(policy)} />, "minor"],
           actions<[string, Policy]>(([name, policy]) => (
             <>
-              <IconButton
-                icon={Pencil}
-                label={`Edit ${name}`}
-                onClick={() => show(<PolicyForm name={name} document={indented(policy)} />)}
-              />
+              {may("CreatePolicy") && (
+                <IconButton
+                  icon={Pencil}
+                  label={`Edit ${name}`}
+                  onClick={() => show(<PolicyForm name={name} document={indented(policy)} />)}
+                />
+              )}
               {may("DeletePolicy") && (
                 <IconButton icon={Trash2} label={`Delete ${name}`} onClick={() => remove(name)} />
               )}
@@ -80,8 +110,10 @@ export function Policies() {
 function PolicyForm(props: { name?: string; document?: string }) {
   const save = async (values: Values) => {
     const name = props.name ?? values.text("name").trim();
-    if (!props.name && (await policyNames()).includes(name))
-      throw new Error("A policy with this name already exists.");
+    const current = new Map(await policies()).get(name);
+    if (!props.name && current) throw new Error("A policy with this name already exists.");
+    if ((current && indented(current)) !== props.document)
+      throw new Error("The policy has changed since you opened it. Cancel and review it first.");
     await admin("PUT", "add-canned-policy", { name }, values.text("policy"));
   };
   return (
@@ -90,10 +122,28 @@ function PolicyForm(props: { name?: string; document?: string }) {
       verb={props.name ? "Save" : "Create"}
       shape="wide"
       done="Policy saved"
+      isReadOnly={!may("CreatePolicy")}
       onSubmit={save}
     >
       {!props.name && <Field label="Name" name="name" required />}
-      <PolicyEditor initial={props.document} />
+      {may("CreatePolicy") ? (
+        <PolicyEditor initial={props.document} />
+      ) : (
+        <Code label="Policy document">{props.document!}</Code>
+      )}
+      {props.name && <Attachments policy={props.name} />}
     </FormDialog>
+  );
+}
+
+function Attachments({ policy }: { policy: string }) {
+  const load = useLoad(async () => {
+    const all = (await Promise.all([mappings("builtin"), mappings("ldap")])).flat();
+    return all
+      .filter((one) => one.policies.includes(policy))
+      .map(({ kind, name }) => `${kind} ${name}`);
+  });
+  return (
+    <Loaded load={load}>{(all) => <Facts of={[["Attached to", <Badges of={all} />]]} />}</Loaded>
   );
 }

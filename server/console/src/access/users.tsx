@@ -5,20 +5,25 @@ import { admin } from "../api/admin";
 import { may } from "../api/session";
 import { href, useLoad } from "../state";
 import { FormDialog, confirmDeletion, show } from "../ui/dialog";
-import { Check, Choices, Field, type Values } from "../ui/form";
+import { Field, type Values } from "../ui/form";
 import { Badges, Button, Empty, Enabled, IconButton, Page } from "../ui/parts";
 import { List, actions } from "../ui/table";
+import { EnabledField, NamesField, PoliciesField, namesIn } from "./fields";
 import {
   type User,
   groupNames,
   join,
   leave,
   names,
-  policyNames,
   setPolicies,
   users,
   without,
 } from "./identities";
+import { isSelf, mayAttach, mayFor, mayLeave, maySetStatus } from "./rights";
+
+const maySetSecret = (user: User) => may("CreateUser") && !isSelf(user.name);
+const mayToggle = (user: User) => maySetStatus("User", user.status) && !isSelf(user.name);
+const mayEdit = (user: User) => maySetSecret(user) || mayToggle(user) || mayAttach() || mayLeave();
 
 export function Users() {
   const remove = (name: string) =>
@@ -63,20 +68,24 @@ export function Users() {
           ["Groups", (user) => <Badges of={user.memberOf ?? []} />, "minor"],
           actions<User>((user) => (
             <>
-              <IconButton
-                icon={Pencil}
-                label={`Edit ${user.name}`}
-                onClick={() => show(<UserForm user={user} />)}
-              />
-              <a
-                class="icon-button"
-                href={href("keys", { user: user.name })}
-                aria-label={`Access keys of ${user.name}`}
-                title="Access keys"
-              >
-                <KeyRound />
-              </a>
-              {may("DeleteUser") && (
+              {mayEdit(user) && (
+                <IconButton
+                  icon={Pencil}
+                  label={`Edit ${user.name}`}
+                  onClick={() => show(<UserForm user={user} />)}
+                />
+              )}
+              {mayFor(user.name, "ListServiceAccounts") && (
+                <a
+                  class="icon-button"
+                  href={href("keys", { user: user.name })}
+                  aria-label={`Access keys of ${user.name}`}
+                  title="Access keys"
+                >
+                  <KeyRound />
+                </a>
+              )}
+              {may("DeleteUser") && !isSelf(user.name) && (
                 <IconButton
                   icon={Trash2}
                   label={`Delete ${user.name}`}
@@ -98,21 +107,26 @@ function UserForm({ user }: { user?: User }) {
       user?.name ?? values.text("name").trim(),
       values.text("secret"),
     ];
-    const status = values.has("enabled") ? "enabled" : "disabled";
+    const wanted = values.has("enabled") ? "enabled" : "disabled";
+    const current = (await users()).find(({ name }) => name === accessKey);
     // The API would give that user another secret.
-    if (!user && (await users()).some(({ name }) => name === accessKey))
-      throw new Error("A user with this name already exists.");
+    if (!user && current) throw new Error("A user with this name already exists.");
+    if (user && !current) throw new Error("This user has been deleted.");
+    const status = wanted === user?.status ? current!.status : wanted;
     if (secretKey) await admin("PUT", "add-user", { accessKey }, { secretKey, status });
-    else if (status !== user?.status) await admin("PUT", "set-user-status", { accessKey, status });
-    await setPolicies(accessKey, false, policies, values.list("policies"));
-    for (const group of without(values.list("groups"), groups)) await join(group, [accessKey]);
-    for (const group of without(groups, values.list("groups"))) await leave(group, [accessKey]);
+    else if (status !== current?.status)
+      await admin("PUT", "set-user-status", { accessKey, status });
+    await setPolicies({ kind: "user", name: accessKey }, policies, namesIn(values, "policies"));
+    const chosen = namesIn(values, "groups");
+    for (const group of without(chosen, groups)) await join(group, [accessKey]);
+    for (const group of without(groups, chosen)) await leave(group, [accessKey]);
   };
   return (
     <FormDialog
       title={user ? `User ${user.name}` : "Create user"}
       verb={user ? "Save" : "Create"}
       done="User saved"
+      isReadOnly={user && !mayEdit(user)}
       onSubmit={save}
     >
       {!user && (
@@ -124,22 +138,26 @@ function UserForm({ user }: { user?: User }) {
           hint="The name is also the user's access key."
         />
       )}
-      <Field
-        label={user ? "New secret" : "Secret"}
-        name="secret"
-        type="password"
-        minLength={8}
-        required={!user}
-        hint={user ? "Leave empty to keep the current secret." : "8 characters or more."}
+      {(!user || maySetSecret(user)) && (
+        <Field
+          label={user ? "New secret" : "Secret"}
+          name="secret"
+          type="password"
+          minLength={8}
+          required={!user}
+          hint={user ? "Leave empty to keep the current secret." : "8 characters or more."}
+        />
+      )}
+      <PoliciesField chosen={policies} />
+      <NamesField
+        label="Groups"
+        name="groups"
+        chosen={groups}
+        list={may("ListGroups") && groupNames}
+        mayAdd={may("AddUserToGroup")}
+        mayRemove={mayLeave()}
       />
-      <Choices
-        label="Policies"
-        name="policies"
-        options={useLoad(policyNames).data}
-        chosen={policies}
-      />
-      <Choices label="Groups" name="groups" options={useLoad(groupNames).data} chosen={groups} />
-      <Check label="Enabled" name="enabled" initial={user?.status !== "disabled"} />
+      <EnabledField is={user?.status !== "disabled"} mayChange={!user || mayToggle(user)} />
     </FormDialog>
   );
 }

@@ -92,7 +92,14 @@ export function Dialog(props: DialogProps & { onClose?: () => void }) {
 
 /** It stays open with the reason where its work fails. `done` is said where that has succeeded. */
 export function FormDialog(
-  props: DialogProps & { verb?: string; done?: string; isDangerous?: boolean; onSubmit: Submit },
+  props: DialogProps & {
+    verb?: string;
+    done?: string;
+    isDangerous?: boolean;
+    /** Shows the content without a form, to a user who may change none of it. */
+    isReadOnly?: boolean;
+    onSubmit: Submit;
+  },
 ) {
   const form = useRef<HTMLFormElement>(null);
   const close = () => form.current?.closest("dialog")!.close();
@@ -102,6 +109,7 @@ export function FormDialog(
     close();
     if (props.done) say(props.done);
   });
+  if (props.isReadOnly) return <Dialog {...props} />;
   return (
     <Dialog title={props.title} shape={props.shape}>
       <form ref={form} class="stack" onSubmit={onSubmit}>
