@@ -115,6 +115,29 @@ test("a locked, encrypted, expiring object with failed replication shows all of 
   await person.sees("année");
 });
 
+test("noncurrent versions show when they expire, and by which rule", async () => {
+  await node.put("/drafts", undefined, WITH_LOCK);
+  const limits =
+    "<NoncurrentDays>30</NoncurrentDays><NewerNoncurrentVersions>1</NewerNoncurrentVersions>";
+  await setLifecycle(
+    "drafts",
+    "prune",
+    `<NoncurrentVersionExpiration>${limits}</NoncurrentVersionExpiration>`,
+  );
+  for (const text of ["oldest", "kept"]) await node.put("/drafts/essay", text);
+  const due = new Date(await header("/drafts/essay", "last-modified"));
+  due.setUTCHours(31 * 24, 0, 0, 0);
+  const day = due.toLocaleDateString("en-GB", { dateStyle: "medium" });
+  await node.put("/drafts/essay", "current");
+  await open("drafts", "essay", "Versions");
+  await person.role("row").last().getByText(`Expires ${day}`).waitFor();
+  assert.equal(await person.front.getByText("Expires").count(), 1);
+  await person.role("row").last().getByRole("link").click();
+  await person.sees("oldest");
+  await person.follow("Details");
+  assert.match(await statusRow(person, "Expiry").innerText(), new RegExp(`^${day}.*by rule prune`));
+});
+
 test("governance retention is weakened only by a bypass, and compliance is only extended", async () => {
   const path = "/vault/contract";
   await node.put(path, "text", { [MODE]: "GOVERNANCE", [UNTIL]: FAR });

@@ -356,6 +356,7 @@ test("restoring a version and editing metadata keep encryption, class and protec
     await person.submit("Restore");
     await hasKept();
     await person.follow("Details");
+    await person.sees("Governance, until");
     await person.edit("Metadata");
     await person.press("Add entry");
     await person.submit("Save", { "Name 1": "state", "Value 1": "reviewed" });

@@ -38,12 +38,15 @@ export const LdapMappings = ({ tabs }: { tabs: Children }) => (
           ({ kind, name }) => (
             <span class="name">
               {kind === "user" ? <User /> : <Users />}
-              <bdi>{name}</bdi>
+              <span>
+                <bdi>{name}</bdi>
+                <small>{kind === "user" ? "User" : "Group"}</small>
+              </span>
             </span>
           ),
+          "half",
         ],
-        ["Type", ({ kind }) => (kind === "user" ? "User" : "Group"), "minor"],
-        ["Policies", ({ policies }) => <Badges of={policies} />],
+        ["Policies", ({ policies }) => <Badges of={policies} />, "half"],
         actions<Mapping>(
           (one) =>
             mayAttach() && (

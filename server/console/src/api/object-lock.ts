@@ -3,6 +3,7 @@
 
 import { count } from "../format";
 import { tell } from "./admin";
+import * as buckets from "./buckets";
 import { relay, unless } from "./http";
 import { type ObjectPlace, ask, checked, target } from "./s3";
 import { UNKNOWN, type Unknown, known, unknownIfDenied } from "./unknown";
@@ -19,15 +20,13 @@ export interface Lock {
 }
 export interface BucketLock {
   isEnabled: boolean | Unknown;
-  byDefault: { mode: Mode; period: string } | null | Unknown;
+  byDefault: { mode: string; period: string } | null | Unknown;
 }
 
 export const BYPASS = { "x-amz-bypass-governance-retention": "true" };
 
 export async function bucketLock(bucket: string): Promise<BucketLock> {
-  const config = await ask("GET", target({ bucket }, { "object-lock": "" }))
-    .catch(unless("ObjectLockConfigurationNotFoundError", null))
-    .catch(unknownIfDenied);
+  const config = await buckets.lock(bucket).catch(unknownIfDenied);
   if (config === UNKNOWN) {
     // Every user can learn whether a bucket that they use has object lock, but not its default.
     type Account = { Buckets: { name: string; details: { locking: boolean } }[] };
@@ -35,22 +34,21 @@ export async function bucketLock(bucket: string): Promise<BucketLock> {
     const isEnabled = account?.Buckets.find(({ name }) => name === bucket)?.details.locking;
     return { isEnabled: isEnabled ?? UNKNOWN, byDefault: isEnabled === false ? null : UNKNOWN };
   }
-  const rule = config?.querySelector("DefaultRetention");
-  if (!rule) return { isEnabled: config !== null, byDefault: null };
-  const [days, years] = ["Days", "Years"].map((name) => Number(xml.text(rule, name)));
-  const period = days ? count(days, "day") : count(years, "year");
-  return { isEnabled: true, byDefault: { mode: xml.text(rule, "Mode") as Mode, period } };
+  if (!config.retention) return { isEnabled: config.isEnabled, byDefault: null };
+  const { mode, period, unit } = config.retention;
+  return {
+    isEnabled: true,
+    byDefault: { mode, period: count(period, unit === "Days" ? "day" : "year") },
+  };
 }
 
 /** Which keys keep their data when they are overwritten or deleted. */
 export async function versionedKeys(bucket: string): Promise<"all" | "some" | "none" | Unknown> {
-  const config = await ask("GET", target({ bucket }, { versioning: "" })).catch(unknownIfDenied);
+  const config = await buckets.versioning(bucket).catch(unknownIfDenied);
   if (config === UNKNOWN) return UNKNOWN;
-  const status = xml.text(config, "Status");
+  const { status, excludesFolders, excludedPrefixes } = config;
   if (!status) return "none";
-  const hasExclusions =
-    xml.children(config, "ExcludedPrefixes").length > 0 ||
-    xml.text(config, "ExcludeFolders") === "true";
+  const hasExclusions = excludesFolders || excludedPrefixes?.length;
   return status === "Enabled" && !hasExclusions ? "all" : "some";
 }
 

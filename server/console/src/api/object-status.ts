@@ -3,7 +3,7 @@
 import { Refusal, relay } from "./http";
 import { type BucketLock, type Lock, lockOf } from "./object-lock";
 import * as s3 from "./s3";
-import { isDenied, known, unknownIfDenied } from "./unknown";
+import { type Unknown, isDenied, known, unknownIfDenied } from "./unknown";
 import * as xml from "./xml";
 
 export const SSE = "x-amz-server-side-encryption";
@@ -17,6 +17,7 @@ export interface Status extends Lock, Partial<ReturnType<typeof parseHeaders>> {
   size?: number;
   modified?: string;
   storageClass?: string;
+  expiry?: { date: number; rule?: string } | Unknown;
 }
 
 export const isTier = (storageClass = "STANDARD") =>
@@ -31,16 +32,19 @@ function decodeRuleId(id: string): string {
   }
 }
 
+function parseExpiry(headers: Headers) {
+  const found = headers.get("x-amz-expiration")?.match(/expiry-date="(.*?)", rule-id="(.*)"/);
+  return found ? { date: Date.parse(found[1]), rule: decodeRuleId(found[2]) } : undefined;
+}
+
 function parseHeaders(headers: Headers) {
   const get = (name: string) => headers.get(name) ?? undefined;
-  const expiry = get("x-amz-expiration")?.match(/expiry-date="(.*?)", rule-id="(.*)"/);
   const context = get(`${SSE}-context`);
   return {
     versionId: get("x-amz-version-id"),
     encryption: get(SSE) && (get(SSE) === "AES256" ? "SSE-S3" : "SSE-KMS"),
     kmsKey: get(`${SSE}-aws-kms-key-id`)?.replace(/^arn:aws:kms:/, ""),
     kmsContext: context && s3.fromHeader(atob(context)),
-    expiry: expiry && { date: expiry[1], rule: decodeRuleId(expiry[2]) },
     isRestoring: get("x-amz-restore")?.includes('ongoing-request="true"'),
     restoredUntil: get("x-amz-restore")?.match(/expiry-date="(.*?)"/)?.[1],
     replication: get("x-amz-replication-status"),
@@ -76,7 +80,14 @@ async function attributes(place: s3.ObjectPlace, entry?: s3.Entry): Promise<Part
   const head = await s3.head(place).catch((error) => whyUnreadable(place, error));
   if (typeof head === "object") {
     const { size, modified, storageClass } = head;
-    return { head, size, modified, storageClass, ...parseHeaders(head.headers) };
+    return {
+      head,
+      size,
+      modified,
+      storageClass,
+      expiry: parseExpiry(head.headers),
+      ...parseHeaders(head.headers),
+    };
   }
   const { size, modified, storageClass, versionId } = entry ?? (await listed(place)) ?? {};
   const encryption = head === "SSE-C" ? head : undefined;

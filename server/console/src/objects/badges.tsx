@@ -23,7 +23,7 @@ function* badges(status: Status): Generator<[string, Tone?]> {
   if (status.legalHold === true) yield ["Legal hold", "warn"];
   if (status.legalHold === UNKNOWN) yield ["Legal hold unknown"];
   if (status.encryption) yield [`Encrypted with ${status.encryption}`, "good"];
-  if (status.expiry) yield [`Expires ${moment(status.expiry.date)}`];
+  if (status.expiry && status.expiry !== UNKNOWN) yield [`Expires ${moment(status.expiry.date)}`];
   if (isTier(status.storageClass)) yield [`Tier ${status.storageClass}`];
   if (status.storageClass === "REDUCED_REDUNDANCY") yield ["Reduced redundancy"];
   if (status.isRestoring) yield ["Restoring", "warn"];

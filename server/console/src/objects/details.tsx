@@ -15,6 +15,7 @@ import { NotPermitted } from "../ui/permitted";
 import { StatusBadges } from "./badges";
 import { MetadataForm, mayCopy } from "./copies";
 import { deleteObject, deleteVersion } from "./deletion";
+import { expiryAdder } from "./expiry";
 import { Preview } from "./preview";
 import { Share } from "./share";
 import { StatusCard, Unreadable } from "./status";
@@ -32,7 +33,10 @@ export function Details({
   tab: string;
 }) {
   const { bucket, key, versionId } = place;
-  const load = useLoad(async () => statusOf(place, await bucketLock(bucket)), [place]);
+  const load = useLoad(
+    async () => statusOf(place, await bucketLock(bucket)).then(expiryAdder(place)),
+    [place],
+  );
   const to = (changes: Query) => href("buckets", { ...place, prefix, ...changes });
   const close = () => go(href("buckets", { bucket, prefix }));
   const showVersions = () => go(to({ versionId: undefined, tab: "Versions" }));

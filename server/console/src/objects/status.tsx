@@ -142,9 +142,10 @@ function Encryption({ status }: Of) {
 }
 
 function Expiry({ status }: Of) {
-  if (status.unreadable) return <Unreadable status={status} />;
-  if (status.place.versionId)
-    return <span class="muted">Unknown: S3 reports it only for the current version</span>;
+  const { versionId } = status.place;
+  if (status.unreadable && !versionId) return <Unreadable status={status} />;
+  if (status.expiry === UNKNOWN)
+    return <UnknownValue needs="reading the lifecycle rules, versions and tags" />;
   if (!status.expiry) return <>Not scheduled</>;
   const { date, rule } = status.expiry;
   return (
@@ -155,9 +156,12 @@ function Expiry({ status }: Of) {
           , by rule <bdi>{rule}</bdi>
         </>
       )}
+      {versionId && <small>Calculated from the current rules and versions.</small>}
       {awaitsReplication(status) && <small>Expiry waits until the version is replicated.</small>}
       {(activeRetention(status) || status.legalHold === true) && (
-        <small>Expiry adds a delete marker. This version remains while it is locked.</small>
+        <small>
+          {!versionId && "Expiry adds a delete marker. "}This version remains while it is locked.
+        </small>
       )}
     </>
   );

@@ -15,6 +15,7 @@ import { Table, actions } from "../ui/table";
 import { StatusBadges } from "./badges";
 import { RestoreVersionForm, mayCopy } from "./copies";
 import { deleteVersion } from "./deletion";
+import { expiryAdder } from "./expiry";
 
 /** Listings omit a version's status, which costs up to three more requests. */
 const PAGE_VERSIONS = 20;
@@ -27,14 +28,17 @@ async function page({ bucket, key }: s3.ObjectPlace, from?: Query) {
     s3.list(bucket, { versions: "", prefix: key, "max-keys": PAGE_VERSIONS, ...from }),
     bucketLock(bucket),
   ]);
+  const addExpiry = expiryAdder({ bucket, key });
   const withStatus = async (entry: s3.Entry): Promise<Version> => {
     if (entry.kind === "marker") return entry;
     // Only a request without a version ID reports the expiry.
     const versionId = entry.isLatest ? undefined : entry.versionId;
-    return statusOf({ bucket, key, versionId }, lock, entry).then(
-      (status) => ({ ...entry, status }),
-      (error: Error) => ({ ...entry, error }),
-    );
+    return statusOf({ bucket, key, versionId }, lock, entry)
+      .then(addExpiry)
+      .then(
+        (status) => ({ ...entry, status }),
+        (error: Error) => ({ ...entry, error }),
+      );
   };
   return {
     versions: await Promise.all(entries.filter((one) => one.key === key).map(withStatus)),
