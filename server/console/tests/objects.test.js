@@ -45,7 +45,14 @@ async function downloaded(begin) {
 /** The requests for this object from now on. */
 function requestsFor(method, key) {
   const seen = [];
-  page.on("request", (one) => one.method() === method && one.url().includes(key) && seen.push(one));
+  page.on(
+    "request",
+    (one) =>
+      one.method() === method &&
+      one.url().includes("api/relay") &&
+      one.url().includes(key) &&
+      seen.push(one),
+  );
   return seen;
 }
 
@@ -108,6 +115,7 @@ test("files and folders are dropped or chosen, and come back alone or as a zip",
   mkdirSync(`${local}/trip/day 1`, { recursive: true });
   for (const [name, text] of Object.entries(files)) writeFileSync(`${local}/${name}`, text);
   await openNew("documents");
+  await person.sees("Drop files or folders anywhere");
   const devtools = await page.context().newCDPSession(page);
   const data = { items: [], files: [`${local}/trip`, `${local}/résumé.md`], dragOperationsMask: 1 };
   const drag = (type, x = 700) =>
