@@ -41,8 +41,9 @@ test("a rule is checked, reviewed, confirmed, disabled and deleted", async () =>
   });
   await person.choose("Tier", "COLD");
   await person.judge("lifecycle-form");
-  await person.press("Review");
+  await person.field("Rule ID").press("Enter");
   await person.sees("cannot be filtered by tag or size");
+  assert((await person.role("alert").boundingBox()).y < person.page.viewportSize().height);
   await review(person, { "Abort incomplete multipart uploads": false });
   await needsConfirmation(person, "Save");
   await person.press("Cancel");

@@ -112,6 +112,7 @@ test("an offline target shows its backlog, which also blocks lifecycle deletions
   await failing.stop();
   for (const text of ["first", "second"]) await node.put("/outage/report.csv", text);
   await seesIn(person, "Targets", "Offline since");
+  await seesIn(person, "Replication rules", "Target offline");
   await seesIn(person, "Replication status", "2 changes");
   await seesIn(person, "Replication status", /[1-9]\d* in total/);
   await person.judge("replication");

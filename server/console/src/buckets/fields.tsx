@@ -160,7 +160,12 @@ export const FilterFields = ({ filter, hasSizes }: { filter?: Filter; hasSizes?:
         <SizeField label="Smaller than" name="smaller" initial={filter?.smallerThan} unit="MiB" />
       </div>
     )}
-    <PairFields noun="tag" initial={filter?.tags ?? []} />
+    <fieldset>
+      <legend>Tags</legend>
+      <div class="field">
+        <PairFields noun="tag" initial={filter?.tags ?? []} />
+      </div>
+    </fieldset>
   </Group>
 );
 

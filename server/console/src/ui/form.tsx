@@ -1,7 +1,7 @@
 // Fields. They keep their own values, which are read by name when their form is sent.
 
 import { Check as Tick, Copy, Plus, X } from "lucide-preact";
-import { useId, useRef, useState } from "preact/hooks";
+import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { Pairs } from "../api/s3";
 import { Button, type Children, IconButton } from "./parts";
 
@@ -19,11 +19,18 @@ export type Submit = (values: Values) => Promise<unknown>;
 
 export function useSubmit(work: Submit) {
   const [state, setState] = useState<{ isBusy?: boolean; error?: Error }>({});
+  const form = useRef<HTMLFormElement>(null);
+  // Enter submits a long form while its end, where the error appears, is out of view.
+  useLayoutEffect(() => {
+    if (state.error)
+      form.current?.querySelector("[role=alert]")?.scrollIntoView({ block: "center" });
+  }, [state.error]);
   const onSubmit = (event: Event) => {
     event.preventDefault();
     if (state.isBusy) return;
     setState({ isBusy: true });
-    work(new Values(event.currentTarget as HTMLFormElement)).then(
+    form.current = event.currentTarget as HTMLFormElement;
+    work(new Values(form.current)).then(
       () => setState({}),
       (error) => setState({ error }),
     );

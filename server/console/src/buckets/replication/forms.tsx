@@ -4,6 +4,7 @@ import { useState } from "preact/hooks";
 import * as replication from "../../api/replication";
 import { FormDialog } from "../../ui/dialog";
 import { Check, Field, Select, type Values } from "../../ui/form";
+import { Irreversible } from "../../ui/irreversible";
 import { FilterFields, Group, IntegerField, SizeField, filterOf, sizeOf } from "../fields";
 
 export const ADDRESSING: Record<string, string> = {
@@ -69,9 +70,9 @@ export function RuleForm(props: {
           />
         </div>
         {before && arn !== before.arn && (
-          <p class="note warn">
+          <Irreversible>
             If the previous target has no other rule, its pending replication is discarded.
-          </p>
+          </Irreversible>
         )}
         {!arn && <TargetFields />}
       </Group>

@@ -4,7 +4,7 @@ import * as buckets from "../../api/buckets";
 import * as replication from "../../api/replication";
 import { href, useLoad } from "../../state";
 import { show } from "../../ui/dialog";
-import { Badges, Enabled } from "../../ui/parts";
+import { Badge, Badges, Enabled } from "../../ui/parts";
 import { type BucketProps, Rules } from "../cards";
 import { describeFilter } from "../fields";
 import { RuleForm } from "./forms";
@@ -54,7 +54,14 @@ export function Replication({ bucket, can }: BucketProps) {
         mayEdit={mayEdit}
         mayAdd={mayEdit && !lacksVersioning && (mayEditTargets || arns.length > 0)}
         name={(rule) => rule.id}
-        badge={(rule) => <Enabled is={rule.isEnabled} />}
+        badge={(rule) => (
+          <>
+            <Enabled is={rule.isEnabled} />
+            {targets.data?.some(({ arn, isOnline }) => arn === rule.arn && !isOnline) && (
+              <Badge tone="bad">Target offline</Badge>
+            )}
+          </>
+        )}
         facts={(rule) => [
           ["Target", nameOf(rule.arn)],
           ["Applies to", describeFilter(rule.filter)],
