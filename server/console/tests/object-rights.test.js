@@ -75,6 +75,11 @@ test("a user who is confined to a prefix is led there", async (t) => {
   await person.follow("home/ann/");
   await person.fill({ "Select home/ann/todo": true });
   await offers(person, "Download as zip", [...UPLOAD, "Download as zip", "Share home/ann/todo"]);
+  await uploadText(person, "list");
+  await person.sees("This bucket may have object lock");
+  await person.submit("Upload", { [CONFIRM]: true });
+  await uploadText(person, "plan");
+  await person.sees("2 of 2 files uploaded");
   await person.follow("todo");
   await person.follow("Versions");
   await offers(person, "Current", ["Share"]);

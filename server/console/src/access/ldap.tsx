@@ -34,19 +34,21 @@ export const LdapMappings = ({ tabs }: { tabs: Children }) => (
       }
       columns={[
         [
-          "Distinguished name",
-          ({ kind, name }) => (
-            <span class="name">
-              {kind === "user" ? <User /> : <Users />}
-              <span>
-                <bdi>{name}</bdi>
-                <small>{kind === "user" ? "User" : "Group"}</small>
+          "User or group, and its policies",
+          ({ kind, name, policies }) => (
+            <div class="mapping">
+              <span class="name">
+                {kind === "user" ? <User /> : <Users />}
+                <span>
+                  <bdi>{name}</bdi>
+                  <small>{kind === "user" ? "User" : "Group"}</small>
+                </span>
               </span>
-            </span>
+              <Badges of={policies} />
+            </div>
           ),
-          "half",
+          "main",
         ],
-        ["Policies", ({ policies }) => <Badges of={policies} />, "half"],
         actions<Mapping>(
           (one) =>
             mayAttach() && (

@@ -28,7 +28,7 @@ export const BYPASS = { "x-amz-bypass-governance-retention": "true" };
 export async function bucketLock(bucket: string): Promise<BucketLock> {
   const config = await buckets.lock(bucket).catch(unknownIfDenied);
   if (config === UNKNOWN) {
-    // Every user can learn whether a bucket that they use has object lock, but not its default.
+    // This reports object lock but not its default, and omits buckets granted only by prefix.
     type Account = { Buckets: { name: string; details: { locking: boolean } }[] };
     const account = await tell<Account>("accountinfo").catch(() => undefined);
     const isEnabled = account?.Buckets.find(({ name }) => name === bucket)?.details.locking;

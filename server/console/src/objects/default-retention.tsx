@@ -5,27 +5,35 @@ import { UNKNOWN } from "../api/unknown";
 import { FormDialog, attempt, show } from "../ui/dialog";
 import { Irreversible } from "../ui/irreversible";
 
-const needsConfirmation = ({ isEnabled, byDefault }: BucketLock) =>
-  byDefault === UNKNOWN ? isEnabled === true : byDefault?.mode === "COMPLIANCE";
+const needsConfirmation = ({ byDefault }: BucketLock) =>
+  byDefault === UNKNOWN || byDefault?.mode === "COMPLIANCE";
 
 export function DefaultRetention({ lock, what }: { lock: BucketLock; what: string }) {
   if (!needsConfirmation(lock)) return null;
   return (
     <Irreversible>
       {lock.byDefault === UNKNOWN
-        ? `This bucket has object lock, and you may not read its default retention. If that is in compliance mode, no user can delete ${what} until it ends.`
+        ? `This bucket ${lock.isEnabled === true ? "has" : "may have"} object lock, and you may not read its default retention. If that is in compliance mode, no user can delete ${what} until it ends.`
         : `This bucket has a default compliance retention. No user, not even root, can delete ${what} for ${lock.byDefault?.period}.`}
     </Irreversible>
   );
 }
+
+/** Buckets that are not known to have object lock are confirmed once, until the page reloads. */
+const confirmed = new Set<string>();
 
 /** Reads the default at each upload, because it may have been set since the page loaded. */
 export const confirmUpload = (bucket: string, upload: () => void) =>
   attempt("Nothing was uploaded", async () => {
     const lock = await bucketLock(bucket);
     if (!needsConfirmation(lock)) return upload();
+    if (lock.isEnabled === UNKNOWN && confirmed.has(bucket)) return upload();
+    const confirm = async () => {
+      confirmed.add(bucket);
+      upload();
+    };
     show(
-      <FormDialog title={`Upload to ${bucket}?`} verb="Upload" onSubmit={async () => upload()}>
+      <FormDialog title={`Upload to ${bucket}?`} verb="Upload" onSubmit={confirm}>
         <DefaultRetention lock={lock} what="the uploaded files" />
       </FormDialog>,
     );
