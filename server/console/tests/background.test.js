@@ -41,7 +41,7 @@ test("a webhook shows the queue and last error of another node, and then its rec
   await Promise.all([1, 2, 3].map(() => peer.get("/photos/first")));
   const target = person.role("group", "index");
   await person.sees("Failing on 1 of 2 nodes");
-  await shows(target, { Queue: "3", Delivered: "0", "Time left": "No progress" });
+  await shows(target, { Queue: "3", Delivered: "0", "Time left": "Not shrinking" });
   hook.status = 200;
   await person.judge("targets");
   await shows(target, { Queue: "0", Delivered: "3" });
@@ -148,6 +148,25 @@ test("rate and time left add up over nodes, and survive a restart of the counter
   await person.judge("healing");
 });
 
+test("a decommission shows its share, rate and time left", async (t) => {
+  // A real one with all drives online ends too quickly, so the answer is changed on its way.
+  const json = await admin(node, "GET", "pools/list");
+  const info = Object.assign(json[0].decommissionInfo, {
+    startTime: "2031-01-01T10:00:00Z",
+    totalSize: 10 * 2 ** 40,
+    currentSize: 7 * 2 ** 40,
+    bytesDecommissioned: 2 ** 40,
+  });
+  t.after(() => person.page.unrouteAll());
+  await person.page.route(/pools%2Flist$/, (route) => {
+    info.bytesDecommissioned += 2 ** 28;
+    return route.fulfill({ json });
+  });
+  await person.open("pools");
+  await person.sees("25 %");
+  await shows(person.role("group", "Pool 1"), { Rate: /MiB\/s$/, "Time left": /\d h/ });
+});
+
 for (const [action, pages] of Object.entries({
   ServerInfo: {
     Healing: "4 of 4 drives online",
@@ -171,7 +190,7 @@ for (const [action, pages] of Object.entries({
       assert.equal(await user.role("alert").count(), 0);
       assert.equal(await user.role("button", "Scan").count(), Number(action === "Heal"));
       assert.equal(
-        await user.role("button", "Add log target").count(),
+        await user.role("button", "Add event target").count(),
         Number(action === "ConfigUpdate"),
       );
     }

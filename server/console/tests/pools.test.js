@@ -27,6 +27,7 @@ test("rebalancing is paused and resumed, and a decommission is followed to its e
   await node.put("/data");
   for (let key = 0; key < 24; key++) await node.put(`/data/${key}`, "x".repeat(1 << 18));
   await node.stop();
+  for (const drive of [1, 2, 3, 4]) mkdirSync(`${folder}/new${drive}`);
   // A move cannot finish while a drive of the old pool is missing.
   renameSync(`${folder}/old4`, `${folder}/unplugged`);
   node = await startNode({ port, consolePort, drives });
@@ -36,6 +37,7 @@ test("rebalancing is paused and resumed, and a decommission is followed to its e
   const pool = person.role("group", "Pool 1");
   await shows(pool, { "Drives online": "3 of 4", "Raw capacity": /iB$/ });
   await shows(person.role("region", "Rebalancing"), { "Keys moved": /^[1-9]/, Rate: /B\/s$/ });
+  await person.sees("Moves wait for the offline drives");
   await person.press("Pause rebalancing");
   await person.sees(/^Paused/);
   assert.equal(await status(), "Stopped");
@@ -49,6 +51,7 @@ test("rebalancing is paused and resumed, and a decommission is followed to its e
   await admin(node, "POST", `pools/decommission?pool=${encodeURIComponent(drives[0])}`);
   await person.sees("mc admin decommission cancel");
   await shows(pool, { "Time left": "Unknown" });
+  assert.equal(await person.role("button", "Pause rebalancing").count(), 0);
   await person.judge("decommission");
   await node.stop();
   rmSync(`${folder}/old4`, { recursive: true, force: true });

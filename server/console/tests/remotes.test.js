@@ -129,7 +129,7 @@ test("a site shows its sync state, a resync, and its backlog while it is offline
   await paris.stop();
   await node.put("/shared/second", "x".repeat(3072));
   await person.sees("Offline");
-  await shows(own, { Queue: "1 change", "Queued data": "3 KiB", "Time left": "No progress" });
+  await shows(own, { Queue: "1 change", "Queued data": "3 KiB", "Time left": "Not shrinking" });
   await shows(peer, { "Buckets and identities": "Unknown" });
   await person.sees(/Last error in sending objects.*bucket shared/);
   await person.sees("Last error in syncing metadata");

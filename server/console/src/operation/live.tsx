@@ -30,7 +30,7 @@ function Live<T extends { time: string }>(props: LiveProps<T>) {
   const [state, setState] = useState<"Connecting" | "Live" | "Paused">("Connecting");
   const [error, setError] = useState<Error>();
   const [filter, setFilter] = useState("");
-  const matches = useRef((_: T): boolean => true);
+  const matches = useRef<(line: T) => boolean>(() => true);
   matches.current = (line) => props.text(line).toLowerCase().includes(filter.toLowerCase());
   const isPaused = state === "Paused";
   useEffect(() => {

@@ -17,6 +17,7 @@ export interface Worker {
   state: string;
   errors: number;
   lastError: LastError | null;
+  schedule: { passSeconds: number | null };
   progress: {
     unit: string;
     processed: number;
@@ -138,6 +139,18 @@ export const lastError = (all: { node: string; lastError?: LastError | null }[])
 const workLeft = ({ progress: { backlog, passRatio } }: Worker) =>
   backlog ?? (passRatio === null ? null : 1 - passRatio);
 
+/** The scrub of a small drive sleeps for hours between reads. Then its schedule is the estimate. */
+function secondsLeftOf({
+  series,
+  progress: { passRatio },
+  schedule: { passSeconds },
+}: Instance<Worker>) {
+  const measured = secondsLeft(part(series, workLeft));
+  return measured === Infinity && passSeconds && passRatio !== null
+    ? passSeconds * (1 - passRatio)
+    : measured;
+}
+
 /** The combined figures of workers of one kind. */
 export function summarise(all: Instance<Worker>[]) {
   // A worker on standby keeps the figures from when it last owned the work.
@@ -157,6 +170,6 @@ export function summarise(all: Instance<Worker>[]) {
     ),
     processed: total(all, ({ progress }) => progress.processed),
     perSecond: totalRate(all, ({ progress }) => progress.processed),
-    secondsLeft: longestLeft(measured, workLeft),
+    secondsLeft: combine(measured.map(secondsLeftOf), (values) => Math.max(...values)),
   };
 }

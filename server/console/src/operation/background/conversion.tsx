@@ -10,7 +10,16 @@ import { Dialog, show } from "../../ui/dialog";
 import { Badge, Button, Card, Problem, type Tone } from "../../ui/parts";
 import { Table } from "../../ui/table";
 import { type Activity, workersNamed } from "./activity";
-import { Command, Figures, LastErrorOf, Progress, known, perSecond, timeLeft } from "./figures";
+import {
+  Command,
+  Figures,
+  LastErrorOf,
+  Progress,
+  Share,
+  known,
+  perSecond,
+  timeLeft,
+} from "./figures";
 import { type Batch, Scan } from "./scan";
 
 const PHASES = {
@@ -108,8 +117,8 @@ function Totals(status: Status) {
       )}
       <Figures
         of={{
-          Keys: `${number(status.convertedKeys)} of ${number(status.totalKeys)}`,
-          Data: `${bytes(convertedBytes)} of ${bytes(totalBytes)}`,
+          Keys: <Share done={status.convertedKeys} of={status.totalKeys} format={number} />,
+          Data: <Share done={convertedBytes} of={totalBytes} format={bytes} />,
           Rate: isRunning && perSecond(status.bytesPerSecond, bytes),
           "Time left": isRunning && known(status.secondsLeft ?? undefined, timeLeft),
           Limit: phase === "converting" && limit !== null && perSecond(limit, bytes),

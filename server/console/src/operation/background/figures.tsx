@@ -15,7 +15,7 @@ export const perSecond = (value: number | undefined, format: Format) =>
 export function timeLeft(seconds: number | undefined): string {
   if (seconds === undefined) return "Measuring…";
   if (seconds === 0) return "–";
-  return seconds === Infinity ? "No progress" : duration(seconds);
+  return seconds === Infinity ? "Not shrinking" : duration(seconds);
 }
 
 export const percent = (ratio: number) => `${Math.min(100, Math.floor(100 * ratio))} %`;
@@ -33,6 +33,12 @@ export const Figures = ({ of }: { of: Record<string, Children> }) => (
         ),
     )}
   </dl>
+);
+
+export const Share = ({ done, of, format }: { done: number; of: number; format: Format }) => (
+  <>
+    {format(done)} <small>of {format(of)}</small>
+  </>
 );
 
 export const Progress = ({ label, ratio }: { label: string; ratio?: number }) =>

@@ -15,6 +15,7 @@ import {
   LastErrorOf,
   Progress,
   Requires,
+  Share,
   known,
   perSecond,
   percent,
@@ -126,7 +127,7 @@ function Rebuild({
       <Progress label="Rebuilding the drive" ratio={all > 0 ? done / all : undefined} />
       <Figures
         of={{
-          Rebuilt: `${bytes(done)} of ${bytes(all)}`,
+          Rebuilt: <Share done={done} of={all} format={bytes} />,
           Rate: perSecond(speed, bytes),
           "Time left": timeLeft(speed && Math.max(0, all - done) / speed),
         }}

@@ -3,7 +3,7 @@
 import { tell } from "../../api/admin";
 import { may } from "../../api/session";
 import { bytes, count, moment, number, sum } from "../../format";
-import { useLoad } from "../../state";
+import { type Load, useLoad } from "../../state";
 import { Badge, Card, Loaded, Page, Subsection, type Tone } from "../../ui/parts";
 import { type ErasureSet, loadLayout } from "../cluster";
 import { type Activity, useActivity, workersNamed } from "./activity";
@@ -43,26 +43,42 @@ function stateOf({ decommissionInfo: info }: Pool): keyof typeof TONES {
   return Date.parse(info.startTime) > 0 ? "Decommissioning" : "Active";
 }
 
+const lacksDrives = (set: ErasureSet) => set.online < set.drives.length;
 const shellQuoted = (text: string) => `'${text.replaceAll("'", "'\\''")}'`;
 
 export function Pools() {
   const activity = useActivity();
+  const layout = useLoad(async () => (may("ServerInfo") ? loadLayout() : undefined), [], 5000).data;
   const mayList = may("ServerInfo") || may("Decommission");
+  const pools = useSeries(async () => (mayList ? tell<Pool[]>("pools/list") : []));
   return (
     <Page title="Pools" about="Capacity, rebalancing and decommissioning.">
       <Notices load={activity} />
       {mayList && <Conversion activity={activity.data} />}
-      {mayList && <PoolList activity={activity.data} />}
-      <Rebalance activity={activity.data} />
+      {mayList && <PoolList load={pools} sets={layout?.sets} activity={activity.data} />}
+      <Rebalance
+        isDecommissioning={
+          pools.data && latest(pools.data).map(stateOf).includes("Decommissioning")
+        }
+        hasOfflineDrives={layout?.sets.some(lacksDrives)}
+        activity={activity.data}
+      />
     </Page>
   );
 }
 
-function PoolList({ activity }: { activity?: Activity }) {
-  const layout = useLoad(async () => (may("ServerInfo") ? loadLayout() : undefined), [], 5000).data;
+function PoolList({
+  load,
+  sets,
+  activity,
+}: {
+  load: Load<Series<Pool[]>>;
+  sets?: ErasureSet[];
+  activity?: Activity;
+}) {
   return (
     <Card title="All pools" about="In the order of the command line.">
-      <Loaded load={useSeries(() => tell<Pool[]>("pools/list"))}>
+      <Loaded load={load}>
         {(series) => {
           const pools = latest(series);
           const states = pools.map(stateOf).filter((state) => state !== "Decommissioned");
@@ -70,7 +86,7 @@ function PoolList({ activity }: { activity?: Activity }) {
             <PoolSection
               key={id}
               series={part(series, (all) => all[id])}
-              members={layout?.sets.filter(({ drives }) => drives[0].pool_index === id)}
+              members={sets?.filter(({ drives }) => drives[0].pool_index === id)}
               activity={activity}
               canLeave={states.length > 1 && !states.includes("Decommissioning")}
             />
@@ -95,9 +111,7 @@ function PoolSection({
   const pool = latest(series);
   const [{ decommissionInfo: info, sets }, state] = [pool, stateOf(pool)];
   // These sizes exclude parity, like the bytes moved, but cover only the drives that are online.
-  const bytesLeft = members?.some((set) => set.online < set.drives.length)
-    ? undefined
-    : info.totalSize - info.currentSize;
+  const bytesLeft = members?.some(lacksDrives) ? undefined : info.totalSize - info.currentSize;
   const command = (verb: string) =>
     `mc admin decommission ${verb} ALIAS ${shellQuoted(pool.cmdline)}`;
   return (

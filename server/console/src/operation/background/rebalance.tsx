@@ -52,7 +52,16 @@ async function loadStatus() {
   );
 }
 
-export function Rebalance({ activity }: { activity?: Activity }) {
+export function Rebalance({
+  isDecommissioning,
+  hasOfflineDrives,
+  activity,
+}: {
+  /** The moves of a decommission cannot be paused. */
+  isDecommissioning?: boolean;
+  hasOfflineDrives?: boolean;
+  activity?: Activity;
+}) {
   const [load, workers] = [useSeries(loadStatus), workersNamed(activity, "rebalance")];
   const [status, work] = [load.data && latest(load.data), summarise(workers)];
   const isRunning = status?.title === "Running";
@@ -64,7 +73,7 @@ export function Rebalance({ activity }: { activity?: Activity }) {
         status && (
           <>
             <Badge tone={status.tone}>{status.title}</Badge>
-            {status.title !== "Completed" && (
+            {status.title !== "Completed" && !isDecommissioning && (
               <ActionButton
                 label={isRunning ? "Pause rebalancing" : "Resume rebalancing"}
                 done={isRunning ? "Rebalancing paused" : "Rebalancing resumed"}
@@ -109,6 +118,12 @@ export function Rebalance({ activity }: { activity?: Activity }) {
             )}
             <Requires what="its state and totals" action="Rebalance" />
           </>
+        )}
+        {isRunning && hasOfflineDrives && (
+          <p class="note warn">
+            Moves wait for the offline drives of their erasure sets. Bring them back or replace
+            them.
+          </p>
         )}
         <LastErrorOf all={workers} />
       </div>

@@ -69,7 +69,7 @@ function queueOf({ queued, passRatio, amount }: Row) {
 const FIGURES: Column<Row>[] = [
   ["State", (row) => <State {...row} />],
   ["Queue", queueOf, "figure"],
-  ["Rate", (row) => perSecond(row.perSecond, row.amount), "figure"],
+  ["Rate", (row) => perSecond(row.perSecond, row.amount === bytes ? bytes : number), "figure"],
   [
     "Time left",
     (row) => ((row.queued ?? row.passRatio) === undefined ? "–" : timeLeft(row.secondsLeft)),
