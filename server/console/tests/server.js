@@ -42,6 +42,7 @@ export function newFolder() {
 
 /** With `consolePort: null` the console is given no address. */
 export async function startNode({ port, consolePort, drives, env } = {}) {
+  drives ??= [`${newFolder()}/drive`];
   port ??= await freePort();
   if (consolePort === undefined) consolePort = await freePort();
   const flags = [
@@ -49,18 +50,14 @@ export async function startNode({ port, consolePort, drives, env } = {}) {
     `127.0.0.1:${port}`,
     ...(consolePort ? ["--console-address", `127.0.0.1:${consolePort}`] : []),
   ];
-  const child = spawn(
-    process.env.SERVER,
-    ["server", ...flags, ...(drives ?? [`${newFolder()}/drive`])],
-    {
-      env: {
-        MINIO_ROOT_USER: ROOT.name,
-        MINIO_ROOT_PASSWORD: ROOT.secret,
-        BASALT_MEMORY: "1GiB",
-        ...env,
-      },
+  const child = spawn(process.env.SERVER, ["server", ...flags, ...drives], {
+    env: {
+      MINIO_ROOT_USER: ROOT.name,
+      MINIO_ROOT_PASSWORD: ROOT.secret,
+      BASALT_MEMORY: "1GiB",
+      ...env,
     },
-  );
+  });
   process.prependListener("exit", () => child.kill("SIGKILL"));
   const ended = once(child, "exit");
   const client = new AwsClient({
@@ -71,6 +68,9 @@ export async function startNode({ port, consolePort, drives, env } = {}) {
   });
   const node = {
     log: "",
+    drives,
+    /** Starts the node again after `stop`. */
+    restart: () => startNode({ port, consolePort, drives, env }),
     url: `http://127.0.0.1:${port}`,
     console: `http://127.0.0.1:${consolePort}`,
     s3: (method, path, body, headers) => client.fetch(node.url + path, { method, body, headers }),
