@@ -5,6 +5,7 @@ import { bytes, count, number, sum } from "../format";
 import { href } from "../state";
 import { Select } from "../ui/form";
 import { Bar, type Children, Loaded, Page } from "../ui/parts";
+import { FrozenNotice } from "./background/notices";
 import {
   type Capacity,
   type Cluster,
@@ -31,6 +32,7 @@ export function Overview() {
       about="Health, capacity and load."
       actions={<Select label="Time span" initial={seconds} options={SPANS} onChange={setSeconds} />}
     >
+      <FrozenNotice />
       <Loaded load={useCluster(seconds)}>
         {(cluster) => (
           <>

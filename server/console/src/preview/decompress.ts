@@ -4,7 +4,7 @@
 import { Gunzip } from "fflate";
 import { Decompress } from "fzstd";
 import { xxhash64 } from "hyparquet/src/xxhash.js";
-import { crc32 } from "./crc32";
+import { crc32 } from "../crc32";
 import { unsigned, viewOf } from "./bytes";
 
 /** Deflate expands at most 1032 times, so one step yields at most 4 MiB. */

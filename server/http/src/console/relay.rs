@@ -34,8 +34,15 @@ const ASKED: [&str; 7] = [
     "transfer-encoding",
     "x-minio-force-delete",
 ];
-const ANSWERED: [&str; 6] =
-    ["accept-ranges", "connection", "content-length", "content-range", "etag", "last-modified"];
+const ANSWERED: [&str; 7] = [
+    "accept-ranges",
+    "connection",
+    "content-length",
+    "content-range",
+    "date",
+    "etag",
+    "last-modified",
+];
 
 /// Headers that are stored with an object and that browsers would act on. Pages read and write them with the prefix.
 const STORED: [&str; 6] = [

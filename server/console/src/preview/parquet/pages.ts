@@ -13,7 +13,7 @@ import { DEFAULT_PARSERS } from "hyparquet/src/convert.js";
 import { decompressPage, readDataPage, readDataPageV2 } from "hyparquet/src/datapage.js";
 import { readPlain } from "hyparquet/src/plain.js";
 import { viewOf } from "../bytes";
-import { crc32 } from "../crc32";
+import { crc32 } from "../../crc32";
 import { CELL_CHARACTERS_MAX, type Source } from "../sheet";
 
 const READ_MIB_MAX = 256;

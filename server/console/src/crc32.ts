@@ -1,4 +1,4 @@
-// The CRC-32 of gzip members and Parquet pages.
+// The CRC-32 of uploads, gzip members and Parquet pages.
 
 const TABLE = Int32Array.from({ length: 256 }, (_, value) => {
   for (let bit = 0; bit < 8; bit++) value = value & 1 ? 0xedb88320 ^ (value >>> 1) : value >>> 1;
