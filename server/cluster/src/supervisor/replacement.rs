@@ -9,6 +9,8 @@
 
 use std::time::Duration;
 
+use basalt_config::shell::quoted;
+
 /// How long after a start file systems may still be mounted.
 pub const MOUNT_GRACE_PERIOD: Duration = Duration::from_secs(600);
 
@@ -75,8 +77,7 @@ const BEFORE_COMMAND: &str = ". If the previous drive is permanently lost, run o
 
 /// Adds the shell command that overrides `reason` for the drive at `path`.
 pub(super) fn append_command(reason: &mut String, path: &str) {
-    let quoted = shlex::try_quote(path).expect("a path has no NUL byte");
-    reason.extend([BEFORE_COMMAND, "basalt replace ", &quoted]);
+    reason.extend([BEFORE_COMMAND, "basalt replace ", &quoted(path)]);
 }
 
 /// Splits the reason why a drive is offline into the cause and the command, if it has one.
