@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use basalt_bench::hosted::{self, CONNECTIONS_MAX, OBJECT_BYTES_MAX};
+use basalt_bench::hosted::{self, CONNECTIONS_MAX, OBJECT_BYTES_MAX, SIZES_MAX};
 use basalt_bench::probe::{self, DURATION_MAX, Probe, Scope, network};
 use basalt_bench::s3::{Access, Credentials, Trust};
 use basalt_bench::{Cluster, Failure, Plan, units};
@@ -137,12 +137,16 @@ fn plan(query: &Query) -> Result<Plan, S3Error> {
         })
     };
     let sizes = query.get("sizes").unwrap_or_default().split_terminator(',').map(size);
+    let sizes: Vec<u64> = sizes.collect::<Result<_, _>>()?;
+    if sizes.len() > SIZES_MAX {
+        return Err(invalid(format!("A run may have at most {SIZES_MAX} object sizes.")));
+    }
     let connections = query.get("connections").and_then(|text| text.parse().ok());
     let connections = connections.filter(|count| (1..=CONNECTIONS_MAX).contains(count));
     Ok(Plan {
         probes_drives: query.get("drives") == Some("true"),
         probes_network: query.get("network") == Some("true"),
-        sizes: sizes.collect::<Result<_, _>>()?,
+        sizes,
         connections: connections.ok_or_else(|| {
             invalid(format!("The parameter connections must be between 1 and {CONNECTIONS_MAX}."))
         })?,

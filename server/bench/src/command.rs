@@ -163,6 +163,7 @@ impl Run<'_> {
         let Runner { is_node, is_interrupted, .. } = &self.runner;
         let caught = if *is_node { Ok(()) } else { catch_signals(is_interrupted) };
         caught
+            .and_then(|()| self.runner.check_interruption())
             .and_then(|()| bucket::create(self.cluster, &self.owner))
             .map_err(|error| Failure::of_s3("cannot create a test bucket", &error))?;
         let measured = self.run_workloads();

@@ -18,6 +18,8 @@ use crate::{Cluster, Failure, Report};
 /// The load generator shares the node's memory and file descriptors.
 pub const OBJECT_BYTES_MAX: u64 = 64 << 20;
 pub const CONNECTIONS_MAX: usize = 256;
+/// Bounds the length of a run, which excludes all others.
+pub const SIZES_MAX: usize = 8;
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// `send` returns whether the client is still connected. If not, the run cleans up and ends.

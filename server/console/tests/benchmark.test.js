@@ -19,10 +19,13 @@ const hasTestBucket = async () => (await node.get("/")).includes("basalt-bench-"
 const lastLine = async (answer) =>
   JSON.parse((await (await answer).text()).trim().split("\n").at(-1));
 
-test("a size that would take too much of the node's memory is refused", async () => {
+test("a run that would take too much memory or time is refused", async () => {
   await person.fill({ "Object sizes": "1GiB" });
   await person.press("Start");
   await person.sees(/"1GiB" is not an object size .* at most 64 MiB/);
+  await person.fill({ "Object sizes": Array(9).fill("4KiB").join() });
+  await person.press("Start");
+  await person.sees("at most 8 object sizes");
 });
 
 test("a run shows charts and leaves no bucket behind", async () => {
@@ -57,8 +60,8 @@ test("a run shows charts and leaves no bucket behind", async () => {
 });
 
 test("a run survives a visit to another page, excludes a second one, and can be stopped", async () => {
-  // Unless it is stopped, this run takes over half an hour.
-  const sizes = Array(50).fill("4KiB").join();
+  // Unless it is stopped, this run takes over five minutes.
+  const sizes = Array(8).fill("4KiB").join();
   await person.fill({
     Drives: false,
     Network: false,

@@ -74,7 +74,7 @@ function Plan({ isRunning }: { isRunning: boolean }) {
                 label="Object sizes"
                 name="sizes"
                 defaultValue="4KiB, 256KiB, 10MiB"
-                hint="Up to 64MiB each."
+                hint="Up to 8 sizes of at most 64MiB."
                 required
               />
               <Field

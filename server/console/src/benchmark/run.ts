@@ -71,7 +71,9 @@ export async function start(plan: Query, stepSeconds: number) {
   const request = new AbortController();
   const run: Run = { user: user(), stepSeconds, stop: () => request.abort() };
   const update = (...changes: Partial<Run>[]) => latest.set(Object.assign(run, ...changes));
-  const lost = new Error("The connection to the node was lost before the benchmark ended.");
+  const lost = new Error(
+    "The connection to the node was lost. If a bucket named basalt-bench-… remains, delete it.",
+  );
   update();
   try {
     const query = { ...plan, duration: `${Math.round(stepSeconds * 1000)}ms` };
