@@ -232,7 +232,12 @@ impl AdminApi {
             }
             AdminRoute::OfAccount => {
                 let mut account = self.account((&asking, secret), arrival.now_ms).await?;
-                account["Buckets"] = self.buckets_of(&mut administrator.requester).await?;
+                let usage = self.usage_cache.take(&self.store).await;
+                account["Buckets"] =
+                    self.buckets_of(&mut administrator.requester, usage.used).await?;
+                if usage.failure.is_some() {
+                    account["UsageIncomplete"] = true.into();
+                }
                 Ok(response::json(account.to_string()))
             }
             AdminRoute::Unknown | AdminRoute::OtherVersion(_) => {

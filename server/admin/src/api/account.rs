@@ -1,10 +1,11 @@
 //! Reports the caller's permissions, which consoles read before they show a page.
 
+use basalt_engine::usage::Usage;
 use basalt_iam::admin_caller::AdminCaller;
 use basalt_iam::policy::Action;
 use basalt_s3::auth::Requester;
 use basalt_s3::error::S3Error;
-use basalt_store::Versioning;
+use basalt_store::{Bucket, Versioning};
 use basalt_wire::admin::call::Parameters;
 use basalt_wire::date::iso;
 use basalt_wire::secret::Secret;
@@ -51,9 +52,13 @@ impl AdminApi {
     }
 
     /// Returns the buckets visible to the caller, with their usage and the caller's access to each.
-    pub(super) async fn buckets_of(&self, requester: &mut Requester) -> Result<Value, S3Error> {
+    pub(super) async fn buckets_of(
+        &self,
+        requester: &mut Requester,
+        used: Vec<(Bucket, Usage)>,
+    ) -> Result<Value, S3Error> {
         let mut told = Vec::new();
-        for (bucket, usage) in self.usage_cache.take(&self.store).await.used {
+        for (bucket, usage) in used {
             let access = self.auth.access(requester, &bucket.name).await?;
             if !access.reads && !access.writes {
                 continue;
