@@ -36,6 +36,8 @@ pub(crate) fn message(
                 // Clients call what is free the current size.
                 "totalSize": sum(|drive| drive.capacity_bytes),
                 "currentSize": sum(|drive| drive.free_bytes),
+                // Unlike the used space, this excludes journals, indexes and freed segments.
+                "bytesLeft": sum(|drive| drive.payload_bytes),
                 "complete": false,
                 "failed": false,
                 "canceled": false,

@@ -188,6 +188,9 @@ impl Healer {
         let error = result.inspect_err(|error| reporter.error(error)).err();
         if self.triage.retry_later(&candidate, error.as_ref(), now) {
             self.report.warn_of_failure(&candidate.key, error.as_ref(), now);
+            if error.is_none() {
+                reporter.error(&"an object cannot be healed: too few of its shards can be read");
+            }
         }
     }
 }
