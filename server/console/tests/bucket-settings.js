@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { after, afterEach } from "node:test";
 import { Person, launch } from "./browser.js";
+import { createUser } from "./limited-users.js";
 import { signIn, startNode } from "./server.js";
 
 export const CONFIRMED = { "I understand that this cannot be undone": true };
@@ -12,11 +13,6 @@ export const texts = (document, name) =>
   document.match(new RegExp(`(?<=<${name}>).*?(?=</${name}>)`, "g")) ?? [];
 export const versioning = (status, ...more) =>
   element("VersioningConfiguration", element("Status", status), ...more);
-export const allow = (Action, resource = "*") => ({
-  Effect: "Allow",
-  Action,
-  Resource: `arn:aws:s3:::${resource}`,
-});
 
 export async function makeVersioned(node, bucket) {
   await node.put(`/${bucket}`);
@@ -46,17 +42,6 @@ export async function setUp(env) {
     await person.signIn(credentials);
     return person;
   };
-  /** Without statements, the user gets the built-in policy of that name. */
-  const userWith = async (name, ...Statement) => {
-    const secret = `secret of ${name}`;
-    if (Statement.length > 0)
-      await root.admin("PUT", `add-canned-policy?name=${name}`, {
-        Version: "2012-10-17",
-        Statement,
-      });
-    await root.admin("PUT", `add-user?accessKey=${name}`, { secretKey: secret, status: "enabled" });
-    await root.admin("POST", "idp/builtin/policy/attach", { user: name, policies: [name] });
-    return visit({ name, secret });
-  };
-  return { node, root, userWith, person: await visit() };
+  const userWith = async (...user) => visit(await createUser(root, ...user));
+  return { node, root, browser, userWith, person: await visit() };
 }

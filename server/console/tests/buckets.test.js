@@ -8,7 +8,6 @@ import { text } from "node:stream/consumers";
 import { after, test } from "node:test";
 import {
   CONFIRMED,
-  allow,
   element,
   makeVersioned,
   needsConfirmation,
@@ -17,6 +16,7 @@ import {
   texts,
   versioning,
 } from "./bucket-settings.js";
+import { allow } from "./limited-users.js";
 import { until } from "./server.js";
 
 const events = [];
@@ -112,6 +112,14 @@ test("object lock and a compliance default need confirmation", async () => {
   await person.choose("Default retention", "Compliance");
   await person.fill({ Period: "30" });
   await needsConfirmation(person, "Create");
+  await person.fill(CONFIRMED);
+  await person.choose("Unit", "Years");
+  await person.sees("for 30 years");
+  await needsConfirmation(person, "Create");
+  await person.choose("Unit", "Days");
+  await person.fill({ ...CONFIRMED, Period: "300" });
+  await needsConfirmation(person, "Create");
+  await person.fill({ Period: "30" });
   await person.judge("bucket-create");
   await person.submit("Create", CONFIRMED);
   assert.equal(await mode(), "COMPLIANCE");
@@ -147,6 +155,7 @@ test("saving keeps versioning exclusions and concurrent changes, and lock is ena
   await person.submit("Save");
   assert.equal(await node.get("/spark?versioning"), stored);
   await person.edit("Versioning");
+  await person.sees("overwrites and deletes can be permanent");
   await exclude("staging/");
   await person.press("Save");
   await person.sees("changed elsewhere");
@@ -215,6 +224,24 @@ test("a notification rule sends events, and is edited and deleted", async () => 
   await person.press("Delete thumbnails");
   await person.submit("Delete");
   assert.deepEqual(await stored("Queue"), []);
+});
+
+test("a notification filter in AWS's spelling survives an edit", async () => {
+  await node.put("/aws");
+  const filter = "<S3Key><FilterRule><Name>Prefix</Name><Value>in/</Value></FilterRule></S3Key>";
+  const rule = [
+    element("Filter", filter),
+    element("Event", "s3:ObjectCreated:*"),
+    element("Queue", "arn:minio:sqs:eu-north-9:index:webhook"),
+  ];
+  await node.put(
+    "/aws?notification",
+    element("NotificationConfiguration", element("QueueConfiguration", ...rule)),
+  );
+  await open("aws", "notifications");
+  await person.press("Edit Rule 1");
+  await person.submit("Save");
+  assert.deepEqual(texts(await node.get("/aws?notification"), "Value"), ["in/"]);
 });
 
 /** The buttons on the list of buckets and in each section of the settings. None may show an error. */

@@ -2,17 +2,23 @@
 
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
-import { test } from "node:test";
+import { beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { allow, element, makeVersioned, setUp, texts, versioning } from "./bucket-settings.js";
+import { element, makeVersioned, setUp, texts, versioning } from "./bucket-settings.js";
 import { putRules, review, rule, save } from "./lifecycle-rules.js";
+import { allow } from "./limited-users.js";
 import { tarball } from "./samples.js";
 import { succeeded, until } from "./server.js";
 
 const DAY_MS = 86_400_000;
-// More versions become due at midnight UTC, so the tests must not run across it.
-const untilMidnight = DAY_MS - (Date.now() % DAY_MS);
-if (untilMidnight < 180_000) await sleep(untilMidnight + 1000);
+/** The longest that one test takes on a heavily loaded machine. */
+const TEST_MS_MAX = 360_000;
+
+// More versions become due at midnight UTC, so no test may run across it.
+beforeEach(async () => {
+  const untilMidnight = DAY_MS - (Date.now() % DAY_MS);
+  if (untilMidnight < TEST_MS_MAX) await sleep(untilMidnight + 1000);
+});
 
 const { node, person, userWith } = await setUp({
   MINIO_SCANNER_SPEED: "fastest",
@@ -203,6 +209,33 @@ test("expiry is permanent for null versions unless versioning applies to their k
     await save(person);
     await serverAgrees(rows, bucket, before);
   }
+});
+
+test("unusual filters delete no more than the sample shows", async () => {
+  await node.put("/odd");
+  for (const key of ["a", "ab", " a", "/a", "a b", "a*"])
+    await node.put(`/odd/${encodeURI(key)}`, "x");
+  for (const [key, tag] of [
+    ["empty", "k="],
+    ["space", "k=%20"],
+    ["value", "k=v"],
+  ])
+    await node.put(`/odd/${key}`, "x", { "x-amz-tagging": tag });
+  const [before, rows] = [await listed("odd"), []];
+  for (const Prefix of [" ", "/", "a ", "a*"]) {
+    rows.push(...(await reviewPastDate("odd", { Prefix })));
+    await save(person);
+  }
+  await reviewPastDate("odd");
+  await person.press("Cancel");
+  await person.press("Add tag");
+  rows.push(...(await review(person, { "Name 1": "k" })));
+  await save(person);
+  await serverAgrees(rows, "odd", before);
+  assert.deepEqual(
+    rows.map(({ key }) => key),
+    [" a", "/a", "a b", "a*", "empty"],
+  );
 });
 
 test("locks delay a deletion, and the sample says what the user could not read", async () => {

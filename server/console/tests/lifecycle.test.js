@@ -2,11 +2,21 @@
 
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
-import { element, needsConfirmation, setUp, texts } from "./bucket-settings.js";
+import {
+  CONFIRMED,
+  element,
+  needsConfirmation,
+  setUp,
+  texts,
+  versioning,
+} from "./bucket-settings.js";
 import { putRules, review, rule, save } from "./lifecycle-rules.js";
-import { ROOT, startNode } from "./server.js";
+import { ROOT, startNode, until } from "./server.js";
 
-const [{ node, root, person }, cold] = await Promise.all([setUp(), startNode()]);
+const [{ node, root, person }, cold] = await Promise.all([
+  setUp({ MINIO_SCANNER_SPEED: "fastest" }),
+  startNode(),
+]);
 after(() => cold.stop());
 await cold.put("/archive");
 await root.admin("PUT", "tier", {
@@ -145,4 +155,39 @@ test("concurrent changes to the rules are not overwritten", async () => {
   await person.press("Delete");
   await person.sees("changed elsewhere");
   assert.deepEqual(await stored("ID"), ["mine"]);
+});
+
+test("a transition rule moves the data that it selects, which stays readable", async () => {
+  const classOf = async (key) =>
+    (await node.s3("HEAD", `/moving/${key}`)).headers.get("x-amz-storage-class");
+  await node.put("/moving");
+  for (const key of ["hot/a", "old/a"]) await node.put(`/moving/${key}`, `content of ${key}`);
+  await open("moving");
+  await person.press("Add rule");
+  await person.fill({ Prefix: "old/", "Move current versions to a tier": true });
+  await person.choose("Tier", "COLD");
+  await review(person, { "Age in days": "0" });
+  await save(person);
+  await until("it is on the tier", async () => (await classOf("old/a")) === "COLD");
+  assert.equal(await classOf("hot/a"), null);
+  assert.match(await cold.get("/archive"), /<Key>/);
+  await person.open("buckets", { bucket: "moving", key: "old/a" });
+  for (const text of ["Tier COLD", "content of old/a"]) await person.sees(text);
+});
+
+test("a rule is not saved if versioning has changed since its sample", async () => {
+  await node.put("/stale");
+  await node.put("/stale/only", "copy");
+  await node.put("/stale?versioning", versioning("Enabled"));
+  await open("stale");
+  await person.press("Add rule");
+  const [before] = await review(person, { "Expire current versions": true, "Age in days": "1" });
+  assert.equal(before.effect, "Gets a delete marker");
+  await node.put("/stale?versioning", versioning("Suspended"));
+  await person.fill(CONFIRMED);
+  await person.press("Save");
+  await person.sees("Versioning has changed");
+  assert.equal((await node.s3("GET", "/stale?lifecycle")).status, 404);
+  await person.press("Cancel");
+  assert.equal((await review(person))[0].effect, "Deleted permanently");
 });

@@ -81,6 +81,7 @@ test("a user who is confined to a prefix is led there", async (t) => {
   await uploadText(person, "plan");
   await person.sees("2 of 2 files uploaded");
   await person.follow("todo");
+  await person.sees("4 B ·");
   await person.follow("Versions");
   await offers(person, "Current", ["Share"]);
 });

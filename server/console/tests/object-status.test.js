@@ -97,7 +97,12 @@ test("a locked, encrypted, expiring object with failed replication shows all of 
   await person.follow("deed.txt");
   assert.match(await person.role("list", "Status").innerText(), everything);
   await person.follow("Details");
-  for (const text of ["by rule année", "Key: master", "Expiry waits", "Check the target"])
+  for (const text of [
+    "by rule année",
+    "Key: master",
+    "Expiry adds a delete marker. This version remains while it is locked or awaits replication",
+    "Check the target",
+  ])
     await person.sees(text);
   await person.judge("object-status");
   await person.follow("Versions");
@@ -127,7 +132,11 @@ test("noncurrent versions show when they expire, and by which rule", async () =>
   for (const text of ["oldest", "kept"]) await node.put("/drafts/essay", text);
   const due = new Date(await header("/drafts/essay", "last-modified"));
   due.setUTCHours(31 * 24, 0, 0, 0);
-  const day = due.toLocaleDateString("en-GB", { dateStyle: "medium" });
+  // Node and Chromium may abbreviate a month differently.
+  const day = await person.page.evaluate(
+    (date) => date.toLocaleDateString("en-GB", { dateStyle: "medium" }),
+    due,
+  );
   await node.put("/drafts/essay", "current");
   await open("drafts", "essay", "Versions");
   await person.role("row").last().getByText(`Expires ${day}`).waitFor();

@@ -16,13 +16,16 @@ export const configure = (node, path, document) =>
 /** The text of one row in an object's status card. */
 export const statusRow = (person, name) => person.front.locator(`dt:text-is("${name}") + dd`);
 
-export async function uploadText(person, name) {
+export async function uploadFiles(person, files) {
   const [chooser] = await Promise.all([
     person.page.waitForEvent("filechooser"),
     person.press("Upload files"),
   ]);
-  await chooser.setFiles({ name, mimeType: "text/plain", buffer: Buffer.from(name) });
+  await chooser.setFiles(files);
 }
+
+export const uploadText = (person, name) =>
+  uploadFiles(person, { name, mimeType: "text/plain", buffer: Buffer.from(name) });
 
 /** Returns whether the page accepted the drag. */
 export async function dropFiles({ page }, files) {

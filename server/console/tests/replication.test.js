@@ -2,11 +2,19 @@
 
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
-import { allow, makeVersioned, seesIn, setUp, texts } from "./bucket-settings.js";
+import {
+  CONFIRMED,
+  makeVersioned,
+  needsConfirmation,
+  seesIn,
+  setUp,
+  texts,
+} from "./bucket-settings.js";
 import { review, save } from "./lifecycle-rules.js";
+import { allow, visit } from "./limited-users.js";
 import { ROOT, startNode, until } from "./server.js";
 
-const [{ node, root, person, userWith }, remote] = await Promise.all([
+const [{ node, root, browser, person, userWith }, remote] = await Promise.all([
   setUp({ MINIO_SCANNER_SPEED: "fastest" }),
   startNode(),
 ]);
@@ -102,6 +110,50 @@ test("a rejected rule leaves no target behind, and an unused target can be remov
     (await targets("twice")).map((one) => one.targetbucket),
     ["second"],
   );
+});
+
+test("a target moves to another address, and a pending version becomes a replica there", async (t) => {
+  const former = await startNode();
+  t.after(() => former.stop());
+  await beginRule("moved", former);
+  // At this rate, the version stays pending for hours.
+  await person.front.getByText("Connection options").click();
+  await person.choose("Bandwidth per second, unit", "KiB");
+  await person.submit("Save", { "Bandwidth per second": "1" });
+  await node.put("/moved/video", Buffer.alloc(8 << 20));
+  await person.open("buckets", { bucket: "moved", key: "video" });
+  await person.sees("Replication pending");
+  await person.open("buckets");
+  assert.doesNotMatch(await person.role("row", /moved/).innerText(), /Replicated/);
+
+  await makeVersioned(remote, "moved");
+  await open("moved");
+  await person.press(`Edit ${former.url}/moved`);
+  await isRejected({ Endpoint: remote.url, "Bandwidth per second": "" }, "Enter the secret key");
+  await person.submit("Save", { "Secret key": ROOT.secret });
+  await former.stop();
+  await until("the replica arrives", async () => (await remote.s3("HEAD", "/moved/video")).ok);
+  const there = await visit(t, browser, remote);
+  await there.open("buckets", { bucket: "moved", key: "video" });
+  assert.equal(await there.role("list", "Status").innerText(), "Replica");
+});
+
+test("a rule changes its target after confirmation", async () => {
+  await beginRule("switch");
+  await person.submit("Save", { Prefix: "a/" });
+  await makeVersioned(remote, "other");
+  await person.role("button", "Edit backup").waitFor();
+  await person.press("Add rule");
+  await person.choose("Target", "New target");
+  await person.submit("Save", { ...login(remote, "other"), Prefix: "b/" });
+  await node.put("/switch/a/existing", "content");
+  await seesIn(person, "Targets", `${remote.url}/other`);
+  await person.press("Edit backup");
+  await person.choose("Target", `${remote.url}/other`);
+  await needsConfirmation(person, "Save");
+  await person.submit("Save", CONFIRMED);
+  await until("the replica arrives", async () => (await remote.s3("HEAD", "/other/a/existing")).ok);
+  await seesIn(person, "Targets", "Unused");
 });
 
 test("an offline target shows its backlog, which also blocks lifecycle deletions", async (t) => {

@@ -1,6 +1,6 @@
 // Buckets and their settings.
 
-import { indented } from "../format";
+import { count, indented } from "../format";
 import { admin, tell } from "./admin";
 import { get, parse, put, replaceRule, setting } from "./configuration";
 import { json, relay, unless } from "./http";
@@ -60,6 +60,24 @@ export async function versioning(bucket: string): Promise<Versioning> {
   };
 }
 
+/** If not, a write or delete of the key replaces its null version. */
+export function isVersioned(key: string, versioning?: Versioning) {
+  if (versioning?.status !== "Enabled") return false;
+  if (versioning.excludesFolders && key.endsWith("/")) return false;
+  return !versioning.excludedPrefixes?.some((pattern) => {
+    const [first, ...pieces] = pattern.split("*");
+    let end = first.length;
+    return (
+      key.startsWith(first) &&
+      pieces.every((piece) => {
+        const at = key.indexOf(piece, end);
+        end = at + piece.length;
+        return at >= 0;
+      })
+    );
+  });
+}
+
 export const setVersioning = (bucket: string, value: Versioning) =>
   put(
     bucket,
@@ -76,6 +94,9 @@ export interface DefaultRetention {
   period: number;
   unit: string;
 }
+
+export const periodText = (period: number, unit: string) =>
+  count(period, unit === "Years" ? "year" : "day");
 
 export interface Lock {
   isEnabled: boolean;

@@ -1,11 +1,10 @@
 // Retention and legal hold of a version, and the bucket settings that decide whether a write or a
 // delete can be undone.
 
-import { count } from "../format";
 import { tell } from "./admin";
 import * as buckets from "./buckets";
 import { relay, unless } from "./http";
-import { type ObjectPlace, ask, checked, target } from "./s3";
+import { type ObjectPlace, type Place, ask, checked, target } from "./s3";
 import { UNKNOWN, type Unknown, known, unknownIfDenied } from "./unknown";
 import * as xml from "./xml";
 
@@ -38,22 +37,29 @@ export async function bucketLock(bucket: string): Promise<BucketLock> {
   const { mode, period, unit } = config.retention;
   return {
     isEnabled: true,
-    byDefault: { mode, period: count(period, unit === "Days" ? "day" : "year") },
+    byDefault: { mode, period: buckets.periodText(period, unit) },
   };
 }
 
-/** Which keys keep their data when they are overwritten or deleted. */
-export async function versionedKeys(bucket: string): Promise<"all" | "some" | "none" | Unknown> {
+/** Which keys of the place keep their data when they are overwritten or deleted. */
+export async function versionedKeys({
+  bucket,
+  key,
+}: Place): Promise<"all" | "some" | "none" | Unknown> {
   const config = await buckets.versioning(bucket).catch(unknownIfDenied);
   if (config === UNKNOWN) return UNKNOWN;
   const { status, excludesFolders, excludedPrefixes } = config;
   if (!status) return "none";
+  if (key !== undefined && buckets.isVersioned(key, config)) return "all";
   const hasExclusions = excludesFolders || excludedPrefixes?.length;
   return status === "Enabled" && !hasExclusions ? "all" : "some";
 }
 
 /** HEAD cannot be used: it omits a lock that the user may not read, and fails for SSE-C. */
-export async function lockOf(place: ObjectPlace, bucket: BucketLock): Promise<Lock> {
+export async function lockOf(
+  place: ObjectPlace,
+  bucket: Pick<BucketLock, "isEnabled">,
+): Promise<Lock> {
   if (bucket.isEnabled === false) return { retention: null, legalHold: false };
   const read = (name: string) =>
     ask("GET", target(place, { [name]: "" }))

@@ -54,6 +54,10 @@ export interface Listing {
   next?: Query;
 }
 
+/** A key in a listing that was requested with `encoding-type=url`. */
+export const decoded = (of: Element, name: string) =>
+  decodeURIComponent(xml.text(of, name).replaceAll("+", " "));
+
 /** One page: of objects, or with `versions` in the query, of versions and markers. */
 export async function list(bucket: string, query: Query): Promise<Listing> {
   const ofVersions = query.versions !== undefined;
@@ -64,8 +68,7 @@ export async function list(bucket: string, query: Query): Promise<Listing> {
       { ...query, "encoding-type": "url", "list-type": ofVersions ? undefined : 2 },
     ),
   );
-  const decoded = (of: Element, name: string) =>
-    decodeURIComponent(xml.text(of, name).replaceAll("+", " "));
+
   const folders = xml.children(page, "CommonPrefixes").map((one): Entry => ({
     key: decoded(one, "Prefix"),
     kind: "folder",
@@ -120,8 +123,18 @@ export async function removeKeys(bucket: string, keys: string[]) {
   if (error) throw new Error(`${xml.text(error, "Key")}: ${xml.text(error, "Message")}`);
 }
 
+export const isPreconditionFailed = (error: unknown) =>
+  error instanceof Refusal && error.code === "PreconditionFailed";
+
+export const changedSinceOpened = (what: string) =>
+  new Error(`${what} has changed since you opened it. Cancel and review it first.`);
+
+function explainConflict(error: unknown): never {
+  throw isPreconditionFailed(error) ? changedSinceOpened("The object") : error;
+}
+
 export const remove = (place: ObjectPlace, headers?: Sent["headers"]) =>
-  relay("DELETE", target(place), { headers });
+  relay("DELETE", target(place), { headers }).catch(explainConflict);
 
 export interface Head {
   size: number;
@@ -201,12 +214,14 @@ export async function copy(place: ObjectPlace, head: Head, changes: HeaderChange
     ...Object.fromEntries(head.kept),
     "x-amz-copy-source": target(place),
     "x-amz-copy-source-if-match": head.etag,
+    // The source is checked only when the copy starts. This protects a write that comes later.
+    ...(!place.versionId && { "if-match": head.etag }),
     ...changes,
   }).filter(([, value]) => value !== undefined);
   const send = (headers: Pairs) =>
     relay("PUT", target({ ...place, versionId: undefined }), {
       headers: Object.fromEntries(headers),
-    });
+    }).catch(explainConflict);
   return send(wanted).catch((error) => {
     // A former master key only decrypts. The copy is encrypted under the current one.
     if (!(error instanceof Refusal && error.code === "KMS.NotFoundException")) throw error;

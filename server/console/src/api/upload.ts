@@ -11,6 +11,11 @@ const PART_BYTES = 8 << 20;
 const PARTS_MAX = 10_000;
 /** With two files at once, this leaves two of a browser's six connections to the pages. */
 const PARTS_AT_ONCE = 2;
+/**
+ * Above this size, an existing key is looked for first. That saves the transfer, and the server's
+ * early rejection of a long body, which a proxy may report as a broken connection.
+ */
+const CHECK_FIRST_BYTES = 256 << 10;
 const RETRY_MS = [500, 2000, 5000];
 
 type Part = { PartNumber: number; ETag: string; ChecksumCRC32: string };
@@ -19,17 +24,29 @@ type Progress = (sentBytes: number) => void;
 const noteOf = (place: ObjectPlace, file: File) =>
   `upload ${target(place)} ${file.size} ${file.lastModified}`;
 
+export interface Upload {
+  place: ObjectPlace;
+  file: File;
+  /** If false, the upload fails with `PreconditionFailed` if the key exists. */
+  mayReplace: boolean;
+}
+
 /** Returns the CRC-32 of the object. */
 export async function upload(
-  place: ObjectPlace,
-  file: File,
+  { place, file, mayReplace }: Upload,
   signal: AbortSignal,
   progress: Progress,
 ): Promise<string> {
   const type = { "x-stored-content-type": file.type || "application/octet-stream" };
+  const condition: Record<string, string> = mayReplace ? {} : { "if-none-match": "*" };
+  if (!mayReplace && file.size > CHECK_FIRST_BYTES) {
+    const existing = await relay("HEAD", target(place), { signal }).catch(() => undefined);
+    if (existing) throw new Refusal(412, "PreconditionFailed", "The object already exists.");
+  }
   if (file.size <= PART_BYTES) {
     const checksum = await crc32(file);
-    await put(target(place), file, { ...type, "x-amz-checksum-crc32": checksum }, signal, progress);
+    const headers = { ...type, ...condition, "x-amz-checksum-crc32": checksum };
+    await put(target(place), file, headers, signal, progress);
     return checksum;
   }
   const { uploadId, there } = (await resume(place, file)) ?? (await begin(place, file, type));
@@ -58,7 +75,7 @@ export async function upload(
   await Promise.all(Array.from({ length: PARTS_AT_ONCE }, sendParts));
   signal.throwIfAborted();
   const body = xml.write("CompleteMultipartUpload", { Part: parts });
-  const done = await ask("POST", target(place, { uploadId }), { body });
+  const done = await ask("POST", target(place, { uploadId }), { body, headers: condition });
   localStorage.removeItem(noteOf(place, file));
   return xml.text(done, "ChecksumCRC32");
 }

@@ -2,8 +2,8 @@
 
 import { Pencil, Plus, Trash2 } from "lucide-preact";
 import { conflict, isEqual } from "../api/configuration";
-import { Refusal } from "../api/http";
 import type { Can } from "../api/permissions";
+import { isDenied } from "../api/unknown";
 import { type Load, useLoad } from "../state";
 import { FormDialog, confirmDeletion, show } from "../ui/dialog";
 import type { Values } from "../ui/form";
@@ -20,8 +20,6 @@ export type Fact = [name: string, value: Children];
 export const GivenFacts = ({ of }: { of: Fact[] }) => (
   <Facts of={of.filter(([, value]) => value)} />
 );
-
-export const isDenied = (error: unknown) => error instanceof Refusal && error.status === 403;
 
 /** A policy's conditions can deny a read that the permissions call allowed. That is not a failure. */
 export const CardBody = <T,>(props: { load: Load<T>; children: (data: T) => Children }) => (

@@ -76,6 +76,7 @@ export const IntegerField = ({
   max?: number;
   required?: boolean;
   hint?: string;
+  onChange?: (text: string) => void;
 }) => <Field type="number" max={2 ** 32 - 1} defaultValue={initial?.toString()} {...field} />;
 
 /** A checkbox whose fields are part of the form only while it is checked. */
@@ -152,7 +153,7 @@ export const FilterFields = ({ filter, hasSizes }: { filter?: Filter; hasSizes?:
       label="Prefix"
       name="prefix"
       defaultValue={filter?.prefix}
-      hint="Empty for the whole bucket. An object must match every condition."
+      hint="Empty for the whole bucket. “log” also matches “logo.png”, so end a folder with a slash. An object must match every condition."
     />
     {hasSizes && (
       <div class="columns">

@@ -71,6 +71,10 @@ function VersioningFields({ status, excludesFolders, excludedPrefixes }: buckets
         Once enabled, versioning can only be suspended. Suspending keeps existing versions and
         clears the exclusions.
       </p>
+      <p class="note warn">
+        While versioning is off or suspended, and for excluded keys, overwrites and deletes can be
+        permanent.
+      </p>
     </>
   );
 }
@@ -88,7 +92,7 @@ export const Quota = ({ bucket, can }: BucketProps) => (
         name="size"
         initial={size || undefined}
         unit="GiB"
-        hint="Empty for no limit."
+        hint="Empty or 0 for no limit."
       />
     )}
     save={(values) => buckets.setQuota(bucket, sizeOf(values, "size") ?? 0)}

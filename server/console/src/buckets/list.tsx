@@ -63,7 +63,7 @@ function All() {
                 </a>
                 {details?.versioning && <Badge>Versioned</Badge>}
                 {details?.locking && <Badge>Object lock</Badge>}
-                {details?.replication && <Badge>Replicated</Badge>}
+                {details?.replication && <Badge>Replication rules</Badge>}
                 {details?.quota && <Badge>Quota {bytes(details.quota.size)}</Badge>}
                 {access?.write === false && <Badge>Read only</Badge>}
               </span>

@@ -2,7 +2,6 @@
 
 import { useState } from "preact/hooks";
 import * as buckets from "../api/buckets";
-import { count } from "../format";
 import { useLoad } from "../state";
 import { Select, type Values } from "../ui/form";
 import { Irreversible } from "../ui/irreversible";
@@ -14,7 +13,7 @@ import { IntegerField, Optional } from "./fields";
 export const useHasLock = (bucket: string) => useLoad(() => buckets.lock(bucket)).data?.isEnabled;
 
 const describe = ({ mode, period, unit }: buckets.DefaultRetention) =>
-  `${mode === "COMPLIANCE" ? "Compliance" : "Governance"}, ${count(period, unit === "Years" ? "year" : "day")}`;
+  `${mode === "COMPLIANCE" ? "Compliance" : "Governance"}, ${buckets.periodText(period, unit)}`;
 
 export const ObjectLock = ({ bucket, can }: BucketProps) => (
   <Setting
@@ -61,6 +60,8 @@ export const retentionOf = (values: Values): buckets.DefaultRetention | undefine
 function RetentionFields({ isEnabled, retention }: buckets.Lock) {
   const [mode, setMode] = useState(retention?.mode ?? "");
   const [unit, setUnit] = useState(retention?.unit ?? "Days");
+  const [period, setPeriod] = useState(retention?.period);
+  const length = period ? buckets.periodText(period, unit) : "this period";
   const isCompliance = mode === "COMPLIANCE";
   return (
     <>
@@ -80,7 +81,8 @@ function RetentionFields({ isEnabled, retention }: buckets.Lock) {
           <IntegerField
             label="Period"
             name="period"
-            initial={retention?.period}
+            initial={period}
+            onChange={(text) => setPeriod(Number(text) || undefined)}
             min={1}
             max={unit === "Years" ? 100 : 36_500}
             required
@@ -103,10 +105,10 @@ function RetentionFields({ isEnabled, retention }: buckets.Lock) {
       </p>
       {(isCompliance || !isEnabled) && (
         // The key clears the confirmation when the warning changes.
-        <Irreversible key={isCompliance}>
+        <Irreversible key={isCompliance && length}>
           {!isEnabled && "Object lock can never be disabled, and keeps versioning enabled. "}
           {isCompliance &&
-            "No user, not even root, can delete a version or shorten its compliance retention before the period ends."}
+            `No user, not even root, can delete a new version or shorten its retention for ${length}.`}
         </Irreversible>
       )}
     </>

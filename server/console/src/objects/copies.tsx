@@ -3,7 +3,7 @@
 
 import { useState } from "preact/hooks";
 import { activeRetention, bucketLock, versionedKeys } from "../api/object-lock";
-import { SSE, type Status, isTier, statusOf } from "../api/object-status";
+import { SSE, type Status, isTier, pinned, statusOf } from "../api/object-status";
 import type { Can } from "../api/permissions";
 import * as s3 from "../api/s3";
 import { UNKNOWN } from "../api/unknown";
@@ -22,8 +22,9 @@ const COPY_BYTES_MAX = 5 * 2 ** 30;
 const EFFECTS = {
   all: "The copy is a new version. Existing versions do not change.",
   none: "The copy replaces the object.",
-  some: "Versioning is suspended or excludes some keys, so the copy may permanently replace the version that has no ID.",
-  [UNKNOWN]: "Unless versioning is enabled, the copy permanently replaces the object.",
+  some: "Versioning is suspended or excludes this key, so the copy permanently replaces the version with the ID “null”, if there is one.",
+  [UNKNOWN]:
+    "Unless versioning is enabled, the copy permanently replaces the version with the ID “null”, if there is one.",
 };
 
 export const mayCopy = ({ status, can }: Of) => status.head !== undefined && can("s3:PutObject");
@@ -55,8 +56,15 @@ function CopyDialog({
   children: Children;
 }) {
   const { place, head } = status;
-  const versioned = useLoad(() => versionedKeys(place.bucket)).data ?? UNKNOWN;
+  const load = useLoad(() => versionedKeys(place));
   const [keepsRetention, setKeepsRetention] = useState(can("s3:PutObjectRetention"));
+  if (!load.data && !load.error) return null;
+  const versioned = load.data ?? UNKNOWN;
+  // Object lock keeps versioning enabled.
+  const mayDestroyAnother =
+    versioned !== "all" &&
+    status.bucketLock.isEnabled !== true &&
+    (pinned(status).versionId ?? "null") !== "null";
   const retention = activeRetention(status);
   const kept = keepsRetention ? retention : undefined;
   const mayKeepHold = status.legalHold === true && can("s3:PutObjectLegalHold");
@@ -67,10 +75,9 @@ function CopyDialog({
   const copy = async (values: Values) => {
     const wanted = changes(values);
     if (!wanted) return;
-    if (fingerprint(await statusOf(place, await bucketLock(place.bucket))) !== fingerprint(status))
-      throw new Error(
-        "The object or its bucket has changed since you opened it. Cancel and review it first.",
-      );
+    const current = await statusOf(place, await bucketLock(place.bucket));
+    if (fingerprint(current) !== fingerprint(status) || (await versionedKeys(place)) !== versioned)
+      throw s3.changedSinceOpened("The object or its bucket");
     await s3.copy(place, head!, {
       ...wanted,
       "x-amz-object-lock-mode": kept?.mode,
@@ -91,9 +98,11 @@ function CopyDialog({
     <FormDialog {...dialog} onSubmit={copy}>
       {children}
       <p class="muted">
-        This copies the object, which restarts its age for lifecycle rules. {EFFECTS[versioned]}
+        This copies the object, which restarts its age for lifecycle rules.{" "}
+        {!mayDestroyAnother && EFFECTS[versioned]}
         {isTier(status.storageClass) && " The copy is stored on the drives, not on the tier."}
       </p>
+      {mayDestroyAnother && <Irreversible>{EFFECTS[versioned]}</Irreversible>}
       {dropped.length > 0 && (
         <p class="note warn">
           Your permissions do not allow carrying a {dropped.join(" or ")} over to the copy.
@@ -126,16 +135,29 @@ export const RestoreVersionForm = (of: Of) => (
   </CopyDialog>
 );
 
-const metadataHeaders = (values: Values) => ({
-  ...Object.fromEntries(
-    values.pairs().map(([name, value]) => [`x-amz-meta-${name}`, s3.toHeader(value)]),
-  ),
-  "x-stored-content-type": values.text("type"),
-  "x-amz-metadata-directive": "REPLACE",
-});
+function metadataHeaders(values: Values, before: s3.Head) {
+  const headers: s3.HeaderChanges = {
+    "x-stored-content-type": values.text("type"),
+    "x-amz-metadata-directive": "REPLACE",
+  };
+  for (const [name, value] of values.pairs()) {
+    const header = `x-amz-meta-${name.toLowerCase()}`;
+    if (header in headers) throw new Error("Each entry needs a different name, ignoring case.");
+    // Decoding is lossy and a field drops line breaks, so an untouched value is sent as stored.
+    const stored = before.headers.get(header);
+    const isUntouched = stored !== null && s3.fromHeader(stored).replace(/[\r\n]/g, "") === value;
+    headers[header] = isUntouched ? stored : s3.toHeader(value);
+  }
+  return headers;
+}
 
 export const MetadataForm = (of: Of) => (
-  <CopyDialog {...of} title="Metadata" done="Metadata saved" changes={metadataHeaders}>
+  <CopyDialog
+    {...of}
+    title="Metadata"
+    done="Metadata saved"
+    changes={(values) => metadataHeaders(values, of.status.head!)}
+  >
     <Field label="Content type" name="type" defaultValue={of.status.head!.type} required />
     <PairFields noun="entry" initial={of.status.head!.metadata} pattern="[\w.\-]+" />
   </CopyDialog>

@@ -1,8 +1,8 @@
 // Warns before a write that a bucket's default compliance retention makes permanent.
 
-import { type BucketLock, bucketLock } from "../api/object-lock";
+import type { BucketLock } from "../api/object-lock";
 import { UNKNOWN } from "../api/unknown";
-import { FormDialog, attempt, show } from "../ui/dialog";
+import { FormDialog, show } from "../ui/dialog";
 import { Irreversible } from "../ui/irreversible";
 
 const needsConfirmation = ({ byDefault }: BucketLock) =>
@@ -22,19 +22,16 @@ export function DefaultRetention({ lock, what }: { lock: BucketLock; what: strin
 /** Buckets that are not known to have object lock are confirmed once, until the page reloads. */
 const confirmed = new Set<string>();
 
-/** Reads the default at each upload, because it may have been set since the page loaded. */
-export const confirmUpload = (bucket: string, upload: () => void) =>
-  attempt("Nothing was uploaded", async () => {
-    const lock = await bucketLock(bucket);
-    if (!needsConfirmation(lock)) return upload();
-    if (lock.isEnabled === UNKNOWN && confirmed.has(bucket)) return upload();
-    const confirm = async () => {
-      confirmed.add(bucket);
-      upload();
-    };
-    show(
-      <FormDialog title={`Upload to ${bucket}?`} verb="Upload" onSubmit={confirm}>
-        <DefaultRetention lock={lock} what="the uploaded files" />
-      </FormDialog>,
-    );
-  });
+export function confirmUpload(bucket: string, lock: BucketLock, upload: () => void) {
+  if (!needsConfirmation(lock)) return upload();
+  if (lock.isEnabled === UNKNOWN && confirmed.has(bucket)) return upload();
+  const confirm = async () => {
+    confirmed.add(bucket);
+    upload();
+  };
+  show(
+    <FormDialog title={`Upload to ${bucket}?`} verb="Upload" onSubmit={confirm}>
+      <DefaultRetention lock={lock} what="the uploaded files" />
+    </FormDialog>,
+  );
+}

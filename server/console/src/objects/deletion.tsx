@@ -12,7 +12,7 @@ import {
 import type { Can } from "../api/permissions";
 import * as s3 from "../api/s3";
 import { UNKNOWN } from "../api/unknown";
-import { fileName, moment } from "../format";
+import { bytes, exactMoment, fileName, moment } from "../format";
 import { useLoad } from "../state";
 import { Dialog, FormDialog, attempt, show } from "../ui/dialog";
 import { Irreversible } from "../ui/irreversible";
@@ -25,8 +25,8 @@ const PERMANENT = {
 };
 
 /** The effect of a delete that names no version. */
-export function DeleteEffect({ bucket }: { bucket: string }) {
-  const versioned = useLoad(() => versionedKeys(bucket)).data ?? UNKNOWN;
+export function DeleteEffect({ place }: { place: s3.Place }) {
+  const versioned = useLoad(() => versionedKeys(place)).data ?? UNKNOWN;
   return versioned === "all" ? (
     <p>
       Deleting adds a delete marker. Existing versions remain, with their retention and legal hold,
@@ -40,16 +40,22 @@ export function DeleteEffect({ bucket }: { bucket: string }) {
   );
 }
 
-export const deleteObject = (place: s3.ObjectPlace, onDone: () => void) =>
+type Shown = { place: s3.ObjectPlace; head?: s3.Head };
+
+/** The current version and the null version can be replaced while a dialog is open. */
+const ifUnchanged = ({ versionId = "null" }: s3.ObjectPlace, head?: s3.Head) =>
+  head && versionId === "null" ? { "if-match": head.etag } : undefined;
+
+export const deleteObject = ({ place, head }: Shown, onDone: () => void) =>
   show(
     <FormDialog
       title={`Delete ${fileName(place.key)}?`}
       verb="Delete"
       done={`Deleted ${fileName(place.key)}`}
       isDangerous
-      onSubmit={() => s3.remove(place).then(onDone)}
+      onSubmit={() => s3.remove(place, ifUnchanged(place, head)).then(onDone)}
     >
-      <DeleteEffect bucket={place.bucket} />
+      <DeleteEffect place={place} />
     </FormDialog>,
   );
 
@@ -68,7 +74,7 @@ function obstacles(lock: Lock, can: Can): string[] {
   ].filter((text) => text !== false);
 }
 
-export const deleteVersion = (place: s3.ObjectPlace, can: Can, onDone: () => void) =>
+export const deleteVersion = ({ place, head }: Shown, can: Can, onDone: () => void) =>
   attempt("Nothing was deleted", async () => {
     const lock = await lockOf(place, await bucketLock(place.bucket));
     const [reasons, retention] = [obstacles(lock, can), activeRetention(lock)];
@@ -89,8 +95,17 @@ export const deleteVersion = (place: s3.ObjectPlace, can: Can, onDone: () => voi
         verb="Delete"
         done="Version deleted"
         isDangerous
-        onSubmit={(values) => s3.remove(place, values.has("bypass") ? BYPASS : {}).then(onDone)}
+        onSubmit={(values) =>
+          s3
+            .remove(place, { ...ifUnchanged(place, head), ...(values.has("bypass") && BYPASS) })
+            .then(onDone)
+        }
       >
+        {head && (
+          <p>
+            Written {exactMoment(head.modified)} · {bytes(head.size)}
+          </p>
+        )}
         {retention && <p>It is under governance retention until {moment(retention.until)}.</p>}
         <Bypass lock={lock} can={can} isNeeded={retention !== undefined} />
         <Irreversible>Version {place.versionId} is deleted permanently.</Irreversible>

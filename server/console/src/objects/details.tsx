@@ -2,7 +2,7 @@
 
 import { Download, History, KeyRound, Pencil, Share2, Trash2 } from "lucide-preact";
 import { bucketLock } from "../api/object-lock";
-import { type Status, statusOf } from "../api/object-status";
+import { type Status, pinned, statusOf } from "../api/object-status";
 import { type Can, usePermissions } from "../api/permissions";
 import * as s3 from "../api/s3";
 import { Tags } from "../buckets/tags";
@@ -89,7 +89,7 @@ export function Details({
 function Header({ status, can, onDeleted }: Of & { onDeleted: () => void }) {
   const { place, head, size, modified } = status;
   const remove = () =>
-    place.versionId ? deleteVersion(place, can, onDeleted) : deleteObject(place, onDeleted);
+    place.versionId ? deleteVersion(status, can, onDeleted) : deleteObject(status, onDeleted);
   return (
     <>
       <div class="row apart">
@@ -146,6 +146,8 @@ const storedHeaders = ({ kept }: s3.Head): s3.Pairs =>
 
 function Properties(of: Of) {
   const { place, head, size, versionId } = of.status;
+  const mayTagVersion =
+    of.can("s3:GetObjectVersionTagging") && of.can("s3:PutObjectVersionTagging");
   const unknown = <Unreadable status={of.status} />;
   const optional: s3.Pairs = (head?.checksums ?? []).map(([name, sum]) => [
     name.toUpperCase(),
@@ -182,7 +184,7 @@ function Properties(of: Of) {
           {head ? <Facts of={[...storedHeaders(head), ...head.metadata]} /> : unknown}
         </div>
       </Card>
-      <Tags place={place} />
+      <Tags place={mayTagVersion ? pinned(of.status) : place} />
     </>
   );
 }

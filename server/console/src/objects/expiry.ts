@@ -1,14 +1,15 @@
-// When lifecycle rules expire a named version. S3 reports this only for the current version, so
-// it is calculated from the rules and the key's history.
+// Calculates when lifecycle rules expire a version. The server reports this only for the current
+// version, and may omit it for a while after a bucket gets its first rule.
 
+import * as buckets from "../api/buckets";
 import * as lifecycle from "../api/lifecycle";
 import type { Status } from "../api/object-status";
 import type { ObjectPlace } from "../api/s3";
-import { UNKNOWN } from "../api/unknown";
+import { UNKNOWN, known, unknownIfDenied } from "../api/unknown";
 import { type Forecast, forecast } from "../buckets/lifecycle/forecast";
 import { canReadTags, listVersions } from "../buckets/lifecycle/inventory";
 
-type ExpiryOf = (versionId: string) => Promise<Status["expiry"]>;
+type ExpiryOf = (versionId?: string) => Promise<Status["expiry"]>;
 
 const YEAR_10000 = Date.UTC(10_000, 0);
 
@@ -21,11 +22,13 @@ async function calculate({ bucket, key }: ObjectPlace): Promise<ExpiryOf> {
   const needsTags = rules.some(({ filter }) => filter.tags.length > 0);
   const listing = await listVersions(bucket, key, needsTags);
   const versions = listing.versions.filter((version) => version.key === key);
-  const history = { versions, isPartial: listing.isTruncated, isVersioned: true };
+  const versioning = known(await buckets.versioning(bucket).catch(unknownIfDenied));
+  const isVersioned = buckets.isVersioned(key, versioning);
+  const history = { versions, isPartial: listing.isTruncated, isVersioned };
   const together = forecast(rules, history, listing.now);
   const alone = rules.map((rule) => forecast([rule], history, listing.now));
   return async (versionId) => {
-    const version = versions.find(({ id }) => id === versionId);
+    const version = versionId ? versions.find(({ id }) => id === versionId) : versions[0];
     if (!version || (needsTags && !(await canReadTags(bucket, version)))) return UNKNOWN;
     const due = ({ hidden, deleted }: Forecast) =>
       hidden.get(version) ?? deleted.get(version) ?? Infinity;
@@ -41,8 +44,9 @@ export function expiryAdder(place: ObjectPlace) {
   let calculated: Promise<ExpiryOf> | undefined;
   return async (status: Status): Promise<Status> => {
     const { versionId } = status.place;
-    if (!versionId) return status;
+    if (!versionId && (status.expiry || status.unreadable)) return status;
     const expiryOf = await (calculated ??= calculate(place)).catch(() => undefined);
-    return { ...status, expiry: expiryOf ? await expiryOf(versionId) : UNKNOWN };
+    const expiry = expiryOf ? await expiryOf(versionId) : UNKNOWN;
+    return { ...status, expiry: versionId ? expiry : known(expiry) };
   };
 }

@@ -1,14 +1,26 @@
 // Files and folders that somebody chooses or drops, on their way into the queue of uploads.
 
 import { useLayoutEffect, useState } from "preact/hooks";
+import { bucketLock, versionedKeys } from "../api/object-lock";
 import { attempt } from "../ui/dialog";
 import { confirmUpload } from "./default-retention";
 import { enqueue } from "./uploads";
 
 export type Where = { bucket: string; prefix: string };
 
-const add = ({ bucket, prefix }: Where, path: string, file: File) =>
-  enqueue({ bucket, key: prefix + path }, file);
+type Destination = Where & { mayReplace: boolean };
+
+const add = ({ bucket, prefix, mayReplace }: Destination, path: string, file: File) =>
+  enqueue({ place: { bucket, key: prefix + path }, file, mayReplace });
+
+/** Reads the bucket's settings at each upload, because they may have changed since the page loaded. */
+const begin = (where: Where, addFiles: (to: Destination) => void) =>
+  attempt("Nothing was uploaded", async () => {
+    const [lock, versioned] = await Promise.all([bucketLock(where.bucket), versionedKeys(where)]);
+    confirmUpload(where.bucket, lock, () =>
+      addFiles({ ...where, mayReplace: versioned === "all" }),
+    );
+  });
 
 export function choose(where: Where, what: "files" | "folder") {
   const input = Object.assign(document.createElement("input"), {
@@ -21,24 +33,24 @@ export function choose(where: Where, what: "files" | "folder") {
     const files = [...input.files!];
     input.remove();
     if (files.length === 0) return;
-    confirmUpload(where.bucket, () => {
-      for (const file of files) add(where, file.webkitRelativePath || file.name, file);
+    begin(where, (to) => {
+      for (const file of files) add(to, file.webkitRelativePath || file.name, file);
     });
   };
   document.body.append(input);
   input.click();
 }
 
-async function addEntry(where: Where, entry: FileSystemEntry) {
+async function addEntry(to: Destination, entry: FileSystemEntry) {
   if (entry.isFile) {
     const file = await new Promise<File>((...ends) => (entry as FileSystemFileEntry).file(...ends));
-    return add(where, entry.fullPath.slice(1), file);
+    return add(to, entry.fullPath.slice(1), file);
   }
   // It tells a hundred at a time.
   const reader = (entry as FileSystemDirectoryEntry).createReader();
   const next = () => new Promise<FileSystemEntry[]>((...ends) => reader.readEntries(...ends));
   for (let some = await next(); some.length > 0; some = await next()) {
-    for (const one of some) await addEntry(where, one);
+    for (const one of some) await addEntry(to, one);
   }
 }
 
@@ -71,11 +83,11 @@ export function useDrop(where: Where, mayUpload: boolean): boolean {
       const dropped = [...event.dataTransfer!.items].map(
         (item) => [item.webkitGetAsEntry(), item.getAsFile()] as const,
       );
-      confirmUpload(where.bucket, () => {
+      begin(where, (to) => {
         for (const [entry, file] of dropped) {
           if (entry?.isDirectory)
-            attempt(`${entry.name} could not be read completely`, () => addEntry(where, entry));
-          else if (file) add(where, file.name, file);
+            attempt(`${entry.name} could not be read completely`, () => addEntry(to, entry));
+          else if (file) add(to, file.name, file);
         }
       });
     });

@@ -11,6 +11,7 @@ import {
 } from "../api/object-lock";
 import { type Status, pinned } from "../api/object-status";
 import type { Can } from "../api/permissions";
+import { changedSinceOpened } from "../api/s3";
 import { UNKNOWN } from "../api/unknown";
 import { count, exactMoment, moment } from "../format";
 import { FormDialog } from "../ui/dialog";
@@ -55,7 +56,7 @@ export function RetentionForm({ status, can }: { status: Status; can: Can }) {
       throw new Error(`${restriction} Choose a date after ${exactMoment(beforeMs)}.`);
     const { retention } = await lockOf(pinned(status), status.bucketLock);
     if (JSON.stringify(retention) !== JSON.stringify(status.retention))
-      throw new Error("The retention has changed since you opened it. Cancel and review it first.");
+      throw changedSinceOpened("The retention");
     const wanted = mode ? { mode, until: new Date(untilMs).toISOString() } : null;
     await setRetention(pinned(status), wanted, values.has("bypass"));
   };
@@ -79,12 +80,13 @@ export function RetentionForm({ status, can }: { status: Status; can: Can }) {
           ]}
         />
       )}
-      <div hidden={!mode} onInput={(event) => setDate((event.target as HTMLInputElement).value)}>
+      <div hidden={!mode}>
         <Field
           label="Retain until"
           name="until"
           type="datetime-local"
           defaultValue={initial}
+          onChange={setDate}
           required
           disabled={!mode}
           hint={`Time zone: ${Intl.DateTimeFormat().resolvedOptions().timeZone}`}
@@ -119,7 +121,8 @@ export const LegalHoldForm = ({ status }: { status: Status }) => (
     <Select
       label="Status"
       name="hold"
-      initial={status.legalHold ? "ON" : "OFF"}
+      required
+      initial={status.legalHold === UNKNOWN ? "" : status.legalHold ? "ON" : "OFF"}
       options={[
         ["On", "ON"],
         ["Off", "OFF"],

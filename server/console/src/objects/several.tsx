@@ -133,7 +133,7 @@ function Deletion({
       {entries.some((one) => one.kind === "folder") && (
         <p>Folders are deleted with everything in them.</p>
       )}
-      <DeleteEffect bucket={bucket} />
+      <DeleteEffect place={{ bucket }} />
       {deleted > 0 && (
         <p class="muted" role="status">
           {count(deleted, "object")} deleted so far.

@@ -148,6 +148,10 @@ function Expiry({ status }: Of) {
     return <UnknownValue needs="reading the lifecycle rules, versions and tags" />;
   if (!status.expiry) return <>Not scheduled</>;
   const { date, rule } = status.expiry;
+  const delays = [
+    (activeRetention(status) || status.legalHold === true) && "is locked",
+    awaitsReplication(status) && "awaits replication",
+  ].filter(Boolean);
   return (
     <>
       {moment(date)}
@@ -157,10 +161,10 @@ function Expiry({ status }: Of) {
         </>
       )}
       {versionId && <small>Calculated from the current rules and versions.</small>}
-      {awaitsReplication(status) && <small>Expiry waits until the version is replicated.</small>}
-      {(activeRetention(status) || status.legalHold === true) && (
+      {delays.length > 0 && (
         <small>
-          {!versionId && "Expiry adds a delete marker. "}This version remains while it is locked.
+          {!versionId && "Expiry adds a delete marker. "}This version remains while it{" "}
+          {delays.join(" or ")}.
         </small>
       )}
     </>

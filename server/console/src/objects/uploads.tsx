@@ -2,21 +2,20 @@
 
 import { ChevronDown, ChevronUp, Pause, Play, X } from "lucide-preact";
 import { useEffect, useState } from "preact/hooks";
-import type { ObjectPlace } from "../api/s3";
-import { abandon, upload } from "../api/upload";
+import { isPreconditionFailed } from "../api/s3";
+import { type Upload, abandon, upload } from "../api/upload";
 import { bytes, count, sum } from "../format";
 import { Shared, refresh } from "../state";
 import { Bar, IconButton } from "../ui/parts";
+import { UploadConflicts } from "./upload-conflicts";
 
 const FILES_AT_ONCE = 2;
 const ROWS_MAX = 50;
 const REDRAW_MS = 100;
 /** In the order in which they are shown. */
-const STATES = ["failed", "sending", "paused", "waiting", "done"] as const;
+const STATES = ["failed", "conflict", "sending", "paused", "waiting", "done"] as const;
 
-interface Job {
-  place: ObjectPlace;
-  file: File;
+interface Job extends Upload {
   state: (typeof STATES)[number];
   sent: number;
   /** The checksum, or why it has failed. */
@@ -34,8 +33,8 @@ function changed() {
   }, REDRAW_MS);
 }
 
-export function enqueue(place: ObjectPlace, file: File) {
-  jobs.value.add({ place, file, state: "waiting", sent: 0 });
+export function enqueue(wanted: Upload) {
+  jobs.value.add({ ...wanted, state: "waiting", sent: 0 });
   goOn();
 }
 
@@ -57,13 +56,14 @@ async function run(job: Job) {
   running.set(job, stop);
   job.state = "sending";
   try {
-    job.outcome = await upload(job.place, job.file, stop.signal, (sent) => {
+    job.outcome = await upload(job, stop.signal, (sent) => {
       job.sent = sent;
       changed();
     });
     Object.assign(job, { state: "done", sent: job.file.size });
   } catch (error) {
-    if (!stop.signal.aborted)
+    if (isPreconditionFailed(error)) Object.assign(job, { state: "conflict", sent: 0 });
+    else if (!stop.signal.aborted)
       Object.assign(job, { state: "failed", outcome: (error as Error).message });
     stop.abort();
     if (!jobs.value.has(job)) abandon(job.place, job.file);
@@ -79,6 +79,11 @@ function move(some: Job[], state: "paused" | "waiting") {
     running.get(job)?.abort();
   }
   goOn();
+}
+
+function replace(some: Job[]) {
+  for (const job of some) job.mayReplace = true;
+  move(some, "waiting");
 }
 
 function cancel(some: Job[]) {
@@ -106,6 +111,7 @@ export function Uploads() {
   }, []);
   if (all.length === 0) return null;
   const byState = STATES.map((state) => all.filter((job) => job.state === state));
+  const conflicts = all.filter((job) => job.state === "conflict");
   const [failed, done] = [byState[0].length, byState.at(-1)!.length];
   return (
     <aside class="uploads card" aria-label="Uploads">
@@ -136,6 +142,13 @@ export function Uploads() {
         value={sum(all.map((job) => job.sent))}
         of={sum(all.map((job) => job.file.size))}
       />
+      {conflicts.length > 0 && (
+        <UploadConflicts
+          places={conflicts.map((job) => job.place)}
+          onSkip={() => cancel(conflicts)}
+          onReplace={() => replace(conflicts)}
+        />
+      )}
       {isOpen && (
         <ul tabIndex={0} aria-label="Files">
           {byState
@@ -160,6 +173,7 @@ function Row({ job }: { job: Job }) {
   } = job;
   const told = {
     failed: outcome,
+    conflict: "Not uploaded: an object with this name exists",
     sending: `${bytes(sent)} of ${bytes(size)}`,
     paused: `Paused at ${bytes(sent)}`,
     waiting: "Waiting",
@@ -172,15 +186,15 @@ function Row({ job }: { job: Job }) {
         <small class={state}>{told[state]}</small>
         {state === "sending" && <Bar label={key} value={sent} of={size} />}
       </div>
+      {state !== "done" && state !== "conflict" && (
+        <IconButton
+          icon={stands(job) ? Play : Pause}
+          label={`${stands(job) ? "Resume" : "Pause"} ${key}`}
+          onClick={() => move([job], stands(job) ? "waiting" : "paused")}
+        />
+      )}
       {state !== "done" && (
-        <>
-          <IconButton
-            icon={stands(job) ? Play : Pause}
-            label={`${stands(job) ? "Resume" : "Pause"} ${key}`}
-            onClick={() => move([job], stands(job) ? "waiting" : "paused")}
-          />
-          <IconButton icon={X} label={`Cancel ${key}`} onClick={() => cancel([job])} />
-        </>
+        <IconButton icon={X} label={`Cancel ${key}`} onClick={() => cancel([job])} />
       )}
     </li>
   );

@@ -24,8 +24,8 @@ type Version = s3.Entry & { status?: Status; error?: Error };
 type Link = (changes: Query) => string;
 
 async function page({ bucket, key }: s3.ObjectPlace, from?: Query) {
-  const [{ entries, next }, lock] = await Promise.all([
-    s3.list(bucket, { versions: "", prefix: key, "max-keys": PAGE_VERSIONS, ...from }),
+  const [{ entries }, lock] = await Promise.all([
+    s3.list(bucket, { versions: "", prefix: key, "max-keys": PAGE_VERSIONS + 1, ...from }),
     bucketLock(bucket),
   ]);
   const addExpiry = expiryAdder({ bucket, key });
@@ -40,18 +40,22 @@ async function page({ bucket, key }: s3.ObjectPlace, from?: Query) {
         (error: Error) => ({ ...entry, error }),
       );
   };
+  const found = entries.filter((one) => one.key === key);
+  const shown = found.slice(0, PAGE_VERSIONS);
+  const next = { "key-marker": key, "version-id-marker": shown.at(-1)?.versionId };
   return {
-    versions: await Promise.all(entries.filter((one) => one.key === key).map(withStatus)),
-    older: next?.["key-marker"] === key ? next : undefined,
+    versions: await Promise.all(shown.map(withStatus)),
+    older: found.length > shown.length ? next : undefined,
   };
 }
 
 export function Versions({ place, can, to }: { place: s3.ObjectPlace; can: Can; to: Link }) {
   const [from, setFrom] = useState<Query>();
-  const remove = ({ versionId, kind }: Version) => {
+  const remove = ({ versionId, kind }: Version, head?: s3.Head) => {
     const leave = () =>
       versionId === place.versionId && go(to({ versionId: undefined, tab: "Versions" }));
-    if (kind === "object") return deleteVersion({ ...place, versionId }, can, leave);
+    if (kind === "object")
+      return deleteVersion({ place: { ...place, versionId }, head }, can, leave);
     confirmDeletion(
       "this delete marker",
       "If this delete marker is the latest version, deleting it restores the object.",
@@ -69,7 +73,7 @@ export function Versions({ place, can, to }: { place: s3.ObjectPlace; can: Can; 
         <IconButton
           icon={Trash2}
           label={`Delete version ${version.versionId}`}
-          onClick={() => remove(version)}
+          onClick={() => remove(version, status?.head)}
         />
       )}
     </>

@@ -54,9 +54,10 @@ interface FieldProps {
   min?: number;
   max?: number;
   step?: "any";
+  onChange?: (text: string) => void;
 }
 
-export function Field({ label, hint, ...input }: FieldProps) {
+export function Field({ label, hint, onChange, ...input }: FieldProps) {
   const id = useId();
   const autocomplete = input.type === "password" ? "new-password" : "off";
   return (
@@ -68,6 +69,7 @@ export function Field({ label, hint, ...input }: FieldProps) {
         autocomplete={autocomplete}
         autocapitalize="off"
         spellcheck={false}
+        onInput={(event) => onChange?.(event.currentTarget.value)}
         {...(input as object)}
       />
       {hint && <small id={`${id}-hint`}>{hint}</small>}

@@ -1,8 +1,10 @@
 // Reads what a lifecycle sample needs from a bucket, with a bounded number of requests.
 
 import { parse } from "../../api/configuration";
-import { relay, unless } from "../../api/http";
+import { relay } from "../../api/http";
+import { lockOf } from "../../api/object-lock";
 import * as s3 from "../../api/s3";
+import { UNKNOWN } from "../../api/unknown";
 import * as xml from "../../api/xml";
 import { moment } from "../../format";
 import type { Query } from "../../state";
@@ -10,9 +12,6 @@ import type { Version } from "./forecast";
 
 /** Of 1,000 versions each. */
 const PAGES_MAX = 5;
-
-const decoded = (of: Element, name: string) =>
-  decodeURIComponent(xml.text(of, name).replaceAll("+", " "));
 
 async function listPage(bucket: string, query: Query) {
   const response = await relay("GET", s3.target({ bucket }, { ...query, "encoding-type": "url" }));
@@ -23,7 +22,7 @@ async function listPage(bucket: string, query: Query) {
 }
 
 const readVersion = (entry: Element): Version => ({
-  key: decoded(entry, "Key"),
+  key: s3.decoded(entry, "Key"),
   id: xml.text(entry, "VersionId"),
   modified: Date.parse(xml.text(entry, "LastModified")),
   size: entry.localName === "Version" ? Number(xml.text(entry, "Size")) : undefined,
@@ -38,7 +37,7 @@ export async function listVersions(bucket: string, prefix: string, withTags: boo
     const { root, now, isTruncated } = await listPage(bucket, query);
     versions.push(...xml.children(root, "Version", "DeleteMarker").map(readVersion));
     if (!isTruncated || page === PAGES_MAX) return { versions, now, isTruncated };
-    query["key-marker"] = decoded(root, "NextKeyMarker");
+    query["key-marker"] = s3.decoded(root, "NextKeyMarker");
     query["version-id-marker"] = xml.text(root, "NextVersionIdMarker") || undefined;
   }
 }
@@ -47,7 +46,7 @@ export async function listVersions(bucket: string, prefix: string, withTags: boo
 export async function listUploads(bucket: string, prefix: string) {
   const { root, ...page } = await listPage(bucket, { uploads: "", prefix });
   const uploads = xml.children(root, "Upload").map((upload) => ({
-    key: decoded(upload, "Key"),
+    key: s3.decoded(upload, "Key"),
     begun: Date.parse(xml.text(upload, "Initiated")),
   }));
   return { uploads, ...page };
@@ -59,29 +58,22 @@ export const canReadTags = (bucket: string, { key, id }: Version) =>
     () => false,
   );
 
-/** HEAD silently omits a lock that the user may not read, so this asks for each part of it. */
+/** Undefined if the user may not read the lock. */
 export async function readProtection(
   bucket: string,
   { key, id }: Version,
   uses: { lock: boolean; replication: boolean },
 ): Promise<Version["protection"]> {
   const place = { bucket, key, versionId: id };
-  const lockPart = (name: string) =>
-    uses.lock
-      ? s3
-          .ask("GET", s3.target(place, { [name]: "" }))
-          .catch(unless("NoSuchObjectLockConfiguration", null))
-          .catch(unless("InvalidRequest", null)) // The bucket has no object lock.
-      : null;
-  const [hold, retention, head] = await Promise.all([
-    lockPart("legal-hold"),
-    lockPart("retention"),
+  const [{ legalHold, retention }, head] = await Promise.all([
+    lockOf(place, { isEnabled: uses.lock }),
     uses.replication ? relay("HEAD", s3.target(place)) : null,
   ]);
-  if (xml.find(hold, "Status") === "ON") return { until: Infinity, reason: "Legal hold" };
+  if (legalHold === UNKNOWN || retention === UNKNOWN) return undefined;
+  if (legalHold) return { until: Infinity, reason: "Legal hold" };
   if (/PENDING|FAILED/.test(head?.headers.get("x-amz-replication-status") ?? ""))
     return { until: Infinity, reason: "Waiting for replication" };
-  const until = xml.find(retention, "RetainUntilDate");
+  const until = retention?.until;
   return until
     ? { until: Date.parse(until), reason: `Retained until ${moment(until)}` }
     : { until: 0 };

@@ -10,7 +10,7 @@ import { Badge, Loaded, type Tone } from "../../ui/parts";
 import { Table } from "../../ui/table";
 import { GivenFacts } from "../cards";
 import { describe, utcDate } from "./describe";
-import { type Effect, type Sample, byTime, sample } from "./sample";
+import { type Effect, type Sample, byTime, isOutdated, sample } from "./sample";
 
 /** For each kind of effect, so that a frequent kind does not hide the others. */
 const EXAMPLES_MAX = 25;
@@ -38,6 +38,10 @@ export function Review(props: {
   const load = useLoad(() => scan);
   const save = async () => {
     if (isEnabled && load.data === undefined) throw new Error("Wait for the sample before saving.");
+    if (load.data && (await isOutdated(bucket, load.data)))
+      throw new Error(
+        "Versioning has changed since this sample. Cancel and review the rule again.",
+      );
     await lifecycle.change(bucket, before, rule);
     // After this dialog has closed, so that the focus returns to the page.
     setTimeout(props.onSaved);

@@ -2,11 +2,11 @@
 // Rules interact, so the sample is the difference between the forecasts with and without this rule.
 
 import * as buckets from "../../api/buckets";
-import { replaceRule } from "../../api/configuration";
+import { isEqual, replaceRule } from "../../api/configuration";
 import * as lifecycle from "../../api/lifecycle";
 import * as replication from "../../api/replication";
+import { isDenied } from "../../api/unknown";
 import { count, number } from "../../format";
-import { isDenied } from "../cards";
 import { type History, type Version, afterDays, forecast } from "./forecast";
 import { canReadTags, listUploads, listVersions, readProtection } from "./inventory";
 
@@ -28,7 +28,12 @@ export interface Sample {
   scope: string[];
   /** Why the sample may be incomplete or wrong. */
   caveats: string[];
+  /** The setting that decided which deletions are permanent. */
+  versioning?: buckets.Versioning;
 }
+
+export const isOutdated = async (bucket: string, { versioning }: Sample) =>
+  versioning !== undefined && !isEqual(await buckets.versioning(bucket), versioning);
 
 export const byTime = (one: Effect, other: Effect) => (one.at === other.at ? 0 : one.at - other.at);
 const unknown = () => undefined;
@@ -58,6 +63,7 @@ export async function sample(
     effects: parts.flatMap((part) => part.effects).sort(byTime),
     scope: parts.flatMap((part) => part.scope),
     caveats: parts.flatMap((part) => part.caveats),
+    versioning: parts[0]?.versioning,
   };
 }
 
@@ -113,7 +119,11 @@ async function sampleVersions(
     const { key } = version;
     const isPartial = isTruncated && key === versions.at(-1)!.key;
     if (!histories.has(key))
-      histories.set(key, { versions: [], isPartial, isVersioned: isVersioned(key, versioning) });
+      histories.set(key, {
+        versions: [],
+        isPartial,
+        isVersioned: buckets.isVersioned(key, versioning),
+      });
     histories.get(key)!.versions.push(version);
   }
   const predict = () =>
@@ -130,24 +140,8 @@ async function sampleVersions(
   return {
     effects: [...predict(), ...blocked.map((effect) => ({ ...effect, at: Infinity }))],
     ...notes,
+    versioning,
   };
-}
-
-function isVersioned(key: string, versioning?: buckets.Versioning) {
-  if (versioning?.status !== "Enabled") return false;
-  if (versioning.excludesFolders && key.endsWith("/")) return false;
-  return !versioning.excludedPrefixes?.some((pattern) => {
-    const [first, ...pieces] = pattern.split("*");
-    let end = first.length;
-    return (
-      key.startsWith(first) &&
-      pieces.every((piece) => {
-        const at = key.indexOf(piece, end);
-        end = at + piece.length;
-        return at >= 0;
-      })
-    );
-  });
 }
 
 function effectsOn(history: History, rule: lifecycle.Rule, others: lifecycle.Rule[], now: number) {

@@ -153,7 +153,7 @@ const TargetFields = ({ before }: { before?: replication.Target }) => (
           name="bandwidth"
           initial={before?.bandwidthlimit || undefined}
           unit="MiB"
-          hint="Empty for no limit."
+          hint="Empty or 0 for no limit."
         />
         <IntegerField
           label="Health check interval in seconds"
