@@ -154,7 +154,8 @@ test("a decommission shows its share, rate and time left", async (t) => {
   const info = Object.assign(json[0].decommissionInfo, {
     startTime: "2031-01-01T10:00:00Z",
     totalSize: 10 * 2 ** 40,
-    currentSize: 7 * 2 ** 40,
+    currentSize: 5 * 2 ** 40,
+    bytesLeft: 3 * 2 ** 40,
     bytesDecommissioned: 2 ** 40,
   });
   t.after(() => person.page.unrouteAll());

@@ -95,3 +95,15 @@ test("a run has only the rights of its user", async () => {
   assert.match(failure.remedy, /allow this user s3:\*/);
   assert.equal(await hasTestBucket(), false);
 });
+
+test("a node that is down causes one warning, and the other is measured", async () => {
+  await peer.stop();
+  await person.open("benchmark");
+  await person.fill({ "S3 requests": false, "Seconds per step": "0.1" });
+  await person.press("Start");
+  await person.role("region", "Drive speed").getByText("drive1").waitFor();
+  assert.equal(await person.page.getByText("Not measured").count(), 1);
+  await person.page.getByText(/^\d+ more$/).click();
+  await person.sees(`network of ${new URL(peer.url).host}`);
+  await person.judge("benchmark-node-down");
+});

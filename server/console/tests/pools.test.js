@@ -59,6 +59,8 @@ test("rebalancing is paused and resumed, and a decommission is followed to its e
   node = await startNode({ port, consolePort, drives });
   await person.sees(/MiB have moved. Remove the pool from the command line/);
   assert((await admin(node, "GET", "pools/list"))[0].decommissionInfo.complete);
+  await person.sees(/^Completed/);
+  assert.equal(await person.role("region", "Rebalancing").getByText("0 B").count(), 0);
   await person.follow("Healing");
   await person.sees("4 of 4 drives online");
   person.hasSeenNoFault();
@@ -82,8 +84,10 @@ test("an object that has lost more shards than its parity is listed as unrecover
   }
   node = await startNode({ drives });
 
-  const person = await visit(t, node, "healing");
+  const person = await visit(t, node, "buckets");
+  await person.follow("Show healing");
   await person.sees("4 of 4 drives online, 0 being rebuilt");
+  await person.sees("If this lasts, scan for unrecoverable objects");
   await person.fill({ Bucket: "absent" });
   await person.press("Scan");
   await person.sees("does not exist");
@@ -96,6 +100,11 @@ test("an object that has lost more shards than its parity is listed as unrecover
   await person.choose("State", "Unavailable");
   await person.press("Scan");
   await person.sees("Scan complete: 0 found");
+
+  await person.choose("State", "Any");
+  await person.press("Scan");
+  await person.follow("data/<b>lost");
+  await person.page.getByRole("dialog", { name: "<b>lost" }).waitFor();
   person.hasSeenNoFault();
 });
 

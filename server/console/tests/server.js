@@ -40,8 +40,8 @@ export function newFolder() {
   return folder;
 }
 
-/** With `consolePort: null` the console is given no address. */
-export async function startNode({ port, consolePort, drives, env } = {}) {
+/** With `consolePort: null` the console is given no address. `check` is the health check to wait for. */
+export async function startNode({ port, consolePort, drives, env, check = "cluster" } = {}) {
   drives ??= [`${newFolder()}/drive`];
   port ??= await freePort();
   if (consolePort === undefined) consolePort = await freePort();
@@ -70,7 +70,7 @@ export async function startNode({ port, consolePort, drives, env } = {}) {
     log: "",
     drives,
     /** Starts the node again after `stop`. */
-    restart: () => startNode({ port, consolePort, drives, env }),
+    restart: (check) => startNode({ port, consolePort, drives, env, check }),
     url: `http://127.0.0.1:${port}`,
     console: `http://127.0.0.1:${consolePort}`,
     s3: (method, path, body, headers) => client.fetch(node.url + path, { method, body, headers }),
@@ -85,7 +85,7 @@ export async function startNode({ port, consolePort, drives, env } = {}) {
     output.on("data", (text) => (node.log += text));
   await until("the node serves", async () => {
     assert.equal(child.exitCode, null, node.log);
-    return node.log.includes("Root user:") && (await fetch(`${node.url}/minio/health/cluster`)).ok;
+    return node.log.includes("Root user:") && (await fetch(`${node.url}/minio/health/${check}`)).ok;
   });
   return node;
 }

@@ -28,11 +28,27 @@ export function Benchmark() {
             : run?.error
         }
       />
-      {run?.errors?.map((text) => (
-        <p class="note warn">Not measured: {text}</p>
-      ))}
+      {run?.errors && <NotMeasured errors={run.errors} />}
       {run?.report && <Results {...run.report} />}
     </Page>
+  );
+}
+
+/** One node that is down causes an error for each of its peers. */
+function NotMeasured({ errors: [first, ...more] }: { errors: string[] }) {
+  if (!first) return null;
+  return (
+    <div class="note warn not-measured">
+      <p>Not measured: {first}</p>
+      {more.length > 0 && (
+        <details>
+          <summary>{more.length} more</summary>
+          {more.map((text) => (
+            <p>{text}</p>
+          ))}
+        </details>
+      )}
+    </div>
   );
 }
 

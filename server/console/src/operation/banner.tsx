@@ -8,15 +8,23 @@ import { count } from "../format";
 import { href, useLoad } from "../state";
 import type { Children, Tone } from "../ui/parts";
 import { RunbookLink } from "../ui/runbook";
-import { isOnline, loadLayout } from "./cluster";
+import { type ErasureSet, isOnline, loadLayout } from "./cluster";
 
 const POLL_MS = 5000;
 const TIMEOUT_MS = 15_000;
 
 const OUTAGES: Record<string, [tone: Tone, effect: string, runbook: string]> = {
   degraded: ["warn", "Reads and writes continue with less redundancy.", "degraded-set"],
-  "read-only": ["bad", "Writes and deletes fail until more drives are online.", "read-only-set"],
-  unavailable: ["bad", "Reads and writes fail until more drives are online.", "read-only-set"],
+  "read-only": [
+    "bad",
+    "Writes and deletes fail there until more drives are online.",
+    "read-only-set",
+  ],
+  unavailable: [
+    "bad",
+    "Reads and writes fail there until more drives are online.",
+    "read-only-set",
+  ],
 };
 
 async function loadState(): Promise<string | undefined> {
@@ -26,9 +34,16 @@ async function loadState(): Promise<string | undefined> {
   return headers?.["x-basalt-state"];
 }
 
-async function describe(state: string): Promise<string | undefined> {
+/** For example "1 degraded, 2 healthy". */
+const countByState = (sets: ErasureSet[]) =>
+  [...new Set(sets.map((set) => set.state))]
+    .map((state) => `${sets.filter((set) => set.state === state).length} ${state}`)
+    .join(", ");
+
+async function describe(state: string) {
   if (!may("ServerInfo")) return undefined;
-  const sets = (await loadLayout()).sets.filter((set) => set.state === state);
+  const all = (await loadLayout()).sets;
+  const sets = all.filter((set) => set.state === state);
   if (sets.length === 0) return undefined;
   const drives = sets.flatMap((set) => set.drives);
   const [online, healing] = [drives.filter(isOnline), drives.filter((drive) => drive.healing)];
@@ -36,7 +51,11 @@ async function describe(state: string): Promise<string | undefined> {
   if (healing.length > 0) facts.push(`${healing.length} healing`);
   else if (online.length === drives.length) facts.push("objects are pending heal");
   const subject = sets.length === 1 ? `${sets[0].title} is` : `${sets.length} erasure sets are`;
-  return `${subject} ${state}: ${facts.join(", ")}.`;
+  return {
+    summary: `${subject} ${state}: ${facts.join(", ")}.`,
+    others: countByState(all.filter((set) => set.state !== state)),
+    areDrivesOnline: online.length === drives.length,
+  };
 }
 
 const Note = (props: { tone: Tone; children: Children }) => (
@@ -52,10 +71,17 @@ function Outage({ state }: { state: string }) {
   return (
     <Note tone={tone}>
       <p>
-        <strong>{details ?? `An erasure set is ${state}.`}</strong> {effect}
+        <strong>{details?.summary ?? `An erasure set is ${state}.`}</strong> {effect}
+        {details?.others && ` Other sets: ${details.others}.`}
       </p>
-      {may("ServerInfo") && <a href={href("drives")}>Show the drives</a>}
-      <RunbookLink name={runbook}>Open the runbook</RunbookLink>
+      <span class="row">
+        {details?.areDrivesOnline ? (
+          <a href={href("healing")}>Show healing</a>
+        ) : (
+          may("ServerInfo") && <a href={href("drives")}>Show the drives</a>
+        )}
+        <RunbookLink name={runbook}>Open the runbook</RunbookLink>
+      </span>
     </Note>
   );
 }

@@ -78,6 +78,7 @@ function SetCard({ set, metric }: { set: ErasureSet; metric: Cluster["metric"] }
         {set.drives.map((drive) => (
           <DriveTile
             drive={drive}
+            hasQuorum={tone !== "bad"}
             figure={(name) => metric(`basalt_drive_${name}`, set.number, drive.disk_index)}
           />
         ))}
@@ -93,7 +94,7 @@ const NOT_ONLINE: Record<string, string> = { damaged: "Damaged", joining: "Joini
 const percent = (done: number, all: number) =>
   `${Math.min(100, Math.floor((100 * done) / all) || 0)} %`;
 
-function DriveTile({ drive, figure }: Of) {
+function DriveTile({ drive, figure, hasQuorum }: Of & { hasQuorum: boolean }) {
   const { usedspace: used = 0, totalspace: total = 0 } = drive;
   const [payload, scrubbed, wrong] = ["payload_bytes", "scrubbed_bytes", "wrong_shards"].map(
     (name) => figure(name) ?? 0,
@@ -117,7 +118,7 @@ function DriveTile({ drive, figure }: Of) {
         )}
       </div>
       {!isOnline(drive) ? (
-        <NotOnline drive={drive} />
+        <NotOnline drive={drive} hasQuorum={hasQuorum} />
       ) : drive.healing ? (
         <Healing drive={drive} figure={figure} />
       ) : (
@@ -139,7 +140,7 @@ function DriveTile({ drive, figure }: Of) {
   );
 }
 
-function NotOnline({ drive }: { drive: Drive }) {
+function NotOnline({ drive, hasQuorum }: { drive: Drive; hasQuorum: boolean }) {
   const { offlineReason, replaceCommand, condition } = drive;
   if (condition === "joining")
     return <small>The drive waits for its erasure set to admit it.</small>;
@@ -149,13 +150,11 @@ function NotOnline({ drive }: { drive: Drive }) {
       : offlineReason
         ? `The drive is offline: ${offlineReason}`
         : "The drive does not respond. See the log of its node";
+  const runbook = replaceCommand ? "replace-a-drive" : "degraded-set";
   return (
     <>
       <small>
-        {cause}.{" "}
-        <RunbookLink name={replaceCommand ? "replace-a-drive" : "degraded-set"}>
-          What to do
-        </RunbookLink>
+        {cause}. <RunbookLink name={hasQuorum ? runbook : "read-only-set"}>What to do</RunbookLink>
       </small>
       {replaceCommand && (
         <Copyable

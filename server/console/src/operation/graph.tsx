@@ -12,6 +12,8 @@ interface GraphProps {
   /** From one unit to the next. */
   base: 1000 | 1024;
   format: (value: number) => string;
+  /** Why there are no samples, if waiting does not help. */
+  whyEmpty?: string;
 }
 
 /** The next figure above that is round in its unit. */
@@ -21,12 +23,12 @@ function ceiling(value: number, base: number): number {
   return unit * (steps.find((step) => step * unit >= value) ?? base);
 }
 
-export function Graph({ title, about, times, lines, base, format }: GraphProps) {
+export function Graph({ title, about, times, lines, base, format, whyEmpty }: GraphProps) {
   const [pointer, setPointer] = useState<number>();
   if (times.length < 2)
     return (
       <Card title={title} about={about}>
-        <p class="empty muted">Collecting the first samples.</p>
+        <p class="empty muted">{whyEmpty ?? "Collecting the first samples."}</p>
       </Card>
     );
   const [first, last] = [times[0], times.at(-1)!];

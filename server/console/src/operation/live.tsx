@@ -36,10 +36,14 @@ function Live<T extends { time: string }>(props: LiveProps<T>) {
   useEffect(() => {
     if (isPaused) return;
     const stop = new AbortController();
+    const lost = new Error("The connection to the node was lost. Select Resume to reconnect.");
     const run = async () => {
       setError(undefined);
-      if (props.replays) setLines([]);
+      // Earlier lines stay until the node has answered.
+      let mustClear = props.replays;
       for await (const news of follow<T>(props.call, props.query, stop.signal)) {
+        if (mustClear) setLines([]);
+        mustClear = false;
         setState((state) => (state === "Paused" ? state : "Live"));
         // Filtered as they come, or a busy server would push out what is looked for.
         const wanted = news
@@ -47,11 +51,11 @@ function Live<T extends { time: string }>(props: LiveProps<T>) {
           .sort((one, other) => other.time.localeCompare(one.time));
         setLines((before) => [...wanted, ...before].slice(0, LINES_MAX));
       }
-      throw new Error("The node has closed the connection.");
+      throw lost;
     };
     run().catch((error) => {
       if (stop.signal.aborted) return;
-      setError(error);
+      setError(error instanceof TypeError ? lost : error);
       setState("Paused");
     });
     return () => stop.abort();

@@ -149,6 +149,11 @@ function Graphs({ samples }: { samples: Sample[] }) {
       <Graph
         title="Capacity"
         about="On all drives, including parity and offline drives"
+        whyEmpty={
+          samples.at(-1)?.missingSets
+            ? "Unknown until every erasure set has a drive online."
+            : undefined
+        }
         times={complete.map((sample) => sample.atMs)}
         base={1024}
         format={bytes}

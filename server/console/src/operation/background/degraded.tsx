@@ -3,6 +3,7 @@
 import { useState } from "preact/hooks";
 import { tell } from "../../api/admin";
 import { bytes, count, number } from "../../format";
+import { href } from "../../state";
 import { Field, Select, type Values, useSubmit } from "../../ui/form";
 import { Badge, Card } from "../../ui/parts";
 import { RunbookLink } from "../../ui/runbook";
@@ -30,9 +31,18 @@ const STATES: Record<string, string> = {
 
 const details = ({ bucket, key, versionId, missingOn = [], offline = [], error }: Version) => (
   <>
-    <bdi class="name">
-      {bucket}/{key}
-    </bdi>
+    <a
+      href={href("buckets", {
+        bucket,
+        prefix: key.slice(0, key.lastIndexOf("/") + 1),
+        key,
+        versionId,
+      })}
+    >
+      <bdi class="name">
+        {bucket}/{key}
+      </bdi>
+    </a>
     {versionId !== "null" && <small>Version {versionId}</small>}
     {missingOn.length > 0 && <small>Missing or corrupt on {missingOn.join(", ")}</small>}
     {offline.length > 0 && <small>Offline: {offline.join(", ")}</small>}

@@ -55,7 +55,8 @@ function Status({ drives, activity }: { drives: Drive[]; activity?: Activity }) 
     drives.filter((drive) => !isOnline(drive)),
     drives.filter((drive) => drive.healing),
   ];
-  const isIdle = replaced.length === 0 && offline.length === 0 && !healing.queued;
+  const areDrivesHealthy = replaced.length === 0 && offline.length === 0;
+  const isIdle = areDrivesHealthy && !healing.queued;
   return (
     <Card
       title="Progress"
@@ -89,6 +90,12 @@ function Status({ drives, activity }: { drives: Drive[]; activity?: Activity }) 
         {offline.length > 0 && (
           <p class="muted">
             Shards on offline drives are healed when the drives return or are replaced.
+          </p>
+        )}
+        {areDrivesHealthy && healing.secondsLeft === Infinity && (
+          <p class="muted">
+            All drives are online, but the queue is not shrinking. If this lasts, scan for
+            unrecoverable objects: they stay queued until you restore or delete them.
           </p>
         )}
         {isIdle && (

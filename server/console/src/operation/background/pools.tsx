@@ -23,6 +23,8 @@ interface Pool {
     totalSize: number;
     /** Free space. */
     currentSize: number;
+    /** Object data that the pool still holds. A node of an earlier release omits it. */
+    bytesLeft?: number;
     complete: boolean;
     canceled: boolean;
     objectsDecommissioned: number;
@@ -111,7 +113,9 @@ function PoolSection({
   const pool = latest(series);
   const [{ decommissionInfo: info, sets }, state] = [pool, stateOf(pool)];
   // These sizes exclude parity, like the bytes moved, but cover only the drives that are online.
-  const bytesLeft = members?.some(lacksDrives) ? undefined : info.totalSize - info.currentSize;
+  const bytesLeft = members?.some(lacksDrives)
+    ? undefined
+    : (info.bytesLeft ?? info.totalSize - info.currentSize);
   const command = (verb: string) =>
     `mc admin decommission ${verb} ALIAS ${shellQuoted(pool.cmdline)}`;
   return (
@@ -141,6 +145,7 @@ function PoolSection({
       {state === "Decommissioning" && (
         <>
           <Decommission series={series} bytesLeft={bytesLeft} />
+          <small>Data counts as moved when this pool releases it, which happens in batches.</small>
           <LastErrorOf
             all={workersNamed(activity, "rebalance").filter(
               ({ set }) => set! >= sets.start && set! < sets.end,

@@ -65,6 +65,8 @@ export function Rebalance({
   const [load, workers] = [useSeries(loadStatus), workersNamed(activity, "rebalance")];
   const [status, work] = [load.data && latest(load.data), summarise(workers)];
   const isRunning = status?.title === "Running";
+  // The totals omit a decommissioned pool, whose own section shows them.
+  const hasTotals = status?.title !== "Completed" || status.keys > 0;
   return (
     <Card
       title="Rebalancing"
@@ -92,8 +94,8 @@ export function Rebalance({
               status ? (
                 <Figures
                   of={{
-                    "Keys moved": number(status.keys),
-                    "Data moved": bytes(status.bytes),
+                    "Keys moved": hasTotals && number(status.keys),
+                    "Data moved": hasTotals && bytes(status.bytes),
                     Rate: isRunning && perSecond(rate(part(series, (one) => one?.bytes)), bytes),
                     "Time left in pass": isRunning && known(status.left || undefined, duration),
                     Elapsed: duration(status.elapsed),

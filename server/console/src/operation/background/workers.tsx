@@ -2,9 +2,11 @@
 
 import { useState } from "preact/hooks";
 import { bytes, count, moment, number } from "../../format";
+import { useLoad } from "../../state";
 import { Dialog } from "../../ui/dialog";
 import { Badge, Page, type Tone } from "../../ui/parts";
 import { type Column, List, Table } from "../../ui/table";
+import { type ErasureSet, loadLayout } from "../cluster";
 import {
   type Instance,
   type Worker,
@@ -89,6 +91,7 @@ const FIGURES: Column<Row>[] = [
 
 export function Workers() {
   const [activity, [opened, setOpened]] = [useActivity(), useState("")];
+  const sets = useLoad(loadLayout).data?.sets;
   const names = new Set(
     nodesOf(activity.data).flatMap(({ workers }) => workers.map(({ name }) => name)),
   );
@@ -127,8 +130,8 @@ export function Workers() {
               error: activity.error,
               data: workersNamed(activity.data, opened).map((one) => rowOf([one])),
             }}
-            name={({ first }) => `${first.node} ${scopeOf(first)}`}
-            columns={[["Node", (row) => <Location {...row} />, "main"], ...FIGURES]}
+            name={({ first }) => `${first.node} ${scopeOf(first, sets)}`}
+            columns={[["Node", (row) => <Location {...row} sets={sets} />, "main"], ...FIGURES]}
             empty={<p class="note plain">No responding node runs this worker.</p>}
           />
         </Dialog>
@@ -137,13 +140,17 @@ export function Workers() {
   );
 }
 
-const scopeOf = ({ set, drive }: Worker) =>
-  drive ?? (set === null ? "Whole cluster" : `Erasure set ${set + 1}`);
+/** A set that is not in the layout, such as a decommissioned one, is named as in the log's fields. */
+function scopeOf({ set, drive }: Worker, sets?: ErasureSet[]) {
+  if (drive !== null) return drive;
+  if (set === null) return "Whole cluster";
+  return sets?.find((one) => one.number === set)?.title ?? `set=${set}`;
+}
 
-const Location = ({ first, all }: Row) => (
+const Location = ({ first, all, sets }: Row & { sets?: ErasureSet[] }) => (
   <>
     {first.node}
-    <small>{scopeOf(first)}</small>
+    <small>{scopeOf(first, sets)}</small>
     {first.progress.lastPass && <small>Last pass: {moment(first.progress.lastPass)}</small>}
     <LastErrorOf all={all} />
   </>
