@@ -12,6 +12,8 @@ export interface Bucket {
   created: string;
   size?: number;
   objects?: number;
+  /** An erasure set did not respond. A partial count would look like data loss. */
+  isUsageUnknown?: boolean;
   access?: { read: boolean; write: boolean };
   details?: {
     versioning: boolean;
@@ -24,7 +26,7 @@ export interface Bucket {
 /** S3 knows which there are just now; the account has their sizes, and those that may not be listed. */
 export async function all(): Promise<Bucket[]> {
   const [account, listed] = await Promise.all([
-    tell<{ Buckets: Bucket[] }>("accountinfo"),
+    tell<{ Buckets: Bucket[]; UsageIncomplete?: boolean }>("accountinfo"),
     ask("GET", "/").catch(unless("AccessDenied", null)),
   ]);
   const known = new Map(account.Buckets.map((bucket) => [bucket.name, bucket]));
@@ -32,7 +34,9 @@ export async function all(): Promise<Bucket[]> {
     const name = xml.text(one, "Name");
     if (!known.has(name)) known.set(name, { name, created: xml.text(one, "CreationDate") });
   }
-  return [...known.values()].sort((one, other) => (one.name < other.name ? -1 : 1));
+  return [...known.values()]
+    .map((bucket) => ({ ...bucket, isUsageUnknown: account.UsageIncomplete }))
+    .sort((one, other) => (one.name < other.name ? -1 : 1));
 }
 
 export const make = (bucket: string, withLock: boolean) =>

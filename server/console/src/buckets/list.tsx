@@ -22,9 +22,16 @@ export function Buckets() {
 }
 
 function totals(all: buckets.Bucket[]) {
+  if (all.some((bucket) => bucket.isUsageUnknown))
+    return `${count(all.length, "bucket")} · usage unknown until every erasure set responds`;
   const sizes = all.flatMap(({ size }) => size ?? []);
   const bound = sizes.length < all.length ? "at least " : "";
   return count(all.length, "bucket") + (sizes.length > 0 ? ` · ${bound}${bytes(sum(sizes))}` : "");
+}
+
+function usage(bucket: buckets.Bucket, value: number | undefined, format: typeof bytes) {
+  if (bucket.isUsageUnknown) return "Unknown";
+  return value === undefined ? "–" : format(value);
 }
 
 function All() {
@@ -70,12 +77,8 @@ function All() {
             ),
             "main",
           ],
-          [
-            "Objects",
-            ({ objects }) => (objects === undefined ? "–" : number(objects)),
-            "figure minor",
-          ],
-          ["Size", ({ size }) => (size === undefined ? "–" : bytes(size)), "figure"],
+          ["Objects", (bucket) => usage(bucket, bucket.objects, number), "figure minor"],
+          ["Size", (bucket) => usage(bucket, bucket.size, bytes), "figure"],
           ["Created", ({ created }) => moment(created), "figure minor"],
           actions<buckets.Bucket>(({ name }) => (
             <a
