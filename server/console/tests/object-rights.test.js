@@ -129,3 +129,20 @@ test("a restricted access key of root is offered only what its own policy allows
   await person.open("keys");
   await offers(person, "You may not list access keys", []);
 });
+
+test("a folder can be selected by a user who has rights only inside it", async (t) => {
+  await node.put("/files/home/bob/old", "text");
+  const person = await as(
+    t,
+    "bob",
+    allow("s3:ListBucket"),
+    allow("s3:*Object", "files/home/bob/*"),
+  );
+  await person.open("buckets", { bucket: "files", prefix: "home/" });
+  await person.role("link", "bob/").waitFor();
+  assert.equal(await person.field("Select home/bob/").count(), 1);
+  await person.fill({ "Select home/bob/": true });
+  await person.press("Delete");
+  await person.submit("Delete");
+  assert.equal((await node.s3("HEAD", "/files/home/bob/old")).status, 404);
+});

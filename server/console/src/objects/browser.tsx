@@ -15,7 +15,7 @@ import {
 } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { isTier } from "../api/object-status";
-import { type Can, usePermissions } from "../api/permissions";
+import { type Can, permissions } from "../api/permissions";
 import * as s3 from "../api/s3";
 import { isDenied } from "../api/unknown";
 import { BucketTabs, Summary } from "../buckets/settings";
@@ -54,7 +54,7 @@ export function Browser(where: Where) {
     ...pages.at(-1),
   };
   const listing = useLoad(() => s3.list(bucket, asked), [asked]);
-  const rights = usePermissions(where);
+  const rights = useLoad(() => Promise.all([permissions(where), permissions({ bucket })]));
   // The table's columns depend on the permissions, so it waits for them.
   const load: typeof listing = rights.data ? listing : { error: rights.error };
   // The empty object that stands for this folder is no entry of it.
@@ -62,9 +62,11 @@ export function Browser(where: Where) {
     load.data?.entries.filter((one) => one.isLatest && (one.key !== prefix || one.size > 0)) ?? [];
   const chosen = entries.filter((one) => one.kind !== "marker" && ticked.includes(one.key));
   const [key, versionId] = [query.get("key"), query.get("versionId") ?? undefined];
-  const can = rights.data ?? (() => false);
+  const [can, canAnywhere] = rights.data ?? [() => false, () => false];
   const mayUpload = can("s3:PutObject");
-  const maySelect = can("s3:GetObject") || can("s3:DeleteObject");
+  // Downloading or deleting a folder needs rights on the keys below it.
+  const canSelected = entries.some((one) => one.kind === "folder") ? canAnywhere : can;
+  const maySelect = canSelected("s3:GetObject") || canSelected("s3:DeleteObject");
   const isDragging = useDrop(where, mayUpload);
   const next = load.data?.next;
   return (
