@@ -345,7 +345,12 @@ test("OpenID lets in the browser that began, with the guest's rights", async () 
   assert.equal(await (await other.page.goto(link)).text(), "open");
   await person.open("users");
   await person.sees("grace");
-  await person.sees(/denied/i);
+  await person.sees("It needs the permission admin:ListUsers.");
+  const status = await person.page.evaluate(async () => {
+    const headers = { "x-console-token": localStorage.getItem("token") };
+    return (await fetch("api/relay?to=/minio/admin/v3/list-users", { headers })).status;
+  });
+  assert.equal(status, 403);
   assert.equal(await person.role("link", "Users").count(), 0);
   person.hasSeenNoFault();
 });
