@@ -11,7 +11,7 @@ use clap::Args;
 use crate::verdict::Verdict;
 use crate::{command, server};
 
-const LIMIT: Duration = Duration::from_secs(20 * 60);
+const LIMIT: Duration = Duration::from_secs(40 * 60);
 
 #[derive(Args)]
 pub(crate) struct Options {
