@@ -75,7 +75,7 @@ async fn grow(runtime: &GlommioRuntime, path: &Path, plan: &Plan) {
     drive.mark_formed().await.expect("the drive works");
     tell_state(&drive, "new").await;
     for &size in &plan.sizes {
-        heading("Basalt", size);
+        heading(size);
         write(&drive, had..size).await;
         // As after a kill: without a last checkpoint.
         drive.fence(Error::Unavailable { reason: "it is opened anew" });

@@ -1,26 +1,21 @@
-//! How one drive scales with the number of keys, compared with fjall:
-//! `bench-index DIRECTORY MIB KEYS...`.
+//! How one drive scales with the number of keys: `bench-index DIRECTORY MIB KEYS...`.
 //!
-//! Each runs in its own process with `MIB` MiB for its index. For each key count, the benchmark
-//! writes small objects, reopens the store, looks up existing and missing keys, and lists all keys.
+//! The drive has `MIB` MiB for its index. For each key count, the benchmark
+//! writes small objects, reopens the drive, looks up existing and missing keys, and lists all keys.
 //! At the end the drive deletes and purges everything.
 #![expect(clippy::print_stdout, reason = "a tool")]
 #![expect(clippy::disallowed_methods, reason = "it measures real time")]
 
-mod beside;
 mod drive;
 mod emptying;
 mod meter;
 mod objects;
 
 use std::path::PathBuf;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-/// In the environment: `basalt` or `fjall`, to measure that one alone.
-const ONLY: &str = "ONLY";
 
 #[derive(Clone)]
 struct Plan {
@@ -46,16 +41,6 @@ fn main() -> ExitCode {
         );
         return ExitCode::FAILURE;
     };
-    match std::env::var(ONLY).as_deref() {
-        Ok("basalt") => drive::measure(&plan),
-        Ok("fjall") => beside::measure(&plan),
-        _ => {
-            for one in ["basalt", "fjall"] {
-                let mut itself = Command::new(std::env::current_exe().expect("this program"));
-                let ended = itself.args(std::env::args().skip(1)).env(ONLY, one).status();
-                assert!(ended.expect("it starts").success(), "{one} was not measured");
-            }
-        }
-    }
+    drive::measure(&plan);
     ExitCode::SUCCESS
 }

@@ -45,8 +45,8 @@ pub(crate) fn resident_mib() -> f64 {
     number("status", "VmRSS:") / 1024.0
 }
 
-pub(crate) fn heading(who: &str, keys: u64) {
-    let title = format!("{who}, {keys} keys");
+pub(crate) fn heading(keys: u64) {
+    let title = format!("{keys} keys");
     println!("\n{title:<28}       1/s    CPU us    read B  written B  resident MiB");
 }
 
