@@ -62,7 +62,7 @@ async fn grow(runtime: &GlommioRuntime, path: &Path, plan: &Plan) {
             generation: 0,
             drives: vec![Member { drive: DriveId(1), voting: true }],
         },
-        allows_migrations: false,
+        level: Default::default(),
         journal_blocks: None,
         segment_blocks: None,
     };

@@ -21,12 +21,8 @@ pub use frame::{
     decode_frame_header, encode_frame, frame_blocks, frame_body,
 };
 
-/// The format in which drives are made.
+/// The format of the journal and the index. Formats from 5 on add a [level](crate::level) to it.
 pub const FORMAT: u16 = 3;
-/// The newest supported format. Its deployment may have removed pools, or refer to MinIO's files.
-pub const MIGRATIONS_FORMAT: u16 = 6;
-/// The first format whose system keys may be copies of cluster records.
-pub const CLUSTER_RECORDS_FORMAT: u16 = 5;
 /// The format that differs only in having several data files.
 pub const SEVERAL_FILES_FORMAT: u16 = 4;
 /// The format that differs only in having no drive key.

@@ -26,6 +26,7 @@ pub mod generation;
 pub mod handle;
 pub mod index;
 mod journal;
+pub mod level;
 pub mod md5;
 pub mod progress;
 pub mod record;

@@ -13,9 +13,10 @@ use crate::drive_key::{DRIVE_KEY_BYTES, DriveKey, DriveKeys};
 use crate::encoding::{Fields, read_u16, read_u32, read_u64, read_u128};
 use crate::error::{Error, Result};
 use crate::format::{
-    CLUSTER_RECORDS_FORMAT, Extent, FORMAT, FrameOwner, LEGACY_FORMAT, MIGRATIONS_FORMAT,
-    SEVERAL_FILES_FORMAT, Span, StoredLocation, map_bytes, put_map,
+    Extent, FORMAT, FrameOwner, LEGACY_FORMAT, SEVERAL_FILES_FORMAT, Span, StoredLocation,
+    map_bytes, put_map,
 };
+use crate::level::{FeatureLevel, NEWEST_FORMAT};
 use crate::removed_pools::RemovedPools;
 use crate::request::SetMap;
 use crate::seam::{Storage, WriteSync};
@@ -99,10 +100,8 @@ fn holds_its_runs(stored: &StoredLocation) -> bool {
 pub struct Files {
     /// The drive has further data files, or is about to get the first of them.
     pub are_several: bool,
-    /// The drive may hold copies of cluster records, which release 0.1.0 would misread.
-    pub have_cluster_records: bool,
-    /// The drive has format 6, which includes format 5.
-    pub allow_migrations: bool,
+    /// The feature level that the drive format stores. It is the initial one before format 5.
+    pub level: FeatureLevel,
     /// Length of the storage at the last checkpoint; 0 where it is not recorded.
     pub length: BlockCount,
     /// The storage was found to end here, and not all that it lost is healed yet.
@@ -110,10 +109,14 @@ pub struct Files {
 }
 
 impl Files {
-    /// Raises the format to 6.
+    /// Raises the level, if a drive format stores it.
     #[must_use]
-    pub fn with_migrations(self) -> Self {
-        Self { have_cluster_records: true, allow_migrations: true, ..self }
+    pub fn raised_to(self, level: FeatureLevel) -> Self {
+        if level > self.level && level.drive_format().is_some() {
+            Self { level, ..self }
+        } else {
+            self
+        }
     }
 }
 
@@ -190,18 +193,14 @@ impl Superblock {
     pub(crate) fn learn_removed(&mut self, removed: RemovedPools) {
         self.sets.removed = self.sets.removed.max(removed);
         if !self.sets.removed.is_empty() {
-            self.files = self.files.with_migrations();
+            self.files = self.files.raised_to(FeatureLevel::Migrations);
         }
     }
 
     /// The format that a release has to know to open the drive.
     pub fn stored_format(&self) -> u16 {
-        match self.files {
-            Files { allow_migrations: true, .. } => MIGRATIONS_FORMAT,
-            Files { have_cluster_records: true, .. } => CLUSTER_RECORDS_FORMAT,
-            Files { are_several: true, .. } => SEVERAL_FILES_FORMAT,
-            _ => self.format,
-        }
+        let without_level = if self.files.are_several { SEVERAL_FILES_FORMAT } else { self.format };
+        self.files.level.drive_format().unwrap_or(without_level)
     }
 
     /// Whether `map` has the drive's position.
@@ -217,7 +216,7 @@ impl Superblock {
         if self.stored_format() > FORMAT {
             put(BASE_FORMAT_AT, &self.format.to_le_bytes());
         }
-        if self.files.have_cluster_records {
+        if self.files.level.drive_format().is_some() {
             put(SEVERAL_FILES_AT, &[self.files.are_several.into()]);
         }
         put(REMOVED_POOLS_AT, &self.sets.removed.encode());
@@ -277,12 +276,14 @@ impl Superblock {
         if !sound {
             return None;
         }
-        let (format, are_several, have_cluster_records) = match read_u16(block, 8) {
-            CLUSTER_RECORDS_FORMAT | MIGRATIONS_FORMAT => {
-                (read_u16(block, BASE_FORMAT_AT), block[SEVERAL_FILES_AT] != 0, true)
+        let stored = read_u16(block, 8);
+        let level = FeatureLevel::highest(|level| level.drive_format() == Some(stored));
+        let (format, are_several) = match (level, stored) {
+            (FeatureLevel::Initial, SEVERAL_FILES_FORMAT) => {
+                (read_u16(block, BASE_FORMAT_AT), true)
             }
-            SEVERAL_FILES_FORMAT => (read_u16(block, BASE_FORMAT_AT), true, false),
-            format => (format, false, false),
+            (FeatureLevel::Initial, format) => (format, false),
+            _ => (read_u16(block, BASE_FORMAT_AT), block[SEVERAL_FILES_AT] != 0),
         };
         if !(LEGACY_FORMAT..=FORMAT).contains(&format) {
             return None;
@@ -338,8 +339,7 @@ impl Superblock {
             scrub_at: read_u64(block, 168),
             files: Files {
                 are_several,
-                have_cluster_records,
-                allow_migrations: read_u16(block, 8) == MIGRATIONS_FORMAT,
+                level,
                 length: BlockCount(read_u64(block, LENGTH_AT)),
                 truncated_at: Some(BlockIndex(read_u64(block, TRUNCATED_AT))).filter(|at| at.0 > 0),
             },
@@ -425,7 +425,7 @@ impl Copies {
 /// Magic, format version and checksum stand where they do in every format to come.
 fn refuse_later_format(block: &[u8]) -> Result<()> {
     let format = read_u16(block, 8);
-    let is_later = format > MIGRATIONS_FORMAT
+    let is_later = format > NEWEST_FORMAT
         && &block[..8] == MAGIC
         && read_u64(block, CRC_AT) == crc64(&block[..CRC_AT]);
     if is_later { Err(Error::LaterFormat { format }) } else { Ok(()) }
@@ -525,8 +525,7 @@ mod tests {
             scrub_at: 10,
             files: Files {
                 are_several: true,
-                have_cluster_records: false,
-                allow_migrations: false,
+                level: FeatureLevel::Initial,
                 length: BlockCount(640),
                 truncated_at: Some(BlockIndex(400)),
             },
@@ -560,7 +559,8 @@ mod tests {
     #[test]
     fn format_5_keeps_the_base_format_and_the_number_of_files() {
         for are_several in [false, true] {
-            let files = Files { are_several, have_cluster_records: true, ..sample(1).files };
+            let files =
+                Files { are_several, level: FeatureLevel::ClusterRecords, ..sample(1).files };
             let superblock = Superblock { files, ..sample(1) };
             let block = superblock.encode(0);
             assert_eq!(

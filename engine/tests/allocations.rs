@@ -73,7 +73,7 @@ async fn new_drive(runtime: SimRuntime, storage: SimStorage, position: u8) -> Si
         position,
         sets: SetCount::default(),
         map: SetMap { epoch: EPOCH, generation: 1, drives: drives.into() },
-        allows_migrations: false,
+        level: Default::default(),
         journal_blocks: Some(BlockCount(2048)),
         segment_blocks: Some(BlockCount(1024)),
     };

@@ -2,10 +2,10 @@
 
 use std::sync::LazyLock;
 
-use basalt_engine::format::MIGRATIONS_FORMAT;
+use basalt_engine::level::NEWEST_FORMAT;
 
 pub(crate) const COMMIT: &str = env!("BASALT_COMMIT");
-pub(crate) const DRIVE_FORMAT: u16 = MIGRATIONS_FORMAT;
+pub(crate) const DRIVE_FORMAT: u16 = NEWEST_FORMAT;
 
 pub(crate) fn full() -> &'static str {
     static FULL: LazyLock<String> = LazyLock::new(|| {

@@ -24,6 +24,7 @@ use crate::drive_key::{DriveKeys, encrypted_keys};
 use crate::error::Result;
 use crate::format::{Extent, FORMAT, FrameKind, body_crc, encode_frame, frame_blocks};
 use crate::index::memory::RequiredRows;
+use crate::level::FeatureLevel;
 use crate::seam::{Runtime, Storage, WriteSync};
 use crate::segment::Stream;
 use crate::superblock::{self, ManifestLocation, Root, Superblock};
@@ -77,22 +78,20 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         });
     }
 
-    /// Starts the upgrade to format 5, which release 0.1.0 refuses, or `with_migrations` to format 6.
-    /// A running checkpoint may undo the request, so the caller repeats it.
-    pub fn allow_cluster_records(self: &Rc<Self>, with_migrations: bool) {
+    /// Starts the upgrade to the drive format of `level`. A running checkpoint may undo the request,
+    /// so the caller repeats it.
+    pub fn raise_level(self: &Rc<Self>, level: FeatureLevel) {
         let before = self.state.borrow().superblock.files;
-        let mut files = before;
-        files.have_cluster_records = true;
-        files.allow_migrations |= with_migrations;
+        let files = before.raised_to(level);
         if files != before && !self.keeps_legacy_format() && self.check_writable().is_ok() {
             self.state.borrow_mut().superblock.files = files;
             self.start_checkpoint();
         }
     }
 
-    /// Whether the drive has format 6, or is about to.
-    pub fn allows_migrations(&self) -> bool {
-        self.state.borrow().superblock.files.allow_migrations
+    /// The feature level that the drive stores, or is about to.
+    pub fn level(&self) -> FeatureLevel {
+        self.state.borrow().superblock.files.level
     }
 
     /// Begins a checkpoint, unless one has just failed.

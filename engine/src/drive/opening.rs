@@ -25,6 +25,7 @@ use crate::index::Index;
 use crate::index::counts::Counts;
 use crate::journal::replay::{ReplayReport, replay};
 use crate::journal::{Boundary, Journal, Mutation};
+use crate::level::FeatureLevel;
 use crate::progress::Progress;
 use crate::request::SetMap;
 use crate::seam::{Runtime, Storage, WriteSync};
@@ -62,8 +63,7 @@ pub struct FormatOptions {
     pub set: SetIndex,
     pub position: u8,
     pub sets: SetCount,
-    /// Whether the drive has format 6 from the start.
-    pub allows_migrations: bool,
+    pub level: FeatureLevel,
     pub map: SetMap,
     /// Lengths other than those that fit the capacity; for tests.
     pub journal_blocks: Option<BlockCount>,
@@ -78,7 +78,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         storage.grow(BlockCount(regions.segments_start.0)).await?;
         superblock::erase(storage).await?;
         zero_journal(storage, regions.journal).await?;
-        let superblock = Superblock {
+        let mut superblock = Superblock {
             format: FORMAT,
             sequence: 1,
             drive: format.drive,
@@ -98,12 +98,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 journal_sequence: 1,
             },
             scrub_at: 0,
-            files: match format.allows_migrations || !format.sets.removed.is_empty() {
-                true => Files::default().with_migrations(),
-                false => Files::default(),
-            },
+            files: Files::default().raised_to(format.level),
             map: format.map.clone(),
         };
+        superblock.learn_removed(format.sets.removed);
         superblock::write(storage, &superblock).await
     }
 

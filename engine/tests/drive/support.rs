@@ -47,7 +47,7 @@ pub(crate) fn format() -> FormatOptions {
         position: 0,
         sets: SetCount::default(),
         map: map(),
-        allows_migrations: false,
+        level: Default::default(),
         journal_blocks: Some(BlockCount(JOURNAL_BLOCKS)),
         segment_blocks: Some(BlockCount(SEGMENT_BLOCKS)),
     }

@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use basalt_engine::Error;
 use basalt_engine::drive::{Drive, FastPathResult, PendingReply};
+use basalt_engine::level::FeatureLevel;
 use basalt_engine::request::{Reply, Request, SetMap};
 use basalt_engine::seam::{Moment, Runtime, Storage};
 use basalt_engine::superblock::SetCount;
@@ -390,11 +391,14 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         stalls: &StallDetector,
     ) {
         self.write_format_notice(drive);
-        if drive.allows_migrations() {
+        if drive.level() >= FeatureLevel::Migrations {
             store.sets().allow_migrations();
         }
         if store.sets().has_record_members() {
-            drive.allow_cluster_records(store.sets().allows_migrations());
+            drive.raise_level(match store.sets().allows_migrations() {
+                true => FeatureLevel::Migrations,
+                false => FeatureLevel::ClusterRecords,
+            });
         }
         match self.probe(drive, stalls).await {
             Ok(()) if drive.damaged().is_some() => self.recover_damaged(drive, store, grace_period),

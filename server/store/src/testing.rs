@@ -287,7 +287,7 @@ async fn form(
         position,
         sets: SetCount::default(),
         map: map.clone(),
-        allows_migrations: false,
+        level: Default::default(),
         journal_blocks: None,
         segment_blocks: None,
     };

@@ -102,7 +102,7 @@ impl Set {
                 position,
                 sets: Default::default(),
                 map: map.clone(),
-                allows_migrations: false,
+                level: Default::default(),
                 journal_blocks: None,
                 segment_blocks: None,
             };

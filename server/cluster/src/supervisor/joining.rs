@@ -16,6 +16,7 @@ use basalt_engine::Error;
 use basalt_engine::drive::{Drive, FormatOptions};
 use basalt_engine::error::Class;
 use basalt_engine::generation::is_left_behind;
+use basalt_engine::level::FeatureLevel;
 use basalt_engine::request::{Member, SetMap};
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::DriveId;
@@ -174,7 +175,10 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             position: self.position.0,
             sets: self.sets,
             map,
-            allows_migrations: crate::takeover::is_takeover(self.deployment),
+            level: match crate::takeover::is_takeover(self.deployment) {
+                true => FeatureLevel::Migrations,
+                false => FeatureLevel::Initial,
+            },
             journal_blocks: self.sizes.journal_blocks,
             segment_blocks: self.sizes.segment_blocks,
         };

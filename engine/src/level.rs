@@ -1,0 +1,69 @@
+//! The feature levels of a deployment, and the message version and drive format of each
+//! (`docs/internals/cluster.md`, "Feature levels").
+//!
+//! Invariant: a deployment reaches a level only after all its nodes have supported it, and never
+//! returns to a lower one.
+
+/// What every node of a deployment understands. Each level includes the earlier ones.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum FeatureLevel {
+    /// Format 1 builds may be among the nodes.
+    #[default]
+    Initial,
+    /// Set maps have generations, and records may have extensions. Release 0.1.0 ends here.
+    Generations,
+    /// Any erasure set may hold cluster records, queued events and replication tasks.
+    ClusterRecords,
+    /// Pools may be removed, and records may refer to MinIO's files. Release 0.2.0 ends here.
+    Migrations,
+}
+
+/// One row per level, in order: its message version, drive format and first generation.
+const LEVELS: &[(FeatureLevel, u8, Option<u16>, Option<u32>)] = &[
+    (FeatureLevel::Initial, 2, None, None),
+    (FeatureLevel::Generations, 6, None, None),
+    (FeatureLevel::ClusterRecords, 9, Some(5), None),
+    (FeatureLevel::Migrations, 10, Some(6), Some(1)),
+];
+
+/// The newest drive format that this build opens.
+pub const NEWEST_FORMAT: u16 = FeatureLevel::NEWEST.drive_format().expect("drives store it");
+
+impl FeatureLevel {
+    pub const NEWEST: Self = LEVELS[LEVELS.len() - 1].0;
+
+    /// The highest level that meets `condition`, or else the initial one.
+    pub fn highest(condition: impl Fn(Self) -> bool) -> Self {
+        LEVELS.iter().map(|row| row.0).rfind(|level| condition(*level)).unwrap_or_default()
+    }
+
+    /// The message version that every node supports at this level.
+    pub const fn message_version(self) -> u8 {
+        LEVELS[self as usize].1
+    }
+
+    /// The drive format that stores this level, and that earlier releases refuse to open.
+    pub const fn drive_format(self) -> Option<u16> {
+        LEVELS[self as usize].2
+    }
+
+    /// The generation of the first maps of a deployment that starts at this level, if one can. It
+    /// identifies the level in the command to format drives, so it is unique. It is also odd.
+    pub const fn first_generation(self) -> Option<u32> {
+        LEVELS[self as usize].3
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rows_ascend_and_a_deployment_can_start_at_the_last() {
+        assert!(LEVELS.iter().enumerate().all(|(index, row)| row.0 as usize == index));
+        assert!(LEVELS.is_sorted_by(|a, b| a.1 < b.1));
+        assert!(LEVELS.is_sorted_by(|a, b| a.2.is_none() || a.2 < b.2));
+        assert!(LEVELS.is_sorted_by(|a, b| a.3.is_none() || a.3 < b.3));
+        assert!(FeatureLevel::NEWEST.first_generation().is_some_and(|first| first % 2 == 1));
+    }
+}
