@@ -53,9 +53,9 @@ pub(crate) struct Options {
     /// Repeats a run's choices (not its timing)
     #[arg(long)]
     seed: Option<u64>,
-    /// Only one of the phases
+    /// Only this phase (may be repeated)
     #[arg(long, value_enum)]
-    phase: Option<Phase>,
+    phase: Vec<Phase>,
     /// Inject only this node fault (may be repeated)
     #[arg(long, value_enum, value_name = "FAULT")]
     fault: Vec<Fault>,
@@ -71,6 +71,12 @@ pub(crate) struct Options {
     /// Keep the drives and the server's log of a run that failed
     #[arg(long)]
     keep: bool,
+}
+
+impl Options {
+    fn includes(&self, phase: Phase) -> bool {
+        self.phase.is_empty() || self.phase.contains(&phase)
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
@@ -129,7 +135,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
             return Ok(verdict);
         }
     }
-    if let Some(phase) = options.phase {
+    for phase in &options.phase {
         let fitting = if options.nodes { "without" } else { "with" };
         ensure!(phase.is_of_nodes() == options.nodes, "this phase is one {fitting} --nodes");
         ensure!(!options.control || phase.scenarios().is_some(), "this phase has no --control");
@@ -156,25 +162,24 @@ fn run_single(options: &Options, program: &Path, seed: u64) -> Result<Verdict> {
         None if options.short => vec![Layout::FOUR],
         asked => Layout::chosen(asked),
     };
-    let includes = |phase| options.phase.is_none_or(|only| only == phase);
     let mut verdict = Verdict::default();
-    for layout in layouts.into_iter().filter(|_| options.phase != Some(Phase::Mounts)) {
+    for layout in layouts.into_iter().filter(|_| options.phase != [Phase::Mounts]) {
         println!("== {layout} ({} directories)", layout.drives);
         verdict += in_folder(options, |folder| {
             let mut verdict = Verdict::default();
-            if includes(Phase::Drives) {
+            if options.includes(Phase::Drives) {
                 verdict += drives::run(program, folder, layout, seed);
             }
-            if includes(Phase::Kill) {
+            if options.includes(Phase::Kill) {
                 verdict += kill::run(program, folder, layout, seed, cycles);
             }
-            if includes(Phase::Hang) && layout == Layout::FOUR {
+            if options.includes(Phase::Hang) && layout == Layout::FOUR {
                 verdict += hang::run(program, folder, seed, options.short);
             }
             verdict
         })?;
     }
-    if includes(Phase::Mounts) {
+    if options.includes(Phase::Mounts) {
         let layout = options.drives.unwrap_or(Layout::SIXTEEN);
         println!("== {layout} ({} directories), mounted late", layout.drives);
         let late = Duration::from_secs(if options.short { 3 } else { 40 });
@@ -197,7 +202,7 @@ fn run_nodes(options: &Options, program: &Path, seed: u64) -> Result<Verdict> {
         Phase::Restart,
         Phase::Faults,
     ] {
-        if options.phase.is_some_and(|only| only != phase) {
+        if !options.includes(phase) {
             continue;
         }
         println!("== {phase:?}");
@@ -251,7 +256,7 @@ fn rerun_command(options: &Options, seed: u64) -> String {
     if let Some(cycles) = options.cycles {
         command += &format!(" --cycles {cycles}");
     }
-    if let Some(phase) = options.phase {
+    for phase in &options.phase {
         command += &format!(" --phase {phase:?}").to_lowercase();
     }
     if options.control {

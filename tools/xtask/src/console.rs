@@ -18,6 +18,9 @@ pub(crate) struct Options {
     /// The server to test, in place of the one that is built here
     #[arg(long, value_name = "PROGRAM")]
     server: Option<PathBuf>,
+    /// Run only this test file, such as `objects` (may be repeated)
+    #[arg(long, value_name = "NAME")]
+    only: Vec<String>,
     /// Format the sources and regenerate the embedded files, without testing
     #[arg(long)]
     write: bool,
@@ -89,7 +92,11 @@ fn with_browser(script: &str, options: &Options) -> Result<Command> {
 
 fn in_browser(options: &Options) -> Result<Verdict> {
     let mut tests = with_browser("test", options)?;
-    tests.env("PYTHON", python_for_samples()?);
+    let files = Vec::from_iter(options.only.iter().map(|name| format!("tests/{name}.test.js")));
+    tests.env("FILES", files.join(" "));
+    if files.is_empty() || options.only.iter().any(|name| name.starts_with("preview")) {
+        tests.env("PYTHON", python_for_samples()?);
+    }
     if let Some(folder) = &options.screenshots {
         tests.env("SCREENSHOTS", std::path::absolute(folder)?);
     }
