@@ -225,7 +225,7 @@ fn against_own(subjects: &[Subject], options: &Options, table: &mut Table) -> Re
         verdict += run_all(subjects.iter().filter(is_asked), &site, table);
         let alive = server.ensure_alive().map(|()| String::new());
         verdict.check(&format!("{name} server is still up"), alive);
-        if options.server.is_none() {
+        if program == server::built_program() {
             inspect::run(&launch, server, &mut verdict);
         }
     }
