@@ -34,8 +34,9 @@ pub(super) fn rpm(release: &Release, tree: &Path, scratch: &Path, folder: &Path)
     {
         build.arg(format!("--define={name} {}", path.display()));
     }
-    build.arg(format!("--define=basalt_version {VERSION}"));
-    build.arg(format!("--define=_rpmfilename basalt-{VERSION}-1.{ARCH}.rpm"));
+    let version = package_version();
+    build.arg(format!("--define=basalt_version {version}"));
+    build.arg(format!("--define=_rpmfilename basalt-{version}-1.{ARCH}.rpm"));
     build.env("SOURCE_DATE_EPOCH", &release.date);
     said(build.arg("-bb").arg(sources().join("basalt.spec"))).map(drop)
 }
@@ -44,7 +45,7 @@ pub(super) fn debian(release: &Release, tree: &Path, folder: &Path) -> Result<()
     let (from, to, files) = (sources().join("debian"), tree.join("DEBIAN"), files(tree)?);
     let kib = files.iter().map(|file| Ok(fs::metadata(tree.join(file))?.len().div_ceil(1024)));
     let control = fs::read_to_string(from.join("control"))?
-        .replace("@VERSION@", &format!("{VERSION}-1"))
+        .replace("@VERSION@", &format!("{}-1", package_version()))
         .replace("@ARCHITECTURE@", &said(Command::new("dpkg").arg("--print-architecture"))?)
         .replace("@KIB@", &kib.sum::<Result<u64>>()?.to_string())
         .replace("@GLIBC@", &glibc(&tree.join(PROGRAM))?);
@@ -61,6 +62,11 @@ pub(super) fn debian(release: &Release, tree: &Path, folder: &Path) -> Result<()
     build.args(["--root-owner-group", "-Zgzip", "-z6", "--build"]).arg(tree).arg(folder);
     said(build.env("SOURCE_DATE_EPOCH", &release.date))?;
     Ok(fs::remove_dir_all(to)?)
+}
+
+/// rpm and dpkg sort a pre-release before its release if a tilde introduces the suffix.
+fn package_version() -> String {
+    VERSION.replace('-', "~")
 }
 
 /// The oldest one that the program runs with.
