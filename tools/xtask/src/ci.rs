@@ -4,6 +4,7 @@ mod aarch64;
 mod blame;
 mod steps;
 
+use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -23,6 +24,9 @@ const SKIPPED: &str = "SKIPPED: ";
 
 #[derive(Args)]
 pub(crate) struct Options {
+    /// Run the full form of each step: all seeds, clients, console pages and releases
+    #[arg(long)]
+    full: bool,
     /// Run only this step (may be repeated); an unknown name lists them all
     #[arg(long, value_name = "STEP")]
     only: Vec<String>,
@@ -41,21 +45,29 @@ struct StepResult {
 }
 
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
-    let mut steps = choose(steps::all(options.only.is_empty())?, &options.only)?;
-    let [first, real_time, background] = [Queue::First, Queue::RealTime, Queue::Background]
-        .map(|queue| steps.extract_if(.., |step| step.queue == queue).collect::<Vec<_>>());
+    let mut steps = choose(steps::all(options.full)?, &options.only)?;
+    let [build, early, load, waiting, background] =
+        [Queue::Build, Queue::Early, Queue::Load, Queue::Waiting, Queue::Background]
+            .map(|queue| Mutex::new(steps.extract_if(.., |step| step.queue == queue).collect()));
     let start = Instant::now();
-    let mut results: Vec<_> = first.into_iter().map(run_step).collect();
-    let background = Mutex::new(background.into_iter());
-    let next = || background.lock().expect("no panic under the lock").next();
-    let run_background = || std::iter::from_fn(next).map(run_step).collect::<Vec<_>>();
-    thread::scope(|scope| {
-        let other = scope.spawn(run_background);
-        results.extend(real_time.into_iter().map(run_step));
-        results.extend(run_background());
-        results.extend(other.join().expect("running a step does not panic"));
-    });
+    let mut results = side_by_side([&[&build], &[&early]]);
+    // After a failed build, the other steps would test an outdated server.
+    if !results.iter().any(|result| result.name == "build" && result.verdict.failed > 0) {
+        results.extend(side_by_side([&[&load, &background], &[&waiting], &[&background]]));
+    }
     Ok(report(&results, start.elapsed(), options.no_skips))
+}
+
+/// Starts a thread for each list of queues. It runs their steps one at a time, until the queues are empty.
+fn side_by_side<const N: usize>(lists: [&[&Mutex<VecDeque<Step>>]; N]) -> Vec<StepResult> {
+    let run_all = |queues: &[&Mutex<VecDeque<Step>>]| {
+        let next = || queues.iter().find_map(|it| it.lock().expect("not poisoned").pop_front());
+        Vec::from_iter(std::iter::from_fn(next).map(run_step))
+    };
+    thread::scope(|scope| {
+        let threads = lists.map(|queues| scope.spawn(move || run_all(queues)));
+        threads.into_iter().flat_map(|it| it.join().expect("a step does not panic")).collect()
+    })
 }
 
 fn report(results: &[StepResult], took: Duration, no_skips: bool) -> Verdict {
@@ -75,7 +87,7 @@ fn report(results: &[StepResult], took: Duration, no_skips: bool) -> Verdict {
             }
         }
         if verdict.failed > 0 {
-            println!("\n{name} failed; to run it alone: cargo xtask ci --only {name}");
+            println!("\n{name} failed; to run it alone, add: --only {name}");
             blame.lines().for_each(|line| println!("{line}"));
         }
     }
@@ -83,6 +95,7 @@ fn report(results: &[StepResult], took: Duration, no_skips: bool) -> Verdict {
     total
 }
 
+/// The named steps, and the builds that they need.
 fn choose(steps: Vec<Step>, only: &[String]) -> Result<Vec<Step>> {
     if only.is_empty() {
         return Ok(steps);
@@ -90,7 +103,11 @@ fn choose(steps: Vec<Step>, only: &[String]) -> Result<Vec<Step>> {
     let names: Vec<&str> = steps.iter().map(|step| step.name.as_str()).collect();
     let unknown = only.iter().find(|name| !names.contains(&name.as_str()));
     ensure!(unknown.is_none(), "no step {unknown:?}; there are: {}", names.join(", "));
-    Ok(steps.into_iter().filter(|step| only.contains(&step.name)).collect())
+    let (named, mut chosen): (Vec<_>, _) =
+        steps.into_iter().partition(|it| only.contains(&it.name));
+    chosen.retain(|build| named.iter().any(|step| step.needs(build)));
+    chosen.extend(named);
+    Ok(chosen)
 }
 
 /// Counts the checks that the step reports as passed and failed. A step that reports none counts as one check.
@@ -101,13 +118,11 @@ fn run_step(Step { name, queue, mut command, missing }: Step) -> StepResult {
     }
     println!("\n== {}", result.name);
     let start = Instant::now();
-    let mut prefix = String::new();
-    if queue == Queue::Background {
-        prefix = format!("[{}] ", result.name);
+    if matches!(queue, Queue::Early | Queue::Background) {
         command::lower_priority(&mut command);
     }
     let status = command::lines(&mut command, LIMIT, |line| {
-        println!("{prefix}{line}");
+        println!("[{}] {line}", result.name);
         result.blame.read(line);
         result.skipped.extend(line.split_once(SKIPPED).map(|(_, reason)| reason.to_owned()));
         result.verdict += Verdict::parse(line).unwrap_or_default();
@@ -119,6 +134,7 @@ fn run_step(Step { name, queue, mut command, missing }: Step) -> StepResult {
     if result.verdict == Verdict::default() || (!succeeded && result.verdict.failed == 0) {
         result.verdict += Verdict::of(succeeded);
     }
+    println!("== {} took {} s", result.name, start.elapsed().as_secs());
     StepResult { took: start.elapsed(), ..result }
 }
 
@@ -134,10 +150,13 @@ mod tests {
 
     #[test]
     fn only_named_steps_run_and_unknown_names_are_refused() {
-        let all = || ["fmt", "test"].map(|name| Step::cargo(name, Queue::First, name)).into();
-        assert_eq!(choose(all(), &[]).expect("all").len(), 2);
-        let chosen = choose(all(), &["test".to_owned()]).expect("one");
-        assert_eq!(Vec::from_iter(chosen[0].command.get_args()), ["test"]);
+        let steps = [("build", Queue::Build), ("fmt", Queue::Early), ("test", Queue::Load)];
+        let all = || steps.map(|(name, queue)| Step::new(name, queue, command::cargo())).into();
+        assert_eq!(choose(all(), &[]).expect("all").len(), 3);
+        for (only, expected) in [("fmt", &["fmt"][..]), ("test", &["build", "test"])] {
+            let chosen = choose(all(), &[only.to_owned()]).expect("known");
+            assert_eq!(Vec::from_iter(chosen.iter().map(|step| step.name.as_str())), expected);
+        }
         let error = choose(all(), &["tests".to_owned()]).err().expect("refused");
         assert!(error.to_string().contains("fmt, test"), "{error}");
     }

@@ -13,7 +13,7 @@ use clap::Args;
 use crate::command;
 use crate::random;
 use crate::verdict::Verdict;
-use crate::workspace::Workspace;
+use crate::workspace;
 
 /// Beside the time of the targets themselves: for building the tests.
 const BUILD_LIMIT: Duration = Duration::from_secs(25 * 60);
@@ -31,7 +31,7 @@ pub(crate) struct Options {
     /// Seed for the inputs; a failure prints its seed [default: random]
     #[arg(long)]
     seed: Option<u64>,
-    /// Build without optimisation, since an optimised build takes longer than a short run
+    /// Use the test programs of `ci`, since optimising them takes longer than a short run
     #[arg(long)]
     unoptimised: bool,
     /// Only these; an unknown name lists them all [default: all]
@@ -49,7 +49,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     println!("seed {seed}, {amount} {unit} for each of {} targets", targets.len());
     let mut verdict = Verdict::default();
     for target in &targets {
-        let mut command = tests(options, target)?;
+        let mut command = tests(options, target);
         command
             .args(["--", "--exact", "--nocapture"])
             .env(name, amount.to_string())
@@ -73,16 +73,17 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
 }
 
 /// Runs the tests of the server that have `name` in theirs.
-fn tests(options: &Options, name: &str) -> Result<Command> {
-    let mut command = command::cargo();
-    command.args(Workspace::read()?.server_tests(!options.unoptimised).split(' '));
-    command.args(["--quiet", "--lib", name]);
-    Ok(command)
+fn tests(options: &Options, name: &str) -> Command {
+    let mut command = workspace::tests(&format!("--quiet --lib {name}"));
+    if !options.unoptimised {
+        command.env_remove("RUSTC_WORKSPACE_WRAPPER");
+    }
+    command
 }
 
 /// Their full names, as the test program knows them.
 fn targets(options: &Options) -> Result<Vec<String>> {
-    let mut list = tests(options, "fuzz::")?;
+    let mut list = tests(options, "fuzz::");
     list.args(["--", "--list"]);
     let output = command::output(&mut list, BUILD_LIMIT)?;
     let text = String::from_utf8(output).context("the list of tests")?;

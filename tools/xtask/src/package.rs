@@ -30,9 +30,6 @@ pub(crate) struct Options {
     /// Pack this program, in place of one that is built for the release
     #[arg(long, value_name = "PROGRAM")]
     server: Option<PathBuf>,
-    /// Pack the program that the other tasks build and test
-    #[arg(long, conflicts_with = "server")]
-    reuse: bool,
     /// Pack twice and compare; as root, also install and use the packages in a new Debian
     #[arg(long)]
     test: bool,
@@ -54,7 +51,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         Ok(date) => date,
         Err(_) => said(git().args(["log", "-1", "--format=%ct"]))?,
     };
-    let program = match options.server.is_some() || options.reuse {
+    let program = match options.server.is_some() {
         true => server::program(options.server.as_deref())?,
         false => build(&date)?,
     };

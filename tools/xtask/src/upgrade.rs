@@ -5,8 +5,7 @@
 //! The upgrade advances when the writers have run every kind of operation in the current state, not
 //! after a fixed time.
 //!
-//! With `--from`, the nodes start with any other program. Then nothing is assumed about its format, no node goes
-//! back, and no request is sent again.
+//! From the first release, one node is also rolled back, and the drives must keep format 1 until the last node is upgraded.
 
 mod load;
 pub(crate) mod released;
@@ -23,6 +22,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 
 use self::load::{Balancer, PLAIN, ROUND, VERSIONED, Writer};
+use self::released::{FIRST, RELEASES};
 use crate::chaos::Ground;
 use crate::fleet::{Fleet, Shape};
 use crate::s3::Request;
@@ -39,25 +39,30 @@ pub(crate) struct Options {
     /// The server to upgrade to; by default it is built from this repository
     #[arg(long, value_name = "PROGRAM")]
     server: Option<PathBuf>,
-    /// The server to upgrade from; by default it is built from the history of this repository
+    /// The release to upgrade from
+    #[arg(long, value_name = "COMMIT", default_value = RELEASES[0], value_parser = RELEASES)]
+    release: String,
+    /// The server of that release; by default it is built from the history of this repository
     #[arg(long, value_name = "PROGRAM")]
-    released: Option<PathBuf>,
-    /// Upgrade from this later release instead, and allow no failed request at all
-    #[arg(long, value_name = "PROGRAM", conflicts_with = "released")]
     from: Option<PathBuf>,
+    /// Build the released server, and run nothing
+    #[arg(long, conflicts_with = "from")]
+    build_only: bool,
     /// Seed for the writers' random choices
     #[arg(long)]
     seed: Option<u64>,
 }
 
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
-    let named = options.from.as_deref().or(options.released.as_deref());
-    if let Some(hindrance) = released::hindrance().filter(|_| named.is_none()) {
-        anyhow::bail!(hindrance);
+    let old = match &options.from {
+        Some(program) => server::program(Some(program))?,
+        None => released::build(&options.release)?,
+    };
+    if options.build_only {
+        return Ok(Verdict::of(true));
     }
     let new = server::program(options.server.as_deref())?;
-    let old = named.map_or_else(released::program, |named| server::program(Some(named)))?;
-    let programs = Programs { old: &old, new: &new, is_from_first: options.from.is_none() };
+    let programs = Programs { old: &old, new: &new, is_from_first: options.release == FIRST };
     let seed = options.seed.unwrap_or_else(random::fresh_seed);
     println!("seed {seed}");
     fs::create_dir_all(command::target()).context("the folder for scratch")?;

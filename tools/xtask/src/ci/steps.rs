@@ -1,20 +1,26 @@
-//! The steps of a test run, and what each of them needs from the machine.
+//! The steps of a test run: their short and full forms, and what each needs from the machine.
 
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::Result;
 
 use super::aarch64;
-use crate::workspace::Workspace;
-use crate::{clients, command, console, package, upgrade};
+use crate::upgrade::released;
+use crate::workspace::{self, Workspace};
+use crate::{clients, command, console, package, server};
 
-/// When a step runs.
+/// The steps of a queue start in order. `Build` and `Early` run side by side, and then the other three.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Queue {
-    /// Before all others.
-    First,
-    /// Steps with real clocks and processes. They run one at a time, and leave the CPU partly idle.
-    RealTime,
+    /// Builds the servers that later steps start.
+    Build,
+    /// Steps that need no server. They use the CPU that the build leaves.
+    Early,
+    /// Steps that put real processes under load.
+    Load,
+    /// Steps that mostly wait for real processes.
+    Waiting,
     /// Steps whose result does not depend on their speed. They use the CPU that the others leave.
     Background,
 }
@@ -28,85 +34,127 @@ pub(super) struct Step {
 }
 
 impl Step {
-    pub(super) fn cargo(name: &str, queue: Queue, arguments: &str) -> Self {
-        let mut command = command::cargo();
-        command.args(arguments.split(' '));
+    pub(super) fn new(name: &str, queue: Queue, command: Command) -> Self {
         Self { name: name.to_owned(), queue, command, missing: None }
     }
 
-    /// A task of this program. Going through cargo would wait for the builds of other steps.
-    fn task(name: &str, queue: Queue, arguments: &str) -> Result<Self> {
-        let mut command = Command::new(std::env::current_exe()?);
-        command.args(arguments.split(' '));
-        Ok(Self { name: name.to_owned(), queue, command, missing: None })
+    fn unless(self, missing: Option<String>) -> Self {
+        Self { missing, ..self }
+    }
+
+    /// Whether this step uses a program that `build` builds.
+    pub(super) fn needs(&self, build: &Self) -> bool {
+        match build.name.strip_prefix("build-") {
+            Some(release) => self.name.ends_with(release),
+            None => {
+                build.queue == Queue::Build && matches!(self.queue, Queue::Load | Queue::Waiting)
+            }
+        }
+    }
+
+    /// Turns the full form of the step into the short one.
+    fn shorten(&mut self) {
+        let arguments = SHORT_FORMS.iter().filter(|(name, _)| *name == self.name);
+        self.command.args(arguments.flat_map(|(_, arguments)| arguments.split(' ')));
+        self.command.env("BASALT_SHORT", "1");
     }
 }
 
-/// With `is_built`, the steps may rely on the server that the step `build` has built.
-pub(super) fn all(is_built: bool) -> Result<Vec<Step>> {
-    use Queue::{Background, First, RealTime};
+/// The further arguments of the short forms. Seeded tests read `BASALT_SHORT` instead.
+const SHORT_FORMS: &[(&str, &str)] = &[
+    ("chaos", "--cycles 3"),
+    ("chaos-of-nodes", "--phase quorum --phase heal --phase faults"),
+    ("chaos-of-nodes", "--fault kill-all --fault cut-off --fault remove-drive"),
+    ("clients", "--only boto3 --only minio-py --only mc --drives 4 --scheme https"),
+    ("console", "--only operation --only session --only versions"),
+];
+
+pub(super) fn all(is_full: bool) -> Result<Vec<Step>> {
+    use Queue::{Background, Build, Early, Load, Waiting};
 
     let workspace = Workspace::read()?;
-    let (optimised, server) = (Workspace::optimised_tests(), workspace.server_tests(false));
-    let tests_of = |package| -> Result<String> {
-        Ok(format!("{optimised} --test {}", workspace.test_targets(package)?.join(" --test ")))
+    let targets_of = |is_chosen: fn(&str) -> bool| {
+        format!("--test {}", Vec::from_iter(workspace.test_targets(is_chosen)).join(" --test "))
     };
-    let harness = "-p basalt-tests --config profile.release.package.basalt-tests.opt-level=0";
-    let crate_tests = workspace.server_crate_tests()?;
-    let mut steps = vec![
-        Step::cargo("fmt", First, "fmt --all --check"),
-        Step::cargo("build", First, &format!("{optimised} --no-run --test *")),
-        Step::cargo(
-            "unit",
-            First,
-            &format!("{server} -p basalt-engine -p basalt-net {harness} --lib {crate_tests}"),
-        ),
-        Step::cargo("programs", RealTime, &tests_of("basalt-server")?),
-        Step::cargo(
-            "xtask",
-            RealTime,
-            "test --release -p xtask --example xtask --config profile.release.package.xtask.opt-level=0",
-        ),
-    ];
+    let programs = targets_of(|name| name == "basalt-server");
+    let drive = targets_of(|name| name == "basalt-engine");
+    let others =
+        targets_of(|name| !matches!(name, "basalt-server" | "basalt-engine" | "basalt-tests"));
+    let tests = |name, queue, arguments: &str| Step::new(name, queue, workspace::tests(arguments));
+    // A task that went through cargo would wait for the builds of other steps.
+    let xtask = std::env::current_exe()?;
+    let task = |arguments: &str| with(Command::new(&xtask), arguments);
+    let on_server = |name: &str, queue, arguments: &str| {
+        Step::new(name, queue, with_path(task(arguments), "--server", &server::built_program()))
+    };
     let no_prometheus = command::find_program("prometheus").is_none();
-    for (name, arguments, missing) in [
-        ("chaos", "chaos --short", None),
-        ("chaos-of-nodes", "chaos --nodes --short", None),
-        ("dashboards", "dashboards", no_prometheus.then(|| "Install Prometheus.".to_owned())),
-        ("upgrade", "upgrade", upgrade::released::hindrance()),
-        ("clients", "clients --short", None),
-        ("proxies", "proxies", clients::proxies::missing_program()),
-        ("console", "console", console::missing_program()),
-        ("package", "package --test", package::hindrance()),
-    ] {
-        let mut step = Step { missing, ..Step::task(name, RealTime, arguments)? };
-        if is_built {
-            step.command.arg("--server").arg(crate::server::built_program());
-        } else if name == "package" {
-            step.command.arg("--reuse");
-        }
-        steps.push(step);
+    let clippy = "clippy --workspace --all-targets --release -- -D warnings";
+    let inputs = if is_full { 30_000 } else { 3_000 };
+
+    let mut steps = vec![
+        tests("build", Build, &format!("--no-run {programs}")),
+        Step::new("fmt", Early, with(command::cargo(), "fmt --all --check")),
+        Step::new("lint", Early, task("lint")),
+        tests("programs", Load, &format!("{programs} --")),
+        on_server("chaos", Load, "chaos --short"),
+        on_server("chaos-of-nodes", Load, "chaos --nodes --short"),
+        on_server("console", Load, "console").unless(console::missing_program()),
+        on_server("dashboards", Waiting, "dashboards")
+            .unless(no_prometheus.then(|| "Install Prometheus.".to_owned())),
+        on_server("clients", Waiting, "clients --short"),
+        on_server("proxies", Waiting, "proxies").unless(clients::proxies::missing_program()),
+        on_server("package", Waiting, "package --test").unless(package::hindrance()),
+        // This step has its own target folder, so `programs` does not wait for cargo's lock.
+        Step::new("aarch64", Background, aarch64::tests()).unless(aarch64::missing()),
+        tests("unit", Background, &format!("--lib --example xtask {others} --")),
+    ];
+    for release in if is_full { &released::RELEASES[..] } else { &released::RELEASES[..1] } {
+        let arguments = format!("upgrade --release {release}");
+        let build = with(task(&arguments), "--build-only");
+        let mut upgrade = on_server(&format!("upgrade-{release}"), Load, &arguments);
+        upgrade.command.arg("--from").arg(released::program(release));
+        let both = [Step::new(&format!("build-{release}"), Build, build), upgrade];
+        steps.extend(both.map(|step| step.unless(released::hindrance(release))));
     }
     // These print their seeds and sizes, which a reader wants to see.
-    for target in workspace.test_targets("basalt-tests")? {
-        let arguments = format!("{optimised} --test {target} -- --nocapture");
-        steps.push(Step::cargo(target, Background, &arguments));
+    for target in workspace.test_targets(|name| name == "basalt-tests") {
+        steps.push(tests(target, Background, &format!("--test {target} -- --nocapture")));
     }
     steps.extend([
-        Step::cargo("drive", Background, &tests_of("basalt-engine")?),
-        Step {
-            name: "aarch64".to_owned(),
-            queue: Background,
-            command: aarch64::tests(),
-            missing: aarch64::missing(),
-        },
-        Step::task("fuzz", Background, "fuzz --inputs 30000 --seed 2 --unoptimised")?,
-        Step::cargo(
-            "clippy",
+        tests("drive", Background, &format!("{drive} --")),
+        Step::new(
+            "fuzz",
             Background,
-            "clippy --workspace --all-targets --release -- -D warnings",
+            task(&format!("fuzz --inputs {inputs} --seed 2 --unoptimised")),
         ),
-        Step::task("lint", Background, "lint")?,
+        Step::new("clippy", Background, with(command::cargo(), clippy)),
     ]);
+    if !is_full {
+        steps.iter_mut().for_each(Step::shorten);
+    }
     Ok(steps)
+}
+
+fn with(mut command: Command, arguments: &str) -> Command {
+    command.args(arguments.split(' '));
+    command
+}
+
+fn with_path(mut command: Command, option: &str, path: &Path) -> Command {
+    command.arg(option).arg(path);
+    command
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_short_run_has_every_step_but_the_upgrades_from_older_releases() {
+        let names = |is_full| Vec::from_iter(all(is_full).unwrap().into_iter().map(|it| it.name));
+        let (short, mut full) = (names(false), names(true));
+        full.retain(|name| !released::RELEASES[1..].iter().any(|older| name.ends_with(older)));
+        assert_eq!(short, full);
+        assert!(SHORT_FORMS.iter().all(|(name, _)| short.iter().any(|step| step == name)));
+    }
 }
