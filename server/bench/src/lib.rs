@@ -1,8 +1,9 @@
 //! `basalt bench`: measures a running cluster and names the resource that limits each S3 workload.
 //!
 //! [`run`] is the command. It asks the nodes to [`probe`] their drives and network, sends S3
-//! requests, and compares the two in a [`Report`]. `cargo xtask` shares the [`s3`] client and the
-//! [`load`] generator, so this crate depends on no other crate of the project.
+//! requests, and compares the two in a [`Report`]. `cargo xtask` shares the [`s3`] client, the
+//! [`load`] generator, [`Objects`] and the drive probe, so this crate depends on no other crate of
+//! the project.
 //!
 //! All I/O here blocks. A server must call this crate on a thread that is not a core.
 #![expect(
@@ -28,3 +29,4 @@ pub use cluster::Cluster;
 pub use command::{Plan, clean, run};
 pub use failure::Failure;
 pub use report::Report;
+pub use workload::Objects;

@@ -4,7 +4,7 @@
 //! It signs as the caller and contacts only the addresses in its own configuration.
 
 pub mod cpu;
-pub(crate) mod drive;
+pub mod drive;
 pub mod network;
 
 use std::collections::BTreeMap;

@@ -14,11 +14,36 @@ use crate::load;
 use crate::probe::cpu::Sample;
 use crate::probe::{Outcome, Outcomes, Probe};
 use crate::report::{Latency, Method, Workload};
-use crate::s3::Request;
+use crate::s3::{Client, Payload, Request};
 
 /// PUTs overwrite their own objects beyond these limits, which bound the space and the time to clean up.
 const STORED_BYTES_MAX: u64 = 4 << 30;
 const KEYS_MAX: u64 = 100_000;
+
+/// Numbered objects of one size. A number beyond `keys` wraps around.
+pub struct Objects<'a> {
+    pub bucket: &'a str,
+    pub prefix: &'a str,
+    pub bytes: u64,
+    pub keys: u64,
+}
+
+impl Objects<'_> {
+    pub fn key(&self, number: u64) -> String {
+        format!("{}{}/{}", self.prefix, self.bytes, number % self.keys)
+    }
+
+    /// Returns the number of retries.
+    pub fn put(&self, client: &mut Client, number: u64, payload: Payload<'_>) -> Result<u32> {
+        let key = self.key(number);
+        client.transfer(&Request { payload, ..Request::new("PUT", self.bucket, &key) }, 0)
+    }
+
+    /// Checks the length of the body and discards it. Returns the number of retries.
+    pub fn get(&self, client: &mut Client, number: u64) -> Result<u32> {
+        client.transfer(&Request::new("GET", self.bucket, &self.key(number)), self.bytes)
+    }
+}
 
 pub(crate) struct Generator<'a> {
     pub(crate) cluster: &'a Cluster,
@@ -50,10 +75,9 @@ impl Generator<'_> {
         keys: u64,
         started: &AtomicU64,
     ) -> Result<(Workload, CpuTimes)> {
-        let (body, response_bytes) = match method {
-            Method::Put => (load::random_bytes(object_bytes as usize), 0),
-            Method::Get => (Vec::new(), object_bytes),
-        };
+        let objects =
+            Objects { bucket: &self.bucket, prefix: KEY_PREFIX, bytes: object_bytes, keys };
+        let body = (method == Method::Put).then(|| load::random_bytes(object_bytes as usize));
         let mut clients = self.cluster.clients(self.connections);
         // Handshakes are not part of the measurement.
         load::run(&mut clients, Duration::ZERO, &|client, _, _| {
@@ -64,10 +88,11 @@ impl Generator<'_> {
         let load = load::run(&mut clients, self.duration, &|client, _, _| {
             ensure!(!self.is_interrupted.load(Ordering::Relaxed), Abort::Interrupted);
             let number = started.fetch_add(1, Ordering::Relaxed);
-            let index = if method == Method::Put { number % keys } else { fastrand::u64(..keys) };
-            let key = format!("{KEY_PREFIX}{object_bytes}/{index}");
-            let request = Request::new(method.name(), &self.bucket, &key).body(&body);
-            retries.fetch_add(client.transfer(&request, response_bytes)?.into(), Ordering::Relaxed);
+            let retried = match &body {
+                Some(body) => objects.put(client, number, Payload::Unsigned(body))?,
+                None => objects.get(client, fastrand::u64(..keys))?,
+            };
+            retries.fetch_add(retried.into(), Ordering::Relaxed);
             Ok(Some(1))
         })?;
         let client = self.sample_client()?.since(&client_before);

@@ -1,14 +1,11 @@
-//! `cargo xtask bench`: measures the server's throughput and CPU cost, and the volume's raw
-//! throughput, in one run.
+//! `cargo xtask bench`: parses the options and chooses the measurement. The default compares servers.
 //!
-//! Each round runs every workload on every layout. Odd rounds reverse the order to cancel machine
-//! drift. Results are medians over the rounds. CPU is the server's user and system time over all
-//! threads; the client's is shown next to it.
+//! Results are medians over the rounds. CPU is the server's user and system time over all threads.
 
-mod beside;
 mod cluster;
 mod conversion;
 mod crowd;
+mod deployment;
 mod healing;
 mod history;
 mod identities;
@@ -18,25 +15,26 @@ mod memory;
 mod messages;
 mod profile;
 mod program;
-mod raw;
 mod rebuild;
 mod sizes;
 mod space;
+mod table;
 mod user;
 mod work;
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::{ArgGroup, Args};
 
 use crate::command;
-use crate::s3::Credentials;
-use crate::server::{self, Launch, Layout, Server};
+use crate::server::{self, Layout};
 use crate::verdict::Verdict;
-use history::{Figures, Row};
-use work::{Target, Work};
+use work::Work;
+
+const MIB: f64 = (1 << 20) as f64;
 
 #[derive(Args)]
 #[command(group = ArgGroup::new("crowd").conflicts_with_all([
@@ -48,21 +46,14 @@ pub(crate) struct Options {
     short: bool,
     /// Append the figures to benches/history.ndjson; with --beside also write the chart and
     /// tables of docs/reference/performance.md and README.md
-    #[arg(long, conflicts_with_all = ["short", "server"])]
+    #[arg(long, conflicts_with_all = ["short", "server", "drives", "work"])]
     record: bool,
-    /// Only 4 directories (2+2) or only 16 (12+4)
+    /// 4 directories (2+2) or 16 (12+4) [default: 16; with --memory and --rebuild: both]
     #[arg(long, value_name = "4|16")]
     drives: Option<Layout>,
-    /// Another server binary with a compatible command line, or the URL of a running server
-    #[arg(long, value_name = "PROGRAM|URL")]
-    server: Option<String>,
-    /// Process id of a server given by URL, to measure its CPU time
-    #[arg(long)]
-    pid: Option<u32>,
-    #[arg(long, env = "AWS_ACCESS_KEY_ID")]
-    access_key: Option<String>,
-    #[arg(long, env = "AWS_SECRET_ACCESS_KEY", hide_env_values = true)]
-    secret_key: Option<String>,
+    /// Measure this program instead of building the server
+    #[arg(long, value_name = "PROGRAM")]
+    server: Option<PathBuf>,
     /// Number of rounds [default: 3]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: Option<u32>,
@@ -70,13 +61,13 @@ pub(crate) struct Options {
     /// default
     #[arg(long, default_value_t = work::CONNECTIONS, conflicts_with = "record")]
     connections: usize,
-    /// Length of each measurement [default: 8, short: 2, with --beside alone: 6, short: 1.5]
+    /// Length of each measurement [default: 8, short: 2, by size or scenario: 6, short: 1.5]
     #[arg(long, value_parser = seconds)]
     seconds: Option<Duration>,
-    /// Keys in the bucket that is listed [default: 100000, short: 5000, with --scenarios: 3000]; with
-    /// --healing: objects that the node misses [default: 10000, short: 2000]; with --conversion: small
-    /// objects [default: 20000, short: 2000]
-    #[arg(long)]
+    /// Keys in the bucket that is listed [default: 3000]; with --healing: objects that the node
+    /// misses [default: 10000, short: 2000]; with --conversion: small objects [default: 20000,
+    /// short: 2000]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     keys: Option<u64>,
     /// Instead, measure requests, memory and a restart at each of these object counts on four
     /// drives (with --nodes: on four nodes), and the remaining usage after deleting all objects
@@ -92,7 +83,7 @@ pub(crate) struct Options {
     /// With --objects and --space: how long to wait for deleted keys to be purged
     #[arg(long, default_value_t = 300)]
     purge_seconds: u64,
-    /// Run only these workloads
+    /// Instead of sizes, compare only these workloads
     #[arg(long, value_enum, value_delimiter = ',')]
     work: Vec<Work>,
     /// Parent directory of the drives [default: a folder under target]
@@ -109,24 +100,24 @@ pub(crate) struct Options {
     /// Programs to compare by turns: minio, weed (SeaweedFS), nginx, or other builds of this server.
     /// With --nodes: one binary, on the same layout. With --rebuild: another build of this server.
     /// With --identities: replaces this build
-    #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["memory", "pid"])]
+    #[arg(long, value_name = "PROGRAM", conflicts_with = "memory")]
     beside: Vec<PathBuf>,
-    /// With --beside: the object sizes; 4KiB is also read over one connection
+    /// The object sizes; 4KiB is also read over one connection
     #[arg(long, value_delimiter = ',', value_parser = basalt_bench::units::parse_size)]
-    #[arg(default_value = "4KiB,256KiB,10MiB", requires = "beside")]
-    #[arg(conflicts_with_all = ["work", "scenarios", "own_servers"])]
+    #[arg(default_value = "4KiB,256KiB,10MiB")]
+    #[arg(conflicts_with_all = ["work", "scenarios", "own_servers", "crowd", "memory"])]
     sizes: Vec<u64>,
-    /// With --beside: instead of sizes, compare the workloads of --work, such as TLS and lost drives
-    #[arg(long, requires = "beside", conflicts_with = "own_servers")]
+    /// Instead of sizes, compare the workloads of --work, such as TLS and lost drives
+    #[arg(long, conflicts_with_all = ["own_servers", "crowd", "memory"])]
     scenarios: bool,
     /// Instead, measure how fast a replacement drive heals
     #[arg(long, group = "own_servers")]
-    #[arg(conflicts_with_all = ["record", "memory", "profile", "server"])]
+    #[arg(conflicts_with_all = ["record", "memory", "profile"])]
     rebuild: bool,
     /// Instead, measure how long four nodes take to heal what one has missed, idle and under load,
     /// and the clients' p99 with and without healing
     #[arg(long, group = "own_servers")]
-    #[arg(conflicts_with_all = ["record", "memory", "profile", "drives", "work", "beside", "pid"])]
+    #[arg(conflicts_with_all = ["record", "memory", "profile", "drives", "work", "beside"])]
     healing: bool,
     /// Instead, measure requests and admin calls with 100,000 users and their access keys
     #[arg(long, group = "own_servers")]
@@ -134,21 +125,23 @@ pub(crate) struct Options {
     identities: bool,
     /// Instead, compare the conversion of MinIO's files with PUTs on the same drives, four by default
     #[arg(long, group = "own_servers")]
-    #[arg(conflicts_with_all = ["record", "memory", "profile", "work", "beside", "pid", "crowd"])]
+    #[arg(conflicts_with_all = ["record", "memory", "profile", "work", "beside", "crowd"])]
     conversion: bool,
     /// With --conversion: a single drive, which needs the fewest files for many keys
     #[arg(long, requires = "conversion", conflicts_with = "drives")]
     one_drive: bool,
-    /// Profile the server with `perf record` during each workload; with --beside: only this server,
-    /// in the last round
+    /// Profile this server with `perf record` in the last round of each workload
     #[arg(long)]
     profile: bool,
 }
 
 impl Options {
     fn program(&self) -> Result<PathBuf> {
-        let named = self.server.as_deref().filter(|name| *name != "basalt").map(PathBuf::from);
-        server::program(named.as_deref())
+        server::program(self.server.as_deref())
+    }
+
+    fn is_by_size(&self) -> bool {
+        !self.scenarios && self.work.is_empty()
     }
 
     fn window(&self) -> Duration {
@@ -172,131 +165,27 @@ fn seconds(text: &str) -> Result<Duration> {
     Ok(length)
 }
 
-/// A server under measurement and the name under which its figures stand.
-struct Subject {
-    layout: Option<Layout>,
-    target: Target,
-    /// Ends with the subject.
-    server: Option<Server>,
-}
-
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
-    let folder = match &options.folder {
-        Some(folder) => tempfile::Builder::new().prefix("bench-").tempdir_in(folder),
-        None => tempfile::Builder::new().prefix("bench-").tempdir_in(command::target()),
-    };
+    ensure!(options.connections > 0, "--connections must be at least 1");
+    let parent = options.folder.clone().unwrap_or_else(command::target);
+    let folder = tempfile::Builder::new().prefix("bench-").tempdir_in(parent);
     let folder = folder.context("a folder for the drives")?;
-    if !options.objects.is_empty() {
-        return keys::run(options, folder.path());
-    }
-    if options.space {
-        return space::run(options, folder.path());
-    }
-    if options.nodes {
-        ensure!(options.server.is_none(), "--nodes takes another program by --beside");
-        return cluster::run(options, folder.path());
-    }
-    if options.rebuild {
-        return rebuild::run(options, folder.path());
-    }
-    if options.healing {
-        return healing::run(options, folder.path());
-    }
-    if options.conversion {
-        return conversion::run(options, folder.path());
-    }
-    if options.identities {
-        return identities::run(options, folder.path());
-    }
-    if !options.beside.is_empty() {
-        ensure!(options.drives != Some(Layout::FOUR), "--beside compares on 16 directories");
-        return match options.scenarios || !options.work.is_empty() {
-            true => beside::run(options, folder.path()),
-            false => sizes::run(options, folder.path()),
-        };
-    }
-    for kind in &options.work {
-        ensure!(kind.plain() == *kind, "\"{}\" is measured with --beside only", kind.title());
-    }
-    let mut subjects = start(options, folder.path())?;
-    if let Some(minutes) = options.memory {
-        return watch_memory(&subjects, minutes);
-    }
-    let mut kinds = if options.work.is_empty() { Work::ALL.to_vec() } else { options.work.clone() };
-    let plan = work::Plan {
-        window: options.window(),
-        listed_keys: options.keys.unwrap_or(if options.short { 5_000 } else { 100_000 }),
-        profile: options.profile,
-        connections: options.connections,
+    let measure = match options {
+        Options { objects, .. } if !objects.is_empty() => keys::run,
+        Options { space: true, .. } => space::run,
+        Options { nodes: true, .. } => cluster::run,
+        Options { rebuild: true, .. } => rebuild::run,
+        Options { healing: true, .. } => healing::run,
+        Options { conversion: true, .. } => conversion::run,
+        Options { identities: true, .. } => identities::run,
+        Options { memory: Some(_), .. } => memory::run,
+        _ => sizes::run,
     };
-    let mut figures = Figures::default();
-    for round in 0..options.rounds() {
-        println!("round {} of {}", round + 1, options.rounds());
-        raw::measure(folder.path(), &mut figures)?;
-        for kind in &kinds {
-            for subject in &mut subjects {
-                let rows = kind.run(&mut subject.target, &plan, round)?;
-                for row in rows {
-                    figures.add(subject.layout.map(|layout| layout.drives), row);
-                }
-            }
-        }
-        kinds.reverse();
-        subjects.reverse();
-    }
-    println!("\n{}", figures.table());
-    drop(subjects);
-    if options.record {
-        history::record(&figures)?;
-    }
-    Ok(Verdict { passed: figures.len(), failed: 0 })
+    measure(options, folder.path())
 }
 
-fn watch_memory(subjects: &[Subject], minutes: u64) -> Result<Verdict> {
-    let mut verdict = Verdict::default();
-    for subject in subjects {
-        let name = subject.layout.map_or("memory".to_owned(), |layout| format!("memory, {layout}"));
-        let watched =
-            budget(subject).and_then(|budget| memory::run(&subject.target, minutes, budget));
-        verdict.check(&name, watched.map(|()| String::new()));
-    }
-    Ok(verdict)
-}
-
-/// What the server said it would take; one that was started elsewhere said it elsewhere.
-fn budget(subject: &Subject) -> Result<Option<u64>> {
-    let Some(server) = &subject.server else { return Ok(None) };
-    let budget = server.memory_budget();
-    budget.map(Some).context("the server's start-up text has no line that tells of its memory")
-}
-
-fn start(options: &Options, folder: &Path) -> Result<Vec<Subject>> {
-    if let Some(url) = options.server.as_deref().filter(|server| server.starts_with("http")) {
-        let host = url.strip_prefix("http://").context("the address begins with http://")?;
-        let access = options.access_key.clone().context("--access-key is needed")?;
-        let secret = options.secret_key.clone().context("--secret-key is needed")?;
-        let address = host.trim_end_matches('/').parse().context("an address as 127.0.0.1:9000")?;
-        let target = Target::new(
-            address,
-            Credentials { access, secret },
-            options.pid.into_iter().collect(),
-        )?;
-        return Ok(vec![Subject { layout: options.drives, target, server: None }]);
-    }
-    ensure!(options.pid.is_none(), "--pid goes with the address of a running server");
-    let program = options.program()?;
-    let mut subjects = Vec::new();
-    for layout in Layout::chosen(options.drives) {
-        let launch = Launch::new(&program, &folder.join(format!("{}", layout.drives)), layout)?;
-        let mut server = launch.start()?;
-        server.await_ready(Duration::from_secs(30))?;
-        let target = Target::new(launch.address, launch.credentials.clone(), vec![server.pid()])?;
-        subjects.push(Subject { layout: Some(layout), target, server: Some(server) });
-    }
-    Ok(subjects)
-}
-
-/// A row of figures with the unit in its name's table.
-fn row(metric: &'static str, unit: &'static str, value: f64) -> Row {
-    Row { metric, unit, value }
+/// Keeps earlier writes and removals on the folder's volume out of the next measurement.
+fn flush(folder: &Path) -> Result<()> {
+    let limit = Duration::from_secs(1200);
+    command::output(Command::new("sync").arg("--file-system").arg(folder), limit).map(drop)
 }

@@ -36,12 +36,12 @@ pub struct Drive {
 /// A block device has no write figures.
 #[derive(Serialize, Deserialize, Debug)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Speed {
-    pub(crate) write_bytes_per_second: Option<f64>,
-    pub(crate) read_bytes_per_second: f64,
-    pub(crate) random_reads_per_second: f64,
+pub struct Speed {
+    pub write_bytes_per_second: Option<f64>,
+    pub read_bytes_per_second: f64,
+    pub random_reads_per_second: f64,
     /// The median time to write and flush one small block.
-    pub(crate) flush_ms: Option<f64>,
+    pub flush_ms: Option<f64>,
 }
 
 pub(super) fn measure_all(drives: &[Arc<Drive>], duration: Duration) -> Outcomes<Speed> {
@@ -80,22 +80,36 @@ impl Drive {
             self.path.join(data_file).exists(),
             "the directory has no {data_file}; check that the drive is mounted"
         );
-        let mut region = Region::temporary(&self.path, drive_count)?;
-        let start = Instant::now();
-        let written =
-            region.repeat(LARGE, phase, |file, block, at| file.write_all_at(block, at))?;
-        region.file.sync_data()?;
-        let write_bytes_per_second = Some(written.amount as f64 / start.elapsed().as_secs_f64());
-        // A read of a block that was never written would not reach the drive.
-        region.bytes = region.bytes.min(written.amount);
-        let reads = region.measure_reads(phase)?;
-        let flushes = region.repeat(JOURNAL, phase, |file, block, at| {
-            file.write_all_at(block, at)?;
-            file.sync_data()
-        })?;
-        let flush_ms = Some(flushes.latencies.percentile_us(0.5) / 1e3);
-        Ok(Speed { write_bytes_per_second, flush_ms, ..reads })
+        measure_directory(&self.path, phase, drive_count)
     }
+}
+
+/// Measures the volume of a directory, whose free space up to `drive_count` probes share.
+pub fn measure_directory(directory: &Path, phase: Duration, drive_count: u64) -> Result<Speed> {
+    let mut region = Region::temporary(directory, drive_count)?;
+    let start = Instant::now();
+    let written = region.repeat(LARGE, phase, |file, block, at| file.write_all_at(block, at))?;
+    region.file.sync_data()?;
+    let write_bytes_per_second = Some(written.amount as f64 / start.elapsed().as_secs_f64());
+    // A read of a block that was never written would not reach the drive.
+    region.bytes = region.bytes.min(written.amount);
+    let reads = region.measure_reads(phase)?;
+    let flushes = region.repeat(JOURNAL, phase, |file, block, at| {
+        file.write_all_at(block, at)?;
+        file.sync_data()
+    })?;
+    let flush_ms = Some(flushes.latencies.percentile_us(0.5) / 1e3);
+    Ok(Speed { write_bytes_per_second, flush_ms, ..reads })
+}
+
+/// Writes, flushes and reads large blocks on the volume of a directory, as a competing load.
+pub fn keep_busy(directory: &Path, duration: Duration) -> Result<Load> {
+    let pattern = Pattern { block_bytes: 4 << 20, ..LARGE };
+    Region::temporary(directory, 1)?.repeat(pattern, duration, |file, block, at| {
+        file.write_all_at(block, at)?;
+        file.sync_data()?;
+        file.read_exact_at(block, at)
+    })
 }
 
 struct Pattern {

@@ -7,7 +7,6 @@
 //! drives. Another server with a compatible command line can be compared, on its own drives in the
 //! same layout.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -15,184 +14,83 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use super::Options;
-use super::history::{Row, median};
-use super::messages;
-use super::work::{Plan, Target, Work};
-use crate::chaos::Ground;
-use crate::fleet::{Fleet, Shape};
-use crate::server::{self, Launch, Layout, Server};
+use super::deployment::{Deployment, LIMIT, plan};
+use super::load::alongside;
+use super::table::Table;
+use super::work::{Work, Workload};
+use super::{Options, messages};
+use crate::server::{Layout, Server};
 use crate::verdict::Verdict;
 
-const SHAPE: Shape = Shape { nodes: 4, drives: 4, parity: 4 };
-/// The one that is killed and frozen; clients are at the first.
-const VICTIM: usize = SHAPE.nodes - 1;
+const NODES: usize = 4;
+/// The node that is killed and frozen. The clients use the first.
+const VICTIM: usize = NODES - 1;
 const KINDS: [Work; 4] = [Work::PutSmall, Work::GetSmall, Work::PutLarge, Work::GetLarge];
 /// Few, so that latencies tell of the nodes and not of the queue for two cores.
 const CONNECTIONS: usize = 2;
-const READY: Duration = Duration::from_secs(60);
-const WHOLE: Duration = Duration::from_secs(300);
 const FROZEN: Duration = Duration::from_millis(90);
 const RUNNING: Duration = Duration::from_millis(10);
 
-/// What is measured, in the order of the table's columns.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum State {
-    OneNode,
-    Whole,
-    NodeDead,
-    NodeSlow,
-    Other,
-    OtherNodeDead,
-}
-
-impl State {
-    fn title(self) -> &'static str {
-        match self {
-            Self::OneNode => "one node",
-            Self::Whole => "four nodes",
-            Self::NodeDead => "one of four dead",
-            Self::NodeSlow => "one of four slow",
-            Self::Other => "the other, four nodes",
-            Self::OtherNodeDead => "the other, one dead",
-        }
-    }
-}
-
-#[derive(Default)]
-struct Table {
-    states: BTreeSet<State>,
-    metrics: Vec<(&'static str, &'static str)>,
-    values: BTreeMap<(&'static str, State), Vec<f64>>,
-}
-
-/// Four nodes and what is put into them.
-struct Cluster {
-    fleet: Fleet,
-    target: Target,
-}
-
 pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
-    let program = server::program(None)?;
-    let (mut one, _server) = one_node(&program, &folder.join("one"))?;
-    let mut ours = Cluster::start(&program, &folder.join("nodes"))?;
-    ours.fleet.await_whole(WHOLE)?;
+    let workloads = KINDS.map(|kind| Workload::new(kind.case(CONNECTIONS)));
+    let start = |program: &Path, name, nodes| {
+        Deployment::start(plan(program, &folder.join(name), nodes, Layout::SIXTEEN)?)
+    };
+    let program = options.program()?;
+    let (one, mut ours) = (start(&program, "one", 1)?, start(&program, "nodes", NODES)?);
     println!("{}", messages::measure(&ours.fleet)?);
-    let other = options.other()?;
-    let mut other =
-        other.map(|program| Cluster::start(program, &folder.join("other"))).transpose()?;
-    let plan =
-        Plan { window: options.window(), listed_keys: 0, profile: false, connections: CONNECTIONS };
+    let mut other = options.other()?.map(|program| start(program, "other", NODES)).transpose()?;
+    for workload in workloads.iter().filter(|workload| !workload.case.writes()) {
+        [&one, &ours]
+            .into_iter()
+            .chain(&other)
+            .try_for_each(|nodes| workload.fill(&nodes.target))?;
+    }
     let mut table = Table::default();
-    let rounds = options.rounds();
-    for round in 0..rounds {
-        println!("round {} of {rounds}", round + 1);
-        table.measure(State::OneNode, &mut one, &plan, round)?;
-        table.measure(State::Whole, &mut ours.target, &plan, round)?;
-        // Names of their own, so that no round writes what another has.
-        let (dead, slow) = (rounds + round, 2 * rounds + round);
+    let mut measure = |state: &str, nodes: &Deployment| {
+        for workload @ Workload { case, .. } in &workloads {
+            let measured = workload.measure(&nodes.target, options.window())?;
+            println!("  {state}, {}", case.summary(&measured));
+            let ([cpu, rate], [cpu_unit, rate_unit]) = (case.figures(&measured), case.units());
+            table.add(&format!("{case} rate, {rate_unit}"), state, rate);
+            table.add(&format!("{case} CPU, {cpu_unit}"), state, cpu);
+            table.add(&format!("{case} p50, ms"), state, measured.percentile_ms(0.5));
+            table.add(&format!("{case} p99, ms"), state, measured.percentile_ms(0.99));
+        }
+        Ok(())
+    };
+    for round in 1..=options.rounds() {
+        println!("round {round} of {}", options.rounds());
+        measure("one node", &one)?;
+        measure("four nodes", &ours)?;
         if let Some(other) = &mut other {
-            table.measure(State::Other, &mut other.target, &plan, round)?;
-            other.without_one(|target| table.measure(State::OtherNodeDead, target, &plan, dead))?;
+            measure("the other, four nodes", other)?;
+            without_one(other, |nodes| measure("the other, one dead", nodes))?;
         }
-        ours.without_one(|target| table.measure(State::NodeDead, target, &plan, dead))?;
-        ours.fleet.settle(WHOLE).context("after a node was dead")?;
-        let Cluster { fleet, target } = &mut ours;
-        slowed(fleet.server(VICTIM), || table.measure(State::NodeSlow, target, &plan, slow))?;
-        fleet.settle(WHOLE).context("after a node was slow")?;
+        without_one(&mut ours, |nodes| measure("one of four dead", nodes))?;
+        ours.fleet.settle(LIMIT).context("after a node was dead")?;
+        let victim = ours.fleet.server(VICTIM);
+        alongside(|is_over| slow_down(victim, is_over), || measure("one of four slow", &ours))?;
+        ours.fleet.settle(LIMIT).context("after a node was slow")?;
     }
-    println!("\n{}", table.text());
-    Ok(Verdict { passed: table.values.len() as u64, failed: 0 })
+    println!("{}", table.text("median"));
+    Ok(Verdict::of(true))
 }
 
-impl Cluster {
-    fn start(program: &Path, folder: &Path) -> Result<Self> {
-        let ground = Ground::prepare(SHAPE.nodes)?;
-        let mut fleet = Fleet::new(program, folder, SHAPE, ground)?;
-        fleet.start(fleet.nodes())?;
-        fleet.await_ready(READY)?;
-        let first = &fleet.launches[0];
-        let target = Target::new(first.address, first.credentials.clone(), pids(&fleet))?;
-        Ok(Self { fleet, target })
-    }
-
-    /// Runs `measure` while a node is dead, and starts that again.
-    fn without_one(&mut self, measure: impl FnOnce(&mut Target) -> Result<()>) -> Result<()> {
-        self.fleet.kill([VICTIM])?;
-        self.target.pids = pids(&self.fleet);
-        measure(&mut self.target)?;
-        self.fleet.start([VICTIM])?;
-        self.fleet.await_ready(READY)?;
-        self.target.pids = pids(&self.fleet);
-        Ok(())
-    }
+/// Runs `work` while a node is dead, and then starts the node again.
+fn without_one(nodes: &mut Deployment, work: impl FnOnce(&Deployment) -> Result<()>) -> Result<()> {
+    nodes.fleet.kill([VICTIM])?;
+    nodes.target.pids.remove(VICTIM);
+    work(nodes)?;
+    nodes.resume(LIMIT)
 }
 
-fn one_node(program: &Path, folder: &Path) -> Result<(Target, Server)> {
-    let launch = Launch::new(program, folder, Layout::SIXTEEN)?;
-    let mut server = launch.start()?;
-    server.await_ready(READY)?;
-    let target = Target::new(launch.address, launch.credentials.clone(), vec![server.pid()])?;
-    Ok((target, server))
-}
-
-fn pids(fleet: &Fleet) -> Vec<u32> {
-    let up = fleet.nodes().filter(|node| fleet.is_up(*node));
-    up.map(|node| fleet.server(node).pid()).collect()
-}
-
-/// Runs `measure` while the server gets a tenth of its time.
-fn slowed<T>(server: &Server, measure: impl FnOnce() -> Result<T>) -> Result<T> {
-    let over = AtomicBool::new(false);
-    thread::scope(|scope| {
-        let freezing = scope.spawn(|| {
-            while !over.load(Ordering::Relaxed) {
-                server.signal("-STOP")?;
-                thread::sleep(FROZEN);
-                server.signal("-CONT")?;
-                thread::sleep(RUNNING);
-            }
-            Ok(())
-        });
-        let measured = measure();
-        over.store(true, Ordering::Relaxed);
-        freezing.join().expect("it sends signals").and(measured)
-    })
-}
-
-impl Table {
-    fn measure(
-        &mut self,
-        state: State,
-        target: &mut Target,
-        plan: &Plan,
-        round: u32,
-    ) -> Result<()> {
-        println!(" {}", state.title());
-        self.states.insert(state);
-        for kind in KINDS {
-            for Row { metric, unit, value } in kind.run(target, plan, round)? {
-                if !self.metrics.contains(&(metric, unit)) {
-                    self.metrics.push((metric, unit));
-                }
-                self.values.entry((metric, state)).or_default().push(value);
-            }
-        }
-        Ok(())
+fn slow_down(server: &Server, is_over: &AtomicBool) -> Result<()> {
+    while !is_over.load(Ordering::Relaxed) {
+        server.signal("-STOP")?;
+        thread::sleep(FROZEN);
+        server.signal("-CONT")?;
+        thread::sleep(RUNNING);
     }
-
-    fn text(&self) -> String {
-        let titles = self.states.iter().map(|state| format!(" {} |", state.title()));
-        let mut text = format!("| median | unit |{}\n", titles.collect::<String>());
-        text.push_str(&format!("|---|---|{}\n", "---:|".repeat(self.states.len())));
-        for (metric, unit) in &self.metrics {
-            text.push_str(&format!("| {metric} | {unit} |"));
-            for state in &self.states {
-                let value = self.values.get(&(*metric, *state)).map_or(f64::NAN, |of| median(of));
-                text.push_str(&format!(" {value:.2} |"));
-            }
-            text.push('\n');
-        }
-        text
-    }
+    Ok(())
 }

@@ -6,23 +6,21 @@
 //! first key's file to that of the last.
 
 use std::path::Path;
-use std::process::Command;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
-use basalt_bench::load;
+use basalt_bench::units::{number, size};
 use basalt_minio::testing::{self, Generator, Put};
 use serde_json::Value;
 
-use super::history::Figures;
-use super::{Options, row};
-use crate::random::Random;
+use super::load::Target;
+use super::table::Table;
+use super::{MIB, Options, flush};
 use crate::s3::Request;
 use crate::server::{Launch, Layout};
 use crate::verdict::Verdict;
-use crate::{command, proc};
+use crate::{proc, random};
 
 const FIRST: &str = "a-first";
 const MEASURED: &str = "measured";
@@ -30,52 +28,19 @@ const LAST: &str = "z-last";
 const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(5);
 const STATUS_INTERVAL: Duration = Duration::from_millis(250);
-const MIB: f64 = (1 << 20) as f64;
-
-struct Workload {
-    object_bytes: usize,
-    keys: u64,
-    /// The unit of the rates, and how much of it one object is.
-    unit: (&'static str, f64),
-    metrics: [&'static str; 5],
-}
-
-macro_rules! metrics {
-    ($size:literal) => {
-        [
-            concat!("survey, ", $size),
-            concat!("conversion, ", $size),
-            concat!("PUT, ", $size),
-            concat!("conversion relative to PUT, ", $size),
-            concat!("peak memory until converted, ", $size),
-        ]
-    };
-}
 
 pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
     let (small, large) = if options.short { (2_000, 16) } else { (20_000, 64) };
     let small = options.keys.unwrap_or(small);
-    ensure!(small > 0, "--keys must be at least 1");
-    let workloads = [
-        Workload {
-            object_bytes: 4 << 10,
-            keys: small,
-            unit: ("1/s", 1.0),
-            metrics: metrics!("4 KiB"),
-        },
-        Workload {
-            object_bytes: 16 << 20,
-            keys: large,
-            unit: ("MiB/s", 16.0),
-            metrics: metrics!("16 MiB"),
-        },
-    ];
     let named = (!options.one_drive).then(|| options.drives.unwrap_or(Layout::FOUR));
     let layout = named.unwrap_or(Layout { drives: 1, parity: 0 });
-    let (program, mut figures) = (options.program()?, Figures::default());
+    let (program, mut table) = (options.program()?, Table::default());
     for round in 0..options.rounds() {
         println!("{layout}, round {} of {}", round + 1, options.rounds());
-        for workload in &workloads {
+        // `scale` converts objects per second to `unit`.
+        for (bytes, keys, unit, scale) in
+            [(4 << 10, small, "1/s", 1.0), (16 << 20, large, "MiB/s", 16.0)]
+        {
             let mut launch = Launch::new(&program, &folder.join("drives"), layout)?;
             if options.one_drive {
                 launch.drives = vec![launch.drive(0).display().to_string()];
@@ -83,26 +48,30 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
             launch.drives.insert(0, "--confirm=minio".to_owned());
             launch.environment.push(("MINIO_BROWSER", "off".to_owned()));
             launch.environment.push(("BASALT_MEMORY", options.budget.clone()));
-            let values = measure(&launch, workload, options)?;
-            let units = ["s", workload.unit.0, workload.unit.0, "%", "MiB"];
-            for ((metric, unit), value) in workload.metrics.into_iter().zip(units).zip(values) {
-                let row = row(metric, unit, value);
-                println!("  {metric}: {row}");
-                figures.add(named.map(|layout| layout.drives), row);
+            let [survey, conversion, put, peak] = measure(&launch, bytes, keys, options)?;
+            for (metric, unit, value) in [
+                ("survey", "s", survey),
+                ("conversion", unit, conversion * scale),
+                ("PUT", unit, put * scale),
+                ("conversion relative to PUT", "%", 100.0 * conversion / put),
+                ("peak memory until converted", "MiB", peak / MIB),
+            ] {
+                let row = format!("{metric}, {}, {unit}", size(bytes));
+                println!("  {row}: {}", number(value));
+                table.add(&row, &layout.to_string(), value);
             }
             fs::remove_dir_all(&launch.folder)?;
         }
     }
-    println!("\n{}", figures.table());
-    Ok(Verdict { passed: figures.len(), failed: 0 })
+    println!("{}", table.text("median"));
+    Ok(Verdict::of(true))
 }
 
-/// The values of the workload's metrics.
-fn measure(launch: &Launch, workload: &Workload, options: &Options) -> Result<[f64; 5]> {
-    let mut random = Random::new(1, 0);
-    let body: Vec<u8> = (0..workload.object_bytes).map(|_| random.below(256) as u8).collect();
-    generate(launch, &body, workload.keys).context("writing MinIO's drives")?;
-    flush(launch)?;
+/// Returns the survey's seconds, the objects converted and written per second, and the peak bytes.
+fn measure(launch: &Launch, bytes: u64, keys: u64, options: &Options) -> Result<[f64; 4]> {
+    let body = random::bytes(1, bytes as usize);
+    generate(launch, &body, keys).context("writing MinIO's drives")?;
+    flush(&launch.folder)?;
     let mut server = launch.start()?;
     server.await_ready(TIMEOUT)?;
     let ready = Instant::now();
@@ -119,12 +88,11 @@ fn measure(launch: &Launch, workload: &Workload, options: &Options) -> Result<[f
     let read = launch.client(TIMEOUT).call(&Request::new("GET", MEASURED, &key(0)));
     ensure!(read.is_ok_and(|answer| answer.body == body), "a converted object cannot be read");
 
-    flush(launch)?;
-    let conversion = workload.keys as f64 / (ended - started).as_secs_f64();
-    let put = put_rate(launch, &body, workload.keys, options)?;
+    flush(&launch.folder)?;
+    let conversion = keys as f64 / (ended - started).as_secs_f64();
+    let put = put_rate(launch, &body, keys, options)?;
     server.stop()?;
-    let (survey, scale) = ((surveyed - ready).as_secs_f64(), workload.unit.1);
-    Ok([survey, conversion * scale, put * scale, 100.0 * conversion / put, peak as f64 / MIB])
+    Ok([(surveyed - ready).as_secs_f64(), conversion, put, peak as f64])
 }
 
 fn key(number: u64) -> String {
@@ -156,12 +124,6 @@ fn generate(launch: &Launch, body: &[u8], keys: u64) -> Result<()> {
         }
     }
     Ok(())
-}
-
-/// Keeps earlier writes and removals out of the next measurement.
-fn flush(launch: &Launch) -> Result<()> {
-    let mut sync = Command::new("sync");
-    command::output(sync.arg("--file-system").arg(&launch.folder), 10 * TIMEOUT).map(drop)
 }
 
 fn call(
@@ -199,14 +161,10 @@ fn wait(launch: &Launch, is_reached: impl Fn(&Value) -> bool) -> Result<Instant>
 fn put_rate(launch: &Launch, body: &[u8], keys: u64, options: &Options) -> Result<f64> {
     const BUCKET: &str = "written";
     launch.client(TIMEOUT).make_bucket(BUCKET)?;
-    let mut clients = Vec::from_iter((0..options.connections).map(|_| launch.client(TIMEOUT)));
-    let next = AtomicU64::new(0);
-    let load = load::run(&mut clients, options.window(), &|client, _, _| {
-        let number = next.fetch_add(1, Ordering::Relaxed);
-        if number >= keys {
-            return Ok(None);
-        }
-        client.transfer(&Request::new("PUT", BUCKET, &key(number)).body(body), 0).map(|_| Some(1))
-    })?;
-    Ok(load.per_second())
+    let target = Target::new(launch.address, launch.credentials.clone(), Vec::new());
+    let put =
+        target.for_each(0..keys, options.connections, options.window(), |client, number| {
+            client.transfer(&Request::new("PUT", BUCKET, &key(number)).body(body), 0).map(|_| 1)
+        })?;
+    Ok(put.load.per_second())
 }

@@ -15,21 +15,19 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use sha2::{Digest, Sha256};
 
-use super::load::{self, Measured};
-use super::work::Target;
-use crate::chaos::{Ground, sum_of};
-use crate::fleet::{Fleet, Shape};
+use super::deployment::{Deployment, metrics, plan};
+use super::load::Measured;
+use super::work::BUCKET;
+use crate::chaos::sum_of;
 use crate::s3::{Client, Request, text_of};
+use crate::server::Layout;
 use crate::{proc, random};
 
-pub(super) const BUCKET: &str = "crowd";
 pub(super) const CONNECTIONS: usize = 128;
 pub(super) const DRIVES: usize = 4;
 const DELETERS: usize = 4;
 const DELETED_AT_ONCE: u64 = 1000;
-const TIMEOUT: Duration = Duration::from_secs(120);
 const START_LIMIT: Duration = Duration::from_secs(1800);
-const WORK_LIMIT: Duration = Duration::from_secs(7 * 24 * 3600);
 const PROGRESS_EVERY: Duration = Duration::from_secs(15);
 /// Nodes look at their drives every second.
 const LOOK: Duration = Duration::from_secs(2);
@@ -39,8 +37,7 @@ const UNANSWERED_MAX: u64 = 1000;
 const OWN_KEYS: f64 = 8.0;
 
 pub(super) struct Crowd {
-    pub(super) fleet: Fleet,
-    target: Target,
+    pub(super) nodes: Deployment,
     /// What went wrong, and how often.
     troubles: Mutex<BTreeMap<String, u64>>,
     /// By processes that have ended.
@@ -54,52 +51,37 @@ pub(super) fn name(number: u64) -> String {
 
 impl Crowd {
     pub(super) fn start(program: &Path, folder: &Path, nodes: usize, budget: &str) -> Result<Self> {
-        let shape = Shape { nodes, drives: DRIVES / nodes, parity: 2 };
-        let mut fleet = Fleet::new(program, folder, shape, Ground::prepare(nodes)?)?;
+        let mut fleet = plan(program, folder, nodes, Layout::FOUR)?;
         for launch in &mut fleet.launches {
             launch.environment.push(("BASALT_MEMORY", budget.to_owned()));
-            if nodes == 1 {
-                launch.drives =
-                    (0..DRIVES).map(|drive| launch.drive(drive).display().to_string()).collect();
-            }
         }
-        fleet.start(fleet.nodes())?;
-        fleet.await_ready(START_LIMIT)?;
-        fleet.await_whole(START_LIMIT)?;
-        let first = &fleet.launches[0];
-        let target = Target::new(first.address, first.credentials.clone(), pids(&fleet))?;
-        target.client().make_bucket(BUCKET)?;
-        Ok(Self { fleet, target, troubles: Mutex::default(), fenced: 0 })
+        let mut nodes = Deployment::start(fleet)?;
+        nodes.target.addresses = nodes.fleet.launches.iter().map(|launch| launch.address).collect();
+        Ok(Self { nodes, troubles: Mutex::default(), fenced: 0 })
     }
 
     pub(super) fn kill(&mut self) -> Result<()> {
         self.fenced = self.fenced();
-        self.fleet.kill(self.fleet.nodes())
+        self.nodes.fleet.kill(self.nodes.fleet.nodes())
     }
 
     pub(super) fn stop(&mut self) -> Result<()> {
         self.settle()?;
         self.fenced = self.fenced();
-        self.fleet.stop(self.fleet.nodes())
+        self.nodes.fleet.stop(self.nodes.fleet.nodes())
     }
 
     /// Answers how long it took until all nodes served.
     pub(super) fn start_again(&mut self) -> Result<Duration> {
         let begun = Instant::now();
-        self.fleet.start(self.fleet.nodes())?;
-        self.fleet.await_ready(START_LIMIT)?;
+        self.nodes.resume(START_LIMIT)?;
         let took = begun.elapsed();
-        self.fleet.await_whole(START_LIMIT)?;
-        self.target.pids = pids(&self.fleet);
+        self.nodes.fleet.await_whole(START_LIMIT)?;
         Ok(took)
     }
 
     pub(super) fn settle(&self) -> Result<()> {
-        self.fleet.settle(START_LIMIT).map(drop)
-    }
-
-    pub(super) fn client(&self, connection: usize) -> Client {
-        self.fleet.launches[connection % self.fleet.shape.nodes].client(TIMEOUT)
+        self.nodes.fleet.settle(START_LIMIT).map(drop)
     }
 
     /// Answers the body, where the status is 200.
@@ -116,7 +98,11 @@ impl Crowd {
             }
             Err(error) => {
                 let count = self.note(format!("{} unanswered", request.method));
-                ensure!(count < UNANSWERED_MAX, "{error:?}; {}", self.fleet.server(0).last_lines());
+                ensure!(
+                    count < UNANSWERED_MAX,
+                    "{error:?}; {}",
+                    self.nodes.fleet.server(0).last_lines()
+                );
             }
         }
         Ok(None)
@@ -129,9 +115,10 @@ impl Crowd {
     }
 
     fn fenced(&self) -> usize {
-        let up = self.fleet.nodes().filter(|node| self.fleet.is_up(*node));
+        let up = self.nodes.fleet.nodes().filter(|node| self.nodes.fleet.is_up(*node));
         self.fenced
-            + up.map(|node| self.fleet.server(node).count_lines("drive fenced")).sum::<usize>()
+            + up.map(|node| self.nodes.fleet.server(node).count_lines("drive fenced"))
+                .sum::<usize>()
     }
 
     /// Of everything so far.
@@ -144,27 +131,20 @@ impl Crowd {
         Ok(told)
     }
 
-    /// Does `step` for one number after the other, on connections to all nodes, for `window` at most.
-    pub(super) fn load(
+    /// Calls `step` for every number, and prints the progress.
+    fn load(
         &self,
         numbers: Range<u64>,
         connections: usize,
-        window: Duration,
         step: impl Fn(&mut Client, u64) -> Result<()> + Sync,
     ) -> Result<Measured> {
         let (next, end) = (&AtomicU64::new(numbers.start), numbers.end);
-        let (running, ended) = mpsc::channel::<()>();
         thread::scope(|scope| {
-            let _running = running;
-            if window == WORK_LIMIT {
-                scope.spawn(move || self.tell_progress(next, end, &ended));
-            }
-            load::run(&self.target, connections, window, |client, connection, count| {
-                if count == 0 {
-                    *client = self.client(connection);
-                }
-                let number = next.fetch_add(1, Ordering::Relaxed);
-                (number < end).then(|| step(client, number).map(|()| 1)).transpose()
+            let (_running, ended) = mpsc::channel::<()>();
+            scope.spawn(move || self.tell_progress(next, end, &ended));
+            self.nodes.target.for_each(numbers, connections, Duration::MAX, |client, number| {
+                next.fetch_add(1, Ordering::Relaxed);
+                step(client, number).map(|()| 1)
             })
         })
     }
@@ -175,19 +155,19 @@ impl Crowd {
             let done = next.load(Ordering::Relaxed);
             let rate = (done - std::mem::replace(&mut before, done)) / PROGRESS_EVERY.as_secs();
             let resident = self.most(proc::resident_bytes).unwrap_or(0) >> 20;
-            println!("  {} of {end} requests, {rate}/s, {resident} MiB resident", done.min(end));
+            println!("  {done} of {end} requests, {rate}/s, {resident} MiB resident");
         }
     }
 
     pub(super) fn put(&self, numbers: Range<u64>, body: &[u8]) -> Result<Measured> {
-        self.load(numbers, CONNECTIONS, WORK_LIMIT, |client, number| {
+        self.load(numbers, CONNECTIONS, |client, number| {
             self.ask(client, &Request::new("PUT", BUCKET, &name(number)).body(body)).map(drop)
         })
     }
 
     /// Deletes the first so many objects.
     pub(super) fn delete(&self, count: u64) -> Result<Measured> {
-        self.load(0..count.div_ceil(DELETED_AT_ONCE), DELETERS, WORK_LIMIT, |client, batch| {
+        self.load(0..count.div_ceil(DELETED_AT_ONCE), DELETERS, |client, batch| {
             let numbers = batch * DELETED_AT_ONCE..count.min((batch + 1) * DELETED_AT_ONCE);
             let object = |number| format!("<Object><Key>{}</Key></Object>", name(number));
             let objects: String = numbers.map(object).collect();
@@ -232,18 +212,12 @@ impl Crowd {
     }
 
     pub(super) fn of_all_drives(&self, metric: &str) -> Result<f64> {
-        let page =
-            self.client(0).probe("/minio/v2/metrics/cluster").map_err(std::io::Error::from)?;
-        sum_of(&String::from_utf8_lossy(&page.body), metric)
+        sum_of(&metrics(&self.nodes.fleet.launches[0], "cluster")?, metric)
             .with_context(|| format!("no metric {metric}"))
     }
 
     /// Of the node that has most of it.
     pub(super) fn most(&self, of: fn(u32) -> Result<u64>) -> Result<u64> {
-        self.target.pids.iter().try_fold(0, |most, pid| Ok(of(*pid)?.max(most)))
+        self.nodes.target.pids.iter().try_fold(0, |most, pid| Ok(of(*pid)?.max(most)))
     }
-}
-
-fn pids(fleet: &Fleet) -> Vec<u32> {
-    fleet.nodes().map(|node| fleet.server(node).pid()).collect()
 }

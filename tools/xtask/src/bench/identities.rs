@@ -6,15 +6,16 @@
 //! policy.
 
 use std::fs::File;
-use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use serde_json::{Map, Value, json};
 
 use super::Options;
+use super::load::send_once;
+use super::table;
 use super::user::iam_archive;
 use crate::proc;
 use crate::s3::{Client, Credentials, Request};
@@ -78,10 +79,13 @@ impl Site {
         server.await_ready(READY)?;
         let (archive, mut root) = (archive(users)?, launch.client(LIMIT));
         let taken = measure(&server, || {
-            ask(&mut root, &Request::new("PUT", "minio", "admin/v3/import-iam").body(&archive))
+            send_once(
+                &mut root,
+                &Request::new("PUT", "minio", "admin/v3/import-iam").body(&archive),
+            )
         })?;
         println!("{users} users, each with an access key; taken in {taken}");
-        ask(&mut root, &Request::new("PUT", "bucket", ""))?;
+        send_once(&mut root, &Request::new("PUT", "bucket", ""))?;
         let site = Self { users, launch, server, signers };
         site.put_object()?;
         let first = measure(&site.server, || read_by(&site.launch, users.min(REQUESTS)))?;
@@ -92,7 +96,10 @@ impl Site {
     /// Rewrites the object for each measurement: the checkpoint that follows a long import would
     /// push it out of memory on one server and not on the other.
     fn put_object(&self) -> Result<()> {
-        ask(&mut self.launch.client(READY), &Request::new("PUT", "bucket", "key").body(b"data"))
+        send_once(
+            &mut self.launch.client(READY),
+            &Request::new("PUT", "bucket", "key").body(b"data"),
+        )
     }
 
     /// Microseconds of a request by each signer. They use the same connections, and so the same cores.
@@ -102,7 +109,7 @@ impl Site {
             let before = proc::exact_cpu_seconds(self.server.pid())?;
             for client in &mut *clients {
                 client.sign_as(signer);
-                (0..TURN / CONNECTIONS).try_for_each(|_| ask(client, request))?;
+                (0..TURN / CONNECTIONS).try_for_each(|_| send_once(client, request))?;
             }
             *micros = (proc::exact_cpu_seconds(self.server.pid())? - before) * 1e6 / TURN as f64;
         }
@@ -115,23 +122,17 @@ impl Site {
         for (name, method, call, query) in CALLS {
             let path = format!("admin/v3/{call}");
             let request = Request::new(method, "minio", &path).query(query);
-            println!("  {} for {name}", measure(&self.server, || ask(&mut root, &request))?);
+            println!("  {} for {name}", measure(&self.server, || send_once(&mut root, &request))?);
         }
         Ok(())
     }
-}
-
-fn ask(client: &mut Client, request: &Request<'_>) -> Result<()> {
-    let status = client.call(request).map_err(io::Error::from)?.status;
-    ensure!(status == 200, "{} {} was answered {status}", request.method, request.key);
-    Ok(())
 }
 
 /// So many users ask for the object, once each.
 fn read_by(launch: &Launch, users: usize) -> Result<()> {
     for user in (0..users).map(|index| index + 10) {
         let mut client = Client::new(launch.address, &credentials(user), READY);
-        ask(&mut client, &Request::new("GET", "bucket", "key"))?;
+        send_once(&mut client, &Request::new("GET", "bucket", "key"))?;
     }
     Ok(())
 }
@@ -147,9 +148,7 @@ fn compare(sites: &[Site; 2], request: &Request<'_>, rounds: usize) -> Result<()
     }
     for (site, _, rounds) in sites {
         let median = |figure: fn(&[f64; 3]) -> f64| {
-            let mut figures: Vec<f64> = rounds.iter().map(figure).collect();
-            figures.sort_by(f64::total_cmp);
-            figures[figures.len() / 2]
+            table::median(rounds.iter().map(figure)).expect("there are rounds")
         };
         println!(
             "  {} users: an access key {:.1} us, {:+.1} beside a user of the file, {:+.1} beside root",

@@ -6,16 +6,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::Options;
-use super::crowd::{BUCKET, CONNECTIONS, Crowd, DRIVES, name};
+use super::crowd::{CONNECTIONS, Crowd, DRIVES, name};
 use super::load::Measured;
+use super::work::BUCKET;
+use super::{MIB, Options};
 use crate::s3::{Request, text_of};
 use crate::verdict::Verdict;
 use crate::{proc, random};
 
 const BYTES: usize = 1 << 10;
 const LISTERS: usize = 4;
-const MIB: f64 = (1 << 20) as f64;
 const HEAD: &str = "| objects | request | a second | us of CPU | p99.9, ms | longest, ms |\n|---:|---|---:|---:|---:|---:|\n";
 
 pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
@@ -59,34 +59,35 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
 /// Each kind of request asks for other objects, chosen by chance.
 fn read(crowd: &Crowd, count: u64, body: &[u8], window: Duration) -> Result<String> {
     let any = |step| name(random::mix(step) % count);
-    let mut rows = String::new();
+    let (target, mut rows) = (&crowd.nodes.target, String::new());
     for (method, first, expected) in [("GET", 1 << 40, body), ("HEAD", 2 << 40, &[])] {
-        let measured = crowd.load(first..u64::MAX, CONNECTIONS, window, |client, step| {
+        let measured = target.for_each(first..u64::MAX, CONNECTIONS, window, |client, step| {
             let answer = crowd.ask(client, &Request::new(method, BUCKET, &any(step)))?;
             if answer.is_some_and(|answer| answer != expected) {
                 crowd.note(format!("{method} with other bytes"));
             }
-            Ok(())
+            Ok(1)
         })?;
         rows += &row(count, method, &measured);
     }
-    let listed = crowd.load(0..u64::MAX, LISTERS, window, |client, step| {
+    let listed = target.for_each(0..u64::MAX, LISTERS, window, |client, step| {
         let query = [("list-type", "2"), ("start-after", &any(step))];
-        crowd.ask(client, &Request::new("GET", BUCKET, "").query(&query)).map(drop)
+        crowd.ask(client, &Request::new("GET", BUCKET, "").query(&query)).map(|_| 1)
     })?;
     Ok(rows + &row(count, "LIST of 1,000", &listed))
 }
 
 fn row(count: u64, request: &str, measured: &Measured) -> String {
-    let cpu = measured.server_cpu.unwrap_or(f64::NAN) * 1e6 / measured.operations as f64;
-    let [most, longest] = [0.999, 1.0].map(|share| measured.percentile_us(share) / 1e3);
-    let rate = measured.per_second();
+    let cpu = measured.server_cpu * 1e6;
+    let [most, longest] = [0.999, 1.0].map(|share| measured.percentile_ms(share));
+    let rate = measured.load.per_second();
     format!("| {count} | {request} | {rate:.0} | {cpu:.0} | {most:.1} | {longest:.1} |\n")
 }
 
 /// Since the nodes started, against what they said then.
 fn memory(crowd: &Crowd) -> Result<String> {
-    let budget = crowd.fleet.server(0).memory_budget().context("the server tells of no budget")?;
+    let budget =
+        crowd.nodes.fleet.server(0).memory_budget().context("the server tells of no budget")?;
     let (now, peak) = (crowd.most(proc::resident_bytes)?, crowd.most(proc::peak_bytes)?);
     let told = format!("{} MiB resident, at most {} of {}", now >> 20, peak >> 20, budget >> 20);
     ensure!(peak <= budget + budget / 10, "{told}");
@@ -96,7 +97,7 @@ fn memory(crowd: &Crowd) -> Result<String> {
 /// The listing is the faster of two, on a connection that is open.
 fn when_empty(crowd: &Crowd, when: &str) -> Result<String> {
     crowd.settle()?;
-    let (mut client, mut listing) = (crowd.client(0), Duration::MAX);
+    let (mut client, mut listing) = (crowd.nodes.target.client(), Duration::MAX);
     for _ in 0..2 {
         let begun = Instant::now();
         let page = crowd

@@ -1,43 +1,65 @@
 //! Checks the server's memory use: runs all workloads for some minutes on a fixed set of names and
 //! samples resident memory. Growth under this load is a leak.
 
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::work::{Target, Work};
+use super::deployment::{Deployment, plan};
+use super::load::alongside;
+use super::work::{BUCKET, CONNECTIONS, Case, Verb, Work, Workload};
+use super::{MIB, Options};
 use crate::proc;
+use crate::server::Layout;
+use crate::verdict::Verdict;
 
 /// In the first minute buffers and connections are taken for the first time.
 const MINUTES_MIN: u64 = 3;
 /// How much more the last minute may take than the second.
 const GROWTH_MAX: f64 = 1.05;
 const SAMPLE_EVERY: Duration = Duration::from_millis(200);
-const MIB: f64 = (1 << 20) as f64;
 
-/// Prints what was resident in each minute, in MiB; fails where it grew, or went beyond `budget_bytes`,
-/// which the server printed (none is known where somebody else started it).
-pub(crate) fn run(target: &Target, minutes: u64, budget_bytes: Option<u64>) -> Result<()> {
+pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
+    let minutes = options.memory.unwrap_or_default();
     ensure!(minutes >= MINUTES_MIN, "memory is watched for at least {MINUTES_MIN} minutes");
-    let pid = *target.pids.first().context("the server's process must be known: --pid")?;
-    Work::prepare_mixed(target)?;
-    let window = Duration::from_secs(60 * minutes);
-    let over = AtomicBool::new(false);
-    let (measured, samples) = thread::scope(|scope| {
-        let watch = scope.spawn(|| watch(pid, &over));
-        let measured = Work::mixed(target, window);
-        over.store(true, Ordering::Relaxed);
-        (measured, watch.join().expect("watching does not panic"))
-    });
-    let (measured, samples) = (measured?, samples?);
+    let (program, mut verdict) = (options.program()?, Verdict::default());
+    for layout in Layout::chosen(options.drives) {
+        let node = Deployment::start(plan(&program, &folder.join(layout.to_string()), 1, layout)?)?;
+        verdict.check(&format!("memory, {layout}"), check(&node, minutes).map(|()| String::new()));
+    }
+    Ok(verdict)
+}
+
+/// Prints the resident memory of each minute. Fails if it grew or exceeded the server's budget.
+fn check(Deployment { fleet, target, .. }: &Deployment, minutes: u64) -> Result<()> {
+    let budget = fleet.server(0).memory_budget().context("the server printed no memory budget")?;
+    let signed =
+        |work: Work| Workload::new(Case { verb: Verb::PutSigned, ..work.case(CONNECTIONS) });
+    let (large, small) = (signed(Work::GetLarge), signed(Work::GetSmall));
+    large.fill(target)?;
+    small.fill(target)?;
+    let of_large = [Verb::Put, Verb::PutSigned, Verb::Get].map(|verb| (&large, verb));
+    let of_small = [Verb::PutSigned, Verb::Get, Verb::Head].map(|verb| (&small, verb));
+    let mix = [of_large, of_small].concat();
+    // Each cycle ends with one page of a listing.
+    let (cycle, window) = (mix.len() as u64 + 1, Duration::from_secs(60 * minutes));
+    let request = |client: &mut _, number| match mix.get((number % cycle) as usize) {
+        Some((workload, verb)) => workload.send(*verb, client, number / cycle).map(|_| 1),
+        None => client.list_page(BUCKET, None).map(|_| 1),
+    };
+    let (samples, measured) = alongside(
+        |is_over| watch(target.pids[0], is_over),
+        || target.for_each(0..u64::MAX, CONNECTIONS, window, request),
+    )?;
     let means: Vec<f64> = (0..minutes).map(|minute| mean(&samples, minute)).collect();
     let told: Vec<String> = means.iter().map(|mean| format!("{:.0}", mean / MIB)).collect();
     let most = samples.iter().map(|(_, bytes)| *bytes).max().context("no samples")?;
     println!(
         "  {:.0} requests/s; resident in each minute, MiB: {}; at most {:.0}",
-        measured.per_second(),
+        measured.load.per_second(),
         told.join(" "),
         most as f64 / MIB
     );
@@ -47,9 +69,7 @@ pub(crate) fn run(target: &Target, minutes: u64, budget_bytes: Option<u64>) -> R
         "the last minute took {:.1} % more memory than the second",
         (last / second - 1.0) * 100.0
     );
-    if let Some(budget) = budget_bytes {
-        ensure!(most <= budget, "{most} bytes were resident, the server had said {budget}");
-    }
+    ensure!(most <= budget, "{most} bytes were resident, the server had said {budget}");
     Ok(())
 }
 

@@ -6,12 +6,14 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
+use super::deployment::metrics;
+use super::load::send_once;
 use crate::chaos::sum_of;
 use crate::fleet::Fleet;
 use crate::random;
-use crate::s3::{Client, Request};
+use crate::s3::Request;
 
 const BUCKET: &str = "bench-messages";
 const REQUESTS: u64 = 1_000;
@@ -38,7 +40,7 @@ pub(super) fn measure(fleet: &Fleet) -> Result<String> {
             let key = format!("key/{number}");
             let request = Request::new(method, BUCKET, &key);
             let request = if method == "PUT" { request.body(&body) } else { request };
-            call(&mut client, &request)?;
+            send_once(&mut client, &request)?;
         }
         thread::sleep(AFTERWARDS);
         let sent = Sent::read(fleet)?.since(&before);
@@ -52,12 +54,6 @@ pub(super) fn measure(fleet: &Fleet) -> Result<String> {
         ));
     }
     Ok(text)
-}
-
-fn call(client: &mut Client, request: &Request<'_>) -> Result<()> {
-    let answer = client.call(request).map_err(std::io::Error::from)?;
-    ensure!(answer.status == 200, "{}: {}", request.method, answer.status);
-    Ok(())
 }
 
 /// What the nodes say to each other and their drives when nobody asks for anything.
@@ -81,9 +77,7 @@ impl Sent {
     fn read(fleet: &Fleet) -> Result<Self> {
         let mut sum = Self::default();
         for launch in &fleet.launches {
-            let path = "/minio/v2/metrics/node";
-            let answer = launch.client(TIMEOUT).probe(path).map_err(std::io::Error::from)?;
-            let text = String::from_utf8_lossy(&answer.body);
+            let text = metrics(launch, "node")?;
             let figure = |name| sum_of(&text, name).with_context(|| format!("no metric {name}"));
             sum.frames += figure("basalt_node_frames_sent_total")?;
             sum.drives += figure("basalt_drive_requests_total")?;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
 use crate::command;
 
@@ -18,28 +18,14 @@ pub(crate) struct Recording {
 }
 
 impl Recording {
-    /// Nothing when no profile is wanted.
-    pub(crate) fn start(wanted: bool, pids: &[u32]) -> Result<Option<Self>> {
-        if !wanted {
-            return Ok(None);
-        }
-        ensure!(!pids.is_empty(), "a profile needs the server's process: --pid");
+    pub(crate) fn start(pids: &[u32]) -> Result<Self> {
         let pids: Vec<String> = pids.iter().map(u32::to_string).collect();
         let perf = command::find_program("perf")
             .context("a profile needs perf, which is not installed")?;
         let file = command::target().join("bench-perf.data");
         let mut perf = Command::new(perf)
-            .args([
-                "record",
-                "--quiet",
-                "--no-buildid",
-                "--no-bpf-event",
-                "--freq",
-                "1999",
-                "--pid",
-                &pids.join(","),
-                "--output",
-            ])
+            .args(["record", "--quiet", "--no-buildid", "--no-bpf-event", "--freq", "1999"])
+            .args(["--pid", &pids.join(","), "--output"])
             .arg(&file)
             // It records until its input is closed, which waiting for it does.
             .args(["--", "cat"])
@@ -50,22 +36,14 @@ impl Recording {
         // It has begun once `cat` answers.
         perf.stdin.as_mut().expect("piped").write_all(b"\n").context("perf has ended")?;
         perf.stdout.as_mut().expect("piped").read_exact(&mut [0]).context("perf has ended")?;
-        Ok(Some(Self { perf, file }))
+        Ok(Self { perf, file })
     }
 
     pub(crate) fn finish(mut self, workload: &str) -> Result<()> {
         self.perf.wait().context("waiting for perf")?;
         let mut report = Command::new("perf");
-        report.args([
-            "report",
-            "--stdio",
-            "--sort",
-            "symbol,dso",
-            "--percent-limit",
-            "0.5",
-            "--input",
-        ]);
-        let output = command::output(report.arg(&self.file), REPORT_LIMIT)?;
+        report.args(["report", "--stdio", "--sort", "symbol,dso", "--percent-limit", "0.5"]);
+        let output = command::output(report.arg("--input").arg(&self.file), REPORT_LIMIT)?;
         println!("  {workload}, where the server's time goes:");
         let output = String::from_utf8_lossy(&output);
         let lines = output.lines().filter(|line| line.contains('%') && !line.starts_with('#'));

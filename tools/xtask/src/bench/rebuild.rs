@@ -6,82 +6,61 @@
 //! a lower bound, and smaller the more data shards there are.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use basalt_bench::probe::drive::measure_directory;
 
-use super::history::Figures;
-use super::work::{self, Target};
-use super::{Options, raw, row};
-use crate::server::{self, Launch, Layout};
+use super::deployment::{Deployment, plan};
+use super::program::Program;
+use super::table::Table;
+use super::work::{CONNECTIONS, Case, LARGE_BYTES, SMALL_BYTES, Verb, Workload};
+use super::{MIB, Options};
+use crate::server::Layout;
 use crate::verdict::Verdict;
 
 const READY: Duration = Duration::from_secs(30);
 const REFILLED: Duration = Duration::from_secs(3600);
-const MIB: f64 = (1 << 20) as f64;
-
-/// A build of the server, and what its figures are called: with large objects, and with small ones.
-struct Build {
-    program: PathBuf,
-    metrics: [&'static str; 2],
-}
+const PROBE_PHASE: Duration = Duration::from_secs(1);
 
 pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
-    let metrics = ["rebuild of a drive", "rebuild, 4 KiB"];
-    let mut builds = vec![Build { program: server::program(None)?, metrics }];
-    builds.extend(options.other()?.map(Path::to_owned).map(|program| {
-        let metrics = ["rebuild by the other build", "rebuild by the other build, 4 KiB"];
-        Build { program, metrics }
-    }));
-    let drive_bytes: u64 = if options.short { 64 << 20 } else { 512 << 20 };
-    let small_objects = if options.short { 5_000 } else { 50_000 };
-    let mut figures = Figures::default();
+    let (drive_bytes, small) = if options.short { (64 << 20, 5_000) } else { (512 << 20, 50_000) };
+    let (programs, mut table) = (Program::all(options)?, Table::default());
     for layout in Layout::chosen(options.drives) {
-        let data_drives = (layout.drives - layout.parity) as u64;
-        for round in 0..options.rounds() {
-            println!("{layout}, round {} of {}", round + 1, options.rounds());
-            raw::measure(folder, &mut figures)?;
-            for Build { program, metrics: [large, small] } in &builds {
-                let place = folder.join("drives");
-                let mib = rebuild(program, &place, layout, |target| {
-                    let bytes = work::fill_large(target, drive_bytes * data_drives)?;
-                    Ok(bytes as f64 / data_drives as f64 / MIB)
-                })?;
-                fs::remove_dir_all(&place)?;
-                let objects = rebuild(program, &place, layout, |target| {
-                    work::fill_small(target, small_objects)?;
-                    Ok(small_objects as f64)
-                })?;
-                fs::remove_dir_all(&place)?;
-                println!("  {large}: {mib:.0} MiB/s, {objects:.0} small objects/s");
-                figures.add(Some(layout.drives), row(large, "MiB/s", mib));
-                figures.add(Some(layout.drives), row(small, "objects/s", objects));
+        let (column, data_drives) = (layout.to_string(), (layout.drives - layout.parity) as u64);
+        let large = u64::div_ceil(drive_bytes * data_drives, LARGE_BYTES);
+        let drive_mib = (large * LARGE_BYTES / data_drives) as f64 / MIB;
+        for round in 1..=options.rounds() {
+            println!("{layout}, round {round} of {}", options.rounds());
+            let volume = measure_directory(folder, PROBE_PHASE, 1)?;
+            let written = volume.write_bytes_per_second.expect("a directory is written to");
+            table.add("volume write, MiB/s", &column, written / MIB);
+            table.add("volume read, MiB/s", &column, volume.read_bytes_per_second / MIB);
+            for Program { path, name, .. } in &programs {
+                let mib = drive_mib / heal(path, folder, layout, LARGE_BYTES, large)?;
+                let objects = small as f64 / heal(path, folder, layout, SMALL_BYTES, small)?;
+                println!("  {name}: {mib:.0} MiB/s, {objects:.0} small objects/s");
+                table.add(&format!("{name}, MiB/s"), &column, mib);
+                table.add(&format!("{name}, 4 KiB objects/s"), &column, objects);
             }
         }
     }
-    println!("\n{}", figures.table());
-    Ok(Verdict { passed: figures.len(), failed: 0 })
+    println!("{}", table.text("median"));
+    Ok(Verdict::of(true))
 }
 
-/// What a drive gets each second that takes the place of a lost one, from joining its set to its vote. `fill`
-/// writes the objects, and says how much of them each drive has.
-fn rebuild(
-    program: &Path,
-    folder: &Path,
-    layout: Layout,
-    fill: impl Fn(&Target) -> Result<f64>,
-) -> Result<f64> {
-    let launch = Launch::new(program, folder, layout)?;
-    let mut server = launch.start()?;
-    server.await_ready(READY)?;
-    let target = Target::new(launch.address, launch.credentials.clone(), vec![server.pid()])?;
-    let on_a_drive = fill(&target)?;
+/// Writes objects, replaces a drive, and returns the seconds from the start of healing to its end.
+fn heal(program: &Path, folder: &Path, layout: Layout, bytes: u64, keys: u64) -> Result<f64> {
+    let place = tempfile::tempdir_in(folder).context("a folder for the drives")?;
+    let mut node = Deployment::start(plan(program, place.path(), 1, layout)?)?;
+    Workload::new(Case::new(Verb::Put, bytes, keys, CONNECTIONS)).fill(&node.target)?;
+    let (server, drive) = (node.fleet.server(0), node.fleet.drive(0, 0));
     let mark = server.log_mark();
-    fs::remove_dir_all(launch.drive(0)).context("losing a drive")?;
-    fs::create_dir(launch.drive(0)).context("replacing it")?;
+    fs::remove_dir_all(&drive).context("losing a drive")?;
+    fs::create_dir(&drive).context("replacing it")?;
     let joined = server.await_line(mark, &["healing started"], READY)?;
     let refilled = server.await_line(mark, &["drive healed"], REFILLED)?;
-    server.stop()?;
-    Ok(on_a_drive / refilled.duration_since(joined).as_secs_f64())
+    node.fleet.stop([0])?;
+    Ok(refilled.duration_since(joined).as_secs_f64())
 }

@@ -1,192 +1,204 @@
-//! `cargo xtask bench --beside PROGRAM`: compares the CPU time and rate of GET and PUT by object size.
+//! `cargo xtask bench`: compares the CPU time and rate of servers, by object size or by scenario.
 //!
-//! The servers take turns, and odd rounds reverse the order to cancel machine drift. Each size gets
-//! new servers, and its GETs run before its PUTs, so that no read pays for the work that writes defer.
+//! The servers take turns, and every second round reverses the order to cancel machine drift. Each
+//! size or group of scenarios gets new servers whose drives are removed afterwards, so groups do not
+//! affect each other and a run needs space for only one.
 
 mod chart;
 mod results;
 mod servers;
 
-use std::fmt;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::path::Path;
-use std::process::Command;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use basalt_bench::units::size;
+use anyhow::{Context, Result, ensure};
+use basalt_bench::probe::drive::keep_busy;
 
-use super::beside::{Schedule, WARMING};
+use super::load::alongside;
+use super::profile::Recording;
 use super::program::{Kind, Program};
-use super::work::BUCKET;
-use super::{Options, load, profile};
-use crate::s3::{Client, Request};
+use super::work::{Case, Setup, Verb, Work, Workload};
+use super::{Options, flush};
+use crate::server::Layout;
 use crate::verdict::Verdict;
-use crate::{command, random};
-use results::{Results, Sample};
+use results::{Results, Turn};
 use servers::Running;
 
-/// This size is also read over one connection, where a server cannot batch requests.
-const ONE_CONNECTION_BYTES: u64 = 4 << 10;
-/// These sizes are also read right after they were written.
-const JUST_WRITTEN_BYTES: [u64; 2] = [4 << 10, 256 << 10];
-/// PUTs overwrite their keys beyond this amount of data.
-const DATA_BYTES: u64 = 480 << 20;
-const READ_KEYS_MAX: u64 = 250;
-const READ_PREFIX: &str = "read/";
-const SYNC_LIMIT: Duration = Duration::from_secs(300);
+/// The scenarios in the order of the tables. Degraded erasure sets take turns with a healthy one.
+const GROUPS: [&[Work]; 10] = [
+    &[Work::GetLarge, Work::GetBusy, Work::GetRanges, Work::GetOneLost, Work::GetFourLost],
+    &[Work::GetTls],
+    &[Work::PutLarge],
+    &[Work::PutLargeSigned],
+    &[Work::PutStream],
+    &[Work::GetStream],
+    &[Work::NodesGet, Work::NodesPut],
+    &ON_REQUEST,
+    &[Work::PutSmall],
+    &[Work::GetSmall, Work::Head, Work::List],
+];
+const ON_REQUEST: [Work; 2] = [Work::PutMedium, Work::GetMedium];
+/// Shorter turns overstate the cost of MinIO's small PUTs.
+const WINDOW: Duration = Duration::from_secs(6);
+const SMOKE_WINDOW: Duration = Duration::from_millis(1500);
+/// Before its turn, a server allocates the memory again that it released while it was idle.
+const WARM_UP: Duration = Duration::from_millis(300);
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct Case {
-    method: &'static str,
-    bytes: u64,
-    /// The objects are still in Basalt's journals, so all servers read them from memory.
-    is_just_written: bool,
-    connections: usize,
-}
-
-impl fmt::Display for Case {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let note = if self.connections == 1 { ", one connection" } else { "" };
-        let age = if self.is_just_written { ", just written" } else { "" };
-        write!(f, "{} {}{age}{note}", self.method, size(self.bytes))
-    }
+struct Comparison<'a> {
+    options: &'a Options,
+    folder: &'a Path,
+    programs: Vec<Program>,
+    rounds: u32,
+    window: Duration,
 }
 
 pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
-    let schedule = Schedule::of(options)?;
+    let (rounds, window) = if options.short { (1, SMOKE_WINDOW) } else { (3, WINDOW) };
+    let (rounds, window) = (options.rounds.unwrap_or(rounds), options.seconds.unwrap_or(window));
+    ensure!(
+        options.short || WINDOW <= window,
+        "a turn lasts at least {WINDOW:?}; add --short for a smoke test"
+    );
     if options.record {
         // A missing marker should fail before the measurements.
         results::pages()?;
     }
     let programs = Program::all(options)?;
+    for Program { name, kind, .. } in &programs {
+        ensure!(
+            options.is_by_size() || *kind == Kind::ErasureCoded,
+            "{name} is compared only by size: leave out --scenarios and --work"
+        );
+    }
     let versions = programs[1..].iter().map(Program::version).collect::<Result<Vec<_>>>()?;
     let names = programs.iter().map(|program| program.name.clone()).collect();
-    let mut results = Results::new(names, options.connections);
-    let mut failed = 0;
-    for &bytes in &options.sizes {
-        let place = tempfile::tempdir_in(folder).context("a folder for the drives")?;
-        let body = random::bytes(bytes, bytes as usize);
-        let comparison =
-            Comparison { options, schedule, programs: &programs, folder: place.path(), body };
-        if let Err(error) = comparison.run(&mut results) {
-            println!("FAILED {}: {error:#}", size(bytes));
-            failed += 1;
-        }
+    let comparison = Comparison { options, folder, programs, rounds, window };
+    let (mut turns, mut verdict) = (Vec::new(), Verdict::default());
+    for cases in groups(options).iter().filter(|cases| !cases.is_empty()) {
+        let title = Vec::from_iter(cases.iter().map(Case::to_string)).join("; ");
+        verdict.check(&title, comparison.run(cases, &mut turns).map(|()| String::new()));
     }
-    println!("\n{}", results.tables());
-    if failed == 0 {
-        let chart = if options.record {
-            results.record(schedule, &versions)?
-        } else {
-            results.preview()?
-        };
-        println!("Chart: {}", chart.display());
+    let results = Results::new(names, options.connections, turns);
+    println!("{}", results.tables());
+    if options.record {
+        ensure!(verdict.is_success(), "a run with a failure is not recorded");
+        let schedule = format!("medians of {rounds} turns of {} s", window.as_secs_f64());
+        results.record(&schedule, &versions)?;
+    } else if options.is_by_size() && verdict.is_success() {
+        results.write_chart(&crate::command::target())?;
     }
-    Ok(Verdict { passed: options.sizes.len() as u64 - failed, failed })
+    Ok(verdict)
 }
 
-/// All turns for one object size.
-struct Comparison<'a> {
-    options: &'a Options,
-    schedule: Schedule,
-    programs: &'a [Program],
-    folder: &'a Path,
-    body: Vec<u8>,
+fn groups(options: &Options) -> Vec<Vec<Case>> {
+    let Options { sizes, work, connections, keys, .. } = options;
+    if options.is_by_size() {
+        return sizes.iter().map(|bytes| Case::of_size(*bytes, *connections)).collect();
+    }
+    let chosen = |kind: &Work| {
+        let case = kind.case(*connections);
+        let keys = keys.filter(|_| case.verb == Verb::List).unwrap_or(case.keys);
+        is_chosen(*kind, work).then_some(Case { keys, ..case })
+    };
+    GROUPS.iter().map(|group| group.iter().filter_map(chosen).collect()).collect()
+}
+
+fn is_chosen(kind: Work, asked: &[Work]) -> bool {
+    if asked.is_empty() {
+        return !ON_REQUEST.contains(&kind);
+    }
+    let loses = |kind: &Work| matches!(kind.case(1).setup, Setup::Lost(_));
+    asked.contains(&kind) || (kind == Work::GetLarge && asked.iter().any(loses))
 }
 
 impl Comparison<'_> {
-    fn run(&self, results: &mut Results) -> Result<()> {
-        let mut servers = Vec::new();
-        for (index, program) in self.programs.iter().enumerate() {
-            let folder = self.folder.join(index.to_string());
-            let server = Running::start(program, &folder, self.keys("GET"), &self.body);
-            servers.push((server.with_context(|| program.name.clone())?, AtomicU64::new(0)));
-        }
-        let rounds = self.schedule.rounds;
-        for case in self.cases() {
-            for (server, _) in servers.iter().filter(|_| case.is_just_written) {
-                server.rewrite(self.keys("GET"), &self.body)?;
+    fn run(&self, cases: &[Case], turns: &mut Vec<Turn>) -> Result<()> {
+        let place = tempfile::tempdir_in(self.folder).context("a folder for the drives")?;
+        let layout = self.options.drives.unwrap_or(Layout::SIXTEEN);
+        let mut servers = BTreeMap::new();
+        // Scenarios alternate within each round. The cases of one size follow each other.
+        for phase in cases.chunks(if self.options.is_by_size() { 1 } else { cases.len() }) {
+            let workloads: Vec<_> = phase.iter().copied().map(Workload::new).collect();
+            let mut order = self.order(&workloads);
+            for &(workload, index) in &order {
+                let (program, setup) = (&self.programs[index], workload.case.setup);
+                let folder = place.path().join(servers.len().to_string());
+                let server = match servers.entry((setup, index)) {
+                    Entry::Occupied(entry) => Ok(entry.into_mut()),
+                    Entry::Vacant(entry) => {
+                        Running::start(program, &folder, setup, layout).map(|new| entry.insert(new))
+                    }
+                };
+                server.and_then(|server| server.prepare(workload)).context(program.name.clone())?;
             }
-            let mut turns: Vec<_> = self.programs.iter().enumerate().collect();
-            turns.retain(|(_, program)| case.method == "GET" || program.kind != Kind::Nginx);
-            for round in 1..=rounds {
-                for &(index, Program { name, .. }) in &turns {
-                    let is_profiled = self.options.profile && index == 0 && round == rounds;
-                    let (server, next_key) = &servers[index];
-                    let sample = self
-                        .turn(case, server, next_key, is_profiled)
-                        .with_context(|| format!("{case} on {name}"))?;
-                    println!("round {round} of {rounds}, {name:<16} {case}: {sample}");
-                    results.add(case, index, sample);
+            for round in 1..=self.rounds {
+                for &(workload, index) in &order {
+                    let (case, name) = (workload.case, &self.programs[index].name);
+                    let turn = self.turn(workload, &servers[&(case.setup, index)], index, round);
+                    turns.push(turn.with_context(|| format!("{case} on {name}"))?);
                 }
-                turns.reverse();
+                order.reverse();
             }
         }
         Ok(())
     }
 
-    fn cases(&self) -> Vec<Case> {
-        let (bytes, connections) = (self.body.len() as u64, self.options.connections);
-        let get = Case { method: "GET", bytes, is_just_written: false, connections };
-        let just_written = Case { is_just_written: true, ..get };
-        let mut cases = vec![get];
-        cases.extend(JUST_WRITTEN_BYTES.contains(&bytes).then_some(just_written));
-        if bytes == ONE_CONNECTION_BYTES && connections != 1 {
-            cases.push(Case { connections: 1, ..just_written });
-        }
-        cases.push(Case { method: "PUT", ..get });
-        cases
-    }
-
-    fn keys(&self, method: &str) -> u64 {
-        let keys = DATA_BYTES.div_ceil(self.body.len() as u64);
-        if method == "GET" {
-            keys.min(READ_KEYS_MAX)
-        } else {
-            keys.max(self.options.connections as u64)
-        }
+    /// Pairs each workload with the index of every program that can serve it.
+    fn order<'a>(&self, workloads: &'a [Workload]) -> Vec<(&'a Workload, usize)> {
+        let with_all = |workload| std::iter::repeat(workload).zip(0..self.programs.len());
+        let mut order: Vec<_> = workloads.iter().flat_map(with_all).collect();
+        order
+            .retain(|(one, index)| !one.case.writes() || self.programs[*index].kind != Kind::Nginx);
+        order
     }
 
     fn turn(
         &self,
-        case: Case,
-        server: &Running,
-        next_key: &AtomicU64,
-        is_profiled: bool,
-    ) -> Result<Sample> {
-        // The previous server's dirty pages must not be written during this turn.
-        command::output(Command::new("sync").arg("--file-system").arg(self.folder), SYNC_LIMIT)?;
-        let (target, keys) = (server.target(), self.keys(case.method));
-        let (prefix, body, response_bytes) = match case.method {
-            "GET" => (READ_PREFIX, &[][..], case.bytes),
-            _ => ("written/", &self.body[..], 0),
-        };
-        let request = |client: &mut Client, _, _| {
-            let key = format!("{prefix}{}", next_key.fetch_add(1, Ordering::Relaxed) % keys);
-            let request = Request::new(case.method, BUCKET, &key).body(body);
-            let mut outcome = client.transfer(&request, response_bytes);
-            for _ in 0..server.repeats() {
-                let Err(error) = &outcome else { break };
-                println!("  {case} is repeated: {error:#}");
-                outcome = client.transfer(&request, response_bytes);
-            }
-            let retries = outcome?;
-            if 0 < retries {
-                println!("  {case}: {retries} retries after status 503");
-            }
-            Ok(Some(1))
-        };
-        load::run(target, case.connections, WARMING, request)?;
-        let recording = profile::Recording::start(is_profiled, &target.pids)?;
-        let measured = load::run(target, case.connections, self.schedule.window, request)?;
+        workload: &Workload,
+        running: &Running,
+        server: usize,
+        round: u32,
+    ) -> Result<Turn> {
+        let Self { folder, rounds, window, .. } = *self;
+        let (case, target, name) = (workload.case, running.target(), &self.programs[server].name);
+        flush(folder)?;
+        if case != Work::PutStream.case(1) {
+            workload.measure(target, WARM_UP)?;
+        }
+        let before = running.windows()?;
+        let is_profiled = self.options.profile && server == 0 && round == rounds;
+        let recording = is_profiled.then(|| Recording::start(&target.pids)).transpose()?;
+        let (_, measured) = alongside(
+            |_| case.is_busy.then(|| keep_busy(folder, window)).transpose(),
+            || workload.measure(target, window),
+        )?;
+        println!("round {round} of {rounds}, {name:<16} {}", case.summary(&measured));
         if let Some(recording) = recording {
             recording.finish(&case.to_string())?;
         }
-        let cpu_seconds = measured.server_cpu.expect("the server is a child process");
-        Ok(Sample {
-            cpu_us: cpu_seconds * 1e6 / measured.operations as f64,
-            per_second: measured.per_second(),
-        })
+        let after = running.windows()?;
+        let windows = [0, 1].map(|counter| after[counter] - before[counter]);
+        Ok(Turn { case, server, figures: case.figures(&measured), windows })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::ValueEnum;
+
+    use super::*;
+
+    #[test]
+    fn each_kind_can_be_chosen_and_a_loss_brings_the_whole_set_along() {
+        for &asked in Work::value_variants() {
+            let mut chosen = GROUPS.concat();
+            chosen.retain(|kind| is_chosen(*kind, &[asked]));
+            match asked {
+                Work::GetOneLost | Work::GetFourLost => assert_eq!(chosen, [Work::GetLarge, asked]),
+                _ => assert_eq!(chosen, [asked]),
+            }
+        }
     }
 }

@@ -95,7 +95,7 @@ fn stop_and_inspect(crowd: &mut Crowd, program: &Path) -> Result<f64> {
     let of_drive = |drive| {
         let mut inspect = Command::new(program);
         let told = command::output(
-            inspect.arg("inspect").arg(crowd.fleet.drive(0, drive)),
+            inspect.arg("inspect").arg(crowd.nodes.fleet.drive(0, drive)),
             INSPECT_LIMIT,
         )?;
         let told = String::from_utf8_lossy(&told);

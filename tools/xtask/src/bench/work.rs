@@ -1,45 +1,31 @@
-//! The benchmark workloads.
+//! Defines the measured cases and sends their requests, with the PUTs and GETs of `basalt bench`.
 
-use std::net::SocketAddr;
-use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::fmt;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
+use basalt_bench::Objects;
+use basalt_bench::units::{number, size};
 
-use super::history::Row;
-use super::load::{self, Measured};
-use super::{profile, row};
-use crate::proc::cpu_seconds;
-use crate::random;
-use crate::s3::sha256_hex;
-use crate::s3::{Answer, Client, Credentials, Payload, Request, Trust, text_of};
-use crate::server::Launch;
+use super::MIB;
+use super::load::{Measured, Target};
+use crate::random::{self, Random};
+use crate::s3::{Client, Payload, Request, sha256_hex, text_of};
 
-pub(crate) const CONNECTIONS: usize = 16;
-const LISTERS: usize = 4;
-const LARGE_BYTES: usize = 10 << 20;
-const MEDIUM_BYTES: usize = 1 << 20;
-const SMALL_BYTES: usize = 4 << 10;
-const STREAM_BYTES: usize = 1 << 30;
-/// Large objects are written over and over under so many names, which bounds the space needed.
-const LARGE_NAMES: u64 = 48;
-const SMALL_NAMES: u64 = 2_000;
-const LISTED_BYTES: usize = 4;
+pub(super) const CONNECTIONS: usize = 16;
 pub(super) const BUCKET: &str = "bench";
-const LISTED_BUCKET: &str = "bench-listed";
-const FILL_LIMIT: Duration = Duration::from_secs(3600);
-const TIMEOUT: Duration = Duration::from_secs(60);
-const RETRIES: usize = 3;
-const GIB: f64 = (1 << 30) as f64;
-const MIB: f64 = (1 << 20) as f64;
-/// The length of a range is that of a large object, halved up to so many times: 40 KiB to 10 MiB.
+pub(super) const LISTED_BUCKET: &str = "bench-listed";
+pub(super) const SMALL_BYTES: u64 = 4 << 10;
+pub(super) const LARGE_BYTES: u64 = 10 << 20;
+/// The PUTs of a comparison by size overwrite their keys beyond this amount of data.
+const DATA_BYTES: u64 = 480 << 20;
+const READ_KEYS_MAX: u64 = 250;
+/// The length of a range is that of its object, halved up to this many times.
 const RANGE_HALVINGS: f64 = 8.0;
 
-static STREAM: LazyLock<Vec<u8>> = LazyLock::new(|| random::bytes(4, STREAM_BYTES));
-
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
-pub(crate) enum Work {
+pub(super) enum Work {
     /// 10 MiB objects, unsigned payload
     PutLarge,
     /// 10 MiB objects, signed payload
@@ -50,7 +36,7 @@ pub(crate) enum Work {
     /// 1 MiB objects, unsigned payload
     PutMedium,
     GetMedium,
-    /// 4 KiB objects, new names
+    /// 4 KiB objects, new keys, signed payload
     PutSmall,
     GetSmall,
     Head,
@@ -59,409 +45,235 @@ pub(crate) enum Work {
     GetRanges,
     /// A 1 GiB object on one connection
     GetStream,
-    /// With --beside: get-large while others write and read on the volume
+    /// get-large while other threads write and read on the volume
     GetBusy,
-    /// With --beside: get-large over TLS
+    /// get-large over TLS
     GetTls,
-    /// With --beside: get-large without one of the drives
+    /// get-large without one of the drives
     GetOneLost,
-    /// With --beside: get-large without four of the drives
+    /// get-large without four of the drives
     GetFourLost,
-    /// With --beside: get-large on four nodes
+    /// get-large on four nodes
     NodesGet,
-    /// With --beside: put-large on four nodes
+    /// put-large on four nodes
     NodesPut,
 }
 
-/// How long and how much.
-#[derive(Debug)]
-pub(crate) struct Plan {
-    pub(crate) window: Duration,
-    pub(crate) listed_keys: u64,
-    pub(crate) profile: bool,
-    /// Connections, but for listing and the one stream.
-    pub(crate) connections: usize,
+impl Work {
+    /// The history names its metrics after the titles, so a title must keep its meaning.
+    pub(super) fn case(self, connections: usize) -> Case {
+        use Verb::{Get, GetRange, Head, List, Put, PutSigned};
+        let large = Case::new(Get, LARGE_BYTES, 48, connections);
+        let medium = Case { bytes: 1 << 20, ..large };
+        let small = Case::new(Get, SMALL_BYTES, 2_000, connections);
+        let stream = Case::new(Get, 1 << 30, 1, 1);
+        let on = |setup| Case { setup, ..large };
+        let (title, verb, case) = match self {
+            Self::PutLarge => ("PUT 10 MiB unsigned", Put, large),
+            Self::PutLargeSigned => ("PUT 10 MiB signed", PutSigned, large),
+            Self::PutStream => ("PUT 1 GiB stream", Put, stream),
+            Self::GetLarge => ("GET 10 MiB", Get, large),
+            Self::PutMedium => ("PUT 1 MiB unsigned", Put, medium),
+            Self::GetMedium => ("GET 1 MiB", Get, medium),
+            Self::PutSmall => ("PUT 4 KiB", PutSigned, Case { keys: u64::MAX, ..small }),
+            Self::GetSmall => ("GET 4 KiB", Get, small),
+            Self::Head => ("HEAD", Head, small),
+            Self::List => {
+                ("LIST keys", List, Case { bytes: 4, keys: 3_000, connections: 4, ..small })
+            }
+            Self::GetRanges => ("GET of random ranges", GetRange, large),
+            Self::GetStream => ("GET 1 GiB stream", Get, stream),
+            Self::GetBusy => ("GET 10 MiB, volume busy", Get, Case { is_busy: true, ..large }),
+            Self::GetTls => ("GET 10 MiB over TLS", Get, on(Setup::Tls)),
+            Self::GetOneLost => ("GET 10 MiB, one drive lost", Get, on(Setup::Lost(1))),
+            Self::GetFourLost => ("GET 10 MiB, four drives lost", Get, on(Setup::Lost(4))),
+            Self::NodesGet => ("GET 10 MiB, four nodes", Get, on(Setup::Nodes)),
+            Self::NodesPut => ("PUT 10 MiB, four nodes", Put, on(Setup::Nodes)),
+        };
+        Case { scenario: Some(title), verb, ..case }
+    }
 }
 
-/// A server, and what has been put into it for reading.
-#[derive(Debug)]
-pub(crate) struct Target {
-    pub(crate) address: SocketAddr,
-    pub(crate) credentials: Credentials,
-    /// Its processes, where they are known: one for each node.
-    pub(crate) pids: Vec<u32>,
-    trust: Option<Trust>,
-    large: Body,
-    small: Body,
-    prepared: Vec<Work>,
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Verb {
+    Get,
+    GetRange,
+    Head,
+    List,
+    Put,
+    PutSigned,
 }
 
-#[derive(Debug)]
-struct Body {
-    bytes: Vec<u8>,
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Setup {
+    Plain,
+    Tls,
+    /// Four nodes share the drives, and the clients use the first.
+    Nodes,
+    /// This many drives are removed after the objects have been written.
+    Lost(usize),
+}
+
+/// One row of a comparison. The order of the fields sorts a comparison by size.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Case {
+    pub(super) verb: Verb,
+    pub(super) bytes: u64,
+    /// The objects are written again first, so that Basalt also reads them from memory.
+    pub(super) is_just_written: bool,
+    pub(super) connections: usize,
+    pub(super) keys: u64,
+    pub(super) setup: Setup,
+    /// Other threads use the volume during the turn.
+    pub(super) is_busy: bool,
+    /// The title of a [`Work`]; `None` in a comparison by size.
+    pub(super) scenario: Option<&'static str>,
+}
+
+impl Case {
+    pub(super) fn new(verb: Verb, bytes: u64, keys: u64, connections: usize) -> Self {
+        let (setup, is_just_written, is_busy) = (Setup::Plain, false, false);
+        Self { verb, bytes, is_just_written, connections, keys, setup, is_busy, scenario: None }
+    }
+
+    /// The GETs come first, so that no read pays for the work that writes defer.
+    pub(super) fn of_size(bytes: u64, connections: usize) -> Vec<Self> {
+        let keys = DATA_BYTES.div_ceil(bytes);
+        let get = Self::new(Verb::Get, bytes, keys.min(READ_KEYS_MAX), connections);
+        let just_written = Self { is_just_written: true, ..get };
+        let mut cases = vec![get];
+        cases.extend([SMALL_BYTES, 256 << 10].contains(&bytes).then_some(just_written));
+        if bytes == SMALL_BYTES && connections != 1 {
+            // On one connection, a server cannot batch requests.
+            cases.push(Self { connections: 1, ..just_written });
+        }
+        cases.push(Self { verb: Verb::Put, keys: keys.max(connections as u64), ..get });
+        cases
+    }
+
+    pub(super) fn writes(self) -> bool {
+        matches!(self.verb, Verb::Put | Verb::PutSigned)
+    }
+
+    pub(super) fn method(self) -> &'static str {
+        if self.writes() { "PUT" } else { "GET" }
+    }
+
+    fn counts_bytes(self) -> bool {
+        self.scenario.is_some() && SMALL_BYTES < self.bytes
+    }
+
+    /// The units of [`Case::figures`].
+    pub(super) fn units(self) -> [&'static str; 2] {
+        if self.counts_bytes() { ["s/GiB", "MiB/s"] } else { ["us", "1/s"] }
+    }
+
+    /// The server's CPU time, and the rate.
+    pub(super) fn figures(self, measured: &Measured) -> [f64; 2] {
+        let divisor = if self.counts_bytes() { MIB } else { 1.0 };
+        [self.cpu(measured.server_cpu), measured.load.per_second() / divisor]
+    }
+
+    fn cpu(self, seconds: f64) -> f64 {
+        seconds * if self.counts_bytes() { 1024.0 * MIB } else { 1e6 }
+    }
+
+    pub(super) fn summary(self, measured: &Measured) -> String {
+        let ([cpu, rate], [cpu_unit, unit]) = (self.figures(measured).map(number), self.units());
+        let [p50, p99] = [0.5, 0.99].map(|share| number(measured.percentile_ms(share)));
+        let (client, unit) = (number(self.cpu(measured.client_cpu)), unit.trim_start_matches('1'));
+        format!(
+            "{self}: {cpu} {cpu_unit} (client {client}), {rate} {unit}, p50 {p50}, p99 {p99} ms"
+        )
+    }
+}
+
+impl fmt::Display for Case {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(title) = self.scenario {
+            return f.write_str(title);
+        }
+        let note = if self.connections == 1 { ", one connection" } else { "" };
+        let age = if self.is_just_written { ", just written" } else { "" };
+        write!(f, "{} {}{age}{note}", self.method(), size(self.bytes))
+    }
+}
+
+/// A case with the data that its requests need.
+pub(super) struct Workload {
+    pub(super) case: Case,
+    pub(super) objects: Objects<'static>,
+    pub(super) body: Vec<u8>,
+    /// The body's SHA-256, if the case signs it.
     hash: String,
 }
 
-impl Body {
-    fn new(seed: u64, length: usize) -> Self {
-        let bytes = random::bytes(seed, length);
-        let hash = sha256_hex(&bytes);
-        Self { bytes, hash }
-    }
-}
-
-impl Target {
-    pub(crate) fn new(
-        address: SocketAddr,
-        credentials: Credentials,
-        pids: Vec<u32>,
-    ) -> Result<Self> {
-        Self::open(address, credentials, None, pids)
+impl Workload {
+    pub(super) fn new(case: Case) -> Self {
+        let Case { verb, bytes, keys, .. } = case;
+        let bucket = if verb == Verb::List { LISTED_BUCKET } else { BUCKET };
+        let prefix = if case.writes() { "written-" } else { "read-" };
+        let body = random::bytes(bytes, bytes as usize);
+        let hash = if verb == Verb::PutSigned { sha256_hex(&body) } else { String::new() };
+        Self { case, objects: Objects { bucket, prefix, bytes, keys }, body, hash }
     }
 
-    pub(crate) fn launched(launch: &Launch, pids: Vec<u32>) -> Result<Self> {
-        let trust = launch.authority.as_ref().map(|authority| authority.trust.clone());
-        Self::open(launch.address, launch.credentials.clone(), trust, pids)
-    }
-
-    fn open(
-        address: SocketAddr,
-        credentials: Credentials,
-        trust: Option<Trust>,
-        pids: Vec<u32>,
-    ) -> Result<Self> {
-        let target = Self { trust, ..Self::without_buckets(address, credentials, pids) };
-        for bucket in [BUCKET, LISTED_BUCKET] {
-            target.client().make_bucket(bucket)?;
-        }
-        Ok(target)
-    }
-
-    pub(super) fn without_buckets(
-        address: SocketAddr,
-        credentials: Credentials,
-        pids: Vec<u32>,
-    ) -> Self {
-        let (large, small) = (Body::new(1, LARGE_BYTES), Body::new(2, SMALL_BYTES));
-        Self { address, credentials, pids, trust: None, large, small, prepared: Vec::new() }
-    }
-
-    pub(crate) fn client(&self) -> Client {
-        let client = Client::new(self.address, &self.credentials, TIMEOUT);
-        match &self.trust {
-            Some(trust) => client.trusting(trust.clone()),
-            None => client,
-        }
-    }
-
-    fn medium(&self) -> Payload<'_> {
-        Payload::Unsigned(&self.large.bytes[..MEDIUM_BYTES])
-    }
-
-    /// CPU seconds of all its processes so far; absent where they are not known.
-    pub(crate) fn cpu_seconds(&self) -> Result<Option<f64>> {
-        let all: Result<Vec<f64>> = self.pids.iter().map(|pid| cpu_seconds(*pid)).collect();
-        Ok(Some(all?.iter().sum()).filter(|_| !self.pids.is_empty()))
-    }
-}
-
-impl Work {
-    pub(crate) const ALL: [Self; 10] = [
-        Self::PutLarge,
-        Self::PutLargeSigned,
-        Self::PutStream,
-        Self::GetLarge,
-        Self::PutMedium,
-        Self::GetMedium,
-        Self::PutSmall,
-        Self::GetSmall,
-        Self::Head,
-        Self::List,
-    ];
-
-    const MIXED: [Self; 7] = [
-        Self::PutLarge,
-        Self::PutLargeSigned,
-        Self::GetLarge,
-        Self::PutSmall,
-        Self::GetSmall,
-        Self::Head,
-        Self::List,
-    ];
-
-    pub(crate) fn run(self, target: &mut Target, plan: &Plan, round: u32) -> Result<Vec<Row>> {
-        self.prepare(target, plan)?;
-        Ok(self.rows(&self.watch(target, plan, round)?))
-    }
-
-    /// Measures, and prints what came of it.
-    pub(super) fn watch(self, target: &Target, plan: &Plan, round: u32) -> Result<Measured> {
-        let recording = profile::Recording::start(plan.profile, &target.pids)?;
-        let measured = self.measure(target, plan, round).with_context(|| format!("{self:?}"))?;
-        self.tell(&measured);
-        if let Some(recording) = recording {
-            recording.finish(self.title())?;
-        }
-        Ok(measured)
-    }
-
-    /// The kind that sends the same requests under ordinary circumstances.
-    pub(super) fn plain(self) -> Self {
-        match self {
-            Self::GetBusy
-            | Self::GetTls
-            | Self::GetOneLost
-            | Self::GetFourLost
-            | Self::NodesGet => Self::GetLarge,
-            Self::NodesPut => Self::PutLarge,
-            other => other,
-        }
-    }
-
-    pub(super) fn measure(self, target: &Target, plan: &Plan, round: u32) -> Result<Measured> {
-        let window = plan.window;
-        let connections = match self {
-            Self::List => LISTERS,
-            Self::PutStream | Self::GetStream => 1,
-            _ => plan.connections,
-        };
-        load::run(target, connections, window, |client, connection, count| {
-            let step = connection as u64 + CONNECTIONS as u64 * count;
-            match self {
-                Self::PutSmall => put_small(client, target, &format!("new/{round}/{step:08}"))?,
-                Self::PutStream => put(client, "stream", Payload::Unsigned(&STREAM))?,
-                Self::GetStream => get(client, "read-stream", STREAM_BYTES)?,
-                Self::GetRanges => return get_range(client, round, step).map(Some),
-                Self::List => return list_bucket(client, plan.listed_keys).map(Some),
-                other => other.plain().once(client, target, step)?,
-            }
-            Ok(Some(1))
-        })
-    }
-
-    /// One request to one of the names that are used over and over.
-    fn once(self, client: &mut Client, target: &Target, step: u64) -> Result<()> {
-        let (large, small) = (step % LARGE_NAMES, step % SMALL_NAMES);
-        match self {
-            Self::PutLarge => {
-                put(client, &format!("large/{large}"), Payload::Unsigned(&target.large.bytes))
-            }
-            Self::PutLargeSigned => {
-                let body = Payload::Hashed(&target.large.bytes, &target.large.hash);
-                put(client, &format!("large/{large}"), body)
-            }
-            Self::PutMedium => put(client, &format!("medium/{large}"), target.medium()),
-            Self::GetMedium => get(client, &format!("read-medium/{large}"), MEDIUM_BYTES),
-            Self::PutSmall => put_small(client, target, &format!("small/{small}")),
-            Self::GetLarge => get(client, &format!("read-large/{large}"), LARGE_BYTES),
-            Self::GetSmall => get(client, &format!("small/{small}"), SMALL_BYTES),
-            Self::Head => head(client, &format!("small/{small}")),
-            Self::List => client.list_page(BUCKET, None).map(drop),
-            _ => unreachable!("{self:?} has requests of its own"),
-        }
-    }
-
-    /// All kinds of work by turns, on names that are used over and over.
-    pub(crate) fn mixed(target: &Target, window: Duration) -> Result<Measured> {
-        load::run(target, CONNECTIONS, window, |client, connection, count| {
-            let step = connection as u64 + CONNECTIONS as u64 * count;
-            let kind = Self::MIXED[step as usize % Self::MIXED.len()];
-            kind.once(client, target, step / Self::MIXED.len() as u64)?;
-            Ok(Some(1))
-        })
-    }
-
-    /// Writes what the mixed work reads.
-    pub(crate) fn prepare_mixed(target: &Target) -> Result<()> {
-        fill(target, BUCKET, "read-large/", LARGE_NAMES, &target.large.bytes)?;
-        fill(target, BUCKET, "small/", SMALL_NAMES, &target.small.bytes)
-    }
-
-    /// Writes what it reads, unless that is there.
-    pub(super) fn prepare(self, target: &mut Target, plan: &Plan) -> Result<()> {
-        let reader = match self {
-            Self::GetRanges => Self::GetLarge,
-            Self::Head => Self::GetSmall,
-            other => other.plain(),
-        };
-        if !target.prepared.contains(&reader) {
-            reader.stock(target, plan).with_context(|| format!("preparing {self:?}"))?;
-            target.prepared.push(reader);
-        }
+    /// Writes all objects, and reads one back.
+    pub(super) fn fill(&self, target: &Target) -> Result<()> {
+        target.for_each(0..self.case.keys, CONNECTIONS, Duration::MAX, |client, number| {
+            repeat(target, || self.send(Verb::Put, client, number))
+        })?;
+        let key = self.objects.key(self.case.keys / 2);
+        let answer = target.client().call(&Request::new("GET", self.objects.bucket, &key));
+        ensure!(answer.map_err(std::io::Error::from)?.body == self.body, "{key} has other bytes");
         Ok(())
     }
 
-    fn stock(self, target: &Target, plan: &Plan) -> Result<()> {
-        match self {
-            Self::PutStream => {
-                LazyLock::force(&STREAM);
-                Ok(())
+    pub(super) fn measure(&self, target: &Target, window: Duration) -> Result<Measured> {
+        target.for_each(0..u64::MAX, self.case.connections, window, |client, mut number| {
+            if self.case.writes() {
+                number = target.written.fetch_add(1, Ordering::Relaxed);
             }
-            Self::GetStream => put(&mut target.client(), "read-stream", Payload::Unsigned(&STREAM)),
-            Self::GetLarge => fill(target, BUCKET, "read-large/", LARGE_NAMES, &target.large.bytes),
-            Self::GetMedium => {
-                let body = &target.large.bytes[..MEDIUM_BYTES];
-                fill(target, BUCKET, "read-medium/", LARGE_NAMES, body)
+            repeat(target, || self.send(self.case.verb, client, number))
+        })
+    }
+
+    /// Returns the amount of work: bytes, listed keys, or 1 for a request.
+    pub(super) fn send(&self, verb: Verb, client: &mut Client, number: u64) -> Result<u64> {
+        let Self { case, objects, body, hash } = self;
+        let mut length = case.bytes;
+        let retries = match verb {
+            Verb::Put => objects.put(client, number, Payload::Unsigned(body)),
+            Verb::PutSigned => objects.put(client, number, Payload::Hashed(body, hash)),
+            Verb::Get => objects.get(client, number),
+            Verb::Head => client.transfer(&Request::new("HEAD", BUCKET, &objects.key(number)), 0),
+            Verb::GetRange => {
+                // Every server gets the same sequence of ranges.
+                let mut random = Random::new(0, number);
+                let halvings = RANGE_HALVINGS * random.next() as f64 / u64::MAX as f64;
+                length = (case.bytes as f64 / halvings.exp2()) as u64;
+                let (key, first) = (objects.key(number), random.below(case.bytes - length + 1));
+                let range = format!("bytes={first}-{}", first + length - 1);
+                let request = Request::new("GET", BUCKET, &key);
+                client.transfer(&request.headers(&[("range", &range)]), length)
             }
-            Self::GetSmall => fill(target, BUCKET, "small/", SMALL_NAMES, &target.small.bytes),
-            Self::List => {
-                println!("  writing {} keys to list", plan.listed_keys);
-                let body = random::bytes(3, LISTED_BYTES);
-                fill(target, LISTED_BUCKET, "some/folder/", plan.listed_keys, &body)
-            }
-            _ => Ok(()),
+            Verb::List => return list_bucket(client, case.keys),
+        }?;
+        if 0 < retries {
+            println!("  {case}: {retries} retries after status 503");
+        }
+        Ok(if case.counts_bytes() { length } else { 1 })
+    }
+}
+
+fn repeat(target: &Target, mut send: impl FnMut() -> Result<u64>) -> Result<u64> {
+    for _ in 0..target.repeats {
+        match send() {
+            Ok(amount) => return Ok(amount),
+            Err(error) => println!("  a request is repeated: {error:#}"),
         }
     }
-
-    /// Of one operation, where bytes are what costs. Of ranges each byte counts as one.
-    fn counted_bytes(self) -> Option<f64> {
-        match self.plain() {
-            Self::GetRanges => Some(1.0),
-            Self::PutLarge | Self::PutLargeSigned | Self::GetLarge => Some(LARGE_BYTES as f64),
-            Self::PutStream | Self::GetStream => Some(STREAM_BYTES as f64),
-            Self::PutMedium | Self::GetMedium => Some(MEDIUM_BYTES as f64),
-            _ => None,
-        }
-    }
-
-    /// Seconds of CPU as seconds per GiB, or as microseconds for each operation.
-    pub(super) fn cpu(self, measured: &Measured, seconds: f64) -> Row {
-        let each = seconds / measured.operations as f64;
-        match self.counted_bytes() {
-            Some(bytes) => row(self.names().cpu, "s/GiB", each * GIB / bytes),
-            None => row(self.names().cpu, "us", each * 1e6),
-        }
-    }
-
-    pub(super) fn rate(self, measured: &Measured) -> Row {
-        match self.counted_bytes() {
-            Some(bytes) => row(self.names().rate, "MiB/s", measured.per_second() * bytes / MIB),
-            None => row(self.names().rate, "1/s", measured.per_second()),
-        }
-    }
-
-    fn tell(self, measured: &Measured) {
-        let client = self.cpu(measured, measured.client_cpu);
-        let server = self.cpu(measured, measured.server_cpu.unwrap_or(f64::NAN));
-        println!("  {self:?}: {}, CPU: server {server}, client {client}", self.rate(measured));
-    }
-
-    fn rows(self, measured: &Measured) -> Vec<Row> {
-        let names = self.names();
-        let mut rows = vec![self.rate(measured)];
-        rows.extend(measured.server_cpu.map(|seconds| self.cpu(measured, seconds)));
-        rows.push(row(names.p50, "ms", measured.percentile_us(0.50) / 1e3));
-        rows.push(row(names.p99, "ms", measured.percentile_us(0.99) / 1e3));
-        rows
-    }
-
-    pub(super) fn title(self) -> &'static str {
-        self.names().title
-    }
-
-    fn names(self) -> Names {
-        macro_rules! names {
-            ($work:literal) => {
-                Names {
-                    title: $work,
-                    rate: concat!($work, " rate"),
-                    cpu: concat!($work, " CPU"),
-                    p50: concat!($work, " p50"),
-                    p99: concat!($work, " p99"),
-                }
-            };
-        }
-        match self {
-            Self::PutLarge => names!("PUT 10 MiB unsigned"),
-            Self::PutLargeSigned => names!("PUT 10 MiB signed"),
-            Self::PutStream => names!("PUT 1 GiB stream"),
-            Self::GetLarge => names!("GET 10 MiB"),
-            Self::PutMedium => names!("PUT 1 MiB unsigned"),
-            Self::GetMedium => names!("GET 1 MiB"),
-            Self::PutSmall => names!("PUT 4 KiB"),
-            Self::GetSmall => names!("GET 4 KiB"),
-            Self::Head => names!("HEAD"),
-            Self::List => names!("LIST keys"),
-            Self::GetRanges => names!("GET of random ranges"),
-            Self::GetStream => names!("GET 1 GiB stream"),
-            Self::GetBusy => names!("GET 10 MiB, volume busy"),
-            Self::GetTls => names!("GET 10 MiB over TLS"),
-            Self::GetOneLost => names!("GET 10 MiB, one drive lost"),
-            Self::GetFourLost => names!("GET 10 MiB, four drives lost"),
-            Self::NodesGet => names!("GET 10 MiB, four nodes"),
-            Self::NodesPut => names!("PUT 10 MiB, four nodes"),
-        }
-    }
-}
-
-/// Metric names as they stand in the history: they never change their meaning.
-struct Names {
-    title: &'static str,
-    rate: &'static str,
-    cpu: &'static str,
-    p50: &'static str,
-    p99: &'static str,
-}
-
-fn put(client: &mut Client, key: &str, payload: Payload<'_>) -> Result<()> {
-    write(client, &Request { payload, ..Request::new("PUT", BUCKET, key) })
-}
-
-/// Tries again where the server asks for that, as clients do, and says so. All attempts count as one operation.
-fn write(client: &mut Client, request: &Request<'_>) -> Result<()> {
-    let mut answer = client.call(request).map_err(std::io::Error::from)?;
-    for _ in 0..RETRIES {
-        if answer.status != 503 {
-            break;
-        }
-        println!("  PUT is tried again after 503: {}", text_of(&answer.body, "Message").concat());
-        answer = client.call(request).map_err(std::io::Error::from)?;
-    }
-    ensure_ok(&answer, "PUT")
-}
-
-fn put_small(client: &mut Client, target: &Target, key: &str) -> Result<()> {
-    put(client, key, Payload::Hashed(&target.small.bytes, &target.small.hash))
-}
-
-/// Reads the body and throws it away; what it holds is the business of other tests.
-fn get(client: &mut Client, key: &str, length: usize) -> Result<()> {
-    let request = Request::new("GET", BUCKET, key);
-    let answer = client.stream(&request, &mut |_| {}).map_err(std::io::Error::from)?;
-    ensure_ok(&answer, "GET")?;
-    ensure!(answer.body_bytes == length as u64, "GET: {} of {length} bytes", answer.body_bytes);
-    Ok(())
-}
-
-/// Reads a range that is the same for every server at this step, and returns its length.
-fn get_range(client: &mut Client, round: u32, step: u64) -> Result<u64> {
-    let mut random = random::Random::new(round.into(), step);
-    let halvings = RANGE_HALVINGS * random.next() as f64 / u64::MAX as f64;
-    let length = (LARGE_BYTES as f64 / halvings.exp2()) as u64;
-    let first = random.below(LARGE_BYTES as u64 - length + 1);
-    let key = format!("read-large/{}", step % LARGE_NAMES);
-    let range = format!("bytes={first}-{}", first + length - 1);
-    let headers = [("range", range.as_str())];
-    let request = Request::new("GET", BUCKET, &key).headers(&headers);
-    let Answer { status, body_bytes, .. } =
-        client.stream(&request, &mut |_| {}).map_err(std::io::Error::from)?;
-    ensure!((status, body_bytes) == (206, length), "GET of {range}: {status}, {body_bytes} bytes");
-    Ok(length)
-}
-
-fn head(client: &mut Client, key: &str) -> Result<()> {
-    let request = Request::new("HEAD", BUCKET, key);
-    ensure_ok(&client.call(&request).map_err(std::io::Error::from)?, "HEAD")
-}
-
-fn ensure_ok(answer: &Answer, what: &str) -> Result<()> {
-    ensure!(
-        answer.status == 200,
-        "{what}: {} {}",
-        answer.status,
-        String::from_utf8_lossy(&answer.body)
-    );
-    Ok(())
+    send()
 }
 
 /// Lists the whole bucket, page by page, and returns the number of keys.
@@ -476,49 +288,4 @@ fn list_bucket(client: &mut Client, expected: u64) -> Result<u64> {
             return Ok(listed);
         }
     }
-}
-
-/// Writes about so many bytes as large objects. Answers how many they are.
-pub(super) fn fill_large(target: &Target, bytes: u64) -> Result<u64> {
-    let count = bytes.div_ceil(LARGE_BYTES as u64);
-    fill(target, BUCKET, "fill/", count, &target.large.bytes)?;
-    Ok(count * LARGE_BYTES as u64)
-}
-
-/// Writes so many small objects.
-pub(super) fn fill_small(target: &Target, count: u64) -> Result<()> {
-    fill(target, BUCKET, "fill-small/", count, &target.small.bytes)
-}
-
-/// Writes `count` objects and reads one back.
-pub(super) fn fill(
-    target: &Target,
-    bucket: &str,
-    prefix: &str,
-    count: u64,
-    body: &[u8],
-) -> Result<()> {
-    let next = AtomicU64::new(0);
-    let name = |index: u64| {
-        if bucket == LISTED_BUCKET {
-            format!("{prefix}{index:09}")
-        } else {
-            format!("{prefix}{index}")
-        }
-    };
-    let filled = load::run(target, CONNECTIONS, FILL_LIMIT, |client, _, _| {
-        let index = next.fetch_add(1, Ordering::Relaxed);
-        if index >= count {
-            return Ok(None);
-        }
-        let key = name(index);
-        write(client, &Request::new("PUT", bucket, &key).body(body))?;
-        Ok(Some(1))
-    })?;
-    ensure!(filled.operations == count, "wrote {} of {count} objects in time", filled.operations);
-    let key = name(count / 2);
-    let answer =
-        target.client().call(&Request::new("GET", bucket, &key)).map_err(std::io::Error::from)?;
-    ensure!(answer.body == body, "{key} came back with other bytes");
-    Ok(())
 }

@@ -1,146 +1,157 @@
-//! Collects the turns of a comparison by size, and writes its tables, chart and history.
+//! Turns the measurements of a comparison into its tables, chart and history.
 //!
 //! Figures are medians over the rounds. A ratio divides the first server's median by another's.
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::{fmt, fs};
+use std::fs;
+use std::path::Path;
 
 use anyhow::Result;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::Case;
 use super::chart::{self, Panel};
-use crate::bench::beside::Schedule;
-use crate::bench::history::{self, Page, Run, median, number};
-use crate::bench::row;
+use crate::bench::MIB;
+use crate::bench::history::{PERFORMANCE, Page, README, Run, SCENARIOS, SIZES};
+use crate::bench::table::{Table, median};
+use crate::bench::work::{Case, Setup, Work};
 use crate::command;
 
 /// The chart is next to the performance page.
 const CHART_FOLDER: &str = "docs/reference";
 const CHART: &str = "performance.svg";
+/// The names and positions of [`Case::figures`].
+const FIGURES: [&str; 2] = ["CPU", "rate"];
+const CPU: usize = 0;
+const RATE: usize = 1;
 
-#[derive(Clone, Copy)]
-pub(super) struct Sample {
-    pub(super) cpu_us: f64,
-    pub(super) per_second: f64,
+pub(super) struct Turn {
+    pub(super) case: Case,
+    pub(super) server: usize,
+    pub(super) figures: [f64; 2],
+    /// The windows that were read, and those that were rebuilt because a drive was slow.
+    pub(super) windows: [f64; 2],
 }
-
-impl fmt::Display for Sample {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} us, {}/s", number(self.cpu_us), number(self.per_second))
-    }
-}
-
-type Figure = fn(Case, Sample) -> f64;
-const CPU: Figure = |_, sample| sample.cpu_us;
-const REQUESTS: Figure = |_, sample| sample.per_second;
-const MIB_PER_SECOND: Figure =
-    |case, sample| sample.per_second * case.bytes as f64 / f64::from(1 << 20);
 
 pub(super) struct Results {
     names: Vec<String>,
     /// The chart shows the cases with this many connections.
     connections: usize,
-    /// By case, then by server.
-    turns: BTreeMap<Case, BTreeMap<usize, Vec<Sample>>>,
+    is_by_size: bool,
+    /// One entry per case and server, with the medians of its figures and the sums of its windows.
+    cells: Vec<Turn>,
 }
 
-/// The README and the performance page.
-pub(super) fn pages() -> Result<[Page; 2]> {
-    let open = |name| Page::open(name, history::SIZES);
-    Ok([open(history::README)?, open(history::PERFORMANCE)?])
+pub(super) fn pages() -> Result<[Page; 3]> {
+    let scenarios = Page::open(PERFORMANCE, SCENARIOS)?;
+    Ok([Page::open(README, SIZES)?, Page::open(PERFORMANCE, SIZES)?, scenarios])
 }
 
 impl Results {
-    pub(super) fn new(names: Vec<String>, connections: usize) -> Self {
-        Self { names, connections, turns: BTreeMap::new() }
+    pub(super) fn new(names: Vec<String>, connections: usize, mut turns: Vec<Turn>) -> Self {
+        let is_by_size = turns.iter().all(|turn| turn.case.scenario.is_none());
+        if is_by_size {
+            turns.sort_by_key(|turn| turn.case);
+        }
+        let mut cells = Vec::new();
+        while let Some(&Turn { case, server, .. }) = turns.first() {
+            let same = turns.extract_if(.., |turn| (turn.case, turn.server) == (case, server));
+            let same = Vec::from_iter(same);
+            let figure = |at: usize| median(same.iter().map(|turn| turn.figures[at]));
+            let figures = [CPU, RATE].map(|at| figure(at).expect("the first turn is included"));
+            let windows = [0, 1].map(|at| same.iter().map(|turn| turn.windows[at]).sum());
+            cells.push(Turn { case, server, figures, windows });
+        }
+        Self { names, connections, is_by_size, cells }
     }
 
-    pub(super) fn add(&mut self, case: Case, server: usize, sample: Sample) {
-        self.turns.entry(case).or_default().entry(server).or_default().push(sample);
-    }
-
-    fn median(&self, case: Case, server: usize, figure: Figure) -> Option<f64> {
-        let turns = self.turns.get(&case)?.get(&server)?;
-        Some(median(&turns.iter().map(|sample| figure(case, *sample)).collect::<Vec<_>>()))
+    fn figure(&self, case: Case, server: usize, at: usize) -> Option<f64> {
+        Some(self.cells.iter().find(|cell| (cell.case, cell.server) == (case, server))?.figures[at])
     }
 
     pub(super) fn tables(&self) -> String {
-        format!("{}\n{}", self.cpu_table(), self.table("Requests per second", REQUESTS))
-    }
-
-    fn cpu_table(&self) -> String {
-        self.table("Server CPU per request, us", CPU)
-    }
-
-    fn table(&self, title: &str, figure: Figure) -> String {
-        let mut heads = self.names.clone();
-        heads.extend(self.names[1..].iter().map(|other| format!("{} / {other}", self.names[0])));
-        let mut table =
-            format!("| {title} | {} |\n|---|{}\n", heads.join(" | "), "---:|".repeat(heads.len()));
-        for &case in self.turns.keys() {
-            let of = |server| self.median(case, server, figure);
-            let ratios = (1..self.names.len()).map(|other| Some(of(0)? / of(other)?));
-            let cells = (0..self.names.len()).map(of).chain(ratios);
-            let cells: Vec<String> =
-                cells.map(|cell| cell.map(number).unwrap_or_default()).collect();
-            table += &format!("| {case} | {} |\n", cells.join(" | "));
+        let (mut degraded, mut hedged) = (Table::default(), Table::default());
+        for cell in self.cells.iter().filter(|_| !self.is_by_size) {
+            let Turn { case, server, figures, windows: [read, rebuilt] } = *cell;
+            let name = &self.names[server];
+            for at in [CPU, RATE] {
+                let healthy = self.figure(Work::GetLarge.case(self.connections), server, at);
+                if let (Setup::Lost(_), Some(healthy)) = (case.setup, healthy) {
+                    degraded.add(&format!("{case}, {}", FIGURES[at]), name, figures[at] / healthy);
+                }
+            }
+            if 0.0 < read {
+                hedged.add(&case.to_string(), &format!("{name}, read"), read);
+                hedged.add(
+                    &case.to_string(),
+                    &format!("{name}, % rebuilt"),
+                    100.0 * rebuilt / read,
+                );
+            }
         }
-        table
+        let degraded = degraded.text("Relative to a healthy erasure set");
+        [self.table(CPU), self.table(RATE), degraded, hedged.text("Windows")].concat()
+    }
+
+    fn table(&self, at: usize) -> String {
+        let mut table = Table::default();
+        for Turn { case, server, figures, .. } in &self.cells {
+            let with_unit = case.scenario.map(|title| format!("{title}, {}", case.units()[at]));
+            table.add(&with_unit.unwrap_or(case.to_string()), &self.names[*server], figures[at]);
+        }
+        let titles = match self.is_by_size {
+            true => ["Server CPU per request, us", "Requests per second"],
+            false => ["Server CPU", "Rate"],
+        };
+        table.with_ratios().text(titles[at])
     }
 
     fn chart(&self) -> String {
-        let panel = |method, title, figure| {
-            let cases = self
-                .turns
-                .keys()
-                .filter(|case| (case.method, case.connections) == (method, self.connections))
+        let panel = |method, title, at| {
+            let cases = self.cells.iter().filter(|cell| cell.server == 0).map(|cell| cell.case);
+            let cases = cases
+                .filter(|case| (case.method(), case.connections) == (method, self.connections))
                 .filter(|case| !case.is_just_written);
-            let values = |case| {
-                (0..self.names.len()).map(|server| self.median(case, server, figure)).collect()
+            let group = |case: Case| {
+                let scale = if at == RATE { case.bytes as f64 / MIB } else { 1.0 };
+                let value = |server| Some(self.figure(case, server, at)? * scale);
+                (case.bytes, (0..self.names.len()).map(value).collect())
             };
-            Panel {
-                title: format!("{method}: {title}"),
-                groups: cases.map(|case| (case.bytes, values(*case))).collect(),
-            }
+            Panel { title: format!("{method}: {title}"), groups: cases.map(group).collect() }
         };
         let rows = ["GET", "PUT"].map(|method| {
             [
                 panel(method, "server CPU per request, µs (less is better)", CPU),
-                panel(method, "rate, MiB/s (more is better)", MIB_PER_SECOND),
+                panel(method, "rate, MiB/s (more is better)", RATE),
             ]
         });
         chart::draw(&self.names, &rows)
     }
 
-    /// Writes the chart to the build folder, and returns its path.
-    pub(super) fn preview(&self) -> Result<PathBuf> {
-        fs::create_dir_all(command::target())?;
-        let path = command::target().join(CHART);
-        fs::write(&path, self.chart())?;
-        Ok(path)
+    pub(super) fn write_chart(&self, folder: &Path) -> Result<()> {
+        fs::create_dir_all(folder)?;
+        fs::write(folder.join(CHART), self.chart())?;
+        println!("Chart: {}", folder.join(CHART).display());
+        Ok(())
     }
 
-    /// Returns the path of the chart.
-    pub(super) fn record(&self, schedule: Schedule, versions: &[String]) -> Result<PathBuf> {
+    /// Appends to the history. A run with several servers also replaces the published tables.
+    pub(super) fn record(&self, schedule: &str, versions: &[String]) -> Result<()> {
         let run = Run::now()?;
-        self.append_history(&run)?;
-        let path = command::repository().join(CHART_FOLDER).join(CHART);
-        fs::write(&path, self.chart())?;
+        run.append(self.cells.iter().flat_map(|cell| [CPU, RATE].map(|at| self.line(cell, at))))?;
+        if self.names.len() == 1 {
+            return Ok(());
+        }
+        let ([readme, sizes, scenarios], tables) = (pages()?, self.tables());
+        if !self.is_by_size {
+            let method = format!("{run}.\nA non-root user; 16 directories, 12+4; {schedule}.");
+            return scenarios.write(&format!("{}\n{method}\n", tables.trim_start()));
+        }
+        self.write_chart(&command::repository().join(CHART_FOLDER))?;
         let image = "![Server CPU time and rate of GET and PUT, by object size]";
-        let method = format!(
-            "{run}.\nA non-root user on {} connections; {schedule}.\n{}",
-            self.connections,
-            self.caveats()
-        );
-        let [readme, performance] = pages()?;
-        readme
-            .write(&format!("{image}({CHART_FOLDER}/{CHART})\n\n{}\n{method}", self.cpu_table()))?;
-        let versions = versions.join("\n- ");
-        performance
-            .write(&format!("{image}({CHART})\n\n{}\n{method}\n- {versions}\n", self.tables()))?;
-        Ok(path)
+        let (count, caveats) = (self.connections, self.caveats());
+        let method =
+            format!("{run}.\nA non-root user on {count} connections; {schedule}.\n{caveats}");
+        readme.write(&format!("{image}({CHART_FOLDER}/{CHART})\n{}\n{method}", self.table(CPU)))?;
+        sizes.write(&format!("{image}({CHART})\n{tables}\n{method}\n- {}\n", versions.join("\n- ")))
     }
 
     /// Says how the work of the servers differs.
@@ -154,58 +165,83 @@ impl Results {
         caveats.collect()
     }
 
-    fn append_history(&self, run: &Run) -> Result<()> {
-        for (&case, servers) in &self.turns {
-            for &server in servers.keys() {
-                let Case { method, bytes, is_just_written, connections } = case;
-                let mut labels =
-                    json!({"method": method, "bytes": bytes, "connections": connections});
-                labels["root"] = false.into();
-                labels["just_written"] = is_just_written.into();
-                if server != 0 {
-                    labels["server"] = self.names[server].as_str().into();
-                }
-                let figures = [("request CPU", "us", CPU), ("request rate", "1/s", REQUESTS)];
-                let rows = figures.into_iter().filter_map(|(metric, unit, figure)| {
-                    Some((None, row(metric, unit, self.median(case, server, figure)?)))
-                });
-                run.append(&labels, rows)?;
-            }
+    /// The history's entry for one figure.
+    fn line(&self, &Turn { case, server, figures, .. }: &Turn, at: usize) -> Value {
+        let mut line = match case.scenario {
+            Some(_) => json!({"drives": 16}),
+            None => json!({
+                "drives": null, "method": case.method(), "bytes": case.bytes,
+                "connections": case.connections, "just_written": case.is_just_written,
+            }),
+        };
+        line["metric"] = format!("{} {}", case.scenario.unwrap_or("request"), FIGURES[at]).into();
+        line["unit"] = case.units()[at].into();
+        // No measurement is repeatable to more than three decimals.
+        line["value"] = ((figures[at] * 1e3).round() / 1e3).into();
+        line["root"] = false.into();
+        if server != 0 {
+            line["server"] = self.names[server].as_str().into();
         }
-        Ok(())
+        line
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::bench::work::Verb::{Get, Put};
 
     fn results() -> Results {
-        let mut results = Results::new(vec!["a".to_owned(), "b&c".to_owned()], 16);
-        for (method, connections, server, cpu_us) in [
-            ("PUT", 16, 0, 500.0),
-            ("GET", 16, 0, 90.0),
-            ("GET", 16, 0, 10.0),
-            ("GET", 16, 0, 20.0),
-            ("GET", 16, 1, 80.0),
-            ("GET", 1, 0, 777.0),
-        ] {
-            results.add(
-                Case { method, bytes: 4096, is_just_written: false, connections },
-                server,
-                Sample { cpu_us, per_second: 768.0 },
-            );
-        }
-        results
+        let turns = [
+            (Put, 16, 0, 500.0),
+            (Get, 16, 0, 90.0),
+            (Get, 16, 0, 10.0),
+            (Get, 16, 0, 20.0),
+            (Get, 16, 1, 80.0),
+            (Get, 1, 0, 777.0),
+        ];
+        let turns = turns.map(|(verb, connections, server, cpu)| {
+            let case = Case::new(verb, 4096, 1, connections);
+            Turn { case, server, figures: [cpu, 768.0], windows: [0.0; 2] }
+        });
+        Results::new(vec!["a".to_owned(), "b&c".to_owned()], 16, turns.into())
+    }
+
+    #[test]
+    fn scenarios_also_show_degraded_reads_and_rebuilt_windows() {
+        let turn = |work: Work, server, figures, read| Turn {
+            case: work.case(16),
+            server,
+            figures,
+            windows: [read, 1.0],
+        };
+        let turns = vec![
+            turn(Work::GetLarge, 0, [9.0, 100.0], 100.0),
+            turn(Work::GetLarge, 0, [1.0, 900.0], 200.0),
+            turn(Work::GetLarge, 0, [2.0, 400.0], 300.0),
+            turn(Work::GetLarge, 1, [8.0, 200.0], 0.0),
+            turn(Work::GetOneLost, 0, [3.0, 300.0], 0.0),
+        ];
+        let expected = "\n| Server CPU | a | b | a / b |\n|---|---:|---:|---:|\n\
+            | GET 10 MiB, s/GiB | 2.00 | 8.00 | 0.25 |\n\
+            | GET 10 MiB, one drive lost, s/GiB | 3.00 |  |  |\n\n\
+            | Rate | a | b | a / b |\n|---|---:|---:|---:|\n\
+            | GET 10 MiB, MiB/s | 400 | 200 | 2.00 |\n\
+            | GET 10 MiB, one drive lost, MiB/s | 300 |  |  |\n\n\
+            | Relative to a healthy erasure set | a |\n|---|---:|\n\
+            | GET 10 MiB, one drive lost, CPU | 1.50 |\n\
+            | GET 10 MiB, one drive lost, rate | 0.75 |\n\n\
+            | Windows | a, read | a, % rebuilt |\n|---|---:|---:|\n| GET 10 MiB | 600 | 0.50 |\n";
+        assert_eq!(Results::new(vec!["a".into(), "b".into()], 16, turns).tables(), expected);
     }
 
     #[test]
     fn tables_have_medians_and_ratios() {
-        let expected = "| Server CPU per request, us | a | b&c | a / b&c |\n|---|---:|---:|---:|\n\
+        let expected = "\n| Server CPU per request, us | a | b&c | a / b&c |\n|---|---:|---:|---:|\n\
             | GET 4 KiB, one connection | 777 |  |  |\n\
             | GET 4 KiB | 20.0 | 80.0 | 0.25 |\n\
             | PUT 4 KiB | 500 |  |  |\n";
-        assert_eq!(results().cpu_table(), expected);
+        assert_eq!(results().table(CPU), expected);
     }
 
     #[test]
@@ -220,6 +256,5 @@ mod tests {
     #[test]
     fn the_pages_have_their_markers() {
         pages().unwrap();
-        Page::open(history::PERFORMANCE, history::SCENARIOS).unwrap();
     }
 }

@@ -1,70 +1,126 @@
 //! Starts each kind of server on loopback, with the objects that the GETs read.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use serde_json::json;
 
-use super::READ_PREFIX;
-use crate::bench::beside::{Setup, Stage};
+use crate::bench::deployment::{self, Deployment};
+use crate::bench::load::Target;
 use crate::bench::program::{Kind, Program};
 use crate::bench::user;
-use crate::bench::work::{self, BUCKET, Target};
+use crate::bench::work::{BUCKET, Setup, Workload};
+use crate::chaos::sum_of;
 use crate::s3::{Client, Credentials, Request};
-use crate::server::free_address;
+use crate::server::{Layout, free_address};
 
 const START_LIMIT: Duration = Duration::from_secs(120);
+/// SeaweedFS fails some concurrent PUTs with status 500, which SDKs retry.
+const SEAWEEDFS_REPEATS: u32 = 10;
 
-pub(super) enum Running {
-    ErasureCoded(Box<Stage>),
-    SeaweedFs(Box<Process>),
-    Nginx(Box<Process>),
+pub(super) struct Running {
+    server: Server,
+    /// The sizes whose objects have been written.
+    filled: BTreeSet<u64>,
+}
+
+enum Server {
+    ErasureCoded(Deployment),
+    SeaweedFs(Process),
+    /// The path is the directory of the bucket.
+    Nginx(Process, PathBuf),
 }
 
 impl Running {
-    pub(super) fn start(program: &Program, folder: &Path, keys: u64, body: &[u8]) -> Result<Self> {
+    pub(super) fn start(
+        program: &Program,
+        folder: &Path,
+        setup: Setup,
+        layout: Layout,
+    ) -> Result<Self> {
         fs::create_dir_all(folder)?;
         let (path, folder) = (&program.path, &fs::canonicalize(folder)?);
-        Ok(match program.kind {
-            Kind::ErasureCoded => {
-                let mut stage = Stage::start(path, folder, Setup::Plain)?;
-                work::fill(&stage.target, BUCKET, READ_PREFIX, keys, body)?;
-                stage.empty_journals()?;
-                Self::ErasureCoded(stage.into())
+        let server = match program.kind {
+            Kind::ErasureCoded => Server::ErasureCoded(erasure_coded(path, folder, setup, layout)?),
+            Kind::SeaweedFs => Server::SeaweedFs(seaweedfs(path, folder)?),
+            Kind::Nginx => Server::Nginx(nginx(path, folder)?, folder.join("files").join(BUCKET)),
+        };
+        Ok(Self { server, filled: BTreeSet::new() })
+    }
+
+    /// Writes the objects that the workload reads, and puts the server into the state of its case.
+    pub(super) fn prepare(&mut self, workload: &Workload) -> Result<()> {
+        let case = workload.case;
+        let is_missing = !case.writes() && self.filled.insert(case.bytes);
+        match &mut self.server {
+            Server::ErasureCoded(nodes) if is_missing || case.is_just_written => {
+                workload.fill(&nodes.target)?;
+                if let Setup::Lost(count) = case.setup {
+                    nodes.lose_drives(count)?;
+                }
+                if nodes.is_basalt && case.scenario.is_none() && !case.is_just_written {
+                    // Basalt reads small objects from memory until a checkpoint, which a stop writes.
+                    nodes.fleet.stop([0])?;
+                    nodes.resume(START_LIMIT)?;
+                }
             }
-            Kind::SeaweedFs => Self::SeaweedFs(seaweedfs(path, folder, keys, body)?.into()),
-            Kind::Nginx => Self::Nginx(nginx(path, folder, keys, body)?.into()),
-        })
-    }
-
-    /// Writes the objects again, if that changes where the server reads them.
-    pub(super) fn rewrite(&self, keys: u64, body: &[u8]) -> Result<()> {
-        match self {
-            Self::ErasureCoded(stage) => work::fill(&stage.target, BUCKET, READ_PREFIX, keys, body),
-            Self::SeaweedFs(_) | Self::Nginx(_) => Ok(()),
+            Server::SeaweedFs(process) if is_missing => workload.fill(&process.target)?,
+            Server::Nginx(_, bucket) if is_missing => {
+                for path in (0..case.keys).map(|number| bucket.join(workload.objects.key(number))) {
+                    fs::create_dir_all(path.parent().expect("the file is in the bucket"))?;
+                    fs::write(path, &workload.body)?;
+                }
+            }
+            _ => {}
         }
-    }
-
-    /// How often a failed request is repeated. SeaweedFS fails some concurrent PUTs with status 500, which SDKs retry.
-    pub(super) fn repeats(&self) -> u32 {
-        if matches!(self, Self::SeaweedFs(_)) { 10 } else { 0 }
+        Ok(())
     }
 
     pub(super) fn target(&self) -> &Target {
-        match self {
-            Self::ErasureCoded(stage) => &stage.target,
-            Self::SeaweedFs(process) | Self::Nginx(process) => &process.target,
+        match &self.server {
+            Server::ErasureCoded(nodes) => &nodes.target,
+            Server::SeaweedFs(process) | Server::Nginx(process, _) => &process.target,
         }
+    }
+
+    /// Basalt's counters of windows that were read, and that were rebuilt because a drive was slow.
+    pub(super) fn windows(&self) -> Result<[f64; 2]> {
+        let Server::ErasureCoded(Deployment { fleet, is_basalt: true, .. }) = &self.server else {
+            return Ok([0.0; 2]);
+        };
+        let text = deployment::metrics(&fleet.launches[0], "node")?;
+        let slow = text.lines().filter(|line| line.contains("cause=\"slow\""));
+        let rebuilt = slow.filter_map(|line| sum_of(line, "basalt_read_windows_rebuilt_total"));
+        Ok([sum_of(&text, "basalt_read_windows_total").unwrap_or_default(), rebuilt.sum()])
     }
 }
 
+fn erasure_coded(
+    program: &Path,
+    folder: &Path,
+    setup: Setup,
+    layout: Layout,
+) -> Result<Deployment> {
+    let count = if setup == Setup::Nodes { 4 } else { 1 };
+    let mut fleet = deployment::plan(program, folder, count, layout)?;
+    match setup {
+        Setup::Tls => fleet.launches[0] = fleet.launches[0].clone().secured()?,
+        Setup::Lost(lost) => ensure!(lost <= layout.parity, "{layout} cannot lose {lost} drives"),
+        Setup::Plain | Setup::Nodes => {}
+    }
+    let mut nodes = Deployment::start(fleet)?;
+    nodes.target.access.credentials = user::create(&mut nodes.target.client())?;
+    Ok(nodes)
+}
+
 /// Master, volume server, filer and S3 gateway in one process, with the default of one copy.
-fn seaweedfs(program: &Path, folder: &Path, keys: u64, body: &[u8]) -> Result<Process> {
+fn seaweedfs(program: &Path, folder: &Path) -> Result<Process> {
     let admin = Credentials { access: "admin".to_owned(), secret: "adminsecret".to_owned() };
     let identity = |Credentials { access, secret }: &Credentials, actions: &[&str]| {
         let keys = json!({"accessKey": access, "secretKey": secret});
@@ -86,17 +142,19 @@ fn seaweedfs(program: &Path, folder: &Path, keys: u64, body: &[u8]) -> Result<Pr
         command.arg(format!("-{service}.port.grpc={grpc}"));
         sockets.push(format!("/tmp/seaweedfs-{service}-grpc-{grpc}.sock"));
     }
-    Process::start(command, folder, address, sockets, |target| {
+    let mut process = Process::start(command, folder, address, sockets, |target| {
         Client::new(address, &admin, START_LIMIT).make_bucket(BUCKET)?;
-        work::fill(target, BUCKET, READ_PREFIX, keys, body)
-    })
+        target
+            .client()
+            .transfer(&Request::new("PUT", BUCKET, "ready").body(&[0; 4096]), 0)
+            .map(drop)
+    })?;
+    process.target.repeats = SEAWEEDFS_REPEATS;
+    Ok(process)
 }
 
 /// One process that sends files from the page cache. It ignores the requests' signatures.
-fn nginx(program: &Path, folder: &Path, keys: u64, body: &[u8]) -> Result<Process> {
-    let files = folder.join("files").join(BUCKET).join(READ_PREFIX);
-    fs::create_dir_all(&files)?;
-    (0..keys).try_for_each(|key| fs::write(files.join(key.to_string()), body))?;
+fn nginx(program: &Path, folder: &Path) -> Result<Process> {
     let (address, mut command) = (free_address()?, Command::new(program));
     let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
         .map(|module| format!("{module}_temp_path temporary;"))
@@ -112,15 +170,12 @@ fn nginx(program: &Path, folder: &Path, keys: u64, body: &[u8]) -> Result<Proces
     fs::write(folder.join("nginx.conf"), configuration)?;
     command.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(folder);
     Process::start(command, folder, address, Vec::new(), |target| {
-        target
-            .client()
-            .transfer(&Request::new("HEAD", BUCKET, &format!("{READ_PREFIX}0")), 0)
-            .map(drop)
+        Ok(target.client().probe("/").map(drop).map_err(std::io::Error::from)?)
     })
 }
 
 /// A server that is killed when this is dropped.
-pub(super) struct Process {
+struct Process {
     child: Child,
     target: Target,
     /// Socket files that the server leaves outside its folder.
@@ -146,7 +201,7 @@ impl Process {
             .stdout(log.try_clone()?)
             .stderr(log);
         let child = command.spawn().context("starting the program")?;
-        let target = Target::without_buckets(address, user::credentials(), vec![child.id()]);
+        let target = Target::new(address, user::credentials(), vec![child.id()]);
         let (mut process, start) = (Self { child, target, sockets }, Instant::now());
         while let Err(error) = prepare(&process.target) {
             if process.child.try_wait()?.is_some() || START_LIMIT < start.elapsed() {

@@ -1,0 +1,112 @@
+//! The nodes under measurement. Basalt and MinIO get the same command line and environment.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use anyhow::{Context, Result, ensure};
+
+use super::load::Target;
+use super::work::{BUCKET, LISTED_BUCKET};
+use crate::chaos::{Ground, sum_of};
+use crate::fleet::{Fleet, Shape};
+use crate::server::{Launch, Layout};
+
+pub(super) const LIMIT: Duration = Duration::from_secs(300);
+const ENVIRONMENT: [(&str, &str); 3] = [
+    // Without this variable, MinIO refuses directories on the root volume.
+    ("MINIO_CI_CD", "1"),
+    ("MINIO_BROWSER", "off"),
+    ("MINIO_UPDATE", "off"),
+];
+const UNSETTLED: &str = "basalt_unsettled_records";
+
+pub(super) struct Deployment {
+    pub(super) fleet: Fleet,
+    /// Initially the root user on the first node.
+    pub(super) target: Target,
+    /// Whether the program has Basalt's metrics and log lines.
+    pub(super) is_basalt: bool,
+}
+
+/// Prepares nodes on loopback ports that share one erasure set.
+pub(super) fn plan(program: &Path, folder: &Path, nodes: usize, layout: Layout) -> Result<Fleet> {
+    let shape = Shape { nodes, drives: layout.drives / nodes, parity: layout.parity };
+    let mut fleet = Fleet::new(program, folder, shape, Ground::of_ports(nodes)?)?;
+    for launch in &mut fleet.launches {
+        launch.environment.extend(ENVIRONMENT.map(|(name, value)| (name, value.to_owned())));
+        // In a container, MinIO needs this variable to identify itself among the loopback nodes.
+        launch.environment.push(("_MINIO_SERVER_LOCAL", launch.address.to_string()));
+        if nodes == 1 {
+            launch.drives = vec![format!("{}/d{{1...{}}}", launch.folder.display(), layout.drives)];
+        }
+    }
+    Ok(fleet)
+}
+
+impl Deployment {
+    /// Returns when all drives are online and the buckets of the workloads exist.
+    pub(super) fn start(fleet: Fleet) -> Result<Self> {
+        let first = fleet.launches[0].clone();
+        let mut target = Target::new(first.address, first.credentials.clone(), Vec::new());
+        target.access.trust = first.authority.as_ref().map(|authority| authority.trust.clone());
+        let mut this = Self { fleet, target, is_basalt: false };
+        this.resume(LIMIT)?;
+        this.await_metric("minio_cluster_drive_online_total", first.layout.drives as f64)?;
+        this.is_basalt = sum_of(&metrics(&first, "cluster")?, UNSETTLED).is_some();
+        if this.is_basalt {
+            this.fleet.await_whole(LIMIT)?;
+        }
+        for bucket in [BUCKET, LISTED_BUCKET] {
+            this.target.client().make_bucket(bucket)?;
+        }
+        Ok(this)
+    }
+
+    /// Starts the nodes that are not running, and waits until all are ready.
+    pub(super) fn resume(&mut self, limit: Duration) -> Result<()> {
+        let Self { fleet, target, .. } = self;
+        fleet.start(Vec::from_iter(fleet.nodes().filter(|node| !fleet.is_up(*node))))?;
+        target.pids = fleet.nodes().map(|node| fleet.server(node).pid()).collect();
+        fleet.await_ready(limit).map(drop)
+    }
+
+    /// Replaces drives by files, so that no server can recreate a directory and heal it.
+    pub(super) fn lose_drives(&self, count: usize) -> Result<()> {
+        if self.is_basalt {
+            self.await_metric(UNSETTLED, 0.0)?;
+        }
+        let server = self.fleet.server(0);
+        let mark = server.log_mark();
+        let paths: Vec<_> = (0..count).map(|drive| self.fleet.drive(0, drive)).collect();
+        for path in &paths {
+            fs::rename(path, path.with_extension("away")).context("removing a drive")?;
+            fs::write(path, "").context("replacing a drive by a file")?;
+        }
+        // MinIO opens files for each request. Basalt reads its open file until it checks the path.
+        for path in paths.iter().filter(|_| self.is_basalt) {
+            server.await_line(mark, &["drive fenced", &path.to_string_lossy()], LIMIT)?;
+        }
+        Ok(())
+    }
+
+    fn await_metric(&self, name: &str, wanted: f64) -> Result<()> {
+        let start = Instant::now();
+        loop {
+            let value = sum_of(&metrics(&self.fleet.launches[0], "cluster")?, name);
+            if value == Some(wanted) {
+                return Ok(());
+            }
+            ensure!(start.elapsed() < LIMIT, "{name} stays at {value:?} instead of {wanted}");
+            thread::sleep(Duration::from_millis(100));
+        }
+    }
+}
+
+/// `scope` is `node` or `cluster`.
+pub(super) fn metrics(launch: &Launch, scope: &str) -> Result<String> {
+    let answer = launch.client(LIMIT).probe(&format!("/minio/v2/metrics/{scope}"));
+    let answer = answer.map_err(std::io::Error::from).context("requesting metrics")?;
+    ensure!(answer.status == 200, "metrics: status {}", answer.status);
+    Ok(String::from_utf8_lossy(&answer.body).into_owned())
+}
