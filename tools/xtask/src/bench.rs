@@ -3,6 +3,7 @@
 //! Results are medians over the rounds. CPU is the server's user and system time over all threads.
 
 mod cluster;
+mod compare;
 mod conversion;
 mod crowd;
 mod deployment;
@@ -16,7 +17,6 @@ mod messages;
 mod profile;
 mod program;
 mod rebuild;
-mod sizes;
 mod space;
 mod table;
 mod user;
@@ -179,7 +179,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         Options { conversion: true, .. } => conversion::run,
         Options { identities: true, .. } => identities::run,
         Options { memory: Some(_), .. } => memory::run,
-        _ => sizes::run,
+        _ => compare::run,
     };
     measure(options, folder.path())
 }
