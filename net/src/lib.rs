@@ -17,6 +17,7 @@ pub mod drive_map;
 pub mod exchange;
 pub mod lag;
 pub mod latency;
+pub mod layout;
 pub mod link;
 pub mod lookup;
 pub mod loss;

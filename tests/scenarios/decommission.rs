@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use basalt_engine::units::SetIndex;
+use basalt_jobs::Jobs;
 use basalt_tests::world::node::Growth;
 use basalt_tests::world::scripted::{ScriptedCluster, Setting, tell};
 

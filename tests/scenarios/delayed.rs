@@ -9,6 +9,7 @@ use std::time::Duration;
 use basalt_engine::generation::has_expired;
 use basalt_engine::request::{Member, Reply, Request};
 use basalt_engine::units::{DriveIndex, Keyspace, PayloadId, SetIndex};
+use basalt_jobs::Jobs;
 use basalt_store::error::SourceError;
 use basalt_store::{
     BodyDigests, Checksum, Condition, Deletion, Error, NewUpload, Put, Source, StorageClass,

@@ -9,11 +9,12 @@ use basalt_engine::record::ExternalVersionId;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::sim::Latency;
 use basalt_engine::units::{DriveIndex, SetIndex};
+use basalt_jobs::{Jobs, LifecyclePass};
 use basalt_store::rules::lifecycle::{NoncurrentExpiry, Rule, Rules};
 use basalt_store::rules::replication::{self, TargetId, Targets};
 use basalt_store::{
-    Condition, Deletion, LifecyclePass, ListVersions, ListedVersion, ReplicaOrigin, Stamps,
-    Versioning, VersioningExclusions,
+    Condition, Deletion, ListVersions, ListedVersion, ReplicaOrigin, Stamps, Versioning,
+    VersioningExclusions,
 };
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::node::Growth;

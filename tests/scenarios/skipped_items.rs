@@ -8,10 +8,11 @@ use std::time::Duration;
 use basalt_engine::Error as DriveError;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
+use basalt_jobs::{Jobs, LifecyclePass, TierSweep};
 use basalt_store::rules::lifecycle::{Expiration, Rule, Rules, Transition, TransitionTime};
 use basalt_store::{
-    LifecyclePass, List, ListUploads, Listed, ListedUpload, NewUpload, TierRequest, TierSweep,
-    Versioning, VersioningExclusions,
+    List, ListUploads, Listed, ListedUpload, NewUpload, TierRequest, Versioning,
+    VersioningExclusions,
 };
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::node::Growth;

@@ -8,8 +8,8 @@ use std::time::Duration;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{Prng, SimRuntime};
 use basalt_engine::units::SetIndex;
+use basalt_jobs::{Jobs, PoolError};
 use basalt_net::quorum::Quorums;
-use basalt_store::PoolError;
 use futures_channel::oneshot;
 
 use super::clients::{Answer, Client, Shared};

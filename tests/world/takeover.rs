@@ -15,6 +15,7 @@ use std::time::Duration;
 use basalt_engine::record::Etag;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{Prng, SimRuntime};
+use basalt_jobs::Jobs;
 use basalt_minio::Drive;
 use basalt_minio::testing::{Encryption, Generator, Put, keys, layout};
 use basalt_net::quorum::Quorums;

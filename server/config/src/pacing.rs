@@ -88,15 +88,15 @@ pub async fn sleep_unless_changed(
 
 #[cfg(test)]
 mod tests {
-    use basalt_store::testing::TestStore;
+    use basalt_engine::sim::Simulation;
 
     use super::*;
 
     #[test]
     fn a_rest_ends_when_its_setting_changes() {
-        let world = TestStore::new(3, 1_700_000_000_000);
-        let runtime = world.runtime.clone();
-        world.simulation.block_on(&world.runtime, async move {
+        let simulation = Simulation::new(3);
+        let runtime = simulation.group();
+        simulation.block_on(&runtime.clone(), async move {
             for (changes_after, ends_after) in [(5, 5), (100, 60)] {
                 let began = runtime.now();
                 let seconds = || runtime.now().since(began).as_secs();

@@ -15,8 +15,8 @@ pub mod this_node;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use basalt_net::layout::PARTITIONS;
 use basalt_net::node::NodeIndex;
-use basalt_store::placement::PARTITIONS;
 
 use crate::environment::Variable;
 use crate::error::CommandError;

@@ -14,37 +14,28 @@ use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{Incarnation, SetIndex};
+use basalt_store::RulesRevision;
+use basalt_store::Store;
+use basalt_store::api::{
+    Bucket, Condition, Deleted, Deletion, ListUploads, ListVersions, ListedUpload, ListedVersion,
+    UploadsFrom, VersionsFrom,
+};
+use basalt_store::error::{Error, Result};
+use basalt_store::object::extension::check_removal;
+use basalt_store::payload::tier::outages::Outages;
+use basalt_store::register::skipped::SkippedItems;
+use basalt_store::replication_queue::tasks::DeleteOrigin;
+use basalt_store::rules::lifecycle::{
+    Action, DueExpiry, Rules, Scan, ScannedVersion, VersionEvaluator, VersionPosition,
+};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{self, StreamExt};
 
-use crate::api::bucket_config::RulesRevision;
-use crate::api::{
-    Bucket, Condition, Deleted, Deletion, ListUploads, ListVersions, ListedUpload, ListedVersion,
-    UploadsFrom, VersionsFrom,
-};
-use crate::bucket::{Buckets, BucketsState};
-use crate::error::{Error, Result};
-use crate::handle::Handle;
-use crate::list::{Lister, ListerState};
-use crate::object::extension::check_removal;
-use crate::object::{Objects, ObjectsState};
-use crate::payload::tier::Outages;
-use crate::payload::{PayloadIo, PayloadState};
-use crate::register::skipped::SkippedItems;
-use crate::register::{RegisterState, Registers};
-use crate::replication_queue::tasks::DeleteOrigin;
-use crate::replication_queue::{QueueState, ReplicationQueue};
-use crate::rules::lifecycle::{
-    Action, DueExpiry, Rules, Scan, ScannedVersion, VersionEvaluator, VersionPosition,
-};
-use crate::sets::ErasureSets;
+use crate::core_state;
 use crate::tiering::events::TierEventSink;
-use crate::tiering::{Tiering, TieringState};
-use crate::upload::{Uploads, UploadsState};
 
 const JOB: &str = "lifecycle";
 const PAGE: u32 = 500;
@@ -108,8 +99,8 @@ pub struct LifecyclePass {
 impl LifecyclePass {
     /// Starts a pass that applies all rules on all sets. Returns `None` if the bucket has no rules.
     pub async fn begin(lifecycle: &Lifecycle, bucket: &str) -> Result<Option<Self>> {
-        let found = lifecycle.buckets().get(bucket).await?;
-        let rules = lifecycle.buckets().rules(bucket).await?;
+        let found = lifecycle.store.buckets().get(bucket).await?;
+        let rules = lifecycle.store.buckets().rules(bucket).await?;
         let Some(rules) = rules else { return Ok(None) };
         Ok(Some(Self::begin_part(lifecycle, &found, rules, None).await))
     }
@@ -122,7 +113,7 @@ impl LifecyclePass {
         part: Option<(SetIndex, Scan)>,
     ) -> LocalBoxFuture<'static, Self> {
         let prefixes = match &part {
-            Some((_, scan)) => rules.prefixes_of(scan, lifecycle.runtime().wall().0),
+            Some((_, scan)) => rules.prefixes_of(scan, lifecycle.store.runtime().wall().0),
             None => rules.prefixes(),
         };
         let mut pass = Self {
@@ -137,7 +128,7 @@ impl LifecyclePass {
             after: None,
             succession: VersionEvaluator::default(),
             uploads_after: None,
-            bookmarked: lifecycle.runtime().now(),
+            bookmarked: lifecycle.store.runtime().now(),
             checked: RefCell::default(),
             outages: Outages::default(),
             events: None,
@@ -198,9 +189,9 @@ impl LifecyclePass {
             return Ok(LifecycleStep { is_last, ..LifecycleStep::default() });
         };
         self.leave_bookmark().await;
-        let began = self.lifecycle.runtime().now();
+        let began = self.lifecycle.store.runtime().now();
         let dues = self.judge(prefix).await?;
-        let looked = self.lifecycle.runtime().now().since(began);
+        let looked = self.lifecycle.store.runtime().now().since(began);
         if self.includes(&Action::Expire) {
             self.expire(&dues, announce).await;
         }
@@ -211,7 +202,7 @@ impl LifecyclePass {
     }
 
     async fn leave_bookmark(&mut self) {
-        let (bucket, now) = (&self.bucket, self.lifecycle.runtime().now());
+        let (bucket, now) = (&self.bucket, self.lifecycle.store.runtime().now());
         let Some(VersionsFrom::Version(key, _)) = &self.after else { return };
         if now.since(self.bookmarked) < BOOKMARK_INTERVAL {
             return;
@@ -231,6 +222,7 @@ impl LifecyclePass {
         let skip_log = SkippedItems::new(JOB);
         let listing = self
             .lifecycle
+            .store
             .lister()
             .list_versions_on(self.set(), self.incarnation, list, Some(&skip_log))
             .await?;
@@ -239,7 +231,7 @@ impl LifecyclePass {
         self.has_left_work.update(|has| has || skip_log.count() > 0);
         self.lifecycle.count_expiry(|counts| counts.failures += skip_log.count());
         self.lifecycle.count_expiry(|counts| counts.judged += listing.entries.len() as u64);
-        let now_ms = self.lifecycle.runtime().wall().0;
+        let now_ms = self.lifecycle.store.runtime().wall().0;
         let versions = listing.entries.into_iter().filter_map(|entry| seen(entry, now_ms));
         let mut dues: Vec<DueExpiry> =
             versions.filter_map(|seen| self.succession.see(&self.rules, seen, now_ms)).collect();
@@ -265,6 +257,7 @@ impl LifecyclePass {
                 Deletion { key: due.key.clone(), version, condition, may_bypass_governance: false };
             let expiring = async {
                 self.lifecycle
+                    .store
                     .objects()
                     .delete_in(
                         &*self.ruled_bucket(&due.key).await?,
@@ -292,11 +285,12 @@ impl LifecyclePass {
         let skip_log = SkippedItems::new(JOB);
         let listing = self
             .lifecycle
+            .store
             .uploads()
             .list_on(self.set(), self.incarnation, list, Some(&skip_log))
             .await?;
         self.lifecycle.count_expiry(|counts| counts.failures += skip_log.count());
-        let now_ms = self.lifecycle.runtime().wall().0;
+        let now_ms = self.lifecycle.store.runtime().wall().0;
         for entry in listing.entries {
             let ListedUpload::Upload(upload) = entry else { continue };
             if !self.rules.is_upload_due(&upload.key, upload.begun_ms, now_ms) {
@@ -304,7 +298,7 @@ impl LifecyclePass {
             }
             let aborting = async {
                 self.ruled_bucket(&upload.key).await?;
-                self.lifecycle.uploads().abort(&self.bucket, &upload.key, &upload.id).await
+                self.lifecycle.store.uploads().abort(&self.bucket, &upload.key, &upload.id).await
             };
             if self.noted(&upload.key, Box::pin(aborting).await).is_some() {
                 self.lifecycle.count_expiry(|counts| counts.aborted += 1);
@@ -316,7 +310,7 @@ impl LifecyclePass {
 
     /// The bucket as it is now, if these are still its rules. Reads the copy on the set of `key`.
     async fn ruled_bucket(&self, key: &[u8]) -> Result<Rc<Bucket>> {
-        let bucket = self.lifecycle.registers().bucket_for_key(&self.bucket, key).await?;
+        let bucket = self.lifecycle.store.registers().bucket_for_key(&self.bucket, key).await?;
         // Lock and such rules refuse each other, unless they are set at the same moment.
         let clash = bucket.lock.is_some() && self.rules.take_all_versions();
         if bucket.rules != Some(self.revision) || clash {
@@ -324,7 +318,7 @@ impl LifecyclePass {
         }
         if bucket.replication != self.caught_up.get() {
             // Until then a version may need replication without being marked as pending.
-            if self.lifecycle.replication_queue().is_catching_up(&bucket).await? {
+            if self.lifecycle.store.replication_queue().is_catching_up(&bucket).await? {
                 return Err(Error::PreconditionFailed);
             }
             self.caught_up.set(bucket.replication);
@@ -352,7 +346,7 @@ impl LifecyclePass {
 
     fn set_aside(&self, key: &Bytes, error: &Error) {
         self.has_left_work.set(true);
-        self.lifecycle.registers().report_skipped(JOB, (&self.bucket, key), error);
+        self.lifecycle.store.registers().report_skipped(JOB, (&self.bucket, key), error);
         self.lifecycle.count_expiry(|counts| counts.failures += 1);
     }
 }
@@ -383,64 +377,17 @@ fn seen(entry: ListedVersion, now_ms: u64) -> Option<ScannedVersion> {
 mod tests;
 
 /// Applies the lifecycle rules of buckets.
-pub type Lifecycle = Handle<LifecycleState>;
-
-/// The layers that [`Lifecycle`] uses, and its state on one core.
-pub struct LifecycleState {
-    pub(crate) sets: ErasureSets,
-    pub(crate) payload_io: Rc<PayloadState>,
-    pub(crate) registers: Rc<RegisterState>,
-    pub(crate) lister: Rc<ListerState>,
-    pub(crate) buckets: Rc<BucketsState>,
-    pub(crate) replication_queue: Rc<QueueState>,
-    pub(crate) objects: Rc<ObjectsState>,
-    pub(crate) uploads: Rc<UploadsState>,
-    pub(crate) tiering: Rc<TieringState>,
-    pub(crate) expiry: RefCell<ExpiryCounts>,
+#[derive(Clone)]
+pub struct Lifecycle {
+    pub(crate) store: Store,
 }
 
 impl Lifecycle {
-    fn runtime(&self) -> &RuntimeHandle {
-        self.state.sets.runtime()
-    }
-
-    fn payload_io(&self) -> PayloadIo {
-        self.layer(&self.state.payload_io)
-    }
-
-    fn registers(&self) -> Registers {
-        self.layer(&self.state.registers)
-    }
-
-    fn lister(&self) -> Lister {
-        self.layer(&self.state.lister)
-    }
-
-    fn buckets(&self) -> Buckets {
-        self.layer(&self.state.buckets)
-    }
-
-    fn replication_queue(&self) -> ReplicationQueue {
-        self.layer(&self.state.replication_queue)
-    }
-
-    fn objects(&self) -> Objects {
-        self.layer(&self.state.objects)
-    }
-
-    fn uploads(&self) -> Uploads {
-        self.layer(&self.state.uploads)
-    }
-
-    fn tiering(&self) -> Tiering {
-        self.layer(&self.state.tiering)
-    }
-
     pub fn expiry_counts(&self) -> ExpiryCounts {
-        *self.state.expiry.borrow()
+        *core_state(&self.store).expiry.borrow()
     }
 
     pub fn count_expiry(&self, count: impl FnOnce(&mut ExpiryCounts)) {
-        count(&mut self.state.expiry.borrow_mut());
+        count(&mut core_state(&self.store).expiry.borrow_mut());
     }
 }

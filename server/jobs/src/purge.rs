@@ -12,23 +12,16 @@ mod generation;
 pub(crate) mod scan;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::rc::Rc;
 
 use basalt_engine::generation::{has_expired, is_turning};
-use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Random;
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
+use basalt_store::Store;
+use basalt_store::error::Result;
 use futures_util::future::LocalBoxFuture;
 
-use crate::error::Result;
-use crate::handle::Handle;
-use crate::list::{Lister, ListerState};
-use crate::membership::{MembershipState, SetMembership};
-use crate::payload::{PayloadIo, PayloadState};
-use crate::register::{RegisterState, Registers};
-use crate::sets::ErasureSets;
-use crate::staging::{Stager, StagerState};
+use crate::Jobs;
 use scan::PurgeableKey;
 
 const SPACES: [Keyspace; 5] =
@@ -83,10 +76,10 @@ fn start_of(space: Keyspace, bucket: Incarnation) -> Key {
 impl Purge {
     pub fn new(purger: &Purger, set: SetIndex) -> Self {
         Self {
-            purger: purger.for_records(),
+            purger: purger.store.for_records().purger(),
             set,
-            salt: purger.runtime().random_u128(),
-            notes_max: (purger.stager().write_budget().limit_bytes() / BYTES_FOR_NOTE)
+            salt: purger.store.runtime().random_u128(),
+            notes_max: (purger.store.stager().write_budget().limit_bytes() / BYTES_FOR_NOTE)
                 .min(NOTED_MAX) as usize,
             after: SPACES.map(|space| start_of(space, Incarnation::default())),
             noted: Vec::new(),
@@ -101,18 +94,18 @@ impl Purge {
         Box::pin(async move {
             let (purger, set) = (self.purger.clone(), self.set);
             let mut purged = Purged::default();
-            if is_turning(purger.sets().generation(set)) {
+            if is_turning(purger.store.sets().generation(set)) {
                 return purger.finish_advance(set).await.map(|()| purged);
             }
-            let generation = purger.sets().generation(set);
+            let generation = purger.store.sets().generation(set);
             if generation == 0 || purger.may_move(set).await? {
                 return Ok(purged);
             }
             // Tombstones hide MinIO's files until conversion has removed them.
-            if purger.lister().minio().is_unconverted().await? {
+            if purger.store.minio().is_unconverted().await? {
                 return Ok(purged);
             }
-            purger.sets().require_current(set).await?;
+            purger.store.sets().require_current(set).await?;
             // What a round has left that did not come to its end.
             purged.keys += self.purge_expired().await?;
             for space in 0..SPACES.len() {
@@ -120,7 +113,7 @@ impl Purge {
             }
             self.note_buckets(generation).await?;
             if !self.noted.is_empty() || !self.buckets.is_empty() {
-                let epoch = purger.sets().epoch(set);
+                let epoch = purger.store.sets().epoch(set);
                 // A move that begins from now on renews the map, and so comes after this turn or ends it.
                 if !purger.may_move(set).await? {
                     purger.advance_generation(set, epoch).await?;
@@ -175,7 +168,7 @@ impl Purge {
 
     /// Purges what was noted long enough ago. Returns how many keys that were.
     async fn purge_expired(&mut self) -> Result<usize> {
-        let (set, generation) = (self.set, self.purger.sets().generation(self.set));
+        let (set, generation) = (self.set, self.purger.store.sets().generation(self.set));
         let mut purged = 0;
         while let Some(noted) =
             self.noted.first().filter(|noted| has_expired(noted.generation, generation))
@@ -185,7 +178,7 @@ impl Purge {
             let keys: Vec<_> = keys.map(|spent| (spent.key, spent.slot)).collect();
             if !keys.is_empty() {
                 let purge = |epoch| Request::Purge { epoch, keys: keys.clone() };
-                self.purger.sets().ask_all(set, generation, purge, done).await?;
+                self.purger.store.sets().ask_all(set, generation, purge, done).await?;
                 purged += keys.len();
             }
             match page.next.filter(|next| *next < noted.last) {
@@ -215,71 +208,36 @@ pub(crate) fn done(reply: Reply) -> Option<()> {
 }
 
 /// Purges deleted keys and advances the generations of sets.
-pub type Purger = Handle<PurgerState>;
-
-/// The layers that [`Purger`] uses.
-pub struct PurgerState {
-    pub(crate) sets: ErasureSets,
-    pub(crate) payload_io: Rc<PayloadState>,
-    pub(crate) registers: Rc<RegisterState>,
-    pub(crate) stager: Rc<StagerState>,
-    pub(crate) lister: Rc<ListerState>,
-    pub(crate) membership: Rc<MembershipState>,
+#[derive(Clone)]
+pub struct Purger {
+    pub(crate) store: Store,
 }
 
 impl Purger {
-    fn runtime(&self) -> &RuntimeHandle {
-        self.state.sets.runtime()
-    }
-
-    fn sets(&self) -> &ErasureSets {
-        &self.state.sets
-    }
-
-    fn payload_io(&self) -> PayloadIo {
-        self.layer(&self.state.payload_io)
-    }
-
-    fn registers(&self) -> Registers {
-        self.layer(&self.state.registers)
-    }
-
-    fn stager(&self) -> Stager {
-        self.layer(&self.state.stager)
-    }
-
-    fn lister(&self) -> Lister {
-        self.layer(&self.state.lister)
-    }
-
-    fn membership(&self) -> SetMembership {
-        self.layer(&self.state.membership)
-    }
-
     /// Whether the purge of `set` has to wait for logs that move, or are about to.
     async fn may_move(&self, set: SetIndex) -> Result<bool> {
-        if !self.sets().may_rebalance() {
+        if !self.store.sets().may_rebalance() {
             return Ok(false);
         }
-        let now = self.registers().current_assignment().await?;
+        let now = self.store.registers().current_assignment().await?;
         // A set has to purge the keys that left it before their partitions can return.
         let is_affected = match now.has_decommissions() {
             true => now.is_moving(set) || now.surplus(set) > 0,
             false => now.has_moves_left(),
         };
-        Ok(is_affected || now.sets() < usize::from(self.sets().count()))
+        Ok(is_affected || now.sets() < usize::from(self.store.sets().count()))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use basalt_store::api::{Condition, Deletion, Put, StorageClass};
+    use basalt_store::staging::stage::BytesSource;
+    use basalt_store::testing::{TestStore, settle_all};
     use bytes::Bytes;
 
     use super::scan;
     use super::*;
-    use crate::api::{Condition, Deletion, Put, StorageClass};
-    use crate::staging::stage::BytesSource;
-    use crate::testing::{TestStore, settle_all};
 
     #[test]
     fn what_is_deleted_behind_a_long_walk_waits_for_one_pause_only() {

@@ -18,9 +18,10 @@ use basalt_cluster::runner::{
 };
 use basalt_config::pacing::{ExpiryPace, sleep_unless_changed};
 use basalt_engine::seam::Spawn;
+use basalt_jobs::{Jobs, Restorer, TierEvent, TierEventKind, TierEventSink};
 use basalt_notify::events::Kind;
 use basalt_s3::events::Notifier;
-use basalt_store::{Restorer, Store, TierEvent, TierEventKind, TierEventSink};
+use basalt_store::Store;
 
 use passes::Passes;
 use sweeps::Sweeps;

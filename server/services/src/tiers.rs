@@ -8,6 +8,7 @@ use std::rc::Rc;
 
 use basalt_engine::seam::Random;
 use basalt_iam::identity::{self, Identities, StoredTier, Tier};
+use basalt_jobs::Jobs;
 use basalt_s3::error::{Code, S3Error};
 use basalt_s3::protocol::request::check_bucket_name;
 use basalt_store::{Span, Store, TierRequest, TierTransport};

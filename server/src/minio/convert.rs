@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
-use basalt_store::minio::{ConversionStatus, KeptKey, Phase};
+use basalt_jobs::{ConversionStatus, KeptKey};
+use basalt_store::minio::Phase;
 use clap::{Args, Subcommand};
 use serde_json::json;
 

@@ -8,7 +8,7 @@ use basalt_admin::status::takeover::{BucketState, Released, TakeoverBucket};
 use basalt_cluster::takeover::fence::{self, SET_ASIDE_PREFIX};
 use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
-use basalt_store::minio::{Change, ChangeKind};
+use basalt_jobs::{Change, ChangeKind};
 use clap::Args;
 use serde_json::{Value, json};
 

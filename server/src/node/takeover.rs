@@ -24,6 +24,7 @@ use basalt_engine::runtime::{CoreId, GlommioRuntime};
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::SetIndex;
 use basalt_http::server::Server;
+use basalt_jobs::Jobs;
 use basalt_minio::Deployment;
 use basalt_net::cores::CoreMailbox;
 use basalt_store::Store;

@@ -14,12 +14,11 @@ use md5::{Digest, Md5};
 use crate::encryption::envelope::Envelope;
 use crate::error::{Error, Result, SourceError};
 use crate::rules::merge::Stamps;
+pub use crate::rules::{DAY_MS, Tags};
 use crate::span::Span;
 use crate::version::VersionName;
 use bucket_config::{DefaultEncryption, Lock, Quota, RulesRevision};
 use versioning_exclusions::VersioningExclusions;
-
-pub const DAY_MS: u64 = 24 * 3600 * 1000;
 
 /// The bytes of a PUT as they arrive, already decoded from any transfer encoding.
 pub trait Source {
@@ -142,9 +141,6 @@ pub struct Checksum {
 /// User metadata and content headers: lower-case names without `x-amz-meta-` mangling, that is,
 /// exactly the response headers to send, `x-amz-meta-` included.
 pub type Metadata = Vec<(String, String)>;
-
-/// An object's tags in the order in which they were given; no key occurs twice.
-pub type Tags = Vec<(String, String)>;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum StorageClass {
@@ -441,12 +437,12 @@ pub struct ListedObject {
     /// The kept checksums' algorithms, for S3's ChecksumAlgorithm.
     pub checksums: Vec<Checksum>,
     /// Its metadata and tags as they rest.
-    pub(crate) kept: Bytes,
-    pub(crate) operation: OperationId,
-    pub(crate) protection: ObjectLockState,
-    pub(crate) is_lost: bool,
+    pub kept: Bytes,
+    pub operation: OperationId,
+    pub protection: ObjectLockState,
+    pub is_lost: bool,
     /// Something is still to be done about it.
-    pub(crate) is_pending: bool,
+    pub is_pending: bool,
 }
 
 /// A part of a multipart upload as CompleteMultipartUpload names it.

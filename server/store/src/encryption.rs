@@ -5,8 +5,8 @@ use std::fmt;
 
 use crate::wrapping::KEY_BYTES;
 
-pub(crate) mod chunks;
-pub(crate) mod envelope;
+pub mod chunks;
+pub mod envelope;
 
 /// The encryption that a request specifies.
 #[derive(Clone, Debug)]

@@ -128,7 +128,7 @@ pub enum Error {
 
 impl Error {
     /// Whether the cause lies in what MinIO stored, so that a retry alone does not help.
-    pub(crate) fn is_of_minio_data(&self) -> bool {
+    pub fn is_of_minio_data(&self) -> bool {
         matches!(self, Self::Minio(error) if !matches!(error, basalt_minio::Error::Unavailable(_)))
     }
 

@@ -3,13 +3,13 @@
 
 pub(crate) mod bucket;
 pub(crate) mod copy_state;
-pub(crate) mod envelope;
-pub(crate) mod forwarding;
-pub(crate) mod manifest;
-pub(crate) mod metadata;
-pub(crate) mod minio_stub;
+pub mod envelope;
+pub mod forwarding;
+pub mod manifest;
+pub mod metadata;
+pub mod minio_stub;
 pub(crate) mod parts;
-pub(crate) mod replication_status;
-pub(crate) mod set_keys;
-pub(crate) mod tier_stub;
-pub(crate) mod upload;
+pub mod replication_status;
+pub mod set_keys;
+pub mod tier_stub;
+pub mod upload;

@@ -9,7 +9,7 @@ use crate::placement::Partition;
 
 /// The keys on which a handle may run protocol steps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum KeyScope {
+pub enum KeyScope {
     /// Only system keys, which never move. A new store has this scope.
     System,
     /// The key of one request. Every step fails once `partition` has moved away from `home`.
@@ -56,7 +56,7 @@ impl<S> Handle<S> {
         }
     }
 
-    pub(crate) fn with_scope(&self, scope: KeyScope) -> Self {
+    pub fn with_scope(&self, scope: KeyScope) -> Self {
         Self { scope, ..self.clone() }
     }
 
@@ -80,7 +80,7 @@ impl<S> Handle<S> {
         Self { is_anonymous, ..self }
     }
 
-    pub(crate) fn scope(&self) -> KeyScope {
+    pub fn scope(&self) -> KeyScope {
         self.scope
     }
 

@@ -17,47 +17,41 @@
 //! | [`SetMembership`], [`Repair`] | changes of a set's drives; healing |
 //! | [`ReplicationQueue`] | replication rules and queued tasks |
 //! | [`Objects`], [`Uploads`] | PUT, GET, DELETE and metadata updates; multipart uploads |
-//! | [`Inspector`], [`Replication`], [`Purger`], [`Rebalancer`], [`Tiering`], [`Lifecycle`], [`Converter`] | the steps of background jobs |
+//!
+//! Below the layers are plain values, lowest first: [`rules`], [`api`] and [`mod@format`]. Above them is
+//! the crate `basalt-jobs`. Most items that are public only inside a layer's module exist for that crate.
 //!
 //! Large entry points return boxed futures, because the body of an `async fn` is compiled again in
 //! every crate that polls it.
 
 pub mod api;
 mod bucket;
-mod conversion;
-mod encryption;
+pub mod encryption;
 pub mod error;
 mod event_queue;
-mod format;
-mod handle;
-mod inspect;
+pub mod format;
+pub mod handle;
 mod keyring;
 mod last_error;
-mod lifecycle;
 mod list;
 pub mod membership;
 pub mod minio;
-mod object;
-mod payload;
+pub mod object;
+pub mod payload;
 pub mod placement;
-mod purge;
-mod rebalance;
-mod register;
+pub mod register;
 pub mod repair;
-mod replication;
-mod replication_queue;
+pub mod replication_queue;
 pub mod rules;
 pub mod set_name;
-mod sets;
+pub mod sets;
 mod shared_read;
-pub mod size;
 mod span;
-mod staging;
+pub mod staging;
 mod store;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
-mod tiering;
-mod upload;
+pub mod upload;
 mod value;
 pub mod version;
 pub mod wrapping;
@@ -66,18 +60,14 @@ pub use api::bucket_config::{DefaultEncryption, Lock, Period, RulesRevision};
 pub use api::versioning_exclusions::VersioningExclusions;
 pub use api::*;
 pub use bucket::{Buckets, incarnation_of};
-pub use conversion::Converter;
-pub use conversion::passes::{ConversionStep, SetConversion};
 pub use encryption::envelope::{Encryption, Envelope};
 pub use encryption::{CustomerKey, RequestedEncryption};
 pub use error::{EncryptionError, Error, Result};
 pub use event_queue::{EventBatch, EventQueue, EventScan};
 pub use format::metadata::HOLD_OFF;
 pub use handle::Handle;
-pub use inspect::{Inspector, examine, redundancy};
 pub use keyring::Keyring;
 pub use last_error::LastError;
-pub use lifecycle::{ExpiryCounts, Lifecycle, LifecyclePass, LifecycleStep};
 pub use list::Lister;
 pub use membership::{MapRenewal, SetMembership};
 pub use object::Objects;
@@ -88,23 +78,11 @@ pub use payload::read::WindowCounts;
 pub use payload::tier::stats::TierStats;
 pub use payload::tier::{TierRequest, TierTransport};
 pub use placement::KeyLocation;
-pub use purge::{Purge, Purged, Purger};
-pub use rebalance::Rebalancer;
-pub use rebalance::commands::PoolError;
-pub use rebalance::partitions::{LogMoveProgress, MoveStart};
-pub use rebalance::payloads::PayloadMoveProgress;
 pub use register::Registers;
 pub use register::bucket_record::bucket_key;
 pub use register::cluster::{ClusterRecords, SyncCounts};
 pub use repair::Repair;
 pub use repair::lost::LOST_AFTER;
-pub use replication::Replication;
-pub use replication::backlog::PendingVersion;
-pub use replication::resync::{
-    RESYNC_DELAY_MS, Resync, ResyncProgress, ResyncRequest, ResyncState,
-};
-pub use replication::scan::{BacklogCursor, BacklogEntry, PendingItem, PendingSubject};
-pub use replication::sender_state::{TransferBudget, UploadCheckpoint};
 pub use replication_queue::{PendingRemoval, ReplicaOrigin, ReplicationQueue};
 pub use rules::merge::{DeletedState, ReplicaUpdate, Stamps};
 pub use sets::maps::proposer_of_map;
@@ -112,11 +90,6 @@ pub use sets::{ClassParity, Deployment, ErasureSets, watermark};
 pub use span::Span;
 pub use staging::stage::BytesSource;
 pub use store::Store;
-pub use tiering::Tiering;
-pub use tiering::events::{TierEvent, TierEventKind, TierEventSink};
-pub use tiering::restore::RestoreOutcome;
-pub use tiering::restore::worker::Restorer;
-pub use tiering::sweep::{Sweep as TierSweep, TierUsage};
 pub use upload::Uploads;
 pub use upload::checksums::Hasher;
 pub use upload::multipart::{PART_BYTES_MIN, PART_NUMBER_MAX};

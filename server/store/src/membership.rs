@@ -175,7 +175,7 @@ impl SetMembership {
 
     /// Decides a map of the same members, one epoch on, and makes it durable: what was begun before
     /// and is not decided by then has come to nothing, wherever its messages are.
-    pub(crate) async fn renew_map(&self, set: SetIndex) -> Result<()> {
+    pub async fn renew_map(&self, set: SetIndex) -> Result<()> {
         let map = self.change_map(set, |_| Ok(())).await?;
         self.sets().install(set, &map).await.map(drop)
     }
@@ -190,7 +190,7 @@ impl SetMembership {
         self.sets().install(set, &map).await.map(drop)
     }
 
-    pub(crate) async fn change_map(
+    pub async fn change_map(
         &self,
         set: SetIndex,
         change: impl FnOnce(&mut SetMap) -> Result<()>,

@@ -3,10 +3,10 @@
 //! Invariant: a key is read from MinIO's files exactly until its log has all of MinIO's versions. A
 //! tombstone therefore hides those files, and no tombstone is purged until conversion has ended.
 
-pub(crate) mod kept;
+pub mod kept;
 mod phase;
-pub(crate) mod records;
-pub(crate) mod usage;
+pub mod records;
+pub mod usage;
 
 use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
@@ -21,9 +21,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 
-pub use crate::conversion::changes::{Change, ChangeKind};
-pub use crate::conversion::kept::KeptKey;
-pub use crate::conversion::status::ConversionStatus;
 use crate::error::{Error, Result};
 use crate::format::replication_status::VersionReplication;
 use crate::format::set_keys::EVENTS_INCARNATION;
@@ -91,7 +88,7 @@ impl MinioState {
 }
 
 /// Whether MinIO's files, if it has any, still define the key that was `read`.
-pub(crate) fn awaits_import(read: &KeyRead) -> bool {
+pub fn awaits_import(read: &KeyRead) -> bool {
     match read.head() {
         // A later generation proves that conversion has ended, and a tombstone may have been purged.
         None => read.found.generation <= 1,
@@ -102,12 +99,12 @@ pub(crate) fn awaits_import(read: &KeyRead) -> bool {
 }
 
 /// Whether S3 cannot name this path, which someone put on the drives by hand.
-pub(crate) fn is_too_long(key: &[u8]) -> bool {
+pub fn is_too_long(key: &[u8]) -> bool {
     key.len() > OBJECT_KEY_BYTES_MAX
 }
 
 /// An id that every node derives from the same `fields`.
-pub(crate) fn derived_id(fields: &[&[u8]]) -> u128 {
+pub fn derived_id(fields: &[&[u8]]) -> u128 {
     let mut hash = Sha256::new();
     for field in fields {
         hash.update((field.len() as u64).to_le_bytes());
@@ -116,11 +113,11 @@ pub(crate) fn derived_id(fields: &[&[u8]]) -> u128 {
     u128::from_le_bytes(*hash.finalize().first_chunk().expect("SHA-256 has 32 bytes"))
 }
 
-pub(crate) fn to_json(value: &impl Serialize) -> Bytes {
+pub fn to_json(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value).expect("texts and numbers").into()
 }
 
-pub(crate) fn from_json<T: DeserializeOwned>(name: &str, bytes: &[u8]) -> Result<T> {
+pub fn from_json<T: DeserializeOwned>(name: &str, bytes: &[u8]) -> Result<T> {
     serde_json::from_slice(bytes)
         .map_err(|error| Error::Takeover(format!("the record {name} cannot be decoded: {error}")))
 }
@@ -130,7 +127,7 @@ impl Minio {
         self.layer(&self.state.registers).for_records()
     }
 
-    pub(crate) fn values(&self) -> SystemValues {
+    pub fn values(&self) -> SystemValues {
         self.layer(&self.state.values).for_records()
     }
 
@@ -143,11 +140,11 @@ impl Minio {
         self.state.attached.get().is_some()
     }
 
-    pub(crate) fn deployment(&self) -> Result<&Deployment> {
+    pub fn deployment(&self) -> Result<&Deployment> {
         Ok(&self.attachment()?.0)
     }
 
-    pub(crate) fn remover(&self) -> Result<&dyn FileRemover> {
+    pub fn remover(&self) -> Result<&dyn FileRemover> {
         Ok(&*self.attachment()?.1)
     }
 
@@ -168,7 +165,7 @@ impl Minio {
     }
 
     /// It stays `true` for a few seconds after conversion, which only costs lookups.
-    pub(crate) fn may_have_keys(&self) -> bool {
+    pub fn may_have_keys(&self) -> bool {
         if !self.is_attached() || self.state.is_converted.get() {
             return false;
         }
@@ -186,14 +183,14 @@ impl Minio {
     }
 
     /// Whether a takeover has begun and its conversion has not ended.
-    pub(crate) async fn is_unconverted(&self) -> Result<bool> {
+    pub async fn is_unconverted(&self) -> Result<bool> {
         Ok(self.is_attached()
             && !self.state.is_converted.get()
             && self.state().await?.is_none_or(|takeover| takeover.phase != Phase::Converted))
     }
 
     /// Reads Basalt's log of a key in an imported bucket.
-    pub(crate) async fn read_log(&self, bucket: &str, key: &[u8]) -> Result<KeyRead> {
+    pub async fn read_log(&self, bucket: &str, key: &[u8]) -> Result<KeyRead> {
         let (registers, stored) =
             (self.registers(), Key::new(Keyspace::Objects, self.incarnation(bucket), key));
         for _ in 0..RACES_MAX {
@@ -210,7 +207,7 @@ impl Minio {
     }
 
     /// Changes a cluster record that holds JSON.
-    pub(crate) async fn update<T: Serialize + DeserializeOwned>(
+    pub async fn update<T: Serialize + DeserializeOwned>(
         &self,
         name: &str,
         change: impl Fn(Option<T>) -> Result<T>,
@@ -233,7 +230,7 @@ impl Minio {
         self.update(&format!("{BUCKETS}{name}"), |was| Ok(is_emptied || was == Some(true))).await
     }
 
-    pub(crate) async fn was_emptied(&self, bucket: &str) -> Result<bool> {
+    pub async fn was_emptied(&self, bucket: &str) -> Result<bool> {
         let name = format!("{BUCKETS}{bucket}");
         self.values().get(&name).await?.map_or(Ok(false), |bytes| from_json(&name, &bytes))
     }

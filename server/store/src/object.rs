@@ -19,16 +19,16 @@ use crate::staging::{Stager, StagerState};
 
 mod commit;
 pub(crate) mod delete;
-pub(crate) mod extension;
+pub mod extension;
 mod force_delete;
-pub(crate) mod get;
+pub mod get;
 mod minio_import;
 mod minio_read;
 pub(crate) mod put;
 pub(crate) mod replica;
-pub(crate) mod routed;
+pub mod routed;
 mod tagging;
-pub(crate) mod update;
+pub mod update;
 
 /// Writes, reads, updates and deletes objects and their versions.
 pub type Objects = Handle<ObjectsState>;

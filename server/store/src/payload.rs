@@ -15,17 +15,17 @@ use tier::TierTransport;
 use tier::budgets::TierBudgets;
 use tier::stats::TierStats;
 
-pub(crate) mod admission;
+pub mod admission;
 pub(crate) mod body;
 mod decode;
 pub(crate) mod heal;
 pub(crate) mod layout;
 mod manifests;
-pub(crate) mod minio;
-pub(crate) mod read;
+pub mod minio;
+pub mod read;
 pub(crate) mod rebuild;
-pub(crate) mod tier;
-pub(crate) mod window;
+pub mod tier;
+pub mod window;
 
 /// Reads payloads from drives and tiers, and rebuilds their shards.
 pub type PayloadIo = Handle<PayloadState>;
@@ -72,7 +72,7 @@ impl PayloadIo {
     }
 
     /// The memory budget for payload that is read from drives.
-    pub(crate) fn read_budget(&self) -> &Admission {
+    pub fn read_budget(&self) -> &Admission {
         if self.is_anonymous() { &self.state.anonymous_budget } else { &self.state.read_budget }
     }
 

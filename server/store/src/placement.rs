@@ -9,10 +9,8 @@ pub mod assignment;
 use std::hash::Hasher;
 
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
+pub use basalt_net::layout::PARTITIONS;
 use siphasher::sip::SipHasher24;
-
-/// The unit in which keys move between sets. A power of two, and for ever the same.
-pub const PARTITIONS: u16 = 16_384;
 
 /// One of the [`PARTITIONS`] that all keys fall into.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -60,7 +58,7 @@ fn hash(deployment: DeploymentId, bucket: &str, key: &[u8]) -> u64 {
 }
 
 /// The only set on which nodes of release 0.1.0 look for cluster records and replication tasks.
-pub(crate) const LEGACY_RECORD_SET: SetIndex = SetIndex(0);
+pub const LEGACY_RECORD_SET: SetIndex = SetIndex(0);
 
 /// Where a key lives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -20,31 +20,32 @@ use bucket_confirmation::BucketConfirmations;
 use bucket_lookup::BucketLookups;
 use bucket_record::{CachedBucket, UnfinishedBucketOps};
 use cluster::ClusterRecords;
+use moved_log::TakenOver;
 use part_groups::PartGroupsToCheck;
 use routing::AssignmentCache;
 use skipped::SkipWarnings;
-use takeover::TakenOver;
 use version_cache::VersionCache;
 
 pub(crate) mod bucket_confirmation;
 mod bucket_lookup;
-pub(crate) mod bucket_record;
-pub(crate) mod cluster;
+pub mod bucket_record;
+pub mod cluster;
 mod expired_write;
-pub(crate) mod head;
+pub mod head;
+pub(crate) mod moved_log;
 mod moved_write;
-pub(crate) mod noncurrent;
-pub(crate) mod order;
-pub(crate) mod part_groups;
+pub mod noncurrent;
+pub mod order;
+pub mod part_groups;
 mod part_release;
-pub(crate) mod range;
-pub(crate) mod records;
-pub(crate) mod routing;
-pub(crate) mod skipped;
+pub(crate) mod position;
+pub mod range;
+pub mod records;
+pub mod routing;
+pub mod skipped;
 pub(crate) mod slot;
-pub(crate) mod takeover;
 pub(crate) mod version_cache;
-pub(crate) mod write;
+pub mod write;
 
 /// Reads, writes and scans keys through consensus.
 pub type Registers = Handle<RegisterState>;
@@ -111,11 +112,11 @@ impl Registers {
     }
 
     /// For bucket records and the assignment, whose values are never payloads.
-    pub(crate) fn cluster_records(&self) -> ClusterRecords {
+    pub fn cluster_records(&self) -> ClusterRecords {
         ClusterRecords::new(self, None)
     }
 
-    pub(crate) fn assignment_cache(&self) -> &AssignmentCache {
+    pub fn assignment_cache(&self) -> &AssignmentCache {
         &self.state.assignment_cache
     }
 }

@@ -5,7 +5,7 @@
 //! Invariants: a version's pending replication is stored in its record and so committed with it. A
 //! bucket with rules is versioned. A bucket without rules costs no extra read.
 
-pub(crate) mod tasks;
+pub mod tasks;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -40,7 +40,7 @@ const REVISIONS_MAX: usize = 1000;
 /// Times that rules are looked for which others replace meanwhile.
 const ATTEMPTS: u32 = 16;
 /// What is written within this time is taken to be there when a listing for later rules begins.
-pub(crate) const QUICK_WRITE: Duration = Duration::from_millis(500);
+pub const QUICK_WRITE: Duration = Duration::from_millis(500);
 
 /// A core's cache of replication rules. Revisions are immutable.
 #[derive(Default)]
@@ -247,11 +247,7 @@ impl ReplicationQueue {
     }
 
     /// The rules for a write of this key. A key that keeps no versions is not replicated.
-    pub(crate) async fn rules_for_key(
-        &self,
-        bucket: &Bucket,
-        key: &[u8],
-    ) -> Result<Option<Rc<Rules>>> {
+    pub async fn rules_for_key(&self, bucket: &Bucket, key: &[u8]) -> Result<Option<Rc<Rules>>> {
         match bucket.replication.is_some() && bucket.versioning_of(key) == Versioning::Enabled {
             true => self.rules(bucket).await,
             false => Ok(None),

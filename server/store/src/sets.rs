@@ -12,6 +12,7 @@ use basalt_engine::seam::Moment;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DeploymentId, DriveIndex, Epoch, Key, PayloadId, SetIndex};
 use basalt_net::cross_set::Members;
+pub use basalt_net::layout::ClassParity;
 use basalt_net::mailbox::Mailbox;
 use basalt_net::quorum::Quorums;
 
@@ -24,7 +25,7 @@ mod copy_record;
 mod incarnations;
 pub(crate) mod maps;
 mod pending_replication;
-pub(crate) mod query;
+pub mod query;
 mod reachability;
 pub(crate) mod removed;
 pub(crate) mod uncommitted;
@@ -50,12 +51,6 @@ pub struct Deployment {
     pub lost_after: Duration,
     /// Bytes of payload that a core has in memory on their way to drives, and as many on their way back.
     pub admitted_bytes_max: u64,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ClassParity {
-    pub standard: u8,
-    pub reduced_redundancy: u8,
 }
 
 /// The erasure sets of the deployment, as one core knows them. Clones share their state.
@@ -128,7 +123,7 @@ impl ErasureSets {
         Self { state: Rc::new(state) }
     }
 
-    pub(crate) fn runtime(&self) -> &RuntimeHandle {
+    pub fn runtime(&self) -> &RuntimeHandle {
         &self.state.runtime
     }
 
@@ -189,11 +184,11 @@ impl ErasureSets {
     }
 
     /// The epoch of the set's map.
-    pub(crate) fn epoch(&self, set: SetIndex) -> Epoch {
+    pub fn epoch(&self, set: SetIndex) -> Epoch {
         self.state.maps.borrow()[usize::from(set.0)].epoch
     }
 
-    pub(crate) fn drive_count(&self, set: SetIndex) -> usize {
+    pub fn drive_count(&self, set: SetIndex) -> usize {
         self.state.maps.borrow()[usize::from(set.0)].drive_count()
     }
 
@@ -227,7 +222,7 @@ impl ErasureSets {
         }
     }
 
-    pub(crate) fn quorums(&self, set: SetIndex) -> Quorums {
+    pub fn quorums(&self, set: SetIndex) -> Quorums {
         self.state.quorums[usize::from(set.0)]
     }
 
@@ -236,7 +231,7 @@ impl ErasureSets {
         if waits { candidates.insert(drive) } else { candidates.remove(drive) }
     }
 
-    pub(crate) fn is_voting(&self, set: SetIndex, drive: DriveIndex) -> bool {
+    pub fn is_voting(&self, set: SetIndex, drive: DriveIndex) -> bool {
         let maps = self.state.maps.borrow();
         let candidates = self.state.candidates.borrow()[usize::from(set.0)];
         maps[usize::from(set.0)].drives[usize::from(drive.0)].voting && !candidates.contains(drive)
@@ -248,7 +243,7 @@ impl ErasureSets {
     }
 
     /// The drives that vote.
-    pub(crate) fn voting_drives(&self, set: SetIndex) -> DriveSet {
+    pub fn voting_drives(&self, set: SetIndex) -> DriveSet {
         let maps = self.state.maps.borrow();
         let members = (0..).map(DriveIndex).zip(&maps[usize::from(set.0)].drives);
         let voting = members.filter(|(_, member)| member.voting).map(|(drive, _)| drive);

@@ -24,18 +24,18 @@ use hashing::Hashing;
 mod catch_up;
 mod encrypt;
 pub(crate) mod hashing;
-pub(crate) mod restage;
+pub mod restage;
 mod shards;
-pub(crate) mod stage;
+pub mod stage;
 
 /// Bodies of unknown size get an additional budget: the write budget divided by this.
 pub(crate) const BUFFER_BUDGET_DIVISOR: u64 = 4;
 
 /// Writes payloads to drives.
-pub(crate) type Stager = Handle<StagerState>;
+pub type Stager = Handle<StagerState>;
 
 /// The layers that [`Stager`] uses, and its state on one core.
-pub(crate) struct StagerState {
+pub struct StagerState {
     sets: ErasureSets,
     payload_io: Rc<PayloadState>,
     registers: Rc<RegisterState>,
@@ -89,7 +89,7 @@ impl Stager {
     }
 
     /// The memory budget for payload that is written to drives.
-    pub(crate) fn write_budget(&self) -> &Admission {
+    pub fn write_budget(&self) -> &Admission {
         if self.is_anonymous() { &self.state.anonymous_budget } else { &self.state.write_budget }
     }
 
@@ -98,7 +98,7 @@ impl Stager {
         &self.state.buffer_budget
     }
 
-    pub(crate) fn hashing(&self) -> &Hashing {
+    pub fn hashing(&self) -> &Hashing {
         &self.state.hashing
     }
 
@@ -124,7 +124,7 @@ impl Stager {
 
     /// The layout of the payload of `operation`, given which drives just answered; `None` for an
     /// empty body.
-    pub(crate) fn layout(
+    pub fn layout(
         &self,
         operation: OperationId,
         place: KeyLocation,

@@ -1,6 +1,7 @@
 //! The composition root: builds the layers of the store for one core, and hands out their handles.
 
-use std::cell::RefCell;
+use std::any::Any;
+use std::cell::OnceCell;
 use std::rc::Rc;
 
 use basalt_engine::handle::RuntimeHandle;
@@ -8,27 +9,20 @@ use basalt_net::mailbox::Mailbox;
 use basalt_net::quorum::Quorums;
 
 use crate::bucket::{Buckets, BucketsState};
-use crate::conversion::{Converter, ConverterState};
 use crate::event_queue::{EventQueue, EventQueueState};
 use crate::handle::Handle;
-use crate::inspect::{Inspector, InspectorState};
 use crate::keyring::{Keyring, KeyringState};
-use crate::lifecycle::{Lifecycle, LifecycleState};
 use crate::list::{Lister, ListerState};
 use crate::membership::{MembershipState, SetMembership};
 use crate::minio::{Minio, MinioState};
 use crate::object::{Objects, ObjectsState};
 use crate::payload::{PayloadIo, PayloadState};
-use crate::purge::{Purger, PurgerState};
-use crate::rebalance::{Rebalancer, RebalancerState};
 use crate::register::{RegisterState, Registers};
 use crate::repair::{Repair, RepairState};
-use crate::replication::{Replication, ReplicationState};
 use crate::replication_queue::{QueueState, ReplicationQueue};
 use crate::sets::removed::or_placeholder;
 use crate::sets::{Deployment, ErasureSets};
 use crate::staging::{Stager, StagerState};
-use crate::tiering::{Tiering, TieringState};
 use crate::upload::{Uploads, UploadsState};
 use crate::value::{SystemValues, ValuesState};
 
@@ -52,13 +46,7 @@ pub struct Layers {
     replication_queue: Rc<QueueState>,
     objects: Rc<ObjectsState>,
     uploads: Rc<UploadsState>,
-    inspector: Rc<InspectorState>,
-    replication: Rc<ReplicationState>,
-    purger: Rc<PurgerState>,
-    rebalancer: Rc<RebalancerState>,
-    tiering: Rc<TieringState>,
-    lifecycle: Rc<LifecycleState>,
-    converter: Rc<ConverterState>,
+    job_state: OnceCell<Box<dyn Any>>,
 }
 
 impl Layers {
@@ -114,75 +102,6 @@ impl Layers {
             objects: objects.clone(),
             part_bytes_min: deployment.part_bytes_min,
         });
-        let inspector = Rc::new(InspectorState {
-            sets: sets.clone(),
-            payload_io: payload_io.clone(),
-            registers: registers.clone(),
-            repair: repair.clone(),
-            objects: objects.clone(),
-        });
-        let replication = Rc::new(ReplicationState {
-            repair: repair.clone(),
-            sets: sets.clone(),
-            registers: registers.clone(),
-            lister: lister.clone(),
-            buckets: buckets.clone(),
-            replication_queue: replication_queue.clone(),
-            objects: objects.clone(),
-            status_writes: Default::default(),
-        });
-        let purger = Rc::new(PurgerState {
-            sets: sets.clone(),
-            payload_io: payload_io.clone(),
-            registers: registers.clone(),
-            stager: stager.clone(),
-            lister: lister.clone(),
-            membership: membership.clone(),
-        });
-        let rebalancer = Rc::new(RebalancerState {
-            sets: sets.clone(),
-            payload_io: payload_io.clone(),
-            registers: registers.clone(),
-            stager: stager.clone(),
-            membership: membership.clone(),
-            repair: repair.clone(),
-            uploads: uploads.clone(),
-            purger: purger.clone(),
-        });
-        let tiering = Rc::new(TieringState {
-            sets: sets.clone(),
-            payload_io: payload_io.clone(),
-            registers: registers.clone(),
-            stager: stager.clone(),
-            values: values.clone(),
-            buckets: buckets.clone(),
-            objects: objects.clone(),
-        });
-        let lifecycle = Rc::new(LifecycleState {
-            sets: sets.clone(),
-            payload_io: payload_io.clone(),
-            registers: registers.clone(),
-            lister: lister.clone(),
-            buckets: buckets.clone(),
-            replication_queue: replication_queue.clone(),
-            objects: objects.clone(),
-            uploads: uploads.clone(),
-            tiering: tiering.clone(),
-            expiry: RefCell::default(),
-        });
-        let converter = Rc::new(ConverterState {
-            sets: sets.clone(),
-            registers: registers.clone(),
-            stager: stager.clone(),
-            keyring: keyring.clone(),
-            lister: lister.clone(),
-            buckets: buckets.clone(),
-            repair: repair.clone(),
-            replication_queue: replication_queue.clone(),
-            objects: objects.clone(),
-            uploads: uploads.clone(),
-            tiering: tiering.clone(),
-        });
         Self {
             sets,
             payload_io,
@@ -199,13 +118,7 @@ impl Layers {
             replication_queue,
             objects,
             uploads,
-            inspector,
-            replication,
-            purger,
-            rebalancer,
-            tiering,
-            lifecycle,
-            converter,
+            job_state: OnceCell::new(),
         }
     }
 }
@@ -240,6 +153,12 @@ impl Store {
         self.stager().admitted_bytes() + self.payload_io().admitted_bytes()
     }
 
+    /// The state that `basalt-jobs` keeps on this core. Every call must name the same type.
+    pub fn job_state<T: Any + Default>(&self) -> &T {
+        let state = self.state.job_state.get_or_init(|| Box::new(T::default()));
+        state.downcast_ref().expect("the jobs have one type of state")
+    }
+
     pub fn runtime(&self) -> &RuntimeHandle {
         self.state.sets.runtime()
     }
@@ -256,8 +175,14 @@ impl Store {
         self.layer(&self.state.registers)
     }
 
-    pub(crate) fn stager(&self) -> Stager {
+    pub fn stager(&self) -> Stager {
         self.layer(&self.state.stager)
+    }
+
+    /// A new stager, whose memory budget is separate from that of requests.
+    pub fn stager_with_budget(&self, budget_bytes: u64) -> Stager {
+        let Layers { sets, payload_io, registers, .. } = &*self.state;
+        self.layer(&StagerState::new(sets, payload_io, registers, budget_bytes))
     }
 
     pub fn values(&self) -> SystemValues {
@@ -270,10 +195,6 @@ impl Store {
 
     pub fn minio(&self) -> Minio {
         self.layer(&self.state.minio)
-    }
-
-    pub fn converter(&self) -> Converter {
-        self.layer(&self.state.converter).for_records()
     }
 
     pub fn event_queue(&self) -> EventQueue {
@@ -306,29 +227,5 @@ impl Store {
 
     pub fn uploads(&self) -> Uploads {
         self.layer(&self.state.uploads)
-    }
-
-    pub fn inspector(&self) -> Inspector {
-        self.layer(&self.state.inspector)
-    }
-
-    pub fn replication(&self) -> Replication {
-        self.layer(&self.state.replication)
-    }
-
-    pub fn purger(&self) -> Purger {
-        self.layer(&self.state.purger)
-    }
-
-    pub fn rebalancer(&self) -> Rebalancer {
-        self.layer(&self.state.rebalancer)
-    }
-
-    pub fn tiering(&self) -> Tiering {
-        self.layer(&self.state.tiering)
-    }
-
-    pub fn lifecycle(&self) -> Lifecycle {
-        self.layer(&self.state.lifecycle)
     }
 }

@@ -302,6 +302,13 @@ pub fn bare_record(store: &Store, kind: Kind) -> Record {
     Record::encode(&Fields { kind, ..store.registers().tombstone().fields() })
 }
 
+/// Deletes a bucket's record and leaves its contents.
+pub async fn drop_bucket_record(store: &Store, bucket: &str) {
+    let (before, _) = store.registers().bucket_value(bucket).await.expect("the record is readable");
+    let key = crate::bucket_key(bucket);
+    store.values().records().write(&key, before.unchanged(), None).await.expect("all sets answer");
+}
+
 /// Settles every key that any drive knows, twice, since settling one may change another.
 pub async fn settle_all(store: &Store) {
     let set = SetIndex(0);

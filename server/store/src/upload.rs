@@ -65,7 +65,7 @@ pub(crate) fn bound_to(base: Option<Certificate>) -> (Slot, Option<Certificate>)
 
 /// Everything that names one upload.
 #[derive(Clone)]
-pub(crate) struct UploadLocation {
+pub struct UploadLocation {
     pub place: KeyLocation,
     pub incarnation: Incarnation,
     /// The bucket's versioning, if a request named the bucket. Cleanup creates no versions.
@@ -83,7 +83,7 @@ pub(crate) struct UploadLocation {
 }
 
 impl UploadLocation {
-    pub(crate) fn new(place: KeyLocation, incarnation: Incarnation, key: &[u8], id: u128) -> Self {
+    pub fn new(place: KeyLocation, incarnation: Incarnation, key: &[u8], id: u128) -> Self {
         let name = [key, &[0], &id.to_be_bytes()[..]].concat();
         Self {
             place,
@@ -101,7 +101,7 @@ impl UploadLocation {
     }
 
     /// The name of a part's key: that of the upload's, then the part number (2 bytes, big-endian).
-    pub(crate) fn part(&self, number: u32) -> Key {
+    pub fn part(&self, number: u32) -> Key {
         let number = u16::try_from(number).expect("part numbers are checked").to_be_bytes();
         Key::new(Keyspace::Parts, self.incarnation, &[self.parts.name(), &number].concat())
     }
@@ -117,12 +117,12 @@ pub(crate) fn begun_ms(id: u128) -> u64 {
     (id >> ID_CHANCE_BITS) as u64
 }
 
-pub(crate) fn new_id(wall_ms: u64, chance: u128) -> u128 {
+pub fn new_id(wall_ms: u64, chance: u128) -> u128 {
     u128::from(wall_ms) << ID_CHANCE_BITS | chance & ((1 << ID_CHANCE_BITS) - 1)
 }
 
 /// Whether the upload is the store's own: its id says that it began in 1970 ([`crate::rebalance::rewrite`]).
-pub(crate) fn is_of_store(id: u128) -> bool {
+pub fn is_of_store(id: u128) -> bool {
     begun_ms(id) == 0
 }
 
@@ -257,7 +257,7 @@ impl Uploads {
         if upload.is_visible() { Ok(upload) } else { Err(Error::NoSuchUpload) }
     }
 
-    pub(crate) fn upload_record(&self, upload: &Upload) -> Record {
+    pub fn upload_record(&self, upload: &Upload) -> Record {
         let wrapped_key =
             upload.envelope.as_ref().map(Envelope::bytes).cloned().unwrap_or_default();
         let extension = RecordExtension {
@@ -291,7 +291,7 @@ impl Uploads {
     }
 
     /// Ends the upload's register, unless somebody else changed it since `before`.
-    pub(crate) async fn end_upload(&self, names: &UploadLocation, before: &KeyRead) -> Result<()> {
+    pub async fn end_upload(&self, names: &UploadLocation, before: &KeyRead) -> Result<()> {
         let (key, condition): (Key, Condition) = (names.upload.clone(), before.condition());
         let write = Write::tombstone(key, self.registers().tombstone(), condition, before);
         self.registers().write_key(names.place.set, write).await.map_err(lost_race)

@@ -43,7 +43,7 @@ pub struct Values {
 
 impl Values {
     /// For a background job, which skips values that cannot be listed.
-    pub(crate) fn skipping_failures(self, skip_log: &SkippedItems) -> Self {
+    pub fn skipping_failures(self, skip_log: &SkippedItems) -> Self {
         Self { scan: self.scan.skipping_failures(skip_log), ..self }
     }
 

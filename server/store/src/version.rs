@@ -94,14 +94,14 @@ pub enum VersionSelector {
 
 impl VersionSelector {
     /// The version that `record`, decided in `slot` of its object's key, creates or updates.
-    pub(crate) fn of(slot: Slot, record: &Record) -> Self {
+    pub fn of(slot: Slot, record: &Record) -> Self {
         match is_null(record) {
             true => Self::Null,
             false => Self::Of(record.lineage().and_then(|lineage| lineage.origin).unwrap_or(slot)),
         }
     }
 
-    pub(crate) fn name(self, record: &Record) -> VersionName {
+    pub fn name(self, record: &Record) -> VersionName {
         match self {
             Self::Null => VersionName::Null,
             Self::Of(slot) => {
@@ -113,7 +113,7 @@ impl VersionSelector {
     }
 
     /// The lineage of a record that updates the version.
-    pub(crate) fn after_update(self, lineage: Lineage) -> Lineage {
+    pub fn after_update(self, lineage: Lineage) -> Lineage {
         let origin = match self {
             Self::Null => None,
             Self::Of(slot) => Some(slot),
@@ -124,7 +124,7 @@ impl VersionSelector {
     /// The key under which the version is archived, for the object's key `object`, whose head is of `generation`. No
     /// name of an object holds a zero byte, so archives are in order of objects; within a generation the null version
     /// comes first, then the newest.
-    pub(crate) fn archive(self, object: &Key, generation: u32) -> Key {
+    pub fn archive(self, object: &Key, generation: u32) -> Key {
         let mut name = BytesMut::from(archives_of(object).name());
         match self {
             Self::Null if generation <= 1 => name.put_u64(0),
@@ -142,7 +142,7 @@ impl VersionSelector {
 }
 
 /// What the keys of all archives of the key `object` begin with.
-pub(crate) fn archives_of(object: &Key) -> Key {
+pub fn archives_of(object: &Key) -> Key {
     Key::new(Keyspace::Versions, object.bucket(), &[object.name(), &[0]].concat())
 }
 
@@ -161,7 +161,7 @@ pub fn archived_in(archive: &Key) -> Option<(Key, VersionSelector)> {
 }
 
 /// The generation of the version that an archive's key stands for.
-pub(crate) fn generation_of(archive: &Key) -> u32 {
+pub fn generation_of(archive: &Key) -> u32 {
     match archive.name().last_chunk::<8>().map(|bytes| bytes.as_slice().get_u32()) {
         None | Some(0) => 1,
         Some(inverted) => !inverted,
@@ -170,12 +170,12 @@ pub(crate) fn generation_of(archive: &Key) -> u32 {
 
 /// Whether archives may name payload of a key with that head. Where the log has moved away and its end is purged, they
 /// may still be sealed here.
-pub(crate) fn may_have_archives(head: Option<&Head>) -> bool {
+pub fn may_have_archives(head: Option<&Head>) -> bool {
     head.is_none_or(|(_, record)| record.lineage().is_some() || is_bridge(record))
 }
 
 /// The slot of an archive that holds what was decided in `slot` of the object's key.
-pub(crate) fn archive_slot(slot: Slot) -> Slot {
+pub fn archive_slot(slot: Slot) -> Slot {
     Slot::first(slot.sequence)
 }
 

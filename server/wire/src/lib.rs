@@ -12,6 +12,7 @@ pub mod hex;
 pub mod percent;
 pub mod public_url;
 pub mod secret;
+pub mod size;
 pub mod text_encoding;
 pub mod trusted_proxies;
 pub mod xml;

@@ -2,8 +2,8 @@
 
 use basalt_engine::units::SetIndex;
 use basalt_iam::policy::Action;
+use basalt_jobs::{Jobs, PoolError};
 use basalt_s3::error::S3Error;
-use basalt_store::PoolError;
 use basalt_store::minio::Phase;
 use basalt_wire::admin::call::Parameters;
 use basalt_wire::admin::error::{AdminError, Reason};

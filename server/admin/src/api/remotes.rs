@@ -1,6 +1,7 @@
 //! Admin calls that configure remote stores: tiers and replication targets.
 
 use basalt_iam::identity::Tier;
+use basalt_jobs::Jobs;
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::response::{self, S3Response, S3ResponseBody};
 use basalt_s3::protocol::target::Query;

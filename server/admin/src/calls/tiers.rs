@@ -2,7 +2,7 @@
 
 use basalt_iam::identity::Tier;
 use basalt_iam::policy::Action;
-use basalt_store::TierUsage;
+use basalt_jobs::TierUsage;
 use basalt_wire::admin::call::BodyFormat;
 use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::secret::Secret;

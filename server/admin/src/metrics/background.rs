@@ -14,9 +14,10 @@ use basalt_cluster::supervisor::MeterSnapshot;
 use basalt_engine::runtime::CoreId;
 use basalt_engine::seam::{Clock, Moment, Spawn, SpawnBlocking};
 use basalt_engine::units::{DriveIndex, SetIndex};
+use basalt_jobs::{ExpiryCounts, Jobs};
 use basalt_net::link;
 use basalt_settings::dynamic::LiveSettings;
-use basalt_store::{ExpiryCounts, Store};
+use basalt_store::Store;
 
 use super::usage_scanner::{UsageScanResult, UsageScanner};
 use super::{MetricSpec, NodeMetricsWriter, Text};

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use basalt_cluster::layout::DeploymentInventory;
 use basalt_engine::seam::{Clock, Random};
-use basalt_store::examine::{Drives, ExamineOptions, ExamineReport, Health};
+use basalt_jobs::Jobs;
+use basalt_jobs::examine::{Drives, ExamineOptions, ExamineReport, Health};
 use basalt_store::version::VersionName;
 use basalt_store::{Error, ListVersions, ListedVersion, Result, Store, VersionsFrom};
 use basalt_wire::date::iso;

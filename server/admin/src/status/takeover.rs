@@ -4,6 +4,7 @@ use basalt_cluster::takeover::calls::{Call, Failure};
 use basalt_cluster::takeover::marker::Stage;
 use basalt_cluster::takeover::router::Router;
 use basalt_iam::policy::Action;
+use basalt_jobs::Jobs;
 use basalt_store::minio::Phase;
 use basalt_store::{Error, Result};
 use basalt_wire::admin::call::Parameters;

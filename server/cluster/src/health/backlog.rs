@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use basalt_engine::seam::Moment;
 use basalt_engine::units::{Key, Keyspace, Slot};
-use basalt_store::redundancy::Unsettled;
+use basalt_jobs::redundancy::Unsettled;
 
 /// Between two samples of the unsettled keys.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);

@@ -8,9 +8,10 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Clock, Runtime};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
+use basalt_jobs::Jobs;
+use basalt_jobs::redundancy::{UNSETTLED_MAX, Unsettled};
 use basalt_store::Store;
 use basalt_store::membership::map_key;
-use basalt_store::redundancy::{UNSETTLED_MAX, Unsettled};
 use futures_util::future::{Either, join, select};
 
 use super::backlog::Backlog;

@@ -6,8 +6,8 @@ use std::cell::Cell;
 
 use basalt_engine::seam::Spawn;
 use basalt_engine::units::{DriveIndex, SetIndex};
+use basalt_jobs::redundancy::UNSETTLED_MAX;
 use basalt_net::node::NodeIndex;
-use basalt_store::redundancy::UNSETTLED_MAX;
 use basalt_store::testing::{TestStore, WALL_START_MS, settle_all};
 
 use super::testing::{self, damage_shard, drawn, put, put_sized};

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::SetIndex;
-use basalt_store::{SetConversion, Store};
+use basalt_jobs::{Jobs, SetConversion};
+use basalt_store::Store;
 
 use crate::runner::{Context, Next, Schedule, StepResult, Worker};
 

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use basalt_engine::generation::is_turning;
 use basalt_engine::units::SetIndex;
-use basalt_store::{Purge, Store};
+use basalt_jobs::{Jobs, Purge};
+use basalt_store::Store;
 
 use super::eviction::{Eviction, Limits};
 use crate::runner::{Context, Next, Schedule, StepResult, Worker};

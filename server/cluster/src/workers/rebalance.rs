@@ -11,8 +11,9 @@ use std::time::Duration;
 use basalt_engine::seam::{Clock, Moment, Runtime};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
+use basalt_jobs::{Jobs, LogMoveProgress, MoveStart, PayloadMoveProgress};
 use basalt_store::placement::assignment::{Assignment, Move};
-use basalt_store::{LogMoveProgress, MoveStart, PayloadMoveProgress, Result, Store};
+use basalt_store::{Result, Store};
 use futures_util::future::join;
 
 use crate::positions::first_online_drive_of_deployment;

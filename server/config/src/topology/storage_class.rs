@@ -4,7 +4,7 @@
 //! was written with.
 
 use basalt_engine::units::SET_DRIVES_MAX;
-use basalt_store::ClassParity;
+use basalt_net::layout::ClassParity;
 
 use crate::environment::Variable;
 use crate::error::CommandError;

@@ -2,6 +2,7 @@
 //! and its removal frees about as much, so conversion works on nearly full drives.
 
 use basalt_engine::seam::{Clock, Moment};
+use basalt_store::error::{Error, Result};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, stream};
@@ -12,7 +13,6 @@ use super::limits::needs_all_drives;
 use super::passes::{Found, SetConversion};
 use super::progress::{Amount, Pass, Progress, Removing};
 use super::removal::hash;
-use crate::error::{Error, Result};
 
 const KEYS_IN_FLIGHT: usize = 128;
 const BATCH_BYTES_MAX: u64 = 2 << 30;
@@ -65,7 +65,7 @@ impl SetConversion {
                         progress.deferred += 1;
                     }
                     Err(error) => {
-                        self.converter.registers().report_skipped(
+                        self.converter.store.registers().report_skipped(
                             JOB,
                             (&bucket.name, &key),
                             &error,
@@ -91,9 +91,9 @@ impl SetConversion {
             progress.removing = None;
             progress.note_rate(
                 converted,
-                self.converter.runtime().now().since(began).as_millis() as u64,
+                self.converter.store.runtime().now().since(began).as_millis() as u64,
             );
-            let (minio, imported) = (self.converter.minio(), self.throttle.take_imported());
+            let (minio, imported) = (self.converter.store.minio(), self.throttle.take_imported());
             minio.change_usage((self.set, &bucket.name), imported, u64::saturating_sub).await
         })
     }
@@ -113,7 +113,7 @@ impl SetConversion {
 
     async fn convert(&self, bucket: &SourceBucket, (key, found): Found) -> Result<Outcome> {
         let converter = &self.converter;
-        let set = converter.registers().place(&bucket.name, &key).set;
+        let set = converter.store.registers().place(&bucket.name, &key).set;
         let free = *self.free.get(&set).ok_or_else(|| needs_all_drives(set))?;
         converter.convert_key((bucket, &key), found, (&self.throttle, free)).await
     }

@@ -6,17 +6,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::{Incarnation, Key, Keyspace};
 use basalt_minio::Version;
+use basalt_store::error::{Error, Result};
+use basalt_store::format::metadata::decode_metadata;
+use basalt_store::minio::{awaits_import, records};
+use basalt_store::register::order::Descending;
+use basalt_store::sets::query::STEP_DEADLINE;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 
 use super::Converter;
-use crate::error::{Error, Result};
-use crate::format::metadata::decode_metadata;
-use crate::minio::{awaits_import, records};
-use crate::register::order::Descending;
-use crate::sets::query::STEP_DEADLINE;
 
 const PAGE_KEYS: usize = 500;
 const READS_IN_FLIGHT: usize = 32;
@@ -46,7 +46,7 @@ impl Converter {
         after: Option<Bytes>,
     ) -> LocalBoxFuture<'a, Result<(Vec<Change>, Option<Bytes>)>> {
         Box::pin(async move {
-            let incarnation = self.buckets().get(bucket).await?.incarnation;
+            let incarnation = self.store.buckets().get(bucket).await?.incarnation;
             let (keys, next) = self.keys_with_logs(incarnation, &after.unwrap_or_default()).await?;
             let changes = stream::iter(&keys).map(|key| self.changes_of(bucket, key));
             Ok((changes.buffered(READS_IN_FLIGHT).try_concat().await?, next))
@@ -62,11 +62,11 @@ impl Converter {
         let after = Key::new(Keyspace::Objects, bucket, after);
         let is_within = |key: &Key| key.space() == Keyspace::Objects && key.bucket() == bucket;
         let (mut keys, mut ends) = (BTreeSet::new(), BTreeSet::new());
-        for set in self.sets().indexes() {
+        for set in self.store.sets().indexes() {
             let request = || Request::Scan { after: Some(after.clone()), limit: PAGE_KEYS as u32 };
-            let mut short_by = self.sets().quorums(set).read as u32;
-            let drives = self.sets().voting_drives(set);
-            for (_, reply) in self.sets().poll(set, drives, STEP_DEADLINE, request).await {
+            let mut short_by = self.store.sets().quorums(set).read as u32;
+            let drives = self.store.sets().voting_drives(set);
+            for (_, reply) in self.store.sets().poll(set, drives, STEP_DEADLINE, request).await {
                 let Reply::Scanned { entries, more } = reply else { continue };
                 short_by = short_by.saturating_sub(1);
                 ends.extend(entries.last().filter(|_| more).map(|last| last.key.clone()));
@@ -82,7 +82,8 @@ impl Converter {
     }
 
     async fn changes_of(&self, bucket: &str, key: &Key) -> Result<Vec<Change>> {
-        let (minio, home) = (self.minio(), self.objects().route(bucket, key.name()).await?);
+        let (minio, home) =
+            (self.store.minio(), self.store.objects().route(bucket, key.name()).await?);
         let (registers, set) = (home.registers(), home.place.set);
         let read = registers.read_key(set, key).await?;
         let Some(head) = read.head().filter(|_| !awaits_import(&read)) else {

@@ -6,25 +6,25 @@ use basalt_engine::request::SmallShard;
 use basalt_engine::seam::Random;
 use basalt_engine::units::{Key, OperationId, VersionId};
 use basalt_minio::Version;
+use basalt_store::api::{Condition, Source};
+use basalt_store::encryption::envelope::{Encryption, ObjectKey};
+use basalt_store::error::{Error, Result};
+use basalt_store::format::manifest;
+use basalt_store::format::metadata::{encode_checksums, encode_checksums_and_parts};
+use basalt_store::format::minio_stub::{ConvertedData, MinioStub};
+use basalt_store::minio::{derived_id, records};
+use basalt_store::register::head::KeyRead;
+use basalt_store::register::part_groups;
+use basalt_store::register::range::Range;
+use basalt_store::register::write::Write;
+use basalt_store::staging::stage::{self, BytesSource, Staged};
+use basalt_store::upload::{UploadLocation, new_id};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::key::KeyConversion;
 use super::pieces::{Piece, PieceDigests, pieces_of};
-use crate::api::{Condition, Source};
-use crate::encryption::envelope::{Encryption, ObjectKey};
-use crate::error::{Error, Result};
-use crate::format::manifest;
-use crate::format::metadata::{encode_checksums, encode_checksums_and_parts};
-use crate::format::minio_stub::{ConvertedData, MinioStub};
-use crate::minio::{derived_id, records};
-use crate::register::head::KeyRead;
-use crate::register::part_groups;
-use crate::register::range::Range;
-use crate::register::write::Write;
-use crate::staging::stage::{self, BytesSource, Staged};
-use crate::upload::{UploadLocation, new_id};
 
 const PIECES_IN_FLIGHT: usize = 8;
 
@@ -60,7 +60,7 @@ impl<'a> VersionCopy<'a> {
             let may_resume = MinioStub::needs_files(&fields.extension);
             MinioStub::set(&mut fields.extension, self.stub().await?.as_ref());
             fields.kind = Kind::Data;
-            fields.operation = OperationId(self.of.converter.runtime().random_u128());
+            fields.operation = OperationId(self.of.converter.store.runtime().random_u128());
             self.check_space().await?;
             let (payloads, copy, digests) = match &self.pieces[..] {
                 [] => (Vec::new(), None, Some(Vec::new())),
@@ -71,7 +71,7 @@ impl<'a> VersionCopy<'a> {
                 }
                 several => {
                     let class = records::class_of(self.version);
-                    self.of.converter.uploads().begin_internal(&self.upload(), class).await?;
+                    self.of.converter.store.uploads().begin_internal(&self.upload(), class).await?;
                     let parts =
                         several.iter().zip(1..).map(|part| self.copy_part(part, may_resume));
                     let parts = stream::iter(parts).buffered(PIECES_IN_FLIGHT);
@@ -107,7 +107,7 @@ impl<'a> VersionCopy<'a> {
         }
         let mut object_key = None;
         if let Some(key) = self.version.object_key(self.of.deployment.keys())? {
-            let wrapping = Box::pin(self.of.converter.keyring().kek_for_write()).await?;
+            let wrapping = Box::pin(self.of.converter.store.keyring().kek_for_write()).await?;
             object_key = Some(ObjectKey::wrap(key, &Encryption::Server, &wrapping).envelope);
         }
         let descriptor_bytes = self.pieces[0].descriptor.len() as u64;
@@ -164,7 +164,8 @@ impl<'a> VersionCopy<'a> {
         }
         let (staged, digests) = self.stage_piece(&key, &before, piece, number).await?;
         let class = records::class_of(self.version);
-        let record = self.of.converter.uploads().internal_part(&names, source, class, &staged);
+        let record =
+            self.of.converter.store.uploads().internal_part(&names, source, class, &staged);
         let layout = record.payload(0);
         // Another node may already list the part that it has written meanwhile.
         let unchanged =
@@ -224,7 +225,7 @@ impl<'a> VersionCopy<'a> {
             Some((key, record)) => home.payload_io().parts_payloads(key, record).await?,
             None => Vec::new(),
         };
-        let uploads = self.of.converter.uploads();
+        let uploads = self.of.converter.store.uploads();
         uploads.remove_parts(&names, &kept).await?;
         match uploads.end_upload(&names, &before).await {
             Err(Error::Conflict) => Ok(()),

@@ -1,6 +1,9 @@
 //! Lists the keys whose files are kept, and retries them.
 
 use basalt_minio::{Entry, ListQuery};
+use basalt_store::error::Result;
+use basalt_store::minio::kept::{FOLDER, Finding, Stored, name_of};
+use basalt_store::minio::{from_json, is_too_long};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
@@ -8,9 +11,6 @@ use serde::{Deserialize, Serialize};
 use super::key::Outcome;
 use super::passes::SetConversion;
 use super::{Converter, JOB};
-use crate::error::Result;
-use crate::minio::kept::{FOLDER, Finding, Stored, name_of};
-use crate::minio::{from_json, is_too_long};
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct KeptKey {
@@ -27,7 +27,7 @@ impl Converter {
         limit: usize,
     ) -> LocalBoxFuture<'_, Result<(Vec<KeptKey>, Option<String>)>> {
         Box::pin(async move {
-            let (values, mut page, mut last) = (self.minio().values(), Vec::new(), after);
+            let (values, mut page, mut last) = (self.store.minio().values(), Vec::new(), after);
             let mut scan = values.scan(FOLDER);
             while let Some((name, bytes)) = scan.next(&values).await? {
                 if Some(&name) <= last.as_ref() {
@@ -44,7 +44,7 @@ impl Converter {
     }
 
     pub(super) async fn count_kept(&self) -> Result<u64> {
-        let (values, mut count) = (self.minio().values(), 0);
+        let (values, mut count) = (self.store.minio().values(), 0);
         let mut scan = values.scan(FOLDER);
         while scan.next(&values).await?.is_some() {
             count += 1;
@@ -57,13 +57,13 @@ impl SetConversion {
     /// Converts the kept keys that were repaired or deleted since. Returns how many remain.
     pub(super) fn retry_kept(&self) -> LocalBoxFuture<'_, Result<u64>> {
         Box::pin(async move {
-            let (values, mut remaining) = (self.converter.minio().values(), 0);
+            let (values, mut remaining) = (self.converter.store.minio().values(), 0);
             let mut scan = values.scan(FOLDER);
             while let Some((name, bytes)) = scan.next(&values).await? {
                 let Stored { bucket, key, finding, .. } = from_json(&name, &bytes)?;
                 let retried = self.retry(&bucket, &key.clone().into(), finding).await;
                 if let Err(error) = &retried {
-                    self.converter.registers().report_skipped(JOB, (&bucket, &key), error);
+                    self.converter.store.registers().report_skipped(JOB, (&bucket, &key), error);
                 }
                 remaining += u64::from(retried != Ok(true));
             }
@@ -72,7 +72,7 @@ impl SetConversion {
     }
 
     async fn retry(&self, bucket: &str, key: &Bytes, finding: Finding) -> Result<bool> {
-        let (converter, minio) = (&self.converter, self.converter.minio());
+        let (converter, minio) = (&self.converter, self.converter.store.minio());
         let files = if finding == Finding::Unremovable {
             minio.deployment()?.files_of(bucket, key).await?
         } else {
@@ -106,7 +106,7 @@ impl SetConversion {
 
     /// Lists every set, since a lookup misses files in a set where the key does not belong.
     async fn forget_if_gone(&self, bucket: &str, key: &Bytes) -> Result<bool> {
-        let minio = self.converter.minio();
+        let minio = self.converter.store.minio();
         for set in 0..minio.deployment()?.set_count() {
             let query = ListQuery {
                 bucket: bucket.to_owned(),

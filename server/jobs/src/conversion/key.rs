@@ -7,6 +7,17 @@
 use basalt_engine::record::{Etag, Fields, Kind};
 use basalt_engine::units::{Key, Keyspace};
 use basalt_minio::{Deployment, Object, Version};
+use basalt_store::api::{Bucket, Condition};
+use basalt_store::error::{Error, Result};
+use basalt_store::format::minio_stub::MinioStub;
+use basalt_store::minio::is_too_long;
+use basalt_store::minio::kept::Finding;
+use basalt_store::minio::{awaits_import, records};
+use basalt_store::object::get;
+use basalt_store::object::routed::RoutedKey;
+use basalt_store::register::head::KeyRead;
+use basalt_store::register::write::Write;
+use basalt_store::repair::settle::SettleOutcome;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
@@ -15,17 +26,7 @@ use super::copy::{Copied, VersionCopy};
 use super::limits::Throttle;
 use super::pieces::PieceDigests;
 use super::verify::doubt;
-use crate::api::{Bucket, Condition};
-use crate::error::{Error, Result};
-use crate::format::minio_stub::MinioStub;
-use crate::minio::is_too_long;
-use crate::minio::kept::Finding;
-use crate::minio::{awaits_import, records};
-use crate::object::get;
-use crate::object::routed::RoutedKey;
-use crate::register::head::KeyRead;
-use crate::register::write::Write;
-use crate::repair::settle::SettleOutcome;
+use crate::Jobs;
 
 /// How often a version is copied before a read-back that differs is reported.
 const COPIES_MAX: u32 = 2;
@@ -58,9 +59,11 @@ pub(super) struct KeyConversion<'a> {
 impl Converter {
     /// Fails if the bucket is absent without a record of its deletion.
     pub(super) async fn source_bucket(&self, name: &str) -> Result<SourceBucket> {
-        let now = match self.buckets().get(name).await {
-            Ok(bucket) if bucket.incarnation == self.minio().incarnation(name) => Some(bucket),
-            Ok(_) | Err(Error::NoSuchBucket) if self.minio().was_emptied(name).await? => None,
+        let now = match self.store.buckets().get(name).await {
+            Ok(bucket) if bucket.incarnation == self.store.minio().incarnation(name) => {
+                Some(bucket)
+            }
+            Ok(_) | Err(Error::NoSuchBucket) if self.store.minio().was_emptied(name).await? => None,
             Ok(_) | Err(Error::NoSuchBucket) => {
                 return Err(Error::Takeover(format!(
                     "the record of bucket {name} is missing; bring all drives online"
@@ -90,7 +93,7 @@ impl Converter {
             };
             match converted.await {
                 Err(error) if error.is_of_minio_data() => {
-                    self.minio().keep((&bucket.name, key), &error, finding).await?;
+                    self.store.minio().keep((&bucket.name, key), &error, finding).await?;
                     let is_unreadable = bucket.now.is_some()
                         && !is_too_long(key)
                         && self.is_unreadable(&bucket.name, key).await?;
@@ -103,9 +106,9 @@ impl Converter {
 
     /// Whether the end of the conversion would make a key look absent that may exist.
     async fn is_unreadable(&self, bucket: &str, key: &[u8]) -> Result<bool> {
-        let found = self.minio().deployment()?.lookup(bucket, key).await;
+        let found = self.store.minio().deployment()?.lookup(bucket, key).await;
         let may_exist = found.map_or(true, |found| !found.versions.is_empty());
-        Ok(may_exist && awaits_import(&self.minio().read_log(bucket, key).await?))
+        Ok(may_exist && awaits_import(&self.store.minio().read_log(bucket, key).await?))
     }
 
     async fn convert_found(
@@ -116,18 +119,18 @@ impl Converter {
     ) -> Result<()> {
         if !found.is_complete {
             // This names the drive and the cause.
-            self.minio().deployment()?.files_of(&source.name, key).await?;
+            self.store.minio().deployment()?.files_of(&source.name, key).await?;
             let reason = "a drive with MinIO's files is offline".to_owned();
             return Err(basalt_minio::Error::Unavailable(reason).into());
         }
-        let (at, minio) = ((source.name.as_str(), &key[..]), self.minio());
+        let (at, minio) = ((source.name.as_str(), &key[..]), self.store.minio());
         let deployment = minio.deployment()?;
 
         let has_deleted_versions = match &source.now {
             Some(bucket) => {
                 self.queue_pending_deletes(bucket, key, found).await?;
-                let home = self.objects().route_to_write(&bucket.name, key).await?;
-                let converter = &self.with_scope(home.objects().scope());
+                let home = self.store.objects().route_to_write(&bucket.name, key).await?;
+                let converter = &Self { store: self.store.with_scope(home.objects().scope()) };
                 let key = Key::new(Keyspace::Objects, bucket.incarnation, key);
                 let conversion = KeyConversion {
                     converter,
@@ -157,7 +160,7 @@ impl Converter {
             ));
         }
         for version in found.versions.iter().chain(&found.hidden).filter(|one| one.tier.is_some()) {
-            Box::pin(self.tiering().refer_to_minio_object(at, version)).await?;
+            Box::pin(self.store.tiering().refer_to_minio_object(at, version)).await?;
         }
         Ok(())
     }
@@ -186,7 +189,7 @@ impl KeyConversion<'_> {
             self.home.import_versions(self.bucket, &self.key, read, versions).await?;
             self.throttle.note_import(versions);
         } else if read.head().is_none()
-            && self.converter.minio().finding((&self.bucket.name, self.key.name())).await?
+            && self.converter.store.minio().finding((&self.bucket.name, self.key.name())).await?
                 == Some(Finding::DoubtfulData)
         {
             // Conversion could not have ended without this key's log, so its tombstone was purged.
@@ -284,7 +287,7 @@ impl KeyConversion<'_> {
 
     async fn require_on_all_drives(&self, key: &Key) -> Result<()> {
         let set = self.home.place.set;
-        match self.converter.repair().settle_key(set, key).await? {
+        match self.converter.store.repair().settle_key(set, key).await? {
             SettleOutcome::Fully => Ok(()),
             SettleOutcome::Absent => {
                 Err(doubt("the files appeared after the conversion had ended"))

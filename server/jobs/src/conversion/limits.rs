@@ -10,16 +10,16 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
 use basalt_engine::usage::Usage;
 use basalt_minio::Version;
+use basalt_store::api::StorageClass;
+use basalt_store::error::{Error, Result};
+use basalt_store::minio::Takeover;
+use basalt_store::minio::usage::usage_of;
+use basalt_store::payload::admission::{Admission, Permit};
+use basalt_store::set_name;
+use basalt_store::sets::query::STEP_DEADLINE;
 use futures_util::future::join_all;
 
 use super::Converter;
-use crate::api::StorageClass;
-use crate::error::{Error, Result};
-use crate::minio::Takeover;
-use crate::minio::usage::usage_of;
-use crate::payload::admission::{Admission, Permit};
-use crate::set_name;
-use crate::sets::query::STEP_DEADLINE;
 
 /// How soon a copy notices a pause or a new bandwidth limit.
 const RECHECK: Duration = Duration::from_secs(1);
@@ -37,19 +37,21 @@ impl Converter {
     /// The object bytes that each set can still take. Sets with an offline drive are left out.
     pub(super) async fn free_space(&self) -> BTreeMap<SetIndex, u64> {
         let of_set = async |set| {
-            let drives = self.sets().drive_count(set);
-            let replies =
-                self.sets().poll(set, DriveSet::all(drives), STEP_DEADLINE, || Request::Status);
+            let drives = self.store.sets().drive_count(set);
+            let replies = self
+                .store
+                .sets()
+                .poll(set, DriveSet::all(drives), STEP_DEADLINE, || Request::Status);
             let free = replies.await.into_iter().filter_map(|(_, reply)| match reply {
                 Reply::Status(status) => Some(status.free_bytes),
                 _ => None,
             });
             let free: Vec<u64> = free.collect();
             let data_shards =
-                drives as u64 - u64::from(self.sets().parity(set, StorageClass::Standard));
+                drives as u64 - u64::from(self.store.sets().parity(set, StorageClass::Standard));
             Some((set, free.iter().min().filter(|_| free.len() == drives)? * data_shards))
         };
-        join_all(self.sets().indexes().map(of_set)).await.into_iter().flatten().collect()
+        join_all(self.store.sets().indexes().map(of_set)).await.into_iter().flatten().collect()
     }
 }
 
@@ -65,29 +67,29 @@ pub(super) struct Throttle {
 impl Throttle {
     pub(super) fn new(converter: &Converter) -> Self {
         Self {
-            memory: Admission::new(converter.stager().write_budget().limit_bytes()),
+            memory: Admission::new(converter.store.stager().write_budget().limit_bytes()),
             takeover: Cell::default(),
-            last: Cell::new((converter.runtime().now(), 0)),
+            last: Cell::new((converter.store.runtime().now(), 0)),
             imported: Cell::default(),
         }
     }
 
     /// The state of the takeover, at most a second old.
     pub(super) async fn takeover(&self, converter: &Converter) -> Result<Takeover> {
-        let now = converter.runtime().now();
+        let now = converter.store.runtime().now();
         if let Some((_, known)) = self.takeover.get().filter(|(at, _)| now.since(*at) < RECHECK) {
             return Ok(known);
         }
         // Concurrent callers use the old state meanwhile.
         self.takeover.update(|known| known.map(|(_, known)| (now, known)));
-        let takeover = converter.minio().takeover("convert").await?;
+        let takeover = converter.store.minio().takeover("convert").await?;
         self.takeover.set(Some((now, takeover)));
         Ok(takeover)
     }
 
     /// This set's share of the bandwidth limit.
     pub(super) async fn bytes_per_second(&self, converter: &Converter) -> Result<Option<u64>> {
-        let sets = u64::from(converter.minio().deployment()?.set_count());
+        let sets = u64::from(converter.store.minio().deployment()?.set_count());
         Ok(self.takeover(converter).await?.bytes_per_second.map(|limit| limit.div_ceil(sets)))
     }
 
@@ -102,7 +104,7 @@ impl Throttle {
         loop {
             let limit = self.bytes_per_second(converter).await?;
             let is_paused = self.takeover(converter).await?.is_paused;
-            let ((started, size), now) = (self.last.get(), converter.runtime().now());
+            let ((started, size), now) = (self.last.get(), converter.store.runtime().now());
             let seconds = limit.map_or(0.0, |limit| size as f64 / limit as f64);
             let due = started.plus(Duration::from_secs_f64(seconds));
             if !is_paused && due <= now {
@@ -111,7 +113,7 @@ impl Throttle {
                 return Ok(permit);
             }
             let wait = if is_paused { RECHECK } else { due.since(now).min(RECHECK) };
-            converter.runtime().sleep(wait).await;
+            converter.store.runtime().sleep(wait).await;
         }
     }
 

@@ -8,16 +8,16 @@ use std::time::Duration;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{OBJECT_KEY_BYTES_MAX, SetIndex};
 use basalt_minio::{After, Entry, ListQuery, Object};
+use basalt_store::api::DAY_MS;
+use basalt_store::error::{Error, Result};
+use basalt_store::minio::usage::from_array;
+use basalt_store::minio::{Phase, Removal, Takeover, is_too_long};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, try_join_all};
 
 use super::Converter;
 use super::limits::{Throttle, needs_all_drives};
 use super::progress::{Pass, Progress};
-use crate::api::DAY_MS;
-use crate::error::{Error, Result};
-use crate::minio::usage::from_array;
-use crate::minio::{Phase, Removal, Takeover, is_too_long};
 
 /// The hashes of a page's keys must fit into the progress record.
 const PAGE_KEYS: usize = 256;
@@ -59,9 +59,9 @@ pub struct SetConversion {
 impl SetConversion {
     /// `None` if the set never had MinIO's files.
     pub fn new(converter: Converter, set: SetIndex) -> Option<Self> {
-        (set.0 < converter.minio().deployment().ok()?.set_count()).then(|| Self {
+        (set.0 < converter.store.minio().deployment().ok()?.set_count()).then(|| Self {
             throttle: Throttle::new(&converter),
-            kept_due: converter.runtime().now(),
+            kept_due: converter.store.runtime().now(),
             converter,
             set,
             free: BTreeMap::new(),
@@ -76,7 +76,7 @@ impl SetConversion {
     pub fn step(&mut self) -> LocalBoxFuture<'_, Result<ConversionStep>> {
         Box::pin(async move {
             let resting = |rest| Ok(ConversionStep { rest, ..ConversionStep::default() });
-            if self.buckets.is_none() && self.converter.minio().state().await?.is_none() {
+            if self.buckets.is_none() && self.converter.store.minio().state().await?.is_none() {
                 return resting(POLL);
             }
             let (cached, takeover) =
@@ -86,7 +86,7 @@ impl SetConversion {
                 Phase::Converted => return resting(self.clean_up(takeover).await?),
                 Phase::Converting if takeover.is_paused => return resting(POLL),
                 Phase::Converting if !self.is_confirmed => {
-                    self.converter.minio().confirm_conversion().await?;
+                    self.converter.store.minio().confirm_conversion().await?;
                     self.is_confirmed = true;
                 }
                 Phase::Serving | Phase::Converting => {}
@@ -106,7 +106,7 @@ impl SetConversion {
                 ConversionStep { converted: progress.converted.keys - before, position, rest };
             if self.is_confirmed
                 && !rest.is_zero()
-                && self.converter.runtime().now() >= self.kept_due
+                && self.converter.store.runtime().now() >= self.kept_due
             {
                 self.review_kept().await?;
             }
@@ -116,7 +116,7 @@ impl SetConversion {
     }
 
     async fn advance(&mut self, progress: &mut Progress) -> Result<Duration> {
-        let now_ms = self.converter.runtime().wall().0;
+        let now_ms = self.converter.store.runtime().wall().0;
         match progress.pass {
             Pass::Survey if self.is_confirmed && progress.total.is_some() => {
                 progress.begin(Pass::Degraded, now_ms);
@@ -140,7 +140,7 @@ impl SetConversion {
         if progress.bucket.is_empty() {
             return self.next_bucket(progress).await;
         }
-        let (began, bucket) = (self.converter.runtime().now(), progress.bucket.clone());
+        let (began, bucket) = (self.converter.store.runtime().now(), progress.bucket.clone());
         let (keys, next) = self.page(&bucket, progress.after.as_deref()).await?;
         let Some(last) = next.or(keys.last().map(|(key, _)| key.clone())) else {
             return self.next_bucket(progress).await;
@@ -158,7 +158,7 @@ impl SetConversion {
             progress.after = Some(last.to_vec());
             self.converter.save(self.set, progress).await?;
             // Until the operator waits for it, the survey leaves most of the time to clients.
-            let took = self.converter.runtime().now().since(began);
+            let took = self.converter.store.runtime().now().since(began);
             return Ok(if self.is_confirmed { Duration::ZERO } else { took * 3 });
         }
         self.convert_page(&bucket, (keys, last), progress, began).await.map(|()| Duration::ZERO)
@@ -166,7 +166,7 @@ impl SetConversion {
 
     /// Fails while a drive of this set is offline, since its files could not be removed.
     async fn measure_free_space(&mut self) -> Result<()> {
-        let now = self.converter.runtime().now();
+        let now = self.converter.store.runtime().now();
         if self.free_measured.is_none_or(|at| now.since(at) > POLL) {
             (self.free, self.free_measured) = (self.converter.free_space().await, Some(now));
         }
@@ -189,7 +189,7 @@ impl SetConversion {
             only_set: Some(self.set.0),
             limit: PAGE_KEYS,
         };
-        let page = self.converter.minio().deployment()?.list(&query).await?;
+        let page = self.converter.store.minio().deployment()?.list(&query).await?;
         assert!(page.entries.len() <= PAGE_KEYS);
         // Paths that are too long are reported and passed by their beginning.
         let cut = |key: Bytes| key.slice(..key.len().min(OBJECT_KEY_BYTES_MAX + 1));
@@ -205,7 +205,7 @@ impl SetConversion {
     }
 
     async fn next_bucket(&mut self, progress: &mut Progress) -> Result<Duration> {
-        let minio = self.converter.minio();
+        let minio = self.converter.store.minio();
         let is_counted =
             progress.pass == Pass::Survey || progress.pass == Pass::All && progress.deferred == 0;
         let usage = from_array(std::mem::take(&mut progress.bucket_usage));
@@ -231,7 +231,7 @@ impl SetConversion {
     }
 
     fn next_pass(&self, progress: &mut Progress) -> Duration {
-        let now_ms = self.converter.runtime().wall().0;
+        let now_ms = self.converter.store.runtime().wall().0;
         let took = Duration::from_millis(now_ms.saturating_sub(progress.pass_started_ms));
         let (pass, rest) = match progress.pass {
             Pass::Survey => {
@@ -257,13 +257,13 @@ impl SetConversion {
         if self.set.0 > 0 {
             return Ok(RETRY_MIN);
         }
-        for set in 0..self.converter.minio().deployment()?.set_count() {
+        for set in 0..self.converter.store.minio().deployment()?.set_count() {
             if self.converter.progress(SetIndex(set)).await?.pass != Pass::Done {
                 return Ok(POLL);
             }
         }
         let kept = self.retry_kept().await?;
-        self.converter.minio().finish_conversion().await?;
+        self.converter.store.minio().finish_conversion().await?;
         tracing::info!(
             kept,
             "conversion from MinIO has finished; `basalt minio convert status` lists any kept keys"
@@ -273,7 +273,7 @@ impl SetConversion {
 
     /// Retries the kept keys, and removes MinIO's unfinished uploads a day after the takeover.
     async fn clean_up(&mut self, takeover: Takeover) -> Result<Duration> {
-        let (minio, runtime) = (self.converter.minio(), self.converter.runtime());
+        let (minio, runtime) = (self.converter.store.minio(), self.converter.store.runtime());
         if !self.has_removed_uploads && runtime.wall().0 > takeover.started_ms + DAY_MS {
             for drive in minio.deployment()?.drives_of(self.set.0) {
                 self.remove_from(drive, Removal::Uploads).await?;
@@ -285,9 +285,9 @@ impl SetConversion {
 
     /// Returns how long to wait before the next retry, which may read all the kept data again.
     async fn review_kept(&mut self) -> Result<Duration> {
-        let began = self.converter.runtime().now();
+        let began = self.converter.store.runtime().now();
         let remaining = if self.set.0 == 0 { self.retry_kept().await? } else { 0 };
-        let now = self.converter.runtime().now();
+        let now = self.converter.store.runtime().now();
         let rest = (now.since(began) * 100).max(6 * RETRY_MIN);
         self.kept_due = now.plus(rest);
         Ok(if remaining == 0 { RETRY_MAX } else { rest })

@@ -3,13 +3,12 @@
 use std::ops::Range;
 
 use basalt_minio::{Deployment, StoredReader, Version};
+use basalt_store::api::{BodyDigests, Checksum, Source};
+use basalt_store::error::{Result, SourceError};
+use basalt_store::format::minio_stub::Descriptor;
+use basalt_store::minio::records;
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3Default;
-
-use crate::api::{BodyDigests, Checksum, Source};
-use crate::error::{Result, SourceError};
-use crate::format::minio_stub::Descriptor;
-use crate::minio::records;
 
 /// An interruption repeats at most this much of an object.
 const PIECE_BYTES_MAX: u64 = 1 << 30;

@@ -1,12 +1,12 @@
 //! Joins the keys that MinIO has in several pools. The first erasure set with files of a key converts
 //! it. That set's files are removed last, so it stays responsible until the end.
 
+use basalt_store::error::Result;
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::passes::{Found, SetConversion};
 use super::progress::{Pass, Progress};
-use crate::error::Result;
 
 const LOOKUPS_IN_FLIGHT: usize = 32;
 
@@ -19,7 +19,7 @@ impl SetConversion {
         progress: &'a mut Progress,
     ) -> LocalBoxFuture<'a, Result<Vec<Found>>> {
         Box::pin(async move {
-            let (minio, listed) = (self.converter.minio(), keys.len());
+            let (minio, listed) = (self.converter.store.minio(), keys.len());
             let (deployment, bucket, pass) =
                 (minio.deployment()?, progress.bucket.as_str(), progress.pass);
             if deployment.layout().pools.len() == 1 {

@@ -3,14 +3,14 @@
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, SetIndex};
 use basalt_minio::Object;
+use basalt_store::api::Condition;
+use basalt_store::error::{Error, Result};
+use basalt_store::format::set_keys::MINIO_PROGRESS;
+use basalt_store::minio::{from_json, to_json};
+use basalt_store::register::write::Write;
 use serde::{Deserialize, Serialize};
 
 use super::Converter;
-use crate::api::Condition;
-use crate::error::{Error, Result};
-use crate::format::set_keys::MINIO_PROGRESS;
-use crate::minio::{from_json, to_json};
-use crate::register::write::Write;
 
 /// The rate is averaged over about this long.
 const RATE_WINDOW_MS: u64 = 60_000;
@@ -114,10 +114,10 @@ fn key() -> Key {
 
 impl Converter {
     pub(super) async fn progress(&self, set: SetIndex) -> Result<Progress> {
-        let read = self.registers().read_key(set, &key()).await?;
+        let read = self.store.registers().read_key(set, &key()).await?;
         let Some(record) = read.live() else {
             return Ok(Progress {
-                pass_started_ms: self.runtime().wall().0,
+                pass_started_ms: self.store.runtime().wall().0,
                 ..Progress::default()
             });
         };
@@ -136,8 +136,8 @@ impl Converter {
 
     /// Fails if another node has saved its progress since this was read.
     pub(super) async fn save(&self, set: SetIndex, progress: &mut Progress) -> Result<()> {
-        let registers = self.registers();
-        progress.saved_ms = self.runtime().wall().0;
+        let registers = self.store.registers();
+        progress.saved_ms = self.store.runtime().wall().0;
         let record = registers.system_record(to_json(progress));
         let unchanged = progress.record.map_or(Condition::Absent, Condition::Record);
         let (operation, before) = (record.operation(), registers.read_key(set, &key()).await?);

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use basalt_engine::units::{Key, Keyspace};
 use basalt_minio::{DriveError, DriveId, KeyFiles, Kind};
+use basalt_store::error::{Error, Result};
+use basalt_store::minio::kept::Finding;
+use basalt_store::minio::{Removal, derived_id};
+use basalt_store::register::write::Write;
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 
 use super::key::SourceBucket;
 use super::passes::SetConversion;
 use super::progress::{Progress, Removing};
-use crate::error::{Error, Result};
-use crate::minio::kept::Finding;
-use crate::minio::{Removal, derived_id};
-use crate::register::write::Write;
 
 /// If more keys of a batch cannot be removed, conversion waits, since it would fill the drives.
 const UNREMOVABLE_KEYS_MAX: usize = 16;
@@ -32,13 +32,14 @@ impl SetConversion {
         source: &SourceBucket,
         keys: &[Bytes],
     ) -> Result<()> {
-        let is_plain = self.converter.minio().deployment()?.layout().kind == Kind::Plain;
+        let is_plain = self.converter.store.minio().deployment()?.layout().kind == Kind::Plain;
         let Some(bucket) = source.now.as_ref().filter(|_| is_plain) else { return Ok(()) };
         let directories = keys.iter().flat_map(|key| {
             (1..key.len()).map(|end| &key[..end]).filter(|path| path.ends_with(b"/"))
         });
         let hide = async |directory: &[u8]| {
-            let home = self.converter.objects().route_to_write(&bucket.name, directory).await?;
+            let home =
+                self.converter.store.objects().route_to_write(&bucket.name, directory).await?;
             let (registers, key) =
                 (home.registers(), Key::new(Keyspace::Objects, bucket.incarnation, directory));
             let read = registers.read_key(home.place.set, &key).await?;
@@ -56,7 +57,7 @@ impl SetConversion {
     pub(super) async fn resume_removal(&self, progress: &mut Progress) -> Result<()> {
         let Some(Removing { mut after, hashes }) = progress.removing.take() else { return Ok(()) };
         let (minio, bucket, mut unremovable) =
-            (self.converter.minio(), progress.bucket.as_str(), Vec::new());
+            (self.converter.store.minio(), progress.bucket.as_str(), Vec::new());
         loop {
             let (keys, next) = self.page(bucket, after.as_deref()).await?;
             for (key, _) in keys.into_iter().filter(|(key, _)| hashes.contains(&hash(key))) {
@@ -74,7 +75,7 @@ impl SetConversion {
             }
         }
         for (key, error) in unremovable {
-            self.converter.minio().keep((bucket, &key), &error, Finding::Unremovable).await?;
+            self.converter.store.minio().keep((bucket, &key), &error, Finding::Unremovable).await?;
         }
         Ok(())
     }
@@ -96,7 +97,7 @@ impl SetConversion {
     }
 
     pub(super) async fn remove_from(&self, drive: DriveId, removal: Removal) -> Result<()> {
-        match self.converter.minio().remover()?.remove(drive, removal).await {
+        match self.converter.store.minio().remover()?.remove(drive, removal).await {
             Ok(()) | Err(DriveError::Blank) => Ok(()),
             Err(DriveError::Offline(reason)) => {
                 Err(Error::Takeover(format!("MinIO's files could not be removed: {reason}")))

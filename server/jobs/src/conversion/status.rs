@@ -3,14 +3,14 @@
 use std::fmt;
 
 use basalt_engine::units::SetIndex;
+use basalt_store::error::Result;
+use basalt_store::minio::Phase;
 use futures_util::future::{LocalBoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 
 use super::Converter;
 use super::limits::needs_all_drives;
 use super::progress::{Amount, Pass, Progress};
-use crate::error::Result;
-use crate::minio::Phase;
 
 /// In the estimate of the time left, each key weighs as much as this many bytes.
 const KEY_WEIGHT_BYTES: u64 = 64 << 10;
@@ -40,7 +40,7 @@ pub struct ConversionStatus {
 impl Converter {
     pub fn status(&self) -> LocalBoxFuture<'_, Result<ConversionStatus>> {
         Box::pin(async move {
-            let takeover = self.minio().takeover("report the conversion").await?;
+            let takeover = self.store.minio().takeover("report the conversion").await?;
             let mut status = ConversionStatus {
                 phase: takeover.phase,
                 is_paused: takeover.is_paused,
@@ -57,8 +57,10 @@ impl Converter {
                 seconds_left: (takeover.phase == Phase::Converting).then_some(0),
                 obstacles: Vec::new(),
             };
-            let count = self.minio().deployment().map_or(0, |deployment| deployment.set_count());
-            let sets: Vec<SetIndex> = self.sets().indexes().filter(|set| set.0 < count).collect();
+            let count =
+                self.store.minio().deployment().map_or(0, |deployment| deployment.set_count());
+            let sets: Vec<SetIndex> =
+                self.store.sets().indexes().filter(|set| set.0 < count).collect();
             let (whole, is_converting) =
                 (self.free_space().await, takeover.phase == Phase::Converting);
             for (set, progress) in
@@ -112,7 +114,7 @@ impl ConversionStatus {
 
 impl fmt::Display for ConversionStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let size = crate::size::text;
+        let size = basalt_wire::size::text;
         let Self { total_keys, converted_keys, degraded_keys, kept_keys, .. } = self;
         let (total, converted) = (size(self.total_bytes), size(self.converted_bytes));
         let phase = match self.phase {

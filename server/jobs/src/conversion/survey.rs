@@ -5,6 +5,17 @@ use basalt_engine::seam::Clock;
 use basalt_engine::units::OperationId;
 use basalt_engine::usage::Usage;
 use basalt_minio::{Object, Version};
+use basalt_store::api::{Bucket, DAY_MS};
+use basalt_store::error::{Error, Result};
+use basalt_store::format::set_keys::REMOVALS;
+use basalt_store::minio::kept::Finding;
+use basalt_store::minio::usage::{from_array, to_array, usage_of};
+use basalt_store::minio::{awaits_import, records};
+use basalt_store::replication_queue::PendingRemoval;
+use basalt_store::replication_queue::tasks::task_key;
+use basalt_store::rules::NS_PER_MS;
+use basalt_store::rules::lifecycle::Rules;
+use basalt_store::rules::lifecycle::succession::{ScannedVersion, VersionEvaluator};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, stream};
@@ -14,17 +25,6 @@ use super::passes::Found;
 use super::progress::{Amount, Progress};
 use super::verify::doubt;
 use super::{Converter, JOB};
-use crate::api::{Bucket, DAY_MS};
-use crate::error::{Error, Result};
-use crate::format::set_keys::REMOVALS;
-use crate::minio::kept::Finding;
-use crate::minio::usage::{from_array, to_array, usage_of};
-use crate::minio::{awaits_import, records};
-use crate::replication_queue::PendingRemoval;
-use crate::replication_queue::tasks::task_key;
-use crate::rules::lifecycle::Rules;
-use crate::rules::lifecycle::succession::{ScannedVersion, VersionEvaluator};
-use crate::rules::order::NS_PER_MS;
 
 const KEYS_IN_FLIGHT: usize = 32;
 
@@ -41,14 +41,15 @@ impl Converter {
                 progress.degraded += u64::from(found.is_degraded);
             }
             let Some(bucket) = &source.now else { return Ok(()) };
-            let rules = match self.buckets().rules(&bucket.name).await {
+            let rules = match self.store.buckets().rules(&bucket.name).await {
                 Err(Error::RulesUnreadable) => None,
                 rules => rules?.map(|(_, rules)| rules),
             };
             let survey = async |(key, found): Found| {
                 let usage = self.survey_key((bucket, &key), found, rules.as_deref()).await;
-                let report =
-                    |error: &_| self.registers().report_skipped(JOB, (&bucket.name, &key), error);
+                let report = |error: &_| {
+                    self.store.registers().report_skipped(JOB, (&bucket.name, &key), error)
+                };
                 usage.inspect_err(report).unwrap_or_default()
             };
             let usages = stream::iter(keys).map(survey).buffer_unordered(KEYS_IN_FLIGHT);
@@ -74,21 +75,21 @@ impl Converter {
             Err(error) => Some(error.clone()).filter(Error::is_of_minio_data),
         };
         if let Some(damage) = damage {
-            self.minio().keep(at, &damage, Finding::DoubtfulVersions).await?;
+            self.store.minio().keep(at, &damage, Finding::DoubtfulVersions).await?;
         }
         let found = found?;
         self.queue_pending_deletes(bucket, key, &found).await?;
-        if !awaits_import(&self.minio().read_log(&bucket.name, key).await?) {
+        if !awaits_import(&self.store.minio().read_log(&bucket.name, key).await?) {
             return Ok(Usage::default());
         }
-        let replication = self.replication_queue().rules_for_key(bucket, key).await?;
+        let replication = self.store.replication_queue().rules_for_key(bucket, key).await?;
         let is_pending =
             |one| !records::pending_targets(key, one, replication.as_deref()).is_empty();
-        let tomorrow_ms = self.runtime().wall().0 + DAY_MS;
+        let tomorrow_ms = self.store.runtime().wall().0 + DAY_MS;
         if found.versions.iter().any(is_pending)
             || lifecycle.is_some_and(|rules| may_expire(rules, key, &found.versions, tomorrow_ms))
         {
-            return self.objects().import_key(bucket, key).await.map(|()| Usage::default());
+            return self.store.objects().import_key(bucket, key).await.map(|()| Usage::default());
         }
         Ok(usage)
     }
@@ -108,14 +109,14 @@ impl Converter {
                 alias: name.clone(),
                 name,
                 owed: targets,
-                asked_ms: self.runtime().wall().0,
+                asked_ms: self.store.runtime().wall().0,
                 state: Default::default(),
                 is_repeated: false,
             };
             let id = records::version_id((&bucket.name, key), version).0;
             let task = task_key(bucket.incarnation, &format!("{REMOVALS}{id:032x}"));
-            let set = self.registers().place(&bucket.name, key).set;
-            Box::pin(self.replication_queue().set_task(set, task, Some(&removal))).await?;
+            let set = self.store.registers().place(&bucket.name, key).set;
+            Box::pin(self.store.replication_queue().set_task(set, task, Some(&removal))).await?;
         }
         Ok(())
     }

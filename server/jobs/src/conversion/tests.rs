@@ -14,13 +14,15 @@ use basalt_engine::sim::{Prng, SimDisk};
 use basalt_engine::units::SetIndex;
 use basalt_minio::testing::{Generator, MemoryFiles, keys, layout};
 use basalt_minio::{DriveError, DriveId};
+use basalt_store::minio::{FileRemover, Phase, Removal};
+use basalt_store::testing::minio::{import, object_files, removal_steps, wrapping_keys};
+use basalt_store::testing::{TestStore, WALL_START_MS};
+use basalt_store::{Deletion, Store, TierRequest, VersionName, Versioning};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
-use crate::minio::{ConversionStatus, FileRemover, Phase, Removal};
-use crate::testing::minio::{import, object_files, removal_steps, wrapping_keys};
-use crate::testing::{TestStore, WALL_START_MS};
-use crate::{Deletion, SetConversion, Store, TierRequest, VersionName, Versioning};
+use crate::SetConversion;
+use crate::{ConversionStatus, Jobs};
 
 const PLAIN: &str = "plain";
 const VERSIONED: &str = "versioned";

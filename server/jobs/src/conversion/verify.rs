@@ -1,18 +1,18 @@
 //! Checks that a copy equals the bytes in MinIO's files, and that those are the client's. A shard's
 //! hash covers neither its position nor its version, so intact shards alone do not prove the latter.
 
+use basalt_store::Span;
+use basalt_store::api::{Body, Source};
+use basalt_store::error::{Error, Result};
+use basalt_store::minio::records;
+use basalt_store::object::get::Object;
+use basalt_store::payload::minio::next_decoded;
 use bytes::Bytes;
 use md5::{Digest, Md5};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::copy::VersionCopy;
 use super::pieces::{Piece, PieceDigests};
-use crate::api::{Body, Source};
-use crate::error::{Error, Result};
-use crate::minio::records;
-use crate::object::get::Object;
-use crate::payload::minio::next_decoded;
-use crate::span::Span;
 
 pub(super) fn doubt(reason: &str) -> Error {
     basalt_minio::Error::Damaged(reason.to_owned()).into()

@@ -10,13 +10,14 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex};
+use basalt_store::error::Result;
+use basalt_store::payload::window::{ShardFault, Window};
+use basalt_store::version::VersionName;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::Inspector;
-use crate::error::Result;
-use crate::payload::window::{ShardFault, Window};
-use crate::version::VersionName;
+use crate::Jobs;
 
 /// How long drives may take for one step.
 const STEP_DEADLINE: Duration = Duration::from_secs(20);
@@ -64,13 +65,16 @@ impl Inspector {
         care: ExamineOptions,
     ) -> LocalBoxFuture<'a, Result<ExamineReport>> {
         Box::pin(async move {
-            let object = self.objects().object(bucket, key, version, false).await?;
-            let (set, this) = (self.registers().place(bucket, key).set, self.for_records());
-            let payloads = this.payload_io().payloads_of(&object.key, &object.record).await?;
+            let object = self.store.objects().object(bucket, key, version, false).await?;
+            let (set, this) = (
+                self.store.registers().place(bucket, key).set,
+                self.store.for_records().inspector(),
+            );
+            let payloads = this.store.payload_io().payloads_of(&object.key, &object.record).await?;
             let before = this.examine_payloads(&object.key, &payloads, care).await;
             let mut after = before.clone();
             if care.mends && before.values().any(|health| *health >= Health::Missing) {
-                if let Err(error) = this.repair().settle_key(set, &object.key).await {
+                if let Err(error) = this.store.repair().settle_key(set, &object.key).await {
                     tracing::warn!(bucket, ?key, %error, "an inspected version is not fully healed yet");
                 }
                 after = this.examine_payloads(&object.key, &payloads, care).await;
@@ -88,12 +92,13 @@ impl Inspector {
 
     /// Probes which drives of a set respond.
     pub async fn probe_set_drives(&self, set: SetIndex) -> Drives {
-        let drives = DriveSet::all(self.sets().mailbox().drive_count(set));
+        let drives = DriveSet::all(self.store.sets().mailbox().drive_count(set));
         let requests = drives.iter().map(|drive| (drive, Request::Status)).collect();
         let mut found: Drives = drives.iter().map(|drive| ((set, drive), Health::Away)).collect();
-        let mut replies = self.sets().mailbox().send(set, requests);
-        let deadline = self.runtime().now().plus(STEP_DEADLINE);
-        while let Some((drive, reply)) = self.sets().next_before(&mut replies, deadline).await {
+        let mut replies = self.store.sets().mailbox().send(set, requests);
+        let deadline = self.store.runtime().now().plus(STEP_DEADLINE);
+        while let Some((drive, reply)) = self.store.sets().next_before(&mut replies, deadline).await
+        {
             if matches!(reply, Reply::Status(_)) {
                 found.insert((set, drive), Health::Sound);
             }
@@ -125,14 +130,16 @@ impl Inspector {
             }
         }
         let mut drives: Drives = owed.keys().map(|seat| (*seat, Health::Away)).collect();
-        for set in self.sets().indexes() {
+        for set in self.store.sets().indexes() {
             let here = owed.iter().filter(|((of, _), _)| *of == set);
             let request = |((_, drive), payloads): (&(SetIndex, DriveIndex), &Vec<PayloadId>)| {
                 (*drive, Request::Holds { payloads: payloads.clone() })
             };
-            let mut replies = self.sets().mailbox().send(set, here.map(request).collect());
-            let deadline = self.runtime().now().plus(STEP_DEADLINE);
-            while let Some((drive, reply)) = self.sets().next_before(&mut replies, deadline).await {
+            let mut replies = self.store.sets().mailbox().send(set, here.map(request).collect());
+            let deadline = self.store.runtime().now().plus(STEP_DEADLINE);
+            while let Some((drive, reply)) =
+                self.store.sets().next_before(&mut replies, deadline).await
+            {
                 let Reply::Holds(holds) = reply else { continue };
                 let has_all = holds.iter().all(|has| *has);
                 let health = if has_all { Health::Sound } else { Health::Missing };
@@ -154,10 +161,12 @@ impl Inspector {
                 false => Window::run(layout, run),
             };
             let requests = sound.iter().map(|drive| (drive, window.request(layout))).collect();
-            let mut replies = self.sets().mailbox().send(set, requests);
-            let deadline = self.runtime().now().plus(STEP_DEADLINE);
+            let mut replies = self.store.sets().mailbox().send(set, requests);
+            let deadline = self.store.runtime().now().plus(STEP_DEADLINE);
             let mut silent = sound;
-            while let Some((drive, reply)) = self.sets().next_before(&mut replies, deadline).await {
+            while let Some((drive, reply)) =
+                self.store.sets().next_before(&mut replies, deadline).await
+            {
                 silent.remove(drive);
                 let Some(shard) = layout.shard_of(drive.0) else { continue };
                 let health = match window.verify(layout, shard, reply) {
@@ -180,9 +189,10 @@ impl Inspector {
             |drive| (drive, Request::DoubtShard { payload: layout.payload, key: key.clone() });
         if reports {
             // Only once it has taken note does a drive ask for another shard.
-            let mut replies = self.sets().mailbox().send(set, wrong.iter().map(doubt).collect());
-            let deadline = self.runtime().now().plus(STEP_DEADLINE);
-            while self.sets().next_before(&mut replies, deadline).await.is_some() {}
+            let mut replies =
+                self.store.sets().mailbox().send(set, wrong.iter().map(doubt).collect());
+            let deadline = self.store.runtime().now().plus(STEP_DEADLINE);
+            while self.store.sets().next_before(&mut replies, deadline).await.is_some() {}
         }
     }
 }
@@ -195,10 +205,11 @@ fn note(drives: &mut Drives, seat: (SetIndex, DriveIndex), health: Health) {
 
 #[cfg(test)]
 mod tests {
+    use basalt_store::api::{Condition, Put, StorageClass};
+    use basalt_store::staging::stage::BytesSource;
+    use basalt_store::testing::TestStore;
+
     use super::*;
-    use crate::api::{Condition, Put, StorageClass};
-    use crate::staging::stage::BytesSource;
-    use crate::testing::TestStore;
 
     const READS: ExamineOptions = ExamineOptions { reads: true, mends: false };
     const MENDS: ExamineOptions = ExamineOptions { reads: false, mends: true };

@@ -9,12 +9,13 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
+use basalt_store::error::{Error, Result};
+use basalt_store::version::VersionName;
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::Inspector;
-use crate::error::{Error, Result};
-use crate::version::VersionName;
+use crate::Jobs;
 
 /// The most unsettled keys that are listed of a set.
 pub const UNSETTLED_MAX: usize = 4000;
@@ -99,11 +100,11 @@ impl Inspector {
         while !cursors.is_empty() {
             let page = |(drive, after)| (drive, Request::Unsettled { after, limit: PAGE_KEYS });
             let requests: Vec<_> = cursors.drain(..).map(page).collect();
-            let (asked, deadline) = (requests.len(), self.runtime().now().plus(DEADLINE));
-            let mut replies = self.sets().mailbox().send_required(set, requests);
+            let (asked, deadline) = (requests.len(), self.store.runtime().now().plus(DEADLINE));
+            let mut replies = self.store.sets().mailbox().send_required(set, requests);
             for _ in 0..asked {
                 let Some((drive, Reply::Scanned { entries, more })) =
-                    self.sets().next_before(&mut replies, deadline).await
+                    self.store.sets().next_before(&mut replies, deadline).await
                 else {
                     return Unsettled::NoAnswer;
                 };
@@ -129,8 +130,8 @@ impl Inspector {
         key: &Key,
         drives: impl Fn(SetIndex) -> DriveSet,
     ) -> Result<bool> {
-        let this = self.for_records();
-        let Some((_, record)) = this.registers().decide_head(set, key).await? else {
+        let this = self.store.for_records().inspector();
+        let Some((_, record)) = this.store.registers().decide_head(set, key).await? else {
             return Ok(false);
         };
         let (shards, error) = this.shards_of(key, &record).await;
@@ -149,12 +150,14 @@ impl Inspector {
         version: VersionName,
     ) -> LocalBoxFuture<'a, Option<Finding>> {
         Box::pin(async move {
-            let read = async || self.objects().object(bucket, key, Some(version), false).await;
+            let read =
+                async || self.store.objects().object(bucket, key, Some(version), false).await;
             let object = match read().await {
                 Ok(object) => object,
                 Err(error) => return finding_of(error),
             };
-            let (shards, error) = self.for_records().shards_of(&object.key, &object.record).await;
+            let (shards, error) =
+                self.store.for_records().inspector().shards_of(&object.key, &object.record).await;
             let worst = shards.into_iter().max_by_key(Shards::redundancy)?;
             let at_least = if error.is_some() { Redundancy::Unavailable } else { Redundancy::Full };
             let redundancy = worst.redundancy().max(at_least);
@@ -175,7 +178,7 @@ impl Inspector {
 
     /// The shards of each payload of a record. Where its manifest cannot be read: those of the manifest, and the error.
     async fn shards_of(&self, key: &Key, record: &Record) -> (Vec<Shards>, Option<Error>) {
-        let (layouts, error) = match self.payload_io().payloads_of(key, record).await {
+        let (layouts, error) = match self.store.payload_io().payloads_of(key, record).await {
             Ok(layouts) => (layouts, None),
             Err(error) => (record.payloads().collect(), Some(error)),
         };
@@ -199,9 +202,10 @@ impl Inspector {
         let drives = shards.iter().fold(DriveSet::EMPTY, |drives, one| drives | one.offline);
         let holds = Request::Holds { payloads: layouts.iter().map(|one| one.payload).collect() };
         let requests = drives.iter().map(|drive| (drive, holds.clone())).collect();
-        let mut replies = self.sets().mailbox().send(set, requests);
-        let deadline = self.runtime().now().plus(DEADLINE);
-        while let Some((drive, reply)) = self.sets().next_before(&mut replies, deadline).await {
+        let mut replies = self.store.sets().mailbox().send(set, requests);
+        let deadline = self.store.runtime().now().plus(DEADLINE);
+        while let Some((drive, reply)) = self.store.sets().next_before(&mut replies, deadline).await
+        {
             let Reply::Holds(holds) = reply else { continue };
             for (one, is_there) in shards.iter_mut().zip(holds) {
                 if one.offline.contains(drive) {

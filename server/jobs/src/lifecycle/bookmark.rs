@@ -2,14 +2,14 @@
 //! restarts and new rules do not starve the end of a large bucket.
 
 use basalt_engine::units::{Key, Keyspace};
+use basalt_store::api::Condition;
+use basalt_store::error::Result;
+use basalt_store::format::set_keys::LIFECYCLE_POSITIONS;
+use basalt_store::register::write::Write;
+use basalt_store::rules::lifecycle::{Action, Cadence, Scan};
 use bytes::Bytes;
 
 use super::LifecyclePass;
-use crate::api::Condition;
-use crate::error::Result;
-use crate::format::set_keys::LIFECYCLE_POSITIONS;
-use crate::register::write::Write;
-use crate::rules::lifecycle::{Action, Cadence, Scan};
 
 /// The bucket setting for a pass over all sets. Nodes of release 0.1.0 use it too.
 const SETTING: &str = "lifecycle-bookmark";
@@ -17,17 +17,23 @@ const SETTING: &str = "lifecycle-bookmark";
 impl LifecyclePass {
     pub(super) async fn load_bookmark(&self) -> Result<Option<Bytes>> {
         let Some((set, scan)) = &self.part else {
-            return self.lifecycle.buckets().setting(&self.bucket, SETTING).await;
+            return self.lifecycle.store.buckets().setting(&self.bucket, SETTING).await;
         };
-        let read = self.lifecycle.registers().read_key(*set, &self.bookmark_key(scan)).await?;
+        let read =
+            self.lifecycle.store.registers().read_key(*set, &self.bookmark_key(scan)).await?;
         Ok(read.live().map(|record| record.metadata()))
     }
 
     pub(super) async fn store_bookmark(&self, position: Option<Bytes>) -> Result<()> {
         let Some((set, scan)) = &self.part else {
-            return self.lifecycle.buckets().set_setting(&self.bucket, SETTING, position).await;
+            return self
+                .lifecycle
+                .store
+                .buckets()
+                .set_setting(&self.bucket, SETTING, position)
+                .await;
         };
-        let (registers, key) = (self.lifecycle.registers(), self.bookmark_key(scan));
+        let (registers, key) = (self.lifecycle.store.registers(), self.bookmark_key(scan));
         let before = registers.read_key(*set, &key).await?;
         let write = match position {
             Some(position) => Write::staged(

@@ -2,16 +2,17 @@ use basalt_engine::record::ObjectLockState;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::WallSkew;
 use basalt_engine::units::BlockCount;
+use basalt_store::Store;
+use basalt_store::VersioningExclusions;
+use basalt_store::api::{DAY_MS, NewUpload, Put, StorageClass, Versioning};
+use basalt_store::rules::lifecycle::{Expiration, Filter, NoncurrentExpiry, Rule};
+use basalt_store::staging::stage::BytesSource;
+use basalt_store::testing::TestStore;
+use basalt_store::version::VersionName;
 use futures_util::future::join;
 
 use super::*;
-use crate::Store;
-use crate::api::versioning_exclusions::VersioningExclusions;
-use crate::api::{DAY_MS, NewUpload, Put, StorageClass, Versioning};
-use crate::rules::lifecycle::{Expiration, Filter, NoncurrentExpiry, Rule};
-use crate::staging::stage::BytesSource;
-use crate::testing::TestStore;
-use crate::version::VersionName;
+use crate::Jobs;
 
 /// Where the clock of a simulation begins.
 const NOW_MS: i64 = 1_700_000_000_000;

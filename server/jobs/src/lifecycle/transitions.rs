@@ -1,11 +1,12 @@
 //! Runs the transitions that a lifecycle pass has found on one page, and reports their results.
 
 use basalt_engine::abort_guard::AbortGuard;
+use basalt_store::payload::tier::TierRequest;
+use basalt_store::rules::lifecycle::DueTransition;
 use futures_util::stream::{self, StreamExt};
 
 use super::{LifecyclePass, has_changed};
-use crate::payload::tier::TierRequest;
-use crate::rules::lifecycle::DueTransition;
+use crate::Jobs;
 use crate::tiering::events::{TierEvent, TierEventKind};
 
 /// This limits small versions. The tier's memory limits large ones.
@@ -17,8 +18,12 @@ impl LifecyclePass {
         // Every attempt stores a tier reference, so an offline tier is detected first.
         for due in dues {
             if self.checked.borrow_mut().insert(due.tier.clone()) {
-                let check =
-                    self.lifecycle.payload_io().request_tier(&due.tier, TierRequest::Check).await;
+                let check = self
+                    .lifecycle
+                    .store
+                    .payload_io()
+                    .request_tier(&due.tier, TierRequest::Check)
+                    .await;
                 if self.noted(&due.key, check).is_none() {
                     self.publish(TierEventKind::TransitionFailed, due).await;
                 }
@@ -34,7 +39,7 @@ impl LifecyclePass {
 
     /// Counts a transition as queued until the result is dropped.
     fn count_as_queued(&self, due: &DueTransition) -> impl Sized {
-        let payload_io = self.lifecycle.payload_io();
+        let payload_io = self.lifecycle.store.payload_io();
         payload_io.count_tier(&due.tier, |stats| stats.queued += 1);
         AbortGuard::new(move || payload_io.count_tier(&due.tier, |stats| stats.queued -= 1))
     }
@@ -46,17 +51,20 @@ impl LifecyclePass {
         let attempt = async {
             let bucket = self.ruled_bucket(&due.key).await?;
             let is_wanted = async || self.ruled_bucket(&due.key).await.map(drop);
-            self.lifecycle.tiering().transition(&bucket, due, is_wanted).await
+            self.lifecycle.store.tiering().transition(&bucket, due, is_wanted).await
         };
         let Err(error) = attempt.await else {
             self.outages.note_success(&due.tier);
-            self.lifecycle.payload_io().count_tier(&due.tier, |stats| stats.transitioned += 1);
+            self.lifecycle
+                .store
+                .payload_io()
+                .count_tier(&due.tier, |stats| stats.transitioned += 1);
             return self.publish(TierEventKind::Transitioned, due).await;
         };
         if !has_changed(&error) {
             self.publish(TierEventKind::TransitionFailed, due).await;
         }
-        if self.outages.is_of_one_item(&self.lifecycle.payload_io(), &error).await {
+        if self.outages.is_of_one_item(&self.lifecycle.store.payload_io(), &error).await {
             self.set_aside(&due.key, &error);
         } else {
             self.noted::<()>(&due.key, Err(error));

@@ -13,13 +13,13 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::Incarnation;
 use basalt_net::reader::Head;
 use basalt_net::update::WriteIntent;
+use basalt_store::error::{Error, Result};
+use basalt_store::register::cluster::Consistency;
+use basalt_store::register::range::Range;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::scan::scanned;
 use super::{IN_FLIGHT, Purge, SPACES, done, start_of};
-use crate::error::{Error, Result};
-use crate::register::cluster::Consistency;
-use crate::register::range::Range;
 
 /// Marks that one round asks of a drive.
 const MARKS_MAX: u32 = 1024;
@@ -33,6 +33,7 @@ impl Purge {
             _ => None,
         };
         let pages = purger
+            .store
             .sets()
             .ask_all(set, generation, |_| Request::Closed { after, limit: MARKS_MAX }, closed)
             .await?;
@@ -47,7 +48,8 @@ impl Purge {
             return Ok(());
         }
         // In this order: a bucket is closed after it was made.
-        let existing = match purger.registers().read_buckets(Consistency::Linearizable).await {
+        let existing = match purger.store.registers().read_buckets(Consistency::Linearizable).await
+        {
             // The keys of this set can be purged without the others.
             Err(Error::Unavailable { set: other, .. }) if other != set => return Ok(()),
             existing => existing?,
@@ -57,6 +59,7 @@ impl Purge {
         }
         // No drive was in a later generation while they were still there.
         purger
+            .store
             .sets()
             .ask_all(
                 set,
@@ -80,13 +83,13 @@ impl Purge {
     /// Returns whether the bucket was empty, as one is that was deleted.
     async fn end_what_is_left(&self, bucket: Incarnation) -> Result<bool> {
         let (purger, set) = (&self.purger, self.set);
-        if purger.lister().has_versions(set, bucket).await? {
+        if purger.store.lister().has_versions(set, bucket).await? {
             return Ok(false);
         }
         for space in SPACES {
             let mut left = Range::all(set, start_of(space, bucket)).with_markers();
             loop {
-                let page = left.next_page(&purger.registers()).await?;
+                let page = left.next_page(&purger.store.registers()).await?;
                 if page.is_empty() {
                     break;
                 }
@@ -97,13 +100,14 @@ impl Purge {
                         }
                         _ => WriteIntent::Nothing,
                     };
-                    let read = purger.registers().read_key_here(set, found.key()).await?;
+                    let read = purger.store.registers().read_key_here(set, found.key()).await?;
                     purger
+                        .store
                         .registers()
                         .write_after(
                             set,
                             found.key(),
-                            purger.registers().tombstone(),
+                            purger.store.registers().tombstone(),
                             read.found,
                             wish,
                         )
@@ -122,7 +126,7 @@ impl Purge {
         {
             if !self.has_keys(incarnation, generation).await? {
                 let forget = |_| Request::ReopenBucket { incarnation, by: None };
-                self.purger.sets().ask_all(self.set, generation, forget, done).await?;
+                self.purger.store.sets().ask_all(self.set, generation, forget, done).await?;
             }
             self.buckets.remove(0);
         }
@@ -132,7 +136,8 @@ impl Purge {
     async fn has_keys(&self, bucket: Incarnation, generation: u32) -> Result<bool> {
         for space in SPACES {
             let first = |_| Request::Scan { after: Some(start_of(space, bucket)), limit: 1 };
-            let pages = self.purger.sets().ask_all(self.set, generation, first, scanned).await?;
+            let pages =
+                self.purger.store.sets().ask_all(self.set, generation, first, scanned).await?;
             if pages
                 .iter()
                 .flat_map(|(_, (entries, _))| entries)

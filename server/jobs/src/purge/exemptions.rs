@@ -12,14 +12,14 @@ use std::collections::BTreeSet;
 use basalt_engine::record::{Kind, PayloadForm, Record};
 use basalt_engine::request::{ListAfter, Reply, Request};
 use basalt_engine::units::{Key, Keyspace, PayloadId, SetIndex};
+use basalt_store::error::Result;
+use basalt_store::format::upload::{State, Upload, object_key, upload_key};
+use basalt_store::register::range::Range;
+use basalt_store::version::{archives_of, may_have_archives};
 use futures_util::stream::{self, StreamExt};
 
 use super::scan::PurgeableKey;
 use super::{IN_FLIGHT, Purger, start_of};
-use crate::error::Result;
-use crate::format::upload::{State, Upload, object_key, upload_key};
-use crate::register::range::Range;
-use crate::version::{archives_of, may_have_archives};
 
 impl Purger {
     /// Those of `keys`, which ascend in one keyspace, that may go.
@@ -74,7 +74,7 @@ impl Purger {
         let mut uploads =
             Range::from(set, start_of(Keyspace::Uploads, first.bucket()), Some(after));
         let mut objects = BTreeSet::new();
-        while let Some((key, record)) = uploads.next(&self.registers()).await? {
+        while let Some((key, record)) = uploads.next(&self.store.registers()).await? {
             let Some(object) = object_key(&key) else { continue };
             if object > *last {
                 break;
@@ -90,7 +90,7 @@ impl Purger {
 
     /// The uploads whose parts are listed by a manifest of the object's versions; `None` where that may be any.
     async fn uploads_listed(&self, set: SetIndex, object: &Key) -> Result<Option<BTreeSet<Key>>> {
-        let head = self.registers().decide_head(set, object).await?;
+        let head = self.store.registers().decide_head(set, object).await?;
         let mut archives = Range::all(set, archives_of(object)).with_markers().with_forwarded();
         if !may_have_archives(head.as_ref()) {
             archives = archives.ended();
@@ -99,7 +99,7 @@ impl Purger {
         let mut uploads = BTreeSet::new();
         loop {
             let version = match head.take() {
-                None => archives.next_here(&self.registers()).await?,
+                None => archives.next_here(&self.store.registers()).await?,
                 head => head,
             };
             let Some((key, record)) = version else { return Ok(Some(uploads)) };
@@ -122,12 +122,12 @@ impl Purger {
         key: &Key,
         record: &Record,
     ) -> Result<Option<Key>> {
-        let parts = self.payload_io().parts_payloads(key, record).await?;
+        let parts = self.store.payload_io().parts_payloads(key, record).await?;
         let Some(first) = parts.iter().find(|part| part.set == set.0) else { return Ok(None) };
         let after = first.payload.0.checked_sub(1).map(PayloadId);
         let request = |drive| (drive, Request::Relocated { after, limit: 1 });
         let mut replies =
-            self.sets().mailbox().send(set, first.drives().iter().map(request).collect());
+            self.store.sets().mailbox().send(set, first.drives().iter().map(request).collect());
         while let Some((_, reply)) = replies.next().await {
             if let Reply::Orphans { entries, .. } = reply
                 && let [held] = &entries[..]

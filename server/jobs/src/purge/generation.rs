@@ -11,18 +11,19 @@ use basalt_engine::request::{Request, SetMap};
 use basalt_engine::seam::Random;
 use basalt_engine::units::{Epoch, Key, Keyspace, OperationId, SetIndex};
 use basalt_net::proposer::{Proposal, ProposalError, Value};
+use basalt_store::error::{Error, Result};
+use basalt_store::register::head::certificate_of;
+use basalt_store::sets::query::Waiter;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::scan::{PAGE_KEYS, end_of, scanned};
 use super::{IN_FLIGHT, Purger, done};
-use crate::error::{Error, Result};
-use crate::register::head::certificate_of;
-use crate::sets::query::Waiter;
+use crate::Jobs;
 
 impl Purger {
     /// A whole turn, if the set's map is still that of `epoch`.
     pub(crate) async fn advance_generation(&self, set: SetIndex, epoch: Epoch) -> Result<()> {
-        if !is_turning(self.sets().generation(set)) {
+        if !is_turning(self.store.sets().generation(set)) {
             let map = self.install_everywhere(set).await?;
             self.raise(set, &map, Some(epoch)).await?;
         }
@@ -38,7 +39,7 @@ impl Purger {
         let mut next = Some(None);
         while let Some(after) = next {
             let request = |_| Request::Unsettled { after: Option::clone(&after), limit: PAGE_KEYS };
-            let pages = self.sets().ask_all(set, map.generation, request, scanned).await?;
+            let pages = self.store.sets().ask_all(set, map.generation, request, scanned).await?;
             next = end_of(&pages).map(Some);
             let open: BTreeSet<Key> = pages
                 .into_iter()
@@ -55,10 +56,16 @@ impl Purger {
 
     /// Turns `set` until it is not behind the set whose logs it is about to take over.
     pub(crate) async fn catch_up_generation(&self, set: SetIndex, source: SetIndex) -> Result<()> {
-        while self.sets().generation(set) < turned(self.sets().generation(source)) {
-            match self.sets().generation(set) {
-                0 => self.membership().begin_generations(set).await?,
-                _ => self.for_records().advance_generation(set, self.sets().epoch(set)).await?,
+        while self.store.sets().generation(set) < turned(self.store.sets().generation(source)) {
+            match self.store.sets().generation(set) {
+                0 => self.store.membership().begin_generations(set).await?,
+                _ => {
+                    self.store
+                        .for_records()
+                        .purger()
+                        .advance_generation(set, self.store.sets().epoch(set))
+                        .await?
+                }
             }
         }
         Ok(())
@@ -66,32 +73,37 @@ impl Purger {
 
     /// Has the slot after the head decided, if it needs a bridge: for one, or for what may have been chosen there.
     async fn bridge(&self, set: SetIndex, key: &Key, turning: u32) -> Result<()> {
-        let head = self.registers().decide_head(set, key).await?;
+        let head = self.store.registers().decide_head(set, key).await?;
         let next = generation::next(key, head.as_ref(), turning);
-        let context = self.registers().proposal_context(set, key).await?;
+        let context = self.store.registers().proposal_context(set, key).await?;
         if !next.needs_bridge || context.generation != turning {
             return Ok(());
         }
-        let record =
-            generation::bridge(OperationId(self.runtime().random_u128()), next.slot, head.as_ref());
+        let record = generation::bridge(
+            OperationId(self.store.runtime().random_u128()),
+            next.slot,
+            head.as_ref(),
+        );
         let (base, own) = (head.as_ref().map(certificate_of), Value { record, copy: None });
         let mut proposal = Proposal::new(context, key.clone(), next.slot, base, Some(own), false);
-        match self.sets().run(set, Waiter::Upkeep, &mut proposal).await.0 {
+        match self.store.sets().run(set, Waiter::Upkeep, &mut proposal).await.0 {
             Ok(()) => {
-                self.sets()
+                self.store
+                    .sets()
                     .certify(set, key, proposal.certificate().expect("it is decided"), false)
                     .await;
                 Ok(())
             }
             Err(ProposalError::Passed(..)) => Ok(()),
-            Err(ended) => Err(self.sets().error_of(set, ended, "decide a pending version")),
+            Err(ended) => Err(self.store.sets().error_of(set, ended, "decide a pending version")),
         }
     }
 
     /// The present map, once it is durable on every drive.
     async fn install_everywhere(&self, set: SetIndex) -> Result<SetMap> {
-        let map = self.sets().map(set);
-        self.sets()
+        let map = self.store.sets().map(set);
+        self.store
+            .sets()
             .ask_all(set, map.generation, |_| Request::InstallMap { map: map.clone() }, done)
             .await?;
         Ok(map)
@@ -107,7 +119,7 @@ impl Purger {
             next.generation += 1;
             Ok(())
         };
-        let map = self.membership().change_map(set, raise).await?;
-        self.sets().install(set, &map).await.map(drop)
+        let map = self.store.membership().change_map(set, raise).await?;
+        self.store.sets().install(set, &map).await.map(drop)
     }
 }

@@ -9,10 +9,10 @@ use basalt_engine::generation::is_turning;
 use basalt_engine::request::{Reply, Request, ScanEntry};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex, Slot};
+use basalt_store::error::{Error, Result};
 use futures_util::stream::{self, StreamExt};
 
 use super::{IN_FLIGHT, Purger};
-use crate::error::{Error, Result};
 
 pub(crate) const PAGE_KEYS: u32 = 1024;
 
@@ -61,7 +61,7 @@ impl Purger {
         }
         let request =
             |epoch| Request::Spent { epoch, after: Some(after.clone()), limit: PAGE_KEYS };
-        let pages = self.sets().ask_all(set, generation, request, scanned).await?;
+        let pages = self.store.sets().ask_all(set, generation, request, scanned).await?;
         let next = end_of(&pages).filter(|end| end.space() == after.space());
         let is_within = |entry: &ScanEntry| {
             entry.key.space() == after.space() && next.as_ref().is_none_or(|end| entry.key <= *end)
@@ -100,12 +100,13 @@ impl Purger {
         mut drives: DriveSet,
     ) -> bool {
         let request = |drive| (drive, Request::Digest { key: key.clone(), payload: false });
-        let mut replies = self.sets().mailbox().send(set, drives.iter().map(request).collect());
+        let mut replies =
+            self.store.sets().mailbox().send(set, drives.iter().map(request).collect());
         while let Some((drive, Reply::Digest(digest))) = replies.next().await {
             if digest.slots.is_empty()
                 && digest.generation == generation
-                && digest.epoch == self.sets().epoch(set)
-                && self.sets().is_voting(set, drive)
+                && digest.epoch == self.store.sets().epoch(set)
+                && self.store.sets().is_voting(set, drive)
             {
                 drives.remove(drive);
             }

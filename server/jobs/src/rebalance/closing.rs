@@ -10,20 +10,20 @@ use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Random;
 use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex};
+use basalt_store::api::Condition;
+use basalt_store::error::{Error, Result};
+use basalt_store::format::set_keys::{CATCHING_UP, REPLICATION_STATISTICS, is_task};
+use basalt_store::placement::assignment::Assignment;
+use basalt_store::placement::assignment::control::Phase;
+use basalt_store::register::cluster::{ClusterRecords, PayloadWriter};
+use basalt_store::register::range::Range;
+use basalt_store::register::write::Write;
+use basalt_store::sets::query::STEP_DEADLINE;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{self, StreamExt};
 
 use super::Rebalancer;
-use crate::api::Condition;
-use crate::error::{Error, Result};
-use crate::format::set_keys::{CATCHING_UP, REPLICATION_STATISTICS, is_task};
-use crate::placement::assignment::Assignment;
-use crate::placement::assignment::control::Phase;
-use crate::register::cluster::{ClusterRecords, PayloadWriter};
-use crate::register::range::Range;
-use crate::register::write::Write;
-use crate::sets::query::STEP_DEADLINE;
 
 const JOB: &str = "decommission";
 const TASKS_IN_FLIGHT: usize = 32;
@@ -34,7 +34,8 @@ impl Rebalancer {
         if !seen.is_leaving(set) || seen.is_moving(set) || seen.surplus(set) > 0 {
             return Ok(false);
         }
-        self.registers()
+        self.store
+            .registers()
             .change_assignment(|now| now.drained(set).filter(|_| now.plan() == seen.plan()))
             .await
     }
@@ -42,41 +43,45 @@ impl Rebalancer {
     /// Completes a decommission whose sets are all drained. Returns whether this call did.
     pub fn finish_decommission(&self) -> LocalBoxFuture<'_, Result<bool>> {
         Box::pin(async move {
-            let seen = self.registers().current_assignment().await?;
+            let seen = self.store.registers().current_assignment().await?;
             let Some(closing) = seen.decommission().filter(|one| one.phase == Phase::Closing)
             else {
                 return Ok(false);
             };
             let removed = seen.removed_pools().expect("the start has checked the number");
-            if self.sets().removed() < removed {
+            if self.store.sets().removed() < removed {
                 self.announce_assignment(closing.sets.clone().map(SetIndex)).await?;
                 for set in closing.sets.clone().map(SetIndex) {
                     self.move_tasks(set, seen.task_set(set)).await?;
                 }
             }
-            let records = ClusterRecords::new(&self.registers(), Some(Rc::new(self.stager())));
+            let records =
+                ClusterRecords::new(&self.store.registers(), Some(Rc::new(self.store.stager())));
             if let Some(members) = records.begin_shrinking(removed).await? {
-                self.announce_assignment(self.sets().indexes()).await?;
+                self.announce_assignment(self.store.sets().indexes()).await?;
                 if let Some((record, error)) = records.finish_shrinking(members).await?.last_failure
                 {
-                    self.registers().report_skipped(JOB, ("", record.as_bytes()), &error);
+                    self.store.registers().report_skipped(JOB, ("", record.as_bytes()), &error);
                     return Err(error);
                 }
             }
-            for set in self.sets().indexes() {
+            for set in self.store.sets().indexes() {
                 self.record_removal(set, removed).await?;
             }
-            self.registers().change_assignment(|now| now.completed(closing.id)).await
+            self.store.registers().change_assignment(|now| now.completed(closing.id)).await
         })
     }
 
     /// A write quorum suffices, because a starting node hears from a read quorum.
     async fn record_removal(&self, set: SetIndex, removed: RemovedPools) -> Result<()> {
         let request = || Request::RecordRemovedPools(Box::new(removed));
-        let replies =
-            self.sets().poll(set, self.sets().occupied(set), STEP_DEADLINE, request).await;
+        let replies = self
+            .store
+            .sets()
+            .poll(set, self.store.sets().occupied(set), STEP_DEADLINE, request)
+            .await;
         let done = replies.iter().filter(|(_, reply)| matches!(reply, Reply::Done)).count();
-        match self.sets().quorums(set).accept.saturating_sub(done) as u32 {
+        match self.store.sets().quorums(set).accept.saturating_sub(done) as u32 {
             0 => Ok(()),
             short_by => {
                 Err(Error::Unavailable { set, action: "record the removal of a pool", short_by })
@@ -86,10 +91,10 @@ impl Rebalancer {
 
     async fn move_tasks(&self, from: SetIndex, to: SetIndex) -> Result<()> {
         let mut result = Ok(());
-        for bucket in self.sets().incarnations(from, &[Keyspace::System]).await? {
+        for bucket in self.store.sets().incarnations(from, &[Keyspace::System]).await? {
             let mut range = Range::all(from, Key::new(Keyspace::System, bucket, b""));
             while range.has_more() {
-                let page = range.next_page(&self.registers()).await?;
+                let page = range.next_page(&self.store.registers()).await?;
                 let mut moves = stream::iter(&page)
                     .map(|entry| async move {
                         (entry.key(), self.move_task(entry.key(), from, to).await)
@@ -97,7 +102,7 @@ impl Rebalancer {
                     .buffer_unordered(TASKS_IN_FLIGHT);
                 while let Some((key, moved)) = moves.next().await {
                     if let Some(error) = moved.err().filter(|error| *error != Error::NoSuchBucket) {
-                        self.registers().report_skipped(JOB, ("", key.name()), &error);
+                        self.store.registers().report_skipped(JOB, ("", key.name()), &error);
                         result = Err(error);
                     }
                 }
@@ -112,7 +117,7 @@ impl Rebalancer {
         if !is_task(key) && !is_statistics {
             return Ok(());
         }
-        let read = self.registers().read_key(from, key).await?;
+        let read = self.store.registers().read_key(from, key).await?;
         let Some(record) = read.live().filter(|record| record.kind() == Kind::Data) else {
             return Ok(());
         };
@@ -125,14 +130,18 @@ impl Rebalancer {
             return self.copy_task(&inherited, record, to).await;
         }
         self.copy_task(key, record, to).await?;
-        let delete =
-            Write::tombstone(key.clone(), self.registers().tombstone(), Condition::None, &read);
-        self.registers().write_key(from, delete).await
+        let delete = Write::tombstone(
+            key.clone(),
+            self.store.registers().tombstone(),
+            Condition::None,
+            &read,
+        );
+        self.store.registers().write_key(from, delete).await
     }
 
     async fn copy_task(&self, key: &Key, record: &Record, to: SetIndex) -> Result<()> {
-        let before = self.registers().read_key(to, key).await?;
-        let operation = OperationId(self.runtime().random_u128());
+        let before = self.store.registers().read_key(to, key).await?;
+        let operation = OperationId(self.store.runtime().random_u128());
         let (mut fields, mut copy) = (Fields { operation, ..record.fields() }, None);
         if key.name() == CATCHING_UP.as_bytes()
             && let Some(other) = before.live()
@@ -140,17 +149,20 @@ impl Rebalancer {
             // One scan has to stand for both: it starts again, or waits for the rules that one awaits.
             let awaits_rules = |value: &Bytes| serde_json::from_slice::<u64>(value).is_ok();
             let awaiting = [other.metadata(), record.metadata()].into_iter().find(awaits_rules);
-            let fresh =
-                self.registers().system_record(awaiting.unwrap_or(Bytes::from_static(b"null")));
+            let fresh = self
+                .store
+                .registers()
+                .system_record(awaiting.unwrap_or(Bytes::from_static(b"null")));
             fields = Fields { operation, extension: fields.extension, ..fresh.fields() };
         }
         if let Some(layout) = record.payloads().next() {
-            let value = self.payload_io().whole_payload(key, &layout).await?;
-            let staged = self.stager().stage_value((to, key), operation, value, &before).await?;
+            let value = self.store.payload_io().whole_payload(key, &layout).await?;
+            let staged =
+                self.store.stager().stage_value((to, key), operation, value, &before).await?;
             (fields.payloads, copy) = (vec![staged.layout], staged.copy);
         }
         let write =
             Write::staged(key.clone(), Record::encode(&fields), before.condition(), &before, copy);
-        self.registers().write_key(to, write).await
+        self.store.registers().write_key(to, write).await
     }
 }

@@ -5,15 +5,15 @@ use std::ops::Range;
 use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
+use basalt_store::error::Error;
+use basalt_store::placement::assignment::Assignment;
+use basalt_store::placement::assignment::control::Phase;
+use basalt_store::register::routing::assignment_key;
+use basalt_store::set_name;
 use futures_util::future::LocalBoxFuture;
 
 use super::Rebalancer;
 use super::space::{FILL_PERCENT_MAX, share, shares, shortage};
-use crate::error::Error;
-use crate::placement::assignment::Assignment;
-use crate::placement::assignment::control::Phase;
-use crate::register::routing::assignment_key;
-use crate::set_name;
 
 /// How often a command is retried because a worker has changed the assignment.
 const ATTEMPTS: usize = 32;
@@ -67,10 +67,10 @@ impl Rebalancer {
                 let next = now.decommissioning(
                     sets.clone(),
                     shares(&spaces),
-                    self.runtime().wall().0,
+                    self.store.runtime().wall().0,
                     size,
                 );
-                if self.sets().indexes().all(|set| next.is_leaving(set)) {
+                if self.store.sets().indexes().all(|set| next.is_leaving(set)) {
                     return Err(PoolError::LastPool);
                 }
                 next.removed_pools().ok_or(PoolError::TooMany)?;
@@ -130,19 +130,20 @@ impl Rebalancer {
         capacities: &'a [u64],
     ) -> LocalBoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            if !self.sets().may_rebalance() || self.sets().has_grown() {
+            if !self.store.sets().may_rebalance() || self.store.sets().has_grown() {
                 return Ok(());
             }
             assert_eq!(
                 capacities.len(),
-                usize::from(self.sets().count()),
+                usize::from(self.store.sets().count()),
                 "every set has a capacity"
             );
             let weighted = Assignment::weighted(capacities.iter().copied().map(share).collect());
-            self.registers()
+            self.store
+                .registers()
                 .change_assignment(|now| (now.number == 0).then(|| weighted.clone()))
                 .await?;
-            self.announce_assignment(self.sets().indexes()).await
+            self.announce_assignment(self.store.sets().indexes()).await
         })
     }
 
@@ -151,16 +152,16 @@ impl Rebalancer {
         &self,
         sets: impl Iterator<Item = SetIndex>,
     ) -> Result<(), Error> {
-        self.registers().cluster_records().complete(&assignment_key()).await?;
+        self.store.registers().cluster_records().complete(&assignment_key()).await?;
         for set in sets {
-            self.membership().renew_map(set).await?;
+            self.store.membership().renew_map(set).await?;
         }
         Ok(())
     }
 
     async fn require_upgraded(&self, what: &'static str) -> Result<(), Error> {
-        self.registers().cluster_records().refresh_members().await?;
-        match self.sets().allows_migrations() && self.sets().has_record_members() {
+        self.store.registers().cluster_records().refresh_members().await?;
+        match self.store.sets().allows_migrations() && self.store.sets().has_record_members() {
             true => Ok(()),
             false => Err(Error::NotUpgraded { what }),
         }
@@ -172,9 +173,13 @@ impl Rebalancer {
         decide: &dyn Fn(&Assignment) -> Result<Option<Assignment>, PoolError>,
     ) -> Result<(), PoolError> {
         for _ in 0..ATTEMPTS {
-            let seen = self.registers().current_assignment().await?;
+            let seen = self.store.registers().current_assignment().await?;
             if decide(&seen)?.is_none()
-                || self.registers().change_assignment(|now| decide(now).ok().flatten()).await?
+                || self
+                    .store
+                    .registers()
+                    .change_assignment(|now| decide(now).ok().flatten())
+                    .await?
             {
                 return Ok(());
             }

@@ -6,16 +6,17 @@ use std::time::Duration;
 use basalt_engine::record::{ObjectLockState, PAYLOADS_INLINE_MAX};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{BlockCount, DriveIndex, SetIndex};
+use basalt_store::error::SourceError;
+use basalt_store::testing::{DRIVES, TestStore};
+use basalt_store::{
+    Body, BodyDigests, BytesSource, Checksum, CompletionClaims, Condition, CustomerKey, Deletion,
+    Error, ListVersions, NewUpload, ObjectInfo, PartName, PendingRemoval, Put, RequestedEncryption,
+    Source, Span, Store, VersionName, Versioning,
+};
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
 
-use crate::error::SourceError;
-use crate::testing::{DRIVES, TestStore};
-use crate::{
-    Body, BodyDigests, BytesSource, Checksum, CompletionClaims, Condition, CustomerKey, Deletion,
-    Error, ListVersions, MoveStart, NewUpload, ObjectInfo, PartName, PendingRemoval, PoolError,
-    Put, RequestedEncryption, Source, Span, Store, VersionName, Versioning,
-};
+use crate::{Jobs, MoveStart, PoolError};
 
 const BUCKET: &str = "bucket";
 pub(crate) const LENGTH: BlockCount = BlockCount(1 << 18);

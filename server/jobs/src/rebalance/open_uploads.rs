@@ -8,16 +8,15 @@ use std::collections::BTreeSet;
 use basalt_engine::record::{Fields, Kind, Record};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
+use basalt_store::api::Condition;
+use basalt_store::error::Result;
+use basalt_store::format::upload::{State, Upload, names_in, upload_key};
+use basalt_store::placement::KeyLocation;
+use basalt_store::register::write::Write;
+use basalt_store::upload::{UploadLocation, is_of_store};
 
 use super::Rebalancer;
 use super::payloads::{ForwardedKey, JOB};
-use crate::api::Condition;
-use crate::error::Result;
-use crate::format::upload::{State, Upload, names_in, upload_key};
-use crate::placement::KeyLocation;
-use crate::register::write::Write;
-
-use crate::upload::{UploadLocation, is_of_store};
 
 /// After this long, no client is assumed to wait for a completion any more.
 const COMPLETION_TIMEOUT_MS: u64 = 60_000;
@@ -38,7 +37,9 @@ impl Rebalancer {
         for parts in parts.chunk_by(|one, next| upload_key(one) == upload_key(next)) {
             match self.move_parts_of_upload(home, parts).await {
                 Ok(moved) => released.extend(moved),
-                Err(error) => self.registers().report_skipped_key(JOB, parts[0], &error).await,
+                Err(error) => {
+                    self.store.registers().report_skipped_key(JOB, parts[0], &error).await
+                }
             }
         }
         released
@@ -51,25 +52,29 @@ impl Rebalancer {
         };
         let place = KeyLocation { set: home, first_drive: DriveIndex(0) };
         let names = UploadLocation::new(place, parts[0].bucket(), name, id);
-        let before = self.registers().read_key(home, &names.upload).await?;
+        let before = self.store.registers().read_key(home, &names.upload).await?;
         let Some((record, upload)) =
             before.live().and_then(|record| Some((record, Upload::of(record)?)))
         else {
             // An abort was interrupted.
             if before.live().is_none() {
-                self.uploads().remove_parts(&names, &[]).await?;
+                self.store.uploads().remove_parts(&names, &[]).await?;
             }
             return Ok(moved);
         };
         match upload.state.clone() {
             State::Open => {}
             State::Completing(object, base) => {
-                if self.runtime().wall().0.abs_diff(record.modified_ms()) >= COMPLETION_TIMEOUT_MS {
+                if self.store.runtime().wall().0.abs_diff(record.modified_ms())
+                    >= COMPLETION_TIMEOUT_MS
+                {
                     let versioning =
-                        self.registers().bucket_of(&names.object).await?.versioning_of(name);
+                        self.store.registers().bucket_of(&names.object).await?.versioning_of(name);
                     let names = UploadLocation { versioning, ..names };
-                    Box::pin(self.uploads().finish_completion(&names, upload, object, base, None))
-                        .await?;
+                    Box::pin(
+                        self.store.uploads().finish_completion(&names, upload, object, base, None),
+                    )
+                    .await?;
                 }
                 return Ok(moved);
             }
@@ -82,13 +87,13 @@ impl Rebalancer {
         for part in parts {
             match self.move_part(home, part).await {
                 Ok(is_whole) => moved.extend(is_whole.then(|| Key::clone(part))),
-                Err(error) => self.registers().report_skipped_key(JOB, part, &error).await,
+                Err(error) => self.store.registers().report_skipped_key(JOB, part, &error).await,
             }
         }
         if !moved.is_empty() {
             let again = Fields {
                 modified_ms: record.modified_ms(),
-                ..self.uploads().upload_record(&upload).fields()
+                ..self.store.uploads().upload_record(&upload).fields()
             };
             let write = Write::staged(
                 names.upload,
@@ -97,14 +102,14 @@ impl Rebalancer {
                 &before,
                 None,
             );
-            self.registers().write_key(home, write).await?;
+            self.store.registers().write_key(home, write).await?;
         }
         Ok(moved)
     }
 
     /// Returns whether the part is safe on `home`.
     async fn move_part(&self, home: SetIndex, part: &Key) -> Result<bool> {
-        let before = self.registers().read_key(home, part).await?;
+        let before = self.store.registers().read_key(home, part).await?;
         if let Some(record) =
             before.live().filter(|record| record.payloads().any(|layout| layout.set != home.0))
         {
@@ -113,7 +118,8 @@ impl Rebalancer {
             }
             let (fields, copy) = self.rewritten(home, part, record, &before).await?;
             let unchanged = Condition::Record(record.operation());
-            self.registers()
+            self.store
+                .registers()
                 .write_key(
                     home,
                     Write::staged(part.clone(), Record::encode(&fields), unchanged, &before, copy),

@@ -7,15 +7,16 @@ use basalt_engine::generation::turned;
 use basalt_engine::request::{DriveStatus, Reply, Request};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Incarnation, Key, SetIndex};
+use basalt_store::error::{Error, Result};
+use basalt_store::format::forwarding::sealed;
+use basalt_store::placement::assignment::{Assignment, Move};
+use basalt_store::register::cluster::Consistency;
+use basalt_store::register::routing::assignment_key;
 use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::Rebalancer;
 use super::space::shares;
-use crate::error::{Error, Result};
-use crate::format::forwarding::sealed;
-use crate::placement::assignment::{Assignment, Move};
-use crate::register::cluster::Consistency;
-use crate::register::routing::assignment_key;
+use crate::Jobs;
 
 /// Logs that are taken over at the same time.
 const IN_FLIGHT: usize = 16;
@@ -63,9 +64,9 @@ impl Rebalancer {
     }
 
     pub(super) async fn statuses(&self, set: SetIndex) -> Vec<DriveStatus> {
-        let drives = self.sets().drive_count(set) as u8;
+        let drives = self.store.sets().drive_count(set) as u8;
         let requests = (0..drives).map(|drive| (DriveIndex(drive), Request::Status)).collect();
-        let mut replies = self.sets().mailbox().send(set, requests);
+        let mut replies = self.store.sets().mailbox().send(set, requests);
         let mut statuses = Vec::new();
         while let Some((_, reply)) = replies.next().await {
             if let Reply::Status(status) = reply {
@@ -79,19 +80,20 @@ impl Rebalancer {
     /// changed.
     pub async fn begin_moves(&self) -> Result<bool> {
         let mut changed = self.enter_added_sets().await?;
-        while self.registers().change_assignment(Assignment::begun).await? {
+        while self.store.registers().change_assignment(Assignment::begun).await? {
             changed = true;
         }
         Ok(changed)
     }
 
     pub(super) async fn enter_added_sets(&self) -> Result<bool> {
-        let there = usize::from(self.sets().count());
-        if self.registers().current_assignment().await?.sets() >= there {
+        let there = usize::from(self.store.sets().count());
+        if self.store.registers().current_assignment().await?.sets() >= there {
             return Ok(false);
         }
         let shares = shares(&self.spaces().await?);
-        self.registers()
+        self.store
+            .registers()
             .change_assignment(|now| (now.sets() < there).then(|| now.entered(&shares)))
             .await
     }
@@ -100,15 +102,15 @@ impl Rebalancer {
     /// Cancels the move if the maps cannot be renewed.
     pub async fn open_move(&self, seen: &Assignment, one: &Move) -> Result<()> {
         // A core that learns the maps must find the move, whichever sets it can reach.
-        self.registers().cluster_records().complete(&assignment_key()).await?;
+        self.store.registers().cluster_records().complete(&assignment_key()).await?;
         let mut renewed = Ok(());
         for set in [one.to, one.from] {
             if renewed.is_ok() {
-                renewed = self.membership().renew_map(set).await;
+                renewed = self.store.membership().renew_map(set).await;
             }
         }
         if renewed.is_ok() {
-            renewed = self.purger().catch_up_generation(one.to, one.from).await;
+            renewed = self.store.purger().catch_up_generation(one.to, one.from).await;
         }
         // Only for the assignment that preceded the maps: every core with these maps knows it.
         let change = |now: &Assignment| {
@@ -117,7 +119,7 @@ impl Rebalancer {
                 Err(_) => now.taken_back(one.to),
             })
         };
-        self.registers().change_assignment(change).await?;
+        self.store.registers().change_assignment(change).await?;
         renewed
     }
 
@@ -133,9 +135,9 @@ impl Rebalancer {
         one: &Move,
         mut progress: impl FnMut(LogMoveProgress),
     ) -> Result<LogMoveProgress> {
-        let fenced = self.sets().install(one.from, &self.sets().map(one.from)).await?;
+        let fenced = self.store.sets().install(one.from, &self.store.sets().map(one.from)).await?;
         let moves = self.key_filter(one).await?;
-        let unheard = self.sets().voting_drives(one.from) - fenced;
+        let unheard = self.store.sets().voting_drives(one.from) - fenced;
         let mut walked = LogMoveProgress { unheard, ..LogMoveProgress::default() };
         let mut after: Option<Key> = None;
         loop {
@@ -150,7 +152,7 @@ impl Rebalancer {
                 for (key, taken) in keys.iter().zip(taken) {
                     if let Err(error) = taken {
                         walked.failed += 1;
-                        self.registers().report_skipped_key("rebalance", key, &error).await;
+                        self.store.registers().report_skipped_key("rebalance", key, &error).await;
                     }
                 }
             }
@@ -163,20 +165,21 @@ impl Rebalancer {
         if walked.failed == 0 && walked.unheard.is_empty() {
             let ended =
                 |now: &Assignment| (now.move_to(one.to) == Some(one)).then(|| now.ended(one.to));
-            self.registers().change_assignment(ended).await?;
+            self.store.registers().change_assignment(ended).await?;
         }
         Ok(walked)
     }
 
     /// Selects the keys of the move's partitions.
     async fn key_filter(&self, one: &Move) -> Result<impl Fn(&Key) -> bool> {
-        let buckets = self.registers().read_buckets(Consistency::Linearizable).await?.into_iter();
+        let buckets =
+            self.store.registers().read_buckets(Consistency::Linearizable).await?.into_iter();
         let buckets: BTreeMap<Incarnation, String> =
             buckets.map(|bucket| (bucket.incarnation, bucket.name)).collect();
         Ok(move |key: &Key| {
             let partition = buckets
                 .get(&key.bucket())
-                .and_then(|bucket| self.registers().partition_of(bucket, key));
+                .and_then(|bucket| self.store.registers().partition_of(bucket, key));
             partition.is_some_and(|partition| one.partitions.contains(&partition.0))
         })
     }
@@ -184,7 +187,7 @@ impl Rebalancer {
     /// Begins the next move out of `from`, in a deployment that decommissions pools.
     pub fn begin_move_from(&self, from: SetIndex) -> LocalBoxFuture<'_, Result<MoveStart>> {
         Box::pin(async move {
-            let seen = self.registers().current_assignment().await?;
+            let seen = self.store.registers().current_assignment().await?;
             if seen.surplus(from) == 0 {
                 return Ok(MoveStart::NothingLeft);
             }
@@ -192,13 +195,14 @@ impl Rebalancer {
                 self.space(from).await?.partitions_per_move(seen.counts()[usize::from(from.0)]);
             let Some(one) = seen.next_move(from, most) else { return Ok(MoveStart::Again) };
             for set in [from, one.to] {
-                self.membership().count_quorum(set).await;
+                self.store.membership().count_quorum(set).await;
             }
             // Writes wait while a move opens, so the destination catches up before, one step at a time.
-            if self.sets().generation(one.to) < turned(self.sets().generation(from)) {
-                self.purger()
+            if self.store.sets().generation(one.to) < turned(self.store.sets().generation(from)) {
+                self.store
                     .for_records()
-                    .advance_generation(one.to, self.sets().epoch(one.to))
+                    .purger()
+                    .advance_generation(one.to, self.store.sets().epoch(one.to))
                     .await?;
                 return Ok(MoveStart::Again);
             }
@@ -207,7 +211,7 @@ impl Rebalancer {
             }
             let begin =
                 |now: &Assignment| now.with_move(&one).filter(|_| now.plan() == seen.plan());
-            Ok(if self.registers().change_assignment(begin).await? {
+            Ok(if self.store.registers().change_assignment(begin).await? {
                 MoveStart::Begun
             } else {
                 MoveStart::Again
@@ -222,8 +226,8 @@ impl Rebalancer {
         let mut next = Some(None);
         while let Some(after) = next {
             let page = self.scan_page(set, after).await?;
-            let unheard =
-                page.unheard | (self.sets().occupied(set) - self.sets().voting_drives(set));
+            let unheard = page.unheard
+                | (self.store.sets().occupied(set) - self.store.sets().voting_drives(set));
             if !unheard.is_empty() {
                 return Err(Error::Unavailable {
                     set,
@@ -242,25 +246,25 @@ impl Rebalancer {
     /// Has the log of a key end at the source of its move, whatever its destination knows by now. What too few
     /// drives accepted there before the move could else be decided after it, and nobody would take it over.
     async fn end_at_source(&self, one: &Move, key: &Key) -> Result<()> {
-        self.registers().read_key(one.to, key).await?;
-        let at_source = self.for_records();
-        let there = at_source.registers().read_key_here(one.from, key).await?;
+        self.store.registers().read_key(one.to, key).await?;
+        let at_source = self.store.for_records().rebalancer();
+        let there = at_source.store.registers().read_key_here(one.from, key).await?;
         if there.head().is_some_and(|(_, record)| sealed(record).is_some()) {
             return Ok(());
         }
-        at_source.repair().end_pending(one.from, key).await?;
-        self.registers().hand_over(one.from, key).await
+        at_source.store.repair().end_pending(one.from, key).await?;
+        self.store.registers().hand_over(one.from, key).await
     }
 
     /// The keys after `after` that any of the voting drives knows that answer, at least R of them, up to where
     /// the shortest page ends.
     async fn scan_page(&self, set: SetIndex, after: Option<Key>) -> Result<ScanPage> {
-        let asked = self.sets().voting_drives(set);
+        let asked = self.store.sets().voting_drives(set);
         let requests = asked
             .iter()
             .map(|drive| (drive, Request::Scan { after: after.clone(), limit: SCAN_KEYS }))
             .collect();
-        let mut replies = self.sets().mailbox().send(set, requests);
+        let mut replies = self.store.sets().mailbox().send(set, requests);
         let mut keys = BTreeSet::new();
         let mut bound: Option<Key> = None;
         let mut heard = DriveSet::EMPTY;
@@ -273,7 +277,7 @@ impl Rebalancer {
             }
             keys.extend(entries.into_iter().map(|entry| entry.key));
         }
-        let needed = self.sets().quorums(set).read;
+        let needed = self.store.sets().quorums(set).read;
         if heard.len() < needed {
             let short_by = (needed - heard.len()) as u32;
             return Err(Error::Unavailable { set, action: "compare its drives", short_by });

@@ -18,20 +18,21 @@ use basalt_engine::record::{Fields, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::Orphan;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Key, Keyspace, OperationId, PayloadId, SetIndex};
+use basalt_store::api::Condition;
+use basalt_store::error::{Error, Result};
+use basalt_store::format::forwarding::sealed;
+use basalt_store::format::upload::object_key;
+use basalt_store::handle::KeyScope;
+use basalt_store::register::head::KeyRead;
+use basalt_store::register::range::Range;
+use basalt_store::register::skipped::SkippedItems;
+use basalt_store::register::write::Write;
+use basalt_store::repair::settle::SettleOutcome;
+use basalt_store::version::{VersionSelector, archived_in, archives_of, may_have_archives};
 use futures_util::future::join_all;
 
 use super::Rebalancer;
-use crate::api::Condition;
-use crate::error::{Error, Result};
-use crate::format::forwarding::sealed;
-use crate::format::upload::object_key;
-use crate::handle::KeyScope;
-use crate::register::head::KeyRead;
-use crate::register::range::Range;
-use crate::register::skipped::SkippedItems;
-use crate::register::write::Write;
-use crate::repair::settle::SettleOutcome;
-use crate::version::{VersionSelector, archived_in, archives_of, may_have_archives};
+use crate::Jobs;
 
 pub(super) const JOB: &str = "rebalance";
 /// Objects that are worked on at the same time.
@@ -89,9 +90,9 @@ impl Rebalancer {
         mut progress: impl FnMut(PayloadMoveProgress),
     ) -> Result<PayloadMoveProgress> {
         let (mut followed, skip_log) = (PayloadMoveProgress::default(), SkippedItems::new(JOB));
-        let mut checked_at = self.runtime().now();
+        let mut checked_at = self.store.runtime().now();
         for space in SPACES {
-            for incarnation in self.sets().incarnations(set, &[space]).await? {
+            for incarnation in self.store.sets().incarnations(set, &[space]).await? {
                 let range = Range::all(set, Key::new(space, incarnation, b""));
                 let range =
                     range.with_markers().with_forwarded().skipping_failures(Some(&skip_log));
@@ -101,11 +102,11 @@ impl Rebalancer {
                     if objects.is_empty() {
                         break;
                     }
-                    if self.runtime().now().since(checked_at) >= PAUSE_CHECK_INTERVAL {
-                        self.registers().read_assignment().await?;
-                        checked_at = self.runtime().now();
+                    if self.store.runtime().now().since(checked_at) >= PAUSE_CHECK_INTERVAL {
+                        self.store.registers().read_assignment().await?;
+                        checked_at = self.store.runtime().now();
                     }
-                    if self.registers().assignment_cache().known().is_paused() {
+                    if self.store.registers().assignment_cache().known().is_paused() {
                         return Ok(PayloadMoveProgress {
                             seals: followed.seals + objects.len() as u64,
                             ..followed
@@ -121,7 +122,10 @@ impl Rebalancer {
                                 followed.bytes += ended.iter().map(|seal| seal.size()).sum::<u64>();
                             }
                             Err(error) => {
-                                self.registers().report_skipped_key(JOB, &seals[0].0, &error).await
+                                self.store
+                                    .registers()
+                                    .report_skipped_key(JOB, &seals[0].0, &error)
+                                    .await
                             }
                         }
                     }
@@ -143,11 +147,11 @@ impl Rebalancer {
         let mut objects: Vec<Vec<ForwardedKey>> = Vec::new();
         loop {
             let next = match seals.ahead.take() {
-                None => seals.range.next_here(&self.registers()).await?,
+                None => seals.range.next_here(&self.store.registers()).await?,
                 ahead => ahead,
             };
             let Some((key, record)) = next else { return Ok(objects) };
-            let is_due = record.payload_count() > 0 || self.sets().generation(set) > 0;
+            let is_due = record.payload_count() > 0 || self.store.sets().generation(set) > 0;
             if record.kind() != Kind::Moved || !is_due {
                 continue;
             }
@@ -173,16 +177,17 @@ impl Rebalancer {
         let (mut at_home, mut listed, mut released) =
             (vec![None; seals.len()], None, BTreeSet::new());
         let mut home = None;
-        if let Some(partition) = self.registers().partition_of_key(&seals[0].0).await? {
-            let assignment = self.registers().assignment().await?;
+        if let Some(partition) = self.store.registers().partition_of_key(&seals[0].0).await? {
+            let assignment = self.store.registers().assignment().await?;
             if assignment.move_of(partition).is_some() {
                 return Ok(Vec::new());
             }
             let set = assignment.set(partition);
             // Every step on the new set fails if the partition moves on.
-            let routed = self.with_scope(KeyScope::Request { partition, home: set });
+            let routed =
+                self.store.with_scope(KeyScope::Request { partition, home: set }).rebalancer();
             for ((key, _), at_home) in seals.iter().zip(&mut at_home) {
-                let read = routed.registers().read_key(set, key).await?;
+                let read = routed.store.registers().read_key(set, key).await?;
                 *at_home = read.head().map(|(_, record)| record.operation());
             }
             released = Box::pin(routed.move_open_parts(set, seals)).await;
@@ -225,7 +230,7 @@ impl Rebalancer {
             };
             match ending.await {
                 Ok(has_ended) => ended.extend(has_ended.then_some(&seal.1)),
-                Err(error) => self.registers().report_skipped_key(JOB, &seal.0, &error).await,
+                Err(error) => self.store.registers().report_skipped_key(JOB, &seal.0, &error).await,
             }
         }
         Ok(ended)
@@ -259,23 +264,23 @@ impl Rebalancer {
         }
         let (key, idle) = (key.clone(), Duration::ZERO);
         let orphan = Orphan { payload, key, operation, predates_restart: true, sealed: true, idle };
-        self.repair().needs_orphan(home, &orphan).await
+        self.store.repair().needs_orphan(home, &orphan).await
     }
 
     /// Whether every drive of `home` has the key. On a set that is being decommissioned, what a write
     /// needs is enough: the key can return only after its first set has released it.
     pub(super) async fn is_safe_on(&self, home: SetIndex, key: &Key) -> Result<bool> {
-        let outcome = self.repair().settle_key(home, key).await?;
+        let outcome = self.store.repair().settle_key(home, key).await?;
         if outcome != SettleOutcome::OnLiveDrives
-            || !self.registers().assignment_cache().known().is_leaving(home)
+            || !self.store.registers().assignment_cache().known().is_leaving(home)
         {
             return Ok(outcome == SettleOutcome::Fully);
         }
-        let Some((_, record)) = self.registers().decide_head(home, key).await? else {
+        let Some((_, record)) = self.store.registers().decide_head(home, key).await? else {
             return Ok(false);
         };
-        let payloads = self.payload_io().payloads_of(key, &record).await?;
-        Ok(self.sets().keep_to_acknowledge(payloads.into_iter()).await)
+        let payloads = self.store.payload_io().payloads_of(key, &record).await?;
+        Ok(self.store.sets().keep_to_acknowledge(payloads.into_iter()).await)
     }
 
     /// What the versions of `object` list, unless that is `known` already.
@@ -288,15 +293,20 @@ impl Rebalancer {
         if let Some(listed) = known.take() {
             return Ok(known.insert(listed));
         }
-        let head = self.registers().decide_head(home, object).await?;
+        let head = self.store.registers().decide_head(home, object).await?;
         let (mut payloads, is_all) = match may_have_archives(head.as_ref()) {
-            true => self.registers().noncurrent_payloads(home, object, &|_| true).await?,
+            true => self.store.registers().noncurrent_payloads(home, object, &|_| true).await?,
             false => (BTreeSet::new(), true),
         };
         let mut has_lost = false;
         if let Some((_, record)) = &head {
             payloads.extend(
-                self.payload_io().payloads_of(object, record).await?.iter().map(|one| one.payload),
+                self.store
+                    .payload_io()
+                    .payloads_of(object, record)
+                    .await?
+                    .iter()
+                    .map(|one| one.payload),
             );
             has_lost = record.kind() == Kind::Lost || !is_all;
         }
@@ -309,32 +319,35 @@ impl Rebalancer {
         key: &Key,
         seal: &Record,
     ) -> Result<()> {
-        let read = self.registers().read_key_here(set, key).await?;
+        let read = self.store.registers().read_key_here(set, key).await?;
         if read.head().is_none_or(|(_, record)| record.operation() != seal.operation()) {
             return Ok(());
         }
         // It goes on saying whether there were versions, whose archives may have seals of their own.
-        let tombstone = self.registers().tombstone().with_lineage(seal.lineage());
-        self.registers().write_key(set, Write::end_forwarding(key.clone(), tombstone, &read)).await
+        let tombstone = self.store.registers().tombstone().with_lineage(seal.lineage());
+        self.store
+            .registers()
+            .write_key(set, Write::end_forwarding(key.clone(), tombstone, &read))
+            .await
     }
 
     /// Writes payloads again that versions of an object have on other sets than the one where it lives. Returns
     /// whether all of its versions are whole there.
     async fn move_payloads(&self, home: SetIndex, object: &Key) -> Result<bool> {
-        let read = self.registers().read_key(home, object).await?;
+        let read = self.store.registers().read_key(home, object).await?;
         let Some((slot, record)) = read.head() else { return Ok(true) };
         let mut are_whole = true;
         if record.lineage().is_some() {
-            self.registers().take_over_all(home, &archives_of(object)).await?;
+            self.store.registers().take_over_all(home, &archives_of(object)).await?;
             let mut archives =
                 Range::all(home, archives_of(object)).with_markers().with_forwarded();
-            while let Some((archive, _)) = archives.next(&self.registers()).await? {
-                let archived = self.registers().read_key(home, &archive).await?;
+            while let Some((archive, _)) = archives.next(&self.store.registers()).await? {
+                let archived = self.store.registers().read_key(home, &archive).await?;
                 let which = archived_in(&archive).map(|(_, which)| which);
                 if let (Some(which), Some((_, record))) = (which, archived.head()) {
                     let brought = self.move_payload(home, &archive, record, which, &archived).await;
                     if let Err(error) = &brought {
-                        self.registers().report_skipped_key(JOB, &archive, error).await;
+                        self.store.registers().report_skipped_key(JOB, &archive, error).await;
                     }
                     are_whole &= brought == Ok(true);
                 }
@@ -357,7 +370,7 @@ impl Rebalancer {
             return Ok(true);
         }
         let is_elsewhere = |layout: &Layout| layout.set != home.0;
-        if !self.payload_io().payloads_of(key, record).await?.iter().any(is_elsewhere) {
+        if !self.store.payload_io().payloads_of(key, record).await?.iter().any(is_elsewhere) {
             return self.is_safe_on(home, key).await;
         }
         let (fields, copy) = self.rewritten(home, key, record, before).await?;
@@ -365,7 +378,7 @@ impl Rebalancer {
         let fields = Fields { lineage, ..fields };
         let condition = Condition::Record(record.operation());
         let write = Write::staged(key.clone(), Record::encode(&fields), condition, before, copy);
-        match self.registers().write_key(home, write).await {
+        match self.store.registers().write_key(home, write).await {
             // It was overwritten or updated, or is an archive by now.
             Err(Error::PreconditionFailed | Error::NoSuchKey) => Ok(false),
             written => written.map(|()| false),

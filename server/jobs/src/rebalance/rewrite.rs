@@ -13,23 +13,23 @@ use basalt_engine::record::{Fields, Layout, PayloadForm, Record};
 use basalt_engine::request::SmallShard;
 use basalt_engine::seam::Random;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, OperationId, SetIndex, VersionId};
+use basalt_store::api::{Condition, Source, StorageClass};
+use basalt_store::error::Result;
+use basalt_store::format::manifest;
+use basalt_store::format::tier_stub::restore_of;
+use basalt_store::format::upload::names_in;
+use basalt_store::placement::KeyLocation;
+use basalt_store::register::head::KeyRead;
+use basalt_store::register::range::Range;
+use basalt_store::register::write::Write;
+use basalt_store::staging::restage::FromDrives;
+use basalt_store::staging::stage::{self, Staged};
+use basalt_store::upload::{UploadLocation, new_id};
+use basalt_store::version::archived_in;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::Rebalancer;
 use super::payloads::{ForwardedKey, ReferencedPayloads};
-use crate::api::{Condition, Source, StorageClass};
-use crate::error::Result;
-use crate::format::manifest;
-use crate::format::tier_stub::restore_of;
-use crate::format::upload::names_in;
-use crate::placement::KeyLocation;
-use crate::register::head::KeyRead;
-use crate::register::range::Range;
-use crate::register::write::Write;
-use crate::staging::restage::FromDrives;
-use crate::staging::stage::{self, Staged};
-use crate::upload::{UploadLocation, new_id};
-use crate::version::archived_in;
 
 /// Parts that are written again at the same time.
 const PARTS_IN_FLIGHT: usize = 4;
@@ -44,10 +44,10 @@ impl Rebalancer {
         record: &Record,
         before: &KeyRead,
     ) -> Result<(Fields, Option<SmallShard>)> {
-        let drives = self.sets().drive_count(home) as u64;
-        let first_drive = DriveIndex((self.runtime().random_u64() % drives) as u8);
+        let drives = self.store.sets().drive_count(home) as u64;
+        let first_drive = DriveIndex((self.store.runtime().random_u64() % drives) as u8);
         let place = KeyLocation { set: home, first_drive };
-        let operation = OperationId(self.runtime().random_u128());
+        let operation = OperationId(self.store.runtime().random_u128());
         let rewriting = PayloadRewrite { rebalancer: self, place, key, record, before, operation };
         let (payloads, copy) = rewriting.payloads().await?;
         Ok((Fields { operation, payloads, ..record.fields() }, copy))
@@ -65,13 +65,13 @@ impl Rebalancer {
         let prefix =
             Key::new(Keyspace::Uploads, object.bucket(), &[object.name(), &[0; 7]].concat());
         let (mut range, mut found) = (Range::all(home, prefix), Vec::new());
-        while let Some((key, _)) = range.next(&self.registers()).await? {
+        while let Some((key, _)) = range.next(&self.store.registers()).await? {
             found.extend(
                 names_in(key.name())
                     .map(|(name, id)| UploadLocation::new(place, key.bucket(), name, id)),
             );
         }
-        if self.uploads().minio().may_have_keys() {
+        if self.store.minio().may_have_keys() {
             // The others may belong to the conversion.
             found.retain(|names| {
                 seals.iter().any(|(_, seal)| {
@@ -88,12 +88,12 @@ impl Rebalancer {
         names: &UploadLocation,
         listed: &mut Option<ReferencedPayloads>,
     ) -> Result<()> {
-        let before = self.registers().read_key(names.place.set, &names.upload).await?;
+        let before = self.store.registers().read_key(names.place.set, &names.upload).await?;
         if before.live().is_none() {
             return Ok(());
         }
         self.end_parts_of(names, listed).await?;
-        self.uploads().end_upload(names, &before).await
+        self.store.uploads().end_upload(names, &before).await
     }
 
     /// Ends the keys of an upload's parts. Their payloads belong to the object, if that lists them.
@@ -104,7 +104,10 @@ impl Rebalancer {
     ) -> Result<()> {
         let ReferencedPayloads { payloads, has_lost } =
             self.listed_once(names.place.set, &names.object, listed).await?;
-        self.uploads().end_parts(names, |payload| *has_lost || payloads.contains(&payload)).await
+        self.store
+            .uploads()
+            .end_parts(names, |payload| *has_lost || payloads.contains(&payload))
+            .await
     }
 }
 
@@ -128,7 +131,8 @@ impl PayloadRewrite<'_> {
     async fn payloads(&self) -> Result<(Vec<Layout>, Option<SmallShard>)> {
         let own: Vec<Layout> = self.record.payloads().collect();
         if self.record.form() == PayloadForm::Manifest {
-            let manifest = self.rebalancer.payload_io().whole_manifest(self.key, &own[0]).await?;
+            let manifest =
+                self.rebalancer.store.payload_io().whole_manifest(self.key, &own[0]).await?;
             let parts = self.parts(manifest.payloads).await?;
             let bytes = manifest::encode(&parts, &manifest.parts);
             let size = bytes.len() as u64;
@@ -152,6 +156,7 @@ impl PayloadRewrite<'_> {
         let object = archived_in(self.key).map_or_else(|| self.key.clone(), |(object, _)| object);
         let names = upload_of(self.place, &object, self.record.version());
         self.rebalancer
+            .store
             .uploads()
             .begin_internal(&names, StorageClass::from_stored(self.record.class()))
             .await?;
@@ -169,7 +174,7 @@ impl PayloadRewrite<'_> {
             return Ok(layout.clone());
         }
         let key = names.part(number);
-        let before = self.rebalancer.registers().read_key(set, &key).await?;
+        let before = self.rebalancer.store.registers().read_key(set, &key).await?;
         // The version of such a part says which payload it was made of.
         let version = VersionId(layout.payload.0);
         let there = before.live().filter(|record| record.version() == version);
@@ -177,14 +182,14 @@ impl PayloadRewrite<'_> {
         if let Some(there) = there.filter(|there| there.set == set.0) {
             return Ok(Layout { part: layout.part, ..there });
         }
-        let operation = OperationId(self.rebalancer.runtime().random_u128());
+        let operation = OperationId(self.rebalancer.store.runtime().random_u128());
         let mut body = self.body(layout);
         let staged = self.stage(&key, operation, layout.bytes, layout.part, &mut body).await?;
         let class = StorageClass::from_stored(self.record.class());
-        let record = self.rebalancer.uploads().internal_part(names, version, class, &staged);
+        let record = self.rebalancer.store.uploads().internal_part(names, version, class, &staged);
         let moved = record.payload(0);
         let write = Write::staged(key, record, Condition::None, &before, staged.copy);
-        self.rebalancer.registers().write_key(set, write).await?;
+        self.rebalancer.store.registers().write_key(set, write).await?;
         Ok(moved)
     }
 
@@ -197,7 +202,7 @@ impl PayloadRewrite<'_> {
         body: &mut impl Source,
     ) -> Result<Staged> {
         let class = StorageClass::from_stored(self.record.class());
-        let layout = self.rebalancer.stager().layout(
+        let layout = self.rebalancer.store.stager().layout(
             operation,
             self.place,
             class,
@@ -206,10 +211,10 @@ impl PayloadRewrite<'_> {
             self.before,
         )?;
         let layout = layout.expect("a payload is not empty");
-        stage::stage(&self.rebalancer.stager(), key, operation, layout, body).await
+        stage::stage(&self.rebalancer.store.stager(), key, operation, layout, body).await
     }
 
     fn body(&self, layout: &Layout) -> FromDrives {
-        FromDrives::new(&self.rebalancer.stager(), self.key, layout)
+        FromDrives::new(&self.rebalancer.store.stager(), self.key, layout)
     }
 }

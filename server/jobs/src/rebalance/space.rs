@@ -1,12 +1,12 @@
 //! The space of erasure sets, which decides their shares and whether a pool can be decommissioned.
 
 use basalt_engine::units::SetIndex;
+use basalt_store::api::StorageClass;
+use basalt_store::error::{Error, Result};
+use basalt_store::placement::PARTITIONS;
+use basalt_store::placement::assignment::Assignment;
 
 use super::Rebalancer;
-use crate::api::StorageClass;
-use crate::error::{Error, Result};
-use crate::placement::PARTITIONS;
-use crate::placement::assignment::Assignment;
 
 /// The unit of a share.
 const SHARE_BYTES: u64 = 1 << 20;
@@ -57,8 +57,8 @@ pub(super) fn shortage(next: &Assignment, spaces: &[Space]) -> Option<(SetIndex,
 impl Rebalancer {
     /// By set number. Removed sets have no space.
     pub(super) async fn spaces(&self) -> Result<Vec<Space>> {
-        let mut spaces = vec![Space::default(); self.sets().count().into()];
-        for set in self.sets().indexes() {
+        let mut spaces = vec![Space::default(); self.store.sets().count().into()];
+        for set in self.store.sets().indexes() {
             spaces[usize::from(set.0)] = self.space(set).await?;
         }
         Ok(spaces)
@@ -67,12 +67,13 @@ impl Rebalancer {
     /// The smallest and the fullest drive count for all.
     pub(super) async fn space(&self, set: SetIndex) -> Result<Space> {
         let drives = self.statuses(set).await;
-        if let short_by @ 1.. = self.sets().quorums(set).accept.saturating_sub(drives.len()) as u32
+        if let short_by @ 1.. =
+            self.store.sets().quorums(set).accept.saturating_sub(drives.len()) as u32
         {
             return Err(Error::Unavailable { set, action: "take part in rebalancing", short_by });
         }
-        let parity = self.sets().parity(set, StorageClass::Standard);
-        let data = self.sets().drive_count(set) as u64 - u64::from(parity);
+        let parity = self.store.sets().parity(set, StorageClass::Standard);
+        let data = self.store.sets().drive_count(set) as u64 - u64::from(parity);
         let used = drives.iter().map(|drive| drive.payload_bytes + drive.keys * KEY_BYTES);
         Ok(Space {
             capacity: data * drives.iter().map(|drive| drive.capacity_bytes).min().unwrap_or(0),

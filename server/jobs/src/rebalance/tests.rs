@@ -1,13 +1,16 @@
 //! Step-by-step tests of forwarding records, from the move of their logs to their deletion.
 
-use basalt_engine::record::Kind;
+use basalt_engine::record::{
+    ExternalVersionId, Kind, ObjectLockState, PendingFlags, RecordExtension, Transform,
+};
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex, Slot};
+use basalt_store::placement::assignment::Move;
+use basalt_store::testing::{DRIVES, TestStore, WALL_START_MS, bare_record};
+use basalt_store::{BytesSource, Condition, Deletion, Put, Store, Versioning};
+use bytes::Bytes;
 
-use crate::api::{Condition, Deletion};
-use crate::placement::assignment::Move;
-use crate::store::Store;
-use crate::testing::{DRIVES, TestStore, bare_record};
+use crate::Jobs;
 
 type Grown = Store;
 
@@ -86,4 +89,42 @@ fn a_later_move_does_not_bring_back_what_is_purged_and_still_sealed() {
         store.repair().settle_key(first.from, &key).await.unwrap();
         assert_eq!(kind_on(&store, first.to, &key).await, None);
     });
+}
+
+#[test]
+fn a_rewritten_record_keeps_its_extension() {
+    for size in [5, 100_000] {
+        let world = TestStore::new(1, WALL_START_MS).upgraded();
+        let store = world.store.for_records();
+        world.simulation.block_on(&world.runtime, async move {
+            let (buckets, objects, key) = (store.buckets(), store.objects(), Bytes::from("key"));
+            buckets.create("bucket").await.unwrap();
+            buckets
+                .set_versioning("bucket", Versioning::Enabled, Default::default())
+                .await
+                .unwrap();
+            let extension = RecordExtension {
+                transform: Transform::Encrypted,
+                wrapped_key: Bytes::from_static(b"wrapped"),
+                protection: ObjectLockState { retention: None, is_held: true },
+                pending: PendingFlags::ALL,
+                external_id: ExternalVersionId::new(b"01G65Z755AFWAKHE12NY0CQ9FH"),
+            };
+            let (bucket, (class, metadata, tags, condition)) =
+                ("bucket".into(), Default::default());
+            let put = Put { bucket, key: key.clone(), size, class, metadata, tags, condition };
+            let mut body = BytesSource::new(vec![7; size as usize].into());
+            let written = Box::pin(objects.put_extended(put, extension.clone(), &mut body)).await;
+            basalt_store::testing::minio::put(&store, "bucket", "key", "newer".into())
+                .await
+                .unwrap();
+
+            let object =
+                objects.object("bucket", &key, written.unwrap().name, false).await.unwrap();
+            let (set, key, record) = (SetIndex(0), object.key, object.record);
+            let before = store.registers().read_key(set, &key).await.unwrap();
+            let rewritten = store.rebalancer().rewritten(set, &key, &record, &before).await;
+            assert_eq!(rewritten.unwrap().0.extension, extension);
+        });
+    }
 }

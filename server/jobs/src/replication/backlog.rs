@@ -9,23 +9,24 @@ use std::collections::{BTreeMap, VecDeque};
 use basalt_engine::record::{Fields, Kind, Record};
 use basalt_engine::request::ListAfter;
 use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex, Slot};
+use basalt_store::api::Bucket;
+use basalt_store::error::{Error, Result};
+use basalt_store::format::replication_status::VersionReplication;
+use basalt_store::object::routed::RoutedKey;
+use basalt_store::register::noncurrent::Version;
+use basalt_store::register::range::Range;
+use basalt_store::register::records::own_id;
+use basalt_store::replication_queue::tasks::{PendingRemoval, task_key};
+use basalt_store::rules::merge::Stamps;
+use basalt_store::rules::replication::Targets;
+use basalt_store::version::{
+    VersionName, VersionSelector, archive_slot, archived_in, archives_of, generation_of,
+};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::Replication;
-use crate::api::Bucket;
-use crate::error::{Error, Result};
-use crate::format::replication_status::VersionReplication;
-use crate::object::routed::RoutedKey;
-use crate::register::noncurrent::Version;
-use crate::register::range::Range;
-use crate::register::records::own_id;
-use crate::replication_queue::tasks::{PendingRemoval, task_key};
-use crate::rules::merge::Stamps;
-use crate::rules::replication::Targets;
-use crate::version::{
-    VersionName, VersionSelector, archive_slot, archived_in, archives_of, generation_of,
-};
+use crate::core_state;
 
 /// The archives of a key with no more slots than this are all listed, without asking which are pending.
 const FEW_SLOTS: u32 = 32;
@@ -97,7 +98,7 @@ impl StatusWrites {
 impl Replication {
     /// Whether the bucket had replication rules when this core last read it, or is not cached.
     pub fn may_have_rules(&self, bucket: &str) -> bool {
-        self.registers().cached_bucket(bucket).is_none_or(|cached| cached.is_replicated)
+        self.store.registers().cached_bucket(bucket).is_none_or(|cached| cached.is_replicated)
     }
 
     pub(super) async fn find_version(
@@ -111,7 +112,7 @@ impl Replication {
             let read = home.registers().read_key(home.place.set, &object).await?;
             home.registers().version_named(home.place.set, &object, &read, name, false).await
         };
-        self.objects().read_routed(&bucket.name, key, find).await
+        self.store.objects().read_routed(&bucket.name, key, find).await
     }
 
     /// The named version, if it exists and is pending.
@@ -146,7 +147,7 @@ impl Replication {
         Box::pin(async move {
             let key = task_key(bucket.incarnation, task);
             loop {
-                let read = self.registers().read_key(set, &key).await?;
+                let read = self.store.registers().read_key(set, &key).await?;
                 let stored = read
                     .live()
                     .map(|record| serde_json::from_slice::<PendingRemoval>(&record.metadata()));
@@ -154,6 +155,7 @@ impl Replication {
                 change(&mut removal.owed);
                 let left = Some(&removal).filter(|left| !left.owed.is_empty());
                 match self
+                    .store
                     .replication_queue()
                     .write_task(set, key.clone(), (&read, read.condition()), left)
                     .await
@@ -184,8 +186,8 @@ impl Replication {
     ) -> LocalBoxFuture<'a, Result<Vec<PendingVersion>>> {
         Box::pin(async move {
             let object = Key::new(Keyspace::Objects, bucket.incarnation, key);
-            let find = async |home: RoutedKey| home.pending_versions(&object, ignored).await;
-            self.objects().write_routed(&bucket.name, key, find).await
+            let find = async |home: RoutedKey| pending_versions(&home, &object, ignored).await;
+            self.store.objects().write_routed(&bucket.name, key, find).await
         })
     }
 
@@ -204,7 +206,7 @@ impl Replication {
             {
                 return Ok(());
             }
-            let writes = &self.state.status_writes;
+            let writes = &core_state(&self.store).status_writes;
             let note = |replication_state: &mut VersionReplication, (former, operation)| {
                 if !replication_state.is_replica {
                     replication_state.arrived.retain(|target| !void.contains(target));
@@ -247,100 +249,96 @@ impl Replication {
         let write = async |home: RoutedKey| {
             home.update_version_or_marker(&object, (true, true), Some(name), change).await
         };
-        match self.objects().write_routed(&bucket.name, key, write).await {
+        match self.store.objects().write_routed(&bucket.name, key, write).await {
             Err(Error::NoSuchVersion) => Ok(()),
             written => written.map(drop),
         }
     }
 }
 
-impl RoutedKey {
-    /// The archives of `key` among which all pending ones are, and the last of those if it is known.
-    async fn pending_noncurrent(&self, key: &Key, head: Slot) -> (Range, Option<Key>) {
-        let (set, prefix) = (self.place.set, archives_of(key));
-        let from = |after| Range::from(set, prefix.clone(), after).with_markers().with_forwarded();
-        if head.sequence <= FEW_SLOTS {
+/// The archives of `key` among which all pending ones are, and the last of those if it is known.
+async fn pending_noncurrent(home: &RoutedKey, key: &Key, head: Slot) -> (Range, Option<Key>) {
+    let (set, prefix) = (home.place.set, archives_of(key));
+    let from = |after| Range::from(set, prefix.clone(), after).with_markers().with_forwarded();
+    if head.sequence <= FEW_SLOTS {
+        return (from(None), None);
+    }
+    // An archive is certified on W drives from the start, so one of R voting drives reports it.
+    let (mut first, mut last, mut after) = (None, None, Some(prefix.clone()));
+    while after.is_some() {
+        let (page, has_more, heard) = home.sets().pending_of_drives(set, after).await;
+        if (heard & home.sets().voting_drives(set)).len() < home.sets().quorums(set).read {
             return (from(None), None);
         }
-        // An archive is certified on W drives from the start, so one of R voting drives reports it.
-        let (mut first, mut last, mut after) = (None, None, Some(prefix.clone()));
-        while after.is_some() {
-            let (page, has_more, heard) = self.sets().pending_of_drives(set, after).await;
-            if (heard & self.sets().voting_drives(set)).len() < self.sets().quorums(set).read {
-                return (from(None), None);
-            }
-            let is_own = |archive: &Key| archive.as_bytes().starts_with(prefix.as_bytes());
-            after = page.keys().last().filter(|last| has_more && is_own(last)).cloned();
-            first = first.or(page.keys().next().cloned().filter(is_own));
-            last = page.into_keys().rfind(is_own).or(last);
-        }
-        let (Some(first), Some(last)) = (&first, &last) else {
-            return (from(None).ended(), None);
-        };
-        let range = match (archived_in(first), archived_in(last)) {
-            (Some((_, VersionSelector::Of(newest))), Some((_, VersionSelector::Of(oldest)))) => {
-                let before = VersionSelector::Of(newest.next()).archive(key, newest.generation);
-                let count = newest.sequence.abs_diff(oldest.sequence).saturating_add(2);
-                from(Some(ListAfter::Key(before))).in_pages_of(count)
-            }
-            _ => from(None),
-        };
-        (range, Some(last.clone()))
+        let is_own = |archive: &Key| archive.as_bytes().starts_with(prefix.as_bytes());
+        after = page.keys().last().filter(|last| has_more && is_own(last)).cloned();
+        first = first.or(page.keys().next().cloned().filter(is_own));
+        last = page.into_keys().rfind(is_own).or(last);
     }
+    let (Some(first), Some(last)) = (&first, &last) else {
+        return (from(None).ended(), None);
+    };
+    let range = match (archived_in(first), archived_in(last)) {
+        (Some((_, VersionSelector::Of(newest))), Some((_, VersionSelector::Of(oldest)))) => {
+            let before = VersionSelector::Of(newest.next()).archive(key, newest.generation);
+            let count = newest.sequence.abs_diff(oldest.sequence).saturating_add(2);
+            from(Some(ListAfter::Key(before))).in_pages_of(count)
+        }
+        _ => from(None),
+    };
+    (range, Some(last.clone()))
+}
 
-    fn pending_versions<'a>(
-        &'a self,
-        key: &'a Key,
-        ignored: &'a Targets,
-    ) -> LocalBoxFuture<'a, Result<Vec<PendingVersion>>> {
-        Box::pin(async move {
-            let set = self.place.set;
-            let read = self.registers().read_key(set, key).await?;
-            let (head, slot) = (Version::of_head(&read), read.slot());
-            let of_head =
-                head.as_ref().and_then(|head| PendingVersion::of(head.which, &head.record));
-            let is_head_pending = of_head.is_some();
-            let mut pending_versions: VecDeque<(Slot, PendingVersion)> = of_head
-                .filter(|head| !head.owed.is_subset(ignored))
-                .map(|pending_version| (archive_slot(slot), pending_version))
-                .into_iter()
-                .collect();
-            if slot.sequence > 1 {
-                self.registers().take_over_all(set, &archives_of(key)).await?;
-                let (mut archives, last) = self.pending_noncurrent(key, slot).await;
-                while let Some((archive, at, record)) =
-                    archives.next_slot(&self.registers()).await?
-                    && last.as_ref().is_none_or(|last| archive <= *last)
+fn pending_versions<'a>(
+    home: &'a RoutedKey,
+    key: &'a Key,
+    ignored: &'a Targets,
+) -> LocalBoxFuture<'a, Result<Vec<PendingVersion>>> {
+    Box::pin(async move {
+        let set = home.place.set;
+        let read = home.registers().read_key(set, key).await?;
+        let (head, slot) = (Version::of_head(&read), read.slot());
+        let of_head = head.as_ref().and_then(|head| PendingVersion::of(head.which, &head.record));
+        let is_head_pending = of_head.is_some();
+        let mut pending_versions: VecDeque<(Slot, PendingVersion)> = of_head
+            .filter(|head| !head.owed.is_subset(ignored))
+            .map(|pending_version| (archive_slot(slot), pending_version))
+            .into_iter()
+            .collect();
+        if slot.sequence > 1 {
+            home.registers().take_over_all(set, &archives_of(key)).await?;
+            let (mut archives, last) = pending_noncurrent(home, key, slot).await;
+            while let Some((archive, at, record)) = archives.next_slot(&home.registers()).await?
+                && last.as_ref().is_none_or(|last| archive <= *last)
+            {
+                let Some((_, which)) = archived_in(&archive) else { continue };
+                let Some(pending_version) = PendingVersion::of(which, &record) else {
+                    continue;
+                };
+                if head.as_ref().is_some_and(|head| head.which == which) {
+                    if !is_head_pending {
+                        // A write that came to nothing has left it, as it was then.
+                        home.registers().reconcile_noncurrent(set, &archive).await?;
+                    }
+                    continue;
+                }
+                let place = match which {
+                    VersionSelector::Of(of) => archive_slot(of),
+                    VersionSelector::Null => at,
+                };
+                // What came after the head that was read would overtake it.
+                if generation_of(&archive) == slot.generation
+                    && place < archive_slot(slot)
+                    && !pending_version.owed.is_subset(ignored)
                 {
-                    let Some((_, which)) = archived_in(&archive) else { continue };
-                    let Some(pending_version) = PendingVersion::of(which, &record) else {
-                        continue;
-                    };
-                    if head.as_ref().is_some_and(|head| head.which == which) {
-                        if !is_head_pending {
-                            // A write that came to nothing has left it, as it was then.
-                            self.registers().reconcile_noncurrent(set, &archive).await?;
-                        }
-                        continue;
-                    }
-                    let place = match which {
-                        VersionSelector::Of(of) => archive_slot(of),
-                        VersionSelector::Null => at,
-                    };
-                    // What came after the head that was read would overtake it.
-                    if generation_of(&archive) == slot.generation
-                        && place < archive_slot(slot)
-                        && !pending_version.owed.is_subset(ignored)
-                    {
-                        pending_versions.push_back((place, pending_version));
-                    }
-                    if pending_versions.len() > PENDING_VERSIONS_MAX {
-                        pending_versions.pop_front();
-                    }
+                    pending_versions.push_back((place, pending_version));
+                }
+                if pending_versions.len() > PENDING_VERSIONS_MAX {
+                    pending_versions.pop_front();
                 }
             }
-            pending_versions.make_contiguous().sort_by_key(|(place, _)| *place);
-            Ok(pending_versions.into_iter().map(|(_, pending_version)| pending_version).collect())
-        })
-    }
+        }
+        pending_versions.make_contiguous().sort_by_key(|(place, _)| *place);
+        Ok(pending_versions.into_iter().map(|(_, pending_version)| pending_version).collect())
+    })
 }

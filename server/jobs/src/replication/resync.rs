@@ -10,21 +10,23 @@ use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::SetIndex;
+use basalt_store::api::{Bucket, ListVersions, ListedVersion, VersionsFrom};
+use basalt_store::error::{Error, Result};
+use basalt_store::format::replication_status::VersionReplication;
+use basalt_store::format::set_keys::RESYNCS;
+use basalt_store::placement::LEGACY_RECORD_SET;
+use basalt_store::register::skipped::SkippedItems;
+use basalt_store::replication_queue::tasks::{
+    Bookmark, NAMING_TAKES_MS, PAGE, is_marking, task_key,
+};
+use basalt_store::rules::replication::{ReplicatedChange, Rules, TargetId, Targets};
+use basalt_store::version::VersionName;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::Replication;
-use crate::api::{Bucket, ListVersions, ListedVersion, VersionsFrom};
-use crate::error::{Error, Result};
-use crate::format::replication_status::VersionReplication;
-use crate::format::set_keys::RESYNCS;
-use crate::placement::LEGACY_RECORD_SET;
-use crate::register::skipped::SkippedItems;
-use crate::replication_queue::tasks::{Bookmark, NAMING_TAKES_MS, PAGE, is_marking, task_key};
-use crate::rules::replication::{ReplicatedChange, Rules, TargetId, Targets};
-use crate::version::VersionName;
 
 /// The scan starts this long after the request. Senders cache a target's address and its resync for
 /// a shorter time.
@@ -160,8 +162,8 @@ impl Replication {
         request: ResyncRequest,
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            let (target, run) = (request.target, self.runtime().random_u64());
-            let started_ms = self.runtime().wall().0;
+            let (target, run) = (request.target, self.store.runtime().random_u64());
+            let started_ms = self.store.runtime().wall().0;
             let stored = StoredRequest { request, run, started_ms, is_canceled: false };
             // No request is stored without a task that will run it.
             self.set_resync_task(bucket, target, None).await?;
@@ -179,10 +181,11 @@ impl Replication {
     ) -> Result<()> {
         let key = task_key(bucket.incarnation, &format!("{RESYNCS}{target}"));
         let may_hold =
-            |set: &SetIndex| self.sets().has_record_members() || *set == LEGACY_RECORD_SET;
+            |set: &SetIndex| self.store.sets().has_record_members() || *set == LEGACY_RECORD_SET;
         let mut result = Ok(());
-        for set in self.sets().indexes().filter(may_hold) {
-            result = self.replication_queue().set_task(set, key.clone(), Some(&is_marking)).await;
+        for set in self.store.sets().indexes().filter(may_hold) {
+            result =
+                self.store.replication_queue().set_task(set, key.clone(), Some(&is_marking)).await;
             if result.is_ok() {
                 break;
             }
@@ -237,14 +240,14 @@ impl Replication {
         Box::pin(async move {
             let key = task_key(bucket.incarnation, &format!("{RESYNCS}{target}"));
             // The task is read first, because a new resync writes it last.
-            let task = self.registers().read_key(set, &key).await?;
+            let task = self.store.registers().read_key(set, &key).await?;
             if task.live().is_some_and(|task| {
                 task.metadata() == "null"
-                    && self.runtime().wall().0 < task.modified_ms() + NAMING_TAKES_MS
+                    && self.store.runtime().wall().0 < task.modified_ms() + NAMING_TAKES_MS
             }) {
                 return Ok(false);
             }
-            let queue = self.replication_queue();
+            let queue = self.store.replication_queue();
             let set_task = async |is_marking: Option<bool>| match queue
                 .write_task(set, key, (&task, task.condition()), is_marking.as_ref())
                 .await
@@ -260,26 +263,28 @@ impl Replication {
                 return set_task(Some(false)).await;
             }
             if !resync.progress.is_marked && resync.progress.bookmark.is_none() {
-                match self.runtime().wall().0.checked_sub(resync.started_ms) {
+                match self.store.runtime().wall().0.checked_sub(resync.started_ms) {
                     Some(..RESYNC_DELAY_MS) => return Ok(false),
                     Some(_) => {}
                     // This clock is behind, and does not tell the age of the request.
-                    None => self.runtime().sleep(Duration::from_millis(RESYNC_DELAY_MS)).await,
+                    None => {
+                        self.store.runtime().sleep(Duration::from_millis(RESYNC_DELAY_MS)).await
+                    }
                 }
             }
             let mut progress = self.resync_page(bucket, &resync).await?;
             if progress == resync.progress {
                 return Ok(false);
             }
-            progress.updated_ms = self.runtime().wall().0;
+            progress.updated_ms = self.store.runtime().wall().0;
             self.write_resync(bucket, PROGRESS, target, &progress).await.map(|()| true)
         })
     }
 
     async fn resync_page(&self, bucket: &Bucket, resync: &Resync) -> Result<ResyncProgress> {
-        let bucket = self.registers().read_bucket(&bucket.name).await?;
-        let rules =
-            resync.apply_to(&self.replication_queue().rules(&bucket).await?.unwrap_or_default());
+        let bucket = self.store.registers().read_bucket(&bucket.name).await?;
+        let rules = resync
+            .apply_to(&self.store.replication_queue().rules(&bucket).await?.unwrap_or_default());
         let (mut progress, skip_log) = (resync.progress.clone(), SkippedItems::new("resync"));
         if !rules.targets().contains(&resync.request.target) {
             return Ok(ResyncProgress { state: ResyncState::Canceled, ..progress });
@@ -302,7 +307,7 @@ impl Replication {
             after,
             limit: PAGE,
         };
-        let listing = self.lister().list_versions_for(list, Some(&skip_log)).await?;
+        let listing = self.store.lister().list_versions_for(list, Some(&skip_log)).await?;
         let next = match listing.next {
             Some(VersionsFrom::Version(key, name)) => {
                 Some((String::from_utf8_lossy(&key).into_owned(), name.to_string()))
@@ -318,7 +323,8 @@ impl Replication {
         setting: &str,
         target: TargetId,
     ) -> Result<Option<T>> {
-        let stored = self.buckets().setting(&bucket.name, &format!("{setting}/{target}")).await?;
+        let stored =
+            self.store.buckets().setting(&bucket.name, &format!("{setting}/{target}")).await?;
         Ok(stored.and_then(|stored| serde_json::from_slice(&stored).ok()))
     }
 
@@ -330,7 +336,8 @@ impl Replication {
         value: &impl Serialize,
     ) -> Result<()> {
         let value = serde_json::to_vec(value).expect("texts and numbers");
-        self.buckets()
+        self.store
+            .buckets()
             .set_setting(&bucket.name, &format!("{setting}/{target}"), Some(value.into()))
             .await
     }

@@ -7,20 +7,20 @@ use std::collections::BTreeSet;
 use basalt_engine::checksum::crc64;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex, Slot};
+use basalt_store::api::Bucket;
+use basalt_store::error::Result;
+use basalt_store::format::set_keys::{
+    CATCHING_UP, REMOVALS, REPEATED_REMOVALS, REPLICA_UPLOADS, RESCAN, RESYNCS,
+};
+use basalt_store::register::noncurrent::Version;
+use basalt_store::replication_queue::PendingRemoval;
+use basalt_store::replication_queue::tasks::repeated_removals_at;
+use basalt_store::rules::replication::TargetId;
+use basalt_store::version::archived_in;
 use bytes::Bytes;
 
 use super::Replication;
 use super::backlog::PendingVersion;
-use crate::api::Bucket;
-use crate::error::Result;
-use crate::format::set_keys::{
-    CATCHING_UP, REMOVALS, REPEATED_REMOVALS, REPLICA_UPLOADS, RESCAN, RESYNCS,
-};
-use crate::register::noncurrent::Version;
-use crate::replication_queue::PendingRemoval;
-use crate::replication_queue::tasks::repeated_removals_at;
-use crate::rules::replication::TargetId;
-use crate::version::archived_in;
 
 /// The page size of the search for buckets, which needs only one key of each.
 const SEARCH_PAGE: u32 = 16;
@@ -119,8 +119,8 @@ impl BacklogCursor {
     /// Returns the next page and whether it is the last. The first page follows the last.
     pub async fn next(&mut self, replication: &Replication) -> (Vec<PendingItem>, bool) {
         let (mut page, has_more, _) =
-            replication.sets().pending_of_drives(self.set, Some(self.after.clone())).await;
-        let end = end_of_due(&self.after, replication.runtime().wall().0);
+            replication.store.sets().pending_of_drives(self.set, Some(self.after.clone())).await;
+        let end = end_of_due(&self.after, replication.store.runtime().wall().0);
         let continues = page.split_off(&end).is_empty() && has_more;
         let last = page.keys().next_back().filter(|_| continues).cloned();
         let is_last = last.is_none();
@@ -135,8 +135,8 @@ impl Replication {
     pub async fn pending_buckets(&self, set: SetIndex) -> BTreeSet<Incarnation> {
         let (mut buckets, mut after) = (BTreeSet::new(), None);
         loop {
-            let (page, has_more, _) = self.sets().pending_page(set, after, SEARCH_PAGE).await;
-            let now_ms = self.runtime().wall().0;
+            let (page, has_more, _) = self.store.sets().pending_page(set, after, SEARCH_PAGE).await;
+            let now_ms = self.store.runtime().wall().0;
             buckets
                 .extend(page.keys().filter(|key| **key < end_of_due(key, now_ms)).map(Key::bucket));
             after = page.keys().next_back().filter(|_| has_more).map(end_of_range);
@@ -182,7 +182,7 @@ impl Replication {
         if item.key.space() != Keyspace::Versions {
             return Ok(());
         }
-        self.for_records().registers().reconcile_noncurrent(item.set, &item.key).await
+        self.store.for_records().registers().reconcile_noncurrent(item.set, &item.key).await
     }
 
     /// Reads the version or deletion that a drive has listed, if it is still pending.
@@ -193,7 +193,8 @@ impl Replication {
     ) -> Result<Option<BacklogEntry>> {
         match &item.subject {
             PendingSubject::Versions(_) => {
-                let read = self.for_records().registers().read_key(item.set, &item.key).await?;
+                let read =
+                    self.store.for_records().registers().read_key(item.set, &item.key).await?;
                 let pending = match item.key.space() {
                     Keyspace::Objects => Version::of_head(&read)
                         .and_then(|head| PendingVersion::of(head.which, &head.record)),
@@ -204,8 +205,11 @@ impl Replication {
                 Ok(pending.map(BacklogEntry::Version))
             }
             PendingSubject::Removal(task) => {
-                let removal =
-                    self.replication_queue().pending_removal(bucket, (item.set, task)).await?;
+                let removal = self
+                    .store
+                    .replication_queue()
+                    .pending_removal(bucket, (item.set, task))
+                    .await?;
                 Ok(removal.map(BacklogEntry::Removal))
             }
             _ => Ok(None),

@@ -4,22 +4,22 @@
 use std::collections::BTreeMap;
 
 use basalt_engine::units::{Key, SetIndex};
+use basalt_store::api::{Bucket, Condition};
+use basalt_store::error::Result;
+use basalt_store::format::set_keys::{REPLICA_UPLOADS, REPLICATION_STATISTICS};
+use basalt_store::payload::admission::Admission;
+use basalt_store::register::head::KeyRead;
+use basalt_store::register::range::Range;
+use basalt_store::register::write::Write;
+use basalt_store::replication_queue::tasks::task_key;
+use basalt_store::rules::replication::TargetId;
+use basalt_store::version::VersionName;
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 
 use super::Replication;
 use super::backlog::PendingVersion;
-use crate::api::{Bucket, Condition};
-use crate::error::Result;
-use crate::format::set_keys::{REPLICA_UPLOADS, REPLICATION_STATISTICS};
-use crate::payload::admission::Admission;
-use crate::register::head::KeyRead;
-use crate::register::range::Range;
-use crate::register::write::Write;
-use crate::replication_queue::tasks::task_key;
-use crate::rules::replication::TargetId;
-use crate::version::VersionName;
 
 /// A memory budget that is separate from the budgets of clients. It is granted first come, first
 /// served.
@@ -75,7 +75,7 @@ fn checkpoint_setting(target: TargetId, alias: &str) -> String {
 impl Replication {
     /// The size of this core's memory budget for the reads of clients.
     pub fn read_budget_bytes(&self) -> u64 {
-        self.layer(&self.state.objects.payload_io).read_budget().limit_bytes()
+        self.store.payload_io().read_budget().limit_bytes()
     }
 
     /// The statistics that the sender of `set` has stored for a target.
@@ -86,16 +86,16 @@ impl Replication {
         target: TargetId,
     ) -> Result<Option<Bytes>> {
         let key = task_key(bucket.incarnation, &format!("{REPLICATION_STATISTICS}{target}"));
-        Ok(self.registers().read_key(set, &key).await?.live().map(|record| record.metadata()))
+        Ok(self.store.registers().read_key(set, &key).await?.live().map(|record| record.metadata()))
     }
 
     /// The statistics of this `name` that removed sets have left. Unreadable sets are left out.
     pub async fn inherited_statistics(&self, bucket: &Bucket, name: &str) -> Vec<Bytes> {
         let prefix = task_key(bucket.incarnation, &format!("{REPLICATION_STATISTICS}{name}@"));
-        let (removed, mut found) = (self.sets().removed(), BTreeMap::new());
-        for set in self.sets().indexes().filter(|_| !removed.is_empty()) {
+        let (removed, mut found) = (self.store.sets().removed(), BTreeMap::new());
+        for set in self.store.sets().indexes().filter(|_| !removed.is_empty()) {
             let mut range = Range::all(set, prefix.clone());
-            while let Ok(Some((key, record))) = range.next(&self.registers()).await {
+            while let Ok(Some((key, record))) = range.next(&self.store.registers()).await {
                 let origin = String::from_utf8_lossy(&key.name()[prefix.name().len()..])
                     .parse()
                     .map(SetIndex);
@@ -115,17 +115,19 @@ impl Replication {
         value: Bytes,
     ) -> Result<()> {
         let key = task_key(bucket.incarnation, &format!("{REPLICATION_STATISTICS}{target}"));
-        let before = self.registers().read_key(set, &key).await?;
-        let record = self.registers().system_record(value);
-        self.registers()
+        let before = self.store.registers().read_key(set, &key).await?;
+        let record = self.store.registers().system_record(value);
+        self.store
+            .registers()
             .write_key(set, Write::staged(key, record, Condition::None, &before, None))
             .await
     }
 
     /// The number and bytes of the replicas that the bucket has received. Unreadable sets are left out.
     pub async fn received(&self, bucket: &Bucket) -> (u64, u64) {
-        let (registers, key) = (self.registers(), received_key(bucket));
-        let reads = join_all(self.sets().indexes().map(|set| registers.read_key(set, &key))).await;
+        let (registers, key) = (self.store.registers(), received_key(bucket));
+        let reads =
+            join_all(self.store.sets().indexes().map(|set| registers.read_key(set, &key))).await;
         let inherited = self.inherited_statistics(bucket, "received").await;
         reads
             .iter()
@@ -143,7 +145,7 @@ impl Replication {
         (count, bytes): (u64, u64),
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            let registers = self.registers();
+            let registers = self.store.registers();
             let key = received_key(&*registers.bucket_for_key(bucket, object).await?);
             let set = registers.place(bucket, object).set;
             let before = registers.read_key(set, &key).await?;
@@ -163,7 +165,7 @@ impl Replication {
         version: &PendingVersion,
     ) -> Result<Option<UploadCheckpoint>> {
         let setting = checkpoint_setting(target, &version.alias);
-        let stored = self.buckets().setting(&bucket.name, &setting).await?;
+        let stored = self.store.buckets().setting(&bucket.name, &setting).await?;
         Ok(stored.and_then(|stored| serde_json::from_slice(&stored).ok()))
     }
 
@@ -177,14 +179,17 @@ impl Replication {
     ) -> Result<()> {
         let alias = &version.alias;
         if checkpoint.is_some() {
-            let set = self.registers().place(&bucket.name, key).set;
+            let set = self.store.registers().place(&bucket.name, key).set;
             let (key, name) = (String::from_utf8_lossy(key).into_owned(), version.name.to_string());
             let task = CheckpointTask { key, name, alias: alias.clone(), target };
             let key = task_key(bucket.incarnation, &format!("{REPLICA_UPLOADS}{target}/{alias}"));
-            self.replication_queue().set_task(set, key, Some(&task)).await?;
+            self.store.replication_queue().set_task(set, key, Some(&task)).await?;
         }
         let value = checkpoint.map(|one| serde_json::to_vec(one).expect("texts and flags").into());
-        self.buckets().set_setting(&bucket.name, &checkpoint_setting(target, alias), value).await
+        self.store
+            .buckets()
+            .set_setting(&bucket.name, &checkpoint_setting(target, alias), value)
+            .await
     }
 
     /// Removes a checkpoint and its `task`, unless the version is still pending. Returns whether it did.
@@ -194,7 +199,7 @@ impl Replication {
         (set, task): (SetIndex, &str),
     ) -> Result<bool> {
         let task = task_key(bucket.incarnation, task);
-        let read = self.registers().read_key(set, &task).await?;
+        let read = self.store.registers().read_key(set, &task).await?;
         let stored = read.live().and_then(|record| serde_json::from_slice(&record.metadata()).ok());
         let Some(CheckpointTask { key, name, alias, target }) = stored else { return Ok(false) };
         if let Some(name) = VersionName::parse(&name)
@@ -203,7 +208,14 @@ impl Replication {
         {
             return Ok(false);
         }
-        self.buckets().set_setting(&bucket.name, &checkpoint_setting(target, &alias), None).await?;
-        self.replication_queue().set_task(set, task, None::<&CheckpointTask>).await.map(|()| true)
+        self.store
+            .buckets()
+            .set_setting(&bucket.name, &checkpoint_setting(target, &alias), None)
+            .await?;
+        self.store
+            .replication_queue()
+            .set_task(set, task, None::<&CheckpointTask>)
+            .await
+            .map(|()| true)
     }
 }

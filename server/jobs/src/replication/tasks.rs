@@ -3,27 +3,29 @@
 
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Key, Keyspace, SetIndex};
+use basalt_store::Authority;
+use basalt_store::RulesRevision;
+use basalt_store::api::{
+    Bucket, Deletion, ListVersions, ListedVersion, Tags, Versioning, VersionsFrom,
+};
+use basalt_store::error::{Error, Result};
+use basalt_store::format::replication_status::VersionReplication;
+use basalt_store::format::set_keys::{CATCHING_UP, RESCAN};
+use basalt_store::register::noncurrent::Version;
+use basalt_store::register::records::own_id;
+use basalt_store::register::skipped::SkippedItems;
+use basalt_store::replication_queue::QUICK_WRITE;
+use basalt_store::replication_queue::tasks::{
+    Bookmark, DeleteOrigin, KEYS_IN_FLIGHT, NAMING_TAKES_MS, PAGE, PendingRemoval, REPEAT_AFTER_MS,
+    task_key,
+};
+use basalt_store::rules::replication::{ReplicatedChange, Rules, TargetId, Targets};
+use basalt_store::version::VersionName;
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::Replication;
 use super::resync::Resync;
-use crate::api::bucket_config::RulesRevision;
-use crate::api::{Bucket, Deletion, ListVersions, ListedVersion, Tags, Versioning, VersionsFrom};
-use crate::error::{Error, Result};
-use crate::format::replication_status::VersionReplication;
-use crate::format::set_keys::{CATCHING_UP, RESCAN};
-use crate::object::replica::Authority;
-use crate::register::noncurrent::Version;
-use crate::register::records::own_id;
-use crate::register::skipped::SkippedItems;
-use crate::replication_queue::QUICK_WRITE;
-use crate::replication_queue::tasks::{
-    Bookmark, DeleteOrigin, KEYS_IN_FLIGHT, NAMING_TAKES_MS, PAGE, PendingRemoval, REPEAT_AFTER_MS,
-    task_key,
-};
-use crate::rules::replication::{ReplicatedChange, Rules, TargetId, Targets};
-use crate::version::VersionName;
 
 /// The bookmark of a walk that has skipped versions, and is repeated after its end. An empty key stands for the pause
 /// before that. Earlier releases cannot parse it, and start again.
@@ -51,16 +53,18 @@ impl Replication {
             return Ok(false);
         }
         let deletion = Deletion { version: Some(name), ..Deletion::of(key) };
-        let current = self.registers().bucket_for_key(&bucket.name, &deletion.key).await?;
+        let current = self.store.registers().bucket_for_key(&bucket.name, &deletion.key).await?;
         // The copy may have spread to targets that had the first delete, so they all get this one.
         match self
+            .store
             .objects()
             .delete_in(&current, &deletion, DeleteOrigin::Again(removal.state))
             .await
         {
             Err(Error::Protected { .. }) => {
                 let authority = Authority { may_bypass_governance: true, may_set_hold: true };
-                self.objects()
+                self.store
+                    .objects()
                     .return_protected(&bucket.name, &deletion.key, name, (removal.state, authority))
                     .await?;
                 return Ok(false);
@@ -86,7 +90,7 @@ impl Replication {
         is_from_site: bool,
     ) -> LocalBoxFuture<'a, Result<bool>> {
         Box::pin(async move {
-            let bucket = self.registers().bucket_for_key(bucket, key).await?;
+            let bucket = self.store.registers().bucket_for_key(bucket, key).await?;
             let version = self.find_version(&bucket, key, name).await?;
             Ok(version.is_some_and(|one| {
                 let stamps = VersionReplication::of(one.record.metadata()).stamps;
@@ -103,9 +107,16 @@ impl Replication {
         left: &PendingRemoval,
     ) -> Result<()> {
         let left = Some(left).filter(|left| !left.owed.is_empty());
-        self.replication_queue().set_task_on(set, task_key(bucket.incarnation, task), left).await?;
+        self.store
+            .replication_queue()
+            .set_task_on(set, task_key(bucket.incarnation, task), left)
+            .await?;
         // The caller ends its own copy next, which may be the one on the closed set's successor.
-        if self.registers().assignment().await?.is_closed(set) { Err(Error::Moved) } else { Ok(()) }
+        if self.store.registers().assignment().await?.is_closed(set) {
+            Err(Error::Moved)
+        } else {
+            Ok(())
+        }
     }
 
     /// Marks the next page of existing versions as pending under rules that are newer than they
@@ -117,12 +128,14 @@ impl Replication {
     ) -> LocalBoxFuture<'a, Result<bool>> {
         Box::pin(async move {
             let key = task_key(bucket.incarnation, CATCHING_UP);
-            let before = self.registers().read_key(set, &key).await?;
+            let before = self.store.registers().read_key(set, &key).await?;
             let Some(task) = before.live() else { return Ok(false) };
             let (bookmark, has_skipped) =
                 match serde_json::from_slice::<AfterSkipping>(&task.metadata()) {
                     Ok((key, name, _)) if !key.is_empty() => (Some((key, name)), true),
-                    Ok(_) if self.runtime().wall().0 < task.modified_ms() + REPEAT_AFTER_MS => {
+                    Ok(_)
+                        if self.store.runtime().wall().0 < task.modified_ms() + REPEAT_AFTER_MS =>
+                    {
                         return Ok(false);
                     }
                     _ => (
@@ -131,20 +144,20 @@ impl Replication {
                     ),
                 };
             // In this order: rules are named before their task is written.
-            let bucket = self.registers().read_bucket(&bucket.name).await?;
+            let bucket = self.store.registers().read_bucket(&bucket.name).await?;
             if let Ok(awaited) = serde_json::from_slice(&task.metadata())
                 && bucket.replication != Some(RulesRevision(awaited))
-                && self.runtime().wall().0 < task.modified_ms() + NAMING_TAKES_MS
+                && self.store.runtime().wall().0 < task.modified_ms() + NAMING_TAKES_MS
             {
                 return Ok(false);
             }
             if bookmark.is_none() {
-                self.runtime().sleep(2 * QUICK_WRITE).await;
-                if let Err(error) = self.repair().resolve_writes(bucket.incarnation).await {
+                self.store.runtime().sleep(2 * QUICK_WRITE).await;
+                if let Err(error) = self.store.repair().resolve_writes(bucket.incarnation).await {
                     // A node of release 0.1.0 does not know the task of a rescan.
-                    let remedy = if self.sets().has_record_members() {
+                    let remedy = if self.store.sets().has_record_members() {
                         let rescan = task_key(bucket.incarnation, RESCAN);
-                        self.replication_queue().set_task(set, rescan, Some(&())).await?;
+                        self.store.replication_queue().set_task(set, rescan, Some(&())).await?;
                         "it is repeated once the error is resolved"
                     } else {
                         "put the replication rules again after the upgrade"
@@ -154,6 +167,7 @@ impl Replication {
             }
             let skip_log = SkippedItems::new("replication of existing versions");
             let next = match self
+                .store
                 .replication_queue()
                 .rules(&bucket)
                 .await?
@@ -167,11 +181,13 @@ impl Replication {
             let after = (&before, before.condition());
             let written = if has_skipped || skip_log.count() > 0 {
                 let (behind, name) = next.clone().unwrap_or_default();
-                self.replication_queue()
+                self.store
+                    .replication_queue()
                     .write_task(set, key, after, Some(&(behind, name, true)))
                     .await
             } else {
-                self.replication_queue()
+                self.store
+                    .replication_queue()
                     .write_task(set, key, after, next.is_some().then_some(&next))
                     .await
             };
@@ -191,10 +207,11 @@ impl Replication {
         bucket: &'a Bucket,
     ) -> LocalBoxFuture<'a, Result<bool>> {
         Box::pin(async move {
-            let (queue, key) = (self.replication_queue(), task_key(bucket.incarnation, RESCAN));
-            let before = self.registers().read_key(set, &key).await?;
+            let (queue, key) =
+                (self.store.replication_queue(), task_key(bucket.incarnation, RESCAN));
+            let before = self.store.registers().read_key(set, &key).await?;
             if before.live().is_none()
-                || self.repair().resolve_writes(bucket.incarnation).await.is_err()
+                || self.store.repair().resolve_writes(bucket.incarnation).await.is_err()
             {
                 return Ok(false);
             }
@@ -217,7 +234,7 @@ impl Replication {
         });
         let (name, prefix) = (bucket.name.clone(), Bytes::new());
         let list = ListVersions { bucket: name, prefix, delimiter: None, after, limit: PAGE };
-        let listing = self.lister().list_versions_for(list, Some(skip_log)).await?;
+        let listing = self.store.lister().list_versions_for(list, Some(skip_log)).await?;
         let lacking = lacking(bucket, rules, listing.entries, resync);
         let keys: Vec<_> = lacking.chunk_by(|one, next| one.0 == next.0).collect();
         let named = rules.targets();
@@ -228,7 +245,7 @@ impl Replication {
                     replication_state.owed.extend(owed);
                 });
                 let noted = async {
-                    self.objects().import_key(bucket, key).await?;
+                    self.store.objects().import_key(bucket, key).await?;
                     noted.await
                 };
                 match noted.await {
@@ -242,7 +259,7 @@ impl Replication {
                     }
                     Err(error) => {
                         let key = Key::new(Keyspace::Objects, bucket.incarnation, key);
-                        skip_log.add(&self.registers(), &key, &error).await;
+                        skip_log.add(&self.store.registers(), &key, &error).await;
                     }
                     Ok(()) => {}
                 }

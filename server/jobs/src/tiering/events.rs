@@ -2,10 +2,9 @@
 
 use std::rc::Rc;
 
+use basalt_store::version::VersionName;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
-
-use crate::version::VersionName;
 
 pub struct TierEvent {
     pub kind: TierEventKind,

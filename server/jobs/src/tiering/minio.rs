@@ -6,15 +6,15 @@
 
 use basalt_engine::units::Keyspace;
 use basalt_minio::Version;
+use basalt_store::error::{Error, Result};
+use basalt_store::minio::{derived_id, records};
+use basalt_store::payload::tier::TierRequest;
+use basalt_store::register::bucket_record::CachedBucket;
+use basalt_store::version::VersionName;
 use serde::{Deserialize, Serialize};
 
 use super::sweep::ReferenceState;
 use super::{Tiering, reference};
-use crate::error::{Error, Result};
-use crate::minio::{derived_id, records};
-use crate::payload::tier::TierRequest;
-use crate::register::bucket_record::CachedBucket;
-use crate::version::VersionName;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct MinioTierReference {
@@ -60,7 +60,7 @@ impl Tiering {
                 versions,
             })
         };
-        self.objects().minio().update(&name_of(&object.tier, &object.name), add).await
+        self.store.minio().update(&name_of(&object.tier, &object.name), add).await
     }
 
     /// Deletes the object and its reference if no version needs them.
@@ -69,9 +69,12 @@ impl Tiering {
         MinioTierReference { tier, object, versions }: &MinioTierReference,
         is_tier_down: bool,
     ) -> Result<ReferenceState> {
-        let (objects, minio) = (self.objects(), self.objects().minio());
+        let (objects, minio) = (self.store.objects(), self.store.minio());
         for ReferringVersion { bucket, key, name, id } in versions {
-            self.sets().require_current(self.registers().place(bucket, key).set).await?;
+            self.store
+                .sets()
+                .require_current(self.store.registers().place(bucket, key).set)
+                .await?;
             let known = CachedBucket::versioned(minio.incarnation(bucket));
             let (key, name) = (key.clone().into(), VersionName::parse(name));
             match objects.object_in(bucket, known, &key, name, false).await {
@@ -86,13 +89,16 @@ impl Tiering {
         if is_tier_down || minio.has_files().await? {
             return Ok(ReferenceState::Open);
         }
-        let before = self.values().get_for_update(&name_of(tier, object)).await?;
+        let before = self.store.values().get_for_update(&name_of(tier, object)).await?;
         let now = before.bytes.as_deref().and_then(MinioTierReference::decode);
         if now.is_some_and(|now| now.versions != *versions) {
             return Ok(ReferenceState::Open);
         }
-        self.payload_io().request_tier(tier, TierRequest::Remove { name: object.clone() }).await?;
-        self.values().update(before, None).await?;
+        self.store
+            .payload_io()
+            .request_tier(tier, TierRequest::Remove { name: object.clone() })
+            .await?;
+        self.store.values().update(before, None).await?;
         Ok(ReferenceState::None)
     }
 }

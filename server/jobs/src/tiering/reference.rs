@@ -3,12 +3,11 @@
 //! attempts for a record use the same reference and so send identical bytes.
 
 use basalt_engine::units::{Incarnation, OperationId};
+use basalt_store::format::tier_stub::{Stub, put_text, take_text};
+use basalt_store::version::VersionName;
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::format::tier_stub::{Stub, put_text, take_text};
-use crate::version::VersionName;
-
-pub(crate) const FOLDER: &str = crate::format::set_keys::TIER_REFERENCES;
+pub(crate) const FOLDER: &str = basalt_store::format::set_keys::TIER_REFERENCES;
 
 pub(crate) struct TierReference {
     pub stub: Stub,

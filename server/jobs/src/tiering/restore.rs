@@ -12,19 +12,19 @@ pub(crate) mod worker;
 use basalt_engine::record::Fields;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Key, Keyspace, OperationId};
+use basalt_store::api::RestoreStatus;
+use basalt_store::error::{Error, Result};
+use basalt_store::format::minio_stub::MinioStub;
+use basalt_store::format::tier_stub::{Stub, restore_of, set_restore};
+use basalt_store::object::routed::RoutedKey;
+use basalt_store::object::update::ATTEMPTS;
+use basalt_store::rules::lifecycle::after_days;
+use basalt_store::version::VersionName;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::Tiering;
 use super::reference::TierReference;
-use crate::api::RestoreStatus;
-use crate::error::{Error, Result};
-use crate::format::minio_stub::MinioStub;
-use crate::format::tier_stub::{Stub, restore_of, set_restore};
-use crate::object::routed::RoutedKey;
-use crate::object::update::ATTEMPTS;
-use crate::rules::lifecycle::after_days;
-use crate::version::VersionName;
 use task::RestoreTask;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -63,8 +63,8 @@ impl Tiering {
         version: Option<VersionName>,
         days: u32,
     ) -> Result<(RestoreOutcome, Option<VersionName>)> {
-        let object = self.objects().object(bucket, key, version, false).await?;
-        let (extension, now_ms) = (object.record.extension(), self.sets().runtime().wall().0);
+        let object = self.store.objects().object(bucket, key, version, false).await?;
+        let (extension, now_ms) = (object.record.extension(), self.store.sets().runtime().wall().0);
         if let Some(tier) = MinioStub::of(&extension).and_then(|stub| stub.tier) {
             return Err(Error::Takeover(format!(
                 "MinIO moved this version to tier {tier}. GET reads it without a restore; for a local copy, use CopyObject"
@@ -83,11 +83,11 @@ impl Tiering {
                 RestoreStatus::Restored { expiry_ms: after_days(now_ms, days) },
             ),
         };
-        if !self.sets().has_record_members() {
+        if !self.store.sets().has_record_members() {
             // A core learns that the upgrade has ended when it reads a cluster record.
-            self.buckets().get(bucket).await?;
+            self.store.buckets().get(bucket).await?;
         }
-        if !self.sets().has_record_members() {
+        if !self.store.sets().has_record_members() {
             return Err(Error::NotUpgraded { what: "RestoreObject" });
         }
         let reference = TierReference {
@@ -99,8 +99,8 @@ impl Tiering {
         };
         let task =
             RestoreTask { reference, follows: object.record.operation(), requested_ms: now_ms };
-        let set = self.registers().place(bucket, key).set;
-        task.store(&self.registers(), set, task.download_key(0)).await?;
+        let set = self.store.registers().place(bucket, key).set;
+        task.store(&self.store.registers(), set, task.download_key(0)).await?;
         self.set_restore_status(&task.reference, task.follows, Some(status)).await?;
         Ok((outcome, object.name))
     }
@@ -124,7 +124,7 @@ impl Tiering {
             let update = async |home: RoutedKey| {
                 home.update_version_from(&stored, *version, operation, change).await
             };
-            match self.objects().write_routed(bucket, key, update).await {
+            match self.store.objects().write_routed(bucket, key, update).await {
                 Err(Error::NoSuchVersion | Error::IsMarker { .. }) => {
                     Err(Error::PreconditionFailed)
                 }

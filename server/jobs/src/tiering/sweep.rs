@@ -7,6 +7,15 @@
 use std::collections::BTreeMap;
 
 use basalt_engine::units::{Key, Keyspace};
+use basalt_store::Values;
+use basalt_store::error::{Error, Result};
+use basalt_store::format::tier_stub::Stub;
+use basalt_store::object::get::Object;
+use basalt_store::object::routed::RoutedKey;
+use basalt_store::payload::tier::TierRequest;
+use basalt_store::payload::tier::outages::Outages;
+use basalt_store::register::bucket_record::CachedBucket;
+use basalt_store::register::skipped::SkippedItems;
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -15,15 +24,6 @@ use serde::{Deserialize, Serialize};
 use super::Tiering;
 use super::minio::MinioTierReference;
 use super::reference::{self, TierReference};
-use crate::error::{Error, Result};
-use crate::format::tier_stub::Stub;
-use crate::object::get::Object;
-use crate::object::routed::RoutedKey;
-use crate::payload::tier::TierRequest;
-use crate::payload::tier::outages::Outages;
-use crate::register::bucket_record::CachedBucket;
-use crate::register::skipped::SkippedItems;
-use crate::value::Values;
 
 const JOB: &str = "tier sweep";
 const PAGE: usize = 32;
@@ -90,14 +90,14 @@ impl Sweep {
                 ..sweep
             }
         };
-        let has_references = sweep().references.next(&tiering.values()).await?.is_some();
+        let has_references = sweep().references.next(&tiering.store.values()).await?.is_some();
         let is_due = has_references || tiering.tier_usage().await?.contains_key(tier);
         Ok(is_due.then(sweep))
     }
 
     fn of(tiering: &Tiering, tier: &str) -> Self {
         let (usage, outages) = Default::default();
-        let references = tiering.values().scan(&reference::folder_of(tier));
+        let references = tiering.store.values().scan(&reference::folder_of(tier));
         Self { tiering: tiering.clone(), tier: tier.to_owned(), references, usage, outages }
     }
 
@@ -107,7 +107,7 @@ impl Sweep {
         Box::pin(async move {
             let mut page = Vec::new();
             while page.len() < PAGE
-                && let Some((_, bytes)) = self.references.next(&self.tiering.values()).await?
+                && let Some((_, bytes)) = self.references.next(&self.tiering.store.values()).await?
             {
                 page.extend(Reference::decode(bytes));
             }
@@ -126,10 +126,10 @@ impl Sweep {
                     Err(error)
                         if self
                             .outages
-                            .is_of_one_item(&self.tiering.payload_io(), &error)
+                            .is_of_one_item(&self.tiering.store.payload_io(), &error)
                             .await =>
                     {
-                        self.tiering.registers().report_skipped(JOB, (bucket, key), &error);
+                        self.tiering.store.registers().report_skipped(JOB, (bucket, key), &error);
                     }
                     Err(Error::Tier { tier, reason }) => {
                         if self.outages.note_down(&tier) {
@@ -141,7 +141,7 @@ impl Sweep {
                         }
                     }
                     Err(error) => {
-                        self.tiering.registers().report_skipped(JOB, (bucket, key), &error)
+                        self.tiering.store.registers().report_skipped(JOB, (bucket, key), &error)
                     }
                 }
             }
@@ -154,7 +154,7 @@ impl Sweep {
 
     /// Updates this tier's entry in the value that the sweeps of all tiers share.
     async fn store_usage(&self) -> Result<()> {
-        let values = self.tiering.values();
+        let values = self.tiering.store.values();
         for _ in 0..RACES_MAX {
             let before = values.get_for_update(USAGE).await?;
             let mut all = decode_usage(before.bytes.as_ref());
@@ -183,9 +183,10 @@ impl Sweep {
     async fn see_to(&self, tier_reference: &TierReference) -> Result<ReferenceState> {
         let (tiering, stub) = (&self.tiering, &tier_reference.stub);
         tiering
+            .store
             .sets()
             .require_current(
-                tiering.registers().place(&tier_reference.bucket, &tier_reference.key).set,
+                tiering.store.registers().place(&tier_reference.bucket, &tier_reference.key).set,
             )
             .await?;
         let mut need = tiering.need_of(tier_reference).await?;
@@ -197,16 +198,19 @@ impl Sweep {
         }
         if matches!(need, ReferenceState::None) && !self.outages.is_down(&stub.tier) {
             // It stays where an attempt writes it again from now on: that may have sent more.
-            let before =
-                tiering.values().get_for_update(&reference::name_of(&stub.tier, stub.id)).await?;
+            let before = tiering
+                .store
+                .values()
+                .get_for_update(&reference::name_of(&stub.tier, stub.id))
+                .await?;
             let names = (0..stub.tier_chunks())
-                .map(|number| stub.tier_chunk_name(tiering.sets().deployment(), number));
-            let payload_io = tiering.payload_io();
+                .map(|number| stub.tier_chunk_name(tiering.store.sets().deployment(), number));
+            let payload_io = tiering.store.payload_io();
             let removals =
                 names.map(|name| payload_io.request_tier(&stub.tier, TierRequest::Remove { name }));
             let removals = stream::iter(removals).buffer_unordered(REMOVALS_IN_FLIGHT);
             removals.try_for_each(async |_| Ok(())).await?;
-            tiering.values().update(before, None).await?;
+            tiering.store.values().update(before, None).await?;
         }
         Ok(need)
     }
@@ -219,17 +223,17 @@ fn decode_usage(stored: Option<&Bytes>) -> BTreeMap<String, TierUsage> {
 impl Tiering {
     /// The usage of each non-empty tier by name, as of the last sweep.
     pub async fn tier_usage(&self) -> Result<BTreeMap<String, TierUsage>> {
-        Ok(decode_usage(self.values().get(USAGE).await?.as_ref()))
+        Ok(decode_usage(self.store.values().get(USAGE).await?.as_ref()))
     }
 
     /// Whether any version is on the tier or in transition to it. Deletes unneeded tier chunks
     /// first.
     pub async fn needs_tier(&self, tier: &str) -> Result<bool> {
-        if self.objects().minio().has_files().await? {
+        if self.store.minio().has_files().await? {
             return Ok(true);
         }
         let mut sweep = Sweep::of(self, tier);
-        while let Some((_, bytes)) = sweep.references.next(&self.values()).await? {
+        while let Some((_, bytes)) = sweep.references.next(&self.store.values()).await? {
             let Some(tier_reference) = Reference::decode(bytes) else { return Ok(true) };
             if !matches!(sweep.sweep(&tier_reference).await?, ReferenceState::None) {
                 return Ok(true);
@@ -245,7 +249,7 @@ impl Tiering {
     ) -> Result<Option<Object>> {
         let TierReference { incarnation, bucket, version, key, .. } = reference;
         let known = CachedBucket::versioned(*incarnation);
-        match self.objects().object_in(bucket, known, key, Some(*version), false).await {
+        match self.store.objects().object_in(bucket, known, key, Some(*version), false).await {
             Err(Error::NoSuchVersion | Error::IsMarker { .. }) => Ok(None),
             found => found.map(Some),
         }
@@ -269,7 +273,7 @@ impl Tiering {
     }
 
     async fn is_ruled_to(&self, bucket: &str, tier: &str) -> Result<bool> {
-        let rules = self.buckets().rules(bucket).await?;
+        let rules = self.store.buckets().rules(bucket).await?;
         Ok(rules.is_some_and(|(_, rules)| {
             rules.0.iter().any(|rule| rule.is_enabled && rule.tiers().any(|named| named == tier))
         }))
@@ -282,7 +286,7 @@ impl Tiering {
         let end = async |home: RoutedKey| {
             home.update_version_from(&stored, *version, stub.id, |_| {}).await
         };
-        match self.objects().write_routed(bucket, key, end).await {
+        match self.store.objects().write_routed(bucket, key, end).await {
             Err(Error::PreconditionFailed | Error::NoSuchVersion) => Ok(()),
             ended => ended,
         }

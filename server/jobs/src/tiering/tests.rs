@@ -10,6 +10,20 @@ use basalt_engine::drive::READ_GRACE_PERIOD;
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
+use basalt_store::Span;
+use basalt_store::Store;
+use basalt_store::VersioningExclusions;
+use basalt_store::encryption::{CustomerKey, RequestedEncryption};
+use basalt_store::error::{Error, Result};
+use basalt_store::payload::tier::TierRequest;
+use basalt_store::register::range;
+use basalt_store::rules::lifecycle::{DueTransition, Rule, Rules, Transition, TransitionTime};
+use basalt_store::staging::stage::BytesSource;
+use basalt_store::testing::{TestStore, free_orphans, settle_all};
+use basalt_store::{
+    Body, CompletionClaims, Condition, Deletion, NewUpload, ObjectInfo, PartName, Put, VersionName,
+    Versioning,
+};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::join4;
@@ -17,21 +31,8 @@ use md5::{Digest, Md5};
 
 use super::restore::worker::Restorer;
 use super::sweep::{Sweep, TierUsage};
-use crate::api::versioning_exclusions::VersioningExclusions;
-use crate::encryption::{CustomerKey, RequestedEncryption};
-use crate::error::{Error, Result};
-use crate::payload::tier::TierRequest;
+use crate::Jobs;
 use crate::rebalance::decommission_tests::{LENGTH, decommission, switch_off};
-use crate::register::range;
-use crate::rules::lifecycle::{DueTransition, Rule, Rules, Transition, TransitionTime};
-use crate::span::Span;
-use crate::staging::stage::BytesSource;
-use crate::store::Store;
-use crate::testing::{TestStore, free_orphans, settle_all};
-use crate::{
-    Body, CompletionClaims, Condition, Deletion, NewUpload, ObjectInfo, PartName, Put, VersionName,
-    Versioning,
-};
 
 const BUCKET: &str = "bucket";
 const TIER: &str = "COLD";

@@ -4,23 +4,23 @@
 
 use basalt_engine::record::{Fields, PayloadForm};
 use basalt_engine::units::{Key, Keyspace};
+use basalt_store::Span;
+use basalt_store::api::Bucket;
+use basalt_store::error::{Error, Result};
+use basalt_store::format::envelope::envelope_of;
+use basalt_store::format::manifest;
+use basalt_store::format::minio_stub::MinioStub;
+use basalt_store::format::tier_stub::Stub;
+use basalt_store::object::routed::RoutedKey;
+use basalt_store::payload::read::ReadAdmission;
+use basalt_store::payload::tier::reader::TierReader;
+use basalt_store::register::bucket_record::CachedBucket;
+use basalt_store::rules::lifecycle::DueTransition;
+use basalt_store::wrapping::random;
 use bytes::Bytes;
 
 use super::Tiering;
 use super::reference::{self, TierReference};
-use crate::api::Bucket;
-use crate::error::{Error, Result};
-use crate::format::envelope::envelope_of;
-use crate::format::manifest;
-use crate::format::minio_stub::MinioStub;
-use crate::format::tier_stub::Stub;
-use crate::object::routed::RoutedKey;
-use crate::payload::read::ReadAdmission;
-use crate::payload::tier::reader::TierReader;
-use crate::register::bucket_record::CachedBucket;
-use crate::rules::lifecycle::DueTransition;
-use crate::span::Span;
-use crate::wrapping::random;
 
 /// 8 MiB. A tier chunk is buffered whole, because its MD5 is sent first.
 const CHUNKS_PER_TIER_CHUNK: u16 = 128;
@@ -48,6 +48,7 @@ impl Tiering {
     ) -> Result<()> {
         let DueTransition { key, name: version, operation, tier } = leaving;
         let object = self
+            .store
             .objects()
             .object_in(&bucket.name, CachedBucket::of(bucket), key, Some(*version), false)
             .await?;
@@ -64,7 +65,7 @@ impl Tiering {
         let (payloads, table) = match record.form() {
             PayloadForm::Manifest => {
                 let manifest =
-                    self.payload_io().whole_manifest(&object.key, &record.payload(0)).await?;
+                    self.store.payload_io().whole_manifest(&object.key, &record.payload(0)).await?;
                 (manifest.payloads, manifest.parts)
             }
             _ => (record.payloads().collect(), Bytes::new()),
@@ -98,9 +99,9 @@ impl Tiering {
             self.upload(&stub, &object.key, payloads, manifest).await?;
             let end = stub.chunks().plain_bytes;
             let mut last = TierReader::new(stub.clone(), Span { start: end - 1, end });
-            last.next(&self.payload_io(), &ReadAdmission::default()).await?;
+            last.next(&self.store.payload_io(), &ReadAdmission::default()).await?;
             is_wanted().await?;
-            self.objects().write_routed(&bucket.name, key, leave).await
+            self.store.objects().write_routed(&bucket.name, key, leave).await
         };
         let outcome = attempt.await;
         if outcome.is_err() {
@@ -115,12 +116,12 @@ impl Tiering {
     async fn store_reference(&self, tier_reference: &TierReference) -> Result<Stub> {
         let name = reference::name_of(&tier_reference.stub.tier, tier_reference.stub.id);
         for _ in 0..RACES_MAX {
-            let before = self.values().get_for_update(&name).await?;
+            let before = self.store.values().get_for_update(&name).await?;
             let bytes = before.bytes.clone().unwrap_or_else(|| tier_reference.encode());
             let Some(TierReference { stub, .. }) = TierReference::decode(bytes.clone()) else {
                 break;
             };
-            match self.values().update(before, Some(bytes)).await {
+            match self.store.values().update(before, Some(bytes)).await {
                 Err(Error::Conflict) => {}
                 written => return written.map(|()| stub),
             }

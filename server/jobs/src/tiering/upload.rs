@@ -6,18 +6,18 @@
 
 use basalt_engine::record::Layout;
 use basalt_engine::units::Key;
+use basalt_store::Span;
+use basalt_store::encryption::chunks::ChunkEncryptor;
+use basalt_store::error::Result;
+use basalt_store::format::tier_stub::Stub;
+use basalt_store::payload::admission::Permit;
+use basalt_store::payload::read::{PayloadReader, ReadAdmission};
+use basalt_store::payload::tier::{TierRequest, Transfer};
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
 use super::Tiering;
-use crate::encryption::chunks::ChunkEncryptor;
-use crate::error::Result;
-use crate::format::tier_stub::Stub;
-use crate::payload::admission::Permit;
-use crate::payload::read::{PayloadReader, ReadAdmission};
-use crate::payload::tier::{TierRequest, Transfer};
-use crate::span::Span;
 
 impl Tiering {
     pub(super) async fn upload(
@@ -56,7 +56,7 @@ struct TierChunkWriter<'a> {
 
 impl TierChunkWriter<'_> {
     async fn write_all(&mut self, key: &Key, payloads: Vec<Layout>, manifest: Bytes) -> Result<()> {
-        let payload_io = self.tiering.payload_io();
+        let payload_io = self.tiering.store.payload_io();
         let budget = payload_io.tier_budget(&self.stub.tier);
         let _permit = budget.sources.admit_at_last(self.chunk_bytes()).await;
         for layout in payloads {
@@ -98,7 +98,7 @@ impl TierChunkWriter<'_> {
 
     /// Waits for the memory of the next tier chunk. Fails if an earlier upload has failed.
     async fn allocate(&mut self) -> Result<(BytesMut, Permit)> {
-        let budget = self.tiering.payload_io().tier_budget(&self.stub.tier);
+        let budget = self.tiering.store.payload_io().tier_budget(&self.stub.tier);
         let permit = budget.uploads.admit_at_last(self.chunk_bytes()).await;
         while let Some(uploaded) = self.uploads.next().now_or_never().flatten() {
             uploaded?;
@@ -108,14 +108,14 @@ impl TierChunkWriter<'_> {
 
     fn start_upload(&mut self, bytes: Bytes, permit: Permit) {
         let (tiering, tier) = (self.tiering.clone(), self.stub.tier.clone());
-        let name = self.stub.tier_chunk_name(tiering.sets().deployment(), self.number);
+        let name = self.stub.tier_chunk_name(tiering.store.sets().deployment(), self.number);
         self.number += 1;
-        self.uploads.push(self.tiering.payload_io().start_transfer(async move {
+        self.uploads.push(self.tiering.store.payload_io().start_transfer(async move {
             let _permit = permit;
-            let mut hash = tiering.stager().hashing().begin();
+            let mut hash = tiering.store.stager().hashing().begin();
             hash.push(bytes.clone());
             let send = TierRequest::Send { name, bytes, md5: hash.finish().await.md5 };
-            tiering.payload_io().request_tier(&tier, send).await.map(drop)
+            tiering.store.payload_io().request_tier(&tier, send).await.map(drop)
         }));
     }
 }

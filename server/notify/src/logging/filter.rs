@@ -1,9 +1,15 @@
-//! Keeps log filters written for release 0.1.0 working.
+//! Keeps log filters written for earlier releases working.
 //!
 //! A filter selects lines by a prefix of their module path. In 0.1.0 the whole server was the crate
 //! `basalt_server`, so a directive that names it also applies to the code that has left that crate.
+//! In 0.2.0 the modules of `basalt_jobs` were part of `basalt_store`.
 
 const SERVER: &str = "basalt_server";
+const JOBS: &str = "basalt_jobs";
+
+/// The modules of [`JOBS`] that 0.2.0 had in `basalt_store`.
+const JOB_MODULES: &[&str] =
+    &["conversion", "inspect", "lifecycle", "purge", "rebalance", "replication", "tiering"];
 
 /// The crates that were part of [`SERVER`].
 const CRATES: &[&str] = &[
@@ -21,7 +27,7 @@ const CRATES: &[&str] = &[
     "basalt_wire",
 ];
 
-/// Modules of [`SERVER`] in 0.1.0 whose code logs, and where that code is now. A child that kept its
+/// Modules of [`SERVER`] in 0.1.0 whose code logs, and their paths in 0.2.0. A child that kept its
 /// name and moved with its parent is not listed.
 const MOVED: &[(&str, &str)] = &[
     ("admin", "basalt_admin::calls"),
@@ -100,20 +106,25 @@ const MOVED: &[(&str, &str)] = &[
     ("webhook::trouble", "basalt_notify::webhook::status"),
 ];
 
-/// Adds directives for the current location of the code that `filter` names by its 0.1.0 path.
-/// Directives that name the current crates take precedence over the added ones.
+/// Adds directives for the current location of the code that `filter` names by an earlier path.
 pub(super) fn expand(filter: &str) -> String {
+    translate(&translate(filter, moved_from_server, CRATES), moved_from_store, &[JOBS])
+}
+
+/// Adds a directive for each target that `moved` returns. Directives that already name one of
+/// `new_crates` take precedence over the added ones.
+fn translate(filter: &str, moved: fn(&str) -> Vec<String>, new_crates: &[&str]) -> String {
     let mut directives: Vec<_> = filter.split(',').map(split_target).collect();
     // Of two directives for one target the later applies, so the more specific must come later.
     directives.sort_by_key(|(target, _)| target.len());
     let is_overridden = |added: &str| {
         directives.iter().any(|(target, _)| {
-            added.starts_with(target) && CRATES.iter().any(|name| target.starts_with(name))
+            added.starts_with(target) && new_crates.iter().any(|name| target.starts_with(name))
         })
     };
     let mut expanded = Vec::new();
     for (target, rest) in &directives {
-        let added = current_targets(target).into_iter().filter(|added| !is_overridden(added));
+        let added = moved(target).into_iter().filter(|added| !is_overridden(added));
         expanded.extend(added.map(|added| added + *rest));
     }
     expanded.push(filter.to_owned());
@@ -126,17 +137,29 @@ fn split_target(directive: &str) -> (&str, &str) {
     directive.split_at(directive.find(['[', '=']).unwrap_or(directive.len()))
 }
 
-fn current_targets(target: &str) -> Vec<String> {
+fn moved_from_server(target: &str) -> Vec<String> {
     let Some(path) = target.strip_prefix(SERVER) else { return Vec::new() };
     let path = path.trim_start_matches(':');
     if path.is_empty() {
         return CRATES.iter().map(ToString::to_string).collect();
     }
-    let current = |&(old, new): &(&str, &str)| match path.strip_prefix(old) {
+    MOVED.iter().filter_map(|(old, new)| renamed(path, old, new)).collect()
+}
+
+fn moved_from_store(target: &str) -> Vec<String> {
+    if JOBS.starts_with(target) {
+        return Vec::new();
+    }
+    let moved = |job| renamed(target, &format!("basalt_store::{job}"), &format!("{JOBS}::{job}"));
+    JOB_MODULES.iter().filter_map(moved).collect()
+}
+
+/// The target that selects in module `new` the code that `target` selected in `old`, if any.
+fn renamed(target: &str, old: &str, new: &str) -> Option<String> {
+    match target.strip_prefix(old) {
         Some(child) => Some(format!("{new}{child}")),
-        None => old.starts_with(path).then(|| new.to_owned()),
-    };
-    MOVED.iter().filter_map(current).collect()
+        None => old.starts_with(target).then(|| new.to_owned()),
+    }
 }
 
 #[cfg(test)]
@@ -149,6 +172,7 @@ mod tests {
     #[test]
     fn old_filters_select_the_same_code() {
         let (router, sites) = ("basalt_http::server::router", "basalt_services::sites::sync");
+        let (purge, lifecycle) = ("basalt_jobs::purge::scan", "basalt_jobs::lifecycle");
         for (filter, selected, other) in [
             ("info,basalt_server=debug", "basalt_store::bucket", "basalt_engine::drive"),
             ("basalt_server", "basalt_server::start", "basalt_net"),
@@ -158,6 +182,10 @@ mod tests {
             ("basalt_server::node=debug", "basalt_cluster::supervisor", sites),
             ("basalt_server::s3::sites=off,basalt_server::s3=debug", router, sites),
             ("basalt_http=debug,basalt_server::s3=warn", router, sites),
+            ("basalt_server=debug", purge, "basalt_net"),
+            ("basalt_server::object::expiry=debug", lifecycle, purge),
+            ("basalt_store::purge=off,basalt_store=debug", lifecycle, purge),
+            ("basalt_jobs::purge=debug,basalt_store=warn", purge, lifecycle),
         ] {
             let targets: Targets = expand(filter).parse().unwrap();
             assert!(targets.would_enable(selected, &Level::DEBUG), "{filter}");

@@ -7,8 +7,9 @@
 use basalt_engine::record::{ExternalVersionId, RecordExtension, Retention, RetentionMode};
 use basalt_engine::seam::Clock;
 use basalt_iam::policy::Action;
+use basalt_jobs::Jobs;
 use basalt_notify::events::{Kind, Version};
-use basalt_store::rules::order::NS_PER_MS;
+use basalt_store::rules::NS_PER_MS;
 use basalt_store::rules::replication::uuid;
 use basalt_store::{
     Authority, Condition, Deleted, DeletedState, Deletion, Error, ObjectInfo, Put, ReplicaOrigin,

@@ -1,7 +1,8 @@
 //! Handles RestoreObject, and formats the `x-amz-restore` header.
 
+use basalt_jobs::{Jobs, RestoreOutcome};
 use basalt_notify::events::Kind;
-use basalt_store::{RestoreOutcome, RestoreStatus};
+use basalt_store::RestoreStatus;
 use basalt_wire::date;
 use http::{HeaderName, StatusCode};
 

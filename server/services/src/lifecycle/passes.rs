@@ -9,10 +9,9 @@ use std::time::Duration;
 use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::units::SetIndex;
+use basalt_jobs::{Jobs, LifecyclePass};
 use basalt_store::rules::lifecycle::{Action, Cadence, Scan};
-use basalt_store::{
-    Bucket, DAY_MS, Deleted, Deletion, Error, LifecyclePass, Result, RulesRevision,
-};
+use basalt_store::{Bucket, DAY_MS, Deleted, Deletion, Error, Result, RulesRevision};
 
 use super::{Shared, event_sink};
 

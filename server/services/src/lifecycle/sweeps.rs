@@ -5,7 +5,8 @@ use std::rc::{Rc, Weak};
 
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_iam::identity::{IamRecord, Tier};
-use basalt_store::{Result, TierSweep};
+use basalt_jobs::{Jobs, TierSweep};
+use basalt_store::Result;
 
 use super::Shared;
 

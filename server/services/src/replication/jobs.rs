@@ -8,12 +8,11 @@ use std::rc::Rc;
 
 use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
+use basalt_jobs::{Jobs, PendingItem, PendingSubject, PendingVersion};
 use basalt_notify::events::Kind;
 use basalt_s3::stats::ReplicationCounts;
 use basalt_store::rules::replication::{Rules, TargetId, Targets};
-use basalt_store::{
-    PendingItem, PendingRemoval, PendingSubject, PendingVersion, Result, VersionName,
-};
+use basalt_store::{PendingRemoval, Result, VersionName};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;

@@ -11,12 +11,13 @@ use std::time::Duration;
 use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_iam::identity::RemoteTarget;
+use basalt_jobs::{Jobs, RESYNC_DELAY_MS};
 use basalt_s3::error::S3Error;
 use basalt_s3::stats::replication::Sample;
 use basalt_s3::stats::{Amount, ReplicationCounts};
+use basalt_store::Bucket;
 use basalt_store::LastError;
 use basalt_store::rules::replication::{Rules, TargetId};
-use basalt_store::{Bucket, RESYNC_DELAY_MS};
 use futures_util::lock::Mutex;
 
 use super::queue::{Backoff, RETRY_MAX};

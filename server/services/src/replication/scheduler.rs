@@ -14,6 +14,7 @@ use basalt_cluster::runner::{
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::units::{Incarnation, SetIndex};
 use basalt_iam::identity::Identities;
+use basalt_jobs::Jobs;
 use basalt_s3::bucket::replication::config::ReplicationConfig;
 use basalt_s3::events::Notifier;
 use basalt_s3::stats::ReplicationCounts;

@@ -6,13 +6,14 @@
 
 use basalt_engine::seam::{Clock, Random};
 use basalt_iam::identity::RemoteTarget;
+use basalt_jobs::{Jobs, ResyncRequest};
 use basalt_s3::bucket::replication::config::{SOURCE, name_of};
 use basalt_s3::bucket::replication::responses::CACHE_TTL;
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::request::check_bucket_name;
 use basalt_s3::xml;
+use basalt_store::Bucket;
 use basalt_store::rules::replication::{ARN_PREFIX, TargetId, uuid};
-use basalt_store::{Bucket, ResyncRequest};
 use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::date;
 use http::{HeaderValue, Method, StatusCode};

@@ -9,6 +9,7 @@ mod multipart;
 use std::rc::Rc;
 
 use basalt_engine::seam::Clock;
+use basalt_jobs::PendingVersion;
 use basalt_s3::bucket::replication::config::SOURCE;
 use basalt_s3::bucket::replication::responses::MERGES_REPLICAS;
 use basalt_s3::names::VERSION_ID;
@@ -17,8 +18,8 @@ use basalt_s3::protocol::{checksum, encryption};
 use basalt_s3::stats::replication::LARGE_OBJECT_BYTES;
 use basalt_store::rules::replication::{Rules, TargetId};
 use basalt_store::{
-    Body, Bucket, Checksum, Encryption, Envelope, Error, ObjectBody, ObjectInfo, PendingVersion,
-    Span, Store, VersionName,
+    Body, Bucket, Checksum, Encryption, Envelope, Error, ObjectBody, ObjectInfo, Span, Store,
+    VersionName,
 };
 use basalt_transport::outbound::{Response, StreamingBody};
 use basalt_wire::percent::encoded;

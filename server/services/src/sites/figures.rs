@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use basalt_engine::seam::Clock;
 use basalt_iam::identity::Address;
+use basalt_jobs::Jobs;
 use basalt_s3::stats::Amount;
 use basalt_s3::stats::replication::TargetStatistics;
 use basalt_store::{Bucket, Error};

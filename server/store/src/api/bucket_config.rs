@@ -112,14 +112,14 @@ impl Lock {
 
 /// A bucket and its quota.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Quota {
+pub struct Quota {
     pub bucket: Incarnation,
     pub bytes_max: Option<u64>,
 }
 
 /// Identifies a revision of rules, uniquely across all buckets.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct RulesRevision(pub(crate) u64);
+pub struct RulesRevision(pub u64);
 
 impl RulesRevision {
     pub(crate) fn setting(self) -> String {

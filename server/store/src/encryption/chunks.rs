@@ -26,7 +26,7 @@ pub(crate) fn stored_bytes(plain: u64) -> u64 {
 
 /// One encrypted payload.
 #[derive(Clone, Copy)]
-pub(crate) struct EncryptedChunks {
+pub struct EncryptedChunks {
     part: u16,
     pub plain_bytes: u64,
 }
@@ -87,7 +87,7 @@ fn gather(chunk: &mut BytesMut, pending: &mut Bytes, length: usize) -> bool {
 }
 
 /// Encrypts one payload into chunks.
-pub(crate) struct ChunkEncryptor {
+pub struct ChunkEncryptor {
     chunks: EncryptedChunks,
     first_nonce: [u8; NONCE_LEN],
     number: u64,
@@ -100,7 +100,7 @@ impl ChunkEncryptor {
     }
 
     /// For a key that encrypts only these bytes: encrypting them again yields the same chunks.
-    pub(crate) fn repeatable(chunks: EncryptedChunks) -> Self {
+    pub fn repeatable(chunks: EncryptedChunks) -> Self {
         Self { first_nonce: [0; NONCE_LEN], ..Self::new(chunks) }
     }
 
@@ -109,7 +109,7 @@ impl ChunkEncryptor {
     }
 
     /// Takes of `pending` what the next chunk lacks, and answers that if it is whole.
-    pub(crate) fn next(&mut self, cipher: &LessSafeKey, pending: &mut Bytes) -> Option<Bytes> {
+    pub fn next(&mut self, cipher: &LessSafeKey, pending: &mut Bytes) -> Option<Bytes> {
         let length = self.chunks.chunk_bytes(self.number);
         let nonce = with_number(self.first_nonce, self.number);
         if self.chunk.is_empty() {

@@ -40,7 +40,7 @@ pub struct Envelope {
 }
 
 /// An object's unwrapped key.
-pub(crate) struct ObjectKey {
+pub struct ObjectKey {
     pub cipher: LessSafeKey,
     pub envelope: Envelope,
     key: [u8; KEY_BYTES],
@@ -55,11 +55,7 @@ impl ObjectKey {
         &self.key
     }
 
-    pub(crate) fn wrap(
-        key: [u8; KEY_BYTES],
-        encryption: &Encryption,
-        wrapping: &[u8; KEY_BYTES],
-    ) -> Self {
+    pub fn wrap(key: [u8; KEY_BYTES], encryption: &Encryption, wrapping: &[u8; KEY_BYTES]) -> Self {
         let (kind, name, context) = match encryption {
             Encryption::Server => (1, "", ""),
             Encryption::Master { name, context } => (2, name.as_str(), context.as_str()),

@@ -7,7 +7,7 @@ use crate::encryption::envelope::Envelope;
 use crate::error::{Error, Result};
 
 /// The envelope of a version; `None` where its payloads are its bytes as they are.
-pub(crate) fn envelope_of(extension: &RecordExtension) -> Result<Option<Envelope>> {
+pub fn envelope_of(extension: &RecordExtension) -> Result<Option<Envelope>> {
     let unknown = Error::Transformed { transform: extension.transform };
     match extension.transform {
         Transform::None => Ok(None),

@@ -20,7 +20,7 @@ const HAS_GIVEN_IDS: u8 = 16;
 
 /// The contents of a forwarding record.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct ForwardingRecord {
+pub struct ForwardingRecord {
     /// Where the log goes on.
     pub to: SetIndex,
     /// What it goes on from.
@@ -61,7 +61,7 @@ pub(crate) fn seal((slot, record): &Head, to: SetIndex, operation: OperationId) 
 }
 
 /// What `record` seals, byte for byte; `None` if it is no seal.
-pub(crate) fn sealed(record: &Record) -> Option<ForwardingRecord> {
+pub fn sealed(record: &Record) -> Option<ForwardingRecord> {
     let mut metadata = record.metadata();
     if record.kind() != Kind::Moved || metadata.remaining() < PREFIX_BYTES {
         return None;

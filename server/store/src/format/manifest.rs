@@ -12,13 +12,13 @@ const HEADER_BYTES: usize = 16;
 /// A completion proposes its record more than once, and has no copy of a payload in hand then.
 const BYTES_MIN: usize = COPY_BYTES_MAX as usize + 1;
 
-pub(crate) struct Manifest {
+pub struct Manifest {
     pub payloads: Vec<Layout>,
     /// As [`super::parts`] writes it.
     pub parts: Bytes,
 }
 
-pub(crate) fn encode(payloads: &[Layout], parts: &Bytes) -> Bytes {
+pub fn encode(payloads: &[Layout], parts: &Bytes) -> Bytes {
     let length = HEADER_BYTES + payloads.len() * LAYOUT_BYTES + parts.len();
     let mut out = BytesMut::with_capacity(length.max(BYTES_MIN));
     out.put_slice(MAGIC);

@@ -62,7 +62,7 @@ fn put_pair(prefix: &str, name: &str, value: &str, out: &mut BytesMut) {
 }
 
 /// What [`encode_metadata`] wrote, without [`HOLD_OFF`]; `None` if the bytes are anything else.
-pub(crate) fn decode_metadata(bytes: Bytes) -> Option<(Metadata, Tags)> {
+pub fn decode_metadata(bytes: Bytes) -> Option<(Metadata, Tags)> {
     decode_with_hold(bytes).map(|(metadata, tags, _)| (metadata, tags))
 }
 
@@ -170,7 +170,7 @@ pub(crate) fn read_checksums(
 }
 
 /// Encoded checksums, then the part table of an object in parts.
-pub(crate) fn encode_checksums_and_parts(checksums: Bytes, parts: &Bytes) -> Bytes {
+pub fn encode_checksums_and_parts(checksums: Bytes, parts: &Bytes) -> Bytes {
     let mut out = BytesMut::from(checksums);
     out.put_u8(PARTS_FOLLOW);
     out.put_slice(parts);
@@ -187,7 +187,7 @@ pub(crate) fn parts_in(mut checksums: Bytes) -> Option<Bytes> {
     }
 }
 
-pub(crate) fn encode_checksums(checksums: &[Checksum]) -> Bytes {
+pub fn encode_checksums(checksums: &[Checksum]) -> Bytes {
     let mut out = BytesMut::new();
     for checksum in checksums {
         assert_eq!(checksum.value.len(), checksum.algorithm.length_bytes());

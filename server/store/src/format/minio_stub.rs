@@ -13,7 +13,7 @@ use crate::encryption::envelope::{Encryption, Envelope};
 const KIND: u8 = 7;
 
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct MinioStub {
+pub struct MinioStub {
     pub bucket: String,
     /// The tier to which MinIO moved the version.
     pub tier: Option<String>,
@@ -27,7 +27,7 @@ pub(crate) struct MinioStub {
 }
 
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct ConvertedData {
+pub struct ConvertedData {
     pub descriptor_bytes: u64,
     /// The object key of SSE-S3 and SSE-KMS, wrapped with the key-encryption key.
     pub object_key: Option<Envelope>,
@@ -35,14 +35,14 @@ pub(crate) struct ConvertedData {
 
 /// How the stored bytes are decoded. It can have megabytes, so it precedes them in the payloads.
 #[derive(Clone)]
-pub(crate) struct Descriptor {
+pub struct Descriptor {
     /// The name of the tier's object that holds the stored bytes; empty if the payloads do.
     pub tier_object: String,
     pub encoding: Encoding,
 }
 
 impl MinioStub {
-    pub(crate) fn of(extension: &RecordExtension) -> Option<Self> {
+    pub fn of(extension: &RecordExtension) -> Option<Self> {
         if extension.transform != Transform::Encrypted {
             return None;
         }
@@ -75,12 +75,12 @@ impl MinioStub {
     }
 
     /// Whether the version with this extension has its data only in MinIO's files.
-    pub(crate) fn needs_files(extension: &RecordExtension) -> bool {
+    pub fn needs_files(extension: &RecordExtension) -> bool {
         Self::of(extension).is_some_and(|stub| stub.converted.is_none())
     }
 
     /// Without a stub, the version's payloads are its plain bytes.
-    pub(crate) fn set(extension: &mut RecordExtension, stub: Option<&Self>) {
+    pub fn set(extension: &mut RecordExtension, stub: Option<&Self>) {
         extension.transform = if stub.is_some() { Transform::Encrypted } else { Transform::None };
         extension.wrapped_key = stub.map(Self::encode).unwrap_or_default();
     }
@@ -126,12 +126,12 @@ impl MinioStub {
 }
 
 impl Descriptor {
-    pub(crate) fn of(version: &basalt_minio::Version) -> Self {
+    pub fn of(version: &basalt_minio::Version) -> Self {
         let tier_object = version.tier.as_ref().map(|object| object.name.clone());
         Self { tier_object: tier_object.unwrap_or_default(), encoding: version.encoding.clone() }
     }
 
-    pub(crate) fn encode(&self) -> Bytes {
+    pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         put_text(&self.tier_object, &mut out);
         out.put_slice(&self.encoding.to_bytes());

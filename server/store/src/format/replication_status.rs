@@ -20,7 +20,7 @@ const IMPORTING: &str = "importing";
 const RELEASED: &str = "released";
 
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(crate) struct VersionReplication {
+pub struct VersionReplication {
     pub is_replica: bool,
     /// The last try to send it did.
     pub has_failed: bool,
@@ -45,7 +45,7 @@ impl VersionReplication {
         Self { is_replica: true, ..Self::default() }
     }
 
-    pub(crate) fn of(metadata: Bytes) -> Self {
+    pub fn of(metadata: Bytes) -> Self {
         let Some((status, words)) = replication_in(metadata) else { return Self::default() };
         let after = |sign| words.split(' ').filter_map(move |word| word.strip_prefix(sign));
         let number = |sign| after(sign).find_map(|digits| u64::from_str_radix(digits, 16).ok());
@@ -122,7 +122,7 @@ impl VersionReplication {
         with_replication(metadata, status.map(|status| (status, words.as_str())))
     }
 
-    pub(crate) fn write(&self, fields: &mut Fields) {
+    pub fn write(&self, fields: &mut Fields) {
         fields.metadata = self.among(fields.metadata.clone());
         fields.extension.pending = match self.owed.is_empty() {
             true => fields.extension.pending.without(PendingFlags::REPLICATION),

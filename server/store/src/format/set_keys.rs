@@ -9,22 +9,22 @@ pub(crate) const MAPS: &str = "map/";
 pub(crate) const WATERMARKS: &str = "watermark/";
 pub(crate) const COMPARISON: &str = "comparison";
 pub(crate) const SWEEP_POSITIONS: &str = "sweep-position/";
-pub(crate) const LIFECYCLE_POSITIONS: &str = "lifecycle-position/";
-pub(crate) const RESTORES: &str = "tier-restore/";
-pub(crate) const MINIO_PROGRESS: &str = "minio-progress";
+pub const LIFECYCLE_POSITIONS: &str = "lifecycle-position/";
+pub const RESTORES: &str = "tier-restore/";
+pub const MINIO_PROGRESS: &str = "minio-progress";
 pub(crate) const MINIO_USAGE: &str = "minio-usage/";
 pub(crate) const RECORD_MEMBERS: &str = "record-members";
-pub(crate) const REMOVALS: &str = "replication-removal/";
+pub const REMOVALS: &str = "replication-removal/";
 /// Sorts after all other replication tasks.
-pub(crate) const REPEATED_REMOVALS: &str = "replication-verify-removal/";
-pub(crate) const CATCHING_UP: &str = "replication-existing";
-pub(crate) const RESCAN: &str = "replication-rescan";
-pub(crate) const RESYNCS: &str = "replication-resync/";
-pub(crate) const REPLICA_UPLOADS: &str = "replication-upload/";
-pub(crate) const REPLICATION_STATISTICS: &str = "replication-statistics/";
+pub const REPEATED_REMOVALS: &str = "replication-verify-removal/";
+pub const CATCHING_UP: &str = "replication-existing";
+pub const RESCAN: &str = "replication-rescan";
+pub const RESYNCS: &str = "replication-resync/";
+pub const REPLICA_UPLOADS: &str = "replication-upload/";
+pub const REPLICATION_STATISTICS: &str = "replication-statistics/";
 
 /// These are cluster records.
-pub(crate) const TIER_REFERENCES: &str = "tiered/";
+pub const TIER_REFERENCES: &str = "tiered/";
 
 pub(crate) fn belongs_to_set(key: &Key) -> bool {
     let prefixes = [
@@ -49,7 +49,7 @@ pub(crate) fn belongs_to_set(key: &Key) -> bool {
 }
 
 /// Whether the key is queued work, which has to outlive its set. Other keys only describe the set.
-pub(crate) fn is_task(key: &Key) -> bool {
+pub fn is_task(key: &Key) -> bool {
     let prefixes =
         [RESTORES, REMOVALS, REPEATED_REMOVALS, CATCHING_UP, RESCAN, RESYNCS, REPLICA_UPLOADS];
     key.bucket() == EVENTS_INCARNATION

@@ -23,34 +23,34 @@ const ONGOING: u8 = 5;
 const RESTORED: u8 = 6;
 
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Stub {
+pub struct Stub {
     pub tier: String,
     /// Of the record whose payloads these were.
     pub id: OperationId,
-    pub(crate) key: [u8; KEY_BYTES],
+    pub key: [u8; KEY_BYTES],
     pub payload_bytes: u64,
     /// 0 where there was one payload.
     pub manifest_bytes: u32,
     /// Of that one.
     pub part: u16,
-    pub(crate) chunks_per_tier_chunk: u16,
+    pub chunks_per_tier_chunk: u16,
 }
 
 impl Stub {
     /// The stub of a version, and the wrapped key that it had before.
-    pub(crate) fn of(extension: &RecordExtension) -> Option<(Self, Bytes)> {
+    pub fn of(extension: &RecordExtension) -> Option<(Self, Bytes)> {
         let mut rest =
             (extension.transform == Transform::Encrypted).then(|| extension.wrapped_key.clone())?;
         take_restore(&mut rest);
         Some((Self::take(&mut rest)?, rest))
     }
 
-    pub(crate) fn is_in(&self, extension: &RecordExtension) -> bool {
+    pub fn is_in(&self, extension: &RecordExtension) -> bool {
         Self::of(extension).is_some_and(|(stub, _)| stub == *self)
     }
 
     /// `extension`, of the version once it has this stub.
-    pub(crate) fn in_extension(&self, extension: RecordExtension) -> RecordExtension {
+    pub fn in_extension(&self, extension: RecordExtension) -> RecordExtension {
         let mut wrapped_key = Vec::new();
         self.encode_into(&mut wrapped_key);
         wrapped_key.put_slice(&extension.wrapped_key);
@@ -61,7 +61,7 @@ impl Stub {
         }
     }
 
-    pub(crate) fn encode_into(&self, out: &mut Vec<u8>) {
+    pub fn encode_into(&self, out: &mut Vec<u8>) {
         out.put_u8(KIND);
         put_text(&self.tier, out);
         out.put_u128_le(self.id.0);
@@ -72,7 +72,7 @@ impl Stub {
         out.put_u16_le(self.chunks_per_tier_chunk);
     }
 
-    pub(crate) fn take(bytes: &mut Bytes) -> Option<Self> {
+    pub fn take(bytes: &mut Bytes) -> Option<Self> {
         bytes.try_get_u8().ok().filter(|kind| *kind == KIND)?;
         let (tier, id) = (take_text(bytes)?, OperationId(bytes.try_get_u128_le().ok()?));
         let mut key = [0; KEY_BYTES];
@@ -88,30 +88,30 @@ impl Stub {
         })
     }
 
-    pub(crate) fn cipher(&self) -> LessSafeKey {
+    pub fn cipher(&self) -> LessSafeKey {
         cipher(&self.key)
     }
 
-    pub(crate) fn chunks(&self) -> EncryptedChunks {
+    pub fn chunks(&self) -> EncryptedChunks {
         EncryptedChunks::holding(self.payload_bytes + u64::from(self.manifest_bytes))
     }
 
     /// Of all but the last.
-    pub(crate) fn tier_chunk_bytes(&self) -> u64 {
+    pub fn tier_chunk_bytes(&self) -> u64 {
         stored_bytes(u64::from(self.chunks_per_tier_chunk) * PLAIN_BYTES)
     }
 
     /// Of all tier chunks together.
-    pub(crate) fn stored_bytes(&self) -> u64 {
+    pub fn stored_bytes(&self) -> u64 {
         stored_bytes(self.chunks().plain_bytes)
     }
 
-    pub(crate) fn tier_chunks(&self) -> u64 {
+    pub fn tier_chunks(&self) -> u64 {
         self.stored_bytes().div_ceil(self.tier_chunk_bytes())
     }
 
     /// Deployments and tiers may share a bucket and its prefix.
-    pub(crate) fn tier_chunk_name(&self, deployment: DeploymentId, number: u64) -> String {
+    pub fn tier_chunk_name(&self, deployment: DeploymentId, number: u64) -> String {
         let (tier, id) = (&self.tier, format!("{:032x}", self.id.0));
         format!("{:032x}/{tier}/{}/{}/{id}.{number}", deployment.0, &id[28..30], &id[30..])
     }
@@ -122,13 +122,13 @@ pub(crate) fn tier_of(extension: &RecordExtension) -> Option<String> {
     Stub::of(extension).map(|(stub, _)| stub.tier)
 }
 
-pub(crate) fn restore_of(extension: &RecordExtension) -> Option<RestoreStatus> {
+pub fn restore_of(extension: &RecordExtension) -> Option<RestoreStatus> {
     (extension.transform == Transform::Encrypted)
         .then(|| take_restore(&mut extension.wrapped_key.clone()))?
 }
 
 /// Sets the restore status of a version that has a stub. `None` also removes the restored copy.
-pub(crate) fn set_restore(fields: &mut Fields, status: Option<RestoreStatus>) {
+pub fn set_restore(fields: &mut Fields, status: Option<RestoreStatus>) {
     assert!(Stub::of(&fields.extension).is_some(), "the tier has the version's data");
     let mut out = Vec::new();
     match status {
@@ -159,12 +159,12 @@ fn take_restore(bytes: &mut Bytes) -> Option<RestoreStatus> {
     Some(status)
 }
 
-pub(crate) fn put_text(text: &str, out: &mut Vec<u8>) {
+pub fn put_text(text: &str, out: &mut Vec<u8>) {
     out.put_u8(u8::try_from(text.len()).expect("names of tiers, buckets and versions are short"));
     out.put_slice(text.as_bytes());
 }
 
-pub(crate) fn take_text(bytes: &mut Bytes) -> Option<String> {
+pub fn take_text(bytes: &mut Bytes) -> Option<String> {
     let mut text = vec![0; bytes.try_get_u8().ok()?.into()];
     bytes.try_copy_to_slice(&mut text).ok()?;
     String::from_utf8(text).ok()

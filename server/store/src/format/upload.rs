@@ -16,7 +16,7 @@ const ID_BYTES: usize = 16;
 
 /// What an upload's record holds.
 #[derive(Clone, Debug)]
-pub(crate) struct Upload {
+pub struct Upload {
     pub state: State,
     pub class: StorageClass,
     pub checksum: Option<UploadChecksum>,
@@ -30,7 +30,7 @@ pub(crate) struct Upload {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum State {
+pub enum State {
     Open,
     /// The object's record, decided or about to be, and the head that it follows. The record is
     /// valid only in the slot after that head, so a repeated completion proposes the same record
@@ -84,7 +84,7 @@ impl Upload {
         out.freeze()
     }
 
-    pub(crate) fn of(record: &Record) -> Option<Self> {
+    pub fn of(record: &Record) -> Option<Self> {
         let mut bytes = record.metadata();
         if record.kind() != Kind::Data || bytes.remaining() < 32 {
             return None;
@@ -145,20 +145,20 @@ pub(crate) fn uploads_of(incarnation: Incarnation, key: &[u8]) -> Key {
 
 /// The object's name and the upload id in the name of an upload's key, or at the beginning of a
 /// part's.
-pub(crate) fn names_in(name: &[u8]) -> Option<(&[u8], u128)> {
+pub fn names_in(name: &[u8]) -> Option<(&[u8], u128)> {
     let end = name.iter().position(|byte| *byte == 0)?;
     let id = name.get(end + 1..end + 1 + ID_BYTES)?;
     Some((&name[..end], u128::from_be_bytes(id.try_into().expect("sixteen bytes"))))
 }
 
 /// The key of the object that an upload's key, or a part's, belongs to.
-pub(crate) fn object_key(key: &Key) -> Option<Key> {
+pub fn object_key(key: &Key) -> Option<Key> {
     let (name, _) = names_in(key.name())?;
     Some(Key::new(Keyspace::Objects, key.bucket(), name))
 }
 
 /// The key of the upload that an upload's key, or a part's, belongs to.
-pub(crate) fn upload_key(key: &Key) -> Option<Key> {
+pub fn upload_key(key: &Key) -> Option<Key> {
     let (name, _) = names_in(key.name())?;
     let name = &key.name()[..name.len() + 1 + ID_BYTES];
     Some(Key::new(Keyspace::Uploads, key.bucket(), name))

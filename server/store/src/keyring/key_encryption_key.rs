@@ -69,7 +69,7 @@ impl Keyring {
     }
 
     /// It is made where there is none yet.
-    pub(crate) async fn kek_for_write(&self) -> Result<[u8; KEY_BYTES]> {
+    pub async fn kek_for_write(&self) -> Result<[u8; KEY_BYTES]> {
         let known = &self.state.key_encryption_key;
         loop {
             if let Some(key) = known.opened.get() {

@@ -24,9 +24,9 @@ use super::Lister;
 use crate::api::{ListVersions, ListedVersion, VersionListing, VersionsFrom};
 use crate::error::Result;
 use crate::register::head::KeyRead;
+use crate::register::position::Position;
 use crate::register::range::{ConfirmedEntry, Range, listed_object};
 use crate::register::skipped::{SkippedItems, or_skip};
-use crate::rules::order::Position;
 use crate::version::{
     Removal, VersionName, VersionSelector, archive_slot, archived_in, archives_of, generation_of,
     has_external_ids, is_null,
@@ -38,7 +38,7 @@ impl Lister {
     }
 
     /// With `skip_log`, for a background job: keys and versions that cannot be read are left out, and noted there.
-    pub(crate) async fn list_versions_for(
+    pub async fn list_versions_for(
         &self,
         list: ListVersions,
         skip_log: Option<&SkippedItems>,
@@ -52,7 +52,7 @@ impl Lister {
     }
 
     /// As [`Self::list_versions_for`], optionally for `only` one set. Both sets of a moving key may list it.
-    pub(crate) async fn list_versions_on(
+    pub async fn list_versions_on(
         &self,
         only: Option<SetIndex>,
         incarnation: Incarnation,
@@ -113,11 +113,7 @@ impl Lister {
     }
 
     /// Whether there is a version of anything in the incarnation on that set.
-    pub(crate) async fn has_versions(
-        &self,
-        set: SetIndex,
-        incarnation: Incarnation,
-    ) -> Result<bool> {
+    pub async fn has_versions(&self, set: SetIndex, incarnation: Incarnation) -> Result<bool> {
         let mut walk = Walk::over(set, Key::new(Keyspace::Objects, incarnation, b""), None, 1000);
         let this = &self.for_records();
         loop {

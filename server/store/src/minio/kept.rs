@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 use super::{Minio, derived_id, from_json};
 use crate::error::{Error, Result};
 
-pub(crate) const FOLDER: &str = "minio/kept/";
+pub const FOLDER: &str = "minio/kept/";
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Stored {
+pub struct Stored {
     pub bucket: String,
     pub key: Vec<u8>,
     pub reason: String,
@@ -19,7 +19,7 @@ pub(crate) struct Stored {
 
 /// A later finding replaces an earlier one only if it is further down this list.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Finding {
+pub enum Finding {
     DoubtfulData,
     /// The import may have missed a version, so its absence from the log does not prove a delete.
     DoubtfulVersions,
@@ -27,7 +27,7 @@ pub(crate) enum Finding {
     Unremovable,
 }
 
-pub(crate) fn name_of((bucket, key): (&str, &[u8])) -> String {
+pub fn name_of((bucket, key): (&str, &[u8])) -> String {
     format!("{FOLDER}{bucket}/{:032x}", derived_id(&[key]))
 }
 
@@ -37,11 +37,11 @@ impl Minio {
         self.values().get(&name).await?.map(|bytes| from_json(&name, &bytes)).transpose()
     }
 
-    pub(crate) async fn finding(&self, at: (&str, &[u8])) -> Result<Option<Finding>> {
+    pub async fn finding(&self, at: (&str, &[u8])) -> Result<Option<Finding>> {
         Ok(self.kept_record(at).await?.map(|kept| kept.finding))
     }
 
-    pub(crate) fn keep<'a>(
+    pub fn keep<'a>(
         &'a self,
         at @ (bucket, key): (&'a str, &'a [u8]),
         error: &'a Error,
@@ -70,7 +70,7 @@ impl Minio {
     }
 
     /// Whether any of MinIO's metadata may remain, which can name objects on tiers.
-    pub(crate) async fn has_files(&self) -> Result<bool> {
+    pub async fn has_files(&self) -> Result<bool> {
         let values = self.values();
         Ok(self.is_unconverted().await?
             || self.is_attached() && values.scan(FOLDER).next(&values).await?.is_some())

@@ -55,7 +55,7 @@ impl Minio {
     }
 
     /// The state, or an error that explains why `action` is impossible without a takeover.
-    pub(crate) async fn takeover(&self, action: &str) -> Result<Takeover> {
+    pub async fn takeover(&self, action: &str) -> Result<Takeover> {
         self.state().await?.ok_or_else(|| refusal(action, None))
     }
 
@@ -104,14 +104,14 @@ impl Minio {
     }
 
     /// Makes sure that the start of the conversion is decided. A read may see a change that is not.
-    pub(crate) async fn confirm_conversion(&self) -> Result<()> {
+    pub async fn confirm_conversion(&self) -> Result<()> {
         self.advance("convert", &|now| {
             matches!(now.phase, Phase::Converting | Phase::Converted).then_some(now)
         })
         .await
     }
 
-    pub(crate) async fn finish_conversion(&self) -> Result<()> {
+    pub async fn finish_conversion(&self) -> Result<()> {
         self.advance("finish the conversion", &|now| {
             let finished = Takeover { phase: Phase::Converted, is_paused: false, ..now };
             matches!(now.phase, Phase::Converting | Phase::Converted).then_some(finished)

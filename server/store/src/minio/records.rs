@@ -18,7 +18,7 @@ use crate::format::minio_stub::MinioStub;
 use crate::format::parts::{self, PartEntry};
 use crate::format::replication_status::VersionReplication;
 use crate::register::records::blank;
-use crate::rules::order::NS_PER_MS;
+use crate::rules::NS_PER_MS;
 use crate::rules::replication::{ReplicatedChange, Rules, TargetId, Targets};
 use crate::version::VersionName;
 
@@ -30,7 +30,7 @@ pub fn check_version(version: &Version, keys: &Keys) -> std::result::Result<(), 
     fields_of(("", b""), version, keys).map(drop).map_err(|error| error.to_string())
 }
 
-pub(crate) fn name_of(version: &Version) -> VersionName {
+pub fn name_of(version: &Version) -> VersionName {
     external_id(version).map_or(VersionName::Null, VersionName::Foreign)
 }
 
@@ -39,26 +39,26 @@ fn external_id(version: &Version) -> Option<ExternalVersionId> {
 }
 
 /// Tells the record of this version from that of a client's later null version.
-pub(crate) fn version_id((bucket, key): (&str, &[u8]), version: &Version) -> VersionId {
+pub fn version_id((bucket, key): (&str, &[u8]), version: &Version) -> VersionId {
     let (id, time) = (version.id.unwrap_or_default(), version.time_ns.to_le_bytes());
     VersionId(derived_id(&[bucket.as_bytes(), key, &id, &time]))
 }
 
 /// Whether the version's stored bytes are on the drives, and are those that clients read.
-pub(crate) fn is_plain(version: &Version) -> bool {
+pub fn is_plain(version: &Version) -> bool {
     let Encoding { is_compressed, encryption, .. } = &version.encoding;
     version.tier.is_none() && !is_compressed && encryption.is_none()
 }
 
-pub(crate) fn targets_of(arns: &[String]) -> Targets {
+pub fn targets_of(arns: &[String]) -> Targets {
     arns.iter().filter_map(|arn| TargetId::of_arn(arn)).collect()
 }
 
-pub(crate) fn class_of(version: &Version) -> StorageClass {
+pub fn class_of(version: &Version) -> StorageClass {
     StorageClass::from_stored(version.is_reduced_redundancy.into())
 }
 
-pub(crate) fn protection_of(version: &Version) -> ObjectLockState {
+pub fn protection_of(version: &Version) -> ObjectLockState {
     let retention = version.retention.map(|(mode, until_ms)| Retention {
         mode: match mode {
             basalt_minio::RetentionMode::Governance => RetentionMode::Governance,
@@ -90,7 +90,7 @@ fn readable_checksums(
     Ok(encoding.checksums(key)?)
 }
 
-pub(crate) fn checksums_of(encoding: &Encoding, key: Option<&[u8; 32]>) -> Result<Vec<Checksum>> {
+pub fn checksums_of(encoding: &Encoding, key: Option<&[u8; 32]>) -> Result<Vec<Checksum>> {
     let translate = |sum: basalt_minio::Checksum| Checksum {
         algorithm: algorithm_of(sum.kind),
         value: sum.value,
@@ -99,7 +99,7 @@ pub(crate) fn checksums_of(encoding: &Encoding, key: Option<&[u8; 32]>) -> Resul
     Ok(readable_checksums(encoding, key)?.into_iter().map(translate).collect())
 }
 
-pub(crate) fn part_table(encoding: &Encoding, key: Option<&[u8; 32]>) -> Result<Bytes> {
+pub fn part_table(encoding: &Encoding, key: Option<&[u8; 32]>) -> Result<Bytes> {
     let sums = readable_checksums(encoding, key)?;
     let sums = sums.iter().find(|sum| sum.parts.len() == encoding.parts.len());
     let entries = encoding.parts.iter().enumerate().map(|(index, part)| PartEntry {
@@ -115,7 +115,7 @@ pub(crate) fn part_table(encoding: &Encoding, key: Option<&[u8; 32]>) -> Result<
 }
 
 /// The stub of a version whose data is still in MinIO's files.
-pub(crate) fn stub_of(bucket: &str, version: &Version) -> MinioStub {
+pub fn stub_of(bucket: &str, version: &Version) -> MinioStub {
     let (encryption, sealed_key) = match version.encoding.encryption.clone() {
         None => (None, None),
         Some(Sse::S3) => (Some(Encryption::Server), None),
@@ -157,7 +157,7 @@ pub(crate) fn attributes_of(version: &Version) -> Result<Bytes> {
 }
 
 /// The record of a version without its lineage and position. It refers to MinIO's files for the data.
-pub(crate) fn fields_of(at: (&str, &[u8]), version: &Version, keys: &Keys) -> Result<Fields> {
+pub fn fields_of(at: (&str, &[u8]), version: &Version, keys: &Keys) -> Result<Fields> {
     let kind = if version.is_marker { Kind::Marker } else { Kind::Data };
     let id = OperationId(version_id(at, version).0);
     let mut fields = blank(kind, id, version.time_ns / NS_PER_MS).fields();
@@ -193,7 +193,7 @@ pub(crate) fn fields_of(at: (&str, &[u8]), version: &Version, keys: &Keys) -> Re
 
 /// The targets that lack a version: those that MinIO had yet to reach, and those of rules for
 /// existing objects.
-pub(crate) fn pending_targets(key: &[u8], version: &Version, rules: Option<&Rules>) -> Targets {
+pub fn pending_targets(key: &[u8], version: &Version, rules: Option<&Rules>) -> Targets {
     let Some(rules) = rules else { return Targets::new() };
     // Releases of 2021 had one target, and stored only the status.
     let among = |arns: &[String]| -> Targets {

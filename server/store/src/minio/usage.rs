@@ -14,7 +14,7 @@ use crate::register::range::Range;
 use crate::register::write::Write;
 
 /// The usage of one key's versions, newest first.
-pub(crate) fn usage_of(versions: &[Version]) -> Usage {
+pub fn usage_of(versions: &[Version]) -> Usage {
     let data = || versions.iter().filter(|version| !version.is_marker);
     Usage {
         objects: versions.first().is_some_and(|current| !current.is_marker).into(),
@@ -24,11 +24,11 @@ pub(crate) fn usage_of(versions: &[Version]) -> Usage {
     }
 }
 
-pub(crate) fn to_array(usage: Usage) -> [u64; 4] {
+pub fn to_array(usage: Usage) -> [u64; 4] {
     [usage.objects, usage.versions, usage.markers, usage.bytes]
 }
 
-pub(crate) fn from_array([objects, versions, markers, bytes]: [u64; 4]) -> Usage {
+pub fn from_array([objects, versions, markers, bytes]: [u64; 4]) -> Usage {
     Usage { objects, versions, markers, bytes }
 }
 
@@ -60,7 +60,7 @@ impl Minio {
     }
 
     /// Replaces each counter by `combine` of its stored value and its value in `usage`.
-    pub(crate) async fn change_usage(
+    pub async fn change_usage(
         &self,
         (set, bucket): (SetIndex, &str),
         usage: Usage,

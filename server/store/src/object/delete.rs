@@ -88,7 +88,7 @@ impl Objects {
         })
     }
 
-    pub(crate) async fn delete_in(
+    pub async fn delete_in(
         &self,
         bucket: &Bucket,
         deletion: &Deletion,

@@ -46,7 +46,7 @@ pub(crate) fn check_extension(extension: &RecordExtension, versioning: Versionin
 
 /// Fails while the version is protected. `may_bypass_governance` bypasses retention in governance
 /// mode.
-pub(crate) fn check_removal(
+pub fn check_removal(
     protection: ObjectLockState,
     may_bypass_governance: bool,
     now_ms: u64,

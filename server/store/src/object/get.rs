@@ -110,7 +110,7 @@ impl Objects {
     /// Finds the key's current version, or the given one. The bucket's register is read only if
     /// nothing is found in the cached incarnation: only empty buckets are deleted, so an existing
     /// version proves that its bucket exists.
-    pub(crate) fn object<'a>(
+    pub fn object<'a>(
         &'a self,
         bucket: &'a str,
         key: &'a Bytes,
@@ -136,7 +136,7 @@ impl Objects {
         })
     }
 
-    pub(crate) async fn object_in(
+    pub async fn object_in(
         &self,
         bucket: &str,
         known: CachedBucket,
@@ -215,7 +215,7 @@ impl Objects {
 
 /// The result of an object lookup.
 #[derive(Clone)]
-pub(crate) struct Object {
+pub struct Object {
     /// The key of its record: the object's key, or an archive key.
     pub key: Key,
     /// `None` where no versions are kept.

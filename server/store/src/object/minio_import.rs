@@ -27,7 +27,7 @@ const RACES_MAX: usize = 64;
 
 impl Objects {
     /// Must precede every change that depends on the key's versions.
-    pub(crate) async fn import_key(&self, bucket: &Bucket, key: &[u8]) -> Result<()> {
+    pub async fn import_key(&self, bucket: &Bucket, key: &[u8]) -> Result<()> {
         if !self.minio().backs(&bucket.name, bucket.incarnation) {
             return Ok(());
         }
@@ -76,7 +76,7 @@ impl RoutedKey {
     }
 
     /// As [`Self::import`], with `versions` that were looked up before the key was `read`.
-    pub(crate) fn import_versions<'a>(
+    pub fn import_versions<'a>(
         &'a self,
         bucket: &'a Bucket,
         key: &'a Key,
@@ -122,7 +122,7 @@ impl RoutedKey {
     }
 
     /// The records of all versions, oldest first. [`Self::following`] completes each.
-    pub(crate) async fn imported_fields(
+    pub async fn imported_fields(
         &self,
         bucket: &Bucket,
         key: &Key,
@@ -153,7 +153,7 @@ impl RoutedKey {
     }
 
     /// An imported record as it is proposed after the head that was `read`.
-    pub(crate) fn following(&self, read: &KeyRead, fields: &Fields) -> Fields {
+    pub fn following(&self, read: &KeyRead, fields: &Fields) -> Fields {
         let has_id = fields.extension.external_id.is_some();
         let versioning = if has_id { Versioning::Enabled } else { Versioning::Suspended };
         let lineage = fields.lineage.and(lineage_after(versioning, read.head())).map(|lineage| {

@@ -23,7 +23,7 @@ use crate::minio::{awaits_import, records};
 use crate::payload::body::ObjectBody;
 use crate::payload::minio::{MinioBody, StoredBytes};
 use crate::register::bucket_record::CachedBucket;
-use crate::rules::order::NS_PER_MS;
+use crate::rules::NS_PER_MS;
 use crate::span::Span;
 use crate::version::VersionName;
 
@@ -230,7 +230,7 @@ impl Objects {
     }
 
     /// A span of a converted version's payloads, without decoding.
-    pub(crate) async fn raw_body(&self, object: &Object, span: Span) -> Result<ObjectBody> {
+    pub async fn raw_body(&self, object: &Object, span: Span) -> Result<ObjectBody> {
         let (Object { key, record, copy, .. }, payload_io) = (object, self.payload_io());
         match Stub::of(&record.extension()) {
             Some((stub, _)) => ObjectBody::of(&payload_io, key).on_tier(record, stub, span).await,

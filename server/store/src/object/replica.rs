@@ -227,7 +227,7 @@ impl Objects {
     }
 
     /// Sends back a version whose concurrent protection has prevented a delete. Fails if the delete only lacks a permission.
-    pub(crate) async fn return_protected(
+    pub async fn return_protected(
         &self,
         bucket: &str,
         key: &Bytes,

@@ -18,7 +18,7 @@ const MOVES_MAX: usize = 4;
 /// [`Objects`] bound to one key and its set for one request. Every step fails once the key has
 /// moved. Only [`Objects::route`] creates it, from the assignment, so a request's operations on its
 /// key are methods of this type.
-pub(crate) struct RoutedKey {
+pub struct RoutedKey {
     objects: Objects,
     pub place: KeyLocation,
 }
@@ -36,7 +36,7 @@ pub(crate) async fn retry_moved<T>(operation: impl AsyncFn() -> Result<T>) -> Re
 
 impl Objects {
     /// Runs `read` on the key's set, and again if the key moves meanwhile.
-    pub(crate) async fn read_routed<T>(
+    pub async fn read_routed<T>(
         &self,
         bucket: &str,
         key: &[u8],
@@ -52,7 +52,7 @@ impl Objects {
     }
 
     /// As [`Self::read_routed`], for writers. `write` must be safe to repeat.
-    pub(crate) async fn write_routed<T>(
+    pub async fn write_routed<T>(
         &self,
         bucket: &str,
         key: &[u8],
@@ -67,7 +67,7 @@ impl Objects {
         Err(Error::Moved)
     }
 
-    pub(crate) async fn route(&self, bucket: &str, key: &[u8]) -> Result<RoutedKey> {
+    pub async fn route(&self, bucket: &str, key: &[u8]) -> Result<RoutedKey> {
         let assignment = self.registers().assignment().await?;
         let partition = self.registers().partition(bucket, key);
         let home = assignment.set(partition);
@@ -76,7 +76,7 @@ impl Objects {
     }
 
     /// Routes a key for writing. Waits until a move of its partition is open.
-    pub(crate) async fn route_to_write(&self, bucket: &str, key: &[u8]) -> Result<RoutedKey> {
+    pub async fn route_to_write(&self, bucket: &str, key: &[u8]) -> Result<RoutedKey> {
         loop {
             let home = self.route(bucket, key).await?;
             if !self.registers().wait_for_opening(home.place.set).await? {
@@ -87,27 +87,27 @@ impl Objects {
 }
 
 impl RoutedKey {
-    pub(crate) fn objects(&self) -> &Objects {
+    pub fn objects(&self) -> &Objects {
         &self.objects
     }
 
-    pub(crate) fn runtime(&self) -> &RuntimeHandle {
+    pub fn runtime(&self) -> &RuntimeHandle {
         self.objects.runtime()
     }
 
-    pub(crate) fn sets(&self) -> &ErasureSets {
+    pub fn sets(&self) -> &ErasureSets {
         self.objects.sets()
     }
 
-    pub(crate) fn payload_io(&self) -> PayloadIo {
+    pub fn payload_io(&self) -> PayloadIo {
         self.objects.payload_io()
     }
 
-    pub(crate) fn registers(&self) -> Registers {
+    pub fn registers(&self) -> Registers {
         self.objects.registers()
     }
 
-    pub(crate) fn stager(&self) -> Stager {
+    pub fn stager(&self) -> Stager {
         self.objects.stager()
     }
 

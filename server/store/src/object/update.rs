@@ -23,7 +23,7 @@ use crate::sets::query::STEP_DEADLINE;
 use crate::version::VersionName;
 
 /// How often a change is retried because another write came in between.
-pub(crate) const ATTEMPTS: u32 = 64;
+pub const ATTEMPTS: u32 = 64;
 
 impl RoutedKey {
     /// Changes what is said of the key's object, or of that version of it, whose name it answers where versions
@@ -42,7 +42,7 @@ impl RoutedKey {
     }
 
     /// As [`Self::update_version`], while the version has the record of that operation. Otherwise it fails as a condition does.
-    pub(crate) async fn update_version_from(
+    pub async fn update_version_from(
         &self,
         key: &Key,
         name: VersionName,
@@ -58,7 +58,7 @@ impl RoutedKey {
 
     /// As [`Self::update_version`], and with `takes_markers` also for a delete marker. `change`
     /// receives the preceding record.
-    pub(crate) async fn update_version_or_marker(
+    pub async fn update_version_or_marker(
         &self,
         key: &Key,
         (keeps_versions, takes_markers): (bool, bool),

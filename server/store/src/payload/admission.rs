@@ -24,7 +24,7 @@ const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// One core's memory budget for one direction. Clones share it.
 #[derive(Clone)]
-pub(crate) struct Admission {
+pub struct Admission {
     state: Rc<RefCell<State>>,
     /// The room that this one is a part of. A permit is taken here first and then there, so those who wait for this part
     /// delay nobody else.
@@ -39,14 +39,14 @@ struct State {
 }
 
 /// Reserved memory, released on drop.
-pub(crate) struct Permit {
+pub struct Permit {
     state: Rc<RefCell<State>>,
     bytes: u64,
     of_whole: Option<Box<Permit>>,
 }
 
 impl Admission {
-    pub(crate) fn new(limit_bytes: u64) -> Self {
+    pub fn new(limit_bytes: u64) -> Self {
         let (line, next_ticket) = (VecDeque::new(), 0);
         let state = State { limit_bytes, admitted_bytes: 0, line, next_ticket };
         Self { state: Rc::new(RefCell::new(state)), whole: None }
@@ -89,7 +89,7 @@ impl Admission {
     }
 
     /// As [`Self::admit`], however long it takes: for what has begun and would have to be broken off.
-    pub(crate) async fn admit_at_last(&self, bytes: u64) -> Permit {
+    pub async fn admit_at_last(&self, bytes: u64) -> Permit {
         if let Some(permit) = self.try_admit(bytes) {
             return permit;
         }
@@ -123,7 +123,7 @@ impl Admission {
         !self.state.borrow().line.is_empty()
     }
 
-    pub(crate) fn limit_bytes(&self) -> u64 {
+    pub fn limit_bytes(&self) -> u64 {
         self.state.borrow().limit_bytes
     }
 

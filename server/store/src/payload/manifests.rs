@@ -17,7 +17,7 @@ impl PayloadIo {
         Ok(self.whole_manifest(key, layout).await?.payloads)
     }
 
-    pub(crate) fn whole_manifest<'a>(
+    pub fn whole_manifest<'a>(
         &'a self,
         key: &'a Key,
         layout: &'a Layout,
@@ -29,7 +29,7 @@ impl PayloadIo {
     }
 
     /// The bytes of a short payload, as they are stored.
-    pub(crate) async fn whole_payload(&self, key: &Key, layout: &Layout) -> Result<Bytes> {
+    pub async fn whole_payload(&self, key: &Key, layout: &Layout) -> Result<Bytes> {
         let span = Span { start: 0, end: layout.bytes };
         let mut reader = PayloadReader::new(
             self.clone(),
@@ -46,7 +46,7 @@ impl PayloadIo {
     }
 
     /// The payloads that `record` asks of drives: first its own, then those that its manifest lists.
-    pub(crate) async fn payloads_of(&self, key: &Key, record: &Record) -> Result<Vec<Layout>> {
+    pub async fn payloads_of(&self, key: &Key, record: &Record) -> Result<Vec<Layout>> {
         let mut payloads: Vec<Layout> = match record.kind() {
             Kind::Data | Kind::Moved => record.payloads().collect(),
             Kind::Tombstone | Kind::Relocated | Kind::Lost | Kind::Marker | Kind::Removed => {
@@ -60,7 +60,7 @@ impl PayloadIo {
     }
 
     /// The payloads of the parts that make the object of `record`.
-    pub(crate) async fn parts_payloads(&self, key: &Key, record: &Record) -> Result<Vec<Layout>> {
+    pub async fn parts_payloads(&self, key: &Key, record: &Record) -> Result<Vec<Layout>> {
         match record.form() {
             PayloadForm::None => Ok(Vec::new()),
             PayloadForm::Inline => Ok(record.payloads().collect()),

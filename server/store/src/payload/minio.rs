@@ -129,7 +129,7 @@ fn truncated() -> basalt_minio::Error {
 }
 
 /// Decodes MinIO's files for a caller that needs no memory budget.
-pub(crate) async fn next_decoded(
+pub async fn next_decoded(
     reader: &mut StoredReader,
     decoder: &mut Decoder,
 ) -> basalt_minio::Result<Option<Bytes>> {

@@ -53,7 +53,7 @@ impl std::ops::AddAssign for WindowCounts {
 }
 
 /// Reads bytes `span` of one payload, in order.
-pub(crate) struct PayloadReader {
+pub struct PayloadReader {
     payload_io: PayloadIo,
     /// What is being read.
     key: Key,
@@ -75,7 +75,7 @@ pub(crate) struct PayloadReader {
 /// Whether a reader is subject to admission, and whether it has started. A started read is not
 /// aborted for lack of memory.
 #[derive(Clone, Default)]
-pub(crate) struct ReadAdmission {
+pub struct ReadAdmission {
     pub admission: Option<Admission>,
     pub has_begun: bool,
 }
@@ -109,7 +109,7 @@ struct WindowRead {
 }
 
 impl PayloadReader {
-    pub(crate) fn new(
+    pub fn new(
         payload_io: PayloadIo,
         key: Key,
         layout: Layout,
@@ -137,7 +137,7 @@ impl PayloadReader {
     }
 
     /// The next bytes; `None` at the end.
-    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>> {
+    pub async fn next(&mut self) -> Result<Option<Bytes>> {
         if let Some(bytes) = self.ready.pop_front() {
             return Ok(Some(bytes));
         }

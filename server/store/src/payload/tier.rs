@@ -2,8 +2,8 @@
 
 pub(crate) mod budgets;
 pub(crate) mod data;
-pub(crate) mod outages;
-pub(crate) mod reader;
+pub mod outages;
+pub mod reader;
 pub(crate) mod stats;
 
 use std::pin::pin;
@@ -19,8 +19,6 @@ use crate::error::{Error, Result};
 use crate::last_error::LastError;
 use crate::span::Span;
 use budgets::TierBudget;
-
-pub(crate) use outages::Outages;
 
 /// A request to a tier. Names are relative to the tier's prefix.
 #[derive(Clone, Debug)]
@@ -48,15 +46,15 @@ pub type TierTransport =
     Rc<dyn Fn(String, TierRequest) -> LocalBoxFuture<'static, std::result::Result<Bytes, String>>>;
 
 /// A request to a tier that runs in its own task. Dropping this cancels it.
-pub(crate) type Transfer<T> = LocalBoxFuture<'static, Result<T>>;
+pub type Transfer<T> = LocalBoxFuture<'static, Result<T>>;
 
 impl PayloadIo {
-    pub(crate) fn tier_budget(&self, tier: &str) -> Rc<TierBudget> {
+    pub fn tier_budget(&self, tier: &str) -> Rc<TierBudget> {
         self.state.tier_budgets.of(tier)
     }
 
     /// Starts `request`, which then makes progress while the caller waits for drives or a client.
-    pub(crate) fn start_transfer<T: 'static>(
+    pub fn start_transfer<T: 'static>(
         &self,
         request: impl Future<Output = Result<T>> + 'static,
     ) -> Transfer<T> {
@@ -71,7 +69,7 @@ impl PayloadIo {
         Box::pin(async { receiver.await.unwrap_or(Err(Error::Busy)) })
     }
 
-    pub(crate) async fn request_tier(&self, tier: &str, trip: TierRequest) -> Result<Bytes> {
+    pub async fn request_tier(&self, tier: &str, trip: TierRequest) -> Result<Bytes> {
         let sent = if let TierRequest::Send { bytes, .. } = &trip { bytes.len() } else { 0 };
         let made = match self.tier_transport() {
             Some(transport) => transport(tier.to_owned(), trip).await,

@@ -17,7 +17,7 @@ use crate::span::Span;
 
 /// The bytes `span` of the payload and their offsets in every shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Window {
+pub struct Window {
     pub(super) span: Span,
     /// Bytes of each shard, whole blocks but for the shard's end: a range within one run.
     shard: Span,
@@ -66,7 +66,7 @@ impl Unverified {
 
 /// What is wrong with a shard's answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum ShardFault {
+pub enum ShardFault {
     /// The drive does not have it, or not now.
     Missing,
     /// The bytes are not those that were written.
@@ -75,14 +75,14 @@ pub(crate) enum ShardFault {
 
 impl Window {
     /// All of a small shard.
-    pub(crate) fn whole_shard(layout: &Layout) -> Self {
+    pub fn whole_shard(layout: &Layout) -> Self {
         assert!(layout.is_small());
         let span = Span { start: 0, end: layout.bytes };
         Self { span, shard: Span { start: 0, end: layout.shard_bytes() } }
     }
 
     /// One run of every shard.
-    pub(crate) fn run(layout: &Layout, run: u64) -> Self {
+    pub fn run(layout: &Layout, run: u64) -> Self {
         let run_bytes = RUN_BLOCKS * BLOCK_BYTES as u64;
         let shard =
             Span { start: run * run_bytes, end: layout.shard_bytes().min((run + 1) * run_bytes) };
@@ -171,7 +171,7 @@ impl Window {
         shards.take(usize::from(layout.data_shards)).collect()
     }
 
-    pub(crate) fn request(&self, layout: &Layout) -> Request {
+    pub fn request(&self, layout: &Layout) -> Request {
         if layout.is_small() {
             return Request::ReadSmall { payload: layout.payload };
         }
@@ -183,12 +183,7 @@ impl Window {
     }
 
     /// The window's bytes of shard `shard`, if the reply has them and they are right.
-    pub(crate) fn verify(
-        &self,
-        layout: &Layout,
-        shard: usize,
-        reply: Reply,
-    ) -> Result<Bytes, ShardFault> {
+    pub fn verify(&self, layout: &Layout, shard: usize, reply: Reply) -> Result<Bytes, ShardFault> {
         self.take(layout, shard, reply)?
             .verified(layout, shard, self.shard)
             .ok_or(ShardFault::Wrong)

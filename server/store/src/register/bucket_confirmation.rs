@@ -56,7 +56,7 @@ impl Registers {
     }
 
     /// Reads the bucket that `key` belongs to.
-    pub(crate) async fn bucket_of(&self, key: &Key) -> Result<Bucket> {
+    pub async fn bucket_of(&self, key: &Key) -> Result<Bucket> {
         let known = self.state.bucket_confirmations.borrow().buckets.get(&key.bucket()).cloned();
         let name = match known {
             Some((_, name)) => name,

@@ -27,7 +27,7 @@ pub(super) struct BucketLookups {
 
 impl Registers {
     /// The bucket, with every change that was acknowledged before this call.
-    pub(crate) async fn bucket_for_key(&self, name: &str, key: &[u8]) -> Result<Rc<Bucket>> {
+    pub async fn bucket_for_key(&self, name: &str, key: &[u8]) -> Result<Rc<Bucket>> {
         self.bucket_on(self.place(name, key).set, name).await
     }
 

@@ -59,7 +59,7 @@ pub(crate) struct BucketRead {
 }
 
 impl Registers {
-    pub(crate) async fn read_bucket(&self, name: &str) -> Result<Bucket> {
+    pub async fn read_bucket(&self, name: &str) -> Result<Bucket> {
         Ok(self.read_bucket_record(name).await?.bucket)
     }
 
@@ -74,7 +74,7 @@ impl Registers {
         Ok(BucketRead { bucket, ballot: read.ballot(), is_open })
     }
 
-    pub(crate) async fn read_buckets(&self, consistency: Consistency) -> Result<Vec<Bucket>> {
+    pub async fn read_buckets(&self, consistency: Consistency) -> Result<Vec<Bucket>> {
         let (mut buckets, records) = (Vec::new(), self.cluster_records());
         let mut scan = RecordScan::new(bucket_key(""), consistency);
         while let Some((key, read)) = scan.next(&records).await? {
@@ -197,7 +197,7 @@ impl Registers {
     }
 
     /// What a bucket was when this core looked last; it may be gone by now.
-    pub(crate) fn cached_bucket(&self, name: &str) -> Option<CachedBucket> {
+    pub fn cached_bucket(&self, name: &str) -> Option<CachedBucket> {
         self.state.buckets.borrow().get(name).copied()
     }
 
@@ -223,7 +223,7 @@ const BUCKETS_REMEMBERED_MAX: usize = 10_000;
 
 /// A core's cached attributes of a bucket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct CachedBucket {
+pub struct CachedBucket {
     pub incarnation: Incarnation,
     /// Whether responses include version ids. No write depends on it.
     pub keeps_versions: bool,
@@ -235,11 +235,11 @@ pub(crate) struct CachedBucket {
 
 impl CachedBucket {
     /// For reading a version by name, whether or not its bucket still exists.
-    pub(crate) fn versioned(incarnation: Incarnation) -> Self {
+    pub fn versioned(incarnation: Incarnation) -> Self {
         Self { incarnation, keeps_versions: true, rules: None, is_replicated: false }
     }
 
-    pub(crate) fn of(bucket: &Bucket) -> Self {
+    pub fn of(bucket: &Bucket) -> Self {
         let keeps_versions = bucket.versioning != Versioning::Unset;
         Self {
             incarnation: bucket.incarnation,

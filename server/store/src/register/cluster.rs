@@ -29,7 +29,8 @@ use crate::handle::KeyScope;
 use crate::sets::ErasureSets;
 
 pub(crate) use copy::Content;
-pub(crate) use read::{Consistency, RecordRead};
+pub use read::Consistency;
+pub(crate) use read::RecordRead;
 pub(crate) use scan::RecordScan;
 pub use sync::SyncCounts;
 pub(crate) use write::Stored;
@@ -42,7 +43,7 @@ pub struct ClusterRecords {
 }
 
 /// Stages a value that does not fit in its record. Staging is a layer above the registers.
-pub(crate) trait PayloadWriter {
+pub trait PayloadWriter {
     fn stage_value<'a>(
         &'a self,
         at: (SetIndex, &'a Key),
@@ -52,7 +53,7 @@ pub(crate) trait PayloadWriter {
     ) -> LocalBoxFuture<'a, Result<StagedValue>>;
 }
 
-pub(crate) struct StagedValue {
+pub struct StagedValue {
     pub layout: Layout,
     pub md5: [u8; 16],
     /// The payload, if it is sent with the record.
@@ -61,10 +62,7 @@ pub(crate) struct StagedValue {
 
 impl ClusterRecords {
     /// Without a `payload_writer`, it may be used only for keys whose values are never payloads.
-    pub(crate) fn new(
-        registers: &Registers,
-        payload_writer: Option<Rc<dyn PayloadWriter>>,
-    ) -> Self {
+    pub fn new(registers: &Registers, payload_writer: Option<Rc<dyn PayloadWriter>>) -> Self {
         Self { registers: registers.with_scope(KeyScope::System), payload_writer }
     }
 

@@ -15,7 +15,7 @@ use basalt_net::reader::{Head, QuorumRead};
 use bytes::Bytes;
 
 use super::Registers;
-use super::takeover::{Absence, Source};
+use super::moved_log::{Absence, Source};
 use crate::api::Condition;
 use crate::error::{Error, Result};
 use crate::sets::maps::MAPS_MAX;
@@ -26,8 +26,8 @@ const ONLINE_LASTS: Duration = Duration::from_millis(100);
 
 /// A key's head as it was read.
 #[derive(Clone, Debug)]
-pub(crate) struct KeyRead {
-    pub(crate) found: FoundHead,
+pub struct KeyRead {
+    pub found: FoundHead,
     /// The drives that answered.
     pub answered: DriveSet,
     /// The payload, if it was requested, is stored with the record and was received.
@@ -35,7 +35,7 @@ pub(crate) struct KeyRead {
     /// The head was found on another set, and its log has not been taken over yet.
     pub(crate) is_elsewhere: bool,
     /// The map of the set on which it was read, where that is the key's own.
-    pub(crate) epoch: Option<Epoch>,
+    pub epoch: Option<Epoch>,
     /// When the read ended, if it was one of its own.
     pub(crate) at: Option<Moment>,
 }
@@ -62,7 +62,7 @@ impl KeyRead {
         Self { found: FoundHead { head: Some(head), ..self.found }, ..self }
     }
 
-    pub(crate) fn head(&self) -> Option<&Head> {
+    pub fn head(&self) -> Option<&Head> {
         self.found.head.as_ref()
     }
 
@@ -71,12 +71,12 @@ impl KeyRead {
     }
 
     /// The record, unless the key is absent or deleted.
-    pub(crate) fn live(&self) -> Option<&Record> {
+    pub fn live(&self) -> Option<&Record> {
         live(self.found.head.as_ref())
     }
 
     /// The head's slot; 0.0 if there is none.
-    pub(crate) fn slot(&self) -> Slot {
+    pub fn slot(&self) -> Slot {
         self.found.head.as_ref().map_or(Slot::default(), |(slot, _)| *slot)
     }
 
@@ -91,7 +91,7 @@ impl KeyRead {
     }
 
     /// The condition that nobody has written since.
-    pub(crate) fn condition(&self) -> Condition {
+    pub fn condition(&self) -> Condition {
         match self.live() {
             Some(record) => Condition::Matches(record.etag().to_string()),
             None => Condition::Absent,
@@ -99,7 +99,7 @@ impl KeyRead {
     }
 }
 
-pub(crate) fn certificate_of((slot, record): &Head) -> Certificate {
+pub fn certificate_of((slot, record): &Head) -> Certificate {
     Certificate { slot: *slot, operation: record.operation() }
 }
 
@@ -110,7 +110,7 @@ pub(crate) fn live(head: Option<&Head>) -> Option<&Record> {
 impl Registers {
     /// Reads a key's head and decides any pending proposal. Takes over a log that is moving to this
     /// set.
-    pub(crate) async fn read_key(&self, set: SetIndex, key: &Key) -> Result<KeyRead> {
+    pub async fn read_key(&self, set: SetIndex, key: &Key) -> Result<KeyRead> {
         let here = async || self.read_key_here(set, key).await;
         match self.read_certainly(set, key, here).await? {
             (read, None) => Ok(read),
@@ -164,7 +164,7 @@ impl Registers {
     }
 
     /// As [`Self::read_key`], of the log that this set has.
-    pub(crate) async fn read_key_here(&self, set: SetIndex, key: &Key) -> Result<KeyRead> {
+    pub async fn read_key_here(&self, set: SetIndex, key: &Key) -> Result<KeyRead> {
         self.look_up((set, key), Waiter::Client, |context| Lookup::of_all(context, key.clone()))
             .await
     }
@@ -172,7 +172,7 @@ impl Registers {
     /// As [`Self::read_key`], for callers that need not know which drives are online. It first asks
     /// R drives from `start` on and, with `copy`, one of them for a payload stored with the record.
     /// A log that is moving to this set is read at its source.
-    pub(crate) async fn read_head(
+    pub async fn read_head(
         &self,
         set: SetIndex,
         key: &Key,
@@ -266,11 +266,7 @@ impl Registers {
     }
 
     /// The head and its slot.
-    pub(crate) async fn decide_head(
-        &self,
-        set: SetIndex,
-        key: &Key,
-    ) -> Result<Option<(Slot, Record)>> {
+    pub async fn decide_head(&self, set: SetIndex, key: &Key) -> Result<Option<(Slot, Record)>> {
         let lookup = |context| Lookup::of_all(context, key.clone());
         Ok(self.look_up((set, key), Waiter::Upkeep, lookup).await?.found.head)
     }

@@ -164,7 +164,7 @@ impl Registers {
 
     /// Before a key is settled on `set`: where its partition is moving away and its log has not gone, it goes
     /// now. Once the move has ended nothing is left to go (`Rebalancer::move_logs`).
-    pub(crate) async fn hand_over(&self, set: SetIndex, key: &Key) -> Result<()> {
+    pub async fn hand_over(&self, set: SetIndex, key: &Key) -> Result<()> {
         let Some(home) = self.moved_to(set, key).await? else { return Ok(()) };
         let Some(partition) = self.partition_of_key(key).await? else { return Ok(()) };
         // What left by an earlier move may be purged since, and still sealed here.
@@ -220,7 +220,7 @@ impl Registers {
 
     /// Takes over every log whose key begins with `prefix`, before they are listed on the new set.
     /// The prefix must belong to one object.
-    pub(crate) async fn take_over_all(&self, home: SetIndex, prefix: &Key) -> Result<()> {
+    pub async fn take_over_all(&self, home: SetIndex, prefix: &Key) -> Result<()> {
         self.assignment().await?;
         self.wait_for_opening(home).await?;
         let assignment = self.assignment_cache().known();

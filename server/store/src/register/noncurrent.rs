@@ -34,7 +34,7 @@ use crate::version::{
 
 /// A version of a key as it was read.
 #[derive(Clone, Debug)]
-pub(crate) struct Version {
+pub struct Version {
     pub which: VersionSelector,
     /// Of its slot in the object's key.
     pub generation: u32,
@@ -47,7 +47,7 @@ pub(crate) struct Version {
 
 impl Version {
     /// The version that is the head of its key, if that is one.
-    pub(crate) fn of_head(read: &KeyRead) -> Option<Self> {
+    pub fn of_head(read: &KeyRead) -> Option<Self> {
         let (slot, record) = read.head()?;
         record.kind().is_version().then(|| Self {
             which: VersionSelector::of(*slot, record),
@@ -59,14 +59,14 @@ impl Version {
     }
 
     /// Where its record stands, for the object's key `object`.
-    pub(crate) fn key(&self, object: Key) -> Key {
+    pub fn key(&self, object: Key) -> Key {
         match self.archived {
             Some(_) => self.which.archive(&object, self.generation),
             None => object,
         }
     }
 
-    pub(crate) fn name(&self) -> VersionName {
+    pub fn name(&self) -> VersionName {
         self.which.name(&self.record)
     }
 }
@@ -148,7 +148,7 @@ impl Registers {
     }
 
     /// The version of that name, wherever it is, given the head of its key.
-    pub(crate) async fn version_named(
+    pub async fn version_named(
         &self,
         set: SetIndex,
         key: &Key,
@@ -287,7 +287,7 @@ impl Registers {
     /// The `wanted` payloads that noncurrent versions of `key` list, and whether the result is
     /// complete: the payloads of a lost version are unknown. The caller must have read the key's
     /// head first.
-    pub(crate) async fn noncurrent_payloads(
+    pub async fn noncurrent_payloads(
         &self,
         set: SetIndex,
         key: &Key,
@@ -531,7 +531,7 @@ impl Registers {
 
     /// Before an archive is settled: ends what is removed or replaced, and lets an archive of what is
     /// still the head know how that was described last.
-    pub(crate) async fn reconcile_noncurrent(&self, set: SetIndex, archive: &Key) -> Result<()> {
+    pub async fn reconcile_noncurrent(&self, set: SetIndex, archive: &Key) -> Result<()> {
         let Some((key, which)) = archived_in(archive) else { return Ok(()) };
         let seen = self.sets().generation(set);
         let Some((slot, record)) = self.decide_head(set, &key).await? else { return Ok(()) };

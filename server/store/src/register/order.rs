@@ -9,10 +9,10 @@ use futures_util::future::{LocalBoxFuture, try_join_all};
 use super::Registers;
 use super::head::KeyRead;
 use super::noncurrent::Version;
+use super::position::Position;
 use super::version_cache::{SharedIndex, archived_below};
 use crate::error::Result;
 use crate::format::replication_status::VersionReplication;
-use crate::rules::order::Position;
 use crate::version::{Removal, VersionSelector, has_external_ids};
 
 /// Whether the head is a replica that arrived after a version with a higher position.
@@ -23,7 +23,7 @@ pub(crate) fn is_late(head: &Record) -> bool {
 }
 
 /// Reads the versions that a key has under one head, from the highest position down.
-pub(crate) struct Descending {
+pub struct Descending {
     set: SetIndex,
     key: Key,
     head: Head,
@@ -33,12 +33,7 @@ pub(crate) struct Descending {
 }
 
 impl Descending {
-    pub(crate) async fn new(
-        registers: &Registers,
-        set: SetIndex,
-        key: &Key,
-        head: &Head,
-    ) -> Result<Self> {
+    pub async fn new(registers: &Registers, set: SetIndex, key: &Key, head: &Head) -> Result<Self> {
         let index = registers.version_index(set, key, head).await?;
         Ok(Self { set, key: key.clone(), head: head.clone(), index, bound: None })
     }
@@ -54,7 +49,7 @@ impl Descending {
     }
 
     /// At most `count` more versions; none at the end.
-    pub(crate) async fn next(
+    pub async fn next(
         &mut self,
         registers: &Registers,
         count: usize,

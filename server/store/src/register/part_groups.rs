@@ -27,7 +27,7 @@ const LOOKS: u8 = 30;
 const WAITING_MAX: usize = 16_384;
 
 /// The layout, with an id of the family of the upload that has this key.
-pub(crate) fn adopt(upload: &Key, layout: Layout) -> Layout {
+pub fn adopt(upload: &Key, layout: Layout) -> Layout {
     let family = u128::from(crc64(upload.as_bytes())) << 64 & !RANDOM_BITS;
     Layout { payload: PayloadId(family | layout.payload.0 & RANDOM_BITS), ..layout }
 }

@@ -5,18 +5,18 @@ use basalt_engine::checksum::crc64;
 use basalt_engine::record::Record;
 use basalt_engine::units::{Slot, VersionId};
 
+use super::records::own_id;
 use crate::format::replication_status::VersionReplication;
-use crate::register::records::own_id;
+use crate::rules::NS_PER_MS;
 use crate::version::{VersionName, VersionSelector};
 
-pub const NS_PER_MS: u64 = 1_000_000;
 const TIE_BREAK_BITS: u32 = 48;
 /// The low bits of a listing marker that holds a position, rather than a version's random id.
 const MARKER_TAG: u16 = 0xba5a;
 
 /// A version's place in the order. The highest is current.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Position {
+pub struct Position {
     pub time_ns: u64,
     pub tie_break: u64,
     /// The local slot. It ranks the delete marker of an expiry above the version that it hides.

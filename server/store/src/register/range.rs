@@ -25,7 +25,7 @@ mod skipping;
 pub(crate) const PAGE_KEYS: u32 = 1001;
 
 /// A confirmed listing entry.
-pub(crate) enum ConfirmedEntry {
+pub enum ConfirmedEntry {
     /// A key and its head, or what is current where the head is not.
     Live(Key, Slot, Record),
     /// A key whose log goes on in another set.
@@ -35,7 +35,7 @@ pub(crate) enum ConfirmedEntry {
 
 impl ConfirmedEntry {
     /// The key, or the common prefix.
-    pub(crate) fn key(&self) -> &Key {
+    pub fn key(&self) -> &Key {
         match self {
             Self::Live(key, ..) | Self::Forwarded(key) | Self::Group(key) => key,
         }
@@ -81,7 +81,7 @@ pub(crate) enum ShowForwarded {
 }
 
 /// One set's keys under a prefix, page by page.
-pub(crate) struct Range {
+pub struct Range {
     set: SetIndex,
     prefix: Key,
     delimiter: Option<Bytes>,
@@ -99,11 +99,11 @@ pub(crate) struct Range {
 }
 
 impl Range {
-    pub(crate) fn all(set: SetIndex, prefix: Key) -> Self {
+    pub fn all(set: SetIndex, prefix: Key) -> Self {
         Self::from(set, prefix, None)
     }
 
-    pub(crate) fn from(set: SetIndex, prefix: Key, after: Option<ListAfter>) -> Self {
+    pub fn from(set: SetIndex, prefix: Key, after: Option<ListAfter>) -> Self {
         Self {
             set,
             prefix,
@@ -118,13 +118,13 @@ impl Range {
         }
     }
 
-    pub(crate) fn with_markers(self) -> Self {
+    pub fn with_markers(self) -> Self {
         Self { markers: true, ..self }
     }
 
     /// Includes forwarding records: for scans of what this set holds, and for scans within one
     /// object, which may move at any moment.
-    pub(crate) fn with_forwarded(self) -> Self {
+    pub fn with_forwarded(self) -> Self {
         Self { seals: ShowForwarded::Always, ..self }
     }
 
@@ -133,17 +133,17 @@ impl Range {
         Self { seals: earlier.seals, ..self }
     }
 
-    pub(crate) fn grouped_by(self, delimiter: Option<Bytes>) -> Self {
+    pub fn grouped_by(self, delimiter: Option<Bytes>) -> Self {
         Self { delimiter, ..self }
     }
 
     /// With `skip_log`, keys that cannot be listed or read are left out, and noted there.
-    pub(crate) fn skipping_failures(self, skip_log: Option<&SkippedItems>) -> Self {
+    pub fn skipping_failures(self, skip_log: Option<&SkippedItems>) -> Self {
         Self { skip_log: skip_log.cloned(), ..self }
     }
 
     /// Nothing more of it.
-    pub(crate) fn ended(self) -> Self {
+    pub fn ended(self) -> Self {
         Self { next: None, ..self }
     }
 
@@ -151,30 +151,27 @@ impl Range {
         self.set
     }
 
-    pub(crate) fn has_more(&self) -> bool {
+    pub fn has_more(&self) -> bool {
         self.next.is_some()
     }
 
-    pub(crate) fn in_pages_of(self, keys: u32) -> Self {
+    pub fn in_pages_of(self, keys: u32) -> Self {
         Self { page_keys: keys.min(PAGE_KEYS), ..self }
     }
 
     /// The entries of the next page that has any, which are all up to the last of them; none at the end.
-    pub(crate) async fn next_page(
-        &mut self,
-        registers: &Registers,
-    ) -> Result<VecDeque<ConfirmedEntry>> {
+    pub async fn next_page(&mut self, registers: &Registers) -> Result<VecDeque<ConfirmedEntry>> {
         self.fill(registers).await?;
         Ok(std::mem::take(&mut self.found))
     }
 
     /// The next live key and its record, for ranges without a delimiter.
-    pub(crate) async fn next(&mut self, registers: &Registers) -> Result<Option<(Key, Record)>> {
+    pub async fn next(&mut self, registers: &Registers) -> Result<Option<(Key, Record)>> {
         Ok(self.next_slot(registers).await?.map(|(key, _, record)| (key, record)))
     }
 
     /// As [`Self::next`], with the slot of the record. Common prefixes are passed over.
-    pub(crate) async fn next_slot(
+    pub async fn next_slot(
         &mut self,
         registers: &Registers,
     ) -> Result<Option<(Key, Slot, Record)>> {
@@ -198,10 +195,7 @@ impl Range {
     }
 
     /// As [`Self::next`], of what this set has: what is sealed comes as its seal.
-    pub(crate) async fn next_here(
-        &mut self,
-        registers: &Registers,
-    ) -> Result<Option<(Key, Record)>> {
+    pub async fn next_here(&mut self, registers: &Registers) -> Result<Option<(Key, Record)>> {
         loop {
             self.fill(registers).await?;
             match self.found.pop_front() {

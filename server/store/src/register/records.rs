@@ -10,17 +10,18 @@ use bytes::Bytes;
 use super::Registers;
 use super::head::KeyRead;
 use super::noncurrent::lineage_after;
+use super::position::Position;
 use crate::api::Versioning;
 use crate::error::{Error, Result};
 use crate::format::replication_status::VersionReplication;
-use crate::rules::order::{NS_PER_MS, Position};
+use crate::rules::NS_PER_MS;
 use crate::rules::replication::uuid;
 use crate::version::{VersionName, is_null};
 
 impl Registers {
     /// A record that holds only a system value. Its ETag differs with each write, so that
     /// conditions work as they do on objects.
-    pub(crate) fn system_record(&self, value: Bytes) -> Record {
+    pub fn system_record(&self, value: Bytes) -> Record {
         let operation = OperationId(self.runtime().random_u128());
         Record::encode(&Fields {
             operation,
@@ -41,7 +42,7 @@ impl Registers {
     }
 
     /// A record that says: deleted.
-    pub(crate) fn tombstone(&self) -> Record {
+    pub fn tombstone(&self) -> Record {
         let operation = OperationId(self.runtime().random_u128());
         blank(Kind::Tombstone, operation, self.runtime().wall().0)
     }
@@ -134,7 +135,7 @@ pub(crate) fn blank(kind: Kind, operation: OperationId, modified_ms: u64) -> Rec
 }
 
 /// The id of a version that is replicated from the start: MinIO accepts only UUIDs.
-pub(crate) fn own_id(version: VersionId) -> ExternalVersionId {
+pub fn own_id(version: VersionId) -> ExternalVersionId {
     ExternalVersionId::new(uuid(version.0).as_bytes()).expect("a UUID is short, and ASCII")
 }
 

@@ -37,7 +37,7 @@ const OPENING_LOOK: Duration = Duration::from_millis(10);
 const BUCKETS_REMEMBERED_MAX: usize = 10_000;
 
 /// A core's cached partition assignment.
-pub(crate) struct AssignmentCache {
+pub struct AssignmentCache {
     assignment: RefCell<Rc<Assignment>>,
     /// How many newer maps the core had learned when it read the assignment.
     maps_then: Cell<Option<u64>>,
@@ -52,7 +52,7 @@ impl AssignmentCache {
     }
 
     /// What was read last.
-    pub(crate) fn known(&self) -> Rc<Assignment> {
+    pub fn known(&self) -> Rc<Assignment> {
         self.assignment.borrow().clone()
     }
 
@@ -77,7 +77,7 @@ impl AssignmentCache {
 }
 
 /// The register that holds the assignment.
-pub(crate) fn assignment_key() -> Key {
+pub fn assignment_key() -> Key {
     Key::new(Keyspace::System, Incarnation::default(), b"assignment")
 }
 
@@ -125,7 +125,7 @@ impl Registers {
     }
 
     /// As [`Self::partition_of`], but looks up the bucket's name; `None` if the bucket is gone.
-    pub(crate) async fn partition_of_key(&self, key: &Key) -> Result<Option<Partition>> {
+    pub async fn partition_of_key(&self, key: &Key) -> Result<Option<Partition>> {
         let bucket = self.cached_bucket_name(key.bucket()).await?;
         Ok(bucket.and_then(|bucket| self.partition_of(&bucket, key)))
     }
@@ -141,7 +141,7 @@ impl Registers {
     }
 
     /// The partition of a key by what drives call it, or of the object that it belongs to.
-    pub(crate) fn partition_of(&self, bucket: &str, key: &Key) -> Option<Partition> {
+    pub fn partition_of(&self, bucket: &str, key: &Key) -> Option<Partition> {
         let object = match key.space() {
             Keyspace::System => None,
             Keyspace::Objects => Some(key.clone()),
@@ -161,7 +161,7 @@ impl Registers {
     }
 
     /// The assignment, no older than this core's maps.
-    pub(crate) async fn assignment(&self) -> Result<Rc<Assignment>> {
+    pub async fn assignment(&self) -> Result<Rc<Assignment>> {
         if self.sets().may_rebalance() && self.assignment_cache().is_due(self.sets().maps_learned())
         {
             self.read_assignment().await?;
@@ -170,7 +170,7 @@ impl Registers {
     }
 
     /// Reads the register. Maps may be learned with it.
-    pub(crate) async fn read_assignment(&self) -> Result<()> {
+    pub async fn read_assignment(&self) -> Result<()> {
         for _ in 0..READS_MAX {
             let homes = self.assignment_cache();
             let maps = self.sets().maps_learned();
@@ -196,11 +196,7 @@ impl Registers {
 
     /// The context for one protocol step on a key. Fails if the request's partition has left the
     /// set.
-    pub(crate) async fn proposal_context(
-        &self,
-        set: SetIndex,
-        key: &Key,
-    ) -> Result<ProposalContext> {
+    pub async fn proposal_context(&self, set: SetIndex, key: &Key) -> Result<ProposalContext> {
         match self.scope() {
             KeyScope::System => {
                 let is_systems = key.space() == Keyspace::System;
@@ -227,7 +223,7 @@ impl Registers {
 
     /// Decides what `change` makes of the assignment. Returns whether it did: somebody else may have
     /// changed it.
-    pub(crate) async fn change_assignment(
+    pub async fn change_assignment(
         &self,
         change: impl Fn(&Assignment) -> Option<Assignment>,
     ) -> Result<bool> {
@@ -285,7 +281,7 @@ impl Registers {
 
     /// Stores a task on `set`, or on its successor if a decommission has closed it. The tasks of a closed
     /// set are moved after its map is renewed, so a write that is too late for that learns of it.
-    pub(crate) async fn store_task<T>(
+    pub async fn store_task<T>(
         &self,
         mut set: SetIndex,
         store: impl AsyncFn(SetIndex) -> Result<T>,

@@ -38,21 +38,21 @@ impl SkipWarnings {
 
 /// Counts the items that one scan of a job has skipped. Clones share the count.
 #[derive(Clone)]
-pub(crate) struct SkippedItems {
+pub struct SkippedItems {
     job: &'static str,
     count: Rc<Cell<u64>>,
 }
 
 impl SkippedItems {
-    pub(crate) fn new(job: &'static str) -> Self {
+    pub fn new(job: &'static str) -> Self {
         Self { job, count: Rc::default() }
     }
 
-    pub(crate) fn count(&self) -> u64 {
+    pub fn count(&self) -> u64 {
         self.count.get()
     }
 
-    pub(crate) async fn add(
+    pub async fn add(
         &self,
         registers: &Registers,
         key: &Key,
@@ -97,7 +97,7 @@ impl Registers {
     }
 
     /// As [`Self::report_skipped`], of a key as drives store it.
-    pub(crate) async fn report_skipped_key(
+    pub async fn report_skipped_key(
         &self,
         job: &'static str,
         key: &Key,

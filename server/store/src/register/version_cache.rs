@@ -18,9 +18,9 @@ use basalt_engine::units::{Key, PayloadId, SetIndex, Slot};
 use basalt_net::reader::Head;
 
 use super::Registers;
+use super::position::Position;
 use super::range::Range;
 use crate::error::Result;
-use crate::rules::order::Position;
 use crate::version::{VersionName, VersionSelector, archived_in, archives_of, generation_of};
 
 /// The archives of a key with no more slots than this are simply listed.

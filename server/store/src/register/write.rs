@@ -37,7 +37,7 @@ const READ_LASTS: Duration = Duration::from_secs(2);
 
 /// One write of one key.
 #[derive(Clone)]
-pub(crate) struct Write {
+pub struct Write {
     key: Key,
     record: Record,
     copy: Option<SmallShard>,
@@ -58,7 +58,7 @@ pub(crate) struct Write {
 
 impl Write {
     /// A record whose payload was staged after `before` was read, or travels with it as `copy`.
-    pub(crate) fn staged(
+    pub fn staged(
         key: Key,
         record: Record,
         condition: Condition,
@@ -87,18 +87,18 @@ impl Write {
     }
 
     /// The record is the first to refer to these payloads, which were staged like listed ones.
-    pub(crate) fn referring_to(self, payloads: Vec<Layout>) -> Self {
+    pub fn referring_to(self, payloads: Vec<Layout>) -> Self {
         Self { refers_to: payloads, ..self }
     }
 
     /// A record that other writers may propose too. It is valid only in the slot after `before`; if
     /// that is taken, the write fails with [`Error::Busy`].
-    pub(crate) fn shared(key: Key, record: Record, before: &KeyRead) -> Self {
+    pub fn shared(key: Key, record: Record, before: &KeyRead) -> Self {
         Self::staged(key, record, Condition::None, before, None).in_next_slot_only()
     }
 
     /// The write fails with [`Error::Busy`] instead of moving on to a later slot.
-    pub(crate) fn in_next_slot_only(self) -> Self {
+    pub fn in_next_slot_only(self) -> Self {
         Self { next_slot_only: true, ..self }
     }
 
@@ -122,17 +122,12 @@ impl Write {
     }
 
     /// Deletes a forwarding record whose payloads are no longer needed.
-    pub(crate) fn end_forwarding(key: Key, tombstone: Record, before: &KeyRead) -> Self {
+    pub fn end_forwarding(key: Key, tombstone: Record, before: &KeyRead) -> Self {
         Self { ends_forwarding: true, ..Self::shared(key, tombstone, before) }
     }
 
     /// A record that deletes the key.
-    pub(crate) fn tombstone(
-        key: Key,
-        record: Record,
-        condition: Condition,
-        before: &KeyRead,
-    ) -> Self {
+    pub fn tombstone(key: Key, record: Record, condition: Condition, before: &KeyRead) -> Self {
         Self { removes: true, ..Self::staged(key, record, condition, before, None) }
     }
 
@@ -182,7 +177,7 @@ impl Registers {
     }
 
     /// Writes a key. The write finishes even if the caller is dropped.
-    pub(crate) async fn write_key(&self, set: SetIndex, write: Write) -> Result<()> {
+    pub async fn write_key(&self, set: SetIndex, write: Write) -> Result<()> {
         self.write_key_at(set, write).await.map(|_| ())
     }
 
@@ -488,7 +483,7 @@ impl Registers {
 
     /// Writes a record without a payload after `found`, if `wish` wants it there, whatever else may
     /// come of it.
-    pub(crate) async fn write_after(
+    pub async fn write_after(
         &self,
         set: SetIndex,
         key: &Key,

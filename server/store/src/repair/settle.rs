@@ -151,7 +151,7 @@ impl Repair {
 
     /// Has nothing of a key left that may still be decided. Every voting drive has to say so: one alone may know
     /// of it.
-    pub(crate) async fn end_pending(&self, set: SetIndex, key: &Key) -> Result<()> {
+    pub async fn end_pending(&self, set: SetIndex, key: &Key) -> Result<()> {
         for _ in 0..ATTEMPTS {
             let head = self.registers().decide_head(set, key).await?;
             let digests = self.sets().digests(set, key).await;
@@ -368,7 +368,7 @@ impl Repair {
     /// Whether anything decided needs the payload: the head of the key under which it was staged, with
     /// what its manifest lists; for what was staged in an upload also the upload itself, while it is
     /// there, and the object that it made. Heads come before archives: versions go that way.
-    pub(crate) async fn needs_orphan(&self, set: SetIndex, orphan: &Orphan) -> Result<bool> {
+    pub async fn needs_orphan(&self, set: SetIndex, orphan: &Orphan) -> Result<bool> {
         let head = self.registers().decide_head(set, &orphan.key).await?;
         if let Some((_, record)) = &head
             && (record.operation() == orphan.operation || self.lists(record, orphan).await?)

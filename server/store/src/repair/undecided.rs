@@ -16,7 +16,7 @@ const PAGE_KEYS: u32 = 1024;
 impl Repair {
     /// Decides or discards every write to an object of `bucket` that a drive has accepted so far.
     /// Needs all voting drives, because a single one may hold such a write.
-    pub(crate) fn resolve_writes(&self, bucket: Incarnation) -> LocalBoxFuture<'_, Result<()>> {
+    pub fn resolve_writes(&self, bucket: Incarnation) -> LocalBoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let this = self.for_records();
             for set in self.sets().indexes() {

@@ -30,12 +30,12 @@ use crate::rules::merge::{DeletedState, weakens};
 use crate::rules::replication::{ReplicatedChange, Rules, TargetId, Targets};
 use crate::version::VersionName;
 
-pub(crate) const PAGE: u32 = 500;
-pub(crate) const KEYS_IN_FLIGHT: usize = 16;
+pub const PAGE: u32 = 500;
+pub const KEYS_IN_FLIGHT: usize = 16;
 /// Rules that their bucket does not name after this have failed to be set.
-pub(crate) const NAMING_TAKES_MS: u64 = 10 * 60 * 1000;
+pub const NAMING_TAKES_MS: u64 = 10 * 60 * 1000;
 /// Between a walk that has skipped versions and the next one.
-pub(crate) const REPEAT_AFTER_MS: u64 = 60 * 1000;
+pub const REPEAT_AFTER_MS: u64 = 60 * 1000;
 
 /// A version deletion that is pending replication.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -129,25 +129,25 @@ impl QueuedRemoval {
 }
 
 /// The key and version after which the scan of existing versions resumes.
-pub(crate) type Bookmark = Option<(String, String)>;
+pub type Bookmark = Option<(String, String)>;
 
-pub(crate) fn task_key(bucket: Incarnation, name: &str) -> Key {
+pub fn task_key(bucket: Incarnation, name: &str) -> Key {
     Key::new(Keyspace::System, bucket, name.as_bytes())
 }
 
 /// Whether the resync of this task has yet to mark all its versions as pending.
-pub(crate) fn is_marking(task: &Record) -> bool {
+pub fn is_marking(task: &Record) -> bool {
     serde_json::from_slice(&task.metadata()).unwrap_or(true)
 }
 
 /// The prefix of the deletes that are to be repeated at `due_ms`. Later ones sort after it.
-pub(crate) fn repeated_removals_at(due_ms: u64) -> String {
+pub fn repeated_removals_at(due_ms: u64) -> String {
     format!("{REPEATED_REMOVALS}{due_ms:016x}")
 }
 
 impl ReplicationQueue {
     /// `None` ends it.
-    pub(crate) async fn write_task(
+    pub async fn write_task(
         &self,
         set: SetIndex,
         key: Key,
@@ -168,7 +168,7 @@ impl ReplicationQueue {
         self.registers().write_key(set, Write::staged(key, record, condition, before, None)).await
     }
 
-    pub(crate) async fn set_task(
+    pub async fn set_task(
         &self,
         set: SetIndex,
         key: Key,
@@ -183,7 +183,7 @@ impl ReplicationQueue {
     }
 
     /// As [`Self::set_task`], even if a decommission has closed the set.
-    pub(crate) async fn set_task_on(
+    pub async fn set_task_on(
         &self,
         set: SetIndex,
         key: Key,
@@ -263,7 +263,7 @@ impl ReplicationQueue {
 
     /// The task waits for the `awaited` rules, since their writer may be cut off right after
     /// storing them. It is stored on the first set that takes it.
-    pub(crate) async fn begin_catching_up(
+    pub async fn begin_catching_up(
         &self,
         bucket: Incarnation,
         awaited: Option<RulesRevision>,
@@ -294,7 +294,7 @@ impl ReplicationQueue {
 
 /// The origin of a deletion.
 #[derive(Clone, Copy)]
-pub(crate) enum DeleteOrigin {
+pub enum DeleteOrigin {
     Client,
     /// A rule, which has judged the version in that standing. In another it fails as a condition does.
     Lifecycle(VersionPosition),

@@ -5,12 +5,12 @@
 //! because that field may narrow its scope.
 
 mod scan;
-pub(crate) mod succession;
+pub mod succession;
 mod transition;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::{DAY_MS, Tags};
+use super::{DAY_MS, Tags};
 
 pub use scan::{Action, Cadence, Scan};
 pub use succession::{DueExpiry, ScannedVersion, VersionEvaluator, VersionPosition};
@@ -93,7 +93,7 @@ pub struct NoncurrentExpiry {
 }
 
 /// The first midnight of UTC at which more than `days` have passed.
-pub(crate) fn after_days(since_ms: u64, days: u32) -> u64 {
+pub fn after_days(since_ms: u64, days: u32) -> u64 {
     (since_ms / DAY_MS + u64::from(days) + 1).saturating_mul(DAY_MS)
 }
 

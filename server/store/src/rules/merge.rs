@@ -4,9 +4,8 @@
 use basalt_engine::record::{ObjectLockState, Retention, RetentionMode};
 use serde::{Deserialize, Serialize};
 
-use super::order::NS_PER_MS;
 use super::replication::TargetId;
-use crate::api::Tags;
+use super::{NS_PER_MS, Tags};
 
 /// When each attribute of a version last changed. Zero means that it never has.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use std::num::NonZeroU64;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::Tags;
+use super::Tags;
 
 /// The prefix of a target's ARN. The region, a UUID and the bucket follow.
 pub const ARN_PREFIX: &str = "arn:minio:replication:";

@@ -91,7 +91,7 @@ impl ErasureSets {
     }
 
     /// What every drive in the map answers, while all of them vote and the map is of `generation`.
-    pub(crate) async fn ask_all<T>(
+    pub async fn ask_all<T>(
         &self,
         set: SetIndex,
         generation: u32,

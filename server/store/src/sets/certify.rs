@@ -13,13 +13,7 @@ use crate::error::{Error, Result};
 
 impl ErasureSets {
     /// Spreads a certificate; with `settled`, every drive has everything that its record names.
-    pub(crate) async fn certify(
-        &self,
-        set: SetIndex,
-        key: &Key,
-        certificate: Certificate,
-        settled: bool,
-    ) {
+    pub async fn certify(&self, set: SetIndex, key: &Key, certificate: Certificate, settled: bool) {
         let drives = DriveSet::all(self.mailbox().drive_count(set));
         // A drive that misses the request lists the key for healing.
         let _ = self.certify_on(set, drives, key, certificate, settled, &[]).await;

@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 
 impl ErasureSets {
     /// The incarnations of which any drive of the set knows a key in one of `spaces`, now or once.
-    pub(crate) async fn incarnations(
+    pub async fn incarnations(
         &self,
         set: SetIndex,
         spaces: &[Keyspace],

@@ -89,12 +89,7 @@ impl ErasureSets {
         }
     }
 
-    pub(crate) fn error_of(
-        &self,
-        set: SetIndex,
-        ended: ProposalError,
-        action: &'static str,
-    ) -> Error {
+    pub fn error_of(&self, set: SetIndex, ended: ProposalError, action: &'static str) -> Error {
         match ended {
             ProposalError::Short(by) => {
                 let short_by = u32::try_from(by).expect("at most sixteen");

@@ -12,7 +12,7 @@ const PAGE: u32 = 256;
 
 impl ErasureSets {
     /// The next keys that any drive lists as pending, whether more follow, and the drives that replied.
-    pub(crate) async fn pending_of_drives(
+    pub async fn pending_of_drives(
         &self,
         set: SetIndex,
         after: Option<Key>,
@@ -21,7 +21,7 @@ impl ErasureSets {
     }
 
     /// As [`Self::pending_of_drives`], with up to `limit` keys from each drive.
-    pub(crate) async fn pending_page(
+    pub async fn pending_page(
         &self,
         set: SetIndex,
         after: Option<Key>,

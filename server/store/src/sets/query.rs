@@ -30,7 +30,7 @@ use super::ErasureSets;
 use crate::api::StorageClass;
 
 /// How long drives may take to answer one step of the protocol.
-pub(crate) const STEP_DEADLINE: Duration = Duration::from_secs(5);
+pub const STEP_DEADLINE: Duration = Duration::from_secs(5);
 /// An answer that others could do without is waited for so many times as long as it usually takes.
 const LATE_FACTOR: u32 = 2;
 /// Where extra requests have used up their budget, others are asked only after this.
@@ -150,7 +150,7 @@ impl ReplyObserver for DriveLatencies {
 pub(crate) type SendFn = fn(&dyn Mailbox, SetIndex, Vec<(DriveIndex, Request)>) -> Replies;
 
 /// A request to several drives and the replies so far.
-pub(crate) struct DriveQuery {
+pub struct DriveQuery {
     pub replies: Replies,
     set: SetIndex,
     pub work: LatencyClass,
@@ -238,7 +238,7 @@ impl ErasureSets {
     }
 
     /// The next reply; `None` when there are no more or the deadline passed.
-    pub(crate) async fn next_before(
+    pub async fn next_before(
         &self,
         replies: &mut Replies,
         deadline: Moment,
@@ -387,7 +387,7 @@ impl ErasureSets {
     }
 
     /// Runs a machine to its outcome. What its last sending still yields comes along.
-    pub(crate) async fn run<E: Exchange>(
+    pub async fn run<E: Exchange>(
         &self,
         set: SetIndex,
         waiter: Waiter,
@@ -511,7 +511,7 @@ enum WaitUntil {
 
 /// The kind of caller that waits for an outcome.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Waiter {
+pub enum Waiter {
     /// It gets on without drives that rest as soon as it can.
     Client,
     /// It would rather hear of all drives.

@@ -52,7 +52,7 @@ impl ErasureSets {
     }
 
     /// As [`Self::keep`]. Whether as many shards are there as an acknowledgement needs at least.
-    pub(crate) async fn keep_to_acknowledge(&self, payloads: impl Iterator<Item = Layout>) -> bool {
+    pub async fn keep_to_acknowledge(&self, payloads: impl Iterator<Item = Layout>) -> bool {
         self.has_shards(payloads, KEEP, shards_to_acknowledge).await
     }
 

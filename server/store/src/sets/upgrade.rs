@@ -26,7 +26,7 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_
 
 impl ErasureSets {
     /// Fails while there may be a node that could not read `what`, were it stored on the set.
-    pub(crate) async fn require_upgraded(&self, set: SetIndex, what: &'static str) -> Result<()> {
+    pub async fn require_upgraded(&self, set: SetIndex, what: &'static str) -> Result<()> {
         match self.generation(set) > 0 || Box::pin(self.await_upgrade(set)).await {
             true => Ok(()),
             false => Err(Error::NotUpgraded { what }),

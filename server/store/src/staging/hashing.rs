@@ -27,10 +27,10 @@ const COMPANY_BYTES: usize = 16 << 10;
 
 /// The hashes under way on one core. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct Hashing(Rc<RefCell<Streams>>);
+pub struct Hashing(Rc<RefCell<Streams>>);
 
 /// The hashes of one body.
-pub(crate) struct BodyHash {
+pub struct BodyHash {
     crc: Crc64,
     streams: Rc<RefCell<Streams>>,
     id: StreamId,
@@ -57,7 +57,7 @@ impl Hashing {
         hash
     }
 
-    pub(crate) fn begin(&self) -> BodyHash {
+    pub fn begin(&self) -> BodyHash {
         let id = self.0.borrow_mut().open();
         BodyHash {
             crc: Crc64::default(),
@@ -72,7 +72,7 @@ impl Hashing {
 
 impl BodyHash {
     /// Takes the next bytes.
-    pub(crate) fn push(&mut self, bytes: Bytes) {
+    pub fn push(&mut self, bytes: Bytes) {
         self.crc.add(&bytes);
         self.push_to_md5(bytes);
     }
@@ -146,7 +146,7 @@ impl BodyHash {
         }
     }
 
-    pub(crate) async fn finish(mut self) -> BodyDigests {
+    pub async fn finish(mut self) -> BodyDigests {
         self.come_back().await;
         if self.pending_bytes() > COMPANY_BYTES {
             let_others_run().await;

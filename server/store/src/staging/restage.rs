@@ -67,10 +67,10 @@ async fn spread_now(stager: &Stager, key: &Key, first: &Layout) -> Option<Layout
 }
 
 /// A stored payload as a body to write.
-pub(crate) struct FromDrives(PayloadReader);
+pub struct FromDrives(PayloadReader);
 
 impl FromDrives {
-    pub(crate) fn new(stager: &Stager, key: &Key, layout: &Layout) -> Self {
+    pub fn new(stager: &Stager, key: &Key, layout: &Layout) -> Self {
         let span = Span { start: 0, end: layout.bytes };
         Self(PayloadReader::new(
             stager.payload_io(),

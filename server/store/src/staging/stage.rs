@@ -35,7 +35,7 @@ use crate::payload::layout::checksum_shard;
 pub(super) const RUN_DATA_BYTES: usize = RUN_BLOCKS as usize * BLOCK_BYTES;
 
 /// A payload whose shards are durable on enough drives, but which no record names yet.
-pub(crate) struct Staged {
+pub struct Staged {
     /// The operation of the record that is to name it.
     pub operation: OperationId,
     /// `None` for an empty body.
@@ -47,7 +47,7 @@ pub(crate) struct Staged {
 }
 
 /// Takes the whole body and stages it. On success every check of the body has passed.
-pub(crate) async fn stage(
+pub async fn stage(
     stager: &Stager,
     key: &Key,
     operation: OperationId,

@@ -139,7 +139,7 @@ impl Uploads {
     /// cleaned up. Every step may be repeated. Where another write won the slot that the record was
     /// bound to, it is bound to the next one if `condition` holds there; without a condition nobody
     /// waits for it, and the upload ends.
-    pub(crate) async fn finish_completion(
+    pub async fn finish_completion(
         &self,
         names: &UploadLocation,
         mut upload: Upload,

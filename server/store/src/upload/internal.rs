@@ -16,11 +16,7 @@ use crate::staging::stage::Staged;
 
 impl Uploads {
     /// Creates the upload, unless it exists.
-    pub(crate) async fn begin_internal(
-        &self,
-        names: &UploadLocation,
-        class: StorageClass,
-    ) -> Result<()> {
+    pub async fn begin_internal(&self, names: &UploadLocation, class: StorageClass) -> Result<()> {
         let (registers, set) = (self.registers(), names.place.set);
         let before = registers.read_key(set, &names.upload).await?;
         if before.live().is_some() {
@@ -44,7 +40,7 @@ impl Uploads {
     }
 
     /// The record of a part. Its `source` identifies the data that was copied.
-    pub(crate) fn internal_part(
+    pub fn internal_part(
         &self,
         names: &UploadLocation,
         source: VersionId,

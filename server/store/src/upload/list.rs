@@ -33,7 +33,7 @@ impl Uploads {
 
     /// Lists all sets, or `only` one.
     /// With `skip_log`, for a background job: uploads that cannot be read are left out, and noted there.
-    pub(crate) async fn list_on(
+    pub async fn list_on(
         &self,
         only: Option<SetIndex>,
         incarnation: Incarnation,

@@ -15,7 +15,7 @@ use crate::error::{Error, Result, SourceError};
 use crate::format::upload::{State, Upload};
 use crate::minio::{derived_id, records};
 use crate::register::write::Write;
-use crate::rules::order::NS_PER_MS;
+use crate::rules::NS_PER_MS;
 
 const PARTS_IN_FLIGHT: usize = 8;
 

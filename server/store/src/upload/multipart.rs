@@ -274,13 +274,13 @@ impl Uploads {
     }
 
     /// Ends the parts' keys: those whose payloads are in `kept` release them, the others free them.
-    pub(crate) async fn remove_parts(&self, names: &UploadLocation, kept: &[Layout]) -> Result<()> {
+    pub async fn remove_parts(&self, names: &UploadLocation, kept: &[Layout]) -> Result<()> {
         let kept: BTreeSet<PayloadId> = kept.iter().map(|layout| layout.payload).collect();
         self.end_parts(names, |payload| kept.contains(&payload)).await
     }
 
     /// As [`Self::remove_parts`], with those kept that `is_kept` says.
-    pub(crate) async fn end_parts(
+    pub async fn end_parts(
         &self,
         names: &UploadLocation,
         is_kept: impl Fn(PayloadId) -> bool,

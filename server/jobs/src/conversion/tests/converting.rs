@@ -6,13 +6,14 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Clock, Spawn, Storage};
 use basalt_engine::units::DriveIndex;
 use basalt_minio::testing::Put;
+use basalt_store::Error;
+use basalt_store::minio::Phase;
+use basalt_store::testing::drop_bucket_record;
+use basalt_store::testing::minio::{list_all, object_files, put, read};
 use futures_util::future::join;
 
 use super::{PLAIN, VERSIONED, content, run, run_on};
-use crate::minio::Phase;
-use crate::register::bucket_record::bucket_key;
-use crate::testing::minio::{list_all, object_files, put, read};
-use crate::{Error, SetConversion};
+use crate::{Jobs, SetConversion};
 
 #[test]
 fn no_file_is_removed_until_every_drive_has_the_copy() {
@@ -163,13 +164,7 @@ fn a_bucket_whose_record_is_missing_keeps_its_files() {
     run(async |mut test| {
         test.minio.put(PLAIN, "key", &Put::new("a"));
         test.minio.put(VERSIONED, "key", &Put::new("a"));
-        let (before, _) = test.store.registers().bucket_value(PLAIN).await.unwrap();
-        test.store
-            .values()
-            .records()
-            .write(&bucket_key(PLAIN), before.unchanged(), None)
-            .await
-            .unwrap();
+        drop_bucket_record(&test.store, PLAIN).await;
         let status = test.try_to_convert().await;
         assert_eq!(
             (status.phase, test.files(PLAIN), test.files(VERSIONED)),

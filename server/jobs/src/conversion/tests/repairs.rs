@@ -3,12 +3,13 @@
 use basalt_engine::units::SetIndex;
 use basalt_minio::TierObject;
 use basalt_minio::testing::{Put, layout, plain_layout};
+use basalt_store::Error;
+use basalt_store::minio::Phase;
+use basalt_store::testing::minio::{list_all, object_files, put};
+use basalt_store::testing::settle_all;
 
 use super::{PLAIN, VERSIONED, content, run, run_on};
-use crate::minio::Phase;
-use crate::testing::minio::{list_all, object_files, put};
-use crate::testing::settle_all;
-use crate::{Error, Purge};
+use crate::{Jobs, Purge};
 
 #[test]
 fn a_version_that_was_restored_after_the_import_does_not_count_as_deleted() {

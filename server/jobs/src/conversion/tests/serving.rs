@@ -4,17 +4,18 @@ use basalt_engine::seam::Clock;
 use basalt_engine::units::{OperationId, SetIndex};
 use basalt_minio::testing::{Encryption, Put};
 use basalt_minio::{RetentionMode, TierObject};
+use basalt_store::rules::lifecycle::{Expiration, Rule, Rules, Transition, TransitionTime};
+use basalt_store::testing::minio::{CUSTOMER_KEY, list_all, list_all_versions, put, read, rest_of};
+use basalt_store::testing::settle_all;
+use basalt_store::{
+    Body, BytesSource, Condition, CustomerKey, Deletion, Error, ObjectInfo, PartName,
+    RequestedEncryption, Span, Store,
+};
 use bytes::Bytes;
 
 use super::{PLAIN, VERSIONED, content, name, run};
-use crate::minio::ChangeKind;
-use crate::rules::lifecycle::{Expiration, Rule, Rules, Transition, TransitionTime};
-use crate::testing::minio::{CUSTOMER_KEY, list_all, list_all_versions, put, read, rest_of};
-use crate::testing::settle_all;
-use crate::{
-    Body, BytesSource, Condition, CustomerKey, Deletion, Error, LifecyclePass, ObjectInfo,
-    PartName, Purge, RequestedEncryption, Span, Store,
-};
+use crate::{ChangeKind, Jobs};
+use crate::{LifecyclePass, Purge};
 
 async fn apply_lifecycle(store: &Store) {
     let mut pass =
@@ -149,7 +150,7 @@ fn protection_and_conditions_apply_to_versions_in_files() {
 
         test.minio.put(PLAIN, "key", &Put::new("old"));
         let ((class, metadata, tags), condition) = (Default::default(), Condition::Absent);
-        let put = crate::Put {
+        let put = basalt_store::Put {
             bucket: PLAIN.into(),
             key: "key".into(),
             size: 0,

@@ -7,25 +7,25 @@ use basalt_engine::request::Request;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Key, Keyspace, OperationId, PayloadId};
+use basalt_store::Span;
+use basalt_store::api::{BodyDigests, Checksum, Condition, RestoreStatus, Source, StorageClass};
+use basalt_store::error::{Error, Result, SourceError};
+use basalt_store::format::manifest;
+use basalt_store::format::tier_stub::{restore_of, set_restore};
+use basalt_store::object::routed::RoutedKey;
+use basalt_store::payload::PayloadIo;
+use basalt_store::payload::read::ReadAdmission;
+use basalt_store::payload::tier::reader::TierReader;
+use basalt_store::register::head::KeyRead;
+use basalt_store::register::part_groups::adopt;
+use basalt_store::register::write::Write;
+use basalt_store::rules::lifecycle::after_days;
+use basalt_store::staging::Stager;
+use basalt_store::staging::stage::{BytesSource, Staged, stage};
+use basalt_store::version::VersionSelector;
 use bytes::Bytes;
 
-use crate::api::{BodyDigests, Checksum, Condition, RestoreStatus, Source, StorageClass};
-use crate::error::{Error, Result, SourceError};
-use crate::format::manifest;
-use crate::format::tier_stub::{restore_of, set_restore};
-use crate::object::routed::RoutedKey;
-use crate::payload::PayloadIo;
-use crate::payload::read::ReadAdmission;
-use crate::payload::tier::reader::TierReader;
-use crate::register::head::KeyRead;
-use crate::register::part_groups::adopt;
-use crate::register::write::Write;
-use crate::rules::lifecycle::after_days;
-use crate::span::Span;
-use crate::staging::Stager;
-use crate::staging::stage::{BytesSource, Staged, stage};
 use crate::tiering::reference::TierReference;
-use crate::version::VersionSelector;
 
 pub(super) struct Download<'a> {
     pub home: RoutedKey,

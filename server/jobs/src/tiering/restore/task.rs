@@ -5,13 +5,13 @@
 //! finding the due tasks costs the same however many others wait.
 
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, SetIndex};
+use basalt_store::api::Condition;
+use basalt_store::error::Result;
+use basalt_store::format::set_keys::RESTORES;
+use basalt_store::register::Registers;
+use basalt_store::register::write::Write;
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::api::Condition;
-use crate::error::Result;
-use crate::format::set_keys::RESTORES;
-use crate::register::Registers;
-use crate::register::write::Write;
 use crate::tiering::reference::TierReference;
 
 /// Names of tiers have no lower-case letters.

@@ -11,22 +11,23 @@ use std::rc::Rc;
 use basalt_engine::record::Record;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::{Key, SetIndex};
+use basalt_store::api::RestoreStatus;
+use basalt_store::error::{Error, Result};
+use basalt_store::format::tier_stub::restore_of;
+use basalt_store::payload::admission::Admission;
+use basalt_store::register::range::Range;
+use basalt_store::register::skipped::SkippedItems;
+use basalt_store::register::write::Write;
+use basalt_store::staging::Stager;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::download::Download;
 use super::task::{self, RestoreTask};
-use crate::api::RestoreStatus;
-use crate::error::{Error, Result};
-use crate::format::tier_stub::restore_of;
-use crate::payload::admission::Admission;
-use crate::register::range::Range;
-use crate::register::skipped::SkippedItems;
-use crate::register::write::Write;
-use crate::staging::{Stager, StagerState};
+use crate::Jobs;
+use crate::tiering::Tiering;
 use crate::tiering::events::{TierEvent, TierEventKind, TierEventSink};
 use crate::tiering::reference::TierReference;
-use crate::tiering::{Tiering, TieringState};
 
 const JOB: &str = "restore";
 /// The limits of one queue.
@@ -61,7 +62,7 @@ struct Queue {
 
 impl Restorer {
     pub fn new(tiering: &Tiering, set: SetIndex, events: TierEventSink) -> Self {
-        let (tiering, queues) = (tiering.for_records(), BTreeMap::new());
+        let (tiering, queues) = (tiering.store.for_records().tiering(), BTreeMap::new());
         Self { tiering, set, events, segment_bytes_max: SEGMENT_BYTES_MAX, queues }
     }
 
@@ -78,7 +79,7 @@ impl Restorer {
                 .grouped_by(Some(Bytes::from_static(b"/")))
                 .skipping_failures(Some(&SkippedItems::new(JOB)));
             while queues.has_more() {
-                for prefix in queues.next_page(&self.tiering.registers()).await? {
+                for prefix in queues.next_page(&self.tiering.store.registers()).await? {
                     self.queue(prefix.key()).start_due(prefix.key()).await?;
                 }
             }
@@ -88,14 +89,12 @@ impl Restorer {
 
     fn queue(&mut self, prefix: &Key) -> Rc<Queue> {
         let create = || {
-            let TieringState { sets, payload_io, registers, .. } = &*self.tiering.state;
-            let stager = StagerState::new(sets, payload_io, registers, WRITE_BUDGET_BYTES);
             Rc::new(Queue {
                 tiering: self.tiering.clone(),
                 set: self.set,
                 events: self.events.clone(),
                 segment_bytes_max: self.segment_bytes_max,
-                stager: self.tiering.layer(&stager),
+                stager: self.tiering.store.stager_with_budget(WRITE_BUDGET_BYTES),
                 in_flight: Admission::new(TASKS_IN_FLIGHT),
                 started: RefCell::default(),
             })
@@ -110,7 +109,7 @@ impl Queue {
             .in_pages_of(64)
             .skipping_failures(Some(&SkippedItems::new(JOB)));
         while self.started.borrow().len() < TASKS_IN_MEMORY {
-            let next = tasks.next(&self.tiering.registers()).await?;
+            let next = tasks.next(&self.tiering.store.registers()).await?;
             let Some((key, _)) = next.filter(|(key, _)| task::due_ms(key) <= Some(self.now_ms()))
             else {
                 break;
@@ -119,10 +118,10 @@ impl Queue {
                 continue;
             }
             let queue = Rc::clone(&self);
-            self.tiering.sets().runtime().spawn(async move {
+            self.tiering.store.sets().runtime().spawn(async move {
                 let _permit = queue.in_flight.admit_at_last(1).await;
                 if let Err(error) = Box::pin(queue.run(&key)).await {
-                    queue.tiering.registers().report_skipped(JOB, ("", key.name()), &error);
+                    queue.tiering.store.registers().report_skipped(JOB, ("", key.name()), &error);
                 }
                 queue.started.borrow_mut().remove(&key);
             });
@@ -132,7 +131,7 @@ impl Queue {
 
     /// Runs a task, then replaces it with its successor.
     async fn run(&self, key: &Key) -> Result<()> {
-        let registers = self.tiering.registers();
+        let registers = self.tiering.store.registers();
         let read = registers.read_key(self.set, key).await?;
         let Some(record) = read.live() else { return Ok(()) };
         let task = RestoreTask::decode(record.metadata());
@@ -176,6 +175,7 @@ impl Queue {
                 Some(RestoreStatus::Ongoing { .. }) => {
                     let home = self
                         .tiering
+                        .store
                         .objects()
                         .route_to_write(&reference.bucket, &reference.key)
                         .await?;
@@ -200,8 +200,8 @@ impl Queue {
 
     /// The version's record; `None` if the version was deleted or replaced.
     async fn record_of(&self, reference: &TierReference) -> Result<Option<Record>> {
-        let set = self.tiering.registers().place(&reference.bucket, &reference.key).set;
-        self.tiering.sets().require_current(set).await?;
+        let set = self.tiering.store.registers().place(&reference.bucket, &reference.key).set;
+        self.tiering.store.sets().require_current(set).await?;
         let record = self.tiering.referenced_version(reference).await?.map(|object| object.record);
         Ok(record.filter(|record| reference.stub.is_in(&record.extension())))
     }
@@ -220,6 +220,6 @@ impl Queue {
     }
 
     fn now_ms(&self) -> u64 {
-        self.tiering.sets().runtime().wall().0
+        self.tiering.store.sets().runtime().wall().0
     }
 }

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Random, Spawn};
+use basalt_jobs::Jobs;
 use basalt_store::Error;
 use bytes::Bytes;
 

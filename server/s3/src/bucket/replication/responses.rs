@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment};
+use basalt_jobs::Jobs;
 use basalt_store::rules::replication::Targets;
 use basalt_store::{Bucket, VersionName};
 use basalt_wire::date;

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use basalt_engine::seam::{Clock, Random};
+use basalt_jobs::{Jobs, Resync, ResyncRequest, ResyncState};
 use basalt_store::rules::replication::{TargetId, uuid};
-use basalt_store::{Bucket, DAY_MS, Resync, ResyncRequest, ResyncState};
+use basalt_store::{Bucket, DAY_MS};
 use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::{date, duration};
 use serde_json::{Value, json};

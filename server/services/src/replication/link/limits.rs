@@ -11,7 +11,7 @@ use std::time::Duration;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_iam::identity::RemoteTarget;
-use basalt_store::TransferBudget;
+use basalt_jobs::TransferBudget;
 use bytes::Bytes;
 
 use super::WINDOW_MAX;

@@ -2,13 +2,14 @@
 
 use basalt_engine::record::{Retention, RetentionMode};
 use basalt_engine::seam::Clock;
+use basalt_jobs::PendingVersion;
 use basalt_s3::protocol::attributes;
 use basalt_s3::protocol::lock::{
     HOLD, MODE, UNTIL, hold_document, hold_name, mode_name, retention_document,
 };
 use basalt_s3::protocol::replication::{MARKER, MODIFIED, STAMPS, STATE, STATUS, SourceState};
 use basalt_s3::protocol::tagging;
-use basalt_store::{DeletedState, ObjectInfo, PendingRemoval, PendingVersion};
+use basalt_store::{DeletedState, ObjectInfo, PendingRemoval};
 use basalt_transport::outbound::Response;
 use basalt_wire::date;
 use basalt_wire::percent::encoded;

@@ -5,11 +5,12 @@ use std::pin::pin;
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
+use basalt_jobs::{Jobs, PendingVersion, UploadCheckpoint};
 use basalt_s3::names::checksum_type;
 use basalt_s3::protocol::attributes::unquoted;
 use basalt_s3::protocol::{checksum, encryption};
 use basalt_s3::xml;
-use basalt_store::{Body, ObjectInfo, ObjectPart, PendingVersion, UploadCheckpoint};
+use basalt_store::{Body, ObjectInfo, ObjectPart};
 use basalt_transport::outbound::Response;
 use basalt_wire::percent::encoded;
 use basalt_wire::xml::Writer;

@@ -1,6 +1,6 @@
 //! The delete of a version outranks concurrent changes and delayed requests.
 
-use basalt_store::{BacklogCursor, BacklogEntry};
+use basalt_jobs::{BacklogCursor, BacklogEntry, Jobs};
 
 use super::scale::remove;
 use super::sending::{LOCK, TAGS, queued, set_clock};

@@ -5,6 +5,7 @@ use basalt_engine::sim::{RunEnd, WallSkew};
 use basalt_engine::units::SetIndex;
 use basalt_fixture::requests::{begin, complete, put_part};
 use basalt_fixture::world::etag;
+use basalt_jobs::Jobs;
 use basalt_s3::bucket::replication::responses::MERGES_REPLICAS;
 use basalt_s3::testing::bytes;
 use basalt_store::testing::WALL_START_MS;

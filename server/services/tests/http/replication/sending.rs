@@ -3,10 +3,11 @@
 use basalt_engine::sim::WallSkew;
 use basalt_fixture::requests::{begin, complete, put_part};
 use basalt_fixture::world::etag;
+use basalt_jobs::{Jobs, LifecyclePass};
 use basalt_s3::protocol::virtual_hosts::Domains;
 use basalt_s3::testing::bytes;
 use basalt_store::testing::WALL_START_MS;
-use basalt_store::{BytesSource, CustomerKey, DAY_MS, LifecyclePass, Put, RequestedEncryption};
+use basalt_store::{BytesSource, CustomerKey, DAY_MS, Put, RequestedEncryption};
 use basalt_transport::outbound::testing::response;
 
 use super::*;

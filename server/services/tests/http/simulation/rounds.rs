@@ -8,7 +8,7 @@ use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::sim::{Prng, Simulation};
 use basalt_fixture::node::Node;
-use basalt_store::{BacklogCursor, PendingItem, PendingSubject};
+use basalt_jobs::{BacklogCursor, Jobs, PendingItem, PendingSubject};
 use futures_util::future::{join, join_all};
 
 use super::canaries::Canary;

@@ -1,8 +1,9 @@
 //! Concurrent changes at two sites end in the same versions, order and attributes.
 
 use basalt_engine::sim::WallSkew;
+use basalt_jobs::{Jobs, LifecyclePass};
+use basalt_store::DAY_MS;
 use basalt_store::testing::WALL_START_MS;
-use basalt_store::{DAY_MS, LifecyclePass};
 
 use super::*;
 

@@ -10,9 +10,10 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
 use basalt_fixture::requests::{begin, complete, keyed, put_part};
 use basalt_fixture::world::{Response, World, etag, payloads, refused, world};
+use basalt_jobs::{Jobs, Restorer};
 use basalt_s3::testing::bytes;
+use basalt_store::LOST_AFTER;
 use basalt_store::testing::{DRIVES, TestStore, free_orphans, settle_all};
-use basalt_store::{LOST_AFTER, Restorer};
 
 use super::workers::{open_move, put, run, run_on_day, start_all, world_over};
 use super::{AS_IT_IS, Other, RULE, add, pass};

@@ -10,6 +10,7 @@ use basalt_engine::seam::Clock;
 use basalt_engine::sim::WallSkew;
 use basalt_engine::units::SetIndex;
 use basalt_fixture::world::{World, world};
+use basalt_jobs::Jobs;
 use basalt_s3::testing::{NOW_MS, bytes};
 use basalt_services::lifecycle;
 use basalt_store::placement::assignment::Move;

@@ -11,8 +11,8 @@ use crate::error::Result;
 use crate::list::Lister;
 use crate::register::head::KeyRead;
 use crate::register::order::{Descending, is_late};
+use crate::register::position::Position;
 use crate::register::skipped::or_skip;
-use crate::rules::order::Position;
 use crate::version::{VersionName, VersionSelector};
 
 const READS_IN_FLIGHT: usize = 64;

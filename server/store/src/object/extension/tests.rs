@@ -323,17 +323,6 @@ fn what_is_transformed_is_not_served_and_keeps_its_annex() {
                 store.payload_io().whole_payload(&key, &record.payload(0)).await.unwrap(),
                 vec![7; size]
             );
-            let before = store.registers().read_key(set, &key).await.unwrap();
-            assert_eq!(
-                store
-                    .rebalancer()
-                    .rewritten(set, &key, &record, &before)
-                    .await
-                    .unwrap()
-                    .0
-                    .extension,
-                extension
-            );
             assert_eq!(
                 found_record(&lost_record(&record, operation), operation).extension(),
                 extension

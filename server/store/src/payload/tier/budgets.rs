@@ -10,7 +10,7 @@ use crate::payload::admission::Admission;
 /// The limit for each direction. It covers 1.6 GB/s at a round-trip time of 80 ms.
 const BYTES_MAX: u64 = 128 << 20;
 
-pub(crate) struct TierBudget {
+pub struct TierBudget {
     pub downloads: Admission,
     /// Half of `downloads`.
     pub anonymous_downloads: Admission,

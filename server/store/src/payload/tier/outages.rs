@@ -13,7 +13,7 @@ const FAILURES_MAX: u32 = 64;
 
 /// What one walk has seen of each tier.
 #[derive(Default)]
-pub(crate) struct Outages(RefCell<BTreeMap<String, TierObservations>>);
+pub struct Outages(RefCell<BTreeMap<String, TierObservations>>);
 
 #[derive(Default)]
 struct TierObservations {
@@ -26,21 +26,21 @@ impl Outages {
         with(self.0.borrow_mut().entry(tier.to_owned()).or_default())
     }
 
-    pub(crate) fn is_down(&self, tier: &str) -> bool {
+    pub fn is_down(&self, tier: &str) -> bool {
         self.with(tier, |seen| seen.is_down)
     }
 
     /// Returns whether that is news.
-    pub(crate) fn note_down(&self, tier: &str) -> bool {
+    pub fn note_down(&self, tier: &str) -> bool {
         self.with(tier, |seen| !std::mem::replace(&mut seen.is_down, true))
     }
 
-    pub(crate) fn note_success(&self, tier: &str) {
+    pub fn note_success(&self, tier: &str) {
         self.with(tier, |seen| seen.failures_in_a_row = 0);
     }
 
     /// Whether `error` comes from a tier that works otherwise.
-    pub(crate) async fn is_of_one_item(&self, payload_io: &PayloadIo, error: &Error) -> bool {
+    pub async fn is_of_one_item(&self, payload_io: &PayloadIo, error: &Error) -> bool {
         let Error::Tier { tier, .. } = error else { return false };
         let may_work = self.with(tier, |seen| {
             seen.failures_in_a_row += 1;

@@ -21,7 +21,7 @@ const FETCH_BYTES: u64 = 2 << 20;
 const FETCHES_IN_FLIGHT: usize = 32;
 
 /// Reads bytes of a version's payloads, as they were stored.
-pub(crate) struct TierReader {
+pub struct TierReader {
     stub: Stub,
     decryptor: ChunkDecryptor,
     /// The range that is not requested yet, in bytes of all tier chunks.
@@ -32,14 +32,14 @@ pub(crate) struct TierReader {
 }
 
 impl TierReader {
-    pub(crate) fn new(stub: Stub, span: Span) -> Self {
+    pub fn new(stub: Stub, span: Span) -> Self {
         let mut decryptor = ChunkDecryptor::new(stub.cipher());
         let remaining = decryptor.expect(stub.chunks(), span);
         Self { stub, decryptor, remaining, fetches: VecDeque::new(), permit: None }
     }
 
     /// The next bytes; `None` at the end.
-    pub(crate) async fn next(
+    pub async fn next(
         &mut self,
         payload_io: &PayloadIo,
         turn: &ReadAdmission,

@@ -34,7 +34,7 @@ impl PayloadIo {
         self.state.tier_stats.borrow().clone()
     }
 
-    pub(crate) fn count_tier(&self, tier: &str, count: impl FnOnce(&mut TierStats)) {
+    pub fn count_tier(&self, tier: &str, count: impl FnOnce(&mut TierStats)) {
         count(self.state.tier_stats.borrow_mut().entry(tier.to_owned()).or_default());
     }
 }

@@ -16,7 +16,7 @@ pub(super) const READS_MAX: usize = 16;
 
 /// What a read does if a change was interrupted and too few sets are online to finish it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Consistency {
+pub enum Consistency {
     /// It fails. Work that deletes data because a record is absent needs this.
     Linearizable,
     /// It returns a value that is no older than the last acknowledged one.

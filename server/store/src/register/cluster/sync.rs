@@ -82,7 +82,7 @@ impl ClusterRecords {
 
     /// Starts to remove the last of the `removed` pools from the members, or repeats that. Returns the
     /// joint membership, or `None` if the pool is no member any more.
-    pub(crate) async fn begin_shrinking(&self, removed: RemovedPools) -> Result<Option<Members>> {
+    pub async fn begin_shrinking(&self, removed: RemovedPools) -> Result<Option<Members>> {
         self.sets().learn_removals(removed);
         // An interrupted announcement may have reached a single set.
         self.announce(Members::LEGACY).await?;
@@ -100,7 +100,7 @@ impl ClusterRecords {
 
     /// Rewrites all records and ends the change, unless a record fails. The maps of all sets must have
     /// been renewed since [`Self::begin_shrinking`].
-    pub(crate) async fn finish_shrinking(&self, members: Members) -> Result<SyncCounts> {
+    pub async fn finish_shrinking(&self, members: Members) -> Result<SyncCounts> {
         let counts = self.copy_to(members, &|_| ()).await?;
         if counts.failed == 0 {
             self.announce(members.towards(members.target)).await?;

@@ -31,7 +31,7 @@ const UNKNOWN: Error = Error::Unknown { set: SetIndex(0), is_full: false };
 
 /// The result of a successful write.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stored {
+pub struct Stored {
     /// Whether no member was left out.
     pub is_everywhere: bool,
 }
@@ -70,7 +70,7 @@ impl ClusterRecords {
     }
 
     /// Finishes an interrupted change, so that the current value counts as acknowledged.
-    pub(crate) fn complete(&self, key: &Key) -> LocalBoxFuture<'static, Result<Stored>> {
+    pub fn complete(&self, key: &Key) -> LocalBoxFuture<'static, Result<Stored>> {
         self.spawn_writer(key, Goal::Complete)
     }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::transition::{DueTransition, TransitionTime};
 use super::{Expiration, Rule, Rules, after_days};
-use crate::api::Tags;
+use crate::rules::Tags;
 use crate::version::VersionName;
 
 /// A version as it was listed.
