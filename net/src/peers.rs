@@ -22,6 +22,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::Error;
+use basalt_engine::level::FeatureLevel;
 use basalt_engine::record::SMALL_SHARD_BYTES_MAX;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Moment, Runtime};
@@ -192,8 +193,12 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         matches!(*peer.steps.state.borrow(), State::Up(_))
     }
 
-    /// Whether every other node is connected, in `version` of the messages or a later one.
-    pub fn all_support_version(&self, version: u8) -> bool {
+    /// The highest level that all nodes support. It is the initial one unless all are connected.
+    pub fn supported_level(&self) -> FeatureLevel {
+        FeatureLevel::highest(|level| self.all_support_version(level.message_version()))
+    }
+
+    fn all_support_version(&self, version: u8) -> bool {
         self.others().all(|node| match &*self.line(node, ChannelKind::Steps).state.borrow() {
             State::Up(up) => up.link.version() >= version,
             State::Down => false,

@@ -14,6 +14,7 @@ use basalt_cluster::supervisor::{DriveSupervisor, Sizes};
 use basalt_cluster::workers::{SetWorkers, eviction, map_refresh, record_sync};
 use basalt_config::pacing::UploadExpiry;
 use basalt_engine::drive::ScrubRate;
+use basalt_engine::level::FeatureLevel;
 use basalt_engine::request::SetMap;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{SimRuntime, WallSkew};
@@ -204,7 +205,7 @@ impl Node {
             store
         };
         let stores: Vec<SimStore> = cores.iter().map(store).collect();
-        stores.iter().for_each(|store| store.sets().allow_migrations());
+        stores.iter().for_each(|store| store.sets().learn_supported_level(FeatureLevel::NEWEST));
         let node = Self { number, cores, stores, hosts };
         node.start_workers(machine, &owners);
         if machine.syncs_records {
@@ -217,7 +218,12 @@ impl Node {
         let (core, store) = (&self.cores[0], self.stores[0].for_records());
         let ownership = deployment_ownership(&store, nodes, NodeIndex(self.number as u16));
         let runner = Runner::new(core.clone());
-        core.spawn(record_sync::task((&runner, ownership), &store, reach, Box::new(|_| true)));
+        core.spawn(record_sync::task(
+            (&runner, ownership),
+            &store,
+            reach,
+            Box::new(|| FeatureLevel::NEWEST),
+        ));
     }
 
     fn start_workers(&self, machine: &Machine, owners: &Owners) {
@@ -245,8 +251,10 @@ impl Node {
                 core.spawn(workers.comparison(machine.compare_interval));
             }
             if let Some(pause) = machine.purge_pause {
-                let upgrade =
-                    workers.finish_upgrade(Reachability::new(machine.nodes()), Box::new(|_| true));
+                let upgrade = workers.finish_upgrade(
+                    Reachability::new(machine.nodes()),
+                    Box::new(|| FeatureLevel::NEWEST),
+                );
                 let purge = workers.purge(pause, machine.eviction);
                 core.spawn(async move {
                     upgrade.await;

@@ -13,6 +13,7 @@ mod reply;
 mod request;
 
 use basalt_engine::buffer::Buffer;
+use basalt_engine::level::FeatureLevel;
 use basalt_engine::units::{BlockCount, DriveIndex, SET_DRIVES_MAX, SetIndex};
 use bytes::Bytes;
 use rkyv::rancor;
@@ -34,13 +35,8 @@ use basalt_engine::request::{Reply, Request};
 /// degraded. Since 9, nodes keep the cluster records on all sets, and cache bucket policies.
 /// Since 10, nodes read MinIO's drives, remove pools and find drives on other nodes.
 pub const VERSION: u8 = 10;
-/// The version that all nodes support once a drive has format 6.
-pub const VERSION_OF_MIGRATIONS: u8 = 10;
-/// The version that all nodes support once the cluster records have a stored membership.
-pub const VERSION_OF_CLUSTER_RECORDS: u8 = 9;
-/// What all nodes speak once a map has a generation.
-pub const VERSION_OF_GENERATIONS: u8 = 6;
-pub const VERSION_OLDEST: u8 = 2;
+pub const VERSION_OLDEST: u8 = FeatureLevel::Initial.message_version();
+const _: () = assert!(FeatureLevel::NEWEST.message_version() <= VERSION);
 
 /// A frame's body as it is received: aligned, because it is read in place.
 pub type Body = AlignedVec<16>;

@@ -218,6 +218,13 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         }
     }
 
+    /// The feature level that the open drive proves. In a takeover that release 0.2.0 coordinates,
+    /// drives have format 6 before their sets have generations.
+    pub fn level(&self) -> FeatureLevel {
+        let drive = self.drive().filter(|drive| drive.map().generation > 0);
+        drive.map_or(FeatureLevel::Initial, |drive| drive.level())
+    }
+
     /// The map that the open drive knows.
     pub fn map(&self) -> Option<SetMap> {
         self.drive().map(|drive| drive.map())
@@ -391,15 +398,8 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         stalls: &StallDetector,
     ) {
         self.write_format_notice(drive);
-        if drive.level() >= FeatureLevel::Migrations {
-            store.sets().allow_migrations();
-        }
-        if store.sets().has_record_members() {
-            drive.raise_level(match store.sets().allows_migrations() {
-                true => FeatureLevel::Migrations,
-                false => FeatureLevel::ClusterRecords,
-            });
-        }
+        store.sets().learn_stored_level(self.level());
+        drive.raise_level(store.sets().level());
         match self.probe(drive, stalls).await {
             Ok(()) if drive.damaged().is_some() => self.recover_damaged(drive, store, grace_period),
             Ok(()) if self.rollback.is_out_of_date() => {

@@ -112,14 +112,13 @@ impl SetWorkers {
             .boxed_local()
     }
 
-    /// Runs until the set has a generation, and returns whether it lacked one. `all_support_version`
-    /// says whether every node currently supports a protocol version.
+    /// Runs until the set has a generation, and returns whether it lacked one.
     pub fn finish_upgrade(
         &self,
         reach: Reachability,
-        all_support_version: Box<dyn Fn(u8) -> bool>,
+        supported_level: upgrade::SupportedLevel,
     ) -> LocalBoxFuture<'static, bool> {
-        upgrade::finish(self.store.clone(), self.set, self.one_node(), reach, all_support_version)
+        upgrade::finish(self.store.clone(), self.set, self.one_node(), reach, supported_level)
             .boxed_local()
     }
 

@@ -17,7 +17,7 @@ use basalt_notify::events::{Event, EventSource, Kind, Listeners, Outbox, Version
 use basalt_notify::subscription::PollNodes;
 use basalt_notify::webhook::Webhooks;
 use basalt_settings::Settings;
-use basalt_store::{Deleted, Deletion, Store, VersionName, Written};
+use basalt_store::{Deleted, Deletion, Feature, Store, VersionName, Written};
 use http::HeaderMap;
 
 use crate::auth::Authorizer;
@@ -238,7 +238,7 @@ impl Notifier {
             listeners.keep(now, &event);
         }
         // A node of release 0.1.0 that owns the set would not deliver what is stored there.
-        let is_durable = !kind.is_read() && self.store.sets().has_record_members();
+        let is_durable = !kind.is_read() && self.store.sets().supports(Feature::DURABLE_EVENTS);
         for target in event_context.rules.iter().flat_map(|rules| rules.targets(kind, &key)) {
             if !is_durable {
                 targets.send_to(target, event.document());

@@ -11,7 +11,7 @@ use basalt_iam::identity::{self, Identities, StoredTier, Tier};
 use basalt_jobs::Jobs;
 use basalt_s3::error::{Code, S3Error};
 use basalt_s3::protocol::request::check_bucket_name;
-use basalt_store::{Span, Store, TierRequest, TierTransport};
+use basalt_store::{Feature, Span, Store, TierRequest, TierTransport};
 use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::secret::Secret;
 use base64::Engine;
@@ -38,7 +38,7 @@ impl Tiers {
     }
 
     pub async fn add_tier(&self, (name, mut tier): (String, Tier)) -> Result<(), S3Error> {
-        self.store.sets().require_all_upgraded("a tier").await?;
+        self.store.sets().require(Feature::TIERS).await?;
         check_bucket_name(&tier.bucket)?;
         if self.identities.stored_tier(&name).await?.is_some() {
             return Err(AdminError::from(Reason::TierExists).into());

@@ -15,6 +15,7 @@ use basalt_cluster::positions::{SetPositions, deployment_ownership};
 use basalt_cluster::runner::{Runner, Scope, Setting};
 use basalt_cluster::supervisor::{DriveSupervisor, Sizes};
 use basalt_cluster::workers::{SetWorkers, map_refresh, record_sync, upgrade};
+use basalt_engine::level::FeatureLevel;
 use basalt_engine::runtime::{CoreId, GlommioRuntime};
 use basalt_engine::seam::Spawn;
 use basalt_engine::units::{DriveIndex, SetIndex};
@@ -71,10 +72,10 @@ pub(super) fn start_drive_workers(
     let (runtime, config) = (store.runtime(), &shared.config);
     let here = config.this();
     let nodes = distributed::nodes(config, here);
-    runtime.spawn(upgrade::allow_migrations(
+    runtime.spawn(upgrade::follow_peers(
         store.clone(),
         shared.reach.clone(),
-        all_support_version(peers),
+        supported_level(peers),
     ));
     let mut sets: Vec<SetIndex> = hosts.keys().map(|(set, _)| *set).collect();
     sets.dedup();
@@ -89,7 +90,7 @@ pub(super) fn start_drive_workers(
         let seats = SetPositions::new(nodes[usize::from(set.0)].clone(), here);
 
         let workers = SetWorkers::new(runner, store, set, seats);
-        let finish = workers.finish_upgrade(shared.reach.clone(), all_support_version(peers));
+        let finish = workers.finish_upgrade(shared.reach.clone(), supported_level(peers));
         // A set that this start formatted also gets its first generation, but that is no upgrade.
         let was_formatted = config.sets[usize::from(set.0)]
             .iter()
@@ -151,10 +152,9 @@ fn start_set_services(
     }
 }
 
-/// Tells whether all other nodes are connected with at least a given protocol version.
-fn all_support_version(peers: Option<&NodePeers>) -> Box<dyn Fn(u8) -> bool> {
+fn supported_level(peers: Option<&NodePeers>) -> upgrade::SupportedLevel {
     let peers = peers.cloned();
-    Box::new(move |version| peers.as_ref().is_none_or(|peers| peers.all_support_version(version)))
+    Box::new(move || peers.as_ref().map_or(FeatureLevel::NEWEST, NodePeers::supported_level))
 }
 
 /// Starts record sync on the first core. It runs on one node at a time and stands by on the others.
@@ -173,7 +173,7 @@ pub(super) fn start_deployment_workers(
         (runner, ownership.clone()),
         &store.for_records(),
         shared.reach.clone(),
-        all_support_version(peers),
+        supported_level(peers),
     ));
 }
 

@@ -41,7 +41,7 @@ use crate::register::bucket_record::{bucket_key, writer_of};
 use crate::register::cluster::{Consistency, RecordRead};
 use crate::register::skipped::SkippedItems;
 use crate::register::{RegisterState, Registers};
-use crate::sets::ErasureSets;
+use crate::sets::{ErasureSets, Feature};
 use crate::shared_read::PerBucket;
 use crate::value::{SystemValues, ValuesState};
 use quota::QuotaCache;
@@ -205,7 +205,7 @@ impl Buckets {
                     return Err(Error::ReplicationNeedsVersions);
                 }
                 if changed.quota_bytes.is_some() || exempts {
-                    self.sets().require_all_upgraded("a quota or versioning exclusion").await?;
+                    self.sets().require(Feature::QUOTAS_AND_EXCLUSIONS).await?;
                 }
                 match self.registers().write_bucket(name, &changed, &before).await {
                     Err(Error::Conflict) => continue,
@@ -240,7 +240,7 @@ impl Buckets {
     ) -> LocalBoxFuture<'a, Result<Bucket>> {
         Box::pin(async move {
             if lock.is_some() {
-                self.sets().require_sets_upgraded("object lock").await?;
+                self.sets().require(Feature::OBJECT_LOCK).await?;
             }
             let (before, value) = self.registers().bucket_value(name).await?;
             match value {

@@ -17,7 +17,7 @@ use crate::encryption::RequestedEncryption;
 use crate::encryption::envelope::{Encryption, Envelope, ObjectKey};
 use crate::error::{EncryptionError, Result};
 use crate::handle::Handle;
-use crate::sets::ErasureSets;
+use crate::sets::{ErasureSets, Feature};
 use crate::value::{SystemValues, ValuesState};
 
 pub(super) use key_encryption_key::KeyEncryptionKey;
@@ -108,7 +108,7 @@ impl Keyring {
             }
             Some(RequestedEncryption::Customer(_)) => Encryption::Customer,
         };
-        self.sets().require_upgraded(set, "encryption").await?;
+        self.sets().require_on(set, Feature::ENCRYPTION).await?;
         let wrapping = match wanted {
             Some(RequestedEncryption::Customer(key)) => key.0,
             _ => Box::pin(self.kek_for_write()).await?,

@@ -86,7 +86,7 @@ pub use repair::lost::LOST_AFTER;
 pub use replication_queue::{PendingRemoval, ReplicaOrigin, ReplicationQueue};
 pub use rules::merge::{DeletedState, ReplicaUpdate, Stamps};
 pub use sets::maps::proposer_of_map;
-pub use sets::{ClassParity, Deployment, ErasureSets, watermark};
+pub use sets::{ClassParity, Deployment, ErasureSets, Feature, watermark};
 pub use span::Span;
 pub use staging::stage::BytesSource;
 pub use store::Store;

@@ -31,7 +31,7 @@ use crate::register::records::own_id;
 use crate::register::{RegisterState, Registers};
 use crate::rules::merge::{Attribute, Stamps};
 use crate::rules::replication::{ReplicatedChange, Rules};
-use crate::sets::ErasureSets;
+use crate::sets::{ErasureSets, Feature};
 
 pub use tasks::PendingRemoval;
 
@@ -194,7 +194,7 @@ impl ReplicationQueue {
         Box::pin(async move {
             let new = rules.map(|_| RulesRevision(self.runtime().random_u64()));
             if let Some((revision, rules)) = new.zip(rules) {
-                self.sets().require_sets_upgraded("replication").await?;
+                self.sets().require(Feature::REPLICATION_RULES).await?;
                 let stored = serde_json::to_vec(rules).expect("texts, numbers and lists");
                 self.buckets()
                     .set_setting(bucket, &setting_of(revision), Some(stored.into()))

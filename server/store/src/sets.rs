@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::level::FeatureLevel;
 use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::request::{Request, SetMap};
 use basalt_engine::seam::Moment;
@@ -17,11 +18,13 @@ use basalt_net::mailbox::Mailbox;
 use basalt_net::quorum::Quorums;
 
 use crate::api::StorageClass;
+pub use feature::Feature;
 use query::DriveLatencies;
 
 mod broadcast;
 mod certify;
 mod copy_record;
+mod feature;
 mod incarnations;
 pub(crate) mod maps;
 mod pending_replication;
@@ -76,7 +79,8 @@ struct SetsState {
     /// When the drives of each set were last found not to be out of date.
     confirmed_current: Vec<Cell<Option<Moment>>>,
     upgrade_wait_timed_out: Cell<bool>,
-    allows_migrations: Cell<bool>,
+    stored_level: Cell<FeatureLevel>,
+    supported_level: Cell<FeatureLevel>,
     /// The latest membership of the cluster records that this core has learned.
     record_members: Cell<Members>,
     has_several_pools: bool,
@@ -113,7 +117,11 @@ impl ErasureSets {
             candidates: RefCell::new(vec![DriveSet::EMPTY; sets]),
             confirmed_current: vec![Cell::new(None); sets],
             upgrade_wait_timed_out: Cell::new(false),
-            allows_migrations: Cell::new(false),
+            stored_level: Cell::new(match deployment.removed.is_empty() {
+                true => FeatureLevel::Initial,
+                false => FeatureLevel::Migrations,
+            }),
+            supported_level: Cell::default(),
             record_members: Cell::new(Members::LEGACY),
             has_several_pools: deployment.has_several_pools,
             removed: Cell::new(deployment.removed),

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use basalt_engine::Error;
 use basalt_engine::drive::{Drive, FormatOptions};
+use basalt_engine::level::FeatureLevel;
 use basalt_engine::record::{Fields, Kind, Record};
 use basalt_engine::request::{Member, Reply, Request, SetMap};
 use basalt_engine::seam::{Clock, Spawn};
@@ -170,7 +171,7 @@ impl TestStore {
             Self::of_sets(seed, WALL_START_MS, 1, length, (pools.into(), pools), DEPLOYMENT);
         world.deployment.has_several_pools = true;
         world.store = world.other_core();
-        world.store.sets().allow_migrations();
+        world.store.sets().learn_supported_level(FeatureLevel::NEWEST);
         world.upgraded()
     }
 

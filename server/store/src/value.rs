@@ -22,7 +22,7 @@ use crate::register::cluster::{
 use crate::register::head::KeyRead;
 use crate::register::skipped::SkippedItems;
 use crate::register::{RegisterState, Registers};
-use crate::sets::ErasureSets;
+use crate::sets::{ErasureSets, Feature};
 use crate::staging::{Stager, StagerState, stage};
 
 /// Longest value that stands in its record, in bytes.
@@ -140,13 +140,13 @@ impl SystemValues {
     /// Whether format 1 drives, which have no drive key, can no longer receive values. Each read
     /// refreshes the answer.
     pub fn uses_drive_keys(&self) -> bool {
-        self.sets().has_record_members() || self.sets().generation(LEGACY_RECORD_SET) > 0
+        self.sets().supports(Feature::DRIVE_KEYS)
     }
 
-    /// Waits briefly after a first start, until drives store values under their drive keys.
+    /// Waits briefly for the end of an upgrade, until drives store values under their drive keys.
     pub async fn await_drive_keys(&self) {
         if !self.sets().removed().contains(LEGACY_RECORD_SET) {
-            self.sets().await_upgrade(LEGACY_RECORD_SET).await;
+            self.sets().await_generation(LEGACY_RECORD_SET).await;
         }
     }
 }

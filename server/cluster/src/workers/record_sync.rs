@@ -8,11 +8,13 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use basalt_engine::level::FeatureLevel;
 use basalt_engine::seam::Clock;
+use basalt_net::cross_set::Members;
 use basalt_net::reachability::Reachability;
-use basalt_net::wire::message::VERSION_OF_CLUSTER_RECORDS;
 use basalt_store::{Store, SyncCounts};
 
+use super::upgrade::{SupportedLevel, refuse_earlier_releases};
 use crate::runner::{
     Context, Next, Ownership, Runner, Schedule, Scope, StepResult, Worker, WorkerTask,
 };
@@ -28,7 +30,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 struct RecordSync {
     store: Store,
     reach: Reachability,
-    all_support_version: Box<dyn Fn(u8) -> bool>,
+    supported_level: SupportedLevel,
     is_replicated: bool,
     has_warned: bool,
 }
@@ -38,12 +40,12 @@ pub fn task(
     (runner, ownership): (&Runner, Ownership),
     store: &Store,
     reach: Reachability,
-    all_support_version: Box<dyn Fn(u8) -> bool>,
+    supported_level: SupportedLevel,
 ) -> WorkerTask {
     let worker = RecordSync {
         store: store.clone(),
         reach,
-        all_support_version,
+        supported_level,
         is_replicated: false,
         has_warned: false,
     };
@@ -53,9 +55,7 @@ pub fn task(
 impl RecordSync {
     /// Acts on the membership that this core has learned.
     fn follow_members(&mut self) {
-        if self.store.sets().has_record_members() {
-            self.reach.require(VERSION_OF_CLUSTER_RECORDS);
-        }
+        refuse_earlier_releases(&self.store, &self.reach);
         if !self.is_replicated && self.store.values().records().are_on_all_sets() {
             self.is_replicated = true;
             if let sets @ 2.. = self.store.sets().count() {
@@ -81,7 +81,8 @@ impl Worker for RecordSync {
         let has_work = match self.is_replicated {
             true => sets.count() > 1,
             false => {
-                sets.has_record_members() || (self.all_support_version)(VERSION_OF_CLUSTER_RECORDS)
+                sets.record_members() > Members::LEGACY
+                    || (self.supported_level)() >= FeatureLevel::ClusterRecords
             }
         };
         has_work && context.is_owner().await

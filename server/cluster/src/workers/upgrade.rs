@@ -1,16 +1,15 @@
-//! Gives each erasure set its first generation, on a new deployment and at the end of an upgrade
-//! from format 1 builds.
+//! Raises the feature level at the end of an upgrade, and refuses the nodes that it excludes.
+//! [`super::record_sync`] takes the step to [`FeatureLevel::ClusterRecords`].
 //!
-//! Invariant: no map has a generation until some node has been connected to all others at once with
-//! a protocol version that supports generations. A node that knows such a map accepts no earlier
-//! version.
+//! Invariant: the level rises only after some node has been connected to all others at once with
+//! the level's message version. A node that knows the level accepts no earlier version.
 
 use std::time::Duration;
 
+use basalt_engine::level::FeatureLevel;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
 use basalt_net::reachability::Reachability;
-use basalt_net::wire::message::{VERSION_OF_GENERATIONS, VERSION_OF_MIGRATIONS};
 use basalt_store::Store;
 
 use crate::runner::Ownership;
@@ -18,19 +17,22 @@ use crate::runner::Ownership;
 /// Between two checks of the other nodes' protocol versions.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Returns the highest level that all nodes are known to support at this moment.
+pub type SupportedLevel = Box<dyn Fn() -> FeatureLevel>;
+
 pub(super) async fn finish(
     store: Store,
     set: SetIndex,
     ownership: Ownership,
     reach: Reachability,
-    all_support_version: impl Fn(u8) -> bool,
+    supported_level: SupportedLevel,
 ) -> bool {
     if store.sets().generation(set) > 0 {
         refuse_earlier_releases(&store, &reach);
         return false;
     }
     while store.sets().generation(set) == 0 {
-        let is_due = is_upgraded(&store) || all_support_version(VERSION_OF_GENERATIONS);
+        let is_due = has_any_generation(&store) || supported_level() >= FeatureLevel::Generations;
         if is_due && ownership.is_owner().await {
             match store.membership().begin_generations(set).await {
                 Ok(()) => break,
@@ -45,27 +47,30 @@ pub(super) async fn finish(
     true
 }
 
-/// Runs on each core until every node is known to support drive format 6, and then refuses nodes
-/// that do not.
-pub async fn allow_migrations(
-    store: Store,
-    reach: Reachability,
-    all_support_version: Box<dyn Fn(u8) -> bool>,
-) {
-    while !store.sets().allows_migrations() && !all_support_version(VERSION_OF_MIGRATIONS) {
+/// Runs on each core, and reaches the levels that need only the support of all nodes.
+pub async fn follow_peers(store: Store, reach: Reachability, supported_level: SupportedLevel) {
+    loop {
+        let supported = supported_level();
+        if supported > FeatureLevel::ClusterRecords {
+            reach.require(supported.message_version());
+            store.sets().learn_supported_level(supported);
+        }
+        refuse_earlier_releases(&store, &reach);
+        if supported.max(store.sets().level()) == FeatureLevel::NEWEST {
+            return;
+        }
         store.runtime().sleep(CHECK_INTERVAL).await;
     }
-    reach.require(VERSION_OF_MIGRATIONS);
-    store.sets().allow_migrations();
 }
 
-/// Has this node refuse nodes that know no generations, if a set has one.
+/// Has this node refuse nodes that do not support a level that any set has reached.
 pub fn refuse_earlier_releases(store: &Store, reach: &Reachability) {
-    if is_upgraded(store) {
-        reach.require(VERSION_OF_GENERATIONS);
+    let level = store.sets().level();
+    if level > FeatureLevel::Initial || has_any_generation(store) {
+        reach.require(level.max(FeatureLevel::Generations).message_version());
     }
 }
 
-fn is_upgraded(store: &Store) -> bool {
+fn has_any_generation(store: &Store) -> bool {
     store.sets().indexes().any(|set| store.sets().generation(set) > 0)
 }

@@ -15,6 +15,7 @@ use std::pin::pin;
 use aws_lc_rs::aead::LessSafeKey;
 use aws_lc_rs::hmac;
 use basalt_engine::seam::{Clock, Random};
+use basalt_store::Feature;
 use basalt_store::wrapping::{cipher, open, seal};
 use basalt_wire::secret::Secret;
 use base64::Engine;
@@ -190,7 +191,7 @@ impl Identities {
         secret: &Secret,
     ) -> Result<Option<String>> {
         // Nodes of release 0.1.0 would reject the token.
-        if !self.store.sets().has_record_members() {
+        if !self.store.sets().supports(Feature::SITE_TOKENS) {
             return Ok(None);
         }
         let own = self.read::<Membership>(Membership::OWN).await?;

@@ -5,6 +5,7 @@ use std::ops::Range;
 use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
+use basalt_store::Feature;
 use basalt_store::error::Error;
 use basalt_store::placement::assignment::Assignment;
 use basalt_store::placement::assignment::control::Phase;
@@ -48,7 +49,7 @@ impl Rebalancer {
     /// Starts to decommission the pool that has these `sets`, unless that is in progress already.
     pub fn start_decommission(&self, sets: Range<u16>) -> Outcome<'_> {
         Box::pin(async move {
-            self.require_upgraded("decommissioning").await?;
+            self.require(Feature::DECOMMISSION).await?;
             let spaces = self.spaces().await?;
             let pool = &spaces[sets.start.into()..sets.end.into()];
             let size =
@@ -103,7 +104,7 @@ impl Rebalancer {
 
     pub fn pause(&self) -> Outcome<'_> {
         Box::pin(async move {
-            self.require_upgraded("stopping a rebalance").await?;
+            self.require(Feature::REBALANCE_STOP).await?;
             // Entering a new pool later would restart the rebalance.
             self.enter_added_sets().await?;
             self.command(&|now| {
@@ -159,12 +160,9 @@ impl Rebalancer {
         Ok(())
     }
 
-    async fn require_upgraded(&self, what: &'static str) -> Result<(), Error> {
+    async fn require(&self, feature: Feature) -> Result<(), Error> {
         self.store.registers().cluster_records().refresh_members().await?;
-        match self.store.sets().allows_migrations() && self.store.sets().has_record_members() {
-            true => Ok(()),
-            false => Err(Error::NotUpgraded { what }),
-        }
+        self.store.sets().require(feature).await
     }
 
     /// `decide` returns the next assignment, or `None` if there is nothing to do.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::SetIndex;
+use basalt_store::Feature;
 use basalt_store::api::{Bucket, ListVersions, ListedVersion, VersionsFrom};
 use basalt_store::error::{Error, Result};
 use basalt_store::format::replication_status::VersionReplication;
@@ -180,8 +181,9 @@ impl Replication {
         is_marking: Option<bool>,
     ) -> Result<()> {
         let key = task_key(bucket.incarnation, &format!("{RESYNCS}{target}"));
-        let may_hold =
-            |set: &SetIndex| self.store.sets().has_record_members() || *set == LEGACY_RECORD_SET;
+        let may_hold = |set: &SetIndex| {
+            self.store.sets().supports(Feature::TASKS_PER_SET) || *set == LEGACY_RECORD_SET
+        };
         let mut result = Ok(());
         for set in self.store.sets().indexes().filter(may_hold) {
             result =

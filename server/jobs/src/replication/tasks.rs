@@ -3,7 +3,6 @@
 
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Key, Keyspace, SetIndex};
-use basalt_store::Authority;
 use basalt_store::RulesRevision;
 use basalt_store::api::{
     Bucket, Deletion, ListVersions, ListedVersion, Tags, Versioning, VersionsFrom,
@@ -21,6 +20,7 @@ use basalt_store::replication_queue::tasks::{
 };
 use basalt_store::rules::replication::{ReplicatedChange, Rules, TargetId, Targets};
 use basalt_store::version::VersionName;
+use basalt_store::{Authority, Feature};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 
@@ -155,7 +155,7 @@ impl Replication {
                 self.store.runtime().sleep(2 * QUICK_WRITE).await;
                 if let Err(error) = self.store.repair().resolve_writes(bucket.incarnation).await {
                     // A node of release 0.1.0 does not know the task of a rescan.
-                    let remedy = if self.store.sets().has_record_members() {
+                    let remedy = if self.store.sets().supports(Feature::REPEATED_TASKS) {
                         let rescan = task_key(bucket.incarnation, RESCAN);
                         self.store.replication_queue().set_task(set, rescan, Some(&())).await?;
                         "it is repeated once the error is resolved"

@@ -12,6 +12,7 @@ pub(crate) mod worker;
 use basalt_engine::record::Fields;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Key, Keyspace, OperationId};
+use basalt_store::Feature;
 use basalt_store::api::RestoreStatus;
 use basalt_store::error::{Error, Result};
 use basalt_store::format::minio_stub::MinioStub;
@@ -83,13 +84,11 @@ impl Tiering {
                 RestoreStatus::Restored { expiry_ms: after_days(now_ms, days) },
             ),
         };
-        if !self.store.sets().has_record_members() {
+        if !self.store.sets().supports(Feature::RESTORE) {
             // A core learns that the upgrade has ended when it reads a cluster record.
             self.store.buckets().get(bucket).await?;
         }
-        if !self.store.sets().has_record_members() {
-            return Err(Error::NotUpgraded { what: "RestoreObject" });
-        }
+        self.store.sets().require(Feature::RESTORE).await?;
         let reference = TierReference {
             stub,
             incarnation: object.key.bucket(),

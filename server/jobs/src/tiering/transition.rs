@@ -4,7 +4,6 @@
 
 use basalt_engine::record::{Fields, PayloadForm};
 use basalt_engine::units::{Key, Keyspace};
-use basalt_store::Span;
 use basalt_store::api::Bucket;
 use basalt_store::error::{Error, Result};
 use basalt_store::format::envelope::envelope_of;
@@ -17,6 +16,7 @@ use basalt_store::payload::tier::reader::TierReader;
 use basalt_store::register::bucket_record::CachedBucket;
 use basalt_store::rules::lifecycle::DueTransition;
 use basalt_store::wrapping::random;
+use basalt_store::{Feature, Span};
 use bytes::Bytes;
 
 use super::Tiering;
@@ -88,7 +88,7 @@ impl Tiering {
 
         let stored = Key::new(Keyspace::Objects, incarnation, key);
         let leave = async |home: RoutedKey| {
-            home.sets().require_upgraded(home.place.set, "a transition").await?;
+            home.sets().require_on(home.place.set, Feature::TRANSITIONS).await?;
             home.update_version_from(&stored, *version, *operation, |fields: &mut Fields| {
                 (fields.form, fields.payloads) = (PayloadForm::None, Vec::new());
                 fields.extension = stub.in_extension(fields.extension.clone());

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment, Spawn};
+use basalt_store::Feature;
 
 use bytes::Bytes;
 use futures_channel::oneshot;
@@ -81,9 +82,9 @@ impl Notifier {
         if kept.is_none() && before.is_none() {
             return Ok(());
         }
-        self.store.sets().require_all_upgraded("an event notification rule").await?;
+        self.store.sets().require(Feature::EVENT_RULES).await?;
         if let Some(name) = rules.name_that_needs_upgrade()
-            && !self.store.sets().has_record_members()
+            && !self.store.sets().supports(Feature::EXTENDED_EVENT_TYPES)
         {
             let text = "This event type is unavailable until all nodes are upgraded.";
             return Err(S3Error::argument("Event", name.to_owned(), text));

@@ -11,6 +11,7 @@ use basalt_engine::seam::Clock;
 use basalt_iam::policy::Action;
 use basalt_net::wire::message::{StreamBatch, Topic};
 use basalt_notify::events::{Filter, Kinds, ListenerFilter};
+use basalt_store::Feature;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
@@ -71,7 +72,7 @@ impl Notifier {
         if let Some(bucket) = &interest.bucket {
             self.store.buckets().get(bucket).await?;
         }
-        self.store.sets().require_all_upgraded("listening for events").await?;
+        self.store.sets().require(Feature::EVENT_LISTENERS).await?;
         if Rc::strong_count(&self.listening) > LISTENERS_MAX {
             let text =
                 format!("A core serves {LISTENERS_MAX} event listeners; use fewer, or a webhook.");

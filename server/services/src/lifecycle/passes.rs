@@ -11,7 +11,7 @@ use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::units::SetIndex;
 use basalt_jobs::{Jobs, LifecyclePass};
 use basalt_store::rules::lifecycle::{Action, Cadence, Scan};
-use basalt_store::{Bucket, DAY_MS, Deleted, Deletion, Error, Result, RulesRevision};
+use basalt_store::{Bucket, DAY_MS, Deleted, Deletion, Error, Feature, Result, RulesRevision};
 
 use super::{Shared, event_sink};
 
@@ -65,7 +65,7 @@ impl Passes {
     /// Starts the passes that are due, and stops those whose rules were replaced.
     pub(super) async fn start_due(&mut self) -> Result<()> {
         let buckets = self.shared.store.buckets().list().await?;
-        if self.set.is_some() != self.shared.store.sets().has_record_members() {
+        if self.set.is_some() != self.shared.store.sets().supports(Feature::TASKS_PER_SET) {
             self.stop();
             return Ok(());
         }

@@ -19,9 +19,9 @@ use basalt_s3::bucket::replication::config::ReplicationConfig;
 use basalt_s3::events::Notifier;
 use basalt_s3::stats::ReplicationCounts;
 use basalt_s3::stats::replication::TargetMetrics;
-use basalt_store::LastError;
 use basalt_store::Store;
 use basalt_store::rules::replication::TargetId;
+use basalt_store::{Feature, LastError};
 
 use super::bucket::BucketQueues;
 use super::link::{Budgets, WINDOW_MAX};
@@ -123,9 +123,9 @@ impl Replicator {
 }
 
 async fn is_upgraded(store: &Store) -> bool {
-    store.sets().has_record_members()
+    store.sets().supports(Feature::TASKS_PER_SET)
         || (store.values().records().refresh_members().await.is_ok()
-            && store.sets().has_record_members())
+            && store.sets().supports(Feature::TASKS_PER_SET))
 }
 
 /// What the queues of one worker share.

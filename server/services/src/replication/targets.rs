@@ -12,8 +12,8 @@ use basalt_s3::bucket::replication::responses::CACHE_TTL;
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::request::check_bucket_name;
 use basalt_s3::xml;
-use basalt_store::Bucket;
 use basalt_store::rules::replication::{ARN_PREFIX, TargetId, uuid};
+use basalt_store::{Bucket, Feature};
 use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::date;
 use http::{HeaderValue, Method, StatusCode};
@@ -33,12 +33,12 @@ impl Replicator {
         mut target: RemoteTarget,
         is_update: bool,
     ) -> Result<String, S3Error> {
-        self.store.sets().require_all_upgraded("replication").await?;
+        self.store.sets().require(Feature::REPLICATION_TARGETS).await?;
         self.replication.refuse_rules_at_site().await?;
         check_bucket_name(&target.bucket)?;
         let others = self.replication.targets_of(bucket).await?;
         if target.is_synchronous || target.bandwidth.is_some() {
-            self.replication.require_upgraded("A target with --sync or --bandwidth")?;
+            self.replication.require(Feature::TARGET_OPTIONS)?;
         }
         let leads_there = |other: &RemoteTarget| {
             (&other.endpoint, &other.bucket) == (&target.endpoint, &target.bucket)

@@ -10,6 +10,7 @@ use basalt_engine::seam::{Clock, Random, SpawnBlocking};
 use basalt_iam::identity::{Address, Membership, Site};
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::target::Query;
+use basalt_store::Feature;
 use basalt_wire::admin::encryption;
 use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::secret::Secret;
@@ -36,7 +37,7 @@ impl SiteReplicator {
         if query.get("replicateILMExpiry") == Some("true") {
             return Err(S3Error::not_implemented("--replicate-ilm-expiry"));
         }
-        self.store.sets().require_all_upgraded("site replication").await?;
+        self.store.sets().require(Feature::SITE_REPLICATION).await?;
         let (named, mut all) = (parse_sites_to_add(body)?, Vec::new());
         for one in &named {
             let told = self.introduction_of(one).await?;
@@ -94,7 +95,7 @@ impl SiteReplicator {
     }
 
     pub(super) async fn introduce(&self) -> Result<String, S3Error> {
-        self.store.sets().require_all_upgraded("site replication").await?;
+        self.store.sets().require(Feature::SITE_REPLICATION).await?;
         let (membership, others) =
             self.site_group().await?.map(|one| (one.own, one.others)).unzip();
         let others = others.into_iter().flatten().map(|(ticket, site)| (ticket, site.address));
@@ -109,7 +110,7 @@ impl SiteReplicator {
     }
 
     pub(super) async fn follow_invitation(&self, body: &[u8]) -> Result<(), S3Error> {
-        self.store.sets().require_all_upgraded("site replication").await?;
+        self.store.sets().require(Feature::SITE_REPLICATION).await?;
         let Invitation { membership, others } =
             serde_json::from_slice(body).map_err(|_| AdminError::from(Reason::BodyUnreadable))?;
         let is_ticket =

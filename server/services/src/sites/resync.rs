@@ -7,7 +7,7 @@ use basalt_jobs::{Jobs, Resync, ResyncProgress, ResyncRequest, ResyncState};
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::target::Query;
 use basalt_store::rules::replication::{SITE_RULE_PREFIX, TargetId, uuid};
-use basalt_store::{Bucket, Error};
+use basalt_store::{Bucket, Error, Feature};
 use basalt_wire::date;
 use futures_util::future::LocalBoxFuture;
 use serde_json::{Value, json};
@@ -29,10 +29,8 @@ impl SiteReplicator {
         self.require_site_group().await?.peer(&deployment)?;
         let (operation, mut outcomes) = (query.get("operation").unwrap_or_default(), Vec::new());
         let id = match operation {
-            "start" if !self.store.sets().has_record_members() => {
-                return Err(Error::NotUpgraded { what: "a resync" }.into());
-            }
             "start" => {
+                self.store.sets().require(Feature::RESYNC).await?;
                 let id = uuid(self.store.runtime().random_u128());
                 for bucket in self.store.buckets().list().await? {
                     let outcome = self.start_resync(&bucket, &deployment, &id).await;

@@ -14,7 +14,7 @@ use basalt_cluster::runner::{
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_iam::identity::{EncryptedSiteEntry, Membership, Site, SiteTokenKey};
 use basalt_s3::error::S3Error;
-use basalt_store::Bucket;
+use basalt_store::{Bucket, Feature};
 use basalt_wire::secret::Secret;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -344,7 +344,7 @@ impl SiteSync {
         // A node of release 0.1.0 would not re-encrypt the record when it rotates the keyring.
         if token_key.is_some()
             && token_key != link.token_key
-            && server.store.sets().has_record_members()
+            && server.store.sets().supports(Feature::SITE_TOKENS)
         {
             server.update_record(ticket, |_| Ok(token_key.clone())).await.map_err(own)?;
             server.identities.publish().await.map_err(RemoteError::own)?;

@@ -9,7 +9,7 @@ use basalt_engine::seam::Clock;
 use basalt_iam::identity::{Address, Membership, Site};
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::target::Query;
-use basalt_store::Error;
+use basalt_store::Feature;
 use serde_json::{Value, json};
 
 use super::calls::{NamedSite, parse_endpoint};
@@ -28,9 +28,7 @@ impl SiteReplicator {
         if query.get("disableILMExpiryReplication") == Some("true") {
             return Ok(json!({ "success": true, "status": "Lifecycle rules are not replicated." }));
         }
-        if !self.store.sets().has_record_members() {
-            return Err(Error::NotUpgraded { what: "`mc admin replicate update`" }.into());
-        }
+        self.store.sets().require(Feature::SITE_UPDATE).await?;
         let moved = match named.endpoint.is_empty() {
             true => None,
             false => Some(site_group.verified_address(&named).await?),

@@ -9,6 +9,7 @@ use crate::api::bucket_config::DefaultEncryption;
 use crate::encryption::RequestedEncryption;
 use crate::error::{EncryptionError, Result};
 use crate::format::bucket::Value;
+use crate::sets::Feature;
 
 /// Holds `SSE-C` or `NONE`. Nodes of earlier releases could not read a bucket record with another bit.
 const BLOCKED: &str = "blocked-encryption";
@@ -55,7 +56,7 @@ impl Buckets {
             if encryption.is_some() {
                 self.get(bucket).await?;
                 self.keyring().master_key(named)?;
-                self.sets().require_sets_upgraded("encryption").await?;
+                self.sets().require(Feature::DEFAULT_ENCRYPTION).await?;
                 // Nothing is set by which no write could go.
                 self.keyring().kek_for_write().await?;
             }

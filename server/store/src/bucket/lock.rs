@@ -10,13 +10,14 @@ use super::Buckets;
 use crate::api::bucket_config::Lock;
 use crate::error::Result;
 use crate::format::bucket::Value;
+use crate::sets::Feature;
 
 impl Buckets {
     /// Enables object lock on a fully versioned bucket, or changes its default retention. Existing
     /// versions do not change.
     pub fn set_lock<'a>(&'a self, name: &'a str, lock: Lock) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            self.sets().require_sets_upgraded("object lock").await?;
+            self.sets().require(Feature::OBJECT_LOCK).await?;
             self.change_bucket(name, &|value| Value { lock: Some(lock), ..value }).await.map(drop)
         })
     }

@@ -9,6 +9,7 @@ use crate::api::versioning_exclusions::VersioningExclusions;
 use crate::error::{Error, Result};
 use crate::format::bucket::{State, Value};
 use crate::minio::Phase;
+use crate::sets::Feature;
 
 impl Buckets {
     /// Has no effect if the bucket exists or the import has finished.
@@ -22,7 +23,7 @@ impl Buckets {
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let minio = self.minio();
-            self.sets().require_sets_upgraded("the import of MinIO's buckets").await?;
+            self.sets().require(Feature::MINIO_BUCKETS).await?;
             minio.note_bucket(name, false).await?;
             let value = Value {
                 incarnation: minio.incarnation(name),

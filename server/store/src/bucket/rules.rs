@@ -16,6 +16,7 @@ use crate::api::bucket_config::RulesRevision;
 use crate::error::{Error, Result};
 use crate::format::bucket::Value;
 use crate::rules::lifecycle::{Presentation, Rules};
+use crate::sets::Feature;
 
 /// How long responses use cached rules without reading the bucket.
 const CACHED_FOR: Duration = Duration::from_secs(1);
@@ -68,7 +69,7 @@ impl Buckets {
         Box::pin(async move {
             let new = rules.map(|_| RulesRevision(self.runtime().random_u64()));
             if let Some((revision, rules)) = new.zip(rules) {
-                self.sets().require_all_upgraded("a lifecycle rule").await?;
+                self.sets().require(Feature::LIFECYCLE_RULES).await?;
                 let stored = serde_json::to_vec(rules).expect("texts, numbers and lists");
                 self.set_setting(bucket, &revision.setting(), Some(stored.into())).await?;
                 if let Some(presentation) = presentation {

@@ -19,6 +19,7 @@ use crate::error::Result;
 use crate::register::cluster::{Consistency, Content};
 use crate::register::range::Range;
 use crate::register::write::Write;
+use crate::sets::Feature;
 use crate::shared_read::{Fetched, LEASE_EXPIRY, Leased};
 
 const CACHED: [&str; 5] = ["policy", "public-access", "ownership", "cors", "blocked-encryption"];
@@ -62,7 +63,7 @@ impl Buckets {
     ) -> LocalBoxFuture<'a, Result<Fetched<Option<Bytes>>>> {
         Box::pin(async move {
             // Nodes of release 0.1.0 acknowledge a change without waiting for caches.
-            let all_nodes_wait = self.sets().has_record_members();
+            let all_nodes_wait = self.sets().supports(Feature::CACHED_SETTINGS);
             let read = self.registers().read_bucket_record(bucket).await?;
             let key = setting_key(read.bucket.incarnation, name);
             let (_, value) = self.values().records().read_value(&key).await?;

@@ -16,6 +16,7 @@ use bytes::Bytes;
 
 use super::Keyring;
 use crate::error::{EncryptionError, Error, Result};
+use crate::sets::Feature;
 use crate::wrapping::{KEY_BYTES, WrappingKeys, random};
 
 /// Between two attempts at a start, while drives are missing or another node is at it.
@@ -79,7 +80,7 @@ impl Keyring {
             if let Some(wrapped) = &before.bytes {
                 return Ok(known.open(wrapped)?.0);
             }
-            self.sets().require_all_upgraded("encryption").await?;
+            self.sets().require(Feature::ENCRYPTION).await?;
             match self.values().update(before, Some(known.wrap(&random())?)).await {
                 Ok(()) | Err(Error::Conflict) => {}
                 Err(error) => return Err(error),

@@ -26,6 +26,7 @@ use crate::register::records::name_of;
 use crate::register::write::Write;
 use crate::replication_queue::mark_change_pending;
 use crate::rules::merge::Attribute;
+use crate::sets::Feature;
 use crate::version::VersionName;
 
 const NEEDS_AN_ID: Error = Error::InvalidAnnex(
@@ -85,7 +86,7 @@ impl Objects {
         versioning: Versioning,
     ) -> Result<()> {
         if !extension.is_empty() {
-            self.sets().require_upgraded(set, "a version with extended metadata").await?;
+            self.sets().require_on(set, Feature::EXTENDED_METADATA).await?;
         }
         check_extension(extension, versioning)
     }
@@ -150,7 +151,7 @@ impl Objects {
         let object = Key::new(Keyspace::Objects, found.incarnation, key);
         let rules = self.replication_queue().rules_for_key(&found, key).await?;
         let protect = async |home: RoutedKey| {
-            home.sets().require_upgraded(home.place.set, "retention or legal hold").await?;
+            home.sets().require_on(home.place.set, Feature::RETENTION).await?;
             if name == VersionName::Null {
                 Box::pin(home.fence_null_writers(&object)).await?;
             }

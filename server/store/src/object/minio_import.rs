@@ -21,6 +21,7 @@ use crate::minio::{awaits_import, records};
 use crate::register::head::KeyRead;
 use crate::register::noncurrent::lineage_after;
 use crate::register::write::Write;
+use crate::sets::Feature;
 
 /// Failed proposals that an import tolerates, beyond one for each version.
 const RACES_MAX: usize = 64;
@@ -128,7 +129,7 @@ impl RoutedKey {
         key: &Key,
         versions: &[Version],
     ) -> Result<Vec<Fields>> {
-        self.sets().require_upgraded(self.place.set, "changing an object that MinIO wrote").await?;
+        self.sets().require_on(self.place.set, Feature::MINIO_OBJECT_CHANGES).await?;
         let rules = self.replication_queue().rules_for_key(bucket, key.name()).await?;
         let minio = self.objects().minio();
         let keys = minio.deployment()?.keys();

@@ -25,6 +25,7 @@ use crate::register::head::KeyRead;
 use crate::register::write::Write;
 use crate::replication_queue::{ReplicaOrigin, mark_new_pending};
 use crate::rules::replication::Rules;
+use crate::sets::Feature;
 use crate::staging::stage::Staged;
 use crate::version::{VersionName, VersionSelector};
 
@@ -112,9 +113,7 @@ impl Objects {
             let object_key = self.keyring().new_key(home.place.set, wanted).await?;
             let extension = enveloped(extension, object_key.as_ref().map(|key| &key.envelope));
             if !extension.is_empty() || bucket.lock.is_some() {
-                self.sets()
-                    .require_upgraded(home.place.set, "a version with extended metadata")
-                    .await?;
+                self.sets().require_on(home.place.set, Feature::EXTENDED_METADATA).await?;
                 check_extension(&extension, versioning)?;
             }
             let rules = self.replication_queue().rules_for_key(&bucket, &put.key).await?;

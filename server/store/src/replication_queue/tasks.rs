@@ -28,6 +28,7 @@ use crate::register::write::Write;
 use crate::rules::lifecycle::succession::VersionPosition;
 use crate::rules::merge::{DeletedState, weakens};
 use crate::rules::replication::{ReplicatedChange, Rules, TargetId, Targets};
+use crate::sets::Feature;
 use crate::version::VersionName;
 
 pub const PAGE: u32 = 500;
@@ -223,7 +224,7 @@ impl ReplicationQueue {
         delay: Duration,
     ) -> Result<()> {
         // A node of release 0.1.0 does not know this task.
-        if targets.is_empty() || !self.sets().has_record_members() {
+        if targets.is_empty() || !self.sets().supports(Feature::REPEATED_TASKS) {
             return Ok(());
         }
         let due_ms = self.runtime().wall().0 + delay.as_millis() as u64;
@@ -288,7 +289,7 @@ impl ReplicationQueue {
 
     /// The `preferred` set, unless a node of release 0.1.0 may have to run the task.
     fn task_set(&self, preferred: SetIndex) -> SetIndex {
-        if self.sets().has_record_members() { preferred } else { LEGACY_RECORD_SET }
+        if self.sets().supports(Feature::TASKS_PER_SET) { preferred } else { LEGACY_RECORD_SET }
     }
 }
 

@@ -29,7 +29,7 @@ impl ErasureSets {
     ) -> (BTreeMap<Key, Slot>, bool, DriveSet) {
         let (mut keys, mut bound) = (BTreeMap::<Key, Slot>::new(), None::<Key>);
         let mut heard = DriveSet::EMPTY;
-        if !self.is_upgraded(set).await {
+        if !self.has_generation(set).await {
             return (keys, false, heard);
         }
         let request = Request::Pending { after, limit };

@@ -4,6 +4,7 @@
 use std::rc::Rc;
 
 use basalt_engine::error::Error;
+use basalt_engine::level::FeatureLevel;
 use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::request::{Member, Reply, Request, SetMap};
 use basalt_engine::units::{DriveIndex, SET_DRIVES_MAX, SetIndex};
@@ -29,12 +30,17 @@ impl ErasureSets {
         self.state.removals.update(|known| known.max(removals));
     }
 
+    pub fn record_members(&self) -> Members {
+        self.state.record_members.get()
+    }
+
     /// Ignores a membership whose removed pools this core has not learned yet.
     pub(crate) fn learn_record_members(&self, members: Members) {
         if members > self.record_members()
             && usize::from(members.era.div_ceil(2)) <= self.removals().len()
         {
             self.state.record_members.set(members);
+            self.learn_stored_level(FeatureLevel::ClusterRecords);
             let removed = self.removals().first((members.era / 2).into());
             self.state.removed.update(|known| known.max(removed));
         }

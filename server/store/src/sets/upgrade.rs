@@ -1,21 +1,20 @@
-//! Gates features whose data format 1 builds cannot read. A set may store such data once its map
-//! has a generation.
+//! The deployment's feature level as one core knows it, and the check of a [`Feature`] against it.
 //!
-//! A core learns a map when it uses the set, and a new deployment gets its generations shortly
-//! after it starts serving. Invariant: a request is never rejected on cached state alone; the core
-//! first queries the drives and allows for that delay.
+//! An upgrade reaches [`FeatureLevel::Generations`] set by set, and a core learns a map only when it
+//! uses the set. Invariant: a request that needs that level is never rejected on cached state alone;
+//! the core first queries the drives.
 
 use std::time::Duration;
 
+use basalt_engine::level::FeatureLevel;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
-use basalt_net::cross_set::Members;
 use futures_util::future::LocalBoxFuture;
 
-use super::ErasureSets;
 use super::query::STEP_DEADLINE;
+use super::{ErasureSets, Feature};
 use crate::error::{Error, Result};
 use crate::placement::LEGACY_RECORD_SET;
 
@@ -25,55 +24,63 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
 
 impl ErasureSets {
-    /// Fails while there may be a node that could not read `what`, were it stored on the set.
-    pub async fn require_upgraded(&self, set: SetIndex, what: &'static str) -> Result<()> {
-        match self.generation(set) > 0 || Box::pin(self.await_upgrade(set)).await {
-            true => Ok(()),
-            false => Err(Error::NotUpgraded { what }),
-        }
-    }
-
-    /// As [`Self::require_upgraded`], of what may come to every set.
-    pub(crate) async fn require_sets_upgraded(&self, what: &'static str) -> Result<()> {
-        for set in self.indexes().filter(|_| !self.has_record_members()) {
-            self.require_upgraded(set, what).await?;
-        }
-        Ok(())
-    }
-
-    /// Fails while there may be a node that would not honour `what`.
-    pub fn require_all_upgraded(&self, what: &'static str) -> LocalBoxFuture<'_, Result<()>> {
-        Box::pin(async move {
-            match self.has_record_members() {
-                true => Ok(()),
-                false => self.require_upgraded(LEGACY_RECORD_SET, what).await,
+    /// The highest level that this core knows the deployment to have reached.
+    pub fn level(&self) -> FeatureLevel {
+        match self.state.stored_level.get() {
+            // The later levels need no preparation, only the support of all nodes.
+            stored if stored >= FeatureLevel::ClusterRecords => {
+                stored.max(self.state.supported_level.get())
             }
+            _ if self.generation(LEGACY_RECORD_SET) > 0 => FeatureLevel::Generations,
+            _ => FeatureLevel::Initial,
+        }
+    }
+
+    /// Records a level that a drive's format or the membership of the cluster records proves.
+    pub fn learn_stored_level(&self, level: FeatureLevel) {
+        self.state.stored_level.update(|known| known.max(level));
+    }
+
+    /// Records that all nodes support `level`. The caller refuses other nodes from now on.
+    pub fn learn_supported_level(&self, level: FeatureLevel) {
+        self.state.supported_level.update(|known| known.max(level));
+    }
+
+    /// Whether this core knows that every node supports `feature`.
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.level() >= feature.level
+    }
+
+    /// Fails while there may be a node that does not support `feature`.
+    pub fn require(&self, feature: Feature) -> LocalBoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            for set in
+                self.indexes().filter(|set| feature.needs_all_sets || *set == LEGACY_RECORD_SET)
+            {
+                if self.level() <= FeatureLevel::Generations {
+                    self.require_on(set, feature).await?;
+                }
+            }
+            self.supports(feature).then_some(()).ok_or(Error::NotUpgraded { what: feature.name })
         })
     }
 
-    /// Whether this core knows that no node of release 0.1.0 remains. Every set has a generation then.
-    pub fn has_record_members(&self) -> bool {
-        self.record_members() > Members::LEGACY || !self.removed().is_empty()
-    }
-
-    /// Whether this core knows that every node supports drive format 6.
-    pub fn allows_migrations(&self) -> bool {
-        self.state.allows_migrations.get()
-    }
-
-    pub fn allow_migrations(&self) {
-        self.state.allows_migrations.set(true);
-    }
-
-    pub(crate) fn record_members(&self) -> Members {
-        self.state.record_members.get()
+    /// As [`Self::require`], for data that is stored on `set` alone. No other set needs to be online.
+    pub async fn require_on(&self, set: SetIndex, feature: Feature) -> Result<()> {
+        let is_supported = match feature.level {
+            FeatureLevel::Generations => {
+                self.generation(set) > 0 || Box::pin(self.await_generation(set)).await
+            }
+            _ => self.supports(feature),
+        };
+        is_supported.then_some(()).ok_or(Error::NotUpgraded { what: feature.name })
     }
 
     /// Whether the set has a generation, or gets one shortly. After one timeout it no longer waits:
     /// an upgrade may take days, and requests would pile up.
-    pub(crate) async fn await_upgrade(&self, set: SetIndex) -> bool {
+    pub(crate) async fn await_generation(&self, set: SetIndex) -> bool {
         let (end, mut pause) = (self.runtime().now().plus(WAIT_MAX), PAUSES.0);
-        while !self.is_upgraded(set).await {
+        while !self.has_generation(set).await {
             if self.state.upgrade_wait_timed_out.get() || self.runtime().now() >= end {
                 self.state.upgrade_wait_timed_out.set(true);
                 return false;
@@ -85,7 +92,7 @@ impl ErasureSets {
     }
 
     /// Whether the set has a generation, as far as this core or any drive that answers knows.
-    pub(crate) async fn is_upgraded(&self, set: SetIndex) -> bool {
+    pub(crate) async fn has_generation(&self, set: SetIndex) -> bool {
         if self.generation(set) > 0 {
             return true;
         }
@@ -122,8 +129,18 @@ mod tests {
             owner.runtime().sleep(after).await;
             owner.membership().begin_generations(SET).await.expect("all drives answer");
         });
-        let ask = async move { asking.sets().require_upgraded(SET, "it").await };
+        let ask = async move { asking.sets().require_on(SET, Feature::ENCRYPTION).await };
         test.simulation.block_on(&test.runtime, ask)
+    }
+
+    #[test]
+    fn the_support_of_all_nodes_skips_no_level() {
+        let test = TestStore::new(1, WALL_START_MS);
+        test.store.sets().learn_supported_level(FeatureLevel::NEWEST);
+        assert_eq!(test.store.sets().level(), FeatureLevel::Initial);
+        let test = test.upgraded();
+        assert_eq!(test.store.sets().level(), FeatureLevel::NEWEST);
+        assert_eq!(test.other_core().sets().level(), FeatureLevel::Generations);
     }
 
     #[test]
@@ -138,9 +155,9 @@ mod tests {
         let test = TestStore::new(1, WALL_START_MS);
         let store = test.store.clone();
         test.simulation.block_on(&test.runtime, async move {
-            assert!(!store.sets().await_upgrade(SET).await);
+            assert!(!store.sets().await_generation(SET).await);
             let began = store.runtime().now();
-            assert!(!store.sets().await_upgrade(SET).await);
+            assert!(!store.sets().await_generation(SET).await);
             assert!(store.runtime().now().since(began) < PAUSES.0);
         });
     }
@@ -154,7 +171,7 @@ mod tests {
         assert_eq!(idle.sets().generation(SET), 0);
         assert!(
             test.simulation
-                .block_on(&test.runtime, async move { idle.sets().is_upgraded(SET).await })
+                .block_on(&test.runtime, async move { idle.sets().has_generation(SET).await })
         );
     }
 }

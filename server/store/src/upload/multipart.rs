@@ -26,6 +26,7 @@ use crate::register::part_groups;
 use crate::register::range::Range;
 use crate::register::write::Write;
 use crate::replication_queue::upload_attributes;
+use crate::sets::Feature;
 use crate::staging::stage::Staged;
 
 /// S3's smallest part, the last one excepted.
@@ -80,10 +81,7 @@ impl Uploads {
             let NewUpload { class, checksum, protection, .. } = new;
             let absent = routed.registers().read_key(names.place.set, &names.upload).await?;
             if checksum.is_some_and(|checksum| checksum.algorithm > Algorithm::Sha256) {
-                routed
-                    .sets()
-                    .require_upgraded(names.place.set, "an upload with that checksum")
-                    .await?;
+                routed.sets().require_on(names.place.set, Feature::UPLOAD_CHECKSUMS).await?;
             }
             self.buckets().check_not_blocked(bucket).await?;
             let wanted = self

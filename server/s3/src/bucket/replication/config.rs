@@ -5,7 +5,7 @@ use std::time::Duration;
 use basalt_engine::seam::Clock;
 use basalt_iam::identity::{Identities, IdentityUpdateError, Membership, RemoteTarget, Site};
 use basalt_store::rules::replication::{Rule, SITE_RULE_PREFIX, TargetId};
-use basalt_store::{Bucket, Store};
+use basalt_store::{Bucket, Feature, Store};
 use basalt_wire::admin::error::{AdminError, Reason};
 use http::{HeaderMap, HeaderName};
 
@@ -47,11 +47,13 @@ pub struct ReplicationConfig {
 
 impl ReplicationConfig {
     /// Fails while the sender may be a node of release 0.1.0, which would ignore the `feature`.
-    pub fn require_upgraded(&self, feature: &str) -> Result<(), S3Error> {
-        if self.store.sets().has_record_members() {
+    pub fn require(&self, feature: Feature) -> Result<(), S3Error> {
+        if self.store.sets().supports(feature) {
             return Ok(());
         }
-        let text = format!("{feature} is available once all nodes are upgraded and connected.");
+        let mut text =
+            format!("{} is available once all nodes are upgraded and connected.", feature.name);
+        text[..1].make_ascii_uppercase();
         Err(S3Error::new(Code::ServiceUnavailable, text))
     }
 
@@ -125,8 +127,10 @@ impl ReplicationConfig {
         let bucket = self.store.buckets().get(request.bucket()).await?;
         let rules = self.store.replication_queue().rules(&bucket).await?;
         // Nodes of release 0.1.0 write rules without the count.
-        let sent =
-            request.headers.get(RECREATIONS).filter(|_| self.store.sets().has_record_members());
+        let sent = request
+            .headers
+            .get(RECREATIONS)
+            .filter(|_| self.store.sets().supports(Feature::RECREATION_COUNTS));
         let sent = sent.and_then(|count| count.to_str().ok()?.parse().ok());
         let site = self.identities.read::<Site>(site).await?;
         let id = site.map(|site| format!("{SITE_RULE_PREFIX}{}", site.address.deployment));

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Random, Spawn};
 use basalt_jobs::Jobs;
-use basalt_store::Error;
+use basalt_store::{Error, Feature};
 use bytes::Bytes;
 
 use super::config::ReplicationConfig;
@@ -44,7 +44,7 @@ impl ReplicationConfig {
             Operation::CompleteUpload => (1, 0),
             _ => return,
         };
-        if self.store.sets().has_record_members() {
+        if self.store.sets().supports(Feature::RECEIVED_TOTALS) {
             self.store_later(request.bucket(), request.key(), Amount { count, bytes });
         }
         let mut totals = self.responses.received.totals.borrow_mut();

@@ -11,7 +11,7 @@ use std::time::Duration;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_jobs::Jobs;
 use basalt_store::rules::replication::Targets;
-use basalt_store::{Bucket, VersionName};
+use basalt_store::{Bucket, Feature, VersionName};
 use basalt_wire::date;
 use futures_util::lock::Mutex;
 use http::header::LAST_MODIFIED;
@@ -63,7 +63,7 @@ struct TargetSummary {
 impl ReplicationConfig {
     /// Sets [`MERGES_REPLICAS`], unless the next request may reach a node of release 0.1.0.
     pub(crate) fn advertise_merging(&self, response: &mut S3Response) {
-        if self.store.sets().has_record_members() {
+        if self.store.sets().supports(Feature::REPLICA_MERGING) {
             response.headers_mut().insert(MERGES_REPLICAS, HeaderValue::from_static("true"));
         }
     }

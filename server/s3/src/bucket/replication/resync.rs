@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use basalt_engine::seam::{Clock, Random};
 use basalt_jobs::{Jobs, Resync, ResyncRequest, ResyncState};
 use basalt_store::rules::replication::{TargetId, uuid};
-use basalt_store::{Bucket, DAY_MS};
+use basalt_store::{Bucket, DAY_MS, Feature};
 use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::{date, duration};
 use serde_json::{Value, json};
@@ -55,7 +55,7 @@ impl BucketApi {
             let text = "The bucket has several replication targets; name one by its ARN.";
             return Err(S3Error::new(Code::InvalidRequest, text));
         };
-        self.replication.require_upgraded("A resync")?;
+        self.replication.require(Feature::RESYNC)?;
         let runtime = self.store.runtime();
         let age_ms = request.parameter("older-than").map(parse_age_ms).transpose()?;
         let before_ms = age_ms.map(|age_ms| runtime.wall().0.saturating_sub(age_ms));

@@ -9,6 +9,7 @@ use basalt_cluster::positions::SetPositions;
 use basalt_cluster::runner::{Ownership, Runner, Scope, Setting};
 use basalt_cluster::workers::{SetWorkers, record_sync};
 use basalt_config::pacing::{ExpiryPace, UploadExpiry};
+use basalt_engine::level::FeatureLevel;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::SimRuntime;
 use basalt_fixture::admin::Signer;
@@ -175,7 +176,9 @@ fn start_workers(server: &Server) {
     for set in store.sets().indexes() {
         let workers =
             SetWorkers::new(&runner, &records, set, SetPositions::all_here(DRIVES.into()));
-        runtime.spawn(workers.finish_upgrade(reach.clone(), Box::new(|_| true)).map(drop));
+        runtime.spawn(
+            workers.finish_upgrade(reach.clone(), Box::new(|| FeatureLevel::NEWEST)).map(drop),
+        );
         workers.start(Setting::fixed(UploadExpiry::default()));
         server.replicator().start_for_set(&runner, set, Ownership::Local);
         events::start(&runner, Ownership::Local, store, set, &server.notifier());
@@ -188,7 +191,7 @@ fn start_workers(server: &Server) {
         );
     }
     let owner = (&runner, Ownership::Local);
-    runtime.spawn(record_sync::task(owner, &records, reach, Box::new(|_| true)));
+    runtime.spawn(record_sync::task(owner, &records, reach, Box::new(|| FeatureLevel::NEWEST)));
     server.site_replicator().start(&runner, Ownership::Local);
     server.replicator().start_until_upgraded(&runner, Ownership::Local);
     lifecycle::start(

@@ -11,7 +11,7 @@ use futures_util::{StreamExt, stream};
 
 use super::ClusterRecords;
 use super::copy::{SetCopy, states};
-use crate::sets::ErasureSets;
+use crate::sets::{ErasureSets, Feature};
 
 use super::read::Consistency;
 use super::write::is_contention;
@@ -57,7 +57,7 @@ impl ClusterRecords {
         progress: &'a dyn Fn(&SyncCounts),
     ) -> LocalBoxFuture<'a, Result<SyncCounts>> {
         Box::pin(async move {
-            self.sets().require_sets_upgraded("the replication of cluster records").await?;
+            self.sets().require(Feature::RECORD_COPIES).await?;
             // An interrupted announcement may have reached a single set.
             self.announce(Members::LEGACY).await?;
             let mut counts = SyncCounts::default();
