@@ -107,7 +107,7 @@ fn measure(address: SocketAddr, cores: u16) {
 fn messages(address: SocketAddr) -> u64 {
     let mut connection = connect(address);
     let page = connection.ask(b"GET /minio/v2/metrics/node HTTP/1.1\r\nhost: localhost\r\n\r\n");
-    let page = String::from_utf8_lossy(page);
+    let page = String::from_utf8_lossy(&page);
     let line = page.lines().find(|line| line.starts_with("basalt_core_messages_total"));
     line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).expect("messages are counted")
 }

@@ -1,101 +1,78 @@
 //! Tests `basalt bench` against real servers.
 
-#[expect(dead_code, reason = "no response header is read here")]
-mod client;
-mod process;
-
-use std::fs::{self, File};
+use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::thread;
 
-use basalt_bench::s3::text_of;
+use basalt_bench::s3::{Trust, text_of};
+use basalt_harness::{Cluster, KillOnDrop, ROOT, SECRET, Variables, text};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use client::{Client, SECRET, USER};
-use process::{Running, Variables, basalt, free_ports, refusal, text};
-
-const ROOT: [(&str, &str); 2] = [("BASALT_ROOT_USER", USER), ("BASALT_ROOT_PASSWORD", SECRET)];
+const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const SHORT: [&str; 4] = ["--duration=200ms", "--sizes=4KiB,1MiB", "--connections=4", "--json"];
 
-/// Nodes with two drives each. Requests go to the first.
-struct Cluster {
-    nodes: Vec<Running>,
-    addresses: Vec<String>,
-    url: String,
-    client: Client,
-    place: tempfile::TempDir,
+/// Starts nodes with two drives each.
+fn start(nodes: usize, scheme: &str, variables: &Variables) -> Cluster {
+    let usual = [("BASALT_BROWSER", "off"), ("BASALT_USERS_FILE", "users.json")];
+    let mut cluster =
+        Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), BASALT, nodes).with(&usual).with(variables);
+    cluster.trust = (scheme == "https").then(|| write_certificate(&cluster.path("")));
+    let drive = |number: usize| match nodes {
+        1 => format!("d{number}"),
+        _ => cluster.drive_url(number / 2, &format!("d{number}")),
+    };
+    cluster.drives = (0..2 * nodes).map(drive).collect();
+    write_users(&cluster.path("users.json"));
+    cluster.start(if scheme == "https" { &["--certs-dir=."] } else { &[] });
+    cluster
 }
 
-impl Cluster {
-    fn start<const NODES: usize>(scheme: &str, variables: &Variables) -> Self {
-        let place = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
-        let addresses = free_ports::<NODES>().map(|port| format!("127.0.0.1:{port}")).to_vec();
-        let drive = |number: usize| match NODES {
-            1 => format!("d{number}"),
-            _ => {
-                format!("{scheme}://{}{}/d{number}", addresses[number / 2], place.path().display())
-            }
-        };
-        let mut shared: Vec<String> = (0..2 * NODES).map(drive).collect();
-        if scheme == "https" {
-            write_certificate(place.path());
-            shared.push("--certs-dir=.".to_owned());
+/// Runs a short benchmark that must exit with `code`. Returns its report and standard error.
+fn bench(cluster: &Cluster, flags: &[&str], credentials: &Variables, code: i32) -> (Value, String) {
+    let output =
+        cluster.run(&[&["bench", &cluster.url(0)][..], &SHORT, flags].concat(), credentials);
+    assert_eq!(output.status.code(), Some(code), "{}", text(&output.stderr));
+    (serde_json::from_slice(&output.stdout).unwrap_or_default(), text(&output.stderr))
+}
+
+/// Starts a long run on a cluster without buckets. Returns its bucket once that holds objects.
+fn begin_long_run(cluster: &Cluster) -> (KillOnDrop, String) {
+    let mut command = cluster.command(&[
+        "bench",
+        &cluster.url(0),
+        "--only=s3",
+        "--duration=1h",
+        "--connections=1",
+    ]);
+    let mut run =
+        KillOnDrop(command.env_clear().envs(ROOT).stderr(Stdio::null()).spawn().expect("it runs"));
+    loop {
+        assert_eq!(run.0.try_wait().expect("a child"), None);
+        if let Some(bucket) = buckets(cluster).pop().filter(|name| !keys(cluster, name).is_empty())
+        {
+            return (run, bucket);
         }
-        write_users(&place.path().join("users.json"));
-        let usual = [("BASALT_BROWSER", "off"), ("BASALT_USERS_FILE", "users.json")];
-        let variables = [&ROOT, &usual, variables].concat();
-        let begin = |address: &String| {
-            let mut arguments = vec!["--address", address];
-            arguments.extend(shared.iter().map(String::as_str));
-            let log = File::create(place.path().join(address)).expect("a log");
-            Running::begin(place.path(), &arguments, &variables, log)
-        };
-        let mut nodes: Vec<Running> = addresses.iter().map(begin).collect();
-        nodes.iter_mut().for_each(|node| drop(node.await_serving()));
-        let (url, address) = (format!("{scheme}://{}", addresses[0]), addresses[0].clone());
-        Self { nodes, addresses, url, client: Client { address }, place }
-    }
-
-    /// Runs a short benchmark that must exit with `code`. Returns its report and standard error.
-    fn bench(&self, flags: &[&str], credentials: &Variables, code: i32) -> (Value, String) {
-        let arguments = [&["bench", &self.url][..], &SHORT, flags].concat();
-        let output = basalt(self.place.path(), &arguments, credentials);
-        assert_eq!(output.status.code(), Some(code), "{}", text(&output.stderr));
-        (serde_json::from_slice(&output.stdout).unwrap_or_default(), text(&output.stderr))
-    }
-
-    /// Starts a long run on a cluster without buckets. Returns its bucket once that holds objects.
-    fn begin_long_run(&self) -> (Running, String) {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_basalt"));
-        command.args(["bench", &self.url, "--only=s3", "--duration=1h", "--connections=1"]);
-        let mut run =
-            Running(command.env_clear().envs(ROOT).stderr(Stdio::null()).spawn().expect("it runs"));
-        loop {
-            assert_eq!(run.0.try_wait().expect("a child"), None);
-            if let Some(bucket) = self.buckets().pop().filter(|name| !self.keys(name).is_empty()) {
-                return (run, bucket);
-            }
-        }
-    }
-
-    fn buckets(&self) -> Vec<String> {
-        text_of(&self.client.get("/"), "Name")
-    }
-
-    fn keys(&self, bucket: &str) -> Vec<String> {
-        text_of(&self.client.ask("GET", &format!("/{bucket}"), &[], b"").body, "Key")
     }
 }
 
-fn write_certificate(directory: &Path) {
+fn buckets(cluster: &Cluster) -> Vec<String> {
+    text_of(&cluster.client(0).get("/"), "Name")
+}
+
+fn keys(cluster: &Cluster, bucket: &str) -> Vec<String> {
+    text_of(&cluster.client(0).ask("GET", &format!("/{bucket}"), &[], b"").body, "Key")
+}
+
+fn write_certificate(directory: &Path) -> Trust {
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
     fs::write(directory.join("public.crt"), made.cert.pem()).expect("written");
     fs::write(directory.join("private.key"), made.signing_key.serialize_pem()).expect("written");
+    Trust::in_authority(made.cert.der()).expect("a certificate")
 }
 
 fn write_users(path: &Path) {
@@ -121,15 +98,16 @@ fn is_positive(value: &Value) -> bool {
 
 #[test]
 fn one_url_measures_the_whole_cluster_and_leaves_it_as_it_was() {
-    let mut cluster = Cluster::start::<3>("http", &[]);
-    cluster.client.put("/basalt-bench-results", b"");
-    cluster.client.put("/basalt-bench-results/basalt-bench/4096/0", b"mine");
-    let files = || fs::read_dir(cluster.place.path().join("d0")).unwrap().count();
+    let mut cluster = start(3, "http", &[]);
+    cluster.client(0).put("/basalt-bench-results", b"");
+    cluster.client(0).put("/basalt-bench-results/basalt-bench/4096/0", b"mine");
+    let files = || fs::read_dir(cluster.path("d0")).unwrap().count();
     let files_before = files();
 
-    let (report, progress) = cluster.bench(&[], &ROOT, 0);
+    let (report, progress) = bench(&cluster, &[], &ROOT, 0);
     assert!(progress.starts_with("[1/9] Drives") && progress.contains("[9/9]"), "{progress}");
-    for node in &cluster.addresses {
+    let addresses: Vec<String> = cluster.addresses.iter().map(ToString::to_string).collect();
+    for node in &addresses {
         for (part, figure) in [("drives", "writeBytesPerSecond"), ("nodeNetwork", "bytesPerSecond")]
         {
             let outcomes = report[part][node]["result"].as_object().unwrap().values();
@@ -144,71 +122,71 @@ fn one_url_measures_the_whole_cluster_and_leaves_it_as_it_was() {
         let limits = workload["limits"].to_string();
         assert!(["drive", "nodeNetwork", "nodeCpu"].iter().all(|name| limits.contains(name)));
     }
-    assert_eq!(cluster.buckets(), ["basalt-bench-results"]);
-    assert_eq!(cluster.client.get("/basalt-bench-results/basalt-bench/4096/0"), b"mine");
+    assert_eq!(buckets(&cluster), ["basalt-bench-results"]);
+    assert_eq!(cluster.client(0).get("/basalt-bench-results/basalt-bench/4096/0"), b"mine");
     assert_eq!(files(), files_before);
 
-    cluster.nodes.pop().unwrap().stop();
-    let (report, _) = cluster.bench(&["--only=drives"], &ROOT, 1);
-    assert!(report["drives"][&cluster.addresses[1]]["result"].is_object(), "{report}");
-    assert!(report["drives"][&cluster.addresses[2]]["error"].to_string().contains("no response"));
+    cluster.stop(2);
+    let (report, _) = bench(&cluster, &["--only=drives"], &ROOT, 1);
+    assert!(report["drives"][&addresses[1]]["result"].is_object(), "{report}");
+    assert!(report["drives"][&addresses[2]]["error"].to_string().contains("no response"));
 }
 
 #[test]
 fn the_documented_permissions_are_needed_and_enough_with_https_and_a_region() {
-    let cluster = Cluster::start::<2>("https", &[("BASALT_REGION", "north")]);
-    cluster.bench(&["--certs-dir=."], &user("both"), 0);
-    let (report, _) = cluster.bench(&["--certs-dir=.", "--only=s3"], &user("writer"), 0);
+    let cluster = start(2, "https", &[("BASALT_REGION", "north")]);
+    bench(&cluster, &["--certs-dir=."], &user("both"), 0);
+    let (report, _) = bench(&cluster, &["--certs-dir=.", "--only=s3"], &user("writer"), 0);
     assert_eq!(report["workloads"][0]["limits"], json!([]));
     for (flags, name, expected) in [
         (&["--certs-dir=."][..], "writer", "allow this user admin:OBDInfo"),
         (&["--certs-dir=.", "--only=s3"], "prober", "allow this user s3:*"),
         (&["--certs-dir=."], "unknown", "check AWS_ACCESS_KEY_ID"),
     ] {
-        let (_, error) = cluster.bench(flags, &user(name), 1);
+        let (_, error) = bench(&cluster, flags, &user(name), 1);
         assert!(error.contains(expected), "{error}");
     }
 }
 
 #[test]
 fn interrupted_and_killed_runs_are_cleaned_up_and_running_ones_are_not() {
-    let cluster = Cluster::start::<1>("http", &[]);
-    let (mut run, bucket) = cluster.begin_long_run();
-    cluster.bench(&["--only=network"], &ROOT, 0);
-    assert_eq!(cluster.buckets(), [bucket]);
+    let cluster = start(1, "http", &[]);
+    let (mut run, bucket) = begin_long_run(&cluster);
+    bench(&cluster, &["--only=network"], &ROOT, 0);
+    assert_eq!(buckets(&cluster), [bucket]);
     kill_process(Pid::from_child(&run.0), Signal::INT).unwrap();
     assert_eq!(run.0.wait().unwrap().code(), Some(1));
-    assert!(cluster.buckets().is_empty());
+    assert!(buckets(&cluster).is_empty());
 
-    let (run, bucket) = cluster.begin_long_run();
+    let (run, bucket) = begin_long_run(&cluster);
     drop(run);
-    cluster.client.put(&format!("/{bucket}/mine"), b"mine");
-    let (_, error) = refusal(cluster.place.path(), &["bench", &cluster.url, "--clean"], &ROOT);
+    cluster.client(0).put(&format!("/{bucket}/mine"), b"mine");
+    let (_, error) = cluster.refusal(&["bench", &cluster.url(0), "--clean"], &ROOT);
     assert!(error.contains("objects that the benchmark did not write"), "{error}");
-    cluster.client.get(&format!("/{bucket}/mine"));
-    cluster.client.call("DELETE", &format!("/{bucket}/mine"), b"");
-    cluster.client.put(&format!("/{bucket}/basalt-bench/4096/0"), b"left behind");
-    cluster.bench(&["--only=network"], &ROOT, 0);
-    assert!(cluster.buckets().is_empty());
+    cluster.client(0).get(&format!("/{bucket}/mine"));
+    cluster.client(0).call("DELETE", &format!("/{bucket}/mine"), b"");
+    cluster.client(0).put(&format!("/{bucket}/basalt-bench/4096/0"), b"left behind");
+    bench(&cluster, &["--only=network"], &ROOT, 0);
+    assert!(buckets(&cluster).is_empty());
 }
 
 #[test]
 fn bad_input_and_a_stopped_server_are_explained() {
-    let mut cluster = Cluster::start::<1>("http", &[]);
+    let mut cluster = start(1, "http", &[]);
     for query in ["", "?duration=0s", "?duration=21s"] {
         let target = format!("/minio/admin/v3/bench/drives{query}");
-        assert_eq!(cluster.client.ask("POST", &target, &[], b"").status, 400);
+        assert_eq!(cluster.client(0).ask("POST", &target, &[], b"").status, 400);
     }
-    cluster.nodes.pop().unwrap().stop();
+    cluster.stop(0);
     for (flag, credentials, code, expected) in [
         ("--sizes=2GiB", &ROOT[..], 2, "from 1B to 1GiB"),
         ("--duration=5", &ROOT, 2, "such as 30s"),
         ("--connections=0", &ROOT, 2, "4096"),
-        (&cluster.addresses[0], &ROOT, 2, "is not the URL of a server"),
+        (&cluster.addresses[0].to_string(), &ROOT, 2, "is not the URL of a server"),
         ("--quiet", &[], 2, "needs credentials"),
         ("--quiet", &ROOT, 1, "check that the server is running"),
     ] {
-        let (_, error) = cluster.bench(&[flag], credentials, code);
+        let (_, error) = bench(&cluster, &[flag], credentials, code);
         assert!(error.contains(expected), "{error}");
     }
 }
@@ -229,6 +207,6 @@ fn a_server_without_probes_is_explained() {
         }
     };
     thread::Builder::new().spawn(serve).unwrap();
-    let (code, error) = refusal(Path::new("."), &["bench", &url], &ROOT);
+    let (code, error) = Cluster::new(BASALT, 0).refusal(&["bench", &url], &ROOT);
     assert!(code == 1 && error.contains("upgrade it, or use --only s3"), "{error}");
 }

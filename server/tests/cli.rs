@@ -1,23 +1,25 @@
 //! Tests the binary's start-up errors, exit codes and help.
 
-mod process;
-
 use std::path::Path;
-use std::process::Stdio;
+use std::time::Duration;
 
-use process::{Running, basalt, free_ports, refusal, text};
+use basalt_bench::s3::{Answer, Client, Trust, Unanswered};
+use basalt_harness::{Cluster, free_address, text};
+
+const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
+const LIMIT: Duration = Duration::from_secs(300);
 
 #[test]
 fn help_is_as_reviewed() {
-    let place = tempfile::tempdir().unwrap();
-    let output = basalt(place.path(), &["server", "--help"], &[]);
+    let cluster = Cluster::new(BASALT, 1);
+    let output = cluster.run(&["server", "--help"], &[]);
     assert!(output.status.success());
     assert_eq!(
         text(&output.stdout),
         include_str!("help-server.txt"),
         "after a review: basalt server --help </dev/null | cat > server/tests/help-server.txt"
     );
-    let version = text(&basalt(place.path(), &["--version"], &[]).stdout);
+    let version = text(&cluster.run(&["--version"], &[]).stdout);
     let (release, commit) = (env!("CARGO_PKG_VERSION"), env!("BASALT_COMMIT"));
     assert_eq!(
         version.trim(),
@@ -27,33 +29,33 @@ fn help_is_as_reviewed() {
 
 #[test]
 fn the_reference_of_settings_is_current() {
-    let place = tempfile::tempdir().unwrap();
-    let made = text(&basalt(place.path(), &["manual", "settings"], &[]).stdout);
+    let cluster = Cluster::new(BASALT, 1);
+    let made = text(&cluster.run(&["manual", "settings"], &[]).stdout);
     let is_current = made == include_str!("../../docs/reference/settings.md");
     assert!(is_current, "after a review: basalt manual settings > docs/reference/settings.md");
 }
 
 #[test]
 fn the_doctor_examines_drives_and_changes_nothing() {
-    let place = tempfile::tempdir().unwrap();
-    let volumes = format!("http://127.0.0.{{1...2}}{}/d{{1...2}}", place.path().display());
-    let output = basalt(place.path(), &["doctor"], &[("MINIO_VOLUMES", &volumes)]);
+    let cluster = Cluster::new(BASALT, 1);
+    let volumes = format!("http://127.0.0.{{1...2}}{}", cluster.path("d{1...2}").display());
+    let output = cluster.run(&["doctor"], &[("MINIO_VOLUMES", &volumes)]);
     let report = text(&output.stdout);
     assert!(output.status.success(), "{report}");
     assert!(report.contains("io_uring: available"), "{report}");
     assert_eq!(report.matches("it does not exist").count(), 2, "{report}");
-    assert_eq!(std::fs::read_dir(place.path()).unwrap().count(), 0);
+    assert_eq!(std::fs::read_dir(cluster.path("")).unwrap().count(), 0);
 
-    std::fs::write(place.path().join("file"), "").unwrap();
-    let output = basalt(place.path(), &["doctor", "file"], &[]);
+    std::fs::write(cluster.path("file"), "").unwrap();
+    let output = cluster.run(&["doctor", "file"], &[]);
     assert_eq!(output.status.code(), Some(1));
     assert!(text(&output.stdout).contains("file: it is not a directory"));
-    assert_eq!(refusal(place.path(), &["doctor", "d{1..4}"], &[]).0, 2);
+    assert_eq!(cluster.refusal(&["doctor", "d{1..4}"], &[]).0, 2);
 }
 
 #[test]
 fn a_wrong_command_line_ends_with_two() {
-    let place = tempfile::tempdir().unwrap();
+    let cluster = Cluster::new(BASALT, 1);
     for (arguments, expected) in [
         (&["server"][..], "no drive is named"),
         (&["server", "/"], "root directory"),
@@ -75,7 +77,7 @@ fn a_wrong_command_line_ends_with_two() {
         (&["server", "--sftp", "address=:8022", "/data"], "--sftp"),
         (&["inspect", "/data", "--key", "bucket"], "BUCKET/KEY"),
     ] {
-        let (code, said) = refusal(place.path(), arguments, &[]);
+        let (code, said) = cluster.refusal(arguments, &[]);
         assert_eq!(code, 2, "{arguments:?} said\n{said}");
         assert!(said.contains(expected), "{arguments:?} said\n{said}");
     }
@@ -83,31 +85,31 @@ fn a_wrong_command_line_ends_with_two() {
 
 #[test]
 fn a_node_that_is_none_of_those_named_ends() {
-    let place = tempfile::tempdir().unwrap();
+    let cluster = Cluster::new(BASALT, 1);
     let root = [("MINIO_ROOT_USER", "operator"), ("MINIO_ROOT_PASSWORD", "a good secret")];
     // Below the test's own place, should one of them be taken for this machine after all.
-    let at = |host: &str, path: &str| format!("http://{host}{}{path}", place.path().display());
+    let at = |host: &str, path: &str| format!("http://{host}{}", cluster.path(path).display());
     let here = |port: u16, path: &str| at(&format!("127.0.0.1:{port}"), path);
     for (arguments, code, expected) in [
-        (vec![at("203.0.113.{1...4}", "/d{1...4}")], 1, "resolves to an address of this machine"),
-        (vec![here(9001, "/a"), here(9002, "/b")], 1, "this machine have port 9001, 9002"),
-        (vec![here(9001, "/d{1...2}")], 1, "this machine have port 9001"),
-        (vec![here(9000, "/a"), here(9001, "/a")], 2, "directories of its own"),
-        (vec![at("127.0.0.{1...2}", "/d{1...2}")], 2, "directories of its own"),
-        (vec![here(9000, "/a"), at("127.0.0.2", "/b")], 1, "are both this node"),
+        (vec![at("203.0.113.{1...4}", "d{1...4}")], 1, "resolves to an address of this machine"),
+        (vec![here(9001, "a"), here(9002, "b")], 1, "this machine have port 9001, 9002"),
+        (vec![here(9001, "d{1...2}")], 1, "this machine have port 9001"),
+        (vec![here(9000, "a"), here(9001, "a")], 2, "directories of its own"),
+        (vec![at("127.0.0.{1...2}", "d{1...2}")], 2, "directories of its own"),
+        (vec![here(9000, "a"), at("127.0.0.2", "b")], 1, "are both this node"),
     ] {
         let arguments: Vec<&str> =
             std::iter::once("server").chain(arguments.iter().map(String::as_str)).collect();
-        let (ended, said) = refusal(place.path(), &arguments, &root);
+        let (ended, said) = cluster.refusal(&arguments, &root);
         assert_eq!(ended, code, "{arguments:?} said\n{said}");
         assert!(said.contains(expected), "{arguments:?} said\n{said}");
     }
-    assert_eq!(std::fs::read_dir(place.path()).unwrap().count(), 0, "nothing was made");
+    assert_eq!(std::fs::read_dir(cluster.path("")).unwrap().count(), 0, "nothing was made");
 }
 
 #[test]
 fn a_wrong_environment_ends_with_two() {
-    let place = tempfile::tempdir().unwrap();
+    let cluster = Cluster::new(BASALT, 1);
     for (variables, expected) in [
         (&[("MINIO_ROOT_USER", "operator")][..], "credentials are incomplete"),
         (&[("MINIO_ROOT_USER", "ab"), ("MINIO_ROOT_PASSWORD", "12345678")], "3 characters"),
@@ -117,20 +119,20 @@ fn a_wrong_environment_ends_with_two() {
         (&[("BASALT_LOG", "loud=very")], "is not a valid log filter"),
         (&[("MINIO_VOLUMES", "/d{4...1}")], "backwards"),
     ] {
-        let (code, said) = refusal(place.path(), &["server", "d{1...4}"], variables);
+        let (code, said) = cluster.refusal(&["server", "d{1...4}"], variables);
         assert_eq!(code, 2, "{variables:?} said\n{said}");
         assert!(said.contains(expected), "{variables:?} said\n{said}");
     }
-    assert_eq!(std::fs::read_dir(place.path()).unwrap().count(), 0, "nothing was made");
+    assert_eq!(std::fs::read_dir(cluster.path("")).unwrap().count(), 0, "nothing was made");
 }
 
 #[test]
 fn a_foreign_directory_ends_with_one_and_keeps_its_files() {
-    let place = tempfile::tempdir().unwrap();
-    let letter = place.path().join("d1/letter.txt");
-    std::fs::create_dir(place.path().join("d1")).unwrap();
+    let cluster = Cluster::new(BASALT, 1);
+    let letter = cluster.path("d1/letter.txt");
+    std::fs::create_dir(cluster.path("d1")).unwrap();
     std::fs::write(&letter, "dear all").unwrap();
-    let (code, said) = refusal(place.path(), &["server", "--allow-buffered", "d1"], &[]);
+    let (code, said) = cluster.refusal(&["server", "--allow-buffered", "d1"], &[]);
     assert_eq!(code, 1, "{said}");
     for expected in ["error: ", "d1 cannot be a drive", "cause: ", "letter.txt", "remedy: "] {
         assert!(said.contains(expected), "no {expected:?} in\n{said}");
@@ -140,8 +142,8 @@ fn a_foreign_directory_ends_with_one_and_keeps_its_files() {
 
 #[test]
 fn refusals_are_json_where_logs_are() {
-    let place = tempfile::tempdir().unwrap();
-    let (code, said) = refusal(place.path(), &["server", "--json", "/"], &[]);
+    let cluster = Cluster::new(BASALT, 1);
+    let (code, said) = cluster.refusal(&["server", "--json", "/"], &[]);
     assert_eq!(code, 2);
     let line = said.trim();
     assert!(line.starts_with('{') && line.ends_with('}') && !line.contains('\n'), "{said}");
@@ -150,141 +152,111 @@ fn refusals_are_json_where_logs_are() {
 
 #[test]
 fn only_a_stopped_drive_is_inspected() {
-    let place = tempfile::tempdir().unwrap();
-    let (code, said) = refusal(place.path(), &["inspect", "."], &[]);
+    let cluster = Cluster::new(BASALT, 1);
+    let (code, said) = cluster.refusal(&["inspect", "."], &[]);
     assert_eq!(code, 1);
     assert!(said.contains("it has no basalt.data"), "{said}");
-    std::fs::write(place.path().join("basalt.data"), "x").unwrap();
-    let lock = std::fs::File::open(place.path()).unwrap();
+    std::fs::write(cluster.path("basalt.data"), "x").unwrap();
+    let lock = std::fs::File::open(cluster.path("")).unwrap();
     lock.try_lock().unwrap();
-    let (code, said) = refusal(place.path(), &["inspect", "."], &[]);
+    let (code, said) = cluster.refusal(&["inspect", "."], &[]);
     assert_eq!(code, 1);
     assert!(said.contains("is in use") && said.contains("process"), "{said}");
 }
 
 #[test]
 fn only_an_empty_directory_is_given_to_a_new_drive() {
-    let place = tempfile::tempdir().unwrap();
-    let [full, empty] = ["full", "empty"].map(|name| place.path().join(name));
+    let cluster = Cluster::new(BASALT, 1);
+    let [full, empty] = ["full", "empty"].map(|name| cluster.path(name));
     std::fs::create_dir(&full).unwrap();
     std::fs::create_dir(&empty).unwrap();
     std::fs::write(full.join("basalt.data"), "x").unwrap();
-    let (code, said) = refusal(place.path(), &["replace", "empty", "full"], &[]);
+    let (code, said) = cluster.refusal(&["replace", "empty", "full"], &[]);
     assert_eq!(code, 1);
     assert!(said.contains("full cannot be used for a replacement drive"), "{said}");
     assert!(std::fs::read_dir(&empty).unwrap().next().is_none(), "all or none");
     for _ in 0..2 {
-        let output = basalt(place.path(), &["replace", "empty"], &[]);
+        let output = cluster.run(&["replace", "empty"], &[]);
         assert!(output.status.success() && text(&output.stdout).contains("empty: "), "{output:?}");
     }
     assert!(empty.join("basalt.replace").exists());
 }
 
-/// Starts a server on `d1` to `d4` of `directory` and waits for its start-up text.
-fn start(directory: &Path, address: &str) -> (Running, String) {
-    start_with(directory, address, &[], Stdio::null())
-}
-
-fn start_with(
-    directory: &Path,
-    address: &str,
-    arguments: &[&str],
-    log: Stdio,
-) -> (Running, String) {
-    let arguments = [&["--address", address, "d{1...4}"], arguments].concat();
-    let mut running = Running::begin(directory, &arguments, &[], log);
-    let said = running.await_serving();
-    (running, said)
-}
-
-fn free_address() -> String {
-    let [port] = free_ports();
-    format!("127.0.0.1:{port}")
-}
-
 #[test]
 fn a_server_starts_stops_starts_again_and_its_drives_can_be_inspected() {
-    let place = tempfile::tempdir().unwrap();
-    let (first, said) = start(place.path(), &free_address());
+    let mut cluster = Cluster::new(BASALT, 1);
+    cluster.environment.clear();
+    let said = cluster.start(&["d{1...4}"]);
     assert!(said.contains("4 drives in 1 set of 4"), "{said}");
     assert!(said.contains("shown this once"), "{said}");
-    let (code, refused) = refusal(place.path(), &["inspect", "d1"], &[]);
+    let (code, refused) = cluster.refusal(&["inspect", "d1"], &[]);
     assert_eq!(code, 1);
     assert!(refused.contains("is in use"), "{refused}");
-    first.stop();
+    cluster.stop(0);
 
-    let output = basalt(place.path(), &["inspect", "d2", "--verify"], &[]);
+    let output = cluster.run(&["inspect", "d2", "--verify"], &[]);
     let said = text(&output.stdout);
     assert!(output.status.success(), "{said}\n{}", text(&output.stderr));
     assert!(said.contains("place        set 0, position 1"), "{said}");
     assert!(said.contains("4 of 4 copies intact") && said.contains("0 corrupt"), "{said}");
-    let output = basalt(place.path(), &["inspect", "d2", "--key", "photos/a"], &[]);
+    let output = cluster.run(&["inspect", "d2", "--key", "photos/a"], &[]);
     assert!(text(&output.stdout).contains("not found on this drive"));
 
-    let (second, said) = start(place.path(), &free_address());
+    cluster.addresses[0] = free_address().unwrap();
+    let said = cluster.start(&["d{1...4}"]);
     assert!(!said.contains("shown this once") && said.contains(".basalt-root-d1"), "{said}");
-    second.stop();
+    cluster.stop(0);
 }
 
 /// Whoever read its log may have ended: that is no reason not to serve, nor not to stop.
 #[test]
 fn a_server_whose_log_nobody_reads_serves_and_stops() {
-    let place = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::new(BASALT, 1);
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
-    let (server, _) = start_with(place.path(), &free_address(), &[], writer.into());
-    server.stop();
+    cluster.spawn(
+        0,
+        cluster.server_command(0, &["d{1...4}"]).env_clear().stderr(writer.try_clone().unwrap()),
+    );
+    cluster.await_serving(0);
+    cluster.stop(0);
+
+    cluster.spawn(0, cluster.server_command(0, &["e{1...4}"]).stdout(writer));
+    let mut client = cluster.client(0).connect(LIMIT);
+    cluster.wait_until("it serves", || client.make_bucket("photos").is_ok());
+    cluster.stop(0);
 }
 
-/// Writes a fresh certificate for localhost and its key into `directory`; returns the certificate.
-fn write_certificate(directory: &Path) -> rustls::pki_types::CertificateDer<'static> {
+/// Writes a fresh certificate for localhost and its key into `directory`; returns trust in it alone.
+fn write_certificate(directory: &Path) -> Trust {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("made");
     // The key first: a pair that does not match is reported, and looked at again once it changes.
     std::fs::write(directory.join("private.key"), made.signing_key.serialize_pem())
         .expect("written");
     std::fs::write(directory.join("public.crt"), made.cert.pem()).expect("written");
-    made.cert.der().clone()
+    Trust::in_authority(made.cert.der()).expect("a certificate")
 }
 
-/// Asks over TLS whether the server lives, trusting `certificate` alone.
-fn ask_securely(
-    address: &str,
-    certificate: &rustls::pki_types::CertificateDer<'static>,
-) -> std::io::Result<String> {
-    use std::io::{Read, Write};
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add(certificate.clone()).expect("a certificate");
-    let provider = rustls::crypto::aws_lc_rs::default_provider();
-    let config = rustls::ClientConfig::builder_with_provider(provider.into())
-        .with_safe_default_protocol_versions()
-        .expect("versions")
-        .with_root_certificates(roots)
-        .with_no_client_auth();
-    let name = "localhost".try_into().expect("a name");
-    let connection = rustls::ClientConnection::new(config.into(), name).expect("made");
-    let socket = std::net::TcpStream::connect(address)?;
-    let mut stream = rustls::StreamOwned::new(connection, socket);
-    let request = "GET /minio/health/live HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
-    stream.write_all(request.as_bytes())?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok(answer)
+/// Sends a liveness check over a new TLS connection.
+fn ask_securely(cluster: &Cluster, trust: &Trust) -> Result<Answer, Unanswered> {
+    let address = format!("localhost:{}", cluster.addresses[0].port());
+    let client = Client::with_access(&address, &cluster.client(0).access, LIMIT);
+    client.trusting(trust.clone()).probe("/minio/health/live")
 }
 
 #[test]
 fn https_is_served_where_certificates_are_and_changed_ones_are_taken_over() {
     use std::io::{Read, Write};
-    let place = tempfile::tempdir().unwrap();
-    let certificates = place.path().join("certs");
+    let mut cluster = Cluster::new(BASALT, 1);
+    let certificates = cluster.path("certs");
     std::fs::create_dir(&certificates).unwrap();
     let first = write_certificate(&certificates);
-    let address = free_address();
-    let (server, said) =
-        start_with(place.path(), &address, &["--certs-dir", "certs"], Stdio::null());
+    let address = cluster.addresses[0];
+    let said = cluster.start(&["d{1...4}", "--certs-dir", "certs"]);
     assert!(said.contains(&format!("https://{address}")), "{said}");
-    assert!(ask_securely(&address, &first).unwrap().starts_with("HTTP/1.1 200 "));
+    assert_eq!(ask_securely(&cluster, &first).unwrap().status, 200);
 
-    let mut plain = std::net::TcpStream::connect(&address).unwrap();
+    let mut plain = std::net::TcpStream::connect(address).unwrap();
     plain.write_all(b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
     let mut answer = String::new();
     plain.read_to_string(&mut answer).unwrap();
@@ -294,13 +266,13 @@ fn https_is_served_where_certificates_are_and_changed_ones_are_taken_over() {
     // Every core takes it over for itself, and a connection may come to any of them.
     let (mut in_a_row, mut refused) = (0, 0);
     while in_a_row < 16 {
-        if ask_securely(&address, &second).is_ok() {
+        if ask_securely(&cluster, &second).is_ok() {
             in_a_row += 1;
         } else {
             (in_a_row, refused) = (0, refused + 1);
             assert!(refused < 600, "the new certificate is not served after a minute");
-            std::thread::sleep(std::time::Duration::from_millis(100));
+            std::thread::sleep(Duration::from_millis(100));
         }
     }
-    server.stop();
+    cluster.stop(0);
 }

@@ -1,139 +1,68 @@
 //! Retires hardware under real processes: decommissions pools while nodes are killed, renames a node,
 //! and moves drives between nodes.
 
-mod client;
-#[expect(dead_code, reason = "nodes are killed, not stopped")]
-mod process;
-
-use std::fs::{self, File};
-use std::path::PathBuf;
+use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use basalt_bench::s3::text_of;
 use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::sim::Prng;
-use client::{Client, SECRET, USER};
-use process::{Running, free_ports, text};
+use basalt_harness::{Client, Cluster, text};
 use serde_json::Value;
 
-const VARIABLES: [(&str, &str); 4] = [
-    ("BASALT_ROOT_USER", USER),
-    ("BASALT_ROOT_PASSWORD", SECRET),
-    ("MINIO_BROWSER", "off"),
-    ("BASALT_CORES", "2"),
-];
+const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
+const VARIABLES: [(&str, &str); 2] = [("MINIO_BROWSER", "off"), ("BASALT_CORES", "2")];
 const VERSIONING: &[u8] =
     b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
 const NODES: usize = 5;
+/// The drives of each node: a pool of their own, or one drive of a pool that spans all nodes.
+const POOL: &str = "d{1...4}";
+const ONE_DRIVE: &str = "a";
 
-struct Cluster {
-    directory: tempfile::TempDir,
-    ports: [u16; NODES],
-    /// Of each node. With a pattern, each node is a pool; otherwise they form one together.
-    drives: &'static str,
-    /// The nodes on the command line.
-    listed: Vec<usize>,
-    nodes: [Option<Running>; NODES],
+fn new_cluster(drives: &str, listed: &[usize]) -> Cluster {
+    let mut cluster =
+        Cluster::new(BASALT, NODES).with(&VARIABLES).polling(Duration::from_millis(200), 1200);
+    restart(&mut cluster, drives, listed);
+    cluster.client(0).put("/photos", &[]);
+    cluster
 }
 
-impl Cluster {
-    fn new(drives: &'static str, listed: &[usize]) -> Self {
-        let mut cluster = Self {
-            directory: tempfile::tempdir().expect("a directory"),
-            ports: free_ports(),
-            drives,
-            listed: Vec::new(),
-            nodes: Default::default(),
-        };
-        cluster.restart(listed);
-        cluster.client(0).put("/photos", &[]);
-        cluster
-    }
-
-    fn home(&self, node: usize) -> PathBuf {
-        self.directory.path().join(format!("node{node}"))
-    }
-
-    fn client(&self, node: usize) -> Client {
-        Client { address: format!("127.0.0.1:{}", self.ports[node]) }
-    }
-
-    /// Kills these nodes if they run, and starts them.
-    fn start(&mut self, nodes: &[usize]) {
-        let url = |&node: &usize| {
-            format!(
-                "http://{}{}/{}",
-                self.client(node).address,
-                self.home(node).display(),
-                self.drives
-            )
-        };
-        let urls: Vec<String> = self.listed.iter().map(url).collect();
-        nodes.iter().for_each(|node| self.nodes[*node] = None);
-        for &node in nodes {
-            let address = self.client(node).address;
-            let mut arguments = vec!["--address", &address, "--confirm", "pools"];
-            arguments.extend(urls.iter().map(String::as_str));
-            let log =
-                File::options().append(true).create(true).open(self.directory.path().join("log"));
-            self.nodes[node] = Some(Running::begin(
-                self.directory.path(),
-                &arguments,
-                &VARIABLES,
-                log.expect("a log"),
-            ));
-        }
-        for &node in nodes {
-            self.nodes[node].as_mut().expect("it was started").await_serving();
-        }
-        for node in (0..NODES).filter(|node| self.nodes[*node].is_some()) {
-            wait_until("all drives are online", || {
-                self.admin(node, "info")["backend"]["offlineDisks"] == 0
-            });
-        }
-    }
-
-    /// Kills all nodes, and starts with a new command line.
-    fn restart(&mut self, listed: &[usize]) {
-        (self.nodes, self.listed) = (Default::default(), listed.to_vec());
-        self.start(listed);
-    }
-
-    fn admin(&self, node: usize, call: &str) -> Value {
-        serde_json::from_slice(&self.client(node).get(&format!("/minio/admin/v3/{call}")))
-            .expect("JSON")
-    }
-
-    fn command(&self, call: &str) -> Result<(), String> {
-        let answer = self.client(1).ask("POST", &format!("/minio/admin/v3/{call}"), &[], &[]);
-        if answer.status == 200 { Ok(()) } else { Err(text(&answer.body)) }
-    }
-
-    fn status(&self, pool: usize) -> Value {
-        self.admin(1, "pools/list")[pool]["decommissionInfo"].take()
-    }
-
-    fn drive_ids(&self) -> Vec<String> {
-        let drives = self.admin(1, "storageinfo")["Disks"].take();
-        drives.as_array().expect("a list").iter().map(|drive| drive["uuid"].to_string()).collect()
+/// Kills these nodes if they run, and starts them.
+fn start(cluster: &mut Cluster, nodes: &[usize]) {
+    nodes.iter().for_each(|node| cluster.kill(*node));
+    cluster.start_nodes(nodes, &["--confirm", "pools"]);
+    for node in cluster.running() {
+        let is_online = || admin(cluster, node, "info")["backend"]["offlineDisks"] == 0;
+        cluster.wait_until("all drives are online", is_online);
     }
 }
 
-impl Drop for Cluster {
-    #[expect(clippy::print_stderr, reason = "a failed test shows the log")]
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            eprintln!(
-                "{}",
-                fs::read_to_string(self.directory.path().join("log")).unwrap_or_default()
-            );
-        }
-    }
+/// Kills all nodes, and starts the `listed` ones with a command line that names only them.
+fn restart(cluster: &mut Cluster, drives: &str, listed: &[usize]) {
+    cluster.kill_all();
+    let url = |&node: &usize| cluster.drive_url(node, &format!("node{node}/{drives}"));
+    cluster.drives = listed.iter().map(url).collect();
+    start(cluster, listed);
 }
 
-fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let mut looks = (0..1200).map(|_| std::thread::sleep(Duration::from_millis(200)));
-    assert!(looks.any(|()| holds()), "timed out waiting until {what}");
+fn admin(cluster: &Cluster, node: usize, call: &str) -> Value {
+    serde_json::from_slice(&cluster.client(node).get(&format!("/minio/admin/v3/{call}")))
+        .expect("JSON")
+}
+
+fn command(cluster: &Cluster, call: &str) -> Result<(), String> {
+    let answer = cluster.client(1).ask("POST", &format!("/minio/admin/v3/{call}"), &[], &[]);
+    if answer.status == 200 { Ok(()) } else { Err(text(&answer.body)) }
+}
+
+fn status(cluster: &Cluster, pool: usize) -> Value {
+    admin(cluster, 1, "pools/list")[pool]["decommissionInfo"].take()
+}
+
+fn drive_ids(cluster: &Cluster) -> Vec<String> {
+    let drives = admin(cluster, 1, "storageinfo")["Disks"].take();
+    drives.as_array().expect("a list").iter().map(|drive| drive["uuid"].to_string()).collect()
 }
 
 /// A request that is never retried.
@@ -156,12 +85,6 @@ fn check(client: &Client, count: usize) {
     }
 }
 
-fn element(document: &[u8], name: &str) -> String {
-    let document = text(document);
-    let (_, rest) = document.split_once(&format!("<{name}>")).expect("the element");
-    rest.split('<').next().unwrap_or_default().to_owned()
-}
-
 /// Writes, reads and lists from object `count` on. Returns how many there are then.
 fn work(client: &Client, mut count: usize, is_over: &AtomicBool) -> usize {
     while !is_over.load(Ordering::Relaxed) {
@@ -170,7 +93,8 @@ fn work(client: &Client, mut count: usize, is_over: &AtomicBool) -> usize {
         count += 1;
         assert!(once(client, "GET", &old_path, &[]) == old_body, "{old_path} has changed");
         once(client, "PUT", &old_path, &old_body);
-        let listed = element(&once(client, "GET", "/photos?list-type=2", &[]), "KeyCount");
+        let listed =
+            text_of(&once(client, "GET", "/photos?list-type=2", &[]), "KeyCount").remove(0);
         assert_eq!(listed, count.min(1000).to_string());
         std::thread::sleep(Duration::from_millis(50));
     }
@@ -179,7 +103,7 @@ fn work(client: &Client, mut count: usize, is_over: &AtomicBool) -> usize {
 
 #[test]
 fn pools_are_decommissioned_while_nodes_are_killed() {
-    let mut cluster = Cluster::new("d{1...4}", &[0, 1, 2]);
+    let mut cluster = new_cluster(POOL, &[0, 1, 2]);
     let (client, mut prng, mut count) =
         (cluster.client(1), Prng::new(std::process::id().into()), 40);
     client.put("/photos?versioning=", VERSIONING);
@@ -187,14 +111,15 @@ fn pools_are_decommissioned_while_nodes_are_killed() {
     client.put("/uploads", &[]);
     let begin = |number| {
         let id =
-            element(&client.call("POST", &format!("/uploads/{number}?uploads="), &[]), "UploadId");
+            text_of(&client.call("POST", &format!("/uploads/{number}?uploads="), &[]), "UploadId")
+                .remove(0);
         let part = client.ask(
             "PUT",
             &format!("/uploads/{number}?partNumber=1&uploadId={id}"),
             &[],
             &object(number).1,
         );
-        (id, part.headers["etag"].clone())
+        (id, part.etag)
     };
     let uploads: Vec<_> = (0..12).map(begin).collect();
 
@@ -203,16 +128,15 @@ fn pools_are_decommissioned_while_nodes_are_killed() {
     count = std::thread::scope(|scope| {
         let worker = scope.spawn(|| work(&client, count, &is_over));
         let stop = AbortGuard::new(|| is_over.store(true, Ordering::Relaxed));
-        cluster.command("pools/decommission?by-id=true&pool=0").unwrap();
+        command(&cluster, "pools/decommission?by-id=true&pool=0").unwrap();
         assert!(
-            cluster
-                .command("pools/decommission?by-id=true&pool=1")
+            command(&cluster, "pools/decommission?by-id=true&pool=1")
                 .unwrap_err()
                 .contains("wait until")
         );
 
-        wait_until("the first pool is empty", || cluster.status(0)["complete"] == true);
-        cluster.nodes[0] = None;
+        cluster.wait_until("the first pool is empty", || status(&cluster, 0)["complete"] == true);
+        cluster.kill(0);
         once(&cluster.client(2), "PUT", "/later", &[]);
         for (path, body) in (0..count).map(object) {
             assert!(once(&cluster.client(2), "GET", &path, &[]) == body);
@@ -220,26 +144,28 @@ fn pools_are_decommissioned_while_nodes_are_killed() {
         drop(stop);
         worker.join().unwrap()
     });
-    cluster.start(&[1, 2]);
-    assert_eq!(cluster.status(0)["complete"], true);
-    cluster.restart(&[1, 2]);
+    start(&mut cluster, &[1, 2]);
+    assert_eq!(status(&cluster, 0)["complete"], true);
+    restart(&mut cluster, POOL, &[1, 2]);
     check(&client, count);
 
     // The last pool, while nodes are killed at random points.
-    cluster.command("pools/decommission?by-id=true&pool=1").unwrap();
-    cluster.command("pools/cancel?by-id=true&pool=1").unwrap();
-    assert_eq!(cluster.status(1)["canceled"], true);
-    cluster.command("pools/decommission?by-id=true&pool=1").unwrap();
+    command(&cluster, "pools/decommission?by-id=true&pool=1").unwrap();
+    command(&cluster, "pools/cancel?by-id=true&pool=1").unwrap();
+    assert_eq!(status(&cluster, 1)["canceled"], true);
+    command(&cluster, "pools/decommission?by-id=true&pool=1").unwrap();
     for _ in 0..8 {
         (count..count + 5).map(object).for_each(|(path, body)| client.put(&path, &body));
         count += 5;
         std::thread::sleep(prng.duration(Duration::ZERO..Duration::from_secs(1)));
-        cluster.start([&[1][..], &[2], &[1, 2]][prng.index(3)]);
+        start(&mut cluster, [&[1][..], &[2], &[1, 2]][prng.index(3)]);
     }
-    wait_until("the last pool is empty", || cluster.status(1)["complete"] == true);
-    cluster.restart(&[1]);
+    cluster.wait_until("the last pool is empty", || status(&cluster, 1)["complete"] == true);
+    restart(&mut cluster, POOL, &[1]);
     assert!(
-        cluster.command("pools/decommission?by-id=true&pool=0").unwrap_err().contains("only pool")
+        command(&cluster, "pools/decommission?by-id=true&pool=0")
+            .unwrap_err()
+            .contains("only pool")
     );
     check(&client, count);
     for (number, (id, etag)) in uploads.iter().enumerate() {
@@ -250,41 +176,41 @@ fn pools_are_decommissioned_while_nodes_are_killed() {
         assert!(client.get(&format!("/uploads/{number}")) == object(number).1);
     }
 
-    cluster.restart(&[1, 3]);
-    let rebalance = || cluster.admin(1, "rebalance/status")["pools"][0].take();
-    cluster.command("rebalance/stop").unwrap();
+    restart(&mut cluster, POOL, &[1, 3]);
+    let rebalance = || admin(&cluster, 1, "rebalance/status")["pools"][0].take();
+    command(&cluster, "rebalance/stop").unwrap();
     assert_eq!(rebalance()["status"], "Stopped");
-    cluster.command("rebalance/start").unwrap();
-    wait_until("the new pool has its share", || rebalance()["status"] == "Completed");
+    command(&cluster, "rebalance/start").unwrap();
+    cluster.wait_until("the new pool has its share", || rebalance()["status"] == "Completed");
     assert!(rebalance()["progress"]["bytes"].as_u64() > Some(0));
     check(&client, count);
 }
 
 #[test]
 fn nodes_are_renamed_and_drives_change_nodes_without_healing() {
-    let mut cluster = Cluster::new("a", &[0, 1, 2, 3]);
+    let mut cluster = new_cluster(ONE_DRIVE, &[0, 1, 2, 3]);
     (0..20).map(object).for_each(|(path, body)| cluster.client(0).put(&path, &body));
-    let ids = cluster.drive_ids();
+    let ids = drive_ids(&cluster);
 
     // The first node gets the name after the last one, which shifts every drive on the command line.
-    cluster.nodes = Default::default();
-    fs::rename(cluster.home(0), cluster.home(4)).unwrap();
+    cluster.kill_all();
+    fs::rename(cluster.path("node0"), cluster.path("node4")).unwrap();
 
-    cluster.restart(&[1, 2, 3, 4]);
+    restart(&mut cluster, ONE_DRIVE, &[1, 2, 3, 4]);
     check(&cluster.client(3), 20);
 
     // Two nodes swap their drives while the others keep running.
-    (cluster.nodes[1], cluster.nodes[2]) = (None, None);
-    let [one, other, spare] =
-        [cluster.home(1).join("a"), cluster.home(2).join("a"), cluster.home(2).join("spare")];
+    cluster.kill(1);
+    cluster.kill(2);
+    let [one, other, spare] = ["node1/a", "node2/a", "node2/spare"].map(|name| cluster.path(name));
     for (from, to) in [(&one, &spare), (&other, &one), (&spare, &other)] {
         fs::rename(from, to).unwrap();
     }
-    cluster.start(&[1, 2]);
-    assert_eq!(cluster.drive_ids(), ids);
-    cluster.nodes[3] = None;
+    start(&mut cluster, &[1, 2]);
+    assert_eq!(drive_ids(&cluster), ids);
+    cluster.kill(3);
     (20..30).map(object).for_each(|(path, body)| cluster.client(4).put(&path, &body));
     [1, 2, 4].into_iter().for_each(|node| check(&cluster.client(node), 30));
-    let log = fs::read_to_string(cluster.directory.path().join("log")).unwrap();
-    assert!(!log.contains("membership changed"));
+    cluster.kill_all();
+    assert!(!cluster.logs().contains("membership changed"));
 }

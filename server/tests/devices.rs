@@ -1,12 +1,8 @@
 //! Tests the binary on block devices, using loop devices over temporary files. Creating them
 //! requires root; without it, each test reports that it is skipped.
 
-#[expect(dead_code, reason = "no headers are looked at here")]
-mod client;
-mod process;
-
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader, PipeReader, Write};
+use std::io::Write;
 use std::os::unix::fs::{FileExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -15,11 +11,10 @@ use basalt_engine::buffer::Buffer;
 use basalt_engine::runtime::{DirectStorage, Options, start};
 use basalt_engine::seam::{Storage, WriteSync};
 use basalt_engine::units::{BlockCount, BlockIndex};
-use client::{Client, SECRET, USER};
-use process::{Running, basalt, free_ports, refusal, text};
-use tempfile::{NamedTempFile, TempDir};
+use basalt_harness::{Cluster, ROOT, free_address, text};
+use tempfile::NamedTempFile;
 
-const ROOT: [(&str, &str); 2] = [("BASALT_ROOT_USER", USER), ("BASALT_ROOT_PASSWORD", SECRET)];
+const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const BYTES: u64 = 128 << 20;
 
 /// The kernel takes it apart when it is not open any more, however the test ends.
@@ -62,137 +57,115 @@ fn run(command: &mut Command) -> String {
     text(&output.stdout).trim().to_owned()
 }
 
-fn folder() -> TempDir {
-    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory")
+fn new_node() -> Cluster {
+    Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), BASALT, 1)
 }
 
-fn address() -> String {
-    format!("127.0.0.1:{}", free_ports::<1>()[0])
-}
-
-fn refused(folder: &Path, drives: &[&str]) -> String {
-    refusal(folder, &[&["server", "--address", &address()], drives].concat(), &ROOT).1
-}
-
-struct Server {
-    running: Running,
-    client: Client,
-    said: String,
-    log: BufReader<PipeReader>,
-}
-
-impl Server {
-    fn on(folder: &Path, drives: &[&str]) -> Self {
-        let (address, (log, writer)) = (address(), std::io::pipe().expect("a pipe"));
-        let arguments = [&["--address", &address], drives].concat();
-        let mut running = Running::begin(folder, &arguments, &ROOT, writer);
-        let said = running.await_serving();
-        Self { running, client: Client { address }, said, log: BufReader::new(log) }
-    }
-
-    fn await_line(&mut self, wanted: &str) {
-        let mut lines = (&mut self.log).lines();
-        assert!(lines.any(|line| line.expect("UTF-8").contains(wanted)), "{wanted}");
-    }
+/// Uses another address than the node, which may be running.
+fn refused(cluster: &Cluster, drives: &[&str]) -> String {
+    let address = free_address().expect("a port").to_string();
+    cluster.refusal(&[&["server", "--address", &address], drives].concat(), &ROOT).1
 }
 
 #[test]
 fn devices_serve_are_replaced_and_inspected() {
     let Some(devices) = loops::<6>() else { return };
-    let folder = folder();
-    let here = folder.path();
+    let mut cluster = new_node();
+    let directory = cluster.path("");
     let plug = |name: &str, device: usize| {
-        symlink(&devices[device].path, here.join("new")).expect("a link");
-        fs::rename(here.join("new"), here.join(name)).expect("it takes the place");
+        symlink(&devices[device].path, directory.join("new")).expect("a link");
+        fs::rename(directory.join("new"), directory.join(name)).expect("it takes the place");
     };
     let drives = ["d0", "d1", "d2", "d3"];
     drives.iter().zip(0..).for_each(|(name, device)| plug(name, device));
     let body: Vec<u8> = (0..3_000_000u32).map(|at| (at % 251) as u8).collect();
-    let mut server = Server::on(here, &drives);
-    assert!(server.said.contains("256 MiB usable of 512 MiB raw"), "{}", server.said);
-    server.client.put("/photos", b"");
-    server.client.put("/photos/large", &body);
+    let said = cluster.start(&drives);
+    assert!(said.contains("256 MiB usable of 512 MiB raw"), "{said}");
+    cluster.client(0).put("/photos", b"");
+    cluster.client(0).put("/photos/large", &body);
 
-    assert!(refused(here, &["d0"]).contains("the device is in use"));
-    assert!(refusal(here, &["inspect", "d0"], &[]).1.contains("the device is in use"));
-    assert!(refusal(here, &["replace", "d0"], &[]).1.contains("already contains a drive"));
+    assert!(refused(&cluster, &["d0"]).contains("the device is in use"));
+    assert!(cluster.refusal(&["inspect", "d0"], &[]).1.contains("the device is in use"));
+    assert!(cluster.refusal(&["replace", "d0"], &[]).1.contains("already contains a drive"));
     // While it runs: not by a device that has anything, and by that one once it has not.
     devices[4].write(BYTES - 1, b"x");
     plug("d0", 4);
-    server.await_line("which is not Basalt data");
+    cluster.await_line(0, &["which is not Basalt data"]);
+    let mark = cluster.server(0).log_mark();
     devices[4].write(BYTES - 1, b"\0");
-    server.await_line("drive healed");
+    cluster.wait_until("healing", || cluster.server(0).has_line(mark, &["drive healed"]));
 
     // After it was killed, at the operator's word.
-    drop(server);
+    cluster.kill(0);
     plug("d1", 5);
-    let mut server = Server::on(here, &drives);
-    server.await_line("basalt replace");
-    assert!(basalt(here, &["replace", "d1"], &[]).status.success());
-    server.await_line("drive healed");
-    server.running.stop();
-    let inspected = basalt(here, &["inspect", "--verify", &devices[5].path], &[]);
+    cluster.start(&drives);
+    cluster.await_line(0, &["basalt replace"]);
+    let mark = cluster.server(0).log_mark();
+    assert!(cluster.run(&["replace", "d1"], &[]).status.success());
+    cluster.wait_until("healing", || cluster.server(0).has_line(mark, &["drive healed"]));
+    cluster.stop(0);
+    let inspected = cluster.run(&["inspect", "--verify", &devices[5].path], &[]);
     assert!(inspected.status.success(), "{}", text(&inspected.stderr));
     assert!(text(&inspected.stdout).contains("set 0, position 1"));
 
     // The two new ones alone have it.
-    let server = Server::on(here, &[&devices[4].path, &devices[5].path, "gone2", "gone3"]);
-    assert!(server.client.get("/photos/large") == body);
-    assert!(!here.join("gone2").exists());
+    cluster.start(&[&devices[4].path, &devices[5].path, "gone2", "gone3"]);
+    assert!(cluster.client(0).get("/photos/large") == body);
+    assert!(!cluster.path("gone2").exists());
 }
 
 #[test]
 fn devices_that_changed_their_names_are_used() {
     let Some(devices) = loops::<2>() else { return };
-    let folder = folder();
-    let server = Server::on(folder.path(), &[&devices[0].path, &devices[1].path]);
-    server.client.put("/photos", b"");
-    server.client.put("/photos/one", b"kept");
-    server.running.stop();
-    let mut server = Server::on(folder.path(), &[&devices[1].path, &devices[0].path]);
-    server.await_line("drives have changed places");
-    assert_eq!(server.client.get("/photos/one"), b"kept");
-    server.client.put("/photos/two", b"both drives are needed for this");
+    let mut cluster = new_node();
+    cluster.start(&[&devices[0].path, &devices[1].path]);
+    cluster.client(0).put("/photos", b"");
+    cluster.client(0).put("/photos/one", b"kept");
+    cluster.stop(0);
+    cluster.start(&[&devices[1].path, &devices[0].path]);
+    cluster.await_line(0, &["drives have changed places"]);
+    assert_eq!(cluster.client(0).get("/photos/one"), b"kept");
+    cluster.client(0).put("/photos/two", b"both drives are needed for this");
 }
 
 #[test]
 fn what_is_foreign_is_left_as_it_is_and_the_remedy_works() {
     let Some([device]) = loops() else { return };
-    let folder = folder();
-    let is_refused_for = |what: &str| {
+    let mut cluster = new_node();
+    let is_refused_for = |cluster: &Cluster, what: &str| {
         let before = device.content();
-        let said = refused(folder.path(), &[&device.path]);
+        let said = refused(cluster, &[&device.path]);
         assert!(said.contains(what), "{said}");
-        assert!(refusal(folder.path(), &["replace", &device.path], &[]).1.contains(what));
+        assert!(cluster.refusal(&["replace", &device.path], &[]).1.contains(what));
         assert!(device.content() == before);
         let remedy = format!("wipefs --all {0} && blkdiscard --zeroout {0}", device.path);
         assert!(said.contains(&remedy), "{said}");
         run(Command::new("sh").args(["-c", &remedy]));
     };
     run(Command::new("mkfs.ext4").args(["-q", &device.path]));
-    is_refused_for("an ext4 file system");
+    is_refused_for(&cluster, "an ext4 file system");
     for at in [8192, 2 << 20, BYTES / 2, BYTES - 4096] {
         device.write(at, b"x");
-        is_refused_for(&format!("data in the block at byte {at}"));
+        is_refused_for(&cluster, &format!("data in the block at byte {at}"));
     }
     // Beside a directory; and what is made over a drive is foreign too.
-    let server = Server::on(folder.path(), &[&device.path, "directory"]);
-    server.client.put("/photos", b"");
-    server.running.stop();
+    cluster.start(&[&device.path, "directory"]);
+    cluster.client(0).put("/photos", b"");
+    cluster.stop(0);
     device.write(510, b"\x55\xaa");
-    is_refused_for("a partition table");
+    is_refused_for(&cluster, "a partition table");
 }
 
 #[test]
 fn names_of_devices_are_checked() {
     let Some([device]) = loops() else { return };
-    let folder = folder();
-    symlink(&device.path, folder.path().join("link")).expect("a link");
-    assert!(refused(folder.path(), &[&device.path, "link"]).contains("are the same device"));
+    let cluster = new_node();
+    symlink(&device.path, cluster.path("link")).expect("a link");
+    assert!(refused(&cluster, &[&device.path, "link"]).contains("are the same device"));
     let missing = format!("{}-missing", device.path);
-    assert!(refused(folder.path(), &[&missing]).contains("attach the device"));
+    assert!(refused(&cluster, &[&missing]).contains("attach the device"));
     assert!(!Path::new(&missing).exists());
-    let (_, said) = refusal(folder.path(), &["server", "--address", &address(), &device.path], &[]);
+    let (_, said) = cluster.refused_start(&[&device.path], &[]);
     assert!(said.contains("set BASALT_ROOT_USER"), "{said}");
 }
 

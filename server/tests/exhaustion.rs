@@ -1,43 +1,28 @@
 //! A flood of connections keeps no node out of its cluster, and unfinished requests stay within the memory budget.
 
-#[expect(dead_code, reason = "no header is looked at here")]
-mod client;
-#[expect(dead_code, reason = "nothing is refused here")]
-mod process;
-
 use std::collections::VecDeque;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::Path;
-use std::process::Stdio;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use client::{Client, SECRET, USER};
-use process::{Running, free_ports};
+use basalt_harness::{Client, Cluster, Server, text};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const BUDGET_MIB: u64 = 256;
 /// More than any core serves for one address.
 const IDLE_CONNECTIONS: usize = 4200;
 const HEALTH: &[u8] = b"GET /minio/health/live HTTP/1.1\r\nhost: h\r\n\r\n";
 
-fn begin(place: &Path, client: &Client, drives: &[String]) -> Running {
+fn new_cluster(nodes: usize) -> Cluster {
     let memory = format!("{BUDGET_MIB}MiB");
-    let variables = [
-        ("BASALT_ROOT_USER", USER),
-        ("BASALT_ROOT_PASSWORD", SECRET),
-        ("BASALT_CORES", "1"),
-        ("BASALT_MEMORY", &memory),
-        ("MINIO_BROWSER", "off"),
-    ];
-    let mut arguments = vec!["--address", &client.address];
-    arguments.extend(drives.iter().map(String::as_str));
-    Running::begin(place, &arguments, &variables, Stdio::null())
+    let variables = [("BASALT_CORES", "1"), ("BASALT_MEMORY", &memory), ("MINIO_BROWSER", "off")];
+    Cluster::new(BASALT, nodes).with(&variables)
 }
 
 fn connect(client: &Client, bytes: &[u8]) -> TcpStream {
-    let mut stream = TcpStream::connect(&client.address).expect("the node listens");
+    let mut stream = TcpStream::connect(client.address).expect("the node listens");
     // The node may close the connection at any moment.
     stream.write_all(bytes).unwrap_or_default();
     stream
@@ -47,12 +32,12 @@ fn connect(client: &Client, bytes: &[u8]) -> TcpStream {
 fn status(mut stream: &TcpStream) -> String {
     let mut line = [0; "HTTP/1.1 200".len()];
     stream.read_exact(&mut line).expect("a response");
-    process::text(&line)
+    text(&line)
 }
 
-fn peak_memory_mib(running: &Running) -> u64 {
+fn peak_memory_mib(server: &Server) -> u64 {
     let status =
-        std::fs::read_to_string(format!("/proc/{}/status", running.0.id())).expect("it runs");
+        std::fs::read_to_string(format!("/proc/{}/status", server.pid())).expect("it runs");
     let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
     kib.expect("a peak").trim().parse::<u64>().expect("a number") >> 10
 }
@@ -61,17 +46,13 @@ fn peak_memory_mib(running: &Running) -> u64 {
 fn a_node_rejoins_while_a_client_holds_all_the_connections_that_it_can_get() {
     let files = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: files, maximum: files }).expect("a soft limit");
-    let place = tempfile::tempdir().expect("a directory");
-    let nodes = free_ports::<2>().map(|port| Client { address: format!("127.0.0.1:{port}") });
-    let drive = |number: usize| {
-        format!("http://{}{}/d{number}", nodes[number / 2].address, place.path().display())
-    };
-    let drives: Vec<String> = (0..4).map(drive).collect();
-    let mut running = nodes.each_ref().map(|node| begin(place.path(), node, &drives));
-    running.iter_mut().for_each(|node| drop(node.await_serving()));
+    let mut cluster = new_cluster(2);
+    let nodes = [0, 1].map(|node| cluster.client(node));
+    cluster.drives =
+        (0..4).map(|drive| cluster.drive_url(drive / 2, &format!("d{drive}"))).collect();
+    cluster.start(&[]);
     nodes[0].put("/bucket", b"");
-    let [_flooded, rejoining] = running;
-    rejoining.stop();
+    cluster.stop(1);
 
     let idle: Vec<TcpStream> = (0..IDLE_CONNECTIONS).map(|_| connect(&nodes[0], HEALTH)).collect();
     assert_eq!(status(&idle[0]), "HTTP/1.1 200");
@@ -87,8 +68,7 @@ fn a_node_rejoins_while_a_client_holds_all_the_connections_that_it_can_get() {
                 open.pop_front();
             }
         });
-        let mut rejoining = begin(place.path(), &nodes[1], &drives);
-        rejoining.await_serving();
+        cluster.start_nodes(&[1], &[]);
         // Two drives are no write quorum.
         nodes[1].put("/bucket/key", b"content");
         assert_eq!(nodes[1].get("/bucket/key"), b"content");
@@ -98,10 +78,9 @@ fn a_node_rejoins_while_a_client_holds_all_the_connections_that_it_can_get() {
 #[test]
 fn unfinished_anonymous_forms_stay_within_the_memory_budget() {
     const FORM_BYTES: usize = 2 << 20;
-    let place = tempfile::tempdir().expect("a directory");
-    let [client] = free_ports().map(|port| Client { address: format!("127.0.0.1:{port}") });
-    let mut running = begin(place.path(), &client, &["d{1...4}".to_owned()]);
-    running.await_serving();
+    let mut cluster = new_cluster(1);
+    let client = cluster.client(0);
+    cluster.start(&["d{1...4}"]);
     let mut request = format!(
         "POST / HTTP/1.1\r\nhost: h\r\ncontent-type: application/x-www-form-urlencoded\r\n\
          content-length: {FORM_BYTES}\r\n\r\n"
@@ -117,6 +96,6 @@ fn unfinished_anonymous_forms_stay_within_the_memory_budget() {
     // Each form is refused in the end: for lack of memory, or because its last byte does not come.
     let refusals: Vec<String> = forms.iter().map(status).collect();
     assert!(refusals.iter().any(|status| status == "HTTP/1.1 503"), "{refusals:?}");
-    let peak_mib = peak_memory_mib(&running);
+    let peak_mib = peak_memory_mib(cluster.server(0));
     assert!(peak_mib <= BUDGET_MIB, "the process took {peak_mib} MiB");
 }

@@ -5,32 +5,25 @@
 //! `drives.tar.gz` contains the drives and `answers.ndjson` the expected responses. The server was
 //! killed with one drive lagging, after a pool was added and a drive replaced.
 
-mod client;
-#[expect(dead_code, reason = "nothing is refused here")]
-mod process;
-
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use client::{Client, SECRET, USER, hex};
-use md5::Md5;
-use process::{Running, basalt, free_ports, text};
+use basalt_bench::s3::sha256_hex;
+use basalt_harness::{Cluster, text};
+use md5::{Digest, Md5};
 use serde_json::Value;
-use sha2::{Digest, Sha256};
+
+const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 
 /// The format in which this release leaves a drive. A release with a new format converts older
 /// drives while it serves: then this number changes, and so does docs/internals/format.md.
 const FORMAT: u16 = 6;
-/// Between two looks at the format of the drives, and how many there are: for far longer than it takes.
-const LOOKS: (Duration, usize) = (Duration::from_millis(50), 1200);
 const DRIVES: [&str; 8] = ["d1", "d2", "d3", "d4", "e1", "e2", "e3", "e4"];
 /// Uploads that nobody finishes are given up after a while, which has passed.
-const VARIABLES: [(&str, &str); 4] = [
-    ("BASALT_ROOT_USER", USER),
-    ("BASALT_ROOT_PASSWORD", SECRET),
+const VARIABLES: [(&str, &str); 2] = [
     ("BASALT_API_STALE_UPLOADS_EXPIRY", "36500d"),
     ("MINIO_KMS_SECRET_KEY", "images:BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc="),
 ];
@@ -71,8 +64,7 @@ impl Told {
 /// Unpacked drives and a server for them.
 struct Image {
     told: Vec<Told>,
-    place: tempfile::TempDir,
-    client: Client,
+    cluster: Cluster,
 }
 
 /// The folder of each format that was released.
@@ -84,35 +76,24 @@ fn images() -> Vec<PathBuf> {
 
 impl Image {
     fn unpack(image: &Path) -> Self {
-        let place = tempfile::tempdir().expect("a folder");
+        let mut cluster =
+            Cluster::new(BASALT, 1).with(&VARIABLES).polling(Duration::from_millis(50), 1200);
+        cluster.drives = vec!["d{1...4}".into(), "e{1...4}".into()];
         let mut tar = Command::new("tar");
-        tar.arg("-xzf").arg(image.join("drives.tar.gz")).arg("-C").arg(place.path());
+        tar.arg("-xzf").arg(image.join("drives.tar.gz")).arg("-C").arg(cluster.path(""));
         assert!(tar.status().expect("tar is there").success());
         let told = fs::read_to_string(image.join("answers.ndjson")).expect("the answers");
-        let told = told.lines().map(Told::read);
-        let [port] = free_ports();
-        let client = Client { address: format!("127.0.0.1:{port}") };
-        Self { told: told.collect(), place, client }
-    }
-
-    fn serve(&self) -> Running {
-        let log = File::options().append(true).create(true).open(self.place.path().join("log"));
-        let arguments = ["--address", &self.client.address, "d{1...4}", "e{1...4}"];
-        let log = log.expect("a log");
-        let mut running = Running::begin(self.place.path(), &arguments, &VARIABLES, log);
-        running.await_serving();
-        running
+        Self { told: told.lines().map(Told::read).collect(), cluster }
     }
 
     fn await_format(&self) {
         let has_it = |drive: &&str| {
-            let data = File::open(self.place.path().join(drive).join("basalt.data"));
+            let data = File::open(self.cluster.path(drive).join("basalt.data"));
             let mut format = [0; 2];
             data.expect("a drive").read_exact_at(&mut format, 8).expect("a superblock");
             u16::from_le_bytes(format) == FORMAT
         };
-        let mut looks = (0..LOOKS.1).map(|_| std::thread::sleep(LOOKS.0));
-        assert!(looks.any(|()| DRIVES.iter().all(has_it)), "a drive is not in format {FORMAT}");
+        self.cluster.wait_until("the current format", || DRIVES.iter().all(has_it));
     }
 
     /// Everything is answered as it was, but for these paths and what is below them.
@@ -135,15 +116,15 @@ impl Image {
         let target = format!("{}?{}", told.path, told.query);
         let with: Vec<(&str, &str)> =
             told.with.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-        let now = self.client.ask("GET", &target, &with, &[]);
+        let now = self.cluster.client(0).ask("GET", &target, &with, &[]);
         let headers =
-            told.headers.iter().filter(|(name, value)| now.headers.get(name) != Some(value));
+            told.headers.iter().filter(|(name, value)| now.header(name) != Some(value.as_str()));
         let headers: Vec<String> = headers
-            .map(|(name, value)| format!("{name}: {value:?}, now {:?}", now.headers.get(name)))
+            .map(|(name, value)| format!("{name}: {value:?}, now {:?}", now.header(name)))
             .collect();
         let is_same = u64::from(now.status) == told.status
             && headers.is_empty()
-            && told.sha256.as_ref().is_none_or(|hash| *hash == hex(&Sha256::digest(&now.body)));
+            && told.sha256.as_ref().is_none_or(|hash| *hash == sha256_hex(&now.body));
         let shown = || match told.body.is_empty() {
             true => format!("{} bytes", now.body.len()),
             false => format!("{}\nwas {}", String::from_utf8_lossy(&now.body), told.body),
@@ -156,10 +137,10 @@ impl Image {
 #[test]
 fn drives_of_released_servers_are_read_and_written() {
     for image in images() {
-        let image = Image::unpack(&image);
-        let running = image.serve();
+        let mut image = Image::unpack(&image);
+        image.cluster.start(&[]);
         image.check("opened", &[]);
-        let client = &image.client;
+        let client = image.cluster.client(0);
 
         // An upload that began then ends now.
         let begun = image
@@ -171,7 +152,7 @@ fn drives_of_released_servers_are_read_and_written() {
         let first = &part[..32];
         let target = |query: &str| format!("/uploads/unfinished?{query}{}", begun.query);
         let last = client.ask("PUT", &target("partNumber=2&"), &[], b"the end");
-        let last = last.headers["etag"].trim_matches('"');
+        let last = last.etag.trim_matches('"');
         let part = |number, etag| {
             format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>")
         };
@@ -184,19 +165,19 @@ fn drives_of_released_servers_are_read_and_written() {
         client.call("DELETE", "/again/present", &[]);
         client.call("DELETE", "/again", &[]);
         image.await_format();
-        running.stop();
+        image.cluster.stop(0);
 
-        let running = image.serve();
+        image.cluster.start(&[]);
         image.check("written and opened again", &["/", "/again", "/suspended", "/uploads"]);
         let whole = client.get("/uploads/unfinished");
         let body = whole.strip_suffix(b"the end").expect("the part that was added");
-        assert_eq!(hex(&Md5::digest(body)), first);
+        assert_eq!(format!("{:032x}", u128::from_be_bytes(Md5::digest(body).into())), first);
         assert_eq!(client.get("/suspended/new"), b"new");
         assert_eq!(client.get("/suspended/kept"), b"newer");
-        running.stop();
+        image.cluster.stop(0);
 
         for drive in DRIVES {
-            let said = basalt(image.place.path(), &["inspect", drive, "--verify"], &[]);
+            let said = image.cluster.run(&["inspect", drive, "--verify"], &[]);
             assert!(said.status.success() && text(&said.stdout).contains(" 0 corrupt"), "{said:?}");
         }
     }
@@ -206,11 +187,11 @@ fn drives_of_released_servers_are_read_and_written() {
 fn drives_of_released_servers_are_read_with_any_one_missing() {
     for image in images() {
         for missing in DRIVES {
-            let image = Image::unpack(&image);
-            fs::remove_dir_all(image.place.path().join(missing)).expect("a drive");
-            let running = image.serve();
+            let mut image = Image::unpack(&image);
+            fs::remove_dir_all(image.cluster.path(missing)).expect("a drive");
+            image.cluster.start(&[]);
             image.check(&format!("without drive {missing}"), &[]);
-            running.stop();
+            image.cluster.stop(0);
         }
     }
 }
@@ -219,26 +200,25 @@ fn drives_of_released_servers_are_read_with_any_one_missing() {
 fn old_drives_get_the_current_notice_and_format_1_logs_its_upgrade() {
     for folder in images() {
         let is_upgrade = folder.ends_with("format-1");
-        let image = Image::unpack(&folder);
-        let running = image.serve();
-        let log = || fs::read_to_string(image.place.path().join("log")).expect("a log");
-        let logged_upgrade = || log().contains("all nodes are upgraded");
+        let mut image = Image::unpack(&folder);
+        image.cluster.start(&[]);
+        let logged_upgrade = |log: &str| log.contains("all nodes are upgraded");
         let has_notice = |drive: &&str| {
-            let files = fs::read_dir(image.place.path().join(drive)).expect("a drive");
+            let files = fs::read_dir(image.cluster.path(drive)).expect("a drive");
             let notices: Vec<String> = files
                 .map(|file| file.expect("a file").file_name().to_string_lossy().into_owned())
                 .filter(|name| name.starts_with("basalt.data-"))
                 .collect();
             notices == ["basalt.data-holds-your-objects.txt"]
         };
-        let is_done = |()| DRIVES.iter().all(has_notice) && (!is_upgrade || logged_upgrade());
-        let mut looks = (0..LOOKS.1).map(|_| std::thread::sleep(LOOKS.0));
-        assert!(looks.any(is_done), "{folder:?}: {}", log());
-        running.stop();
-        assert_eq!(logged_upgrade(), is_upgrade, "{folder:?}: {}", log());
+        image.cluster.wait_until("the notices and the upgrade", || {
+            DRIVES.iter().all(has_notice) && (!is_upgrade || logged_upgrade(&image.cluster.logs()))
+        });
+        assert_eq!(logged_upgrade(&image.cluster.stop(0)), is_upgrade, "{folder:?}");
 
         // Neither name is reported as an unknown file.
-        image.serve().stop();
-        assert!(!log().contains("basalt.data-"), "{folder:?}: {}", log());
+        image.cluster.start(&[]);
+        image.cluster.stop(0);
+        assert!(!image.cluster.logs().contains("basalt.data-"), "{folder:?}");
     }
 }

@@ -1,17 +1,14 @@
 //! Tests that the binary reports drives of a later format and does not modify them.
 
-mod process;
-
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use basalt_engine::checksum::crc64;
 use basalt_engine::superblock::COPIES;
-use process::{Running, free_ports, refusal};
+use basalt_harness::{Cluster, ROOT};
 
-const ROOT: [(&str, &str); 2] =
-    [("MINIO_ROOT_USER", "operator"), ("MINIO_ROOT_PASSWORD", "a good secret")];
+const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 
 /// Gives the first `copies` of a superblock format 99, and nothing else that is known here.
 fn bring_forward(data_file: &Path, copies: usize) {
@@ -28,18 +25,12 @@ fn bring_forward(data_file: &Path, copies: usize) {
 
 #[test]
 fn drives_of_a_later_release_are_left_as_they_are() {
-    let place = tempfile::tempdir().unwrap();
-    let place = place.path();
-    let address = format!("127.0.0.1:{}", free_ports::<1>()[0]);
-    let arguments = ["--address", &address, "d{1...4}"];
-    let files = [1, 2, 3, 4].map(|number| place.join(format!("d{number}/basalt.data")));
+    let mut cluster = Cluster::new(BASALT, 1);
+    let files = [1, 2, 3, 4].map(|number| cluster.path(&format!("d{number}/basalt.data")));
     let written = || files.each_ref().map(|file| fs::metadata(file).unwrap().modified().unwrap());
-    let serve = || {
-        let mut server =
-            Running::begin(place, &arguments, &ROOT, File::create(place.join("log")).unwrap());
-        server.await_serving();
-        server.stop();
-        fs::read_to_string(place.join("log")).unwrap()
+    let mut serve = || {
+        cluster.start(&["d{1...4}"]);
+        cluster.stop(0)
     };
     let check = |said: String| {
         assert!(said.contains("written by a later release, in format 99"), "{said}");
@@ -55,8 +46,8 @@ fn drives_of_a_later_release_are_left_as_they_are() {
 
     files.iter().for_each(|file| bring_forward(file, 4));
     let before = written();
-    check(refusal(place, &[&["server", "--allow-buffered"], &arguments[..]].concat(), &ROOT).1);
-    check(refusal(place, &["inspect", "d1"], &[]).1);
-    assert!(refusal(place, &["replace", "d1"], &[]).1.contains("already contains a drive"));
+    check(cluster.refused_start(&["--allow-buffered", "d{1...4}"], &ROOT).1);
+    check(cluster.refusal(&["inspect", "d1"], &[]).1);
+    assert!(cluster.refusal(&["replace", "d1"], &[]).1.contains("already contains a drive"));
     assert_eq!(written(), before);
 }

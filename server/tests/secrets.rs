@@ -4,11 +4,6 @@
 //! They decrypt only the deployment's wrapped keys, so the test searches the drives for those, both
 //! as stored and under each drive key. One drive is offline during the change.
 
-#[expect(dead_code, reason = "no header is looked at here")]
-mod client;
-#[expect(dead_code, reason = "nothing is refused here")]
-mod process;
-
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -19,39 +14,23 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use basalt_engine::drive_key::{DriveKey, encrypted_keys};
 use basalt_engine::superblock::MAGIC;
 use basalt_engine::units::{BLOCK_BYTES, Key};
+use basalt_harness::{Cluster, SECRET, USER, Variables};
 use basalt_store::wrapping::WrappingKeys;
 use basalt_wire::admin::encryption::encrypt_admin_body;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use rustix::fs::{SeekFrom, seek};
 
-use client::{Client, SECRET, USER};
-use process::{Running, Variables, free_ports};
-
+const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const DRIVES: [&str; 4] = ["d1", "d2", "d3", "d4"];
 /// What the first key of secrets, and the key of objects, are bound to.
 const KEYS: [&str; 2] = ["identity/keys 0", "encryption/key"];
 const FORMER_KEY: &str = "one:AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
 const KEY: &str = "one:AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI=";
-/// Between two looks, and how many there are: for far longer than it takes.
-const LOOKS: (Duration, usize) = (Duration::from_millis(100), 1800);
 
-fn serve(place: &Path, client: &Client, variables: &Variables) -> Running {
-    let log = File::create(place.join("log")).expect("a log");
-    let variables = [&[("BASALT_ROOT_USER", USER)], variables].concat();
-    let mut running =
-        Running::begin(place, &["--address", &client.address, "d{1...4}"], &variables, log);
-    running.await_serving();
-    running
-}
-
-fn await_that(what: &str, is_so: impl Fn() -> bool) {
-    let mut looks = (0..LOOKS.1).map(|_| std::thread::sleep(LOOKS.0));
-    assert!(looks.any(|()| is_so()), "never: {what}");
-}
-
-fn await_line(place: &Path, line: &str) {
-    await_that(line, || fs::read_to_string(place.join("log")).expect("a log").contains(line));
+fn serve(cluster: &mut Cluster, variables: &Variables) {
+    cluster.replace_environment(&[&[("BASALT_ROOT_USER", USER)], variables].concat());
+    cluster.start(&["d{1...4}"]);
 }
 
 /// All that was ever written to a drive, in use or not.
@@ -115,11 +94,10 @@ fn opened_by(wrapping: &[u8; 32], drive: &Path) -> BTreeSet<&'static str> {
 /// Stores a user, and an object where there is a master key; starts anew by `change` while a drive is away; and `after`
 /// it is back.
 fn check(former: &[u8; 32], before: &Variables, change: &Variables, after: &Variables) {
-    let place = tempfile::tempdir().expect("a folder");
-    let (place, [port]) = (place.path(), free_ports());
-    let client = Client { address: format!("127.0.0.1:{port}") };
+    let mut cluster = Cluster::new(BASALT, 1).polling(Duration::from_millis(100), 1800);
+    let (place, client) = (cluster.path(""), cluster.client(0));
     let encrypts = before.iter().any(|(name, _)| *name == "MINIO_KMS_SECRET_KEY");
-    let running = serve(place, &client, before);
+    serve(&mut cluster, before);
     let user =
         encrypt_admin_body(SECRET, br#"{"secretKey":"the secret of alice","status":"enabled"}"#);
     client.put("/minio/admin/v3/add-user?accessKey=alice", &user);
@@ -128,7 +106,7 @@ fn check(former: &[u8; 32], before: &Variables, change: &Variables, after: &Vari
         let encrypted = [("x-amz-server-side-encryption", "AES256")];
         assert_eq!(client.ask("PUT", "/bucket/object", &encrypted, b"content").status, 200);
     }
-    running.stop();
+    cluster.stop(0);
     for drive in DRIVES {
         let opened = opened_by(former, &place.join(drive));
         assert_eq!(opened.len(), 1 + usize::from(encrypts), "{drive} gives {opened:?}");
@@ -137,24 +115,24 @@ fn check(former: &[u8; 32], before: &Variables, change: &Variables, after: &Vari
     fs::rename(place.join("d4"), place.join("away")).expect("a drive");
     // Nothing can be formatted in its place.
     File::create(place.join("d4")).expect("a file");
-    let running = serve(place, &client, change);
-    await_line(place, "user secrets were re-encrypted");
+    serve(&mut cluster, change);
+    cluster.await_line(0, &["user secrets were re-encrypted"]);
     if encrypts {
-        await_line(place, "key-encryption key rewrapped");
+        cluster.await_line(0, &["key-encryption key rewrapped"]);
     }
-    running.stop();
+    cluster.stop(0);
     fs::remove_file(place.join("d4")).expect("a file");
     fs::rename(place.join("away"), place.join("d4")).expect("a drive");
 
-    let running = serve(place, &client, after);
+    serve(&mut cluster, after);
     let is_clean = |drive: &&str| opened_by(former, &place.join(drive)).is_empty();
-    await_that("no drive has what the former key opens", || DRIVES.iter().all(is_clean));
-    running.stop();
+    cluster.wait_until("no drive has what the former key opens", || DRIVES.iter().all(is_clean));
+    cluster.stop(0);
     assert!(DRIVES.iter().all(is_clean), "at rest as well");
     if encrypts {
-        let running = serve(place, &client, after);
+        serve(&mut cluster, after);
         assert_eq!(client.get("/bucket/object"), b"content");
-        running.stop();
+        cluster.stop(0);
     }
 }
 

@@ -1,38 +1,33 @@
 //! Tests common typing and file encoding mistakes: the binary either does what was intended or
 //! reports the mistake.
 
-#[expect(dead_code, reason = "no headers are looked at here")]
-mod client;
-mod process;
-
-use std::fs::{self, File};
+use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::Stdio;
 
-use client::{Client, SECRET, USER};
-use process::{Running, Variables, basalt, free_ports, refusal, text};
+use basalt_harness::{Client, Cluster, ROOT, SECRET, USER, Variables, text};
 
-const ROOT: [(&str, &str); 2] = [("BASALT_ROOT_USER", USER), ("BASALT_ROOT_PASSWORD", SECRET)];
+const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 
 /// Starts a server, lets `work` use it, and stops it; returns all that it printed.
-fn serve(place: &Path, arguments: &[&str], variables: &Variables, work: fn(&Client)) -> String {
-    let client = Client { address: format!("127.0.0.1:{}", free_ports::<1>()[0]) };
-    let arguments = [&["--address", &client.address], arguments].concat();
-    let log = File::create(place.join("log")).expect("a log");
-    let mut server = Running::begin(place, &arguments, variables, log);
-    let shown = server.await_serving();
-    work(&client);
-    server.stop();
-    shown + &fs::read_to_string(place.join("log")).expect("a log")
+fn serve(
+    cluster: &mut Cluster,
+    arguments: &[&str],
+    variables: &Variables,
+    work: fn(&Client),
+) -> String {
+    cluster.replace_environment(variables);
+    cluster.start(arguments);
+    work(&cluster.client(0));
+    cluster.stop(0)
 }
 
-fn refused(place: &Path, arguments: &[&str], variables: &Variables) -> String {
+fn refused(cluster: &Cluster, arguments: &[&str], variables: &Variables) -> String {
     // Taken, so that a start that is not refused ends as well.
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = taken.local_addr().expect("an address").to_string();
     let server = ["server", "--allow-buffered", "--address", &address];
-    refusal(place, &[&server, arguments].concat(), variables).1
+    cluster.refusal(&[&server, arguments].concat(), variables).1
 }
 
 fn put(client: &Client) {
@@ -55,8 +50,7 @@ fn assert_says(said: &str, parts: &[&str]) {
 
 #[test]
 fn questions_do_not_become_drives() {
-    let place = tempfile::tempdir().unwrap();
-    let place = place.path();
+    let mut cluster = Cluster::new(BASALT, 1);
     for (typed, meant) in [
         ("version", "--version"),
         ("server version", "--version"),
@@ -66,30 +60,29 @@ fn questions_do_not_become_drives() {
         ("inspect help", "inspect --help"),
     ] {
         let [typed, meant] = [typed, meant].map(|line| {
-            basalt(place, &line.split(' ').collect::<Vec<_>>(), &[("BASALT_ADDRESS", "none")])
+            cluster.run(&line.split(' ').collect::<Vec<_>>(), &[("BASALT_ADDRESS", "none")])
         });
         assert!(typed.status.success(), "{}", text(&typed.stderr));
         assert_eq!(text(&typed.stdout), text(&meant.stdout));
     }
-    assert_eq!(fs::read_dir(place).unwrap().count(), 0);
-    serve(place, &["./help"], &ROOT, put);
-    serve(place, &["help"], &ROOT, get);
+    assert_eq!(fs::read_dir(cluster.path("")).unwrap().count(), 0);
+    serve(&mut cluster, &["./help"], &ROOT, put);
+    serve(&mut cluster, &["help"], &ROOT, get);
 }
 
 #[test]
 fn files_that_were_saved_on_windows_are_read() {
-    let place = tempfile::tempdir().unwrap();
-    let place = place.path();
+    let mut cluster = Cluster::new(BASALT, 1);
     let settings = "MINIO_VOLUMES = 'd{1...2}' # two\r\nMINIO_ROOT_USER=\"root\" # me\r\n\
         MINIO_ROOT_PASSWORD_FILE=secret \r\nMINIO_USERS_FILE=users # others\r\n";
     let all = r#"{"Statement": {"Effect": "Allow", "Action": "s3:*", "Resource": "*"}}"#;
     let users = format!(r#"[{{"name": "{USER}", "secret": "{SECRET}", "policy": {all}}}]"#);
     for (name, text) in [("env", settings), ("users", &users), ("secret", "12345678\r\n")] {
-        fs::write(place.join(name), utf16(text)).unwrap();
-        fs::set_permissions(place.join(name), fs::Permissions::from_mode(0o600)).unwrap();
+        fs::write(cluster.path(name), utf16(text)).unwrap();
+        fs::set_permissions(cluster.path(name), fs::Permissions::from_mode(0o600)).unwrap();
     }
     let file = [("MINIO_CONFIG_ENV_FILE", "\"env\"\r")];
-    let said = serve(place, &[], &file, |client| {
+    let said = serve(&mut cluster, &[], &file, |client| {
         put(client);
         let policy = r#"{"Statement": {"Effect": "Allow", "Principal": "*",
             "Action": "s3:GetObject", "Resource": "arn:aws:s3:::photos/Köln/*"}}"#;
@@ -100,46 +93,45 @@ fn files_that_were_saved_on_windows_are_read() {
         assert_says(&text(&answer.body), &["MalformedPolicy", "line 2 is not UTF-8"]);
     });
     assert_says(&said, &["(d{1...2})", "Root user:  root\n"]);
-    fs::write(place.join("env"), format!("{settings}MINIO_SIGNATURE_V2=of")).unwrap();
-    assert_says(&refused(place, &[], &file), &["neither on nor off (line 5 of env)"]);
+    fs::write(cluster.path("env"), format!("{settings}MINIO_SIGNATURE_V2=of")).unwrap();
+    assert_says(&refused(&cluster, &[], &file), &["neither on nor off (line 5 of env)"]);
 }
 
 #[test]
 fn an_odd_secret_stops_only_a_first_start() {
-    let place = tempfile::tempdir().unwrap();
-    let place = place.path();
+    let mut cluster = Cluster::new(BASALT, 1);
     let root = [ROOT[0], ("MINIO_ROOT_PASSWORD", "swordfish\r")];
-    let said = refused(place, &["d"], &root);
+    let said = refused(&cluster, &["d"], &root);
     assert_says(&said, &["MINIO_ROOT_PASSWORD", "carriage return", "--confirm secrets"]);
-    assert!(!said.contains("swordfish") && !place.join("d").exists(), "{said}");
-    serve(place, &["--confirm", "secrets", "d"], &root, |_| {});
-    assert_says(&serve(place, &["d"], &root, |_| {}), &["carriage return"]);
+    assert!(!said.contains("swordfish") && !cluster.path("d").exists(), "{said}");
+    serve(&mut cluster, &["--confirm", "secrets", "d"], &root, |_| {});
+    assert_says(&serve(&mut cluster, &["d"], &root, |_| {}), &["carriage return"]);
 }
 
 #[test]
 fn drives_that_were_made_of_quotes_are_not_left_behind() {
-    let place = tempfile::tempdir().unwrap();
-    let (place, drives) = (place.path(), "\"d{1...2}\"");
-    assert_says(&refused(place, &[drives], &ROOT), &["a quote", "--confirm names"]);
-    serve(place, &["--confirm", "names", drives], &ROOT, put);
-    serve(place, &[], &[ROOT[0], ROOT[1], ("MINIO_VOLUMES", drives)], get);
+    let mut cluster = Cluster::new(BASALT, 1);
+    let drives = "\"d{1...2}\"";
+    assert_says(&refused(&cluster, &[drives], &ROOT), &["a quote", "--confirm names"]);
+    serve(&mut cluster, &["--confirm", "names", drives], &ROOT, put);
+    serve(&mut cluster, &[], &[ROOT[0], ROOT[1], ("MINIO_VOLUMES", drives)], get);
 }
 
 #[test]
 fn a_directory_without_certificates_is_no_reason_for_http() {
-    let place = tempfile::tempdir().unwrap();
-    let (place, line) = (place.path(), ["--certs-dir", "certs", "d"]);
-    fs::create_dir_all(place.join("certs/CAs")).unwrap();
-    assert_says(&refused(place, &line, &ROOT), &["--confirm plain-http"]);
+    let mut cluster = Cluster::new(BASALT, 1);
+    let line = ["--certs-dir", "certs", "d"];
+    fs::create_dir_all(cluster.path("certs/CAs")).unwrap();
+    assert_says(&refused(&cluster, &line, &ROOT), &["--confirm plain-http"]);
     let authority = rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
-    fs::write(place.join("certs/CAs/ours.crt"), &authority).unwrap();
-    assert_says(&serve(place, &line, &ROOT, put), &["only CA certificates"]);
-    fs::write(place.join("certs/server.pem"), &authority).unwrap();
-    assert_says(&refused(place, &line, &ROOT), &["holds CAs, server.pem"]);
-    serve(place, &line, &[ROOT[0], ROOT[1], ("BASALT_CONFIRM", "plain-http")], get);
-    fs::remove_dir_all(place.join("certs")).unwrap();
-    fs::create_dir(place.join("certs")).unwrap();
-    assert_says(&serve(place, &line, &ROOT, get), &["is plain HTTP intended?"]);
+    fs::write(cluster.path("certs/CAs/ours.crt"), &authority).unwrap();
+    assert_says(&serve(&mut cluster, &line, &ROOT, put), &["only CA certificates"]);
+    fs::write(cluster.path("certs/server.pem"), &authority).unwrap();
+    assert_says(&refused(&cluster, &line, &ROOT), &["holds CAs, server.pem"]);
+    serve(&mut cluster, &line, &[ROOT[0], ROOT[1], ("BASALT_CONFIRM", "plain-http")], get);
+    fs::remove_dir_all(cluster.path("certs")).unwrap();
+    fs::create_dir(cluster.path("certs")).unwrap();
+    assert_says(&serve(&mut cluster, &line, &ROOT, get), &["is plain HTTP intended?"]);
 }
 
 #[test]
@@ -153,59 +145,54 @@ fn a_first_start_asks_where_only_some_drives_are_mounted() {
         let skipped = b"SKIPPED: no temporary directory is on the root file system\n";
         return std::io::Write::write_all(&mut std::io::stdout(), skipped).unwrap();
     };
-    let (place, mounted) = (place.path(), tempfile::tempdir_in("/dev/shm").unwrap());
-    std::os::unix::fs::symlink(mounted.path(), place.join("d1")).unwrap();
-    let said = refused(place, &["d{1...2}"], &ROOT);
+    let cluster = Cluster::new_in(&place, BASALT, 0);
+    let mounted = tempfile::tempdir_in("/dev/shm").unwrap();
+    std::os::unix::fs::symlink(mounted.path(), cluster.path("d1")).unwrap();
+    let said = refused(&cluster, &["d{1...2}"], &ROOT);
     assert_says(&said, &["are all drives mounted?", "/d2\n", "--confirm mounts"]);
-    assert!(!place.join("d2").exists());
-    let said = refused(place, &["--confirm", "mounts", "d{1...2}"], &ROOT);
+    assert!(!cluster.path("d2").exists());
+    let said = refused(&cluster, &["--confirm", "mounts", "d{1...2}"], &ROOT);
     assert_says(&said, &["cannot listen on"]);
 }
 
 #[test]
 fn a_pool_for_each_node_is_asked_about() {
-    let place = tempfile::tempdir().unwrap();
-    let place = place.path();
-    let addresses = free_ports::<2>().map(|port| format!("127.0.0.1:{port}"));
-    let [one, other] =
-        [0, 1].map(|node| format!("http://{}{}/n{node}", addresses[node], place.display()));
+    let mut cluster = Cluster::new(BASALT, 2);
+    let address = cluster.addresses[0].to_string();
+    let [one, other] = [0, 1].map(|node| cluster.drive_url(node, &format!("n{node}")));
     let ranges = [&one, &other].map(|node| format!("{node}/d{{1...2}}"));
-    let said = refused(place, &["--address", &addresses[0], &ranges[0], &ranges[1]], &ROOT);
+    let said = refused(&cluster, &["--address", &address, &ranges[0], &ranges[1]], &ROOT);
     assert_says(&said, &["did you intend 2 pools", "--confirm pools"]);
-    let begin =
-        |at: &String| Running::begin(place, &["--address", at, &one, &other], &ROOT, Stdio::null());
-    for node in &mut addresses.each_ref().map(begin) {
-        assert_says(&node.await_serving(), &["2 drives in 1 set of 2"]);
+    cluster.start(&[&one, &other]);
+    for node in 0..2 {
+        assert_says(&cluster.await_serving(node), &["2 drives in 1 set of 2"]);
     }
 }
 
 #[test]
 fn drives_in_another_order_find_their_credentials() {
-    let place = tempfile::tempdir().unwrap();
-    let place = place.path();
-    serve(place, &["a", "b", "c", "d"], &[], |_| {});
-    let said = serve(place, &["b", "a", "c", "d"], &[], |_| {});
+    let mut cluster = Cluster::new(BASALT, 1);
+    serve(&mut cluster, &["a", "b", "c", "d"], &[], |_| {});
+    let said = serve(&mut cluster, &["b", "a", "c", "d"], &[], |_| {});
     assert_says(&said, &["Secret:     kept in", ".basalt-root-a"]);
-    assert!(!place.join(".basalt-root-b").exists());
+    assert!(!cluster.path(".basalt-root-b").exists());
 }
 
 #[test]
 fn drives_in_another_order_are_used_in_their_places() {
-    let place = tempfile::tempdir().unwrap();
-    let place = &place.path().canonicalize().unwrap();
-    serve(place, &["a", "b", "c", "d"], &ROOT, put);
-    let said = serve(place, &["b", "c", "a", "d"], &ROOT, get);
+    let mut cluster = Cluster::new(BASALT, 1);
+    serve(&mut cluster, &["a", "b", "c", "d"], &ROOT, put);
+    let said = serve(&mut cluster, &["b", "c", "a", "d"], &ROOT, get);
     assert_says(
-        &said.replace(&format!("{}/", place.display()), ""),
+        &said.replace(cluster.path("").to_str().unwrap(), ""),
         &[": b has the drive of c; c has the drive of a; a has the drive of b\n"],
     );
-    assert!(!serve(place, &["a", "b", "c", "d"], &ROOT, get).contains("changed places"));
+    assert!(!serve(&mut cluster, &["a", "b", "c", "d"], &ROOT, get).contains("changed places"));
 }
 
 #[test]
 fn a_wrong_value_in_valid_json_is_told_with_its_line() {
-    let place = tempfile::tempdir().unwrap();
-    let place = place.path();
+    let mut cluster = Cluster::new(BASALT, 1);
     let users = r#"[{"name": "alice", "secret": "[\"a\", {b}: \\"},
         {"name": "bob",
          "secret": "bob's secret",
@@ -233,12 +220,12 @@ fn a_wrong_value_in_valid_json_is_told_with_its_line() {
         (":::films", "::films", "films", 14),
     ] {
         let saved = utf16(&users.replace(right, wrong).replace('\n', "\r\n"));
-        fs::write(place.join("users"), saved).unwrap();
-        fs::set_permissions(place.join("users"), fs::Permissions::from_mode(0o600)).unwrap();
-        let said = refused(place, &["d"], &[ROOT[0], ROOT[1], ("BASALT_USERS_FILE", "users")]);
+        fs::write(cluster.path("users"), saved).unwrap();
+        fs::set_permissions(cluster.path("users"), fs::Permissions::from_mode(0o600)).unwrap();
+        let said = refused(&cluster, &["d"], &[ROOT[0], ROOT[1], ("BASALT_USERS_FILE", "users")]);
         assert_says(&said, &[cause, &format!("(line {line})")]);
     }
-    serve(place, &["d"], &ROOT, |client| {
+    serve(&mut cluster, &["d"], &ROOT, |client| {
         put(client);
         let policy = b"{\"Version\": \"2012-10-17\",\n\"Statement\": {\n\"Effect\": \"allow\"}}";
         for target in ["/photos?policy=", "/minio/admin/v3/add-canned-policy?name=mine"] {
@@ -250,15 +237,14 @@ fn a_wrong_value_in_valid_json_is_told_with_its_line() {
 
 #[test]
 fn what_stands_beside_a_drive_is_named_and_left_alone() {
-    let place = tempfile::tempdir().unwrap();
-    let place = place.path();
-    serve(place, &["d"], &ROOT, put);
-    fs::write(place.join("d/.DS_Store"), "mine").unwrap();
-    fs::create_dir(place.join("d/.minio.sys")).unwrap();
+    let mut cluster = Cluster::new(BASALT, 1);
+    serve(&mut cluster, &["d"], &ROOT, put);
+    fs::write(cluster.path("d/.DS_Store"), "mine").unwrap();
+    fs::create_dir(cluster.path("d/.minio.sys")).unwrap();
     assert_says(
-        &serve(place, &["d"], &ROOT, get),
+        &serve(&mut cluster, &["d"], &ROOT, get),
         &["\".DS_Store\" and 1 more beside basalt.data"],
     );
-    assert!(basalt(place, &["inspect", "d"], &[]).status.success());
-    assert_eq!(fs::read(place.join("d/.DS_Store")).unwrap(), b"mine");
+    assert!(cluster.run(&["inspect", "d"], &[]).status.success());
+    assert_eq!(fs::read(cluster.path("d/.DS_Store")).unwrap(), b"mine");
 }

@@ -21,9 +21,9 @@ export async function until(what, holds) {
   }
 }
 
-// Files of tests run side by side, each in a range of its own, below the ports of outgoing connections
+// Files of tests run side by side, each in a range of its own, below the ports of tools/harness
 // and above those that browsers refuse.
-let nextPort = 11_000 + (process.pid % 1000) * 20;
+let nextPort = 11_000 + (process.pid % 900) * 20;
 
 export async function freePort() {
   const probe = createServer().listen(nextPort++, "127.0.0.1");

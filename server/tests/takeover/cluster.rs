@@ -1,48 +1,35 @@
-//! The processes of one deployment, in a temporary directory whose `data/` has the drives.
+//! A cluster whose `data/` has MinIO's drives: its set-up, its `basalt minio` commands and its files.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::net::TcpListener;
+use std::ops::{Deref, DerefMut};
 use std::os::unix::fs::MetadataExt;
-use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::path::Path;
+use std::process::{Command, Output};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
-use basalt_bench::s3::{Access, Answer, Client, Credentials, Request, Trust, sha256_hex};
+use basalt_bench::s3::{Answer, Client, Request, Trust, sha256_hex};
 use basalt_transport::certificates::TrustRoots;
 use serde_json::Value;
-use tempfile::TempDir;
 
 const NOBODY: u32 = 65534;
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// For far longer than anything takes.
-const POLLS_MAX: usize = 4000;
 pub(crate) const CONFIRM: &[&str] = &["--confirm", "minio"];
 
-pub(crate) struct Cluster {
-    pub(crate) environment: BTreeMap<String, String>,
-    pub(crate) drives: Vec<String>,
-    pub(crate) ports: Vec<u16>,
-    nodes: BTreeMap<usize, Child>,
-    trust: Trust,
-    directory: TempDir,
+pub(crate) struct Cluster(basalt_harness::Cluster);
+
+impl Deref for Cluster {
+    type Target = basalt_harness::Cluster;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
 }
 
-pub(crate) fn is_root() -> bool {
-    rustix::process::geteuid().is_root()
-}
-
-/// A free port whose successor, for `basalt minio check`, is free too.
-pub(crate) fn free_port() -> u16 {
-    static GIVEN: AtomicU16 = AtomicU16::new(0);
-    let first = 10_000 + (std::process::id() % 90) as u16 * 100;
-    let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    std::iter::repeat_with(|| first + GIVEN.fetch_add(2, Ordering::Relaxed))
-        .find(|port| is_free(*port) && is_free(port + 1))
-        .unwrap()
+impl DerefMut for Cluster {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.0
+    }
 }
 
 /// A path to the program that works for a user who may not enter the build directory.
@@ -70,95 +57,52 @@ pub(crate) fn fail(command: &mut Command, expected: &str) {
     assert!(matches!(output.status.code(), Some(1 | 2)) && said.contains(expected), "{said}");
 }
 
-#[track_caller]
-pub(crate) fn wait_for(what: &str, mut holds: impl FnMut() -> bool) {
-    for _ in 0..POLLS_MAX {
-        if holds() {
-            return;
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
-    panic!("timed out waiting for {what}");
-}
-
 impl Cluster {
     pub(crate) fn new() -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        let certificates = directory.path().join(".minio/certs");
+        let mut cluster =
+            basalt_harness::Cluster::new(program(), 1).polling(Duration::from_millis(50), 4000);
+        let certificates = cluster.path(".minio/certs");
         fs::create_dir_all(certificates.join("CAs")).unwrap();
         let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
         fs::write(certificates.join("public.crt"), made.cert.pem()).unwrap();
         fs::write(certificates.join("CAs/own.crt"), made.cert.pem()).unwrap();
         fs::write(certificates.join("private.key"), made.signing_key.serialize_pem()).unwrap();
-        let environment = [
-            ("HOME", directory.path().to_str().unwrap()),
+        cluster.replace_environment(&[
+            ("HOME", cluster.path("").to_str().unwrap()),
             ("MINIO_BROWSER", "off"),
             ("BASALT_ALLOW_BUFFERED", "on"),
             ("BASALT_CORES", "2"),
             ("BASALT_MEMORY", "1GiB"),
-        ];
-        Self {
-            environment: environment.map(|(name, value)| (name.into(), value.into())).into(),
-            drives: Vec::new(),
-            ports: vec![free_port()],
-            nodes: BTreeMap::new(),
-            trust: Trust(TrustRoots::of(&certificates).load(b"http/1.1").unwrap()),
-            directory,
-        }
+        ]);
+        cluster.trust = Some(Trust(TrustRoots::of(&certificates).load(b"http/1.1").unwrap()));
+        cluster.user = rustix::process::geteuid().is_root().then_some(NOBODY);
+        Self(cluster)
     }
 
     /// Gives each of `data/d1` to `data/d4` its own node.
     pub(crate) fn on_four_nodes(mut self) -> Self {
-        self.ports.resize_with(4, free_port);
-        self.drives = (0..4).map(|node| self.drive_url(node, &format!("d{}", node + 1))).collect();
+        self.addresses.resize_with(4, || basalt_harness::free_address().unwrap());
+        self.drives =
+            (0..4).map(|node| self.drive_url(node, &format!("data/d{}", node + 1))).collect();
         self
-    }
-
-    pub(crate) fn set(&mut self, name: &str, value: &str) {
-        self.environment.insert(name.to_owned(), value.to_owned());
-    }
-
-    pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.directory.path().join(name)
-    }
-
-    pub(crate) fn url(&self, node: usize) -> String {
-        format!("https://127.0.0.1:{}", self.ports[node])
-    }
-
-    pub(crate) fn drive_url(&self, node: usize, name: &str) -> String {
-        format!("{}{}/{name}", self.url(node), self.path("data").display())
     }
 
     /// Makes the server's user the owner of what the test has created.
     pub(crate) fn chown(&self) {
-        if is_root() {
+        if let Some(user) = self.user {
             succeed(
-                Command::new("chown")
-                    .arg("-R")
-                    .arg(format!("{NOBODY}:{NOBODY}"))
-                    .arg(self.path("")),
+                Command::new("chown").args(["-R", &format!("{user}:{user}")]).arg(self.path("")),
             );
         }
     }
 
-    pub(crate) fn basalt(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(program());
-        command.args(arguments).env_clear().envs(&self.environment);
-        command.current_dir(self.directory.path()).stdin(Stdio::null());
-        if is_root() {
-            command.uid(NOBODY).gid(NOBODY);
-        }
-        command
-    }
-
     /// `basalt minio ARGUMENTS URL`, through the last node.
     pub(crate) fn minio(&self, arguments: &[&str]) -> Command {
-        self.basalt(&[&["minio"], arguments, &[&self.url(self.ports.len() - 1)]].concat())
+        self.command(&[&["minio"], arguments, &[&self.url(self.addresses.len() - 1)]].concat())
     }
 
     pub(crate) fn offline_revert(&self) -> Command {
-        let mut command = self.basalt(&["minio", "revert", "--offline"]);
+        let mut command = self.command(&["minio", "revert", "--offline"]);
         command.args(&self.drives);
         command
     }
@@ -168,92 +112,55 @@ impl Cluster {
         serde_json::from_str(output.lines().next().unwrap()).unwrap()
     }
 
-    /// Runs a command with the node's address and the drives.
-    pub(crate) fn spawn(&mut self, node: usize, arguments: &[&str]) {
-        let log = File::create(self.path(&format!("log{node}"))).unwrap();
-        let mut command = self.basalt(arguments);
-        command.args(["--address", &format!("127.0.0.1:{}", self.ports[node])]).args(&self.drives);
-        let child = command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
-        assert!(self.nodes.insert(node, child).is_none());
-    }
-
-    /// Starts the nodes that are not running.
-    pub(crate) fn begin(&mut self, flags: &[&str]) {
-        for node in 0..self.ports.len() {
-            if !self.nodes.contains_key(&node) {
-                self.spawn(node, &[&["server"], flags].concat());
+    /// Starts the nodes that are not running, without waiting for them.
+    pub(crate) fn begin_all(&mut self, flags: &[&str]) {
+        for node in 0..self.addresses.len() {
+            if !self.running().contains(&node) {
+                self.begin(node, flags);
             }
         }
     }
 
-    pub(crate) fn start(&mut self, flags: &[&str]) {
-        self.begin(flags);
-        for node in 0..self.ports.len() {
-            self.wait_until("readiness", |cluster| {
-                let answer = cluster.client(node).probe("/minio/health/cluster");
+    /// As [`Self::begin_all`], and waits until the cluster can write.
+    pub(crate) fn serve(&mut self, flags: &[&str]) {
+        self.begin_all(flags);
+        for node in self.running() {
+            self.wait_for("readiness", || {
+                let answer = self.connect(node).probe("/minio/health/cluster");
                 answer.is_ok_and(|answer| answer.status == 200)
             });
         }
     }
 
+    /// Returns at once if the condition already holds, so that a kill can follow a start closely.
     #[track_caller]
-    pub(crate) fn wait_until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
-        wait_for(what, || {
-            let has_exited = self.nodes.values_mut().any(|node| node.try_wait().unwrap().is_some());
-            assert!(!has_exited, "a node exited before {what}");
-            holds(self)
-        });
-    }
-
-    pub(crate) fn log(&self, node: usize) -> String {
-        fs::read_to_string(self.path(&format!("log{node}"))).unwrap_or_default()
-    }
-
-    pub(crate) fn kill(&mut self, node: usize) {
-        if let Some(mut child) = self.nodes.remove(&node) {
-            child.kill().unwrap();
-            child.wait().unwrap();
-            assert!(std::thread::panicking() || !self.log(node).contains("panicked"));
+    pub(crate) fn wait_for(&self, what: &str, mut holds: impl FnMut() -> bool) {
+        self.assert_alive();
+        if !holds() {
+            self.wait_until(what, holds);
         }
-    }
-
-    pub(crate) fn kill_all(&mut self) {
-        (0..self.ports.len()).for_each(|node| self.kill(node));
     }
 
     /// Waits until every process has exited with `code` and has printed `expected`.
     #[track_caller]
     pub(crate) fn expect_exit(&mut self, code: i32, expected: &str) {
-        for node in Vec::from_iter(self.nodes.keys().copied()) {
-            let mut status: Option<ExitStatus> = None;
-            wait_for(expected, || {
-                status = self.nodes.get_mut(&node).unwrap().try_wait().unwrap();
-                status.is_some()
-            });
-            self.nodes.remove(&node);
-            assert_eq!(status.unwrap().code(), Some(code), "{expected}");
-            assert!(self.log(node).contains(expected), "{expected}");
+        for node in self.running() {
+            let (actual, output) = self.await_exit(node);
+            assert_eq!(actual, Some(code), "{expected}");
+            assert!(output.contains(expected), "{expected}");
         }
     }
 
-    pub(crate) fn client(&self, node: usize) -> Client {
-        let [access, secret] =
-            ["MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"].map(|name| self.environment[name].clone());
-        let access = Access {
-            trust: Some(self.trust.clone()),
-            ..Access::new(Credentials { access, secret })
-        };
-        Client::with_access(
-            &format!("127.0.0.1:{}", self.ports[node]),
-            &access,
-            Duration::from_secs(120),
-        )
+    /// A connection of MinIO's root user.
+    pub(crate) fn connect(&self, node: usize) -> Client {
+        let root = ["MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"].map(|name| &*self.environment[name]);
+        self.client(node).signing_as(root.into()).connect(Duration::from_secs(120))
     }
 
     /// Sends a request to the last node, and repeats it after a 503 as clients do.
     pub(crate) fn call(&self, request: &Request<'_>) -> Answer {
-        let (mut client, mut answer) = (self.client(self.ports.len() - 1), None);
-        wait_for(request.key, || answer.insert(client.call(request).unwrap()).status != 503);
+        let (mut client, mut answer) = (self.connect(self.addresses.len() - 1), None);
+        self.wait_for(request.key, || answer.insert(client.call(request).unwrap()).status != 503);
         answer.unwrap()
     }
 
@@ -290,15 +197,5 @@ impl Cluster {
             before.get(*path) != now.get(*path) && !allowed.iter().any(|part| path.contains(part))
         });
         assert_eq!(Vec::from_iter(changed), Vec::<&String>::new());
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        self.kill_all();
-        #[expect(clippy::print_stderr, reason = "the harness shows it with the failure")]
-        for node in (0..self.ports.len()).filter(|_| std::thread::panicking()) {
-            eprintln!("--- node {node}\n{}", self.log(node));
-        }
     }
 }

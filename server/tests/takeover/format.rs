@@ -38,7 +38,7 @@ fn create(archive: &Path) {
         }
     }
     let cluster = &mut cluster_of(&generator);
-    cluster.start(CONFIRM);
+    cluster.serve(CONFIRM);
     for bucket in BUCKETS {
         assert_eq!(cluster.call(&Request::new("DELETE", bucket, "deleted")).status, 204);
     }
@@ -47,7 +47,7 @@ fn create(archive: &Path) {
         assert_eq!(cluster.call(&untag).status, 204);
     }
     succeed(&mut cluster.minio(&["convert", "start", "--limit", "20KiB"]));
-    cluster.wait_until("progress", |cluster| cluster.status()["convertedKeys"].as_u64() > Some(6));
+    cluster.wait_for("progress", || cluster.status()["convertedKeys"].as_u64() > Some(6));
     succeed(&mut cluster.minio(&["convert", "pause"]));
     cluster.kill_all();
     succeed(Command::new("fallocate").arg("--dig-holes").arg(cluster.path("data/d1/basalt.data")));
@@ -86,7 +86,7 @@ fn a_half_converted_drive_of_format_6_is_read_and_finished() {
     cluster.chown();
     let has_files = BUCKETS.map(|bucket| cluster.path(&format!("data/d1/{bucket}/sse-c")).exists());
     assert_eq!(has_files, [false, true, true]);
-    cluster.start(&[]);
+    cluster.serve(&[]);
     read_all(cluster);
     steps::convert(cluster);
     read_all(cluster);

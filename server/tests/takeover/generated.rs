@@ -10,7 +10,7 @@ use basalt_minio::testing::{self, Generator, Put};
 use base64::Engine;
 use serde_json::{Value, json};
 
-use crate::cluster::{CONFIRM, Cluster, fail, free_port, succeed, text};
+use crate::cluster::{CONFIRM, Cluster, fail, succeed, text};
 use crate::steps::{self, FENCED, Killer, REVERTED};
 
 const OBJECTS: usize = 40;
@@ -121,7 +121,7 @@ fn a_revert_lists_the_changes_and_a_later_takeover_starts_fresh() {
     generator.system_object("config/iam/users/other/identity.json", user.to_string());
     let cluster = &mut cluster_of(&generator).on_four_nodes();
     let original = cluster.files();
-    cluster.start(CONFIRM);
+    cluster.serve(CONFIRM);
     for (method, bucket, key) in [
         ("PUT", "photos", "new"),
         ("DELETE", "photos", "folder1/1"),
@@ -137,7 +137,7 @@ fn a_revert_lists_the_changes_and_a_later_takeover_starts_fresh() {
         ("admin", "GET", "status", 200),
         ("admin", "POST", "revert", 403),
     ] {
-        let mut client = cluster.client(0);
+        let mut client = cluster.connect(0);
         client.sign_as(&Credentials { access: user.into(), secret: "a secret".into() });
         let path = format!("admin/v3/takeover/{operation}");
         assert_eq!(client.call(&Request::new(method, "minio", &path)).unwrap().status, status);
@@ -156,11 +156,11 @@ fn a_revert_lists_the_changes_and_a_later_takeover_starts_fresh() {
     let full = fs::File::create("/dev/full").unwrap();
     fail(cluster.minio(&["revert"]).stdout(full), "cannot write the output");
     cluster.kill(1);
-    cluster.begin(&[]);
-    cluster.wait_until("the phase", |cluster| cluster.log(1).contains("a revert has begun"));
+    cluster.begin_all(&[]);
+    cluster.wait_for("the phase", || cluster.server(1).has_line(0, &["a revert has begun"]));
     for node in 0..4 {
         assert_eq!(
-            cluster.client(node).call(&Request::new("PUT", "photos", "late")).unwrap().status,
+            cluster.connect(node).call(&Request::new("PUT", "photos", "late")).unwrap().status,
             503
         );
     }
@@ -179,7 +179,7 @@ fn a_revert_lists_the_changes_and_a_later_takeover_starts_fresh() {
     cluster.assert_unchanged(&original, REVERTED);
     assert_eq!(cluster.files().keys().filter(|path| path.ends_with("-basalt.data")).count(), 4);
 
-    cluster.start(CONFIRM);
+    cluster.serve(CONFIRM);
     read_all(cluster);
     assert!(succeed(&mut cluster.minio(&["revert"])).contains("does not have: 0."));
     cluster.expect_exit(0, "returned to MinIO");
@@ -189,15 +189,15 @@ fn a_revert_lists_the_changes_and_a_later_takeover_starts_fresh() {
 #[test]
 fn an_unmounted_drive_delays_conversion_until_it_is_replaced() {
     let cluster = &mut cluster_of(&generate(testing::layout(&[(1, 4)])));
-    cluster.start(CONFIRM);
+    cluster.serve(CONFIRM);
     cluster.kill_all();
     unmount(cluster, "d2");
-    cluster.start(&[]);
+    cluster.serve(&[]);
     read_all(cluster);
     fail(&mut cluster.minio(&["convert", "start"]), "is it mounted?");
     assert_eq!(fs::read_dir(cluster.path("data/d2")).unwrap().count(), 0);
-    succeed(&mut cluster.basalt(&["replace", "data/d2"]));
-    cluster.wait_until("its marker", |cluster| cluster.path("data/d2/basalt.minio").exists());
+    succeed(&mut cluster.command(&["replace", "data/d2"]));
+    cluster.wait_for("its marker", || cluster.path("data/d2/basalt.minio").exists());
     succeed(&mut cluster.minio(&["convert", "start", "--limit", "1KiB"]));
     assert!(succeed(&mut cluster.minio(&["convert", "pause"])).starts_with("paused"));
     steps::convert(cluster);
@@ -207,7 +207,7 @@ fn an_unmounted_drive_delays_conversion_until_it_is_replaced() {
 #[test]
 fn a_hung_drive_blocks_no_other() {
     let cluster = &mut cluster_of(&generate(testing::layout(&[(1, 4)])));
-    cluster.start(CONFIRM);
+    cluster.serve(CONFIRM);
     // Every request to the drive now blocks its thread for good, opening this file.
     let format = cluster.path("data/d1/.minio.sys/format.json");
     succeed(Command::new("mkfifo").arg(cluster.path("fifo")));
@@ -219,48 +219,49 @@ fn a_hung_drive_blocks_no_other() {
 #[test]
 fn the_master_key_is_required_until_conversion_has_finished() {
     let cluster = &mut cluster_of(&generate(testing::plain_layout()));
-    cluster.start(CONFIRM);
+    cluster.serve(CONFIRM);
     cluster.kill_all();
     cluster.set(MASTER_KEY, &master_key("new-key", 8));
-    cluster.begin(&[]);
+    cluster.begin_all(&[]);
     cluster.expect_exit(2, "master key test-key is missing");
     cluster.set("BASALT_KMS_SECRET_KEY_OLD", &master_key("test-key", 7));
-    cluster.start(&[]);
+    cluster.serve(&[]);
     steps::convert(cluster);
     cluster.kill_all();
     cluster.environment.remove("BASALT_KMS_SECRET_KEY_OLD");
-    cluster.start(&[]);
+    cluster.serve(&[]);
     read_all(cluster);
 
     cluster.kill_all();
     fs::remove_file(cluster.path("data/d1/basalt.data")).unwrap();
-    cluster.begin(CONFIRM);
+    cluster.begin_all(CONFIRM);
     cluster.expect_exit(1, "MinIO's files are incomplete");
 }
 
 #[test]
 fn a_new_node_reads_minios_files_and_later_replaces_the_pool() {
     let cluster = &mut cluster_of(&generate(testing::layout(&[(1, 4)])));
-    cluster.start(CONFIRM);
+    cluster.serve(CONFIRM);
     cluster.kill_all();
-    cluster.ports.push(free_port());
-    cluster.drives = vec![cluster.drive_url(0, "d{1...4}"), cluster.drive_url(1, "d{5...8}")];
-    cluster.start(&["--confirm", "pools"]);
+    cluster.addresses.push(basalt_harness::free_address().unwrap());
+    cluster.drives =
+        vec![cluster.drive_url(0, "data/d{1...4}"), cluster.drive_url(1, "data/d{5...8}")];
+    cluster.serve(&["--confirm", "pools"]);
     read_all(cluster);
     let decommission = Request::new("POST", "minio", "admin/v3/pools/decommission")
         .query(&[("by-id", "true"), ("pool", "0")]);
     let refusal = String::from_utf8(cluster.call(&decommission).body).unwrap();
     assert!(refusal.contains("MinIO"), "{refusal}");
     steps::convert(cluster);
-    cluster.wait_until("decommissioning", |cluster| cluster.call(&decommission).status == 200);
-    cluster.wait_until("an empty pool", |cluster| {
+    cluster.wait_for("decommissioning", || cluster.call(&decommission).status == 200);
+    cluster.wait_for("an empty pool", || {
         let pools = cluster.call(&Request::new("GET", "minio", "admin/v3/pools/list")).body;
         serde_json::from_slice::<Value>(&pools).unwrap()[0]["decommissionInfo"]["complete"] == true
     });
     cluster.kill_all();
-    cluster.ports.remove(0);
+    cluster.addresses.remove(0);
     cluster.drives.remove(0);
-    cluster.start(&[]);
+    cluster.serve(&[]);
     assert_eq!(cluster.call(&Request::new("GET", "photos", "absent")).status, 404);
     assert_eq!(cluster.status()["phase"], "converted");
     read_all(cluster);
@@ -293,8 +294,8 @@ fn a_drive_that_is_90_percent_full_is_converted() {
     for index in 0..3660 {
         fs::write(cluster.path(&format!("data/d1/large/{index}")), content(index)).unwrap();
     }
-    cluster.start(CONFIRM);
-    assert!(cluster.log(0).contains("gets small segments"));
+    cluster.serve(CONFIRM);
+    cluster.await_line(0, &["gets small segments"]);
     steps::convert(cluster);
     read_all(cluster);
     for index in (0..3660).step_by(100) {

@@ -7,7 +7,7 @@ use std::process::Command;
 use basalt_bench::s3::Request;
 use serde_json::Value;
 
-use crate::cluster::{CONFIRM, Cluster, succeed, wait_for};
+use crate::cluster::{CONFIRM, Cluster, succeed};
 use crate::steps::{self, FENCED, Killer, REVERTED};
 
 fn unpack(images: &Path, name: &str) -> Cluster {
@@ -28,12 +28,12 @@ fn unpack(images: &Path, name: &str) -> Cluster {
 
 fn compare(images: &Path, cluster: &Cluster, flags: &[&str]) {
     // The checker repeats no request, and some objects have a parity of only 1.
-    wait_for("all drives", || {
+    cluster.wait_for("all drives", || {
         let info = cluster.call(&Request::new("GET", "minio", "admin/v3/info")).body;
         serde_json::from_slice::<Value>(&info).unwrap()["backend"]["offlineDisks"] == 0
     });
     // The tier has a fixed port.
-    let (checker, url) = (images.join("check.py"), cluster.url(cluster.ports.len() - 1));
+    let (checker, url) = (images.join("check.py"), cluster.url(cluster.addresses.len() - 1));
     let turn = File::open(&checker).unwrap();
     if cluster.path("tier").exists() {
         turn.lock().unwrap();
@@ -53,19 +53,19 @@ fn run_all_steps(name: &str, arrange: fn(Cluster) -> Cluster) {
     steps::check(cluster, 0, "ucket");
     cluster.assert_unchanged(&original, &[]);
 
-    cluster.start(CONFIRM);
+    cluster.serve(CONFIRM);
     assert_eq!(cluster.call(&Request::new("PUT", "made-before-revert", "")).status, 200);
     killer.revert(cluster);
     cluster.assert_unchanged(&original, REVERTED);
 
     killer.take_over(cluster);
-    assert!(!cluster.log(0).contains("not Basalt data"));
     compare(&images, cluster, &[]);
+    assert!(!cluster.server(0).has_line(0, &["not Basalt data"]));
     cluster.assert_unchanged(&original, FENCED);
 
     killer.convert(cluster, "2MiB", |cluster| compare(&images, cluster, &[]));
     cluster.kill_all();
-    cluster.start(&[]);
+    cluster.serve(&[]);
     compare(&images, cluster, &["--finish"]);
 }
 

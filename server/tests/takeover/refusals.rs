@@ -16,7 +16,7 @@ const TWO_POOLS: &[u8] =
 fn assert_refused(cluster: &mut Cluster, expected: &str) {
     let original = cluster.files();
     steps::check(cluster, 1, expected);
-    cluster.begin(CONFIRM);
+    cluster.begin_all(CONFIRM);
     cluster.expect_exit(1, expected);
     cluster.assert_unchanged(&original, &[]);
 }
@@ -84,17 +84,17 @@ fn a_bucket_with_the_name_of_one_of_basalts_files() {
 fn a_takeover_needs_confirmation_credentials_and_a_stopped_minio() {
     let cluster = &mut cluster_of(&generate(testing::plain_layout()));
     let original = cluster.files();
-    cluster.begin(&[]);
+    cluster.begin_all(&[]);
     cluster.expect_exit(1, "--confirm minio");
 
     let minio = File::open(cluster.path("data/d1/.minio.sys/format.json")).unwrap();
     minio.lock_shared().unwrap();
     steps::check(cluster, 0, "ucket");
-    cluster.begin(CONFIRM);
+    cluster.begin_all(CONFIRM);
     cluster.expect_exit(1, "MinIO is still running");
 
     cluster.environment.retain(|name, _| !name.starts_with("MINIO_ROOT"));
-    cluster.begin(CONFIRM);
+    cluster.begin_all(CONFIRM);
     cluster.expect_exit(2, "root credentials are not set");
     cluster.assert_unchanged(&original, &[]);
 }
@@ -104,11 +104,11 @@ fn another_deployment_takes_nothing_over() {
     let cluster = &mut cluster_of(&generate(testing::layout(&[(1, 4)])));
     let original = cluster.files();
     cluster.drives = vec!["new{1...4}".into()];
-    cluster.start(CONFIRM);
+    cluster.serve(CONFIRM);
     fail(&mut cluster.minio(&["revert"]), "not taken over");
     cluster.kill_all();
     cluster.drives.push("data/d{1...4}".into());
-    cluster.begin(CONFIRM);
+    cluster.begin_all(CONFIRM);
     cluster.expect_exit(1, "holds a MinIO drive");
     cluster.assert_unchanged(&original, &[]);
 }

@@ -35,7 +35,7 @@ impl Killer {
     /// Kills at least one node, within the given time.
     fn kill_some(&mut self, cluster: &mut Cluster, millis_max: u64) {
         self.pause(millis_max);
-        let nodes = cluster.ports.len();
+        let nodes = cluster.addresses.len();
         let victims = 1 + self.below((1 << nodes) - 1);
         (0..nodes).filter(|node| victims >> node & 1 == 1).for_each(|node| cluster.kill(node));
     }
@@ -49,11 +49,11 @@ impl Killer {
             ("basalt.data-holds-your-objects.txt", 2000),
             ("basalt.data", 3000),
         ] {
-            cluster.begin(CONFIRM);
-            cluster.wait_until(file, |cluster| cluster.path("data/d1").join(file).exists());
+            cluster.begin_all(CONFIRM);
+            cluster.wait_for(file, || cluster.path("data/d1").join(file).exists());
             self.kill_some(cluster, millis_max);
         }
-        cluster.start(&[]);
+        cluster.serve(&[]);
     }
 
     /// Kills everything during a revert, and completes it as the guide says.
@@ -75,17 +75,17 @@ impl Killer {
     pub(crate) fn convert(&mut self, cluster: &mut Cluster, limit: &str, check: impl Fn(&Cluster)) {
         succeed(&mut cluster.minio(&["convert", "start", "--limit", limit]));
         fail(&mut cluster.minio(&["revert"]), "conversion has");
-        cluster.wait_until("progress", |cluster| cluster.status()["convertedKeys"] != 0);
+        cluster.wait_for("progress", || cluster.status()["convertedKeys"] != 0);
         for _ in 0..2 {
             self.kill_some(cluster, 1500);
-            cluster.start(&[]);
+            cluster.serve(&[]);
             check(cluster);
         }
         succeed(&mut cluster.minio(&["convert", "start"]));
         self.pause(1500);
         cluster.kill_all();
         fail(&mut cluster.offline_revert(), "conversion has started");
-        cluster.start(&[]);
+        cluster.serve(&[]);
         convert(cluster);
     }
 }
@@ -93,7 +93,7 @@ impl Killer {
 /// Converts to the end, and checks that MinIO's buckets are left empty.
 pub(crate) fn convert(cluster: &mut Cluster) {
     succeed(&mut cluster.minio(&["convert", "start"]));
-    cluster.wait_until("the end of conversion", |cluster| {
+    cluster.wait_for("the end of conversion", || {
         let status = cluster.call(&basalt_bench::s3::Request::new(
             "GET",
             "minio",
@@ -110,8 +110,10 @@ pub(crate) fn convert(cluster: &mut Cluster) {
 
 /// Runs `basalt minio check` on every node.
 pub(crate) fn check(cluster: &mut Cluster, code: i32, expected: &str) {
-    for node in 0..cluster.ports.len() {
-        cluster.spawn(node, &["minio", "check", "--port-offset", "1"]);
+    for node in 0..cluster.addresses.len() {
+        let mut command = cluster.command(&["minio", "check", "--port-offset", "1", "--address"]);
+        command.arg(cluster.addresses[node].to_string()).args(&cluster.drives);
+        cluster.spawn(node, &mut command);
     }
     cluster.expect_exit(code, expected);
 }

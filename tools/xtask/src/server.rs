@@ -1,25 +1,19 @@
-//! A server under test: started as a child process on a loopback port, watched by its log lines
-//! and health endpoints, killed when dropped.
+//! The program, command line and environment with which a task starts a [`Server`].
 //!
 //! Any program with this command line works: `PROGRAM server --address HOST:PORT DRIVES`.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpListener};
+use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
+pub(crate) use basalt_harness::{Server, bytes_of, free_address};
 
 use crate::authority::Authority;
 use crate::command;
-use crate::s3::{Client, Credentials, Request};
-
-/// A server that was asked to stop has this long.
-const STOP_LIMIT: Duration = Duration::from_secs(30);
+use crate::s3::{Access, Client, Credentials};
 
 /// How many directories, and how many of them can be lost when everything is settled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -123,11 +117,13 @@ impl Launch {
     }
 
     pub(crate) fn client(&self, timeout: Duration) -> Client {
-        let client = Client::new(self.address, &self.credentials, timeout);
-        match &self.authority {
-            Some(authority) => client.trusting(authority.trust.clone()),
-            None => client,
-        }
+        self.root().connect(timeout)
+    }
+
+    fn root(&self) -> basalt_harness::Client {
+        let trust = self.authority.as_ref().map(|authority| authority.trust.clone());
+        let access = Access { trust, ..Access::new(self.credentials.clone()) };
+        basalt_harness::Client { address: self.address, access }
     }
 
     pub(crate) fn start(&self) -> Result<Server> {
@@ -143,7 +139,7 @@ impl Launch {
         if let Some(authority) = &self.authority {
             command.arg("--certs-dir").arg(&authority.server_folder);
         }
-        let mut child = command
+        command
             .args(&self.drives)
             .env("MINIO_ROOT_USER", &self.credentials.access)
             .env("MINIO_ROOT_PASSWORD", &self.credentials.secret)
@@ -152,28 +148,9 @@ impl Launch {
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .with_context(|| format!("starting {}", self.program.display()))?;
-        let log = Arc::new(Log::create(&self.folder.join("server.log"))?);
-        let (stdout, stderr) =
-            (child.stdout.take().expect("piped"), child.stderr.take().expect("piped"));
-        log.follow(stdout);
-        log.follow(stderr);
-        Ok(Server { child, launch: self.clone(), log, started: Instant::now() })
+            .stderr(Stdio::piped());
+        Server::spawn(&mut command, self.root(), Some(&self.folder.join("server.log")))
     }
-}
-
-/// A loopback port that was free a moment ago, outside the range that outgoing connections use.
-pub(crate) fn free_address() -> Result<SocketAddr> {
-    let mut random = crate::random::Random::new(crate::random::fresh_seed(), 0);
-    for _ in 0..100 {
-        let port = 10_000 + random.below(20_000) as u16;
-        if let Ok(listener) = TcpListener::bind(("127.0.0.1", port)) {
-            return listener.local_addr().context("a bound address");
-        }
-    }
-    bail!("no free port between 10000 and 30000 on 127.0.0.1")
 }
 
 /// The server program: the one named, or `basalt` built from this repository.
@@ -194,226 +171,9 @@ pub(crate) fn built_program() -> PathBuf {
     folder.join("release/basalt")
 }
 
-/// What the server has printed, line by line with the time of arrival, also kept in a file.
-struct Log {
-    lines: Mutex<Vec<(Instant, String)>>,
-    arrived: Condvar,
-    file: Mutex<File>,
-}
-
-impl Log {
-    fn create(path: &Path) -> Result<Self> {
-        let file = OpenOptions::new().create(true).append(true).open(path);
-        let file = file.with_context(|| format!("opening {}", path.display()))?;
-        Ok(Self { lines: Mutex::default(), arrived: Condvar::new(), file: Mutex::new(file) })
-    }
-
-    /// Reads a pipe to its end, that is, until the server has died.
-    fn follow(self: &Arc<Self>, pipe: impl Read + Send + 'static) {
-        let log = Arc::clone(self);
-        thread::spawn(move || {
-            for line in BufReader::new(pipe).split(b'\n').map_while(Result::ok) {
-                let line = String::from_utf8_lossy(&line).into_owned();
-                let mut file = log.file.lock().unwrap_or_else(PoisonError::into_inner);
-                // The file is for people to read after a failure; no check depends on it.
-                let _best_effort = writeln!(file, "{line}");
-                drop(file);
-                log.lines
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .push((Instant::now(), line));
-                log.arrived.notify_all();
-            }
-        });
-    }
-}
-
-pub(crate) struct Server {
-    child: Child,
-    launch: Launch,
-    log: Arc<Log>,
-    started: Instant,
-}
-
-impl Server {
-    pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
-    }
-
-    /// Waits until the server reports ready and answers a signed request; returns how long that
-    /// took since its start.
-    pub(crate) fn await_ready(&mut self, limit: Duration) -> Result<Duration> {
-        let mut client = self.launch.client(limit);
-        loop {
-            if let Some(status) = self.child.try_wait()? {
-                bail!("the server ended with {status}: {}", self.last_lines());
-            }
-            let ready =
-                client.probe("/minio/health/ready").is_ok_and(|answer| answer.status == 200)
-                    && client
-                        .call(&Request::new("GET", "", ""))
-                        .is_ok_and(|answer| answer.status == 200);
-            let took = self.started.elapsed();
-            if ready {
-                return Ok(took);
-            }
-            ensure!(took < limit, "not ready after {} ms: {}", took.as_millis(), self.last_lines());
-            thread::sleep(Duration::from_millis(10));
-        }
-    }
-
-    /// What the server said it would take of memory.
-    pub(crate) fn memory_budget(&self) -> Option<u64> {
-        let lines = self.log.lines.lock().unwrap_or_else(PoisonError::into_inner);
-        lines.iter().find_map(|(_, line)| budget_of(line))
-    }
-
-    /// A moment in the log: only later lines count for [`Server::await_line`].
-    pub(crate) fn log_mark(&self) -> usize {
-        self.log.lines.lock().unwrap_or_else(PoisonError::into_inner).len()
-    }
-
-    /// Waits for a log line after `mark` that holds all of `parts`; returns the time of its arrival.
-    pub(crate) fn await_line(
-        &self,
-        mark: usize,
-        parts: &[&str],
-        limit: Duration,
-    ) -> Result<Instant> {
-        let deadline = Instant::now() + limit;
-        let mut lines = self.log.lines.lock().unwrap_or_else(PoisonError::into_inner);
-        loop {
-            if let Some(at) = find_line(&lines[mark..], parts) {
-                return Ok(at);
-            }
-            let left = deadline.saturating_duration_since(Instant::now());
-            ensure!(!left.is_zero(), "no log line with {parts:?} within {} s", limit.as_secs());
-            lines = self
-                .log
-                .arrived
-                .wait_timeout(lines, left)
-                .unwrap_or_else(PoisonError::into_inner)
-                .0;
-        }
-    }
-
-    pub(crate) fn has_line(&self, mark: usize, parts: &[&str]) -> bool {
-        let lines = self.log.lines.lock().unwrap_or_else(PoisonError::into_inner);
-        find_line(&lines[mark..], parts).is_some()
-    }
-
-    pub(crate) fn count_lines(&self, part: &str) -> usize {
-        let lines = self.log.lines.lock().unwrap_or_else(PoisonError::into_inner);
-        lines.iter().filter(|(_, line)| contains_word(line, part)).count()
-    }
-
-    /// Freezes the process, or thaws it.
-    pub(crate) fn signal(&self, signal: &str) -> Result<()> {
-        let pid = self.pid().to_string();
-        let sent = Command::new("kill").args([signal, &pid]).status();
-        ensure!(sent.context("sending a signal")?.success(), "{signal} was not sent to {pid}");
-        Ok(())
-    }
-
-    /// Waits for the process to end by itself.
-    pub(crate) fn await_end(&mut self, limit: Duration) -> Result<ExitStatus> {
-        let deadline = Instant::now() + limit;
-        loop {
-            if let Some(status) = self.child.try_wait()? {
-                return Ok(status);
-            }
-            ensure!(Instant::now() < deadline, "it did not end: {}", self.last_lines());
-            thread::sleep(Duration::from_millis(10));
-        }
-    }
-
-    /// SIGKILL, and the end of the process awaited: nothing of it acts any more.
-    pub(crate) fn kill(&mut self) -> Result<()> {
-        self.child.kill().context("killing the server")?;
-        self.child.wait().context("waiting for the killed server")?;
-        Ok(())
-    }
-
-    /// SIGTERM, upon which it finishes what is under way and ends well.
-    pub(crate) fn stop(mut self) -> Result<()> {
-        self.signal("-TERM")?;
-        let status = self.await_end(STOP_LIMIT)?;
-        ensure!(status.success(), "it ended with {status}: {}", self.last_lines());
-        Ok(())
-    }
-
-    /// Errors if the process has ended by itself.
-    pub(crate) fn ensure_alive(&mut self) -> Result<()> {
-        match self.child.try_wait()? {
-            None => Ok(()),
-            Some(status) => bail!("the server ended with {status}: {}", self.last_lines()),
-        }
-    }
-
-    pub(crate) fn last_lines(&self) -> String {
-        let lines = self.log.lines.lock().unwrap_or_else(PoisonError::into_inner);
-        let last = &lines[lines.len().saturating_sub(5)..];
-        let last: Vec<&str> = last.iter().map(|(_, line)| line.as_str()).collect();
-        format!("its last lines: {}", last.join(" / "))
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        // It may have ended already, which is as good.
-        let _ended = self.kill();
-    }
-}
-
-/// The bytes in the line of the start-up text that tells of memory.
-fn budget_of(line: &str) -> Option<u64> {
-    bytes_of(line.strip_prefix("Memory:")?.trim_start().strip_prefix("about ")?)
-}
-
-/// The amount that a text begins with, as the server writes one.
-pub(crate) fn bytes_of(text: &str) -> Option<u64> {
-    let mut words = text.split_whitespace();
-    let number: f64 = words.next()?.parse().ok()?;
-    let unit: u64 = match words.next()?.trim_end_matches(',') {
-        "B" => 1,
-        "KiB" => 1 << 10,
-        "MiB" => 1 << 20,
-        "GiB" => 1 << 30,
-        "TiB" => 1 << 40,
-        _ => return None,
-    };
-    Some((number * unit as f64) as u64)
-}
-
-fn find_line(lines: &[(Instant, String)], parts: &[&str]) -> Option<Instant> {
-    let holds = |line: &str| parts.iter().all(|part| contains_word(line, part));
-    lines.iter().find(|(_, line)| holds(line)).map(|(at, _)| *at)
-}
-
-/// Whether `line` holds `part` and not merely something longer: `d1` is not in `d12`.
-fn contains_word(line: &str, part: &str) -> bool {
-    let ends = |rest: &str| !rest.starts_with(|next: char| next.is_ascii_alphanumeric());
-    line.match_indices(part).any(|(at, _)| ends(&line[at + part.len()..]))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_path_is_not_found_in_a_longer_one() {
-        assert!(contains_word("drive fenced path=/a/d1 reason=gone", "/a/d1"));
-        assert!(contains_word("\"/a/d12\" and \"/a/d1\"", "/a/d1"));
-        assert!(!contains_word("drive fenced path=/a/d12", "/a/d1"));
-    }
-
-    #[test]
-    fn the_budget_is_read_from_the_start_up_text() {
-        let line = "Memory:     about 2.5 GiB, including 572.2 MiB for each drive's index";
-        assert_eq!(budget_of(line), Some(5 << 29));
-        assert_eq!(budget_of("Capacity:   41.4 GiB usable"), None);
-        assert_eq!(budget_of("Memory:     about lots"), None);
-    }
 
     #[test]
     fn quorums_are_those_of_the_protocol() {

@@ -140,37 +140,63 @@ impl Client {
 
     /// Sends the rest of the body, and keeps the body of the answer.
     pub fn finish(&mut self, rest: &[u8]) -> Result<Answer, Unanswered> {
+        self.exchange(rest, true)
+    }
+
+    /// Returns a signed request for [`Client::call_raw`]. `target` is the path and query in canonical
+    /// form: encoded, sorted, and with `=` after every name.
+    pub fn sign(
+        &mut self,
+        method: &str,
+        target: &str,
+        headers: &[(&str, &str)],
+        payload: Payload<'_>,
+    ) -> Vec<u8> {
+        let target = target.split_once('?').unwrap_or((target, ""));
+        let body = self.sign_head(method, target, headers, payload);
+        [&self.head, body].concat()
+    }
+
+    /// Sends the bytes of a whole request unchanged, and keeps the body of the answer.
+    pub fn call_raw(&mut self, request: &[u8]) -> Result<Answer, Unanswered> {
+        self.exchange(request, !request.starts_with(b"HEAD "))
+    }
+
+    fn exchange(&mut self, bytes: &[u8], has_body: bool) -> Result<Answer, Unanswered> {
         let mut body = Vec::new();
         let mut sink = |piece: &[u8]| body.extend_from_slice(piece);
-        let answer = self.connection.exchange(&mut Vec::new(), rest, true, &mut sink)?;
+        let answer = self.connection.exchange(&mut Vec::new(), bytes, has_body, &mut sink)?;
         Ok(Answer { body, ..answer })
     }
 
-    /// Signs a request and keeps its head for sending; returns its body.
     fn prepare_head<'a>(&mut self, request: &Request<'a>) -> &'a [u8] {
-        let (body, hash) = match request.payload {
+        let (path, query) = request.target();
+        self.sign_head(request.method, (&path, &query), request.headers, request.payload)
+    }
+
+    /// Signs a request and keeps its head for sending; returns its body.
+    fn sign_head<'a>(
+        &mut self,
+        method: &str,
+        (path, query): (&str, &str),
+        headers: &[(&str, &str)],
+        payload: Payload<'a>,
+    ) -> &'a [u8] {
+        let (body, hash) = match payload {
             Payload::Unsigned(body) => (body, UNSIGNED),
             Payload::Hashed(body, hash) => (body, hash),
         };
-        let (path, query) = request.target();
         let token = self.session_token.as_deref().map(|token| ("x-amz-security-token", token));
-        let headers = [request.headers, token.as_slice()].concat();
-        let signed = Signed {
-            method: request.method,
-            path: &path,
-            query: &query,
-            host: &self.host,
-            payload_hash: hash,
-            headers: &headers,
-        };
+        let headers = [headers, token.as_slice()].concat();
+        let signed =
+            Signed { method, path, query, host: &self.host, payload_hash: hash, headers: &headers };
         let signature = self.signer.sign(&signed, OffsetDateTime::now_utc());
         let mut head = String::with_capacity(512);
         let mark = if query.is_empty() { "" } else { "?" };
         let _infallible = write!(
             head,
-            "{} {path}{mark}{query} HTTP/1.1\r\nhost: {}\r\nx-amz-content-sha256: {hash}\r\n\
+            "{method} {path}{mark}{query} HTTP/1.1\r\nhost: {}\r\nx-amz-content-sha256: {hash}\r\n\
              x-amz-date: {}\r\nauthorization: {}\r\ncontent-length: {}\r\n",
-            request.method,
             self.host,
             signature.date,
             signature.authorization,
@@ -198,14 +224,7 @@ impl Client {
 
     /// One unsigned request outside S3: health and metrics.
     pub fn probe(&mut self, path: &str) -> Result<Answer, Unanswered> {
-        self.head.clear();
-        let head = format!("GET {path} HTTP/1.1\r\nhost: {}\r\n\r\n", self.host);
-        self.head.extend_from_slice(head.as_bytes());
-        let mut body = Vec::new();
-        let mut sink = |piece: &[u8]| body.extend_from_slice(piece);
-        let mut answer = self.connection.exchange(&mut self.head, b"", true, &mut sink)?;
-        answer.body = body;
-        Ok(answer)
+        self.call_raw(format!("GET {path} HTTP/1.1\r\nhost: {}\r\n\r\n", self.host).as_bytes())
     }
 
     /// Every key of a bucket, page by page.

@@ -36,10 +36,10 @@ def wait_until(what: str, condition: Callable[[], object]) -> None:
 
 
 def free_ports(count: int) -> list[int]:
-    """Picks ports below the ephemeral range, so that no connection takes the port of a stopped node."""
+    """Picks ports that no outgoing connection and no other test suite takes from a stopped node."""
     ports: set[int] = set()
     while len(ports) < count:
-        port = random.randrange(10_000, 30_000)
+        port = random.randrange(10_000, 11_000)
         with suppress(OSError), socket.create_server((LOOPBACK, port)):
             ports.add(port)
     return list(ports)

@@ -114,14 +114,7 @@ impl Ground {
 
     /// Loopback ports, for nodes that are never cut off.
     pub(crate) fn of_ports(nodes: usize) -> Result<Self> {
-        Ok(Self::Loopback(free_addresses(nodes)?))
-    }
-
-    /// Two grounds on one machine, of nodes that differ by their ports alone.
-    pub(crate) fn two_of_ports(nodes: usize) -> Result<[Self; 2]> {
-        let mut ports = free_addresses(2 * nodes)?;
-        let others = ports.split_off(nodes);
-        Ok([Self::Loopback(ports), Self::Loopback(others)])
+        Ok(Self::Loopback((0..nodes).map(|_| free_address()).collect::<Result<_>>()?))
     }
 
     pub(crate) fn can_be_cut(&self) -> bool {
@@ -226,17 +219,6 @@ impl Network {
         command.arg(&enter[1]).arg("ip").args(arguments);
         command::output(&mut command, LIMIT).map(|_| ())
     }
-}
-
-fn free_addresses(count: usize) -> Result<Vec<SocketAddr>> {
-    let mut addresses = Vec::new();
-    while addresses.len() < count {
-        let address = free_address()?;
-        if !addresses.contains(&address) {
-            addresses.push(address);
-        }
-    }
-    Ok(addresses)
 }
 
 fn own_address(node: usize) -> [u8; 4] {

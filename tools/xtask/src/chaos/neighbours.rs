@@ -32,7 +32,8 @@ pub(crate) fn run(program: &Path, folder: &Path, seed: u64) -> Verdict {
     let mut verdict = Verdict::default();
     let ended = (|| {
         let mut fleets = Vec::new();
-        for (name, ground) in BUCKETS.into_iter().zip(Ground::two_of_ports(SHAPE.nodes)?) {
+        for name in BUCKETS {
+            let ground = Ground::of_ports(SHAPE.nodes)?;
             fleets.push(Fleet::new(program, &folder.join(name), SHAPE, ground)?);
         }
         for fleet in &mut fleets {

@@ -3,9 +3,10 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Command};
+use std::process::Command;
 
 use anyhow::{Context, Result, bail};
+use basalt_harness::KillOnDrop;
 use serde_json::{Value, json};
 
 use super::LIMIT;
@@ -16,7 +17,7 @@ use crate::{command, server};
 pub(super) const PAGES: [&str; 3] = ["cluster", "node", "bucket"];
 
 pub(super) struct Prometheus {
-    child: Child,
+    _process: KillOnDrop,
     client: Client,
 }
 
@@ -54,7 +55,7 @@ impl Prometheus {
             .spawn()
             .context("starting prometheus")?;
         let nobody = Credentials { access: String::new(), secret: String::new() };
-        Ok(Self { child, client: Client::new(address, &nobody, LIMIT) })
+        Ok(Self { _process: KillOnDrop(child), client: Client::new(address, &nobody, LIMIT) })
     }
 
     /// Those of the queries that give no number now.
@@ -73,11 +74,5 @@ impl Prometheus {
             }
         }
         Ok(empty)
-    }
-}
-
-impl Drop for Prometheus {
-    fn drop(&mut self) {
-        let _ended = self.child.kill().and_then(|()| self.child.wait());
     }
 }

@@ -1,0 +1,17 @@
+//! Starts and watches server processes, for `server/tests` and `cargo xtask`.
+//!
+//! A [`Server`] is one process, and returns errors. A [`Cluster`] is the servers and the directory of
+//! one test, and panics instead. Requests use the S3 client of `basalt-bench`, which shares no code
+//! with the server's signature check.
+#![expect(clippy::disallowed_methods, reason = "real processes run in real time")]
+
+mod client;
+mod cluster;
+mod log;
+mod ports;
+mod server;
+
+pub use client::{Client, expect_ok, text};
+pub use cluster::{Cluster, ROOT, SECRET, USER, Variables};
+pub use ports::free_address;
+pub use server::{KillOnDrop, Server, bytes_of};
