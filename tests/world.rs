@@ -16,7 +16,6 @@ pub mod clients;
 mod convergence;
 pub mod decommission;
 pub mod degraded;
-pub mod drive_location;
 pub mod history;
 pub mod inspect;
 pub mod invariants;
@@ -48,6 +47,7 @@ use basalt_engine::sim::{Latency, Prng, SimRuntime, Simulation};
 use basalt_net::quorum::Quorums;
 use basalt_store::{Error, Versioning, VersioningExclusions};
 
+pub use basalt_cluster::simulated as drive_location;
 use clients::{Client, Shared};
 use convergence::{come_to_rest, judge_buckets, write_to_every_bucket};
 use drive_location::Place;

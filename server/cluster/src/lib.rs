@@ -15,6 +15,8 @@ pub mod peers;
 pub mod positions;
 pub mod runner;
 pub mod shutdown;
+#[cfg(feature = "testing")]
+pub mod simulated;
 pub mod supervisor;
 pub mod takeover;
 pub mod workers;

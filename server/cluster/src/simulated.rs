@@ -7,12 +7,13 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use basalt_cluster::format::{Identity, LocationContents};
-use basalt_cluster::supervisor::DriveLocation;
 use basalt_engine::Error;
 use basalt_engine::sim::{Latency, SimDisk, SimRuntime, SimStorage};
 use basalt_engine::superblock::Copies;
 use basalt_engine::units::{BlockCount, DriveIndex};
+
+use crate::format::{Identity, LocationContents};
+use crate::supervisor::DriveLocation;
 
 /// What one drive's place holds.
 pub struct Place {
