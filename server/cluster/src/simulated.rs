@@ -8,6 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use basalt_engine::Error;
+use basalt_engine::seam::Random;
 use basalt_engine::sim::{Latency, SimDisk, SimRuntime, SimStorage};
 use basalt_engine::superblock::Copies;
 use basalt_engine::units::{BlockCount, DriveIndex};
@@ -18,8 +19,8 @@ use crate::supervisor::DriveLocation;
 /// What one drive's place holds.
 pub struct Place {
     name: String,
-    /// Seeds of the disks that are put here, one after the other.
-    seed: Cell<u64>,
+    /// Seeds of the disks that are put here, one after the other. With `None`, the runtime draws them.
+    seed: Cell<Option<u64>>,
     length_max: BlockCount,
     latency: Latency,
     contents: RefCell<Contents>,
@@ -49,7 +50,7 @@ impl Place {
     pub fn new(name: String, seed: u64, length_max: BlockCount, latency: Latency) -> Self {
         Self {
             name,
-            seed: Cell::new(seed),
+            seed: Cell::new(Some(seed)),
             length_max,
             latency,
             contents: RefCell::new(Contents::Blank),
@@ -61,6 +62,12 @@ impl Place {
             given_up: Cell::new(false),
             hasty_operator: Cell::new(false),
         }
+    }
+
+    /// A location whose operator marks it for replacement whenever it is empty.
+    pub fn attended(name: String, length_max: BlockCount) -> Self {
+        let place = Self::new(name, 0, length_max, Latency::default());
+        Self { seed: Cell::new(None), hasty_operator: Cell::new(true), ..place }
     }
 
     pub fn disk(&self) -> Option<SimDisk> {
@@ -154,9 +161,9 @@ impl Place {
         }
     }
 
-    fn next_seed(&self) -> u64 {
-        let seed = self.seed.get();
-        self.seed.set(seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1));
+    fn next_seed(&self, runtime: &SimRuntime) -> u64 {
+        let Some(seed) = self.seed.get() else { return runtime.random_u64() };
+        self.seed.set(Some(seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1)));
         seed
     }
 }
@@ -233,7 +240,7 @@ impl DriveLocation for SimDriveLocation {
             return Err(Error::Unavailable { reason: "the directory is not there" });
         }
         self.place.given_up.set(false);
-        let disk = SimDisk::new(self.place.next_seed(), self.place.length_max);
+        let disk = SimDisk::new(self.place.next_seed(&self.runtime), self.place.length_max);
         disk.set_latency(self.place.latency.clone());
         *self.place.contents.borrow_mut() = Contents::Disk(disk.clone());
         Ok(disk.open(&self.runtime))

@@ -160,7 +160,7 @@ impl Nemesis {
                 world.pause_up_to(DURATION_MAX).await;
                 disk.release();
             }
-            Fault::ReplacedDrive if is_first => slots[world.below(slots.len())].replace(),
+            Fault::ReplacedDrive if is_first => slots[world.below(slots.len())].exchange(),
             Fault::Crash | Fault::PowerCut | Fault::AddedPool => {
                 node.kill();
                 match fault {
