@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::time::Duration;
 
-use basalt_bench::s3::{Answer, Client, Trust, Unanswered};
 use basalt_harness::{Cluster, free_address, text};
 
 const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
@@ -227,21 +226,40 @@ fn a_server_whose_log_nobody_reads_serves_and_stops() {
     cluster.stop(0);
 }
 
-/// Writes a fresh certificate for localhost and its key into `directory`; returns trust in it alone.
-fn write_certificate(directory: &Path) -> Trust {
+/// Writes a fresh certificate for localhost and its key into `directory`; returns the certificate.
+fn write_certificate(directory: &Path) -> rustls::pki_types::CertificateDer<'static> {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("made");
     // The key first: a pair that does not match is reported, and looked at again once it changes.
     std::fs::write(directory.join("private.key"), made.signing_key.serialize_pem())
         .expect("written");
     std::fs::write(directory.join("public.crt"), made.cert.pem()).expect("written");
-    Trust::in_authority(made.cert.der()).expect("a certificate")
+    made.cert.der().clone()
 }
 
-/// Sends a liveness check over a new TLS connection.
-fn ask_securely(cluster: &Cluster, trust: &Trust) -> Result<Answer, Unanswered> {
-    let address = format!("localhost:{}", cluster.addresses[0].port());
-    let client = Client::with_access(&address, &cluster.client(0).access, LIMIT);
-    client.trusting(trust.clone()).probe("/minio/health/live")
+/// Asks over TLS whether the server lives, trusting `certificate` alone. Unlike the shared client,
+/// this never resumes a session, and requires the server to close the connection cleanly.
+fn ask_securely(
+    address: &str,
+    certificate: &rustls::pki_types::CertificateDer<'static>,
+) -> std::io::Result<String> {
+    use std::io::{Read, Write};
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(certificate.clone()).expect("a certificate");
+    let provider = rustls::crypto::aws_lc_rs::default_provider();
+    let config = rustls::ClientConfig::builder_with_provider(provider.into())
+        .with_safe_default_protocol_versions()
+        .expect("versions")
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    let name = "localhost".try_into().expect("a name");
+    let connection = rustls::ClientConnection::new(config.into(), name).expect("made");
+    let socket = std::net::TcpStream::connect(address)?;
+    let mut stream = rustls::StreamOwned::new(connection, socket);
+    let request = "GET /minio/health/live HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
+    stream.write_all(request.as_bytes())?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer)?;
+    Ok(answer)
 }
 
 #[test]
@@ -251,12 +269,12 @@ fn https_is_served_where_certificates_are_and_changed_ones_are_taken_over() {
     let certificates = cluster.path("certs");
     std::fs::create_dir(&certificates).unwrap();
     let first = write_certificate(&certificates);
-    let address = cluster.addresses[0];
+    let address = cluster.addresses[0].to_string();
     let said = cluster.start(&["d{1...4}", "--certs-dir", "certs"]);
     assert!(said.contains(&format!("https://{address}")), "{said}");
-    assert_eq!(ask_securely(&cluster, &first).unwrap().status, 200);
+    assert!(ask_securely(&address, &first).unwrap().starts_with("HTTP/1.1 200 "));
 
-    let mut plain = std::net::TcpStream::connect(address).unwrap();
+    let mut plain = std::net::TcpStream::connect(&address).unwrap();
     plain.write_all(b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
     let mut answer = String::new();
     plain.read_to_string(&mut answer).unwrap();
@@ -266,7 +284,7 @@ fn https_is_served_where_certificates_are_and_changed_ones_are_taken_over() {
     // Every core takes it over for itself, and a connection may come to any of them.
     let (mut in_a_row, mut refused) = (0, 0);
     while in_a_row < 16 {
-        if ask_securely(&cluster, &second).is_ok() {
+        if ask_securely(&address, &second).is_ok() {
             in_a_row += 1;
         } else {
             (in_a_row, refused) = (0, refused + 1);
