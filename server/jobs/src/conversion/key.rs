@@ -261,10 +261,7 @@ impl KeyConversion<'_> {
                         Some(digests) => digests,
                         None => Box::pin(copy.digest_files()).await?,
                     };
-                    let (key, record) = (at.clone(), record.clone());
-
-                    let object =
-                        get::Object { key, name: None, record, copy: found.copy, in_minio: None };
+                    let object = get::Object::new(at.clone(), None, record.clone(), found.copy);
                     if copy.reads_back(&object, &digests).await? {
                         Box::pin(copy.end_upload(Some((&at, &object.record)))).await?;
                         return copy.confirm_files(&digests).await.map(|()| true);

@@ -61,6 +61,16 @@ impl Stub {
         }
     }
 
+    /// The inverse of [`Self::in_extension`]. It also removes the restore status.
+    pub(crate) fn remove_from(extension: &mut RecordExtension) -> Option<Self> {
+        let (stub, wrapped_key) = Self::of(extension)?;
+        if wrapped_key.is_empty() {
+            extension.transform = Transform::None;
+        }
+        extension.wrapped_key = wrapped_key;
+        Some(stub)
+    }
+
     pub fn encode_into(&self, out: &mut Vec<u8>) {
         out.put_u8(KIND);
         put_text(&self.tier, out);

@@ -1,11 +1,12 @@
 //! GET and HEAD: the record from a quorum of drives, the bytes from k of them.
 
-use basalt_engine::record::{Kind, PayloadForm, Record};
+use basalt_engine::record::{Kind, PayloadForm, Record, RecordExtension};
 use basalt_engine::units::{Key, Keyspace};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::Objects;
+use super::minio_read::MinioData;
 use super::routed::RoutedKey;
 use crate::api::{ObjectInfo, ObjectPart, StorageClass};
 use crate::encryption::RequestedEncryption;
@@ -15,7 +16,7 @@ use crate::format::metadata::{decode_with_hold, parts_in, read_checksums};
 use crate::format::minio_stub::MinioStub;
 use crate::format::parts;
 use crate::format::replication_status::VersionReplication;
-use crate::format::tier_stub::{Stub, restore_of, tier_of};
+use crate::format::tier_stub::{Stub, restore_of};
 use crate::minio::awaits_import;
 use crate::payload::body::ObjectBody;
 use crate::payload::tier::data::TieredData;
@@ -82,22 +83,20 @@ impl Objects {
         if object.record.etag().parts == 0 {
             return Ok(Vec::new());
         }
-        let table = match MinioStub::of(&object.record.extension()) {
-            Some(stub) => self.minio_part_table(object, stub).await?,
-            None => self.part_table(object).await?,
+        let table = match &object.location {
+            DataLocation::Minio(data) => self.minio_part_table(object, data).await?,
+            DataLocation::Drives | DataLocation::Tier(_) => self.part_table(object).await?,
         };
         // A missing table is no data loss: the record came from elsewhere.
         Ok(table.and_then(parts::decode).unwrap_or_default())
     }
 
-    pub(super) async fn part_table(
-        &self,
-        Object { key, record, .. }: &Object,
-    ) -> Result<Option<Bytes>> {
-        let payload_io = self.payload_io();
-        Ok(match (Stub::of(&record.extension()), parts_in(record.checksums())) {
-            (Some((stub, _)), None) => {
-                let data = Box::pin(TieredData::locate(&payload_io, key, record, stub)).await;
+    pub(super) async fn part_table(&self, object: &Object) -> Result<Option<Bytes>> {
+        let (Object { key, record, .. }, payload_io) = (object, self.payload_io());
+        Ok(match (object.tier_stub(), parts_in(record.checksums())) {
+            (Some(stub), None) => {
+                let data =
+                    Box::pin(TieredData::locate(&payload_io, key, record, stub.clone())).await;
                 Box::pin(data.manifest(&payload_io)).await?.map(|manifest| manifest.parts)
             }
             (None, _) if record.form() == PayloadForm::Manifest => {
@@ -181,7 +180,7 @@ impl Objects {
         let name = keeps_versions.then(|| version.name());
         let key = version.key(stored);
         let record = self.repair().readable(set, &key, version.record).await?;
-        let object = Object { key, name, record, copy: version.copy, in_minio: None };
+        let object = Object::new(key, name, record, version.copy);
         match self.requested_encryption() {
             Some(_) => self.with_customer_checksums(object).await,
             None => Ok(object),
@@ -189,20 +188,22 @@ impl Objects {
     }
 
     /// Opens `span` of an object. Every read of an object's bytes starts here.
-    async fn body(&self, mut object: Object, span: Span) -> Result<ObjectBody> {
+    async fn body(&self, object: Object, span: Span) -> Result<ObjectBody> {
         assert!(span.start <= span.end && span.end <= object.record.size());
-        if let Some(stub) = MinioStub::of(&object.record.extension()) {
-            return self.minio_body(&object, stub, span).await;
-        }
-        let (copy, Object { key, record, .. }) = (object.copy.take(), &object);
-        let (mut body, extension) = (ObjectBody::of(&self.payload_io(), key), record.extension());
-        match (envelope_of(&extension)?, &copy) {
+        let tier = match object.location {
+            DataLocation::Drives => None,
+            DataLocation::Tier(stub) => Some(stub),
+            DataLocation::Minio(ref data) => return self.minio_body(&object, data, span).await,
+        };
+        let (key, record, copy) = (&object.key, &object.record, object.copy);
+        let mut body = ObjectBody::of(&self.payload_io(), key);
+        match (envelope_of(&object.extension)?, &copy) {
             (Some(envelope), _) => body.decrypt_with(self.keyring().unwrap_key(&envelope).await?),
             (None, Some(copy)) => return Ok(body.in_memory(copy, span)),
             (None, None) => {}
         }
-        match Stub::of(&extension) {
-            Some((stub, _)) => Box::pin(body.on_tier(record, stub, span)).await,
+        match tier {
+            Some(stub) => Box::pin(body.on_tier(record, stub, span)).await,
             None => body.on_drives(
                 self.payload_io().parts_payloads(key, record).await?,
                 copy,
@@ -223,11 +224,45 @@ pub struct Object {
     pub record: Record,
     /// The payload, if it is stored with the record and was read with it.
     pub copy: Option<Bytes>,
-    /// MinIO's version, if the key awaits its import. The record is then not stored anywhere.
-    pub in_minio: Option<Box<basalt_minio::Version>>,
+    pub(super) location: DataLocation,
+    /// The record's extension without its tier stub.
+    extension: RecordExtension,
+}
+
+/// Where a version's data is read from, unless it has arrived inline with the record.
+#[derive(Clone)]
+pub(super) enum DataLocation {
+    Drives,
+    /// A tier, or a restored copy of the tier's data.
+    Tier(Stub),
+    /// MinIO's files, or a copy of them that is still in MinIO's encoding.
+    Minio(Box<MinioData>),
 }
 
 impl Object {
+    /// Decides where the data of `record` is. Attributes, parts and body all follow that decision.
+    pub fn new(key: Key, name: Option<VersionName>, record: Record, copy: Option<Bytes>) -> Self {
+        let mut extension = record.extension();
+        let tier = Stub::remove_from(&mut extension);
+        let location = match (MinioStub::of(&extension), tier) {
+            (None, None) => DataLocation::Drives,
+            (None, Some(stub)) => DataLocation::Tier(stub),
+            (Some(stub), tier) => {
+                DataLocation::Minio(Box::new(MinioData { stub, tier, unimported: None }))
+            }
+        };
+        Self { key, name, record, copy, location, extension }
+    }
+
+    /// The stub of a version that Basalt has moved to a tier.
+    pub(super) fn tier_stub(&self) -> Option<&Stub> {
+        match &self.location {
+            DataLocation::Drives => None,
+            DataLocation::Tier(stub) => Some(stub),
+            DataLocation::Minio(data) => data.tier.as_ref(),
+        }
+    }
+
     /// The key as clients name it.
     pub(super) fn name_bytes(&self) -> Bytes {
         archived_in(&self.key).map_or_else(|| self.key.name_bytes(), |(key, _)| key.name_bytes())
@@ -238,9 +273,15 @@ impl Object {
         let record = &self.record;
         assert_eq!(record.kind(), Kind::Data);
         let (metadata, tags, is_hold_off) = decode_with_hold(record.metadata()).unwrap_or_default();
-        let extension = record.extension();
-        let envelope = envelope_of(&extension)
-            .unwrap_or_else(|_| MinioStub::of(&extension)?.envelope(&self.name_bytes()));
+        let (extension, tier_stub) = (&self.extension, self.tier_stub());
+        let (envelope, minio_tier) = match &self.location {
+            DataLocation::Minio(data) => {
+                (data.stub.envelope(&self.name_bytes()), data.stub.tier.as_ref())
+            }
+            DataLocation::Drives | DataLocation::Tier(_) => {
+                (envelope_of(extension).unwrap_or_default(), None)
+            }
+        };
         let is_held = extension.protection.is_held;
         let checksums = read_checksums(record.checksums(), || match asked? {
             RequestedEncryption::Customer(key) => envelope.as_ref()?.open(&key.0),
@@ -257,8 +298,8 @@ impl Object {
             tags,
             protection: extension.protection,
             stamps: VersionReplication::of(record.metadata()).stamps,
-            tier: tier_of(&extension).or_else(|| MinioStub::of(&extension)?.tier),
-            restore: restore_of(&extension),
+            tier: tier_stub.map(|stub| &stub.tier).or(minio_tier).cloned(),
+            restore: tier_stub.and_then(|_| restore_of(&record.extension())),
             legal_hold: (is_held || is_hold_off).then_some(is_held),
             envelope,
             checksums: checksums.unwrap_or_default(),

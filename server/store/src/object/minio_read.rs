@@ -12,7 +12,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::future::LocalBoxFuture;
 
 use super::Objects;
-use super::get::Object;
+use super::get::{DataLocation, Object};
 use crate::api::Body;
 use crate::encryption::RequestedEncryption;
 use crate::error::{Error, Result};
@@ -27,10 +27,20 @@ use crate::rules::NS_PER_MS;
 use crate::span::Span;
 use crate::version::VersionName;
 
+/// What a lookup has found out about a version in MinIO's encoding.
+#[derive(Clone)]
+pub(super) struct MinioData {
+    pub stub: MinioStub,
+    /// The tier stub, if Basalt has moved the converted payloads to a tier.
+    pub tier: Option<Stub>,
+    /// MinIO's version, if the key awaits its import. The record is then not stored anywhere.
+    pub unimported: Option<Box<Version>>,
+}
+
 /// Where a version in MinIO's encoding has its stored bytes.
 enum Location {
     Files(Box<Version>),
-    Converted(Object),
+    Converted(Box<Object>),
 }
 
 impl Objects {
@@ -62,38 +72,39 @@ impl Objects {
                 });
             }
             let keys = minio.deployment()?.keys();
-            Ok(Some(Object {
-                key: key.clone(),
-                name: (known.keeps_versions || version.id.is_some()).then_some(own_name),
-                record: Record::encode(&records::fields_of((bucket, key.name()), &version, keys)?),
-                copy: None,
-                in_minio: Some(Box::new(version)),
-            }))
+            let name = (known.keeps_versions || version.id.is_some()).then_some(own_name);
+            let record = Record::encode(&records::fields_of((bucket, key.name()), &version, keys)?);
+            let mut object = Object::new(key.clone(), name, record, None);
+            if let DataLocation::Minio(data) = &mut object.location {
+                data.unimported = Some(Box::new(version));
+            }
+            Ok(Some(object))
         })
     }
 
     /// Adds the checksums that MinIO encrypted with the request's SSE-C key.
     pub(super) fn with_customer_checksums(
         &self,
-        object: Object,
+        mut object: Object,
     ) -> LocalBoxFuture<'_, Result<Object>> {
         Box::pin(async move {
             let Some(RequestedEncryption::Customer(customer)) = self.requested_encryption() else {
                 return Ok(object);
             };
-            let Some(stub) = MinioStub::of(&object.record.extension()) else { return Ok(object) };
-            let envelope = stub.envelope(&object.name_bytes());
+            let DataLocation::Minio(data) = &object.location else { return Ok(object) };
+            let envelope = data.stub.envelope(&object.name_bytes());
             let Some(key) = envelope.and_then(|envelope| envelope.open(&customer.0)) else {
                 return Ok(object);
             };
-            let Some(descriptor) = self.descriptor(&self.locate(&object, &stub).await?).await?
+            let Some(descriptor) = self.descriptor(&self.locate(&object, data).await?).await?
             else {
                 return Ok(object);
             };
             let checksums = records::checksums_of(&descriptor.encoding, Some(key.bytes()))?;
             let fields =
                 Fields { checksums: encode_checksums(&checksums), ..object.record.fields() };
-            Ok(Object { record: Record::encode(&fields), ..object })
+            object.record = Record::encode(&fields);
+            Ok(object)
         })
     }
 
@@ -101,13 +112,13 @@ impl Objects {
     pub(super) fn minio_part_table<'a>(
         &'a self,
         object: &'a Object,
-        stub: MinioStub,
+        data: &'a MinioData,
     ) -> LocalBoxFuture<'a, Result<Option<Bytes>>> {
         Box::pin(async move {
-            let location = self.locate(object, &stub).await?;
+            let location = self.locate(object, data).await?;
             match (self.descriptor(&location).await?, &location) {
                 (Some(descriptor), _) => {
-                    let key = self.object_key(object, &stub, &location).await?;
+                    let key = self.object_key(object, &data.stub, &location).await?;
                     records::part_table(&descriptor.encoding, key.as_ref()).map(Some)
                 }
                 (None, Location::Converted(plain)) => self.part_table(plain).await,
@@ -119,26 +130,26 @@ impl Objects {
     pub(super) fn minio_body<'a>(
         &'a self,
         object: &'a Object,
-        stub: MinioStub,
+        data: &'a MinioData,
         span: Span,
     ) -> LocalBoxFuture<'a, Result<ObjectBody>> {
         Box::pin(async move {
-            let location = self.locate(object, &stub).await?;
+            let location = self.locate(object, data).await?;
             let descriptor = match (self.descriptor(&location).await?, &location) {
                 (Some(descriptor), _) => descriptor,
                 (None, Location::Converted(plain)) => return self.raw_body(plain, span).await,
                 (None, Location::Files(_)) => unreachable!("the files have the descriptor"),
             };
-            let key = self.object_key(object, &stub, &location).await?;
+            let key = self.object_key(object, &data.stub, &location).await?;
             let (stored, decoder) =
                 descriptor.encoding.decoder(key.as_ref(), span.start..span.end)?;
-            let source = match (stub.tier, location) {
+            let source = match (data.stub.tier.clone(), location) {
                 (Some(tier), _) => StoredBytes::Tier { tier, name: descriptor.tier_object },
                 (None, Location::Converted(object)) => StoredBytes::Payloads(Box::new(
                     self.stored_bytes(&object, stored.clone()).await?,
                 )),
                 (None, Location::Files(version)) => {
-                    let (this, at) = (self.clone(), VersionAt::of(object, &stub.bucket));
+                    let (this, at) = (self.clone(), VersionAt::of(object, &data.stub.bucket));
                     let converted = Box::new(move |range| -> LocalBoxFuture<'static, _> {
                         let (this, at) = (this.clone(), at.clone());
                         Box::pin(async move {
@@ -155,14 +166,14 @@ impl Objects {
         })
     }
 
-    async fn locate(&self, object: &Object, stub: &MinioStub) -> Result<Location> {
-        if stub.converted.is_some() {
-            return Ok(Location::Converted(object.clone()));
+    async fn locate(&self, object: &Object, data: &MinioData) -> Result<Location> {
+        if data.stub.converted.is_some() {
+            return Ok(Location::Converted(Box::new(object.clone())));
         }
-        if let Some(version) = &object.in_minio {
+        if let Some(version) = &data.unimported {
             return Ok(Location::Files(version.clone()));
         }
-        let at = VersionAt::of(object, &stub.bucket);
+        let at = VersionAt::of(object, &data.stub.bucket);
         let found = self.minio().deployment()?.lookup(&at.bucket, &at.key).await;
         let is_it = |one: &Version| records::version_id((&at.bucket, &at.key), one) == at.id;
         let failure = match found.map(|found| found.versions.into_iter().find(is_it)) {
@@ -170,7 +181,7 @@ impl Objects {
             Ok(None) => basalt_minio::Error::Damaged("too few drives have the version".to_owned()),
             Err(error) => error,
         };
-        Ok(Location::Converted(self.converted(&at).await?.ok_or(failure)?))
+        Ok(Location::Converted(Box::new(self.converted(&at).await?.ok_or(failure)?)))
     }
 
     /// Reads a version again after its files have failed. `None` if it still needs them.
@@ -232,8 +243,8 @@ impl Objects {
     /// A span of a converted version's payloads, without decoding.
     pub async fn raw_body(&self, object: &Object, span: Span) -> Result<ObjectBody> {
         let (Object { key, record, copy, .. }, payload_io) = (object, self.payload_io());
-        match Stub::of(&record.extension()) {
-            Some((stub, _)) => ObjectBody::of(&payload_io, key).on_tier(record, stub, span).await,
+        match object.tier_stub().cloned() {
+            Some(stub) => ObjectBody::of(&payload_io, key).on_tier(record, stub, span).await,
             None => payload_io.plain_body(key, record, copy.clone(), span).await,
         }
     }
