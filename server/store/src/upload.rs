@@ -21,7 +21,7 @@ use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, Slot};
 use bytes::Bytes;
 
 use crate::api::bucket_config::{DefaultEncryption, Lock, Quota, RulesRevision};
-use crate::api::{Condition, Versioning};
+use crate::api::{Bucket, Condition, Versioning};
 use crate::bucket::{Buckets, BucketsState};
 use crate::encryption::envelope::Envelope;
 use crate::error::{Error, Result};
@@ -29,7 +29,7 @@ use crate::format::upload::{State, Upload};
 use crate::handle::Handle;
 use crate::keyring::{Keyring, KeyringState};
 use crate::minio::Minio;
-use crate::object::routed::retry_moved;
+use crate::object::routed::{RoutedKey, WritableKey, retry_moved};
 use crate::object::{Objects, ObjectsState};
 use crate::payload::{PayloadIo, PayloadState};
 use crate::placement::KeyLocation;
@@ -200,9 +200,14 @@ impl Uploads {
         key: &Bytes,
         id: &str,
     ) -> Result<(Self, UploadLocation)> {
+        let id = self.upload_id(bucket, key, id).await?;
+        self.upload_place(bucket, key, id).await
+    }
+
+    async fn upload_id(&self, bucket: &str, key: &Bytes, id: &str) -> Result<u128> {
         match parse_id(id) {
-            Ok(id) => self.upload_place(bucket, key, id).await,
-            Err(_) => self.minio_upload_named(bucket, key, id).await,
+            Ok(id) => Ok(id),
+            Err(_) => self.import_minio_upload(bucket, key, id).await,
         }
     }
 
@@ -214,14 +219,38 @@ impl Uploads {
         id: u128,
     ) -> Result<(Self, UploadLocation)> {
         let found = self.registers().bucket_for_key(bucket, key).await?;
-        let home = self.objects().route_to_write(bucket, key).await?;
+        let home = self.objects().route_when_open(bucket, key).await?;
+        let names = self.upload_at(&found, &home, key, id).await?;
+        Ok((self.with_scope(home.objects().scope()), names))
+    }
+
+    /// As [`Self::upload_named`], with the object's key ready for the new version.
+    async fn upload_to_complete(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        id: &str,
+    ) -> Result<(WritableKey, UploadLocation)> {
+        let id = self.upload_id(bucket, key, id).await?;
+        let found = self.registers().bucket_for_key(bucket, key).await?;
+        let home = self.objects().writable_key(&found, key).await?;
+        let names = self.upload_at(&found, &home, key, id).await?;
+        Ok((home, names))
+    }
+
+    async fn upload_at(
+        &self,
+        found: &Bucket,
+        home: &RoutedKey,
+        key: &Bytes,
+        id: u128,
+    ) -> Result<UploadLocation> {
         let names = UploadLocation::new(home.place, found.incarnation, key, id);
         let (versioning, quota) = (found.versioning_of(key), found.quota());
-        let replication = self.replication_queue().rules_for_key(&found, key).await?;
+        let replication = self.replication_queue().rules_for_key(found, key).await?;
         let (lock, encryption) = (found.lock.unwrap_or_default(), found.encryption.clone());
         let names = UploadLocation { revision: found.replication, ..names };
-        let routed = self.with_scope(home.objects().scope());
-        Ok((routed, UploadLocation { versioning, quota, lock, replication, encryption, ..names }))
+        Ok(UploadLocation { versioning, quota, lock, replication, encryption, ..names })
     }
 
     /// Runs a later step of a request, on the upload's new set if it has moved since it was routed.
@@ -232,7 +261,7 @@ impl Uploads {
         step: impl AsyncFn(&Self, &UploadLocation) -> Result<()>,
     ) -> Result<()> {
         retry_moved(async || {
-            let home = self.objects().route_to_write(bucket, names.object.name()).await?;
+            let home = self.objects().route_when_open(bucket, names.object.name()).await?;
             let names = UploadLocation { place: home.place, ..names.clone() };
             step(&self.with_scope(home.objects().scope()), &names).await
         })

@@ -129,7 +129,7 @@ impl Converter {
         let has_deleted_versions = match &source.now {
             Some(bucket) => {
                 self.queue_pending_deletes(bucket, key, found).await?;
-                let home = self.store.objects().route_to_write(&bucket.name, key).await?;
+                let home = self.store.objects().route_when_open(&bucket.name, key).await?;
                 let converter = &Self { store: self.store.with_scope(home.objects().scope()) };
                 let key = Key::new(Keyspace::Objects, bucket.incarnation, key);
                 let conversion = KeyConversion {

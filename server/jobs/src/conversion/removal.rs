@@ -39,7 +39,7 @@ impl SetConversion {
         });
         let hide = async |directory: &[u8]| {
             let home =
-                self.converter.store.objects().route_to_write(&bucket.name, directory).await?;
+                self.converter.store.objects().route_when_open(&bucket.name, directory).await?;
             let (registers, key) =
                 (home.registers(), Key::new(Keyspace::Objects, bucket.incarnation, directory));
             let read = registers.read_key(home.place.set, &key).await?;

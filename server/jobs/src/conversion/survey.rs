@@ -89,7 +89,8 @@ impl Converter {
         if found.versions.iter().any(is_pending)
             || lifecycle.is_some_and(|rules| may_expire(rules, key, &found.versions, tomorrow_ms))
         {
-            return self.store.objects().import_key(bucket, key).await.map(|()| Usage::default());
+            // This imports the key, so that replication and lifecycle find it.
+            return self.store.objects().writable_key(bucket, key).await.map(|_| Usage::default());
         }
         Ok(usage)
     }

@@ -12,7 +12,7 @@ use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex, Slot};
 use basalt_store::api::Bucket;
 use basalt_store::error::{Error, Result};
 use basalt_store::format::replication_status::VersionReplication;
-use basalt_store::object::routed::RoutedKey;
+use basalt_store::object::routed::{RoutedKey, WritableKey};
 use basalt_store::register::noncurrent::Version;
 use basalt_store::register::range::Range;
 use basalt_store::register::records::own_id;
@@ -187,7 +187,7 @@ impl Replication {
         Box::pin(async move {
             let object = Key::new(Keyspace::Objects, bucket.incarnation, key);
             let find = async |home: RoutedKey| pending_versions(&home, &object, ignored).await;
-            self.store.objects().write_routed(&bucket.name, key, find).await
+            self.store.objects().run_when_open(&bucket.name, key, find).await
         })
     }
 
@@ -246,10 +246,10 @@ impl Replication {
             replication_state.write(fields);
             Ok(())
         };
-        let write = async |home: RoutedKey| {
+        let write = async |home: WritableKey| {
             home.update_version_or_marker(&object, (true, true), Some(name), change).await
         };
-        match self.store.objects().write_routed(&bucket.name, key, write).await {
+        match self.store.objects().write_routed(bucket, key, write).await {
             Err(Error::NoSuchVersion) => Ok(()),
             written => written.map(drop),
         }

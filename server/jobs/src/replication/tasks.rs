@@ -244,10 +244,6 @@ impl Replication {
                     replication_state.arrived.retain(|target| named.contains(target));
                     replication_state.owed.extend(owed);
                 });
-                let noted = async {
-                    self.store.objects().import_key(bucket, key).await?;
-                    noted.await
-                };
                 match noted.await {
                     Err(Error::InvalidAnnex(why)) => {
                         tracing::warn!(

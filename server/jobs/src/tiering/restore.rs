@@ -17,7 +17,6 @@ use basalt_store::api::RestoreStatus;
 use basalt_store::error::{Error, Result};
 use basalt_store::format::minio_stub::MinioStub;
 use basalt_store::format::tier_stub::{Stub, restore_of, set_restore};
-use basalt_store::object::routed::RoutedKey;
 use basalt_store::object::update::ATTEMPTS;
 use basalt_store::rules::lifecycle::after_days;
 use basalt_store::version::VersionName;
@@ -120,10 +119,11 @@ impl Tiering {
                     set_restore(fields, status);
                 }
             };
-            let update = async |home: RoutedKey| {
-                home.update_version_from(&stored, *version, operation, change).await
-            };
-            match self.store.objects().write_routed(bucket, key, update).await {
+            let objects = self.store.objects();
+            match objects
+                .update_stored_version((bucket, &stored), *version, operation, change)
+                .await
+            {
                 Err(Error::NoSuchVersion | Error::IsMarker { .. }) => {
                     Err(Error::PreconditionFailed)
                 }

@@ -11,7 +11,6 @@ use basalt_store::Values;
 use basalt_store::error::{Error, Result};
 use basalt_store::format::tier_stub::Stub;
 use basalt_store::object::get::Object;
-use basalt_store::object::routed::RoutedKey;
 use basalt_store::payload::tier::TierRequest;
 use basalt_store::payload::tier::outages::Outages;
 use basalt_store::register::bucket_record::CachedBucket;
@@ -283,10 +282,8 @@ impl Tiering {
     async fn end_transition(&self, tier_reference: &TierReference) -> Result<()> {
         let TierReference { stub, incarnation, bucket, version, key } = tier_reference;
         let stored = Key::new(Keyspace::Objects, *incarnation, key);
-        let end = async |home: RoutedKey| {
-            home.update_version_from(&stored, *version, stub.id, |_| {}).await
-        };
-        match self.store.objects().write_routed(bucket, key, end).await {
+        let objects = self.store.objects();
+        match objects.update_stored_version((bucket, &stored), *version, stub.id, |_| {}).await {
             Err(Error::PreconditionFailed | Error::NoSuchVersion) => Ok(()),
             ended => ended,
         }

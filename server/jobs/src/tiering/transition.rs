@@ -10,7 +10,7 @@ use basalt_store::format::envelope::envelope_of;
 use basalt_store::format::manifest;
 use basalt_store::format::minio_stub::MinioStub;
 use basalt_store::format::tier_stub::Stub;
-use basalt_store::object::routed::RoutedKey;
+use basalt_store::object::routed::WritableKey;
 use basalt_store::payload::read::ReadAdmission;
 use basalt_store::payload::tier::reader::TierReader;
 use basalt_store::register::bucket_record::CachedBucket;
@@ -87,7 +87,7 @@ impl Tiering {
         let stub = self.store_reference(&tier_reference).await?;
 
         let stored = Key::new(Keyspace::Objects, incarnation, key);
-        let leave = async |home: RoutedKey| {
+        let leave = async |home: WritableKey| {
             home.sets().require_on(home.place.set, Feature::TRANSITIONS).await?;
             home.update_version_from(&stored, *version, *operation, |fields: &mut Fields| {
                 (fields.form, fields.payloads) = (PayloadForm::None, Vec::new());
@@ -101,7 +101,7 @@ impl Tiering {
             let mut last = TierReader::new(stub.clone(), Span { start: end - 1, end });
             last.next(&self.store.payload_io(), &ReadAdmission::default()).await?;
             is_wanted().await?;
-            self.store.objects().write_routed(&bucket.name, key, leave).await
+            self.store.objects().write_routed(bucket, key, leave).await
         };
         let outcome = attempt.await;
         if outcome.is_err() {

@@ -29,7 +29,7 @@ impl Objects {
         match (self.registers().write_key_at(set, write).await, spare) {
             (Err(Error::Moved), Some(write)) => {
                 let again = async |home: RoutedKey| home.stage_and_commit(&write).await;
-                Box::pin(self.write_routed(bucket, object, again)).await
+                Box::pin(self.run_when_open(bucket, object, again)).await
             }
             (decided, _) => decided,
         }

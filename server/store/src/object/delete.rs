@@ -13,7 +13,7 @@ use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::Objects;
 use super::extension::check_removal;
-use super::routed::RoutedKey;
+use super::routed::WritableKey;
 use crate::api::{Bucket, Condition, Deleted, Deletion, Versioning};
 use crate::error::{Error, Result};
 use crate::format::replication_status::VersionReplication;
@@ -94,13 +94,12 @@ impl Objects {
         deletion: &Deletion,
         deleter: DeleteOrigin,
     ) -> Result<Deleted> {
-        self.import_key(bucket, &deletion.key).await?;
-        let delete = async |home: RoutedKey| home.delete(bucket, deletion, deleter).await;
-        self.write_routed(&bucket.name, &deletion.key, delete).await
+        let delete = async |home: WritableKey| home.delete(bucket, deletion, deleter).await;
+        self.write_routed(bucket, &deletion.key, delete).await
     }
 }
 
-impl RoutedKey {
+impl WritableKey {
     async fn delete(
         &self,
         bucket: &Bucket,

@@ -15,7 +15,7 @@ use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex};
 use bytes::Bytes;
 
 use super::Objects;
-use super::routed::RoutedKey;
+use super::routed::WritableKey;
 use super::update::ATTEMPTS;
 use crate::api::Versioning;
 use crate::error::{Error, Result};
@@ -147,10 +147,9 @@ impl Objects {
         if name == VersionName::Null && found.lock.is_none() {
             return Err(NEEDS_AN_ID);
         }
-        self.import_key(&found, key).await?;
         let object = Key::new(Keyspace::Objects, found.incarnation, key);
         let rules = self.replication_queue().rules_for_key(&found, key).await?;
-        let protect = async |home: RoutedKey| {
+        let protect = async |home: WritableKey| {
             home.sets().require_on(home.place.set, Feature::RETENTION).await?;
             if name == VersionName::Null {
                 Box::pin(home.fence_null_writers(&object)).await?;
@@ -176,7 +175,7 @@ impl Objects {
                 )
             };
             home.update_version(&object, true, Some(name), change).await?;
-            match home.objects().fence_removals(home.place.set, &object, name).await {
+            match home.fence_removals(&object, name).await {
                 // The release has taken effect, and may be what allowed the delete.
                 Err(Error::NoSuchVersion) if !protects.get() => Ok(()),
                 // A target may have got the protection before the delete won, and then returns the version.
@@ -186,7 +185,7 @@ impl Objects {
                 fenced => fenced,
             }
         };
-        self.write_routed(bucket, key, protect).await
+        self.write_routed(&found, key, protect).await
     }
 
     /// Clears a pending mark of a version.
@@ -197,28 +196,23 @@ impl Objects {
         name: VersionName,
         done: PendingFlags,
     ) -> Result<()> {
-        let object = Key::new(
-            Keyspace::Objects,
-            self.registers().read_bucket(bucket).await?.incarnation,
-            key,
-        );
+        let found = self.registers().read_bucket(bucket).await?;
+        let object = Key::new(Keyspace::Objects, found.incarnation, key);
         let change = |fields: &mut Fields| {
             fields.extension.pending = fields.extension.pending.without(done);
             Ok(())
         };
         let end =
-            async |home: RoutedKey| home.update_version(&object, true, Some(name), change).await;
-        self.write_routed(bucket, key, end).await.map(drop)
+            async |home: WritableKey| home.update_version(&object, true, Some(name), change).await;
+        self.write_routed(&found, key, end).await.map(drop)
     }
+}
 
+impl WritableKey {
     /// Succeeds once no removal of the version that was weighed before this call can be decided any more. One that
     /// is archived and current is removed in the slot after the key's head, not in its archive: that slot is taken.
-    pub(crate) async fn fence_removals(
-        &self,
-        set: SetIndex,
-        key: &Key,
-        name: VersionName,
-    ) -> Result<()> {
+    pub(super) async fn fence_removals(&self, key: &Key, name: VersionName) -> Result<()> {
+        let set = self.place.set;
         for _ in 0..ATTEMPTS {
             let read = self.registers().read_key(set, key).await?;
             let version = self.registers().version_named(set, key, &read, name, false).await?;
@@ -238,16 +232,14 @@ impl Objects {
         }
         Err(Error::Busy)
     }
-}
 
-impl RoutedKey {
     /// Decides a slot of a key in a locked bucket. Every writer that read the bucket before it was locked then loses its
     /// slot, and learns of the lock by `Registers::versioning_after`. If the null version is the head, protecting it takes that slot.
     async fn fence_null_writers(&self, key: &Key) -> Result<()> {
         let read = self.registers().read_key(self.place.set, key).await?;
         match Version::of_head(&read).map(|head| head.name()) {
             Some(VersionName::Null) => Ok(()),
-            None => self.objects().fence_removals(self.place.set, key, VersionName::Null).await,
+            None => self.fence_removals(key, VersionName::Null).await,
             name => {
                 match self.update_version_or_marker(key, (true, true), name, |_, _| Ok(())).await {
                     // If the head was archived or removed meanwhile, that took the slot.

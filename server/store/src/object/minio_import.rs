@@ -1,5 +1,5 @@
 //! Imports a key's versions from MinIO's files into its log, oldest first and without their data.
-//! Every change of such a key starts with this, and then runs as on any other key.
+//! Obtaining a `WritableKey` runs the import, so the change itself runs as on any other key.
 //!
 //! Invariants: all records but the last are marked as incomplete, so readers never see a part of the
 //! history and any node can continue. Each record is valid only in the slot after the head that was
@@ -7,11 +7,10 @@
 
 use basalt_engine::record::{Fields, Lineage, ObjectLockState, Record};
 use basalt_engine::seam::Random;
-use basalt_engine::units::{Key, Keyspace, OperationId};
+use basalt_engine::units::{Key, OperationId};
 use basalt_minio::Version;
 use futures_util::future::LocalBoxFuture;
 
-use super::Objects;
 use super::routed::RoutedKey;
 use crate::api::{Bucket, Versioning};
 use crate::error::{Error, Result};
@@ -25,28 +24,6 @@ use crate::sets::Feature;
 
 /// Failed proposals that an import tolerates, beyond one for each version.
 const RACES_MAX: usize = 64;
-
-impl Objects {
-    /// Must precede every change that depends on the key's versions.
-    pub async fn import_key(&self, bucket: &Bucket, key: &[u8]) -> Result<()> {
-        if !self.minio().backs(&bucket.name, bucket.incarnation) {
-            return Ok(());
-        }
-        self.route_and_import(bucket, key).await
-    }
-
-    fn route_and_import<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        key: &'a [u8],
-    ) -> LocalBoxFuture<'a, Result<()>> {
-        Box::pin(self.write_routed(&bucket.name, key, async move |home: RoutedKey| {
-            let key = Key::new(Keyspace::Objects, bucket.incarnation, key);
-            let read = home.registers().read_key(home.place.set, &key).await?;
-            home.import(bucket, &key, read).await.map(drop)
-        }))
-    }
-}
 
 impl RoutedKey {
     /// Imports the key that was `read`, if it awaits that. Returns its state afterwards.

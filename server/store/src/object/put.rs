@@ -11,10 +11,9 @@ use futures_util::future::{LocalBoxFuture, OptionFuture, join};
 
 use super::Objects;
 use super::extension::check_extension;
-use super::routed::RoutedKey;
+use super::routed::{RoutedKey, WritableKey};
 use crate::api::bucket_config::DefaultEncryption;
 use crate::api::{Bucket, Put, Source, Written};
-use crate::api::{Condition, Versioning};
 use crate::bucket::quota::{QuotaReservation, replaced_bytes};
 use crate::encryption::envelope::ObjectKey;
 use crate::error::Result;
@@ -35,7 +34,7 @@ const SHORT_READ_BYTES_MAX: u64 = 1 << 20;
 /// The state of a PUT that has passed its checks and may read its body.
 struct PreparedPut {
     begun: Moment,
-    home: RoutedKey,
+    home: WritableKey,
     bucket: Rc<Bucket>,
     key: Key,
     before: KeyRead,
@@ -92,11 +91,9 @@ impl Objects {
             check_length(&metadata)?;
             let read = async |home: RoutedKey| {
                 let (bucket, key, mut before) = home.read_bucket_and_key(put).await?;
-                let replaces_all =
-                    bucket.versioning == Versioning::Unset && put.condition == Condition::None;
-                if !replaces_all && self.minio().backs(&bucket.name, bucket.incarnation) {
-                    before = home.import(&bucket, &key, before).await?;
-                }
+                let home = home
+                    .into_writable_for_put((&bucket, &key), &put.condition, &mut before)
+                    .await?;
                 home.registers()
                     .check_condition(home.place.set, &key, &before, &put.condition)
                     .await?;
@@ -104,7 +101,7 @@ impl Objects {
             };
             let begun = self.runtime().now();
             let (home, bucket, key, before) =
-                self.write_routed(&put.bucket, &put.key, read).await?;
+                self.run_when_open(&put.bucket, &put.key, read).await?;
             let versioning = bucket.versioning_of(&put.key);
             self.buckets().check_not_blocked(&put.bucket).await?;
             let wanted = self

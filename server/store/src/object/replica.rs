@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::Objects;
-use super::routed::RoutedKey;
+use super::routed::WritableKey;
 use crate::api::{Condition, Deleted, Deletion, Put, Source, Written};
 use crate::error::{Error, Result};
 use crate::format::metadata::{decode_metadata, with_hold, with_tags};
@@ -170,10 +170,9 @@ impl Objects {
         Box::pin(async move {
             let (found, name) =
                 (self.registers().bucket_for_key(bucket, key).await?, name_of(original.id)?);
-            self.import_key(&found, key).await?;
             let object = Key::new(Keyspace::Objects, found.incarnation, key);
             let versioning = found.versioning_of(key);
-            let mark = async |home: RoutedKey| {
+            let mark = async |home: WritableKey| {
                 let operation = OperationId(self.runtime().random_u128());
                 let mut fields = blank(Kind::Marker, operation, 0).fields();
                 original.stamp(&mut fields);
@@ -185,7 +184,7 @@ impl Objects {
                 let write = Write::staged(object.clone(), marker, Condition::None, &before, None);
                 home.registers().write_key(home.place.set, write.in_bucket(versioning)).await
             };
-            let was_there = match self.write_routed(bucket, key, mark).await {
+            let was_there = match self.write_routed(&found, key, mark).await {
                 Err(Error::PreconditionFailed) => match self.head(bucket, key, Some(name)).await {
                     Err(Error::IsMarker { .. }) => true,
                     other => return other.and(Err(ID_IS_TAKEN)),
@@ -278,7 +277,6 @@ impl Objects {
         change: ReplicaChange<'_>,
     ) -> Result<()> {
         let found = self.registers().bucket_for_key(bucket, key).await?;
-        self.import_key(&found, key).await?;
         let object = Key::new(Keyspace::Objects, found.incarnation, key);
         let rules = self.replication_queue().rules_for_key(&found, key).await?;
         let (has_moved, is_marker) = (Cell::new(false), Cell::new(false));
@@ -291,7 +289,7 @@ impl Objects {
             });
             Ok(())
         };
-        let update = async |home: RoutedKey| {
+        let update = async |home: WritableKey| {
             let updated =
                 home.update_version_or_marker(&object, (true, true), Some(name), change).await;
             if has_moved.get() {
@@ -301,10 +299,10 @@ impl Objects {
                 Err(error) if error != Error::PreconditionFailed => Err(error),
                 _ if is_marker.get() => Ok(()),
                 // Also if nothing changed: an earlier attempt may have ended before this step.
-                _ => home.objects().fence_removals(home.place.set, &object, name).await,
+                _ => home.fence_removals(&object, name).await,
             }
         };
-        self.write_routed(bucket, key, update).await
+        self.write_routed(&found, key, update).await
     }
 
     /// The second step of storing a late replica: the key's head names the highest version as current.
@@ -315,15 +313,14 @@ impl Objects {
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let found = self.registers().bucket_for_key(bucket, key).await?;
-            self.import_key(&found, key).await?;
             let object = Key::new(Keyspace::Objects, found.incarnation, key);
-            self.write_routed(bucket, key, async |home: RoutedKey| home.reorder(&object).await)
+            self.write_routed(&found, key, async |home: WritableKey| home.reorder(&object).await)
                 .await
         })
     }
 }
 
-impl RoutedKey {
+impl WritableKey {
     async fn reorder(&self, key: &Key) -> Result<()> {
         let (registers, set) = (self.registers(), self.place.set);
         for _ in 0..RACES_MAX {

@@ -1,16 +1,27 @@
 //! Runs a request's operation on the erasure set of its key, and retries it if the key moves.
+//!
+//! Invariant: only this module creates a [`WritableKey`], so it alone decides whether a change needs
+//! the key's versions imported from MinIO's files.
+
+use std::ops::Deref;
 
 use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::record::Fields;
+use basalt_engine::units::{Key, Keyspace, OperationId};
+use futures_util::future::LocalBoxFuture;
 
 use super::Objects;
+use crate::api::{Bucket, Condition, Versioning};
 use crate::error::{Error, Result};
 use crate::handle::KeyScope;
 use crate::payload::PayloadIo;
 use crate::placement::KeyLocation;
 use crate::register::Registers;
+use crate::register::head::KeyRead;
 use crate::replication_queue::ReplicationQueue;
 use crate::sets::ErasureSets;
 use crate::staging::Stager;
+use crate::version::VersionName;
 
 /// How often a client's request is retried because the key's partition has moved.
 const MOVES_MAX: usize = 4;
@@ -21,6 +32,18 @@ const MOVES_MAX: usize = 4;
 pub struct RoutedKey {
     objects: Objects,
     pub place: KeyLocation,
+}
+
+/// A [`RoutedKey`] whose log has every version on which a change can depend, including those that
+/// MinIO wrote. Operations that change an object are methods of this type, or take it.
+pub struct WritableKey(RoutedKey);
+
+impl Deref for WritableKey {
+    type Target = RoutedKey;
+
+    fn deref(&self) -> &RoutedKey {
+        &self.0
+    }
 }
 
 /// Runs an operation that routes its key, and again if the key moves meanwhile.
@@ -51,20 +74,72 @@ impl Objects {
         Err(Error::Moved)
     }
 
-    /// As [`Self::read_routed`], for writers. `write` must be safe to repeat.
-    pub async fn write_routed<T>(
+    /// As [`Self::read_routed`], with the key from [`Self::route_when_open`].
+    pub async fn run_when_open<T>(
         &self,
         bucket: &str,
         key: &[u8],
-        write: impl AsyncFn(RoutedKey) -> Result<T>,
+        step: impl AsyncFn(RoutedKey) -> Result<T>,
     ) -> Result<T> {
         for _ in 0..MOVES_MAX {
-            match write(self.route_to_write(bucket, key).await?).await {
+            match step(self.route_when_open(bucket, key).await?).await {
                 Err(Error::Moved) => {}
                 done => return done,
             }
         }
         Err(Error::Moved)
+    }
+
+    /// As [`Self::read_routed`], for writers. `write` must be safe to repeat.
+    pub async fn write_routed<T>(
+        &self,
+        bucket: &Bucket,
+        key: &[u8],
+        write: impl AsyncFn(WritableKey) -> Result<T>,
+    ) -> Result<T> {
+        for _ in 0..MOVES_MAX {
+            match write(self.writable_key(bucket, key).await?).await {
+                Err(Error::Moved) => {}
+                done => return done,
+            }
+        }
+        Err(Error::Moved)
+    }
+
+    /// Routes a key for a change, and imports it if MinIO's files still define it.
+    pub async fn writable_key(&self, bucket: &Bucket, key: &[u8]) -> Result<WritableKey> {
+        match self.minio().backs(&bucket.name, bucket.incarnation) {
+            true => self.route_and_import(bucket, key).await,
+            false => self.route_when_open(&bucket.name, key).await.map(WritableKey),
+        }
+    }
+
+    fn route_and_import<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        key: &'a [u8],
+    ) -> LocalBoxFuture<'a, Result<WritableKey>> {
+        Box::pin(self.run_when_open(&bucket.name, key, async move |home: RoutedKey| {
+            let key = Key::new(Keyspace::Objects, bucket.incarnation, key);
+            let read = home.registers().read_key(home.place.set, &key).await?;
+            home.import(bucket, &key, read).await?;
+            Ok(WritableKey(home))
+        }))
+    }
+
+    /// As [`WritableKey::update_version_from`], whether or not the bucket still exists. No import is
+    /// needed, because the update applies only to a record that the log already has.
+    pub async fn update_stored_version(
+        &self,
+        (bucket, key): (&str, &Key),
+        name: VersionName,
+        operation: OperationId,
+        change: impl Fn(&mut Fields),
+    ) -> Result<()> {
+        self.run_when_open(bucket, key.name(), async |home: RoutedKey| {
+            WritableKey(home).update_version_from(key, name, operation, &change).await
+        })
+        .await
     }
 
     pub async fn route(&self, bucket: &str, key: &[u8]) -> Result<RoutedKey> {
@@ -75,8 +150,9 @@ impl Objects {
         Ok(RoutedKey { objects: this, place: self.registers().place_on(home, bucket, key) })
     }
 
-    /// Routes a key for writing. Waits until a move of its partition is open.
-    pub async fn route_to_write(&self, bucket: &str, key: &[u8]) -> Result<RoutedKey> {
+    /// Waits until a move of the key's partition is open, as every write must. Uploads and copies of
+    /// stored data use this directly; a change of the object needs [`Self::writable_key`].
+    pub async fn route_when_open(&self, bucket: &str, key: &[u8]) -> Result<RoutedKey> {
         loop {
             let home = self.route(bucket, key).await?;
             if !self.registers().wait_for_opening(home.place.set).await? {
@@ -87,6 +163,21 @@ impl Objects {
 }
 
 impl RoutedKey {
+    /// As [`Objects::writable_key`], for a PUT that has already `read` the key. An import updates `read`.
+    /// An unconditional PUT to an unversioned bucket replaces all versions, and so needs no import.
+    pub(super) async fn into_writable_for_put(
+        self,
+        (bucket, key): (&Bucket, &Key),
+        condition: &Condition,
+        read: &mut KeyRead,
+    ) -> Result<WritableKey> {
+        let replaces_all = bucket.versioning == Versioning::Unset && *condition == Condition::None;
+        if !replaces_all && self.objects.minio().backs(&bucket.name, bucket.incarnation) {
+            *read = self.import(bucket, key, read.clone()).await?;
+        }
+        Ok(WritableKey(self))
+    }
+
     pub fn objects(&self) -> &Objects {
         &self.objects
     }

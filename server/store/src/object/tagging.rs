@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::Objects;
-use super::routed::RoutedKey;
+use super::routed::WritableKey;
 use crate::api::{Tags, Versioning};
 use crate::error::Result;
 use crate::format::metadata::with_tags;
@@ -29,7 +29,6 @@ impl Objects {
     ) -> LocalBoxFuture<'a, Result<Option<VersionName>>> {
         Box::pin(async move {
             let found = self.registers().bucket_for_key(bucket, key).await?;
-            self.import_key(&found, key).await?;
             let object = Key::new(Keyspace::Objects, found.incarnation, key);
             let keeps_versions = found.versioning != Versioning::Unset;
             let rules = self.replication_queue().rules_for_key(&found, key).await?;
@@ -40,15 +39,15 @@ impl Objects {
                 mark_change_pending(fields, replication_state, change, rules.as_deref(), key);
                 Ok(())
             };
-            let tag = async |home: RoutedKey| {
+            let tag = async |home: WritableKey| {
                 let tagged = home.update_version(&object, keeps_versions, name, change).await?;
                 // A rule may have judged it by the tags that it had.
                 if let Some(name) = tagged.filter(|_| found.rules.is_some()) {
-                    Box::pin(home.objects().fence_removals(home.place.set, &object, name)).await?;
+                    Box::pin(home.fence_removals(&object, name)).await?;
                 }
                 Ok(tagged)
             };
-            self.write_routed(bucket, key, tag).await
+            self.write_routed(&found, key, tag).await
         })
     }
 }

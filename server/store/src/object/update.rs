@@ -10,7 +10,7 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Key, OperationId};
 use bytes::Bytes;
 
-use super::routed::RoutedKey;
+use super::routed::WritableKey;
 use crate::api::StorageClass;
 use crate::error::{Error, Result};
 use crate::format::replication_status::VersionReplication;
@@ -25,7 +25,7 @@ use crate::version::VersionName;
 /// How often a change is retried because another write came in between.
 pub const ATTEMPTS: u32 = 64;
 
-impl RoutedKey {
+impl WritableKey {
     /// Changes what is said of the key's object, or of that version of it, whose name it answers where versions
     /// are kept.
     pub(crate) async fn update_version(

@@ -20,6 +20,7 @@ use crate::format::envelope::envelope_of;
 use crate::format::metadata::{decode_checksums, decode_metadata};
 use crate::format::upload::{State, Upload};
 use crate::object::put::response_version;
+use crate::object::routed::WritableKey;
 use crate::register::head::KeyRead;
 use crate::register::slot::Winner;
 use crate::register::write::Write;
@@ -56,14 +57,17 @@ impl Uploads {
         outcome: Outcome<'_>,
     ) -> Result<Written> {
         let begun = self.runtime().now();
-        let (mut routed, mut names) = self.upload_named(bucket, key, id).await?;
+        let (mut home, mut names) = self.upload_to_complete(bucket, key, id).await?;
         if self.minio().is_attached() {
-            self.prepare_minio_completion((bucket, key, id), parts).await?;
+            self.copy_minio_parts((bucket, key, id), parts).await?;
         }
         for _ in 0..RACES_MAX {
-            match routed.complete_as_it_is(&names, parts, &condition, outcome).await {
+            let routed = self.with_scope(home.objects().scope());
+            match routed.complete_as_it_is(&home, &names, parts, &condition, outcome).await {
                 Err(Error::Conflict) => {}
-                Err(Error::Moved) => (routed, names) = self.upload_named(bucket, key, id).await?,
+                Err(Error::Moved) => {
+                    (home, names) = self.upload_to_complete(bucket, key, id).await?
+                }
                 outcome => {
                     self.replication_queue().catch_up_behind_write(bucket, names.revision, begun);
                     return outcome;
@@ -76,6 +80,7 @@ impl Uploads {
     /// Completes an upload from the state that it is in; a conflict where somebody else changes that.
     async fn complete_as_it_is(
         &self,
+        home: &WritableKey,
         names: &UploadLocation,
         parts: &[PartName],
         condition: &Condition,
@@ -96,15 +101,15 @@ impl Uploads {
                         return Err(if is_same { error } else { Error::Conflict });
                     }
                 };
-                let head = self.registers().read_key(names.place.set, &names.object).await?;
-                self.registers()
+                let head = home.registers().read_key(names.place.set, &names.object).await?;
+                home.registers()
                     .check_condition(names.place.set, &names.object, &head, condition)
                     .await?;
                 let replaced = replaced_bytes(names.versioning, head.live());
                 let bytes = chosen.iter().map(|part| part.record.size()).sum::<u64>();
                 let at = (names.place.set, &names.object);
-                let objects = self.objects();
-                let twin = objects.twin_of_upload(at, &head, upload.attributes.clone(), bytes);
+                let twin =
+                    home.objects().twin_of_upload(at, &head, upload.attributes.clone(), bytes);
                 if let Some((slot, twin)) = twin.await? {
                     self.end_upload(names, &before).await?;
                     self.remove_parts(names, &[]).await?;

@@ -20,13 +20,13 @@ use crate::rules::NS_PER_MS;
 const PARTS_IN_FLIGHT: usize = 8;
 
 impl Uploads {
-    /// As [`Self::upload_named`], for an id that Basalt did not issue.
-    pub(super) fn minio_upload_named<'a>(
+    /// Creates the register of an upload that began on MinIO, once. Returns Basalt's id for it.
+    pub(super) fn import_minio_upload<'a>(
         &'a self,
         bucket: &'a str,
         key: &'a Bytes,
         id: &'a str,
-    ) -> LocalBoxFuture<'a, Result<(Self, UploadLocation)>> {
+    ) -> LocalBoxFuture<'a, Result<u128>> {
         Box::pin(async move {
             let (found, minio) = (self.registers().read_bucket(bucket).await?, self.minio());
             if !minio.is_attached() || found.incarnation != minio.incarnation(bucket) {
@@ -39,7 +39,7 @@ impl Uploads {
             let mark = format!("minio/upload/{own_id:032x}");
             let before = routed.registers().read_key(names.place.set, &names.upload).await?;
             if minio.values().get(&mark).await?.is_some() {
-                return Ok((routed, names));
+                return Ok(own_id);
             }
             if before.head().is_none() {
                 let found = minio.deployment()?.upload(bucket, key, id).await?;
@@ -52,7 +52,7 @@ impl Uploads {
                 }
             }
             minio.update(&mark, |_| Ok(true)).await?;
-            Ok((routed, names))
+            Ok(own_id)
         })
     }
 
@@ -115,17 +115,13 @@ impl Uploads {
         })
     }
 
-    /// Imports the object's key, and copies the `named` parts that are only in MinIO's files.
-    pub(super) fn prepare_minio_completion<'a>(
+    /// Copies the `named` parts that are only in MinIO's files.
+    pub(super) fn copy_minio_parts<'a>(
         &'a self,
-        upload @ (bucket, key, _): (&'a str, &'a Bytes, &'a str),
+        upload: (&'a str, &'a Bytes, &'a str),
         named: &'a [PartName],
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            if self.minio().may_have_keys() {
-                let found = self.registers().bucket_for_key(bucket, key).await?;
-                self.objects().import_key(&found, key).await?;
-            }
             let mut parts = self.minio_parts(upload).await?;
             parts.retain(|(part, _)| {
                 named.binary_search_by_key(&part.number, |one| one.number).is_ok()

@@ -177,7 +177,7 @@ impl Queue {
                         .tiering
                         .store
                         .objects()
-                        .route_to_write(&reference.bucket, &reference.key)
+                        .route_when_open(&reference.bucket, &reference.key)
                         .await?;
                     let (stager, segment_bytes_max) = (&self.stager, self.segment_bytes_max);
                     let download = Download { home, stager, reference, segment_bytes_max };
