@@ -1,8 +1,8 @@
 //! Writes checkpoints. Other requests are served between the steps:
 //!
 //! 1. record the boundary in the journal;
-//! 2. pack the small payloads that only the journal holds ([`super::packing`]);
-//! 3. freeze the index changes and write them as a run ([`super::runs`]);
+//! 2. pack the small payloads that only the journal holds ([`super::segment_writer`]);
+//! 3. freeze the index changes and write them as a run ([`super::merging`]);
 //! 4. wait until the journal holds every change in that run;
 //! 5. write both manifest copies, flush, and write the superblock, which flushes too;
 //! 6. free the journal up to the boundary, and the pieces that the manifest no longer lists.

@@ -11,7 +11,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::runs::RUNS;
+use super::merging::RUNS;
 use super::{Drive, RETRY, State};
 use crate::error::{Error, Result};
 use crate::format::Extent;
