@@ -15,6 +15,7 @@
 //!
 //! `KeyState::flaw` and [`KeyState::violated_invariant`] check these rules independently of the
 //! transitions. A state that violates one is rejected on read and never becomes durable.
+//! The transitions assert only what follows from these rules, so no request can trip an assertion.
 
 mod compact;
 
@@ -63,6 +64,10 @@ impl SlotState {
         }
     }
 
+    fn accepted_ballot(&self) -> Option<Ballot> {
+        self.accepted.as_ref().map(|(ballot, _)| *ballot)
+    }
+
     fn holds(&self, certificate: Certificate) -> bool {
         let operation = self.accepted.as_ref().map(|(_, record)| record.operation());
         self.slot == certificate.slot && operation == Some(certificate.operation)
@@ -90,10 +95,11 @@ impl KeyState {
     ) -> Result<Option<(Ballot, Record)>, Refusal> {
         self.take_base(slot, base)?;
         self.refuse_passed(slot)?;
-        let state = self.slot_mut(slot);
+        let state = self.undecided_slot(slot);
         if ballot <= state.promised {
             return Err(Refusal::Promised(state.promised));
         }
+        assert!(state.accepted_ballot() < Some(ballot), "a promise exceeds the accepted ballot");
         state.promised = ballot;
         Ok(state.accepted.clone())
     }
@@ -111,7 +117,7 @@ impl KeyState {
             return Ok(());
         }
         self.refuse_passed(slot)?;
-        let state = self.slot_mut(slot);
+        let state = self.undecided_slot(slot);
         if ballot < state.promised {
             return Err(Refusal::Promised(state.promised));
         }
@@ -122,6 +128,7 @@ impl KeyState {
             // classic one has one proposer, which proposes one record.
             return if held == record { Ok(()) } else { Err(Refusal::Taken) };
         }
+        assert!(state.accepted_ballot() < Some(ballot), "only a higher ballot replaces a record");
         state.promised = ballot;
         state.accepted = Some((ballot, record.clone()));
         Ok(())
@@ -138,7 +145,7 @@ impl KeyState {
                 None => Ok(false),
             };
         }
-        let state = self.slot_mut(slot);
+        let state = self.undecided_slot(slot);
         state.accepted = Some((state.promised, record.clone()));
         state.certified = true;
         self.trim();
@@ -165,6 +172,7 @@ impl KeyState {
             |state: &SlotState| state.holds(certificate) && state.record().kind() != Kind::Lost;
         if self.slots.iter().any(supersedes) {
             self.slots.retain(|state| state.slot >= certificate.slot);
+            assert!(self.slots[0].certified, "only a decided record supersedes others");
         }
     }
 
@@ -186,6 +194,7 @@ impl KeyState {
         let Some(state) = found.filter(|state| state.promised >= ballot) else { return false };
         let below = state.accepted.as_ref().is_some_and(|(accepted, _)| *accepted < ballot);
         if below {
+            assert!(!state.settled, "a settled record is never abandoned");
             state.accepted = None;
         }
         below
@@ -373,7 +382,7 @@ impl KeyState {
         Err(Refusal::Passed(slot, record.clone()))
     }
 
-    fn slot_mut(&mut self, slot: Slot) -> &mut SlotState {
+    fn undecided_slot(&mut self, slot: Slot) -> &mut SlotState {
         let at = match self.slots.binary_search_by_key(&slot, |state| state.slot) {
             Ok(at) => at,
             Err(at) => {
@@ -381,6 +390,7 @@ impl KeyState {
                 at
             }
         };
+        assert!(!self.slots[at].certified, "a decided slot takes no promise and no record");
         &mut self.slots[at]
     }
 
@@ -398,6 +408,8 @@ impl KeyState {
             false => [last(|_| true), last(|state| state.settled)],
         };
         self.slots.retain(|state| state.slot >= head || kept.contains(&Some(state.slot)));
+        let keeps_head = self.slots.iter().take(3).any(|state| state.slot == head);
+        assert!(keeps_head, "the head stays, with at most two records below it");
     }
 }
 

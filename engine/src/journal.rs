@@ -151,11 +151,6 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
         BATCH_BLOCKS_MAX.min(BlockCount(region.length.0 / 6))
     }
 
-    /// Blocks that a mutation of `bytes` bytes in `entries` entries takes at most.
-    fn blocks_of(bytes: usize) -> BlockCount {
-        frame_blocks(bytes)
-    }
-
     /// Blocks between `tail` and `head`.
     pub(crate) fn used(&self) -> BlockCount {
         self.ring.borrow().used(self.region)
@@ -175,7 +170,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
         bytes: usize,
     ) -> Result<Option<Reservation<R, S>>> {
         self.durable.check()?;
-        let blocks = Self::blocks_of(entries * ENTRY_FIXED_BYTES_MAX + bytes);
+        let blocks = frame_blocks(entries * ENTRY_FIXED_BYTES_MAX + bytes);
         let batch_max = Self::batch_blocks_max(self.region);
         if blocks > batch_max {
             return Err(Error::Limit {
@@ -250,8 +245,9 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
     }
 
     fn push(&self, mutation: Mutation, allowed: BlockCount) -> u64 {
+        assert!(!mutation.is_empty(), "a mutation has an entry");
         let bytes = mutation.bytes();
-        let blocks = Self::blocks_of(bytes);
+        let blocks = frame_blocks(bytes);
         assert!(blocks <= allowed, "a mutation of {blocks:?} was reserved {allowed:?}");
         let mut ring = self.ring.borrow_mut();
         ring.last += 1;
@@ -308,8 +304,8 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
         {
             let mut ring = self.ring.borrow_mut();
             let freed = distance(self.region, ring.tail, boundary.at);
-            let is_written = freed <= ring.used(self.region) && boundary.sequence <= ring.sequence;
-            assert!(is_written, "a checkpoint covers batches to come: {boundary:?}, {ring:?}");
+            assert!(freed <= ring.used(self.region), "{boundary:?} lies within the {ring:?}");
+            assert!(boundary.sequence <= ring.sequence, "a checkpoint covers no future batch");
             ring.tail = boundary.at;
         }
         self.notify_space_freed();
@@ -337,6 +333,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
                 self.ring.borrow_mut().writing = false;
                 break;
             }
+            assert!(last > self.durable.reached(), "a batch becomes durable once");
             self.durable.advance(last);
             self.notify_space_freed();
         }
@@ -355,6 +352,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
     /// Takes as many waiting mutations as fit one batch.
     fn compose(&self) -> Option<(BlockIndex, Buffer, u64)> {
         let mut ring = self.ring.borrow_mut();
+        assert!(ring.writing, "only the writer composes batches");
         if ring.waiting.is_empty() || self.durable.check().is_err() {
             ring.writing = false;
             return None;
@@ -373,16 +371,20 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
         let reserved: u64 = batch.iter().map(|waiting| waiting.blocks.0).sum();
         let bytes = batch.iter().map(|waiting| waiting.bytes).sum();
         let length = frame_blocks(bytes);
+        assert!(length.0 <= reserved, "a batch fits the space reserved for its mutations");
+        assert!(length <= BATCH_BLOCKS_MAX, "a batch is short enough for replay");
         let at = ring.place(self.region, length);
         let sequence = ring.sequence;
         ring.reserved.0 -= reserved;
         ring.head = at.plus(length);
+        assert!(ring.head != ring.tail, "a ring that holds a batch does not look empty");
         ring.sequence += 1;
         ring.marked = batch.iter().all(|waiting| waiting.bytes <= MARK_BYTES);
         drop(ring);
         let last = batch.last().expect("a batch is not empty").number;
         let due = self.durable.reached() + 1;
         assert_eq!(batch[0].number, due, "mutations become durable one after the other");
+        assert_eq!(last + 1 - due, taken as u64, "a batch skips no mutation");
         let parts = batch.iter().flat_map(|waiting| waiting.mutation.parts());
         let buffer = encode_frame(self.owner, FrameKind::Batch, at, sequence, 0, parts);
         let mut spares = self.spares.borrow_mut();
@@ -418,6 +420,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
             ring.waiting.is_empty() && !ring.writing && !ring.marked
         };
         if quiet && let Ok(Some(reservation)) = journal.try_reserve(1, 0) {
+            assert_eq!(journal.durable_reached(), journal.last(), "an idle journal is durable");
             let mut mutation = Mutation::default();
             mutation.push(&Entry::Mark);
             journal.append(reservation, mutation, true);

@@ -230,6 +230,7 @@ impl Segments {
             } else {
                 (whole_runs * RUN_BLOCKS).min(left)
             };
+            assert!(data > 0, "an extent holds at least one run");
             extents.push(self.take(index, extent_blocks(BlockCount(data)).0));
             left -= data;
         }
@@ -263,6 +264,7 @@ impl Segments {
     }
     pub(crate) fn unpin(&mut self, at: BlockIndex) {
         let index = self.segment_of(at).expect("a pinned block lies in a segment");
+        assert!(self.table[index].pins > 0, "segment {index} is unpinned without a pin");
         self.table[index].pins -= 1;
     }
 
@@ -305,6 +307,7 @@ impl Segments {
     pub(crate) fn end_drain(&mut self, segments: &[Extent]) {
         for segment in segments {
             let index = self.segment_of(segment.start).expect("it was taken from the table");
+            assert!(self.table[index].draining, "segment {index} was not being drained");
             self.table[index].draining = false;
             self.note_partial(index);
         }
@@ -373,11 +376,12 @@ impl Segments {
         self.collect(durable);
         let index = (self.empty.len() > STREAMS).then(|| self.emptied.pop_last())??;
         assert!(self.empty.remove(&index), "segment {index} is to be discarded, and is in use");
+        assert_eq!(self.table[index].live_bytes, 0, "segment {index} is discarded with live data");
         self.discarding = Some(index);
         Some(Extent { start: self.start_of(index), length: self.length })
     }
     pub(crate) fn end_discard(&mut self) {
-        self.empty.extend(self.discarding.take());
+        self.empty.insert(self.discarding.take().expect("a discard is in flight"));
     }
 
     fn available(&self, stream: Stream) -> BlockCount {
@@ -399,8 +403,13 @@ impl Segments {
         let Some(next) = next else {
             return if self.can_grow() { AllocationResult::Grow } else { AllocationResult::Full };
         };
+        assert!(next < self.existing, "segment {next} is opened beyond the end of the storage");
+        assert!(!self.table[next].open, "segment {next} is opened twice");
+        assert!(self.discarding != Some(next), "segment {next} is opened during its discard");
         self.partial.remove(&next);
-        self.empty.remove(&next);
+        if self.empty.remove(&next) {
+            assert_eq!(self.table[next].live_bytes, 0, "segment {next} is reused with live data");
+        }
         self.emptied.remove(&next);
         if let Some(index) = self.open[stream as usize].replace(next) {
             self.table[index].open = false;
@@ -413,6 +422,7 @@ impl Segments {
     fn take(&mut self, index: usize, blocks: u64) -> Extent {
         let start = self.start_of(index);
         let segment = &mut self.table[index];
+        assert!(segment.open, "segment {index} is filled while it is closed");
         let extent =
             Extent { start: start.plus(BlockCount(segment.filled)), length: BlockCount(blocks) };
         segment.filled += blocks;

@@ -16,6 +16,8 @@
 //! - a proposal knows whether any drive may hold its own record ([`Proposal::may_be_accepted`]):
 //!   until the outcome of its slot is known, the record must not be proposed in another one;
 //! - nothing is abandoned unless every drive of the set promised.
+//!
+//! Assertions check the proposal's own steps against the quorums of its context, never a reply.
 
 mod answers;
 mod evaluation;
@@ -151,7 +153,8 @@ impl Exchange for Proposal {
     }
 
     fn on_payload(&mut self, within_reach: bool) -> Step {
-        assert!(self.phase == Phase::Prepare && self.value.is_some());
+        assert_eq!(self.phase, Phase::Prepare, "a payload is checked before it is proposed");
+        assert!(self.value.is_some(), "a payload is checked for an adopted record");
         if within_reach { self.propose() } else { self.payload_out_of_reach() }
     }
 
@@ -162,6 +165,7 @@ impl Exchange for Proposal {
             return self.give_up(self.context.quorums.accept);
         }
         self.rounds += 1;
+        assert!(self.round_met >= self.ballot.round, "a proposal never repeats a ballot");
         self.ballot = Ballot { round: self.round_met + 1, proposer: self.context.proposer };
         self.round_met = self.ballot.round;
         self.phase = Phase::Prepare;
@@ -269,7 +273,7 @@ impl Proposal {
 
     /// The decided record.
     pub fn record(&self) -> &Record {
-        assert!(self.decided);
+        assert!(self.decided, "only a decided slot has a record");
         &self.value.as_ref().expect("what was decided was proposed").record
     }
 
@@ -280,7 +284,7 @@ impl Proposal {
 
     /// Whether the decided record is the one this proposal was made for.
     pub fn is_own(&self) -> bool {
-        assert!(self.decided);
+        assert!(self.decided, "only a decided slot has a record");
         self.proposes_own()
     }
 
@@ -321,6 +325,10 @@ impl Proposal {
     }
 
     fn send_accepts(&mut self, asked: DriveSet) -> Step {
+        assert_eq!(self.ballot.is_fast(), self.phase == Phase::Fast, "ballot 0 needs F votes");
+        if !self.fresh {
+            assert!(!self.ballot.is_fast(), "a record is adopted only at a classic ballot");
+        }
         let value = self.value.clone().expect("there is something to propose");
         let (epoch, slot, ballot, base) = (self.context.epoch, self.slot, self.ballot, self.base);
         let (key, fresh) = (self.key.clone(), self.fresh);
@@ -344,8 +352,13 @@ impl Proposal {
         self.send_accepts(asked)
     }
 
+    /// The drives to which a classic ballot proposes its record.
     fn promised_or_open(&self) -> DriveSet {
-        (self.asked & self.promised()) | self.open()
+        let (promised, ProposalContext { quorums, voting, .. }) = (self.promised(), &self.context);
+        assert_eq!(self.phase, Phase::Prepare, "a classic ballot proposes one record");
+        assert!(promised.len() >= quorums.accept, "W drives have promised");
+        assert!((promised & *voting).len() >= quorums.read, "R voting drives have promised");
+        (self.asked & promised) | self.open()
     }
 
     /// Proposes `own` to the drives `to`. Where a quorum of them could do without any copy of it, the
@@ -392,6 +405,7 @@ impl Proposal {
     }
 
     fn judge_staged(&mut self, last: bool) -> Step {
+        assert!(self.proposes_own(), "a proposal stages only its own record");
         let record = &self.own.as_ref().expect("its copies were staged").record;
         let durable = self.answers.of(Answer::Staged);
         match () {

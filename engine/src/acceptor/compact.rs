@@ -20,7 +20,7 @@ impl KeyState {
     pub fn encode_compact(&self, bucket: Incarnation, out: &mut Vec<u8>) {
         for state in &self.slots {
             let promised = Some(state.promised).filter(|ballot| *ballot != Ballot::FAST);
-            let accepted = state.accepted.as_ref().map(|(ballot, _)| *ballot);
+            let accepted = state.accepted_ballot();
             let below = accepted.filter(|ballot| *ballot != state.promised);
             out.push(
                 u8::from(accepted.is_some()) * ACCEPTED
