@@ -23,6 +23,7 @@ mod fast_path;
 mod format1;
 mod free_space;
 pub mod inspect;
+mod job;
 mod merging;
 mod opening;
 mod page_loader;
@@ -43,33 +44,39 @@ mod superblock_writer;
 mod truncation;
 mod verify;
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::abort_guard::AbortGuard;
 use crate::error::{Error, Result};
 use crate::flush::{Flushes, as_flush_failure};
 use crate::format::Extent;
 use crate::index::memory::RequiredRows;
 use crate::index::{FreedPayloads, Index, PayloadLocation};
 use crate::journal::{Journal, Mutation, Reservation};
-use crate::progress::Progress;
 use crate::request::{Digest, SetMap};
-use crate::seam::{Moment, Runtime, Storage};
+use crate::seam::{Runtime, Storage};
 use crate::segment::Segments;
-use crate::superblock::{Copies, Superblock};
+use crate::superblock::Superblock;
 use crate::superseded::Superseded;
 use crate::tree::piece::MissingPage;
 use crate::tree::run::Runs;
-use crate::units::{BlockIndex, DriveId, DriveIndex, Incarnation, Key, OperationId, PayloadId};
+use crate::units::{DriveId, DriveIndex, Incarnation, Key, OperationId, PayloadId};
 use crate::yielding::ITEMS_PER_YIELD;
+use checkpointing::Checkpointer;
+use compaction::Compactor;
+use direct_shards::DirectWriter;
 use format1::Format1State;
+use free_space::Space;
+use job::Job;
+use merging::Merger;
 use page_loader::Reader;
 use read_leases::Readers;
-use scrub::Scrub;
+use scrub::Scrubber;
 use staging::Staging;
+use superblock_writer::SuperblockWriter;
+use truncation::TruncationCheck;
 
 pub use fast_path::{FastPathResult, PendingReply};
 pub use opening::FormatOptions;
@@ -79,15 +86,13 @@ pub use salvage::SalvageProgress;
 pub use scan::Selection;
 pub use scrub::{CorruptShard, ScrubOutcome, ScrubRate};
 
-/// Looks at the superblock until it is taken for overwritten.
-const SUPERBLOCK_READ_ATTEMPTS: usize = 3;
 /// How often a drive that closes looks whether all is over.
 const CLOSE_POLL: Duration = Duration::from_millis(5);
 /// The delay before retrying a step that ran out of space.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// An open drive. Its submodules each implement one group of requests or one background job. They
-/// share one type because each changes the index, the segments and the journal in a single step.
+/// An open drive. Request handlers are its methods, because each changes the index, the segments and
+/// the journal in one step. Background jobs own their state, and are passed the drive for the rest.
 pub struct Drive<R: Runtime, S: Storage> {
     runtime: R,
     storage: Rc<S>,
@@ -96,22 +101,16 @@ pub struct Drive<R: Runtime, S: Storage> {
     state: RefCell<State>,
     /// The newest map that is durable, and whose members the superblock has, too.
     installed: RefCell<SetMap>,
-    growth: JobAttempts,
-    /// When it was last asked how much room the machine has.
-    measured_at: Cell<Moment>,
-    checkpoints: JobAttempts,
-    /// Held while the superblock is replaced.
-    superblock_lock: futures_util::lock::Mutex<()>,
-    /// A checkpoint will come, if none does by itself.
-    will_tidy: Cell<bool>,
-    /// Small shards that are being written to segments ([`direct_shards`]).
-    direct_writes: Cell<u32>,
-    merges: JobAttempts,
-    merge_steps: Progress,
-    /// How far changes are ahead of the merge that must free space for them.
-    ahead_bytes: Cell<u64>,
-    discards: JobAttempts,
-    compactions: JobAttempts,
+    superblock_writer: SuperblockWriter<S>,
+    direct_writer: DirectWriter,
+    space: Space<R>,
+    compactor: Compactor<R>,
+    merger: Merger<R>,
+    checkpointer: Checkpointer<R>,
+    /// The jobs of the four fields above. Fencing wakes their waiters, and closing waits for them.
+    jobs: [Rc<Job<R>>; 5],
+    scrubber: Scrubber,
+    truncation: TruncationCheck,
 }
 
 /// The drive's in-memory state.
@@ -139,9 +138,7 @@ pub(crate) struct State {
     closing: bool,
     /// The operation that may reopen each closed bucket. Empty after the drive is reopened.
     claims: BTreeMap<Incarnation, OperationId>,
-    scrub: Scrub,
     readers: Readers,
-    truncation: truncation::Truncation,
 }
 
 impl State {
@@ -171,37 +168,6 @@ impl State {
     }
 }
 
-/// The state of a background job that runs at most once at a time.
-#[derive(Default)]
-struct JobAttempts {
-    running: Cell<bool>,
-    finished: Progress,
-    finished_at: Cell<Moment>,
-    failure: RefCell<Option<(Error, Moment)>>,
-}
-
-impl JobAttempts {
-    fn finish<T>(&self, result: Result<T>, now: Moment) {
-        *self.failure.borrow_mut() = result.err().map(|error| (error, now));
-        self.running.set(false);
-        self.finished_at.set(now);
-        self.finished.advance(self.finished.reached() + 1);
-    }
-    /// How long ago the last attempt ended.
-    fn since(&self, now: Moment) -> Duration {
-        now.since(self.finished_at.get())
-    }
-    /// The failure of the last attempt, if that is not long ago.
-    fn recent_failure(&self, now: Moment) -> Option<Error> {
-        let failure = self.failure.borrow();
-        let (error, at) = failure.as_ref()?;
-        (now.since(*at) < RETRY).then(|| error.clone())
-    }
-    fn failure(&self) -> Option<Error> {
-        self.failure.borrow().as_ref().map(|(error, _)| error.clone())
-    }
-}
-
 impl<R: Runtime, S: Storage> Drop for Drive<R, S> {
     fn drop(&mut self) {
         self.state.get_mut().forget_index(&self.runtime);
@@ -214,48 +180,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     pub async fn probe(&self) -> Result<()> {
         self.journal.check()?;
         self.storage.probe().await?;
-        self.follow_capacity().await;
-        self.check_superblock(self.id()).await
-    }
-
-    /// Whether the superblock is still there that this drive has written. Where several are written while one is read,
-    /// its copies may look as if they had nothing to do with each other: what is gone is gone at the next look, too.
-    async fn check_superblock(&self, of: DriveId) -> Result<()> {
-        let mut error = Error::Corrupt { what: "the superblock", at: BlockIndex(0) };
-        for _ in 0..SUPERBLOCK_READ_ATTEMPTS {
-            let written = self.state.borrow().superblock.sequence;
-            let copies = Copies::read(&*self.storage).await?;
-            match copies.chosen().filter(|_| copies.are_of(of)) {
-                Some(found) if found.sequence >= written => return Ok(()),
-                Some(_) => {
-                    error = Error::Unavailable {
-                        reason: "it was overwritten with an older copy of itself",
-                    }
-                }
-                None => {}
-            }
-        }
-        Err(error)
+        self.space.follow_capacity(self).await;
+        self.superblock_writer.check(&self.state, self.id()).await
     }
 
     /// Whether the drive is in format 1 and no map has triggered its upgrade yet.
     pub fn keeps_legacy_format(&self) -> bool {
         self.state.borrow().superblock.format == crate::format::LEGACY_FORMAT
             && self.map().generation == 0
-    }
-
-    /// Whether the stored superblock is the one this drive wrote last, so no other writer has
-    /// touched it.
-    pub async fn is_untouched(&self) -> Result<bool> {
-        let last = || self.state.borrow().superblock.sequence;
-        let before = last();
-        let copies = Copies::read(&*self.storage).await?;
-        // The next one may be on its way.
-        let newest = last() + u64::from(self.superblock_lock.try_lock().is_none());
-        let is_last = |chosen: &Superblock| {
-            chosen.drive == self.id() && (before..=newest).contains(&chosen.sequence)
-        };
-        Ok(copies.chosen().is_some_and(is_last))
     }
 
     pub fn id(&self) -> DriveId {
@@ -285,7 +217,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Whether a checkpoint or a merge is under way.
     pub fn is_writing_index(&self) -> bool {
-        self.checkpoints.running.get() || self.merges.running.get()
+        self.checkpointer.job().is_running() || self.merger.is_running()
     }
 
     /// The number of stored shards, referenced or not.
@@ -320,10 +252,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let error = as_flush_failure(error);
         self.journal.fail(error.clone());
         self.flushes.fail(error.clone());
-        self.growth.finished.fail(error.clone());
-        self.compactions.finished.fail(error.clone());
-        self.merge_steps.fail(error.clone());
-        self.checkpoints.finished.fail(error);
+        self.jobs.iter().for_each(|job| job.progress().fail(error.clone()));
         self.storage.give_up();
     }
 
@@ -377,22 +306,20 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             Some(_) => Ok(()),
             None => self.checkpoint().await,
         };
-        self.fence(Error::Unavailable { reason: "the drive is closed" });
-        while !self.is_quiet() {
-            self.runtime.sleep(CLOSE_POLL).await;
-        }
+        self.shut_down().await;
         closed
     }
 
-    fn is_quiet(&self) -> bool {
-        !self.journal.is_writing()
-            && !self.checkpoints.running.get()
-            && !self.merges.running.get()
-            && !self.discards.running.get()
-            && !self.growth.running.get()
-            && !self.compactions.running.get()
-            && self.direct_writes.get() == 0
-            && self.state.borrow().staging.values().all(|staging| staging.in_flight == 0)
+    /// Fences the drive, and waits until nothing is in flight on the storage.
+    async fn shut_down(&self) {
+        self.fence(Error::Unavailable { reason: "the drive is closed" });
+        while self.journal.is_writing()
+            || self.jobs.iter().any(|job| job.is_running())
+            || self.direct_writer.is_writing()
+            || self.state.borrow().staging.values().any(|staging| staging.in_flight > 0)
+        {
+            self.runtime.sleep(CLOSE_POLL).await;
+        }
     }
 
     /// Flushes, or fences the drive.
@@ -428,11 +355,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             if in_line.is_none() {
                 in_line = Some(self.journal.queue_for_space(entries, bytes)?);
             }
-            if let Some(error) = self.checkpoints.recent_failure(self.runtime.now()) {
+            if let Some(error) = self.checkpointer.job().recent_failure() {
                 return Err(error);
             }
-            if !self.is_throttled(needs) {
-                self.start_checkpoint();
+            if !self.merger.is_throttled(self, needs) {
+                self.checkpointer.start(self);
             }
             self.journal.room_after(seen).await?;
         }
@@ -446,8 +373,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         entries: usize,
         bytes: usize,
     ) -> Result<Option<Reservation<R, S>>> {
-        let waits = self.state.borrow().index.is_overfull() || self.is_throttled(needs);
-        match waits && self.checkpoints.failure().is_none() {
+        let waits =
+            self.state.borrow().index.is_overfull() || self.merger.is_throttled(self, needs);
+        match waits && self.checkpointer.job().failure().is_none() {
             true => Ok(None),
             false => self.journal.try_reserve(entries, bytes),
         }
@@ -465,38 +393,13 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         mutation: Mutation,
         urgent: bool,
     ) -> u64 {
-        self.note_change(mutation.bytes());
+        self.merger.note_change(self, mutation.bytes());
         let number = self.journal.append(reservation, mutation, urgent);
         if self.journal.is_half_full() || self.state.borrow().index.wants_checkpoint() {
-            self.try_checkpoint();
+            self.checkpointer.try_start(self);
         }
-        self.tidy_up();
+        self.checkpointer.tidy_up(self);
         number
-    }
-
-    /// Does `work` in a task of its own, unless it is done already. Should it end in the middle, because it
-    /// panics, the drive is fenced: others wait for it.
-    fn run_once(
-        self: &Rc<Self>,
-        attempts: fn(&Self) -> &JobAttempts,
-        work: impl Future<Output = Result<()>> + 'static,
-    ) {
-        if attempts(self).running.replace(true) {
-            return;
-        }
-        let drive = Rc::clone(self);
-        self.runtime.spawn(async move {
-            let unfinished = AbortGuard::new(|| {
-                attempts(&drive).running.set(false);
-                drive.fence(Error::Unavailable { reason: "a task of the drive failed" });
-            });
-            // The caller may be in the middle of a step that relies on cached rows.
-            drive.yield_now().await;
-            let result = work.await;
-            unfinished.done();
-            attempts(&drive).finish(result, drive.runtime.now());
-            drive.journal.notify_space_freed();
-        });
     }
 
     /// Appends a mutation that was applied as number `number`, unless it is empty.

@@ -1,8 +1,8 @@
 //! Writes checkpoints. Other requests are served between the steps:
 //!
 //! 1. record the boundary in the journal;
-//! 2. pack the small payloads that only the journal holds ([`super::segment_writer`]);
-//! 3. freeze the index changes and write them as a run ([`super::merging`]);
+//! 2. pack the small payloads that only the journal holds;
+//! 3. freeze the index changes and write them as a run;
 //! 4. wait until the journal holds every change in that run;
 //! 5. write both manifest copies, flush, and write the superblock, which flushes too;
 //! 6. free the journal up to the boundary, and the pieces that the manifest no longer lists.
@@ -14,21 +14,30 @@
 //! step fails, the next checkpoint resumes from there. If the superblock write fails, either
 //! checkpoint may be current, so the drive is fenced.
 
+use std::cell::Cell;
+use std::ops::Bound;
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::job::Job;
+use super::segment_writer::SegmentWriter;
 use super::{Drive, State};
-use crate::buffer::Buffer;
 use crate::checkpoint::encode_manifest_link;
 use crate::drive_key::{DriveKeys, encrypted_keys};
 use crate::error::Result;
-use crate::format::{Extent, FORMAT, FrameKind, body_crc, encode_frame, frame_blocks};
+use crate::format::{
+    Extent, FORMAT, FrameKind, StoredLocation, body_crc, encode_frame, frame_blocks,
+};
 use crate::index::memory::RequiredRows;
 use crate::level::FeatureLevel;
-use crate::seam::{Runtime, Storage, WriteSync};
+use crate::seam::{Runtime, Storage};
 use crate::segment::Stream;
 use crate::superblock::{self, ManifestLocation, Root, Superblock};
-use crate::units::{BlockCount, DriveId};
+use crate::tree::memtable::Memtable;
+use crate::tree::piece::Piece;
+use crate::tree::scan::ROWS_AT_ONCE;
+use crate::units::{BlockCount, DriveId, PayloadId};
+use crate::yielding::{self, ITEMS_PER_YIELD};
 
 /// A frame has so much of a manifest, at most, for each block of a segment: 256 KiB as a rule.
 const MANIFEST_BYTES_PER_BLOCK: usize = 16;
@@ -36,6 +45,8 @@ const MANIFEST_BYTES_PER_BLOCK: usize = 16;
 const COPY_FRAME_BYTES_MIN: usize = 4000;
 /// With so many segments free for objects, one for the copy of the manifest does not matter.
 const AMPLE_SEGMENTS: u64 = 32;
+/// Small payloads packed between two looks at which are still there.
+const PACK_AT_ONCE: usize = 1024;
 /// Garbage that is worth a checkpoint where none came for a while: rows, and blocks.
 const GARBAGE_MIN: (u64, u64) = (256, 64);
 /// So is this much memory of rows: in pages they are listed faster, and a start need not replay them.
@@ -45,37 +56,16 @@ const TIDY_AFTER: Duration = Duration::from_secs(10);
 impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Writes a checkpoint that covers everything durable at the time of the call.
     pub async fn checkpoint(self: &Rc<Self>) -> Result<()> {
-        let running = u64::from(self.checkpoints.running.get());
-        let wanted = self.checkpoints.finished.reached() + running + 1;
+        let job = &self.checkpointer.job;
+        let wanted = job.progress().reached() + u64::from(job.is_running()) + 1;
         loop {
             self.journal.check()?;
-            let finished = self.checkpoints.finished.reached();
-            if finished >= wanted {
-                return self.checkpoints.failure().map_or(Ok(()), Err);
+            if job.progress().reached() >= wanted {
+                return job.failure().map_or(Ok(()), Err);
             }
-            self.start_checkpoint();
-            self.checkpoints.finished.wait(finished + 1).await?;
+            self.checkpointer.start(self);
+            job.next_step().await?;
         }
-    }
-
-    pub(super) fn start_checkpoint(self: &Rc<Self>) {
-        let drive = Rc::clone(self);
-        self.run_once(|drive| &drive.checkpoints, async move {
-            drive.damaged().map_or(Ok(()), Err)?;
-            let mut result = drive.write_checkpoint(drive.id()).await;
-            while result.is_ok() && drive.state.borrow().index.encryption.wants_checkpoint() {
-                result = drive.write_checkpoint(drive.id()).await;
-            }
-            if let Err(error) = &result {
-                tracing::warn!(%error, "a checkpoint failed");
-                if drive.state.borrow().index.encryption.wants_checkpoint() {
-                    drive.tidy_later();
-                }
-            }
-            drive.merge_runs();
-            drive.discard_emptied();
-            result
-        });
     }
 
     /// Starts the upgrade to the drive format of `level`. A running checkpoint may undo the request,
@@ -85,7 +75,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let files = before.raised_to(level);
         if files != before && !self.keeps_legacy_format() && self.check_writable().is_ok() {
             self.state.borrow_mut().superblock.files = files;
-            self.start_checkpoint();
+            self.checkpointer.start(self);
         }
     }
 
@@ -93,18 +83,54 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     pub fn level(&self) -> FeatureLevel {
         self.state.borrow().superblock.files.level
     }
+}
+
+/// Decides when checkpoints are written.
+pub(super) struct Checkpointer<R> {
+    job: Rc<Job<R>>,
+    /// Whether a timer will start a checkpoint, should none happen before.
+    will_tidy: Cell<bool>,
+}
+
+impl<R: Runtime> Checkpointer<R> {
+    pub(super) fn new(job: Rc<Job<R>>) -> Self {
+        Self { job, will_tidy: Cell::default() }
+    }
+
+    pub(super) fn job(&self) -> &Job<R> {
+        &self.job
+    }
+
+    pub(super) fn start(&self, drive: &Rc<Drive<R, impl Storage>>) {
+        self.job.start(drive, async |drive| {
+            drive.damaged().map_or(Ok(()), Err)?;
+            let mut result = Checkpoint::new(drive).write(drive.id()).await;
+            while result.is_ok() && drive.state.borrow().index.encryption.wants_checkpoint() {
+                result = Checkpoint::new(drive).write(drive.id()).await;
+            }
+            if let Err(error) = &result {
+                tracing::warn!(%error, "a checkpoint failed");
+                if drive.state.borrow().index.encryption.wants_checkpoint() {
+                    drive.checkpointer.tidy_later(drive);
+                }
+            }
+            drive.merger.start(drive);
+            drive.space.discard_emptied(drive);
+            result
+        });
+    }
 
     /// Begins a checkpoint, unless one has just failed.
-    pub(super) fn try_checkpoint(self: &Rc<Self>) {
-        if self.checkpoints.recent_failure(self.runtime.now()).is_none() {
-            self.start_checkpoint();
+    pub(super) fn try_start(&self, drive: &Rc<Drive<R, impl Storage>>) {
+        if self.job.recent_failure().is_none() {
+            self.start(drive);
         }
     }
 
     /// Schedules a checkpoint that reclaims space: immediately for much garbage or a drive key
     /// rotation, otherwise only if no other checkpoint happens soon.
-    pub(super) fn tidy_up(self: &Rc<Self>) {
-        let state = self.state.borrow();
+    pub(super) fn tidy_up(&self, drive: &Rc<Drive<R, impl Storage>>) {
+        let state = drive.state.borrow();
         let tree = &state.index.tree;
         let retired = tree.retired_blocks().0;
         let is_much = retired >= state.segments.segment_length().0;
@@ -114,147 +140,228 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let needs_rotation = state.index.encryption.wants_checkpoint();
         drop(state);
         if is_much || needs_rotation {
-            self.try_checkpoint();
+            self.try_start(drive);
         }
-        if is_littered || (needs_rotation && self.checkpoints.failure().is_some()) {
-            self.tidy_later();
+        if is_littered || (needs_rotation && self.job.failure().is_some()) {
+            self.tidy_later(drive);
         }
     }
 
-    fn tidy_later(self: &Rc<Self>) {
+    fn tidy_later(&self, drive: &Rc<Drive<R, impl Storage>>) {
         if self.will_tidy.replace(true) {
             return;
         }
-        let (runtime, drive) = (self.runtime.clone(), Rc::downgrade(self));
-        self.spawn_contained(async move {
+        let (runtime, weak) = (drive.runtime.clone(), Rc::downgrade(drive));
+        drive.spawn_contained(async move {
             runtime.sleep(TIDY_AFTER).await;
-            let Some(drive) = drive.upgrade() else { return };
-            drive.will_tidy.set(false);
-            match drive.checkpoints.since(runtime.now()) >= TIDY_AFTER {
+            let Some(drive) = weak.upgrade() else { return };
+            drive.checkpointer.will_tidy.set(false);
+            match drive.checkpointer.job().idle_time() >= TIDY_AFTER {
                 _ if drive.check_writable().is_err() => {}
-                true => drive.try_checkpoint(),
-                false => drive.tidy_up(),
+                true => drive.checkpointer.try_start(&drive),
+                false => drive.checkpointer.tidy_up(&drive),
             }
         });
     }
+}
 
-    /// The superblock that stands is that `of` this drive.
-    pub(super) async fn write_checkpoint(self: &Rc<Self>, of: DriveId) -> Result<()> {
+/// One checkpoint that is being written.
+pub(super) struct Checkpoint<'a, R: Runtime, S: Storage> {
+    drive: &'a Rc<Drive<R, S>>,
+    number: u64,
+    /// The frames written so far, which are released if the manifest fails.
+    frames: Vec<Extent>,
+}
+
+impl<'a, R: Runtime, S: Storage> Checkpoint<'a, R, S> {
+    pub(super) fn new(drive: &'a Rc<Drive<R, S>>) -> Self {
+        Self { drive, number: drive.state.borrow().checkpoints + 1, frames: Vec::new() }
+    }
+
+    /// Runs all steps. The stored superblock must belong to drive `of`.
+    pub(super) async fn write(mut self, of: DriveId) -> Result<()> {
+        let drive = self.drive;
         self.retire_previous_key().await?;
-        let boundary = self.journal.boundary();
+        let boundary = drive.journal.boundary();
         self.write_changes().await?;
-        let mut superblock = self.state.borrow().superblock.clone();
-        self.journal.durable(self.journal.last()).await?;
+        let mut superblock = drive.state.borrow().superblock.clone();
+        drive.journal.durable(drive.journal.last()).await?;
         // Of this moment, as the runs that the manifest lists.
-        let retired = self.state.borrow().index.tree.retired().len();
-        let mut frames = Vec::new();
-        let (manifest, manifest_copy) =
-            match self.write_manifest(&mut superblock, &mut frames).await {
-                Ok((place, copy)) => (Some(place), copy),
-                Err(error) => {
-                    self.state.borrow_mut().release_frames(frames);
-                    return Err(error);
-                }
-            };
+        let retired = drive.state.borrow().index.tree.retired().len();
+        let written = self.write_manifest(&mut superblock).await;
+        let release = |_: &_| drive.state.borrow_mut().release_frames(self.frames.drain(..));
+        let (manifest, manifest_copy) = written.inspect_err(release)?;
         // One flush for both: nothing points to the manifest before the superblock does.
-        self.flush().await?;
-        let turn = self.superblock_lock.lock().await;
-        self.journal.check()?;
+        drive.flush().await?;
+        let turn = drive.superblock_writer.lock().await;
+        drive.journal.check()?;
         // Growth may have written a superblock since this one was copied.
-        superblock.sequence = self.state.borrow().superblock.sequence + 1;
-        superblock.files = self.state.borrow().superblock.files;
-        superblock.sets = self.state.borrow().superblock.sets;
-        superblock.drive_keys = self.next_drive_keys(superblock.format);
-        superblock.files.length = self.storage.geometry().length;
-        superblock.files.truncated_at = self.state.borrow_mut().truncated_at();
+        superblock.sequence = drive.state.borrow().superblock.sequence + 1;
+        superblock.files = drive.state.borrow().superblock.files;
+        superblock.sets = drive.state.borrow().superblock.sets;
+        superblock.drive_keys =
+            drive.state.borrow().next_drive_keys(superblock.format, &drive.runtime);
+        superblock.files.length = drive.storage.geometry().length;
+        superblock.files.truncated_at = drive.truncation.first_lost_block(&drive.state.borrow());
         superblock.root = Root {
-            manifest,
+            manifest: Some(manifest),
             manifest_copy,
             journal_at: boundary.at,
             journal_sequence: boundary.sequence,
         };
         let switching = async {
             // A new superblock over a drive that somebody has overwritten would make it pass for whole.
-            self.check_superblock(of).await?;
-            superblock::write(&*self.storage, &superblock).await
+            drive.superblock_writer.check(&drive.state, of).await?;
+            superblock::write(&*drive.storage, &superblock).await
         };
-        switching.await.inspect_err(|error| self.fence(error.clone()))?;
-        self.state.borrow_mut().switch_to(&superblock, frames, retired);
+        switching.await.inspect_err(|error| drive.fence(error.clone()))?;
+        drive.state.borrow_mut().switch_to(&superblock, self.frames, retired);
         drop(turn);
-        self.state.borrow_mut().segments.collect(self.journal.durable_reached());
-        self.journal.release(boundary);
+        drive.state.borrow_mut().segments.collect(drive.journal.durable_reached());
+        drive.journal.release(boundary);
         Ok(())
     }
 
     /// Ensures that a checkpoint starting now does not need the previous drive key.
     async fn retire_previous_key(&self) -> Result<()> {
-        if self.state.borrow().superblock.drive_keys.previous.is_some() {
+        if self.drive.state.borrow().superblock.drive_keys.previous.is_some() {
             // Entries that wait for their batch would stand behind the boundary.
-            self.journal.durable(self.journal.last()).await?;
-            let read = self
-                .load_rows(&RequiredRows { digests: &encrypted_keys(), ..RequiredRows::default() })
-                .await;
-            read.map_err(|error| self.state.borrow_mut().note_checkpoint_blocked(error))?;
-            self.state.borrow_mut().index.reencrypt_states();
+            self.drive.journal.durable(self.drive.journal.last()).await?;
+            let needs = RequiredRows { digests: &encrypted_keys(), ..RequiredRows::default() };
+            let read = self.drive.load_rows(&needs).await;
+            read.map_err(|error| self.drive.state.borrow_mut().note_checkpoint_blocked(error))?;
+            self.drive.state.borrow_mut().index.reencrypt_states();
         }
         Ok(())
     }
 
-    /// Of a checkpoint in `format` whose rows are written.
-    fn next_drive_keys(&self, format: u16) -> DriveKeys {
-        let state = self.state.borrow();
-        let drive_keys = DriveKeys { previous: None, ..state.superblock.drive_keys };
-        let lacks_one = format == FORMAT && drive_keys.present.is_none();
-        match lacks_one || state.index.encryption.needs_rotation() {
-            true => drive_keys.rotated(self.runtime.random_secret()),
-            false => drive_keys,
-        }
-    }
-
     /// Steps 2 and 3.
-    pub(super) async fn write_changes(self: &Rc<Self>) -> Result<()> {
+    pub(super) async fn write_changes(&self) -> Result<()> {
         self.write_frozen().await?;
         self.pack().await?;
-        let frozen = self.state.borrow_mut().index.freeze();
-        self.note_for_format1(&frozen).await;
+        let frozen = self.drive.state.borrow_mut().index.freeze();
+        let mut turns = yielding::on(&self.drive.runtime);
+        for row in frozen.rows() {
+            if !self.drive.state.borrow_mut().note_for_format1(row) {
+                break;
+            }
+            turns.tick().await;
+        }
         drop(frozen);
         self.write_frozen().await
     }
 
-    /// Writes the manifest and its copy, and adds what they take to `frames`.
-    async fn write_manifest(
-        self: &Rc<Self>,
-        superblock: &mut Superblock,
-        frames: &mut Vec<Extent>,
-    ) -> Result<(ManifestLocation, Option<ManifestLocation>)> {
-        let checkpoint = self.state.borrow_mut().next_checkpoint();
-        if self.stays_in_format1() {
-            return Ok((self.write_format1(checkpoint, frames).await?, None));
+    /// Moves the small payloads that the journal has now into segments.
+    async fn pack(&self) -> Result<()> {
+        let (until, mut from) = (self.drive.journal.last(), Bound::Unbounded);
+        loop {
+            let items: Vec<_> = {
+                let state = self.drive.state.borrow();
+                let all = state.index.in_journal().range((from, Bound::Unbounded));
+                let due = all.filter(|(_, (by, _))| *by <= until).take(PACK_AT_ONCE);
+                due.map(|(payload, (by, shard))| (*payload, *by, shard.clone())).collect()
+            };
+            let Some((last, ..)) = items.last() else { return Ok(()) };
+            from = Bound::Excluded(*last);
+            let mut result = Ok(());
+            let packed = SegmentWriter::new(self.drive, Stream::Packed).write_packs(items).await?;
+            for some in packed.chunks(2 * ITEMS_PER_YIELD) {
+                result = result.and(self.note_packed(some).await);
+                self.drive.yield_now().await;
+            }
+            result?;
         }
-        superblock.format = FORMAT;
-        let runs = self.state.borrow().index.tree.runs().encode();
-        let [most, most_of_copy] = self.state.borrow().manifest_bytes_of_frames();
-        let first = self.write_chain(Stream::Index, most, checkpoint, &runs, frames).await?;
-        let stream = self.state.borrow().stream_of_manifest_copy();
-        Ok((first, Some(self.write_chain(stream, most_of_copy, checkpoint, &runs, frames).await?)))
     }
 
-    /// Writes one copy of a manifest, from its end to its beginning, with at `most` so many bytes in a frame.
+    async fn note_packed(&self, packed: &[(PayloadId, u64, StoredLocation)]) -> Result<()> {
+        let payloads: Vec<PayloadId> = packed.iter().map(|(payload, ..)| *payload).collect();
+        let recalled = self.drive.load_rows(&RequiredRows::payloads(&payloads)).await;
+        let mut state = self.drive.state.borrow_mut();
+        for (payload, mutation, stored) in packed {
+            // It may have been freed meanwhile, or have come again.
+            if recalled.is_err() || !state.index.repack(*payload, *mutation, stored.clone()) {
+                state.release_stored(stored, 0);
+            }
+        }
+        recalled.map_err(|error| state.note_checkpoint_blocked(error))
+    }
+
+    /// Writes what is frozen, if anything is. After a failure it stays so.
+    async fn write_frozen(&self) -> Result<()> {
+        let Some(frozen) = self.drive.state.borrow().index.tree.frozen() else { return Ok(()) };
+        self.drive.merger.catch_up(&self.drive.state).await?;
+        let mut pieces = Vec::new();
+        if let Err(error) = self.write_rows(&frozen, &mut pieces).await {
+            let mut state = self.drive.state.borrow_mut();
+            pieces.iter().for_each(|piece| state.index.tree.cache_mut().forget(piece));
+            state.release_frames(pieces.iter().map(|piece| piece.extent()));
+            return Err(error);
+        }
+        self.drive.state.borrow_mut().index.tree.thaw(pieces);
+        let mut written = Rc::into_inner(frozen).expect("the tree has let go of it");
+        while written.forget(8 * ROWS_AT_ONCE) {
+            self.drive.yield_now().await;
+        }
+        Ok(())
+    }
+
+    async fn write_rows(&self, frozen: &Memtable, pieces: &mut Vec<Rc<Piece>>) -> Result<()> {
+        let writer = SegmentWriter::new(self.drive, Stream::Index);
+        let mut rows = frozen.rows().zip(1..).peekable();
+        while rows.peek().is_some() {
+            let mut builder = self.drive.state.borrow().builder(&self.drive.runtime);
+            while let Some((_, count)) = rows.next_if(|(row, _)| builder.push(*row)) {
+                if count % (4 * ROWS_AT_ONCE) == 0 {
+                    self.drive.yield_now().await;
+                }
+            }
+            pieces.extend(writer.place(builder.end()).await?);
+        }
+        Ok(())
+    }
+
+    /// Writes the manifest and its copy.
+    async fn write_manifest(
+        &mut self,
+        superblock: &mut Superblock,
+    ) -> Result<(ManifestLocation, Option<ManifestLocation>)> {
+        let state = &self.drive.state;
+        state.borrow_mut().checkpoints = self.number;
+        if state.borrow().stays_in_format1(self.drive.space.growth_just_failed()) {
+            return Ok((self.write_format1().await?, None));
+        }
+        superblock.format = FORMAT;
+        let runs = state.borrow().index.tree.runs().encode();
+        let [most, most_of_copy] = state.borrow().manifest_bytes_of_frames();
+        let first = self.write_chain(Stream::Index, most, &runs).await?;
+        let stream = state.borrow().stream_of_manifest_copy();
+        Ok((first, Some(self.write_chain(stream, most_of_copy, &runs).await?)))
+    }
+
+    /// Writes a run and the manifest in format 1.
+    async fn write_format1(&mut self) -> Result<ManifestLocation> {
+        let bodies = self.drive.state.borrow().format1_pages();
+        for (body, page) in bodies.iter().zip(0..) {
+            self.write_frame(Stream::Index, FrameKind::RunPage, page, body).await?;
+        }
+        let pages = std::mem::take(&mut self.frames);
+        let body = self.drive.state.borrow_mut().add_format1_run(self.number, pages).encode()?;
+        self.write_frame(Stream::Index, FrameKind::Manifest, 0, &body).await
+    }
+
+    /// Writes one copy of a manifest, last frame first, with up to `most` bytes in a frame.
     async fn write_chain(
-        self: &Rc<Self>,
+        &mut self,
         stream: Stream,
         most: usize,
-        checkpoint: u64,
         mut rest: &[u8],
-        frames: &mut Vec<Extent>,
     ) -> Result<ManifestLocation> {
         let mut next = None;
         loop {
             let part;
             (rest, part) = rest.split_at(rest.len().saturating_sub(most));
             let body = encode_manifest_link(part, next);
-            let place = self.write_body_in(stream, FrameKind::Runs, checkpoint, 0, &body).await?;
-            frames.push(place.extent);
+            let place = self.write_frame(stream, FrameKind::Runs, 0, &body).await?;
             if rest.is_empty() {
                 return Ok(place);
             }
@@ -262,41 +369,34 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
     }
 
-    /// Writes a frame of a checkpoint.
-    pub(super) async fn write_body(
-        self: &Rc<Self>,
-        kind: FrameKind,
-        checkpoint: u64,
-        page: u32,
-        body: &[u8],
-    ) -> Result<ManifestLocation> {
-        self.write_body_in(Stream::Index, kind, checkpoint, page, body).await
-    }
-
-    async fn write_body_in(
-        self: &Rc<Self>,
+    async fn write_frame(
+        &mut self,
         stream: Stream,
         kind: FrameKind,
-        checkpoint: u64,
         page: u32,
         body: &[u8],
     ) -> Result<ManifestLocation> {
-        let extent = self.room_in(stream, frame_blocks(body.len()), |_| BlockCount(0)).await?;
-        let owner = self.state.borrow().superblock.owner();
-        let buffer = encode_frame(owner, kind, extent.start, checkpoint, page, [body].into_iter());
-        self.write_frame(extent, buffer).await?;
-        Ok(ManifestLocation { checkpoint, extent, body_crc: body_crc(owner, body) })
-    }
-
-    /// Writes to an extent that nobody knows of yet, and gives it up where that fails.
-    pub(super) async fn write_frame(&self, extent: Extent, buffer: Buffer) -> Result<()> {
-        assert_eq!(buffer.length_blocks(), extent.length, "what is written fills its extent");
-        let written = self.storage.write(extent.start, buffer, WriteSync::Cached).await;
-        written.inspect_err(|_| self.state.borrow_mut().spoil(extent))
+        let writer = SegmentWriter::new(self.drive, stream);
+        let extent = writer.allocate(frame_blocks(body.len())).await?;
+        let owner = self.drive.state.borrow().superblock.owner();
+        let buffer = encode_frame(owner, kind, extent.start, self.number, page, [body].into_iter());
+        writer.write_frame(extent, buffer).await?;
+        self.frames.push(extent);
+        Ok(ManifestLocation { checkpoint: self.number, extent, body_crc: body_crc(owner, body) })
     }
 }
 
 impl State {
+    /// The drive keys of a checkpoint in `format` whose rows are written.
+    fn next_drive_keys(&self, format: u16, runtime: &impl Runtime) -> DriveKeys {
+        let drive_keys = DriveKeys { previous: None, ..self.superblock.drive_keys };
+        let lacks_one = format == FORMAT && drive_keys.present.is_none();
+        match lacks_one || self.index.encryption.needs_rotation() {
+            true => drive_keys.rotated(runtime.random_secret()),
+            false => drive_keys,
+        }
+    }
+
     /// For the manifest, and for its copy.
     fn manifest_bytes_of_frames(&self) -> [usize; 2] {
         let most = MANIFEST_BYTES_PER_BLOCK * self.segments.segment_length().0 as usize;
@@ -316,11 +416,6 @@ impl State {
         let bytes = self.index.tree.runs().encoded_bytes();
         let blocks = |most| (bytes / most) as u64 * frame_blocks(most).0;
         BlockCount(self.manifest_bytes_of_frames().map(blocks).iter().sum())
-    }
-
-    fn next_checkpoint(&mut self) -> u64 {
-        self.checkpoints += 1;
-        self.checkpoints
     }
 
     /// `written` is durable, with the manifest in `frames`, which was made when so many pieces were `retired`.

@@ -10,11 +10,15 @@
 //! ([`Drive::take_corrupt_shards`]). The rest of its segment is moved, and the segment is deferred while
 //! compaction continues with others.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 
 use futures_util::future::join_all;
 
+use super::deferred_segments::DeferredSegments;
+use super::job::Job;
 use super::payload::{block_of, place_of_run};
+use super::segment_writer::SegmentWriter;
 use super::verify::{small_is_intact, verified_run};
 use super::{Drive, RETRY, State};
 use crate::buffer::Buffer;
@@ -26,6 +30,7 @@ use crate::index::rows::{payload_of, segment_name};
 use crate::journal::Mutation;
 use crate::request::SmallShard;
 use crate::seam::{Runtime, Storage, WriteSync};
+use crate::segment::Stream;
 use crate::tree::Table;
 use crate::tree::scan::Scan;
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex, PayloadId};
@@ -53,6 +58,12 @@ struct PayloadCopy {
 }
 
 impl State {
+    fn needs_compaction(&self) -> bool {
+        let segments = &self.segments;
+        let total = (segments.capacity().0 / segments.segment_length().0) as usize;
+        segments.empty_count() * WANTED_EMPTY < total && segments.has_sparse(self.dead_enough())
+    }
+
     /// A segment of which so much is dead is emptied, though half of it lives.
     fn dead_enough(&self) -> BlockCount {
         let wanted = self.put_reserve().0 + self.segments.capacity().0 / NEARLY_FULL;
@@ -62,32 +73,45 @@ impl State {
 }
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
-    /// Begins to compact where segments run short and there is something to gain.
-    pub(super) fn compact_if_short(self: &Rc<Self>) {
-        let is_due = self.compactions.since(self.runtime.now()) >= RETRY;
-        if is_due && self.check_writable().is_ok() && self.is_short() {
-            self.start_compaction();
-        } else if is_due && self.state.borrow().segments.count() > SOON_LOOKED_AT {
-            self.compactions.finished_at.set(self.runtime.now());
-        }
-    }
-
     /// Compacts until segments are not short any more, or nothing is to be gained.
     pub async fn compact(self: &Rc<Self>) -> Result<()> {
         self.check_writable()?;
-        let finished = self.compactions.finished.reached();
-        self.start_compaction();
-        self.compactions.finished.wait(finished + 1).await?;
-        self.compactions.failure().map_or(Ok(()), Err)
+        self.compactor.start(self);
+        self.compactor.job.next_step().await?;
+        self.compactor.job.failure().map_or(Ok(()), Err)
+    }
+}
+
+/// Decides when to compact, and which segments.
+pub(super) struct Compactor<R> {
+    job: Rc<Job<R>>,
+    deferred: RefCell<DeferredSegments>,
+}
+
+impl<R: Runtime> Compactor<R> {
+    pub(super) fn new(job: Rc<Job<R>>) -> Self {
+        Self { job, deferred: RefCell::default() }
     }
 
-    fn start_compaction(self: &Rc<Self>) {
-        let drive = Rc::clone(self);
-        self.run_once(|drive| &drive.compactions, async move {
-            let mut result = drive.compact_round().await;
-            while result.is_ok() && drive.is_short() && drive.check_writable().is_ok() {
+    /// Begins to compact where segments run short and there is something to gain.
+    pub(super) fn start_if_short(&self, drive: &Rc<Drive<R, impl Storage>>) {
+        let is_due = self.job.idle_time() >= RETRY;
+        if is_due && drive.check_writable().is_ok() && drive.state.borrow().needs_compaction() {
+            self.start(drive);
+        } else if is_due && drive.state.borrow().segments.count() > SOON_LOOKED_AT {
+            self.job.reset_idle_time();
+        }
+    }
+
+    fn start(&self, drive: &Rc<Drive<R, impl Storage>>) {
+        self.job.start(drive, async |drive| {
+            let mut result = drive.compactor.round(drive).await;
+            while result.is_ok()
+                && drive.state.borrow().needs_compaction()
+                && drive.check_writable().is_ok()
+            {
                 let before = drive.state.borrow().segments.empty_count();
-                result = drive.compact_round().await;
+                result = drive.compactor.round(drive).await;
                 if result == Ok(0) && drive.state.borrow().segments.empty_count() <= before {
                     break;
                 }
@@ -99,51 +123,57 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         });
     }
 
-    fn is_short(&self) -> bool {
-        let state = self.state.borrow();
-        let segments = &state.segments;
-        let total = (segments.capacity().0 / segments.segment_length().0) as usize;
-        segments.empty_count() * WANTED_EMPTY < total && segments.has_sparse(state.dead_enough())
-    }
-
     /// Empties the segments in which least is alive. Returns how many of them it had to set aside.
-    async fn compact_round(self: &Rc<Self>) -> Result<usize> {
+    async fn round(&self, drive: &Rc<Drive<R, impl Storage>>) -> Result<usize> {
         let draining = {
-            let dead = self.state.borrow().dead_enough();
-            let State { segments, format1, scrub, .. } = &mut *self.state.borrow_mut();
+            let dead = drive.state.borrow().dead_enough();
+            let State { segments, format1, .. } = &mut *drive.state.borrow_mut();
             let format1 = format1.iter().flat_map(|format1| format1.manifest.pages());
-            let skipped = format1.chain(scrub.deferred.skipped(self.runtime.now()));
+            let deferred = self.deferred.borrow();
+            let skipped = format1.chain(deferred.skipped(drive.runtime.now()));
             segments.drain_sparse(dead, SEGMENTS_AT_ONCE, skipped)
         };
-        let result = self.drain(&draining).await;
-        self.state.borrow_mut().segments.end_drain(&draining);
-        self.state.borrow_mut().segments.collect(self.journal.durable_reached());
+        let result = self.drain(drive, &draining).await;
+        drive.state.borrow_mut().segments.end_drain(&draining);
+        drive.state.borrow_mut().segments.collect(drive.journal.durable_reached());
         result
     }
 
     /// Moves what stands in `draining`, durably. Returns how many segments keep something that cannot be read.
-    async fn drain(self: &Rc<Self>, draining: &[Extent]) -> Result<usize> {
+    async fn drain(
+        &self,
+        drive: &Rc<Drive<R, impl Storage>>,
+        draining: &[Extent],
+    ) -> Result<usize> {
         let mut deferred = 0;
         for segment in draining {
-            let drain = SegmentDrain { drive: self, segment: *segment };
+            let drain = SegmentDrain { drive, segment: *segment };
             let payloads = drain.move_payloads().await?;
             // It is the room for what the next one has.
-            self.durable(self.journal.last()).await?;
+            drive.durable(drive.journal.last()).await?;
             match drain.move_pieces().await? && payloads {
-                true => self.state.borrow_mut().scrub.deferred.remove(*segment),
+                true => self.deferred.borrow_mut().remove(*segment),
                 false => {
-                    drain.defer();
+                    let delay = self.deferred.borrow_mut().add(*segment, drive.runtime.now());
+                    let superblock = &drive.state.borrow().superblock;
+                    tracing::warn!(
+                        set = superblock.set.0,
+                        position = superblock.position,
+                        first_block = segment.start.0,
+                        retry_s = delay.as_secs(),
+                        "compaction skips a segment that holds unreadable data, and retries it later"
+                    );
                     deferred += 1;
                 }
             }
         }
         let is_drained = |extent: Extent| draining.iter().any(|it| it.contains(extent.start));
         let is_named = {
-            let state = self.state.borrow();
+            let state = drive.state.borrow();
             state.index.tree.retired().iter().chain(&state.manifest).copied().any(is_drained)
         };
         if is_named {
-            self.checkpoint().await?;
+            drive.checkpoint().await?;
         }
         Ok(deferred)
     }
@@ -156,24 +186,17 @@ struct SegmentDrain<'a, R: Runtime, S: Storage> {
 }
 
 impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
-    fn defer(&self) {
-        let mut state = self.drive.state.borrow_mut();
-        let delay = state.scrub.deferred.add(self.segment, self.drive.runtime.now());
-        tracing::warn!(
-            set = state.superblock.set.0,
-            position = state.superblock.position,
-            first_block = self.segment.start.0,
-            retry_s = delay.as_secs(),
-            "compaction skips a segment that holds unreadable data, and retries it later"
-        );
-    }
-
     /// Returns whether all pieces of the index in the segment could be read.
     async fn move_pieces(&self) -> Result<bool> {
         let (mut pieces, mut all) = (self.drive.state.borrow().pieces(), true);
         pieces.retain(|piece| self.segment.contains(piece.extent().start));
         for piece in &pieces {
-            all &= self.drive.move_piece(piece).await?;
+            match self.drive.reader().read_piece(piece).await {
+                Ok(Some(pages)) => pages.relocate(self.drive).await?,
+                Ok(None) => {}
+                Err(error) if error.class() == Class::Drive => all = false,
+                Err(error) => return Err(error),
+            }
         }
         Ok(all)
     }
@@ -290,13 +313,14 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
         all &= corrupt.is_empty();
         for (payload, from, error) in corrupt {
             self.drive.load_payload_row(payload).await?;
-            let mut state = self.drive.state.borrow_mut();
+            let state = self.drive.state.borrow();
             // Healing may have replaced it meanwhile.
             if state.stored(payload) == Some(from) {
-                state.report_corrupt(payload, error);
+                self.drive.scrubber.report_corrupt(&state, payload, error);
             }
         }
-        for (payload, from, to) in self.drive.write_packs(packing, State::room_to_grow).await? {
+        let writer = SegmentWriter::new(self.drive, Stream::Packed).leaving(State::room_to_grow);
+        for (payload, from, to) in writer.write_packs(packing).await? {
             copied.push(PayloadCopy { payload, from, to });
         }
         self.drive.flush().await.map(|()| all)
@@ -319,13 +343,11 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
     ) -> Result<Result<Box<[Extent]>>> {
         let _pin = self.drive.pin(&mut self.drive.state.borrow_mut(), from.start);
         let data_blocks = from.length.0 - runs_in(&from);
-        let to = self
-            .drive
-            .room(|state, durable| {
-                let reserve = state.room_to_grow();
-                state.segments.allocate_runs(data_blocks, reserve, durable)
-            })
-            .await?;
+        let allocate = |state: &mut State, durable| {
+            let reserve = state.room_to_grow();
+            state.segments.allocate_runs(data_blocks, reserve, durable)
+        };
+        let to = self.drive.space.allocate(self.drive, allocate).await?;
         for run in 0..data_blocks.div_ceil(RUN_BLOCKS) {
             let blocks = (data_blocks - run * RUN_BLOCKS).min(RUN_BLOCKS);
             let at = block_of(&[from], checksum_block(run));
@@ -340,8 +362,7 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
                 Err(error) if error.class() == Class::Drive => Ok(Err(error)),
                 Err(error) => Err(error),
             };
-            let mut state = self.drive.state.borrow_mut();
-            to.iter().for_each(|extent| state.segments.release_extent(*extent, 0));
+            self.drive.state.borrow_mut().release_frames(to);
             return failed;
         }
         Ok(Ok(to))
@@ -357,13 +378,9 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
     async fn switch_place(&self, copy: PayloadCopy) -> Result<()> {
         let PayloadCopy { payload, from, to } = copy;
         let bound = |state: &State| state.placed_bound(payload, &to);
-        let reservation = match self.drive.reserve(&RequiredRows::payload(&payload), bound).await {
-            Ok(reservation) => reservation,
-            Err(error) => {
-                self.drive.state.borrow_mut().release_beyond(&to, &from, 0);
-                return Err(error);
-            }
-        };
+        let release = |_: &Error| self.drive.state.borrow_mut().release_beyond(&to, &from, 0);
+        let needs = RequiredRows::payload(&payload);
+        let reservation = self.drive.reserve(&needs, bound).await.inspect_err(release)?;
         let number = self.drive.journal.last() + 1;
         let mut mutation = Mutation::default();
         {

@@ -3,8 +3,10 @@
 //! The result is the packed shard that a checkpoint would have produced. The write is flushed before
 //! its location is journalled, so a crash in between leaves only unused space.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
+use super::segment_writer::SegmentWriter;
 use super::verify::small_is_intact;
 use super::{Drive, State};
 use crate::abort_guard::AbortGuard;
@@ -16,6 +18,7 @@ use crate::journal::Mutation;
 use crate::record::SMALL_SHARD_BYTES_MAX;
 use crate::request::{Reply, Request, SmallShard};
 use crate::seam::{Runtime, Storage};
+use crate::segment::Stream;
 use crate::units::{BlockCount, Key, OperationId, PayloadId};
 
 /// For shorter shards, a second write in a batch costs less than a write and a flush of their own.
@@ -30,59 +33,71 @@ pub(super) fn is_direct(shard: &SmallShard) -> bool {
         && BlockCount::covering(bytes).bytes() - bytes <= bytes / PADDING_DIVISOR
 }
 
-impl<R: Runtime, S: Storage> Drive<R, S> {
+#[derive(Default)]
+pub(super) struct DirectWriter {
+    in_flight: Cell<u32>,
+}
+
+impl DirectWriter {
+    pub(super) fn is_writing(&self) -> bool {
+        self.in_flight.get() > 0
+    }
+
     /// Stages a shard for which [`is_direct`] holds. The journal's path refuses a corrupt shard,
     /// and decides whether a full drive still accepts a shard for healing.
-    pub(super) async fn stage_direct(
-        self: &Rc<Self>,
+    pub(super) async fn stage(
+        &self,
+        drive: &Rc<Drive<impl Runtime, impl Storage>>,
         payload: PayloadId,
         key: Key,
         operation: OperationId,
         shard: SmallShard,
     ) -> Result<Reply> {
-        self.load_payload_row(payload).await?;
-        let stored_by = self.state.borrow().index.sound(payload).map(|held| held.mutation);
+        drive.load_payload_row(payload).await?;
+        let stored_by = drive.state.borrow().index.sound(payload).map(|held| held.mutation);
         if let Some(mutation) = stored_by {
-            return self.durable(mutation).await.map(|()| Reply::Done);
+            return drive.durable(mutation).await.map(|()| Reply::Done);
         }
         if small_is_intact(payload, &shard) {
-            match self.write_direct(payload, shard.clone()).await {
-                Ok(stored) => return self.commit_direct(payload, key, operation, stored).await,
+            match self.write(drive, payload, shard.clone()).await {
+                Ok(stored) => return Self::commit(drive, payload, key, operation, stored).await,
                 Err(Error::Full { .. }) => {}
                 Err(error) => return Err(error),
             }
         }
-        self.reserve_and_apply(Request::StageSmall { payload, key, operation, shard }).await
+        drive.reserve_and_apply(Request::StageSmall { payload, key, operation, shard }).await
     }
 
     /// Counts the write, because a drive that closes has to wait for it.
-    async fn write_direct(
-        self: &Rc<Self>,
+    async fn write(
+        &self,
+        drive: &Rc<Drive<impl Runtime, impl Storage>>,
         payload: PayloadId,
         shard: SmallShard,
     ) -> Result<StoredLocation> {
-        self.direct_writes.update(|count| count + 1);
-        let _ended = AbortGuard::new(|| self.direct_writes.update(|count| count - 1));
-        let mut written = self.write_packs(vec![(payload, (), shard)], State::put_reserve).await?;
+        self.in_flight.update(|count| count + 1);
+        let _ended = AbortGuard::new(|| self.in_flight.update(|count| count - 1));
+        let writer = SegmentWriter::new(drive, Stream::Packed).leaving(State::put_reserve);
+        let mut written = writer.write_packs(vec![(payload, (), shard)]).await?;
         let (.., stored) = written.pop().expect("one shard was written");
         Ok(stored)
     }
 
-    async fn commit_direct(
-        self: &Rc<Self>,
+    async fn commit(
+        drive: &Rc<Drive<impl Runtime, impl Storage>>,
         payload: PayloadId,
         key: Key,
         operation: OperationId,
         stored: StoredLocation,
     ) -> Result<Reply> {
-        let release = |_: &Error| self.state.borrow_mut().release_stored(&stored, 0);
-        self.flush().await.inspect_err(release)?;
+        let release = |_: &Error| drive.state.borrow_mut().release_stored(&stored, 0);
+        drive.flush().await.inspect_err(release)?;
         let bound = |_: &State| (1, key.as_bytes().len());
         let room =
-            self.reserve(&RequiredRows::payload(&payload), bound).await.inspect_err(release)?;
-        let (number, mut mutation) = (self.journal.last() + 1, Mutation::default());
+            drive.reserve(&RequiredRows::payload(&payload), bound).await.inspect_err(release)?;
+        let (number, mut mutation) = (drive.journal.last() + 1, Mutation::default());
         let wait_for = {
-            let mut state = self.state.borrow_mut();
+            let mut state = drive.state.borrow_mut();
             match state.index.sound(payload).map(|held| held.mutation) {
                 // A repeated request has stored it meanwhile.
                 Some(earlier) => {
@@ -98,8 +113,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 }
             }
         };
-        self.append_if_any(room, mutation, number);
-        self.durable(wait_for).await?;
+        drive.append_if_any(room, mutation, number);
+        drive.durable(wait_for).await?;
         Ok(Reply::Done)
     }
 }

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use super::direct_shards::is_direct;
 use super::{Drive, FastPathResult, Selection};
 use crate::error::Result;
+use crate::index::list::ListPageBuilder;
 use crate::request::{Reply, Request};
 use crate::seam::{Runtime, Storage};
 use crate::tree::Table;
@@ -56,7 +57,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 self.prepare(epoch, key, slot, ballot, base).await
             }
             Request::StageSmall { payload, key, operation, shard } if is_direct(&shard) => {
-                self.stage_direct(payload, key, operation, shard).await
+                self.direct_writer.stage(self, payload, key, operation, shard).await
             }
             Request::Accept { .. } | Request::Certify { .. } | Request::StageSmall { .. } => {
                 self.reserve_and_apply(request).await
@@ -83,8 +84,13 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 self.read_run(payload, first_block, blocks).await
             }
             Request::DoubtShard { payload, key } => self.mark_shard_corrupt(payload, key).await,
-            Request::List(request) => self.list(&request).await,
-            Request::Fingerprint(request) => self.fingerprint(&request).await,
+            Request::List(request) => {
+                Ok(Reply::Listed(self.list(ListPageBuilder::page(&request)).await?))
+            }
+            Request::Fingerprint(request) => {
+                let page = self.list(ListPageBuilder::fingerprint(&request)).await?;
+                Ok(Reply::Fingerprint(page.fingerprint))
+            }
             Request::Scan { after, limit } => self.scan(Selection::All, after, limit).await,
             Request::HashRange { after, limit } => self.hash_range(after, limit).await,
             Request::Unsettled { after, limit } => {
@@ -94,12 +100,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 self.unnamed(Table::Relocated, after, limit).await
             }
             Request::Orphans { after, limit } => self.unnamed(Table::Orphans, after, limit).await,
-            Request::CloseBucket { incarnation } => self.close_bucket(incarnation).await,
+            Request::CloseBucket { incarnation } => self.set_closed(incarnation, true, None).await,
             Request::ClaimClosing { incarnation, by } => {
                 self.state.borrow_mut().claim_closing(incarnation, by);
                 Ok(Reply::Done)
             }
-            Request::ReopenBucket { incarnation, by } => self.reopen_bucket(incarnation, by).await,
+            Request::ReopenBucket { incarnation, by } => {
+                self.set_closed(incarnation, false, by).await
+            }
             Request::InstallMap { map } => {
                 self.fence_if_left_behind(&map)?;
                 self.install_map(map).await
@@ -110,13 +118,13 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             Request::RecordRemovedPools(removed) => {
                 Box::pin(self.record_removed_pools(*removed)).await.map(|()| Reply::Done)
             }
-            Request::Closed { after, limit } => Ok(self.closed(after, limit)),
+            Request::Closed { after, limit } => Ok(self.state.borrow().closed(after, limit)),
             Request::Status => Ok(Reply::Status(Box::new(self.status()))),
-            Request::Usage { after, limit } => Ok(self.usage(after, limit)),
+            Request::Usage { after, limit } => Ok(self.state.borrow().usage(after, limit)),
         }?;
         if self.state.borrow().index.tree.runs().needs_full_merge() && self.unreadable_pages() == 0
         {
-            self.merge_runs();
+            self.merger.start(self);
         }
         Ok(reply)
     }

@@ -55,7 +55,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.check_writable().ok()?;
         match request {
             Request::Digest { key, payload } => self.try_digest(key, *payload),
-            Request::ReadSmall { payload } => self.try_read_small(*payload),
+            Request::ReadSmall { payload } => self.state.borrow().try_read_small(*payload),
             Request::StageSmall { shard, .. } if is_direct(shard) => None,
             Request::Accept { .. } | Request::StageSmall { .. } | Request::Certify { .. } => {
                 Some(self.apply_reserved(self.try_reserve_for(request)?, request))
@@ -77,13 +77,6 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             }
         }
         Some(PendingReply::new(Reply::Digest(digest), wait_for))
-    }
-
-    /// Returns a shard that is not packed yet, and therefore in memory.
-    fn try_read_small(&self, payload: PayloadId) -> Option<PendingReply> {
-        let state = self.state.borrow();
-        let (mutation, shard) = state.index.in_journal().get(&payload)?;
-        Some(PendingReply::new(Reply::Small(shard.clone()), *mutation))
     }
 
     /// Waits until what was done is durable, and answers.
@@ -169,6 +162,12 @@ fn needs_of(request: &Request) -> RequiredRows<'_> {
 }
 
 impl State {
+    /// Returns a shard that is not packed yet, and therefore in memory.
+    fn try_read_small(&self, payload: PayloadId) -> Option<PendingReply> {
+        let (mutation, shard) = self.index.in_journal().get(&payload)?;
+        Some(PendingReply::new(Reply::Small(shard.clone()), *mutation))
+    }
+
     /// Entries that `request` may append, and bytes beyond their fixed part.
     fn bound_of(&self, request: &Request) -> (usize, usize) {
         match request {

@@ -14,15 +14,12 @@ use super::{Drive, State};
 use crate::checkpoint::format1::{Manifest, Run};
 use crate::encoding::MalformedEntry;
 use crate::error::Result;
-use crate::format::{Entry, Extent, FrameKind};
+use crate::format::{Entry, Extent};
 use crate::index::counts::CounterKey;
 use crate::index::rows::payload_of;
 use crate::index::{Index, PayloadLocation};
 use crate::seam::{Runtime, Storage};
-use crate::superblock::ManifestLocation;
-use crate::tree::memtable::Memtable;
 use crate::tree::{Row, Subject, Table};
-use crate::yielding;
 
 const PAGE_BYTES: u64 = 256 << 10;
 /// These runs are not merged. So many pages are half of what a manifest holds, and up to 32 GiB.
@@ -46,63 +43,36 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
         self.checkpoint().await
     }
+}
 
+impl State {
     /// Whether the next checkpoint is of format 1. Two indexes are not kept at the cost of refusing objects; but growth
     /// that has just failed may work in a moment.
-    pub(super) fn stays_in_format1(&self) -> bool {
-        let state = self.state.borrow();
-        let may_have_room = state.segments.free() >= state.put_reserve()
-            || self.growth.recent_failure(self.runtime.now()).is_some();
-        state.format1.as_ref().is_some_and(|format1| {
+    pub(super) fn stays_in_format1(&self, growth_just_failed: bool) -> bool {
+        let may_have_room = self.segments.free() >= self.put_reserve() || growth_just_failed;
+        self.format1.as_ref().is_some_and(|format1| {
             !format1.is_left && format1.manifest.pages().count() < PAGES_MAX && may_have_room
         })
     }
 
-    /// Notes what a run of format 1 has to say of the rows that were frozen.
-    pub(super) async fn note_for_format1(&self, frozen: &Memtable) {
-        let mut turns = yielding::on(&self.runtime);
-        for row in frozen.rows() {
-            {
-                let State { format1: Some(format1), index, .. } = &mut *self.state.borrow_mut()
-                else {
-                    return;
-                };
-                let said = entry_of(index, row).expect("the index has made this row");
-                format1
-                    .unwritten
-                    .extend(said.map(|(rank, entry)| ((rank, row.name().into()), entry)));
-            }
-            turns.tick().await;
-        }
+    /// Records a frozen row for the next format 1 run. Returns whether the drive is in format 1.
+    pub(super) fn note_for_format1(&mut self, row: Row<'_>) -> bool {
+        let Some(Format1State { unwritten, .. }) = &mut self.format1 else { return false };
+        let entry = entry_of(&self.index, row).expect("the index has made this row");
+        unwritten.extend(entry.map(|(rank, entry)| ((rank, row.name().into()), entry)));
+        true
     }
 
-    /// Writes a run and the manifest, and adds the frame of that to `frames`.
-    pub(super) async fn write_format1(
-        self: &Rc<Self>,
-        checkpoint: u64,
-        frames: &mut Vec<Extent>,
-    ) -> Result<ManifestLocation> {
-        let bodies = self.state.borrow_mut().format1_pages();
-        for (body, page) in bodies.iter().zip(0..) {
-            frames.push(self.write_body(FrameKind::RunPage, checkpoint, page, body).await?.extent);
-        }
-        let body = {
-            let mut state = self.state.borrow_mut();
-            let format1 = state.format1.as_mut().expect("only a checkpoint ends it");
-            let run = Run { checkpoint, pages: std::mem::take(frames) };
-            format1.manifest.runs.extend(Some(run).filter(|run| !run.pages.is_empty()));
-            format1.manifest.checkpoint = checkpoint;
-            format1.unwritten.clear();
-            format1.manifest.encode()?
-        };
-        let place = self.write_body(FrameKind::Manifest, checkpoint, 0, &body).await?;
-        frames.push(place.extent);
-        Ok(place)
+    /// Adds the run that holds [`Self::format1_pages`] to the manifest.
+    pub(super) fn add_format1_run(&mut self, checkpoint: u64, pages: Vec<Extent>) -> &Manifest {
+        let format1 = self.format1.as_mut().expect("only a checkpoint ends it");
+        format1.manifest.runs.extend((!pages.is_empty()).then_some(Run { checkpoint, pages }));
+        format1.manifest.checkpoint = checkpoint;
+        format1.unwritten.clear();
+        &format1.manifest
     }
-}
 
-impl State {
-    fn format1_pages(&self) -> Vec<BytesMut> {
+    pub(super) fn format1_pages(&self) -> Vec<BytesMut> {
         let most = PAGE_BYTES.min(self.segments.segment_length().bytes() / 4) as usize;
         let mut pages: Vec<BytesMut> = Vec::new();
         for entry in self.format1.iter().flat_map(|format1| format1.unwritten.values()) {

@@ -8,82 +8,87 @@
 //! index then has about its previous size, because a settled tombstone is no larger than the record
 //! it replaces. Internal system writes are small and take priority.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::job::Job;
 use super::merging::RUNS;
 use super::{Drive, RETRY, State};
 use crate::error::{Error, Result};
-use crate::format::Extent;
-use crate::index::memory::RequiredRows;
-use crate::seam::{Runtime, Storage};
-use crate::segment::{AllocationResult, Stream};
+use crate::seam::{Moment, Runtime, Storage};
+use crate::segment::AllocationResult;
 use crate::tree::run::GROWTH;
-use crate::units::{BlockCount, Keyspace};
+use crate::units::BlockCount;
 
 /// Age at which the capacity is measured again, so that it follows a file system that grows, or that others fill.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
-/// By so many steps of a merge keys of the system may be ahead: a piece.
-const STEPS_OF_SYSTEM: u64 = GROWTH;
 /// Segments by which the storage is grown, at least and at most.
 const GROWTH_SEGMENTS: (usize, usize) = (1, 16);
 /// Segments that a merge takes before it gives as many back: each run has a first one and a present one of which only
 /// a part is done with.
 const MERGE_SEGMENTS: u64 = 2 * (RUNS.1 as u64 + 2);
 
-impl<R: Runtime, S: Storage> Drive<R, S> {
+/// Allocates blocks, and keeps the storage and its known capacity in step with the segments.
+pub(super) struct Space<R> {
+    growth: Rc<Job<R>>,
+    discards: Rc<Job<R>>,
+    /// When the capacity was last measured.
+    measured_at: Cell<Moment>,
+}
+
+impl<R: Runtime> Space<R> {
+    pub(super) fn new(growth: Rc<Job<R>>, discards: Rc<Job<R>>) -> Self {
+        Self { growth, discards, measured_at: Cell::default() }
+    }
+
+    pub(super) fn growth_just_failed(&self) -> bool {
+        self.growth.recent_failure().is_some()
+    }
+
+    /// Whether the last measurement is so old that there may be free space by now.
+    fn may_measure_again(&self, now: Moment) -> bool {
+        now.since(self.measured_at.get()) >= RETRY && !self.growth_just_failed()
+    }
+
     /// Asks `allocate` for room until there is some, growing the storage where that helps.
-    pub(crate) async fn room<T>(
-        self: &Rc<Self>,
+    pub(super) async fn allocate<T>(
+        &self,
+        drive: &Rc<Drive<R, impl Storage>>,
         mut allocate: impl FnMut(&mut State, u64) -> Result<AllocationResult<T>>,
     ) -> Result<T> {
         loop {
-            let durable = self.journal.durable_reached();
-            let room = allocate(&mut self.state.borrow_mut(), durable)?;
-            let finished = self.growth.finished.reached();
+            let durable = drive.journal.durable_reached();
+            let room = allocate(&mut drive.state.borrow_mut(), durable)?;
             match room {
                 AllocationResult::Here(here) => {
-                    if self.state.borrow().lacks_room_here() {
-                        self.start_growth();
+                    if drive.state.borrow().lacks_room_here() {
+                        self.start_growth(drive);
                     }
-                    self.compact_if_short();
+                    drive.compactor.start_if_short(drive);
                     return Ok(here);
                 }
-                AllocationResult::Full if self.may_measure_again() => self.measure_capacity().await,
+                AllocationResult::Full if self.may_measure_again(drive.runtime.now()) => {
+                    self.measure(drive).await
+                }
                 AllocationResult::Full => {
-                    self.compact_if_short();
-                    return Err(self.full());
+                    drive.compactor.start_if_short(drive);
+                    return Err(drive.state.borrow().full());
                 }
                 AllocationResult::Grow => {
-                    self.start_growth();
-                    self.growth.finished.wait(finished + 1).await?;
+                    self.start_growth(drive);
+                    self.growth.next_step().await?;
                 }
             }
         }
     }
 
-    /// Room for `length` blocks in a row, leaving the reserve free.
-    pub(super) async fn room_in(
-        self: &Rc<Self>,
-        stream: Stream,
-        length: BlockCount,
-        reserve: fn(&State) -> BlockCount,
-    ) -> Result<Extent> {
-        self.journal.check()?;
-        self.room(|state, durable| {
-            let reserve = reserve(state);
-            state.segments.allocate(stream, length, reserve, durable)
-        })
-        .await
-    }
-
     /// Tells a device that wants to know which segments have become empty.
-    pub(super) fn discard_emptied(self: &Rc<Self>) {
-        if !self.storage.geometry().discards {
+    pub(super) fn discard_emptied(&self, drive: &Rc<Drive<R, impl Storage>>) {
+        if !drive.storage.geometry().discards {
             return;
         }
-        let drive = Rc::clone(self);
-        self.run_once(|drive| &drive.discards, async move {
+        self.discards.start(drive, async |drive| {
             while drive.check_writable().is_ok() {
                 let durable = drive.journal.durable_reached();
                 let emptied = drive.state.borrow_mut().segments.begin_discard(durable);
@@ -96,106 +101,57 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         });
     }
 
-    /// Whether it was measured so long ago that there may be room by now.
-    fn may_measure_again(&self) -> bool {
-        let now = self.runtime.now();
-        let again =
-            now.since(self.measured_at.get()) >= RETRY && self.growth.recent_failure(now).is_none();
-        if again {
-            self.growth.failure.replace(None);
-        }
-        again
-    }
-
     /// Measures the capacity, unless that was done recently.
-    pub(super) async fn follow_capacity(&self) {
-        let is_due = self.runtime.now().since(self.measured_at.get()) >= MEASURE_INTERVAL;
-        if is_due && !self.growth.running.get() {
-            self.measure_capacity().await;
+    pub(super) async fn follow_capacity(&self, drive: &Drive<R, impl Storage>) {
+        let is_due = drive.runtime.now().since(self.measured_at.get()) >= MEASURE_INTERVAL;
+        if is_due && !self.growth.is_running() {
+            self.measure(drive).await;
         }
-    }
-
-    /// What failed a moment ago may have passed: nobody should have to be refused to find that out.
-    fn measure_later(self: &Rc<Self>) {
-        let (runtime, drive) = (self.runtime.clone(), Rc::downgrade(self));
-        self.spawn_contained(async move {
-            runtime.sleep(RETRY).await;
-            if let Some(drive) = drive.upgrade() {
-                drive.measure_capacity().await;
-            }
-        });
     }
 
     /// Refreshes the capacity in the background, for a caller that ran out of space and cannot
     /// wait.
-    pub(super) fn measure_soon(self: &Rc<Self>) {
-        self.compact_if_short();
-        if self.may_measure_again() {
-            self.measured_at.set(self.runtime.now());
-            let drive = Rc::clone(self);
-            self.spawn_contained(async move { drive.measure_capacity().await });
+    pub(super) fn measure_soon(&self, drive: &Rc<Drive<R, impl Storage>>) {
+        drive.compactor.start_if_short(drive);
+        if self.may_measure_again(drive.runtime.now()) {
+            self.measured_at.set(drive.runtime.now());
+            let owned = Rc::clone(drive);
+            drive.spawn_contained(async move { owned.space.measure(&owned).await });
         }
     }
 
-    /// Whether the index needs what room there is to get shorter.
-    fn is_making_room(&self) -> bool {
-        self.is_writing_index() && self.state.borrow().lacks_merge_space()
-    }
-
-    /// Whether a change has to wait for the next step of a merge.
-    pub(super) fn is_throttled(&self, change: &RequiredRows<'_>) -> bool {
-        let steps = match change.keys {
-            // A map, or the closing of a bucket.
-            [] if change.payloads.is_empty() => return false,
-            [key] if key.space() == Keyspace::System => STEPS_OF_SYSTEM,
-            _ => 1,
-        };
-        self.is_making_room()
-            && self.ahead_bytes.get() >= steps * self.state.borrow().bytes_of_step()
-    }
-
-    /// Of so many bytes in the segments.
-    pub(super) fn note_change(&self, bytes: usize) {
-        let ahead = self.is_making_room().then(|| self.ahead_bytes.get() + bytes as u64);
-        self.ahead_bytes.set(ahead.unwrap_or(0));
-    }
-
-    pub(super) fn note_merge_step(&self, has_merged: bool) {
-        if has_merged {
-            self.ahead_bytes
-                .update(|ahead| ahead.saturating_sub(self.state.borrow().bytes_of_step()));
-        }
-        self.merge_steps.advance(self.merge_steps.reached() + 1);
-        self.journal.notify_space_freed();
-    }
-
-    pub(super) fn full(&self) -> Error {
-        let state = self.state.borrow();
-        Error::Full {
-            free_bytes: state.segments.free().bytes(),
-            capacity_bytes: state.segments.capacity().bytes(),
-        }
-    }
-
-    fn start_growth(self: &Rc<Self>) {
-        if !self.state.borrow().segments.can_grow() {
+    fn start_growth(&self, drive: &Rc<Drive<R, impl Storage>>) {
+        if !drive.state.borrow().segments.can_grow() {
             return;
         }
-        let drive = Rc::clone(self);
-        self.run_once(|drive| &drive.growth, async move {
+        self.growth.start(drive, async |drive| {
             let length = {
                 let segments = &drive.state.borrow().segments;
                 let (least, most) = GROWTH_SEGMENTS;
                 segments.grown_length((segments.count() / 8).clamp(least, most))
             };
-            let result = drive.grow_to(length).await;
+            let result = async {
+                let has_several = drive.state.borrow().superblock.files.are_several;
+                if !has_several && length > drive.storage.first_file_max() {
+                    let allowed = drive.superblock_writer.allow_several_files(drive).await;
+                    allowed.inspect_err(|error| drive.fence(error.clone()))?;
+                }
+                drive.storage.grow(length).await
+            }
+            .await;
             if result.is_err() {
                 // What the machine cannot give counts as not there until it is measured again.
                 let length = drive.storage.geometry().length;
                 drive.state.borrow_mut().segments.set_capacity(length, length);
-                drive.measure_later();
+                let (runtime, weak) = (drive.runtime.clone(), Rc::downgrade(drive));
+                drive.spawn_contained(async move {
+                    runtime.sleep(RETRY).await;
+                    if let Some(drive) = weak.upgrade() {
+                        drive.space.measure(&drive).await;
+                    }
+                });
             } else {
-                drive.measure_capacity().await;
+                drive.space.measure(drive).await;
             }
             result
         });
@@ -203,21 +159,23 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Learns how far the storage reaches and how far it could. Where the machine does not say what room it has, it
     /// has enough until growth fails.
-    pub(super) async fn measure_capacity(&self) {
-        self.measured_at.set(self.runtime.now());
-        let free = self.storage.free().await;
-        let geometry = self.storage.geometry();
+    pub(super) async fn measure(&self, drive: &Drive<R, impl Storage>) {
+        self.measured_at.set(drive.runtime.now());
+        let free = drive.storage.free().await;
+        let geometry = drive.storage.geometry();
         let within = |free: BlockCount| BlockCount(geometry.length.0 + free.0);
         let reachable =
             free.map_or(geometry.length_max, |free| within(free).min(geometry.length_max));
-        self.state.borrow_mut().segments.set_capacity(geometry.length, reachable);
+        drive.state.borrow_mut().segments.set_capacity(geometry.length, reachable);
     }
 }
 
 impl State {
-    /// Of changes, that one step of a merge lets in.
-    fn bytes_of_step(&self) -> u64 {
-        BlockCount(self.index.shape().piece_blocks.into()).bytes() / GROWTH
+    pub(super) fn full(&self) -> Error {
+        Error::Full {
+            free_bytes: self.segments.free().bytes(),
+            capacity_bytes: self.segments.capacity().bytes(),
+        }
     }
 
     /// Blocks that a merge leaves free, for the next checkpoint; and for the manifest of one that is under way.

@@ -1,82 +1,71 @@
-//! Writes index runs piece by piece, yielding in between: a checkpoint's run, and the background
-//! merges that [`crate::tree::run`] selects.
+//! Merges the index runs that [`crate::tree::run`] selects, piece by piece in the background.
 //!
 //! Requests do not wait for a merge, except for its next step on a full drive. A merge that falls
 //! behind yields less often. If that is not enough, checkpoints wait, which bounds the number of
 //! runs.
 
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
+use super::job::Job;
+use super::segment_writer::SegmentWriter;
 use super::{Drive, State};
 use crate::error::{Error, Result};
-use crate::format::Extent;
-use crate::seam::{Runtime, Storage, WriteSync};
+use crate::index::memory::RequiredRows;
+use crate::seam::{Runtime, Storage};
 use crate::segment::Stream;
-use crate::tree::memtable::Memtable;
 use crate::tree::merge::MergeStep;
-use crate::tree::piece::{BLOCKS_AT_ONCE, Builder, BuiltPiece, Pages, Piece};
-use crate::tree::scan::{ROWS_AT_ONCE, Scan};
-use crate::units::BlockCount;
+use crate::tree::piece::Builder;
+use crate::tree::run::GROWTH;
+use crate::tree::scan::Scan;
+use crate::units::{BlockCount, Keyspace};
 
 /// Merges hurry where there are more runs than the first, and checkpoints wait where there are more than the second.
 pub(super) const RUNS: (usize, usize) = (16, 48);
+/// By so many steps of a merge keys of the system may be ahead: a piece.
+const STEPS_OF_SYSTEM: u64 = GROWTH;
 
-impl<R: Runtime, S: Storage> Drive<R, S> {
-    /// Writes what is frozen, if anything is. After a failure it stays so.
-    pub(super) async fn write_frozen(self: &Rc<Self>) -> Result<()> {
-        let Some(frozen) = self.state.borrow().index.tree.frozen() else { return Ok(()) };
-        while self.merges.running.get() && self.run_count() > RUNS.1 {
-            self.merge_steps.wait(self.merge_steps.reached() + 1).await?;
-        }
-        let mut pieces = Vec::new();
-        if let Err(error) = self.write_rows(&frozen, &mut pieces).await {
-            let mut state = self.state.borrow_mut();
-            pieces.iter().for_each(|piece| state.index.tree.cache_mut().forget(piece));
-            state.release_frames(pieces.iter().map(|piece| piece.extent()));
-            return Err(error);
-        }
-        self.state.borrow_mut().index.tree.thaw(pieces);
-        let mut written = Rc::into_inner(frozen).expect("the tree has let go of it");
-        while written.forget(8 * ROWS_AT_ONCE) {
-            self.yield_now().await;
-        }
-        Ok(())
+pub(super) struct Merger<R> {
+    job: Rc<Job<R>>,
+    /// How far changes are ahead of the merge that must free space for them.
+    ahead_bytes: Cell<u64>,
+}
+
+impl<R: Runtime> Merger<R> {
+    pub(super) fn new(job: Rc<Job<R>>) -> Self {
+        Self { job, ahead_bytes: Cell::default() }
     }
 
-    async fn write_rows(
-        self: &Rc<Self>,
-        frozen: &Memtable,
-        pieces: &mut Vec<Rc<Piece>>,
-    ) -> Result<()> {
-        let mut rows = frozen.rows().zip(1..).peekable();
-        while rows.peek().is_some() {
-            let mut builder = self.builder();
-            while let Some((_, count)) = rows.next_if(|(row, _)| builder.push(*row)) {
-                if count % (4 * ROWS_AT_ONCE) == 0 {
-                    self.yield_now().await;
-                }
-            }
-            pieces.extend(self.place(builder.end(), Stream::Index, |_| BlockCount(0)).await?);
+    pub(super) fn is_running(&self) -> bool {
+        self.job.is_running()
+    }
+
+    /// Waits until a checkpoint may add a run.
+    pub(super) async fn catch_up(&self, state: &RefCell<State>) -> Result<()> {
+        while self.is_running() && state.borrow().index.tree.runs().count() > RUNS.1 {
+            self.job.next_step().await?;
         }
         Ok(())
     }
 
     /// Begins to merge runs, where that is due.
-    pub(super) fn merge_runs(self: &Rc<Self>) {
-        if self.merges.recent_failure(self.runtime.now()).is_some()
-            || self.check_writable().is_err()
-        {
+    pub(super) fn start(&self, drive: &Rc<Drive<R, impl Storage>>) {
+        if self.job.recent_failure().is_some() || drive.check_writable().is_err() {
             return;
         }
-        let drive = Rc::clone(self);
-        self.run_once(|drive| &drive.merges, async move {
+        self.job.start(drive, async |drive| {
             let mut more = Ok(true);
             while more == Ok(true) && drive.check_writable().is_ok() {
-                more = drive.merge_a_piece().await;
-                drive.note_merge_step(more == Ok(true));
-                drive.tidy_up();
+                more = Self::merge_a_piece(drive).await;
+                if more == Ok(true) {
+                    let step = drive.state.borrow().bytes_of_step();
+                    drive.merger.ahead_bytes.update(|ahead| ahead.saturating_sub(step));
+                }
+                drive.merger.job.report_step();
+                drive.journal.notify_space_freed();
+                drive.checkpointer.tidy_up(drive);
             }
-            drive.merge_steps.advance(drive.merge_steps.reached() + 1);
+            drive.merger.job.report_step();
             let state = drive.state.borrow();
             let frees_room = state.lacks_merge_space() && !state.index.tree.retired().is_empty();
             drop(state);
@@ -85,7 +74,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 Ok(false) | Err(Error::Full { .. })
                     if frees_room && drive.check_writable().is_ok() =>
                 {
-                    drive.try_checkpoint();
+                    drive.checkpointer.try_start(drive);
                     Ok(())
                 }
                 more => more.map(drop),
@@ -93,79 +82,76 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         });
     }
 
+    /// Whether a change has to wait for the next step of a merge.
+    pub(super) fn is_throttled(
+        &self,
+        drive: &Drive<R, impl Storage>,
+        change: &RequiredRows<'_>,
+    ) -> bool {
+        let steps = match change.keys {
+            // A map, or the closing of a bucket.
+            [] if change.payloads.is_empty() => return false,
+            [key] if key.space() == Keyspace::System => STEPS_OF_SYSTEM,
+            _ => 1,
+        };
+        Self::is_freeing_space(drive)
+            && self.ahead_bytes.get() >= steps * drive.state.borrow().bytes_of_step()
+    }
+
+    /// Counts a change that will take `bytes` in the segments.
+    pub(super) fn note_change(&self, drive: &Drive<R, impl Storage>, bytes: usize) {
+        let ahead = Self::is_freeing_space(drive).then(|| self.ahead_bytes.get() + bytes as u64);
+        self.ahead_bytes.set(ahead.unwrap_or(0));
+    }
+
+    /// Whether the index needs all free space in order to shrink.
+    fn is_freeing_space(drive: &Drive<R, impl Storage>) -> bool {
+        drive.is_writing_index() && drive.state.borrow().lacks_merge_space()
+    }
+
     /// One step of a merge. Says whether one was due and could be made.
-    pub(super) async fn merge_a_piece(self: &Rc<Self>) -> Result<bool> {
-        let is_full = self.state.borrow().is_full_with_index();
-        let Some(number) = self.state.borrow_mut().index.tree.next_merge(is_full) else {
+    pub(super) async fn merge_a_piece(drive: &Rc<Drive<R, impl Storage>>) -> Result<bool> {
+        let is_full = drive.state.borrow().is_full_with_index();
+        let Some(number) = drive.state.borrow_mut().index.tree.next_merge(is_full) else {
             return Ok(false);
         };
-        let (mut scan, mut merging) = (Scan::of_merge(number), MergeStep::new(self.builder()));
-        scan.at_once *= 2 + self.run_count().saturating_sub(RUNS.0) / 2;
-        if self.state.borrow().lacks_merge_space() {
+        let mut merging = MergeStep::new(drive.state.borrow().builder(&drive.runtime));
+        let mut scan = Scan::of_merge(number);
+        scan.at_once *=
+            2 + drive.state.borrow().index.tree.runs().count().saturating_sub(RUNS.0) / 2;
+        if drive.state.borrow().lacks_merge_space() {
             // Changes are waiting for this step.
-            Box::pin(self.reader().prefetch(&mut scan)).await;
+            Box::pin(drive.reader().prefetch(&mut scan)).await;
         }
-        let walked = self.reader().walk(&mut scan, &mut |_, row| Ok(merging.visit(row))).await;
+        let walked = drive.reader().walk(&mut scan, &mut |_, row| Ok(merging.visit(row))).await;
         if let Err(error) = walked {
-            let tree = &mut self.state.borrow_mut().index.tree;
+            let tree = &mut drive.state.borrow_mut().index.tree;
             if !tree.losses.iter().any(|lost| lost.error == error) {
                 return Err(error);
             }
             tree.note_stuck(number);
             return Ok(false);
         }
-        let (rest, stream) = (scan.rest(), self.state.borrow().stream_of_merge(number));
-        let piece = self.place(merging.end(), stream, State::merge_reserve).await?;
-        self.state.borrow_mut().index.tree.note_merged(number, piece, rest);
+        let (rest, stream) = (scan.rest(), drive.state.borrow().stream_of_merge(number));
+        let writer = SegmentWriter::new(drive, stream).leaving(State::merge_reserve);
+        let piece = writer.place(merging.end()).await?;
+        drive.state.borrow_mut().index.tree.note_merged(number, piece, rest);
         Ok(true)
-    }
-
-    fn run_count(&self) -> usize {
-        self.state.borrow().index.tree.runs().count()
-    }
-
-    fn builder(&self) -> Builder {
-        let State { index, superblock, .. } = &*self.state.borrow();
-        // A start may draw what the one before it drew.
-        let id = self.runtime.random_u64() ^ superblock.sequence << 16;
-        Builder::new(id, index.tree.salt(), index.shape())
-    }
-
-    async fn place(
-        self: &Rc<Self>,
-        built: Option<BuiltPiece>,
-        stream: Stream,
-        reserve: fn(&State) -> BlockCount,
-    ) -> Result<Option<Rc<Piece>>> {
-        let Some(built) = built else { return Ok(None) };
-        let extent = self.write_piece(&built.piece, &built.pages, stream, reserve).await?;
-        Ok(Some(self.state.borrow_mut().index.tree.place(built, extent.start)))
-    }
-
-    /// Writes all pages of a piece to a new place, in short writes: those of the journal come in between.
-    pub(super) async fn write_piece(
-        self: &Rc<Self>,
-        piece: &Piece,
-        pages: &Pages,
-        stream: Stream,
-        reserve: fn(&State) -> BlockCount,
-    ) -> Result<Extent> {
-        let extent = self.room_in(stream, piece.extent().length, reserve).await?;
-        let (salt, mut at) = (self.state.borrow().index.tree.salt(), extent.start);
-        for some in pages.chunks(2 * BLOCKS_AT_ONCE as usize) {
-            let buffer = piece.encode_pages(salt, some);
-            let end = at.plus(buffer.length_blocks());
-            assert!(end <= extent.end(), "a piece stays within {extent:?}");
-            let written = self.storage.write(at, buffer, WriteSync::Cached).await;
-            written.inspect_err(|_| self.state.borrow_mut().spoil(extent))?;
-            at = end;
-        }
-        assert_eq!(at, extent.end(), "a piece is written whole");
-        Ok(extent)
     }
 }
 
 impl State {
+    /// The bytes of changes that one merge step admits.
+    fn bytes_of_step(&self) -> u64 {
+        BlockCount(self.index.shape().piece_blocks.into()).bytes() / GROWTH
+    }
+
+    pub(super) fn builder(&self, runtime: &impl Runtime) -> Builder {
+        // A restart may repeat the random numbers of the previous start.
+        let id = runtime.random_u64() ^ self.superblock.sequence << 16;
+        Builder::new(id, self.index.tree.salt(), self.index.shape())
+    }
+
     fn stream_of_merge(&self, number: usize) -> Stream {
         let is_long =
             self.index.tree.runs().blocks_of_merge(number) > self.segments.segment_length();

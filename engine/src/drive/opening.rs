@@ -2,7 +2,7 @@
 //! and payloads that the journal refers to, so its duration does not depend on the number of
 //! objects.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,9 +11,10 @@ use super::format1::Format1State;
 use super::page_loader::Reader;
 use super::panics::contained;
 use super::read_leases::Readers;
-use super::scrub::Scrub;
-use super::truncation::{Truncation, restore_length};
-use super::{Drive, JobAttempts, State};
+use super::truncation::{TruncationCheck, restore_length};
+use super::{
+    Checkpointer, Compactor, Drive, Job, Merger, Scrubber, Space, State, SuperblockWriter,
+};
 use crate::buffer::Buffer;
 use crate::checkpoint::format1::Manifest;
 use crate::checkpoint::{LoadedManifest, read_copies};
@@ -26,7 +27,6 @@ use crate::index::counts::Counts;
 use crate::journal::replay::{ReplayReport, replay};
 use crate::journal::{Boundary, Journal, Mutation};
 use crate::level::FeatureLevel;
-use crate::progress::Progress;
 use crate::request::SetMap;
 use crate::seam::{Runtime, Storage, WriteSync};
 use crate::segment::Segments;
@@ -163,7 +163,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let drive = Self::of(runtime, storage, loaded);
         drive.installed.replace(installed);
         drive.begin_life().await?;
-        drive.check_truncated();
+        TruncationCheck::start(&drive);
         Ok(drive)
     }
 
@@ -177,24 +177,24 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             superblock.root.journal_at,
             head,
         );
+        let jobs = std::array::from_fn(|_| Job::new(runtime.clone()));
+        let [growth, discards, compactions, merges, checkpoints] = jobs.clone();
         Rc::new(Self {
             flushes: Flushes::new(runtime.clone(), Rc::clone(&storage)),
+            superblock_writer: SuperblockWriter::new(Rc::clone(&storage)),
             runtime,
             storage,
             journal,
             state,
             installed: RefCell::default(),
-            growth: JobAttempts::default(),
-            measured_at: Cell::default(),
-            checkpoints: JobAttempts::default(),
-            superblock_lock: Default::default(),
-            will_tidy: Cell::default(),
-            direct_writes: Cell::default(),
-            merges: JobAttempts::default(),
-            merge_steps: Progress::default(),
-            ahead_bytes: Cell::default(),
-            discards: JobAttempts::default(),
-            compactions: JobAttempts::default(),
+            direct_writer: Default::default(),
+            space: Space::new(growth, discards),
+            compactor: Compactor::new(compactions),
+            merger: Merger::new(merges),
+            checkpointer: Checkpointer::new(checkpoints),
+            jobs,
+            scrubber: Scrubber::resume(superblock.scrub_at),
+            truncation: TruncationCheck::default(),
         })
     }
 
@@ -227,7 +227,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             tracing::error!(%damage, "the drive is damaged and serves reads only");
             return Ok(());
         }
-        self.measure_capacity().await;
+        self.space.measure(self).await;
         let life = {
             let mut state = self.state.borrow_mut();
             state.superblock.life += 1;
@@ -246,8 +246,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let mut mutation = Mutation::default();
         mutation.push(&Entry::Start { life });
         self.journal.append_start(mutation);
-        self.merge_runs();
-        self.tidy_up();
+        self.merger.start(self);
+        self.checkpointer.tidy_up(self);
         Ok(())
     }
 }
@@ -402,10 +402,8 @@ impl State {
             stagings: 0,
             superseded: Superseded::default(),
             closing: false,
-            scrub: Scrub::resume(superblock.scrub_at),
             claims: BTreeMap::new(),
             readers: Readers::default(),
-            truncation: Truncation::default(),
             superblock,
         }
     }

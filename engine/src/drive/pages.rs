@@ -4,6 +4,8 @@
 
 use std::rc::Rc;
 
+use super::page_loader::Reader;
+use super::segment_writer::SegmentWriter;
 use super::{Drive, State};
 use crate::error::{Class, Error, Result};
 use crate::seam::{Runtime, Storage};
@@ -12,7 +14,8 @@ use crate::tree::cache::PinnedPages;
 use crate::tree::piece::{MissingPage, Pages, Piece};
 
 /// All pages of a piece.
-struct PiecePages {
+pub(super) struct PiecePages {
+    piece: Rc<Piece>,
     pages: Pages,
     /// Some came from memory: they are wrong where they stand.
     is_corrupt: bool,
@@ -59,53 +62,53 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Verifies one piece. A corrupt piece that is rewritten successfully counts as intact.
     pub(super) async fn verify_piece(self: &Rc<Self>, piece: &Rc<Piece>) -> Result<()> {
-        let Some(PiecePages { pages, is_corrupt }) = self.gather(piece).await? else {
+        let Some(all) = self.reader().read_piece(piece).await? else {
             return Ok(());
         };
-        self.state.borrow_mut().index.tree.cache_mut().offer(piece, &pages);
-        if is_corrupt {
-            self.copy_piece(piece, &pages).await?;
+        self.state.borrow_mut().index.tree.cache_mut().offer(piece, &all.pages);
+        if all.is_corrupt {
+            all.relocate(self).await?;
             self.checkpoint().await?;
         }
         Ok(())
     }
+}
 
-    /// Has a piece stand elsewhere. Its place is free after the next checkpoint. Returns whether it could be read.
-    pub(super) async fn move_piece(self: &Rc<Self>, piece: &Rc<Piece>) -> Result<bool> {
-        match self.gather(piece).await {
-            Ok(Some(all)) => self.copy_piece(piece, &all.pages).await.map(|()| true),
-            Ok(None) => Ok(true),
-            Err(error) if error.class() == Class::Drive => Ok(false),
-            Err(error) => Err(error),
-        }
-    }
-
-    async fn copy_piece(self: &Rc<Self>, piece: &Piece, pages: &Pages) -> Result<()> {
-        let copy = self.write_piece(piece, pages, Stream::Index, State::merge_reserve).await?;
-        self.state.borrow_mut().index.tree.note_copied(piece, copy);
+impl PiecePages {
+    /// Writes the piece to a new extent. The next checkpoint frees the old one.
+    pub(super) async fn relocate(
+        &self,
+        drive: &Rc<Drive<impl Runtime, impl Storage>>,
+    ) -> Result<()> {
+        let writer = SegmentWriter::new(drive, Stream::Index).leaving(State::merge_reserve);
+        let copy = writer.write_piece(&self.piece, &self.pages).await?;
+        drive.state.borrow_mut().index.tree.note_copied(&self.piece, copy);
         Ok(())
     }
+}
 
+impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
     /// `None` where the piece went away meanwhile.
-    async fn gather(&self, piece: &Rc<Piece>) -> Result<Option<PiecePages>> {
-        let (reader, mut lent) = (self.reader(), PinnedPages::default());
+    pub(super) async fn read_piece(&self, piece: &Rc<Piece>) -> Result<Option<PiecePages>> {
+        let mut lent = PinnedPages::default();
         let wanted = loop {
             match piece.all_pages(&lent) {
                 _ if piece.is_retired() => return Ok(None),
                 Ok(wanted) => break wanted,
-                Err(lack) => reader.fetch(vec![lack], &mut lent, true).await?,
+                Err(lack) => self.fetch(vec![lack], &mut lent, true).await?,
             }
         };
-        let mut all = PiecePages { pages: Pages::new(), is_corrupt: false };
+        let mut all =
+            PiecePages { piece: Rc::clone(piece), pages: Pages::new(), is_corrupt: false };
         let (mut at, mut failure) = (0, None);
         while let Some(next) = wanted.get(at) {
-            let pages = match reader.read(next).await {
+            let pages = match self.read(next).await {
                 Err(error) if error.class() == Class::Drive => {
                     all.is_corrupt = true;
                     let in_memory = piece.page(next, &lent).ok();
                     let substitute = match in_memory {
                         Some(page) => Some(vec![(next.blocks.start, page)]),
-                        None => reader.derive(next).await?,
+                        None => self.derive(next).await?,
                     };
                     let Some(substitute) = substitute else {
                         let error = self.state.borrow_mut().note_unreadable(error, next, &lent);

@@ -11,6 +11,7 @@ use std::rc::Rc;
 
 use futures_util::FutureExt;
 
+use super::salvage::NewIndex;
 use super::{Drive, FastPathResult, PendingReply, SalvageProgress, ScrubOutcome, ScrubRate};
 use crate::error::{Error, Result};
 use crate::request::{Reply, Request, SetMap};
@@ -72,13 +73,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Verifies the next run or small shard. Fails where the drive itself does.
     pub async fn scrub(self: &Rc<Self>, pace: ScrubRate) -> Result<ScrubOutcome> {
-        let step = async {
-            match self.next_truncated_part() {
-                Some(scrubbed) => Ok(scrubbed),
-                None => self.scrub_uncontained(pace).await,
-            }
-        };
-        self.contain(step, Err).await
+        self.contain(self.scrubber.step(self, pace), Err).await
     }
 
     /// Installs, on a drive that is not in use, a map in which it does not vote.
@@ -96,8 +91,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         can_be_spared: impl AsyncFnOnce() -> bool,
     ) -> Result<SalvageProgress> {
         let own = runtime.clone();
-        let work =
-            Self::salvage_uncontained(own, storage, id, memory_bytes, on_progress, can_be_spared);
+        let work = NewIndex::salvage(own, storage, id, memory_bytes, on_progress, can_be_spared);
         contained(&runtime, work).await
     }
 

@@ -246,39 +246,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             (start, run_blocks, mutation, self.pin(&mut state, start))
         };
         self.durable(wait_for).await?;
-        let from = first_block % RUN_BLOCKS;
-        let read = RunLocation { payload, run, start, run_blocks };
-        if from <= READ_GAP_BLOCKS {
-            self.read_with_checksums(read, from, blocks).await
-        } else {
-            self.read_apart(read, from, blocks).await
-        }
-    }
-
-    /// One read from the checksum block to the last block asked for.
-    async fn read_with_checksums(
-        &self,
-        place: RunLocation,
-        from: u64,
-        blocks: u64,
-    ) -> Result<Reply> {
-        let length = BlockCount(1 + from + blocks);
-        let (buffer, result) = self.storage.read(place.start, Buffer::unwritten(length)).await;
-        result?;
-        let checksums = place.checksums(&buffer[..BLOCK_BYTES], from, blocks)?;
-        Ok(Reply::Run(RunRead { buffer, data_start_blocks: 1 + from, checksums, crcs: None }))
-    }
-
-    /// The checksum block and the blocks asked for, at the same time.
-    async fn read_apart(&self, place: RunLocation, from: u64, blocks: u64) -> Result<Reply> {
-        let data_at = place.start.plus(BlockCount(1 + from));
-        let head = self.storage.read(place.start, Buffer::unwritten(BlockCount(1)));
-        let data = self.storage.read(data_at, Buffer::unwritten(BlockCount(blocks)));
-        let ((head, head_result), (buffer, result)) = futures_util::join!(head, data);
-        head_result?;
-        result?;
-        let checksums = place.checksums(&head, from, blocks)?;
-        Ok(Reply::Run(RunRead { buffer, data_start_blocks: 0, checksums, crcs: None }))
+        let location = RunLocation { payload, run, start, run_blocks };
+        location.read(&*self.storage, first_block % RUN_BLOCKS, blocks).await.map(Reply::Run)
     }
 
     pub(super) fn pin(self: &Rc<Self>, state: &mut State, at: BlockIndex) -> Pin<R, S> {
@@ -297,6 +266,23 @@ struct RunLocation {
 }
 
 impl RunLocation {
+    /// Reads the checksum block and `blocks` data blocks: in one read, or in two concurrent ones.
+    async fn read(self, storage: &impl Storage, from: u64, blocks: u64) -> Result<RunRead> {
+        let read = |at, blocks| storage.read(at, Buffer::unwritten(BlockCount(blocks)));
+        if from <= READ_GAP_BLOCKS {
+            let (buffer, result) = read(self.start, 1 + from + blocks).await;
+            result?;
+            let checksums = self.checksums(&buffer[..BLOCK_BYTES], from, blocks)?;
+            return Ok(RunRead { buffer, data_start_blocks: 1 + from, checksums, crcs: None });
+        }
+        let head = read(self.start, 1);
+        let data = read(self.start.plus(BlockCount(1 + from)), blocks);
+        let ((head, head_result), (buffer, result)) = futures_util::join!(head, data);
+        head_result.and(result)?;
+        let checksums = self.checksums(&head, from, blocks)?;
+        Ok(RunRead { buffer, data_start_blocks: 0, checksums, crcs: None })
+    }
+
     /// The checksums in `block`, if it is the checksum block of this run.
     fn checksums(&self, block: &[u8], from: u64, blocks: u64) -> Result<Box<[u64]>> {
         let parsed = RunChecksums::parse(block).ok().filter(|parsed| {

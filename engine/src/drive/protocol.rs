@@ -41,7 +41,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     ) -> Result<Reply> {
         let step = Step { key: &key, epoch, record: None, copy: None };
         let prepared = self.step(step, |_| None, |state| state.prepare(slot, ballot, base)).await?;
-        match prepared.map_err(|refused| self.name_winner(refused, &key, slot)) {
+        match prepared.map_err(|refused| self.state.borrow().name_winner(refused, &key, slot)) {
             Ok(accepted) => {
                 let copy = self.copy_of(accepted.as_ref().map(|(_, record)| record)).await;
                 Ok(Reply::Promised { accepted, copy })
@@ -81,10 +81,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             }
             Err(refusal) => {
                 if refusal == Refusal::Full {
-                    self.measure_soon();
+                    self.space.measure_soon(self);
                 }
-                let (refused, wait_for) = self.refused(refusal, key);
-                let reply = self.name_winner(refused, key, slot).reply();
+                let (refused, wait_for) = self.state.borrow().refused(refusal, key);
+                let reply = self.state.borrow().name_winner(refused, key, slot).reply();
                 PendingReply { wait_for, reply, lacking: None }
             }
         }
@@ -148,7 +148,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             row_bytes
         };
         // The entry is short, but the whole row is rewritten.
-        self.note_change(row_bytes);
+        self.merger.note_change(self, row_bytes);
         let appended = self.append(room, mutation, false);
         assert_eq!(appended, number, "nothing came between");
     }
@@ -171,12 +171,6 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let appended = self.append(room, mutation, false);
         assert_eq!(appended, number, "nothing came between");
         Ok(Reply::Done)
-    }
-
-    fn name_winner(&self, mut refused: Refused, key: &Key, slot: Slot) -> Refused {
-        let state = self.state.borrow();
-        refused.refusal = state.superseded.name_winner(refused.refusal, key, slot);
-        refused
     }
 
     /// The answer for a record that is durable here.
@@ -205,7 +199,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             // The reply reports the key's whole state.
             Ok(done) => (Ok(done), self.state.borrow().digest(key).1),
             Err(refusal) => {
-                let (refused, wait_for) = self.refused(refusal, key);
+                let (refused, wait_for) = self.state.borrow().refused(refusal, key);
                 (Err(refused), wait_for)
             }
         };
@@ -233,12 +227,6 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         drop(state);
         self.append_if_any(room, mutation, number);
         result
-    }
-
-    /// A refusal with the key as the step left it, or as it was found, and what the answer waits for.
-    fn refused(&self, refusal: Refusal, key: &Key) -> (Refused, u64) {
-        let (digest, wait_for) = self.state.borrow().digest(key);
-        (Refused { refusal, digest }, wait_for)
     }
 
     /// The copy that `record` keeps here, if it travels with the record and is here.
@@ -289,6 +277,17 @@ pub(super) fn newest(digest: &Digest) -> Option<&Record> {
 }
 
 impl State {
+    fn name_winner(&self, mut refused: Refused, key: &Key, slot: Slot) -> Refused {
+        refused.refusal = self.superseded.name_winner(refused.refusal, key, slot);
+        refused
+    }
+
+    /// A refusal with the key as the step left it, or as it was found, and what the answer waits for.
+    fn refused(&self, refusal: Refusal, key: &Key) -> (Refused, u64) {
+        let (digest, wait_for) = self.digest(key);
+        (Refused { refusal, digest }, wait_for)
+    }
+
     /// Updates the state of `key`, and remembers the decided records that this removes. Their
     /// payloads are freed unless they are being read.
     fn update<T>(

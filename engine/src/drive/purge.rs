@@ -11,17 +11,18 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::protocol::push_freed;
-use super::scan::{Selection, page_limit};
+use super::scan::{Selection, page_limit, scan_entry};
 use super::{Drive, State};
 use crate::acceptor::KeyState;
 use crate::error::{Error, Result};
 use crate::format::Entry;
 use crate::generation::is_left_behind;
 use crate::index::memory::RequiredRows;
+use crate::index::rows::key_of;
 use crate::journal::Mutation;
-use crate::request::{Digest, Reply, ScanEntry, SetMap};
+use crate::request::{Digest, Reply, SetMap};
 use crate::seam::{Runtime, Storage};
-use crate::units::{Epoch, Incarnation, Key, Slot};
+use crate::units::{Epoch, Key, Slot};
 use crate::yielding::ITEMS_PER_YIELD;
 
 /// Keys of one mutation: the longest ones fit a batch of a small journal.
@@ -47,20 +48,15 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let (mut entries, mut more) = (Vec::new(), true);
         while more && entries.len() < limit {
             let count = ITEMS_PER_YIELD.min(limit - entries.len());
-            let keys = self.keys_of(Selection::Spent, after.as_ref(), count).await?;
+            let mut spent = Selection::Spent.after(after.as_ref());
+            let keys = self.reader().next(&mut spent, count, key_of).await?;
             (more, after) = (keys.len() == count, keys.last().cloned());
             self.load_rows(&RequiredRows { keys: &keys, ..RequiredRows::default() }).await?;
             entries.extend(keys.into_iter().filter_map(|key| {
                 let state = self.state.borrow();
                 state.index.key(&key).filter(|known| known.is_purgeable())?;
-                let newest = state.digest(&key).0.slots.pop()?;
-                Some(ScanEntry {
-                    key,
-                    slot: newest.slot,
-                    certified: newest.certified,
-                    settled: newest.settled,
-                    has_shards: newest.has_shards,
-                })
+                let (digest, _) = state.digest(&key);
+                scan_entry(key, &digest)
             }));
             self.yield_now().await;
         }
@@ -110,12 +106,6 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.append_if_any(room, mutation, number);
         self.yield_now().await;
         Ok(())
-    }
-
-    pub(super) fn closed(&self, after: Option<Incarnation>, limit: u32) -> Reply {
-        let state = self.state.borrow();
-        let rest = state.index.counts.closed().filter(|bucket| Some(*bucket) > after);
-        Reply::Closed(rest.take(page_limit(limit)).collect())
     }
 
     fn refuse_epoch(&self, epoch: Epoch) -> Option<Reply> {

@@ -16,17 +16,16 @@
 //! - Nothing that the old index knows of is overwritten before the new superblock is durable. A
 //!   rebuild that fails or is interrupted leaves the drive as it was.
 
-use std::cell::RefCell;
-use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 
+use super::checkpointing::Checkpoint;
 use super::opening::LoadedDrive;
 use super::page_loader::Reader;
-use super::salvage::DamagedIndex;
-use super::{CLOSE_POLL, Drive, State};
+use super::salvage::{DamagedIndex, NewIndex};
+use super::{Drive, State};
 use crate::acceptor::KeyState;
 use crate::error::{Error, Result};
 use crate::format::{Entry, FORMAT};
@@ -98,8 +97,7 @@ pub struct RebuildReport {
 }
 
 struct Rebuild<'a, R: Runtime, S: Storage, T, P> {
-    /// Holds the new index, and takes no requests.
-    drive: &'a Rc<Drive<R, S>>,
+    new: &'a NewIndex<R, S>,
     /// The last checkpoint, without the journal.
     old: DamagedIndex<'a, S, T>,
     journaled: JournalOverlay,
@@ -126,21 +124,15 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let (LoadedDrive { state: old, head }, journaled) =
             read_apart(&storage, superblock, memory_bytes / 2, turn).await?;
         let superblock = old.borrow().superblock.clone();
-        let mut state = State::new(superblock, memory_bytes / 2);
-        // Nothing begins by itself.
-        state.closing = true;
-        let drive =
-            Self::of(runtime.clone(), storage, LoadedDrive { state: RefCell::new(state), head });
+        let new = NewIndex::new(runtime.clone(), storage, superblock, head, memory_bytes / 2);
+        let drive = new.drive();
         let reader = Reader { storage: &*drive.storage, state: &old, durable: 0, turn };
         let rebuilt = RebuildReport::default();
         let rebuild =
-            Rebuild { drive: &drive, old: DamagedIndex::new(reader), journaled, peers, rebuilt };
+            Rebuild { new: &new, old: DamagedIndex::new(reader), journaled, peers, rebuilt };
         let rebuilt = rebuild.run().await;
         old.borrow_mut().forget_index(&runtime);
-        drive.fence(Error::Unavailable { reason: "the drive is closed" });
-        while !drive.is_quiet() {
-            runtime.sleep(CLOSE_POLL).await;
-        }
+        drive.shut_down().await;
         rebuilt
     }
 }
@@ -188,14 +180,13 @@ async fn read_journal<S: Storage>(
 
 impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
     async fn run(mut self) -> Result<RebuildReport> {
-        self.drive.measure_capacity().await;
         self.protect_old_data().await?;
         self.take_buckets_and_map().await?;
         self.take_payloads().await?;
         self.take_keys().await?;
         self.check_unnamed_payloads().await?;
         let has_newer_map = self.take_newer_map();
-        let (former_id, lost_keys) = (self.drive.id(), self.lost().keys);
+        let (former_id, lost_keys) = (self.new.drive().id(), self.lost().keys);
         if has_newer_map || lost_keys.is_empty() {
             for range in lost_keys {
                 self.restore(range).await?;
@@ -204,7 +195,7 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
             self.give_up_vote(lost_keys).await?;
         }
         self.old.check_still_lost().await?;
-        self.drive.write_checkpoint(former_id).await?;
+        Checkpoint::new(self.new.drive()).write(former_id).await?;
         let lost_pages = self.old.reader.state.borrow().index.tree.losses.count();
         Ok(RebuildReport { lost_pages, ..self.rebuilt })
     }
@@ -219,9 +210,9 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
 
     /// Keeps the new index out of every segment in which the old one may have something.
     async fn protect_old_data(&self) -> Result<()> {
-        self.drive.keep_clear_of(&self.old).await?;
+        self.new.keep_clear_of(&self.old).await?;
         let is_unknown = self.has_lost_counts() && self.lost().has_payloads;
-        let segments = &mut self.drive.state.borrow_mut().segments;
+        let segments = &mut self.new.drive().state.borrow_mut().segments;
         for entry in self.journaled.payloads.values() {
             if let Entry::Placed { stored, .. } = entry {
                 stored.spans().try_for_each(|(at, bytes)| segments.take_over(at + bytes, bytes))?;
@@ -252,8 +243,8 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
     }
 
     async fn apply(&self, entries: Vec<Entry>) -> Result<()> {
-        self.drive.reader().replay(entries, Default::default()).await?;
-        self.drive.write_what_is_due(&|| {}).await
+        self.new.drive().reader().replay(entries, Default::default()).await?;
+        self.new.write_what_is_due(&|| {}).await
     }
 
     async fn take_payloads(&self) -> Result<()> {
@@ -298,13 +289,13 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
         if may_lack_shards {
             self.check_shards_of(states.iter().flat_map(|(_, state)| state.records())).await?;
         }
-        self.drive.take_keys(states, may_lack_shards).await?;
-        self.drive.write_what_is_due(&|| {}).await
+        self.new.take_keys(states, may_lack_shards).await?;
+        self.new.write_what_is_due(&|| {}).await
     }
 
     async fn check_shards_of(&mut self, records: impl Iterator<Item = &Record>) -> Result<()> {
         let (set, position) = {
-            let superblock = &self.drive.state.borrow().superblock;
+            let superblock = &self.new.drive().state.borrow().superblock;
             (superblock.set, superblock.position)
         };
         let named = records.filter(|record| record.needs_payload()).flat_map(|record| {
@@ -336,8 +327,8 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
         let mut lost = Vec::new();
         for (payload, data_shards) in payloads {
             let needs = RequiredRows::payload(&payload);
-            self.drive.load_rows(&needs).await?;
-            let is_here = self.drive.state.borrow().index.held(payload).is_some();
+            self.new.drive().load_rows(&needs).await?;
+            let is_here = self.new.drive().state.borrow().index.held(payload).is_some();
             if is_here || self.journaled.payloads.contains_key(&payload) {
                 continue;
             }
@@ -355,7 +346,7 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
 
     /// Returns whether the peers have a map that is newer than the drive's own. The drive has it from now on.
     fn take_newer_map(&self) -> bool {
-        let superblock = &mut self.drive.state.borrow_mut().superblock;
+        let superblock = &mut self.new.drive().state.borrow_mut().superblock;
         let newer = self.peers.map().filter(|map| {
             let member = map.drives.get(usize::from(superblock.position));
             map.epoch > superblock.map.epoch
@@ -400,7 +391,7 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
             }
         }
         let id = self.peers.new_id().await.ok_or(refusal)?;
-        self.drive.state.borrow_mut().superblock.drive = id;
+        self.new.drive().state.borrow_mut().superblock.drive = id;
         self.rebuilt.has_new_id = true;
         Ok(())
     }
@@ -422,8 +413,8 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
     /// Whether the new index lacks `key`, and neither the journal nor the old index proves that it was absent.
     async fn is_lost(&self, key: &Key) -> Result<bool> {
         let needs = RequiredRows::digest(key);
-        self.drive.load_rows(&needs).await?;
-        if self.drive.state.borrow().index.key(key).is_some()
+        self.new.drive().load_rows(&needs).await?;
+        if self.new.drive().state.borrow().index.key(key).is_some()
             || self.journaled.keys.contains_key(key)
         {
             return Ok(false);

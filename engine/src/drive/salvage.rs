@@ -15,6 +15,8 @@ use std::rc::Rc;
 
 use futures_util::future::join_all;
 
+use super::checkpointing::Checkpoint;
+use super::merging::Merger;
 use super::opening::{LoadedDrive, zero_journal};
 use super::page_loader::Reader;
 use super::verify::verify_payload;
@@ -58,14 +60,36 @@ pub(super) struct DamagedIndex<'a, S, T> {
 impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Whether a second index fits beside the one that is there.
     pub async fn has_room_for_salvage(&self) -> bool {
-        self.measure_capacity().await;
+        self.space.measure(self).await;
         let state = self.state.borrow();
         state.segments.free().0 > state.index.tree.runs().blocks().0 + state.merge_reserve().0
+    }
+}
+
+/// An index that is written beside a damaged one. Its drive takes no requests.
+pub(super) struct NewIndex<R: Runtime, S: Storage> {
+    drive: Rc<Drive<R, S>>,
+}
+
+impl<R: Runtime, S: Storage> NewIndex<R, S> {
+    pub(super) fn new(
+        runtime: R,
+        storage: S,
+        superblock: Superblock,
+        head: Boundary,
+        memory_bytes: u64,
+    ) -> Self {
+        let state = RefCell::new(State { closing: true, ..State::new(superblock, memory_bytes) });
+        Self { drive: Drive::of(runtime, storage, LoadedDrive { state, head }) }
+    }
+
+    pub(super) fn drive(&self) -> &Rc<Drive<R, S>> {
+        &self.drive
     }
 
     /// Makes the drive on `storage`, which nobody has open, into drive `id`. Tells how far it is now and then, and
     /// asks in the end whether what was lost `can_be_spared` still.
-    pub(super) async fn salvage_uncontained(
+    pub(super) async fn salvage(
         runtime: R,
         storage: S,
         id: DriveId,
@@ -81,24 +105,20 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let head = Boundary { at: was.regions.journal.start, sequence: 1 };
         let mut superblock = Superblock { drive: id, scrub_at: 0, ..was.clone() };
         superblock.root.journal_at = head.at;
-        let mut state = State::new(superblock, memory_bytes / 2);
-        // Nothing begins by itself.
-        state.closing = true;
-        let drive =
-            Self::of(runtime.clone(), storage, LoadedDrive { state: RefCell::new(state), head });
+        let new = Self::new(runtime.clone(), storage, superblock, head, memory_bytes / 2);
+        let drive = &new.drive;
         let may_be_outdated = old.borrow().damage.is_some();
         let reader = Reader { storage: &*drive.storage, state: &old, durable: 0, turn };
         let old =
             DamagedIndex { may_be_outdated, skips_malformed: true, ..DamagedIndex::new(reader) };
-        drive.measure_capacity().await;
-        drive.keep_clear_of(&old).await?;
+        new.keep_clear_of(&old).await?;
         let count = |state: &RefCell<State>| {
             let totals = state.borrow().index.counts.totals();
             totals.keys + totals.held
         };
         let salvaged =
             || SalvageProgress { kept: count(&drive.state), of: count(old.reader.state) };
-        drive.take_over(&old, &|| on_progress(salvaged())).await?;
+        new.take_over(&old, &|| on_progress(salvaged())).await?;
         let salvaged = salvaged();
         old.check_still_lost().await?;
         old.reader.state.borrow_mut().forget_index(&runtime);
@@ -107,7 +127,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 reason: "the other drives of its erasure set cannot restore the data it lost",
             });
         }
-        drive.write_checkpoint(was.drive).await?;
+        Checkpoint::new(drive).write(was.drive).await?;
         // No batch of the former drive counts, but a block that cannot be read would.
         zero_journal(&*drive.storage, was.regions.journal).await?;
         Ok(salvaged)
@@ -119,11 +139,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         old: &DamagedIndex<'_, S, impl AsyncFn()>,
     ) -> Result<()> {
         let mut payloads = Scan::of(&[Table::Payloads], &[]).lenient();
+        self.drive.space.measure(&self.drive).await;
         let mut spans: Vec<_> =
             old.reader.state.borrow().index_extents().map(|own| own.span()).collect();
         loop {
             for (from, bytes) in spans.drain(..) {
-                self.state.borrow_mut().segments.take_over(from + bytes, bytes)?;
+                self.drive.state.borrow_mut().segments.take_over(from + bytes, bytes)?;
             }
             let next = old.readable(&mut payloads, Index::payload_in).await?;
             if next.is_empty() {
@@ -133,29 +154,24 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             spans.extend(stored.flat_map(StoredLocation::spans));
         }
         // And what it has counted, in case that the rest is read again.
-        let segments = &mut self.state.borrow_mut().segments;
-        old.reader
-            .state
-            .borrow()
-            .index
-            .counts
-            .segments()
-            .try_for_each(|(end, _)| segments.take_over(end, 1))
+        let segments = &mut self.drive.state.borrow_mut().segments;
+        let counts = &old.reader.state.borrow().index.counts;
+        counts.segments().try_for_each(|(end, _)| segments.take_over(end, 1))
     }
 
     async fn take_over(
-        self: &Rc<Self>,
+        &self,
         old: &DamagedIndex<'_, S, impl AsyncFn()>,
         on_progress: &dyn Fn(),
     ) -> Result<()> {
         for bucket in old.reader.state.borrow().index.counts.closed() {
-            self.state.borrow_mut().index.set_closed(bucket, true);
+            self.drive.state.borrow_mut().index.set_closed(bucket, true);
         }
         let mut payloads = Scan::of(&[Table::Payloads], &[]).lenient();
         while let next = old.readable(&mut payloads, Index::payload_in).await?
             && !next.is_empty()
         {
-            self.reader().replay(old.entries_of(next).await?, Default::default()).await?;
+            self.drive.reader().replay(old.entries_of(next).await?, Default::default()).await?;
             self.write_what_is_due(on_progress).await?;
         }
         for mut keys in [Table::Keys, Table::Spent].map(|table| Scan::of(&[table], &[]).lenient()) {
@@ -177,11 +193,13 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     ) -> Result<()> {
         let keys: Vec<Key> = states.iter().map(|(key, _)| key.clone()).collect();
         let named: Vec<_> = {
-            let index = &self.state.borrow().index;
+            let index = &self.drive.state.borrow().index;
             states.iter().flat_map(|(_, state)| index.named_by(state)).collect()
         };
-        self.load_rows(&RequiredRows { keys: &keys, ..RequiredRows::payloads(&named) }).await?;
-        let index = &mut self.state.borrow_mut().index;
+        self.drive
+            .load_rows(&RequiredRows { keys: &keys, ..RequiredRows::payloads(&named) })
+            .await?;
+        let index = &mut self.drive.state.borrow_mut().index;
         states
             .into_iter()
             .for_each(|(key, state)| index.take_salvaged(&key, state, may_lack_shards));
@@ -189,12 +207,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// As checkpoints and merges do, without a manifest.
-    pub(super) async fn write_what_is_due(self: &Rc<Self>, on_progress: &dyn Fn()) -> Result<()> {
-        self.yield_now().await;
-        if self.state.borrow().index.wants_checkpoint() {
-            self.write_changes().await?;
-            while self.merge_a_piece().await? {
-                let mut state = self.state.borrow_mut();
+    pub(super) async fn write_what_is_due(&self, on_progress: &dyn Fn()) -> Result<()> {
+        self.drive.yield_now().await;
+        if self.drive.state.borrow().index.wants_checkpoint() {
+            Checkpoint::new(&self.drive).write_changes().await?;
+            while Merger::merge_a_piece(&self.drive).await? {
+                let mut state = self.drive.state.borrow_mut();
                 let retired = state.index.tree.retired().len();
                 state.release_retired(retired);
             }

@@ -13,7 +13,7 @@ use crate::index::memory::RequiredRows;
 use crate::index::range::RangeHasher;
 use crate::index::rows::{key_of, payload_name, payload_of};
 use crate::journal::Mutation;
-use crate::request::{DriveStatus, ListPage, ListRequest, Orphan, Reply, ScanEntry, SetMap};
+use crate::request::{Digest, DriveStatus, ListPage, Orphan, Reply, ScanEntry, SetMap, SlotDigest};
 use crate::seam::{Moment, Runtime, Storage};
 use crate::tree::Table;
 use crate::tree::scan::Scan;
@@ -47,31 +47,12 @@ impl Selection {
 }
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
-    pub(super) async fn list(self: &Rc<Self>, request: &ListRequest) -> Result<Reply> {
-        Ok(Reply::Listed(self.walk(ListPageBuilder::page(request)).await?))
-    }
-
-    pub(super) async fn fingerprint(self: &Rc<Self>, request: &ListRequest) -> Result<Reply> {
-        Ok(Reply::Fingerprint(self.walk(ListPageBuilder::fingerprint(request)).await?.fingerprint))
-    }
-
-    async fn walk(self: &Rc<Self>, mut walk: ListPageBuilder<'_>) -> Result<ListPage> {
+    pub(super) async fn list(&self, mut walk: ListPageBuilder<'_>) -> Result<ListPage> {
         self.reader().walk(&mut walk.scan(), &mut |index, row| walk.visit(index, row)).await?;
         let (mut page, wait_for) = walk.end();
         page.fingerprint.epoch = self.state.borrow().superblock.map.epoch;
         self.durable(wait_for).await?;
         Ok(page)
-    }
-
-    /// Up to `count` keys behind `after`.
-    pub(super) async fn keys_of(
-        &self,
-        selection: Selection,
-        after: Option<&Key>,
-        count: usize,
-    ) -> Result<Vec<Key>> {
-        let (keys, walked) = self.keys_until_failure(selection, after, count).await;
-        walked.map(|()| keys)
     }
 
     async fn keys_until_failure(
@@ -112,13 +93,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 let (digest, mutation) = self.state.borrow().index.digest(key);
                 wait_for = mutation.max(wait_for);
                 // It may have been purged meanwhile.
-                entries.extend(digest.slots.last().map(|newest| ScanEntry {
-                    key: key.clone(),
-                    slot: newest.slot,
-                    certified: newest.certified,
-                    settled: newest.settled,
-                    has_shards: newest.has_shards,
-                }));
+                entries.extend(scan_entry(key.clone(), &digest));
             }
             if keys.len() < count || read.is_err() {
                 break;
@@ -207,26 +182,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(Reply::Holds(holds))
     }
 
-    pub(super) async fn close_bucket(self: &Rc<Self>, incarnation: Incarnation) -> Result<Reply> {
-        // Journaled even where it changes nothing: the change may not be durable yet.
-        let reservation = self.reserve(&RequiredRows::default(), |_| (1, 0)).await?;
-        {
-            let mut state = self.state.borrow_mut();
-            state.index.set_closed(incarnation, true);
-            state.claims.remove(&incarnation);
-        }
-        let mut mutation = Mutation::default();
-        mutation.push(&Entry::BucketClosed { incarnation });
-        let number = self.append(reservation, mutation, true);
-        self.durable(number).await?;
-        Ok(Reply::Done)
-    }
-
-    pub(super) async fn reopen_bucket(
+    /// Closes or reopens a bucket. Operation `by` may reopen it only while it has the claim.
+    pub(super) async fn set_closed(
         self: &Rc<Self>,
         incarnation: Incarnation,
+        closed: bool,
         by: Option<OperationId>,
     ) -> Result<Reply> {
+        // Journaled even where it changes nothing: the change may not be durable yet.
         let reservation = self.reserve(&RequiredRows::default(), |_| (1, 0)).await?;
         {
             let mut state = self.state.borrow_mut();
@@ -236,11 +199,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                     reason: "the bucket was closed again in the meantime",
                 });
             }
-            state.index.set_closed(incarnation, false);
+            state.index.set_closed(incarnation, closed);
             state.claims.remove(&incarnation);
         }
         let mut mutation = Mutation::default();
-        mutation.push(&Entry::BucketReopened { incarnation });
+        mutation.push(&match closed {
+            true => Entry::BucketClosed { incarnation },
+            false => Entry::BucketReopened { incarnation },
+        });
         let number = self.append(reservation, mutation, true);
         self.durable(number).await?;
         Ok(Reply::Done)
@@ -280,20 +246,13 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         // this reply.
         let is_renewed = self.installed.borrow().drives == map.drives;
         match is_renewed {
-            true => self.start_checkpoint(),
+            true => self.checkpointer.start(self),
             false => self.checkpoint().await?,
         }
         if epoch > self.installed.borrow().epoch {
             self.installed.replace(map);
         }
         Ok(Reply::Done)
-    }
-
-    pub(super) fn usage(&self, after: Option<Incarnation>, limit: u32) -> Reply {
-        let state = self.state.borrow();
-        let mut rest = state.index.counts.usages_after(after);
-        let buckets = rest.by_ref().take(page_limit(limit)).collect();
-        Reply::Usage { buckets, more: rest.next().is_some() }
     }
 
     pub(super) fn status(&self) -> DriveStatus {
@@ -309,14 +268,25 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             unsettled: state.index.counts.totals().unsettled,
             journal_used_bytes: self.journal.used().bytes(),
             payload_bytes: state.index.payload_bytes(),
-            scrubbed_bytes: state.scrubbed_bytes(),
-            corrupt: state.scrub.corrupt(),
+            scrubbed_bytes: self.scrubber.scrubbed_bytes(&state),
+            corrupt: self.scrubber.corrupt(),
             unreadable_pages: state.index.tree.losses.count() as u64,
         }
     }
 }
 
 impl State {
+    pub(super) fn usage(&self, after: Option<Incarnation>, limit: u32) -> Reply {
+        let mut rest = self.index.counts.usages_after(after);
+        let buckets = rest.by_ref().take(page_limit(limit)).collect();
+        Reply::Usage { buckets, more: rest.next().is_some() }
+    }
+
+    pub(super) fn closed(&self, after: Option<Incarnation>, limit: u32) -> Reply {
+        let rest = self.index.counts.closed().filter(|bucket| Some(*bucket) > after);
+        Reply::Closed(rest.take(page_limit(limit)).collect())
+    }
+
     fn staged_after(&self, after: Option<PayloadId>) -> impl Iterator<Item = PayloadId> {
         self.staging
             .range((after.map_or(Unbounded, Excluded), Unbounded))
@@ -348,4 +318,9 @@ impl State {
 
 pub(super) fn page_limit(limit: u32) -> usize {
     limit.clamp(1, PAGE_ENTRIES_MAX) as usize
+}
+
+pub(super) fn scan_entry(key: Key, digest: &Digest) -> Option<ScanEntry> {
+    let SlotDigest { slot, certified, settled, has_shards, .. } = *digest.slots.last()?;
+    Some(ScanEntry { key, slot, certified, settled, has_shards })
 }

@@ -12,11 +12,11 @@
 //! pauses, which prioritises other I/O without counting it. The caller does the sleeping, and holds
 //! no drive meanwhile.
 
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::deferred_segments::DeferredSegments;
 use super::payload::{Pin, block_of};
 use super::verify::{small_is_intact, verified_run};
 use super::{Drive, State};
@@ -75,29 +75,28 @@ pub struct CorruptShard {
     pub count: u64,
 }
 
-/// How far the scrub of a drive is.
-pub(super) struct Scrub {
-    /// Next comes run `run` of this payload, or else the first payload behind it.
-    payload: PayloadId,
-    run: u64,
-    /// What was read last and was wrong. Once may be the fault of the way to the drive.
-    suspect: Option<(PayloadId, u64)>,
-    pass: Pass,
-    /// Shards that were found to be wrong since the drive was opened.
-    corrupt: u64,
-    /// Payloads that come next, as far as that was looked up.
-    ahead: VecDeque<PayloadId>,
-    /// The pieces of the index that this pass has not read, once all payloads are behind it.
-    pieces: Option<Vec<Rc<Piece>>>,
+#[derive(Default)]
+pub(super) struct Scrubber {
+    /// The next payload and run. If that payload is gone, the scrub continues after it.
+    position: Cell<(PayloadId, u64)>,
+    /// The last run that failed. A single failure may be the fault of a cable or a controller.
+    suspect: Cell<Option<(PayloadId, u64)>>,
+    pass: Cell<Pass>,
+    /// The number of shards found corrupt since the drive was opened.
+    corrupt: Cell<u64>,
+    /// The next payloads, as far as they were looked up.
+    ahead: RefCell<VecDeque<PayloadId>>,
+    /// The index pieces that this pass has not read, once it has read all payloads.
+    pieces: RefCell<Option<Vec<Rc<Piece>>>>,
     /// Corrupt shards that were not handed to healing yet.
-    unreported: BTreeMap<PayloadId, CorruptShard>,
-    pub(super) deferred: DeferredSegments,
+    unreported: RefCell<BTreeMap<PayloadId, CorruptShard>>,
 }
 
 /// The state of a scrub pass, with its start time. The current rate determines when the next
 /// starts.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 enum Pass {
+    #[default]
     Due,
     Begun(Moment),
     Ended(Moment),
@@ -119,126 +118,23 @@ struct Run {
     is_last: bool,
 }
 
-/// A scrub read in progress, with its location pinned.
-struct ScrubRead<R: Runtime, S: Storage> {
-    next: ScrubTarget,
-    _pin: Option<Pin<R, S>>,
-}
-
 impl<R: Runtime, S: Storage> Drive<R, S> {
-    /// Verifies the next run or small shard. Fails where the drive itself does.
-    pub(super) async fn scrub_uncontained(
-        self: &Rc<Self>,
-        pace: ScrubRate,
-    ) -> Result<ScrubOutcome> {
-        self.check_open()?;
-        let now = self.runtime.now();
-        let began = match self.state.borrow().scrub.pass {
-            Pass::Ended(began) if now < began.plus(pace.pass) => {
-                return Ok(ScrubOutcome::nothing(began.plus(pace.pass).since(now).min(REST_MAX)));
-            }
-            Pass::Due | Pass::Ended(_) => now,
-            Pass::Begun(began) => began,
-        };
-        self.state.borrow_mut().scrub.pass = Pass::Begun(began);
-        let Some(look) = self.next_read().await? else {
-            if let Some(bytes) = self.verify_next_piece().await? {
-                let took = self.runtime.now().since(now);
-                let rest = self.state.borrow().rest(bytes, took, pace);
-                return Ok(ScrubOutcome::nothing(rest));
-            }
-            return Ok(self.state.borrow_mut().end_pass(began));
-        };
-        let read = self.verify(&look.next).await;
-        let took = self.runtime.now().since(now);
-        let rest = self.state.borrow().rest(look.next.bytes, took, pace);
-        self.load_payload_row(look.next.payload).await?;
-        let corrupt = self.state.borrow_mut().note_verified(&look.next, read)?;
-        self.keep_place();
-        Ok(ScrubOutcome { rest, corrupt, is_end: false })
-    }
-
     /// The shard bytes that the current pass has verified (an estimate), and all shard bytes.
     pub fn scrub_position(&self) -> (u64, u64) {
         let state = self.state.borrow();
-        (state.scrubbed_bytes(), state.index.payload_bytes())
+        (self.scrubber.scrubbed_bytes(&state), state.index.payload_bytes())
     }
 
     /// Takes the corrupt shards that compaction found or that were deferred. The caller hands them to healing.
     pub fn take_corrupt_shards(&self) -> Vec<CorruptShard> {
-        std::mem::take(&mut self.state.borrow_mut().scrub.unreported).into_values().collect()
+        self.scrubber.unreported.take().into_values().collect()
     }
 
     /// Keeps a corrupt shard that cannot be handed to healing yet for the next [`Self::take_corrupt_shards`].
     pub fn defer_corrupt_shard(&self, corrupt: CorruptShard) {
-        let queue = &mut self.state.borrow_mut().scrub.unreported;
+        let mut queue = self.scrubber.unreported.borrow_mut();
         if queue.len() < UNREPORTED_MAX {
             queue.insert(corrupt.payload, corrupt);
-        }
-    }
-
-    async fn verify_next_piece(self: &Rc<Self>) -> Result<Option<u64>> {
-        let next = {
-            let state = &mut *self.state.borrow_mut();
-            let unread = state.scrub.pieces.take().unwrap_or_else(|| state.pieces());
-            state.scrub.pieces.insert(unread).pop()
-        };
-        let Some(next) = next else { return Ok(None) };
-        self.verify_piece(&next).await.map(|()| Some(next.extent().length.bytes()))
-    }
-
-    async fn next_read(self: &Rc<Self>) -> Result<Option<ScrubRead<R, S>>> {
-        let mut turns = crate::yielding::on(&self.runtime);
-        loop {
-            turns.tick().await;
-            let Some(payload) = self.next_payload().await? else { return Ok(None) };
-            let is_known = self.reader().try_load_rows(&RequiredRows::payload(&payload)).await?;
-            let mut state = self.state.borrow_mut();
-            let Some(next) = is_known.then(|| state.to_verify(payload)).flatten() else {
-                // It is gone, known to be wrong, or in a lost page.
-                state.go_on_with(behind(payload), 0);
-                continue;
-            };
-            let pin = next.run.map(|run| self.pin(&mut state, run.at));
-            return Ok(Some(ScrubRead { next, _pin: pin }));
-        }
-    }
-
-    /// The payload that the scrub is at, or the first behind that place.
-    async fn next_payload(self: &Rc<Self>) -> Result<Option<PayloadId>> {
-        let from = {
-            let scrub = &mut self.state.borrow_mut().scrub;
-            while scrub.ahead.pop_front_if(|next| *next < scrub.payload).is_some() {}
-            if let Some(next) = scrub.ahead.front() {
-                return Ok(Some(*next));
-            }
-            scrub.payload
-        };
-        let mut scan =
-            Scan::of(&[Table::Payloads], &payload_name(from)).skipping_deleted().lenient();
-        let ahead = self.reader().next(&mut scan, AHEAD, payload_of).await?;
-        let next = ahead.first().copied();
-        self.state.borrow_mut().scrub.ahead = ahead.into();
-        Ok(next)
-    }
-
-    async fn verify(self: &Rc<Self>, next: &ScrubTarget) -> Result<()> {
-        let payload = next.payload;
-        if let Some(Run { number, at, blocks, .. }) = next.run {
-            return verified_run(&*self.storage, payload, number, at, blocks).await.map(drop);
-        }
-        match self.read_small(payload).await {
-            Ok(shard) if small_is_intact(payload, &shard) => Ok(()),
-            Ok(_) => Err(Error::Corrupt { what: "small payload", at: BlockIndex(0) }),
-            Err(Error::PayloadMissing { .. }) => Ok(()),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// A drive that writes no checkpoint of its own accord writes one for the scrub from time to time.
-    fn keep_place(self: &Rc<Self>) {
-        if self.checkpoints.since(self.runtime.now()) >= PLACE_INTERVAL {
-            self.try_checkpoint();
         }
     }
 }
@@ -253,33 +149,108 @@ impl ScrubOutcome {
     }
 }
 
-impl Scrub {
-    /// Goes on where the superblock says.
+impl Scrubber {
+    /// Resumes at the position that the superblock stores.
     pub(super) fn resume(at: u64) -> Self {
-        let payload = PayloadId(u128::from(at) << 64);
-        Self {
-            payload,
-            run: 0,
-            suspect: None,
-            pass: Pass::Due,
-            corrupt: 0,
-            ahead: VecDeque::new(),
-            pieces: None,
-            unreported: BTreeMap::new(),
-            deferred: DeferredSegments::default(),
-        }
+        Self { position: Cell::new((PayloadId(u128::from(at) << 64), 0)), ..Self::default() }
     }
 
     pub(super) fn corrupt(&self) -> u64 {
-        self.corrupt
+        self.corrupt.get()
     }
-}
 
-impl State {
+    /// Verifies the next run or small shard. Fails where the drive itself does.
+    pub(super) async fn step(
+        &self,
+        drive: &Rc<Drive<impl Runtime, impl Storage>>,
+        pace: ScrubRate,
+    ) -> Result<ScrubOutcome> {
+        if let corrupt @ Some(_) = drive.truncation.next_part() {
+            return Ok(ScrubOutcome { rest: Duration::ZERO, corrupt, is_end: false });
+        }
+        drive.check_open()?;
+        let now = drive.runtime.now();
+        let began = match self.pass.get() {
+            Pass::Ended(began) if now < began.plus(pace.pass) => {
+                return Ok(ScrubOutcome::nothing(began.plus(pace.pass).since(now).min(REST_MAX)));
+            }
+            Pass::Due | Pass::Ended(_) => now,
+            Pass::Begun(began) => began,
+        };
+        self.pass.set(Pass::Begun(began));
+        let Some((next, _pin)) = self.next_read(drive).await? else {
+            if let Some(bytes) = self.verify_next_piece(drive).await? {
+                let took = drive.runtime.now().since(now);
+                let rest = drive.state.borrow().rest(bytes, took, pace);
+                return Ok(ScrubOutcome::nothing(rest));
+            }
+            return Ok(self.end_pass(&mut drive.state.borrow_mut(), began));
+        };
+        let read = next.verify(drive).await;
+        let took = drive.runtime.now().since(now);
+        let rest = drive.state.borrow().rest(next.bytes, took, pace);
+        drive.load_payload_row(next.payload).await?;
+        let corrupt = self.note_verified(&mut drive.state.borrow_mut(), &next, read)?;
+        // Only a checkpoint stores the position, and an idle drive writes none by itself.
+        if drive.checkpointer.job().idle_time() >= PLACE_INTERVAL {
+            drive.checkpointer.try_start(drive);
+        }
+        Ok(ScrubOutcome { rest, corrupt, is_end: false })
+    }
+
+    async fn verify_next_piece(
+        &self,
+        drive: &Rc<Drive<impl Runtime, impl Storage>>,
+    ) -> Result<Option<u64>> {
+        let all = || drive.state.borrow().pieces();
+        let next = self.pieces.borrow_mut().get_or_insert_with(all).pop();
+        let Some(next) = next else { return Ok(None) };
+        drive.verify_piece(&next).await.map(|()| Some(next.extent().length.bytes()))
+    }
+
+    /// The next target, with its location pinned.
+    async fn next_read<R: Runtime, S: Storage>(
+        &self,
+        drive: &Rc<Drive<R, S>>,
+    ) -> Result<Option<(ScrubTarget, Option<Pin<R, S>>)>> {
+        let mut turns = crate::yielding::on(&drive.runtime);
+        loop {
+            turns.tick().await;
+            let Some(payload) = self.next_payload(drive).await? else { return Ok(None) };
+            let is_known = drive.reader().try_load_rows(&RequiredRows::payload(&payload)).await?;
+            let mut state = drive.state.borrow_mut();
+            let Some(next) = is_known.then(|| self.target(&state, payload)).flatten() else {
+                // It is gone, known to be wrong, or in a lost page.
+                self.go_on_with(&mut state, behind(payload), 0);
+                continue;
+            };
+            let pin = next.run.map(|run| drive.pin(&mut state, run.at));
+            return Ok(Some((next, pin)));
+        }
+    }
+
+    /// The payload that the scrub is at, or the first behind that place.
+    async fn next_payload(
+        &self,
+        drive: &Rc<Drive<impl Runtime, impl Storage>>,
+    ) -> Result<Option<PayloadId>> {
+        let (from, _) = self.position.get();
+        while self.ahead.borrow_mut().pop_front_if(|next| *next < from).is_some() {}
+        if let Some(next) = self.ahead.borrow().front() {
+            return Ok(Some(*next));
+        }
+        let mut scan =
+            Scan::of(&[Table::Payloads], &payload_name(from)).skipping_deleted().lenient();
+        let ahead = drive.reader().next(&mut scan, AHEAD, payload_of).await?;
+        let next = ahead.first().copied();
+        self.ahead.replace(ahead.into());
+        Ok(next)
+    }
+
     /// The next run of `payload`, or all of it where it is small; `None` where it is gone or known to be wrong.
-    fn to_verify(&self, payload: PayloadId) -> Option<ScrubTarget> {
-        let Scrub { payload: from, run: number, .. } = self.scrub;
-        let held = self.index.sound(payload)?;
+    fn target(&self, state: &State, payload: PayloadId) -> Option<ScrubTarget> {
+        let (from, number) = self.position.get();
+        let held = state.index.sound(payload)?;
         let PayloadLocation::Stored(StoredLocation::Runs { data_blocks, extents }) = &held.place
         else {
             return Some(ScrubTarget { payload, run: None, bytes: held.read_bytes() });
@@ -293,33 +264,26 @@ impl State {
         Some(ScrubTarget { payload, run: Some(run), bytes: BlockCount(1 + blocks).bytes() })
     }
 
-    fn end_pass(&mut self, began: Moment) -> ScrubOutcome {
-        let is_end = self.scrub.payload > PayloadId::default();
+    fn end_pass(&self, state: &mut State, began: Moment) -> ScrubOutcome {
+        let is_end = self.position.get().0 > PayloadId::default();
         // A drive that was empty is looked at again soon.
-        self.scrub.pass = if is_end { Pass::Ended(began) } else { Pass::Due };
-        self.go_on_with(PayloadId::default(), 0);
-        self.scrub.ahead.clear();
-        self.scrub.pieces = None;
+        self.pass.set(if is_end { Pass::Ended(began) } else { Pass::Due });
+        self.go_on_with(state, PayloadId::default(), 0);
+        self.ahead.borrow_mut().clear();
+        self.pieces.take();
         let rest = if is_end { Duration::ZERO } else { REST_MAX };
         ScrubOutcome { is_end, ..ScrubOutcome::nothing(rest) }
     }
 
-    fn go_on_with(&mut self, payload: PayloadId, run: u64) {
-        (self.scrub.payload, self.scrub.run) = (payload, run);
-        self.superblock.scrub_at = (payload.0 >> 64) as u64;
-    }
-
-    /// How long to rest after `bytes` were read in `took`.
-    fn rest(&self, bytes: u64, took: Duration, pace: ScrubRate) -> Duration {
-        let all = self.index.payload_bytes().max(bytes) as f64;
-        let evenly = pace.pass.mul_f64(bytes as f64 / all).min(REST_MAX);
-        let within = Duration::from_secs_f64(bytes as f64 / pace.bytes_per_second as f64);
-        evenly.max(within).max(took * MAKE_WAY)
+    fn go_on_with(&self, state: &mut State, payload: PayloadId, run: u64) {
+        self.position.set((payload, run));
+        state.superblock.scrub_at = (payload.0 >> 64) as u64;
     }
 
     /// Advances past a read that was intact or failed twice, and reports the latter.
     fn note_verified(
-        &mut self,
+        &self,
+        state: &mut State,
         read: &ScrubTarget,
         result: Result<()>,
     ) -> Result<Option<CorruptShard>> {
@@ -328,8 +292,8 @@ impl State {
         let error = match result {
             Ok(()) => {
                 match read.run.filter(|run| !run.is_last) {
-                    Some(run) => self.go_on_with(payload, run.number + 1),
-                    None => self.go_on_with(behind, 0),
+                    Some(run) => self.go_on_with(state, payload, run.number + 1),
+                    None => self.go_on_with(state, behind, 0),
                 }
                 return Ok(None);
             }
@@ -337,38 +301,68 @@ impl State {
             Err(error) => return Err(error),
         };
         let place = Some((payload, read.run.map_or(0, |run| run.number)));
-        if std::mem::replace(&mut self.scrub.suspect, place) != place {
+        if self.suspect.replace(place) != place {
             return Ok(None);
         }
-        self.go_on_with(behind, 0);
-        Ok(self.count_corrupt(payload, error))
+        self.go_on_with(state, behind, 0);
+        Ok(self.count_corrupt(state, payload, error))
     }
 
     /// Counts a recalled payload as corrupt, unless it is gone or already known to be corrupt.
-    fn count_corrupt(&mut self, payload: PayloadId, error: Error) -> Option<CorruptShard> {
-        let key = self.index.sound(payload)?.origin.key.clone();
-        let is_named = self.index.is_named(payload);
-        self.scrub.corrupt += 1;
-        Some(CorruptShard { payload, key, is_named, error, count: self.scrub.corrupt })
+    fn count_corrupt(
+        &self,
+        state: &State,
+        payload: PayloadId,
+        error: Error,
+    ) -> Option<CorruptShard> {
+        let key = state.index.sound(payload)?.origin.key.clone();
+        let is_named = state.index.is_named(payload);
+        self.corrupt.update(|count| count + 1);
+        Some(CorruptShard { payload, key, is_named, error, count: self.corrupt.get() })
     }
 
     /// Queues a recalled payload that failed verification for [`Drive::take_corrupt_shards`].
-    pub(super) fn report_corrupt(&mut self, payload: PayloadId, error: Error) {
-        let queue = &self.scrub.unreported;
+    pub(super) fn report_corrupt(&self, state: &State, payload: PayloadId, error: Error) {
+        let mut queue = self.unreported.borrow_mut();
         if queue.len() < UNREPORTED_MAX
             && !queue.contains_key(&payload)
-            && let Some(corrupt) = self.count_corrupt(payload, error)
+            && let Some(corrupt) = self.count_corrupt(state, payload, error)
         {
             let CorruptShard { key, error, .. } = &corrupt;
-            let (set, position) = (self.superblock.set.0, self.superblock.position);
+            let (set, position) = (state.superblock.set.0, state.superblock.position);
             tracing::warn!(set, position, ?key, %payload, %error, "compaction found a corrupt shard; it is handed to healing");
-            self.scrub.unreported.insert(payload, corrupt);
+            queue.insert(payload, corrupt);
         }
     }
 
     /// Bytes of the present pass that are done.
-    pub(super) fn scrubbed_bytes(&self) -> u64 {
-        let share = (self.scrub.payload.0 >> 64) as f64 / 2f64.powi(64);
-        (self.index.payload_bytes() as f64 * share) as u64
+    pub(super) fn scrubbed_bytes(&self, state: &State) -> u64 {
+        let share = (self.position.get().0.0 >> 64) as f64 / 2f64.powi(64);
+        (state.index.payload_bytes() as f64 * share) as u64
+    }
+}
+
+impl ScrubTarget {
+    async fn verify(&self, drive: &Rc<Drive<impl Runtime, impl Storage>>) -> Result<()> {
+        let payload = self.payload;
+        if let Some(Run { number, at, blocks, .. }) = self.run {
+            return verified_run(&*drive.storage, payload, number, at, blocks).await.map(drop);
+        }
+        match drive.read_small(payload).await {
+            Ok(shard) if small_is_intact(payload, &shard) => Ok(()),
+            Ok(_) => Err(Error::Corrupt { what: "small payload", at: BlockIndex(0) }),
+            Err(Error::PayloadMissing { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+impl State {
+    /// How long to rest after `bytes` were read in `took`.
+    fn rest(&self, bytes: u64, took: Duration, pace: ScrubRate) -> Duration {
+        let all = self.index.payload_bytes().max(bytes) as f64;
+        let evenly = pace.pass.mul_f64(bytes as f64 / all).min(REST_MAX);
+        let within = Duration::from_secs_f64(bytes as f64 / pace.bytes_per_second as f64);
+        evenly.max(within).max(took * MAKE_WAY)
     }
 }

@@ -1,74 +1,87 @@
-//! Packs small payloads contiguously into segments, from the journal or from a segment under
-//! compaction.
+//! Writes frames, index pieces and packs of small payloads to new extents of one stream.
 
-use std::ops::Bound;
 use std::rc::Rc;
 
 use super::{Drive, State};
 use crate::buffer::Buffer;
 use crate::error::Result;
-use crate::format::{StoredLocation, byte_position};
-use crate::index::memory::RequiredRows;
+use crate::format::{Extent, StoredLocation, byte_position};
 use crate::request::SmallShard;
-use crate::seam::{Runtime, Storage};
+use crate::seam::{Runtime, Storage, WriteSync};
 use crate::segment::Stream;
+use crate::tree::piece::{BLOCKS_AT_ONCE, BuiltPiece, Pages, Piece};
 use crate::units::{BlockCount, PayloadId};
-use crate::yielding::ITEMS_PER_YIELD;
 
 /// Small payloads are packed into writes of about this length.
 const PACK_BYTES: usize = 1 << 20;
-/// Small payloads packed between two looks at which are still there.
-const PACK_AT_ONCE: usize = 1024;
 
 /// A small payload being packed, with a token that detects concurrent changes: its journal mutation
 /// or its source location.
 type Packing<T> = (PayloadId, T, SmallShard);
 
-impl<R: Runtime, S: Storage> Drive<R, S> {
-    /// Moves the small payloads that the journal has now into segments.
-    pub(super) async fn pack(self: &Rc<Self>) -> Result<()> {
-        let (until, mut from) = (self.journal.last(), Bound::Unbounded);
-        loop {
-            let items: Vec<Packing<u64>> = {
-                let state = self.state.borrow();
-                let all = state.index.in_journal().range((from, Bound::Unbounded));
-                let due = all.filter(|(_, (by, _))| *by <= until).take(PACK_AT_ONCE);
-                due.map(|(payload, (by, shard))| (*payload, *by, shard.clone())).collect()
-            };
-            let Some((last, ..)) = items.last() else { return Ok(()) };
-            from = Bound::Excluded(*last);
-            let mut result = Ok(());
-            for some in
-                self.write_packs(items, |_| BlockCount(0)).await?.chunks(2 * ITEMS_PER_YIELD)
-            {
-                result = result.and(self.note_packed(some).await);
-                self.yield_now().await;
-            }
-            result?;
-        }
+pub(super) struct SegmentWriter<'a, R: Runtime, S: Storage> {
+    drive: &'a Rc<Drive<R, S>>,
+    stream: Stream,
+    /// The blocks that each allocation must leave free.
+    reserve: fn(&State) -> BlockCount,
+}
+
+impl<'a, R: Runtime, S: Storage> SegmentWriter<'a, R, S> {
+    /// A writer that may use all free space.
+    pub(super) fn new(drive: &'a Rc<Drive<R, S>>, stream: Stream) -> Self {
+        Self { drive, stream, reserve: |_| BlockCount(0) }
     }
 
-    async fn note_packed(&self, packed: &[(PayloadId, u64, StoredLocation)]) -> Result<()> {
-        let payloads: Vec<PayloadId> = packed.iter().map(|(payload, ..)| *payload).collect();
-        let recalled = self.load_rows(&RequiredRows::payloads(&payloads)).await;
-        let mut state = self.state.borrow_mut();
-        for (payload, mutation, stored) in packed {
-            // It may have been freed meanwhile, or have come again.
-            if recalled.is_err() || !state.index.repack(*payload, *mutation, stored.clone()) {
-                state.release_stored(stored, 0);
-            }
+    pub(super) fn leaving(self, reserve: fn(&State) -> BlockCount) -> Self {
+        Self { reserve, ..self }
+    }
+
+    pub(super) async fn allocate(&self, length: BlockCount) -> Result<Extent> {
+        self.drive.journal.check()?;
+        let allocate = |state: &mut State, durable| {
+            let reserve = (self.reserve)(state);
+            state.segments.allocate(self.stream, length, reserve, durable)
+        };
+        self.drive.space.allocate(self.drive, allocate).await
+    }
+
+    /// Writes to an extent that nobody knows of yet, and gives it up where that fails.
+    pub(super) async fn write_frame(&self, extent: Extent, buffer: Buffer) -> Result<()> {
+        assert_eq!(buffer.length_blocks(), extent.length, "what is written fills its extent");
+        let written = self.drive.storage.write(extent.start, buffer, WriteSync::Cached).await;
+        written.inspect_err(|_| self.drive.state.borrow_mut().spoil(extent))
+    }
+
+    /// Writes a new piece, and adds it to the tree.
+    pub(super) async fn place(&self, built: Option<BuiltPiece>) -> Result<Option<Rc<Piece>>> {
+        let Some(built) = built else { return Ok(None) };
+        let extent = self.write_piece(&built.piece, &built.pages).await?;
+        Ok(Some(self.drive.state.borrow_mut().index.tree.place(built, extent.start)))
+    }
+
+    /// Writes all pages of a piece to a new place, in short writes: those of the journal come in between.
+    pub(super) async fn write_piece(&self, piece: &Piece, pages: &Pages) -> Result<Extent> {
+        let extent = self.allocate(piece.extent().length).await?;
+        let (salt, mut at) = (self.drive.state.borrow().index.tree.salt(), extent.start);
+        for some in pages.chunks(2 * BLOCKS_AT_ONCE as usize) {
+            let buffer = piece.encode_pages(salt, some);
+            let end = at.plus(buffer.length_blocks());
+            assert!(end <= extent.end(), "a piece stays within {extent:?}");
+            let written = self.drive.storage.write(at, buffer, WriteSync::Cached).await;
+            written.inspect_err(|_| self.drive.state.borrow_mut().spoil(extent))?;
+            at = end;
         }
-        recalled.map_err(|error| state.note_checkpoint_blocked(error))
+        assert_eq!(at, extent.end(), "a piece is written whole");
+        Ok(extent)
     }
 
     /// Writes small payloads one behind the other, leaving the reserve free. Says where each
     /// stands; nothing points there yet.
     pub(super) async fn write_packs<T: Clone>(
-        self: &Rc<Self>,
+        &self,
         items: Vec<Packing<T>>,
-        reserve: fn(&State) -> BlockCount,
     ) -> Result<Vec<(PayloadId, T, StoredLocation)>> {
-        let segment_bytes = self.state.borrow().segments.segment_length().bytes() as usize;
+        let segment_bytes = self.drive.state.borrow().segments.segment_length().bytes() as usize;
         let most = PACK_BYTES.min(segment_bytes / 2);
         let mut packed: Vec<(PayloadId, T, StoredLocation)> = Vec::with_capacity(items.len());
         let mut rest = &items[..];
@@ -81,10 +94,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             });
             let (group, after) = rest.split_at(fitting.count());
             rest = after;
-            match self.write_pack(group, reserve).await {
+            match self.write_pack(group).await {
                 Ok(places) => packed.extend(places),
                 Err(error) => {
-                    let mut state = self.state.borrow_mut();
+                    let mut state = self.drive.state.borrow_mut();
                     packed.iter().for_each(|(_, _, stored)| state.release_stored(stored, 0));
                     return Err(error);
                 }
@@ -94,13 +107,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     async fn write_pack<T: Clone>(
-        self: &Rc<Self>,
+        &self,
         group: &[Packing<T>],
-        reserve: fn(&State) -> BlockCount,
     ) -> Result<Vec<(PayloadId, T, StoredLocation)>> {
         let bytes: usize = group.iter().map(|(_, _, shard)| shard.bytes.len()).sum();
         let length = BlockCount::covering(bytes.max(1) as u64);
-        let extent = self.room_in(Stream::Packed, length, reserve).await?;
+        let extent = self.allocate(length).await?;
         let mut buffer = Buffer::unwritten(length);
         let mut end = 0;
         let mut places = Vec::with_capacity(group.len());
@@ -115,7 +127,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         buffer[end..].fill(0);
         self.write_frame(extent, buffer).await?;
         let unused = extent.length.bytes() - bytes as u64;
-        self.state.borrow_mut().segments.release(extent.start, unused, 0);
+        self.drive.state.borrow_mut().segments.release(extent.start, unused, 0);
         Ok(places)
     }
 }

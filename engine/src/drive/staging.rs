@@ -105,9 +105,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             return Ok(Reply::Done);
         }
         let reserve = self.state.borrow().reserve_for(payload, &key, operation);
-        let extents = self
-            .room(|state, durable| state.segments.allocate_runs(length_blocks, reserve, durable))
-            .await?;
+        let allocate = |state: &mut State, durable| {
+            state.segments.allocate_runs(length_blocks, reserve, durable)
+        };
+        let extents = self.space.allocate(self, allocate).await?;
         let recalled = self.load_payload_row(payload).await;
         let mut state = self.state.borrow_mut();
         if let Err(error) = recalled {
@@ -244,8 +245,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                     state.segments.collect(self.journal.durable_reached());
                     let reserve = state.reserve_for(payload, &key, operation);
                     if state.segments.free() < reserve {
-                        drop(state);
-                        return Err(self.full());
+                        return Err(state.full());
                     }
                     let life = state.superblock.life;
                     let origin = Origin { key, operation, life };
@@ -364,9 +364,7 @@ impl State {
 
     fn release_staging(&mut self, payload: PayloadId) {
         let staging = self.staging.remove(&payload).expect("it is there");
-        for extent in staging.extents {
-            self.segments.release_extent(extent, 0);
-        }
+        self.release_frames(staging.extents);
     }
 
     /// Stops accepting writes to a complete shard, and returns its staging number.

@@ -1,58 +1,83 @@
-//! The transition from one data file to several. A release that supports only one file would miss
-//! the data in the others, so the superblock switches to a format that it rejects before the second
-//! file is created.
+//! Serialises the writes of an open drive's superblock, and detects that it was overwritten.
 
-use super::Drive;
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use futures_util::lock::{Mutex, MutexGuard};
+
+use super::{Drive, State};
 use crate::error::{Error, Result};
 use crate::removed_pools::RemovedPools;
 use crate::seam::{Runtime, Storage};
 use crate::superblock::{self, Copies, Superblock};
-use crate::units::{BlockCount, BlockIndex};
+use crate::units::{BlockIndex, DriveId};
 
-impl<R: Runtime, S: Storage> Drive<R, S> {
-    /// Grows the storage to `length`.
-    pub(super) async fn grow_to(&self, length: BlockCount) -> Result<()> {
-        let has_several = self.state.borrow().superblock.files.are_several;
-        if !has_several && length > self.storage.first_file_max() {
-            self.allow_several_files().await.inspect_err(|error| self.fence(error.clone()))?;
-        }
-        self.storage.grow(length).await
+/// Reads after which the superblock counts as overwritten.
+const READ_ATTEMPTS: usize = 3;
+
+pub(super) struct SuperblockWriter<S> {
+    storage: Rc<S>,
+    lock: Mutex<()>,
+}
+
+impl<S: Storage> SuperblockWriter<S> {
+    pub(super) fn new(storage: Rc<S>) -> Self {
+        Self { storage, lock: Mutex::new(()) }
     }
 
-    /// Makes the list durable, unless the drive has a later one.
-    pub(super) async fn record_removed_pools(&self, removed: RemovedPools) -> Result<()> {
-        if self.state.borrow().superblock.sets.removed >= removed {
-            return Ok(());
+    /// The guard is held while the superblock is replaced.
+    pub(super) async fn lock(&self) -> MutexGuard<'_, ()> {
+        self.lock.lock().await
+    }
+
+    /// Checks that the stored superblock belongs to drive `of` and is current. A read that overlaps
+    /// several writes may see unrelated copies, so it is repeated.
+    pub(super) async fn check(&self, state: &RefCell<State>, of: DriveId) -> Result<()> {
+        let mut error = Error::Corrupt { what: "the superblock", at: BlockIndex(0) };
+        for _ in 0..READ_ATTEMPTS {
+            let written = state.borrow().superblock.sequence;
+            let copies = Copies::read(&*self.storage).await?;
+            match copies.chosen().filter(|_| copies.are_of(of)) {
+                Some(found) if found.sequence >= written => return Ok(()),
+                Some(_) => {
+                    error = Error::Unavailable {
+                        reason: "it was overwritten with an older copy of itself",
+                    }
+                }
+                None => {}
+            }
         }
-        self.check_writable()?;
-        let written = self.rewrite_superblock(|superblock| superblock.learn_removed(removed)).await;
-        written.map(drop).inspect_err(|error| self.fence(error.clone()))
+        Err(error)
     }
 
     /// Changes the stored superblock without a checkpoint, which may be waiting for space.
-    async fn rewrite_superblock(&self, change: impl Fn(&mut Superblock)) -> Result<Superblock> {
-        let _turn = self.superblock_lock.lock().await;
-        self.journal.check()?;
-        let sequence = self.state.borrow().superblock.sequence;
-        let salt = self.state.borrow().superblock.salt;
+    async fn rewrite(
+        &self,
+        drive: &Drive<impl Runtime, S>,
+        change: impl Fn(&mut Superblock),
+    ) -> Result<Superblock> {
+        let _turn = self.lock().await;
+        drive.journal.check()?;
+        let sequence = drive.state.borrow().superblock.sequence;
+        let salt = drive.state.borrow().superblock.salt;
         let copies = Copies::read(&*self.storage).await?;
         let own = copies.chosen().filter(|found| (found.sequence, found.salt) == (sequence, salt));
         let mut next =
             own.cloned().ok_or(Error::Corrupt { what: "the superblock", at: BlockIndex(0) })?;
         // As at a checkpoint: a new superblock must not make an overwritten drive pass for whole.
-        self.check_superblock(next.drive).await?;
+        self.check(&drive.state, next.drive).await?;
         next.sequence += 1;
         change(&mut next);
         superblock::write(&*self.storage, &next).await?;
-        let superblock = &mut self.state.borrow_mut().superblock;
+        let superblock = &mut drive.state.borrow_mut().superblock;
         superblock.sequence = next.sequence;
         change(superblock);
         Ok(next)
     }
 
-    async fn allow_several_files(&self) -> Result<()> {
-        let next =
-            self.rewrite_superblock(|superblock| superblock.files.are_several = true).await?;
+    /// Switches to a format that releases with one data file reject: they would miss the other files.
+    pub(super) async fn allow_several_files(&self, drive: &Drive<impl Runtime, S>) -> Result<()> {
+        let next = self.rewrite(drive, |superblock| superblock.files.are_several = true).await?;
         tracing::info!(
             set = next.set.0,
             position = next.position,
@@ -61,5 +86,31 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             next.stored_format()
         );
         Ok(())
+    }
+}
+
+impl<R: Runtime, S: Storage> Drive<R, S> {
+    /// Whether the stored superblock is the one this drive wrote last, so no other writer has
+    /// touched it.
+    pub async fn is_untouched(&self) -> Result<bool> {
+        let last = || self.state.borrow().superblock.sequence;
+        let before = last();
+        let copies = Copies::read(&*self.storage).await?;
+        // The next one may be on its way.
+        let newest = last() + u64::from(self.superblock_writer.lock.try_lock().is_none());
+        let is_last = |chosen: &Superblock| {
+            chosen.drive == self.id() && (before..=newest).contains(&chosen.sequence)
+        };
+        Ok(copies.chosen().is_some_and(is_last))
+    }
+
+    /// Makes the list durable, unless the drive has a later one.
+    pub(super) async fn record_removed_pools(&self, removed: RemovedPools) -> Result<()> {
+        if self.state.borrow().superblock.sets.removed >= removed {
+            return Ok(());
+        }
+        self.check_writable()?;
+        let written = self.superblock_writer.rewrite(self, |it| it.learn_removed(removed)).await;
+        written.map(drop).inspect_err(|error| self.fence(error.clone()))
     }
 }

@@ -14,12 +14,13 @@
 //! Lost pages of the index are damage like any other. A storage that ends within the journal is not
 //! grown back: zeros would pass for the journal's end.
 
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use super::verify::verify_payload;
-use super::{CorruptShard, Drive, ScrubOutcome, State};
+use super::{CorruptShard, Drive, State};
 use crate::error::{Class, Result};
 use crate::index::rows::{payload_of, segment_name};
 use crate::seam::{Runtime, Storage};
@@ -35,12 +36,12 @@ const RETRY: Duration = Duration::from_secs(10);
 
 /// The progress of step 3.
 #[derive(Default)]
-pub(super) struct Truncation {
-    is_checked: bool,
+pub(super) struct TruncationCheck {
+    is_checked: Cell<bool>,
     /// Corrupt shards that may not be healed yet.
-    corrupt: Vec<PayloadId>,
+    corrupt: RefCell<Vec<PayloadId>>,
     /// Corrupt shards that no record names. The scrub's caller finds the multipart object that lists them.
-    parts: VecDeque<CorruptShard>,
+    parts: RefCell<VecDeque<CorruptShard>>,
 }
 
 /// Step 1, for a storage that had `length` blocks. Returns whether the drive has to be read again.
@@ -77,20 +78,23 @@ pub(super) async fn restore_length<S: Storage>(
     Ok(true)
 }
 
-impl<R: Runtime, S: Storage> Drive<R, S> {
+impl TruncationCheck {
     /// Begins step 3, if the superblock records a truncation.
-    pub(super) fn check_truncated(self: &Rc<Self>) {
-        let state = self.state.borrow();
+    pub(super) fn start(drive: &Rc<Drive<impl Runtime, impl Storage>>) {
+        let state = drive.state.borrow();
         let Some(at) = state.superblock.files.truncated_at else { return };
         let length = state.segments.segment_length();
         let segments = (0..).zip(state.segments.each());
         let affected =
             segments.filter(|(_, (start, _, live))| *live > 0 && start.plus(length) > at);
         let affected = affected.map(|(number, _)| number).collect();
-        self.spawn_contained(Self::check_segments(Rc::downgrade(self), affected));
+        drive.spawn_contained(Self::check_segments(Rc::downgrade(drive), affected));
     }
 
-    async fn check_segments(drive: Weak<Self>, mut segments: VecDeque<u32>) {
+    async fn check_segments(
+        drive: Weak<Drive<impl Runtime, impl Storage>>,
+        mut segments: VecDeque<u32>,
+    ) {
         let in_use = || drive.upgrade().filter(|drive| drive.check_writable().is_ok());
         if let Some(drive) = in_use()
             && let Err(error) = drive.verify_index().await
@@ -100,7 +104,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         while let Some(segment) = segments.pop_front() {
             let Some(drive) = in_use() else { return };
             let (runtime, began) = (drive.runtime.clone(), drive.runtime.now());
-            let pause = match drive.check_segment(segment).await {
+            let pause = match drive.truncation.check_segment(&drive, segment).await {
                 // Clients get at least half of the drive's time.
                 Ok(()) => runtime.now().since(began),
                 Err(error) => {
@@ -113,76 +117,76 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             runtime.sleep(pause).await;
         }
         let Some(drive) = in_use() else { return };
-        let mut state = drive.state.borrow_mut();
-        state.truncation.is_checked = true;
+        let state = drive.state.borrow();
+        drive.truncation.is_checked.set(true);
         tracing::info!(
             set = state.superblock.set.0,
             position = state.superblock.position,
-            shards = state.truncation.corrupt.len(),
+            shards = drive.truncation.corrupt.borrow().len(),
             "truncated drive was checked: its lost shards are queued for healing"
         );
     }
 
-    async fn check_segment(self: &Rc<Self>, segment: u32) -> Result<()> {
+    async fn check_segment(
+        &self,
+        drive: &Rc<Drive<impl Runtime, impl Storage>>,
+        segment: u32,
+    ) -> Result<()> {
         let name = segment_name(segment);
         let mut places = Scan::of(&[Table::Places], &name).within(&name).skipping_deleted();
-        while let payloads = self.reader().next(&mut places, PAYLOADS_AT_ONCE, payload_of).await?
+        while let payloads = drive.reader().next(&mut places, PAYLOADS_AT_ONCE, payload_of).await?
             && !payloads.is_empty()
         {
             for payload in payloads {
-                self.check_shard(payload).await?;
+                self.check_shard(drive, payload).await?;
             }
         }
         Ok(())
     }
 
-    async fn check_shard(self: &Rc<Self>, payload: PayloadId) -> Result<()> {
-        self.check_writable()?;
-        self.load_payload_row(payload).await?;
-        let Some(held) = self.state.borrow().index.sound(payload).cloned() else { return Ok(()) };
-        let error = match verify_payload(&*self.storage, payload, &held.place).await {
+    async fn check_shard(
+        &self,
+        drive: &Rc<Drive<impl Runtime, impl Storage>>,
+        payload: PayloadId,
+    ) -> Result<()> {
+        drive.check_writable()?;
+        drive.load_payload_row(payload).await?;
+        let Some(held) = drive.state.borrow().index.sound(payload).cloned() else { return Ok(()) };
+        let error = match verify_payload(&*drive.storage, payload, &held.place).await {
             Err(error) if error.class() == Class::Drive => error,
             other => return other.map(drop),
         };
-        self.load_payload_row(payload).await?;
+        drive.load_payload_row(payload).await?;
         let key = held.origin.key;
         {
-            let State { index, truncation, .. } = &mut *self.state.borrow_mut();
+            let index = &drive.state.borrow().index;
             // A shard that was freed or moved meanwhile was read at a place that is no longer its own.
             if index.sound(payload).is_none_or(|now| now.place != held.place) {
                 return Ok(());
             }
-            truncation.corrupt.push(payload);
+            self.corrupt.borrow_mut().push(payload);
             if !index.is_named(payload) {
-                let count = truncation.corrupt.len() as u64;
-                truncation.parts.push_back(CorruptShard {
-                    payload,
-                    key,
-                    is_named: false,
-                    error,
-                    count,
-                });
+                let count = self.corrupt.borrow().len() as u64;
+                let part = CorruptShard { payload, key, is_named: false, error, count };
+                self.parts.borrow_mut().push_back(part);
                 return Ok(());
             }
         }
-        self.mark_shard_corrupt(payload, key).await.map(drop)
+        drive.mark_shard_corrupt(payload, key).await.map(drop)
     }
 
-    /// The next lost shard that no record names, as a finding of the scrub.
-    pub(super) fn next_truncated_part(&self) -> Option<ScrubOutcome> {
-        let corrupt = self.state.borrow_mut().truncation.parts.pop_front()?;
-        Some(ScrubOutcome { rest: Duration::ZERO, corrupt: Some(corrupt), is_end: false })
+    /// The next lost shard that no record names. The scrub reports it.
+    pub(super) fn next_part(&self) -> Option<CorruptShard> {
+        self.parts.borrow_mut().pop_front()
     }
-}
 
-impl State {
-    /// What the next superblock records as the first lost block: nothing, once every lost shard is healed.
-    pub(super) fn truncated_at(&mut self) -> Option<BlockIndex> {
-        let Truncation { is_checked, corrupt, parts } = &mut self.truncation;
-        if !*is_checked || !parts.is_empty() {
-            return self.superblock.files.truncated_at;
+    /// The block that the next superblock records: none, once every lost shard is healed.
+    pub(super) fn first_lost_block(&self, state: &State) -> Option<BlockIndex> {
+        if !self.is_checked.get() || !self.parts.borrow().is_empty() {
+            return state.superblock.files.truncated_at;
         }
-        while corrupt.pop_if(|payload| !self.index.is_marked_corrupt(*payload)).is_some() {}
-        self.superblock.files.truncated_at.filter(|_| !corrupt.is_empty())
+        let mut corrupt = self.corrupt.borrow_mut();
+        while corrupt.pop_if(|payload| !state.index.is_marked_corrupt(*payload)).is_some() {}
+        state.superblock.files.truncated_at.filter(|_| !corrupt.is_empty())
     }
 }
