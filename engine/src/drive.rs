@@ -52,8 +52,8 @@ use std::time::Duration;
 use crate::error::{Error, Result};
 use crate::flush::{Flushes, as_flush_failure};
 use crate::format::Extent;
+use crate::index::Index;
 use crate::index::memory::RequiredRows;
-use crate::index::{FreedPayloads, Index, PayloadLocation};
 use crate::journal::{Journal, Mutation, Reservation};
 use crate::request::{Digest, SetMap};
 use crate::seam::{Runtime, Storage};
@@ -208,6 +208,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// The error, if the whole drive is damaged. [`Self::unreadable_pages`] reports partial damage.
     pub fn damaged(&self) -> Option<Error> {
         self.state.borrow().damage.clone()
+    }
+
+    /// Whether the drive is damaged, and still answers reads of the keys whose pages it can read.
+    pub fn is_read_only(&self) -> bool {
+        self.state.borrow().is_read_only
     }
 
     /// Memory that the index takes, about.
@@ -408,21 +413,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         reservation: Reservation<R, S>,
         mutation: Mutation,
         number: u64,
+        urgent: bool,
     ) {
         if !mutation.is_empty() {
-            let appended = self.append(reservation, mutation, true);
+            let appended = self.append(reservation, mutation, urgent);
             assert_eq!(appended, number, "nothing came between");
-        }
-    }
-}
-
-impl State {
-    /// Gives up the room of what was freed, once mutation `freed_by` is durable.
-    fn release(&mut self, freed: FreedPayloads, freed_by: u64) {
-        for (_, held) in freed {
-            if let PayloadLocation::Stored(stored) = held.place {
-                self.release_stored(&stored, freed_by);
-            }
         }
     }
 }

@@ -19,7 +19,7 @@ use super::deferred_segments::DeferredSegments;
 use super::job::Job;
 use super::payload::{block_of, place_of_run};
 use super::segment_writer::SegmentWriter;
-use super::verify::{small_is_intact, verified_run};
+use super::verify::verified_run;
 use super::{Drive, RETRY, State};
 use crate::buffer::Buffer;
 use crate::checksum::{RUN_BLOCKS, checksum_block};
@@ -28,12 +28,11 @@ use crate::format::{Extent, StoredLocation};
 use crate::index::memory::RequiredRows;
 use crate::index::rows::{payload_of, segment_name};
 use crate::journal::Mutation;
-use crate::request::SmallShard;
 use crate::seam::{Runtime, Storage, WriteSync};
 use crate::segment::Stream;
 use crate::tree::Table;
 use crate::tree::scan::Scan;
-use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex, PayloadId};
+use crate::units::{BLOCK_BYTES, BlockCount, PayloadId};
 use crate::yielding;
 
 /// Segments that one round empties, at most.
@@ -55,21 +54,6 @@ struct PayloadCopy {
     payload: PayloadId,
     from: StoredLocation,
     to: StoredLocation,
-}
-
-impl State {
-    fn needs_compaction(&self) -> bool {
-        let segments = &self.segments;
-        let total = (segments.capacity().0 / segments.segment_length().0) as usize;
-        segments.empty_count() * WANTED_EMPTY < total && segments.has_sparse(self.dead_enough())
-    }
-
-    /// A segment of which so much is dead is emptied, though half of it lives.
-    fn dead_enough(&self) -> BlockCount {
-        let wanted = self.put_reserve().0 + self.segments.capacity().0 / NEARLY_FULL;
-        let part = if self.segments.free().0 < wanted { 4 } else { 1 };
-        BlockCount(self.segments.segment_length().0 / part)
-    }
 }
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
@@ -299,8 +283,8 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
             }
         }
         for some in small.chunks(CONCURRENT_READS) {
-            let shards =
-                join_all(some.iter().map(|(payload, _)| self.read_verified_small(*payload))).await;
+            let read = |payload| read_twice(async move || self.drive.read_verified(payload).await);
+            let shards = join_all(some.iter().map(|(payload, _)| read(*payload))).await;
             for ((payload, from), shard) in some.iter().zip(shards) {
                 match shard {
                     Ok(shard) => packing.push((*payload, from.clone(), shard)),
@@ -324,14 +308,6 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
             copied.push(PayloadCopy { payload, from, to });
         }
         self.drive.flush().await.map(|()| all)
-    }
-
-    async fn read_verified_small(&self, payload: PayloadId) -> Result<SmallShard> {
-        read_twice(async || match self.drive.read_small(payload).await? {
-            shard if small_is_intact(payload, &shard) => Ok(shard),
-            _ => Err(Error::Corrupt { what: "small payload", at: BlockIndex(0) }),
-        })
-        .await
     }
 
     /// Copies one extent of a shard, and says where the copy is. The inner error says why the extent is corrupt.
@@ -394,15 +370,25 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
                 }
             }
         }
-        if !mutation.is_empty() {
-            let appended = self.drive.append(reservation, mutation, false);
-            assert_eq!(appended, number, "nothing came between");
-        }
+        self.drive.append_if_any(reservation, mutation, number, false);
         Ok(())
     }
 }
 
 impl State {
+    fn needs_compaction(&self) -> bool {
+        let segments = &self.segments;
+        let total = (segments.capacity().0 / segments.segment_length().0) as usize;
+        segments.empty_count() * WANTED_EMPTY < total && segments.has_sparse(self.dead_enough())
+    }
+
+    /// A segment of which so much is dead is emptied, though half of it lives.
+    fn dead_enough(&self) -> BlockCount {
+        let wanted = self.put_reserve().0 + self.segments.capacity().0 / NEARLY_FULL;
+        let part = if self.segments.free().0 < wanted { 4 } else { 1 };
+        BlockCount(self.segments.segment_length().0 / part)
+    }
+
     /// Where a payload stands in segments.
     fn stored(&self, payload: PayloadId) -> Option<StoredLocation> {
         self.index.payload(payload).stored().cloned()

@@ -35,6 +35,7 @@ pub(super) fn is_direct(shard: &SmallShard) -> bool {
 
 #[derive(Default)]
 pub(super) struct DirectWriter {
+    /// The number of writes that a closing drive must wait for.
     in_flight: Cell<u32>,
 }
 
@@ -59,28 +60,18 @@ impl DirectWriter {
             return drive.durable(mutation).await.map(|()| Reply::Done);
         }
         if small_is_intact(payload, &shard) {
-            match self.write(drive, payload, shard.clone()).await {
+            self.in_flight.update(|count| count + 1);
+            let in_flight = AbortGuard::new(|| self.in_flight.update(|count| count - 1));
+            let writer = SegmentWriter::new(drive, Stream::Packed).leaving(State::put_reserve);
+            let written = writer.write_packs(vec![(payload, (), shard.clone())]).await;
+            drop(in_flight);
+            match written.map(|mut written| written.pop().expect("one shard was written").2) {
                 Ok(stored) => return Self::commit(drive, payload, key, operation, stored).await,
                 Err(Error::Full { .. }) => {}
                 Err(error) => return Err(error),
             }
         }
         drive.reserve_and_apply(Request::StageSmall { payload, key, operation, shard }).await
-    }
-
-    /// Counts the write, because a drive that closes has to wait for it.
-    async fn write(
-        &self,
-        drive: &Rc<Drive<impl Runtime, impl Storage>>,
-        payload: PayloadId,
-        shard: SmallShard,
-    ) -> Result<StoredLocation> {
-        self.in_flight.update(|count| count + 1);
-        let _ended = AbortGuard::new(|| self.in_flight.update(|count| count - 1));
-        let writer = SegmentWriter::new(drive, Stream::Packed).leaving(State::put_reserve);
-        let mut written = writer.write_packs(vec![(payload, (), shard)]).await?;
-        let (.., stored) = written.pop().expect("one shard was written");
-        Ok(stored)
     }
 
     async fn commit(
@@ -107,13 +98,13 @@ impl DirectWriter {
                 None => {
                     let origin = Origin { key, operation, life: state.superblock.life };
                     let place = PayloadLocation::Stored(stored);
-                    mutation.push(&place.entry(payload, origin.clone()));
-                    state.hold(payload, StoredPayload { origin, place, mutation: number });
+                    let held = StoredPayload { origin, place, mutation: number };
+                    state.hold(payload, held, &mut mutation);
                     number
                 }
             }
         };
-        drive.append_if_any(room, mutation, number);
+        drive.append_if_any(room, mutation, number, true);
         drive.durable(wait_for).await?;
         Ok(Reply::Done)
     }

@@ -77,7 +77,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             }
             Request::StageSeal { payload } => self.stage_seal(payload).await,
             Request::Discard { payload } => self.discard(payload).await,
-            Request::Release { payload } => self.release(payload).await,
+            Request::Release { payload } => self.free(payload, |_| true).await,
             Request::Holds { payloads } => self.holds(&payloads).await,
             Request::Keep { payloads } => self.keep(&payloads).await,
             Request::ReadRun { payload, first_block, blocks } => {

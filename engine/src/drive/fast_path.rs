@@ -110,21 +110,15 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Like [`Self::begin`], but waits for journal space.
-    pub(super) async fn reserve_and_apply(self: &Rc<Self>, request: Request) -> Result<Reply> {
-        let request = self.without_doubt(request).await?;
-        let room = self.reserve(&needs_of(&request), |state| state.bound_of(&request)).await?;
-        let pending = self.apply_reserved(room, &request);
-        Ok(self.finish_uncontained(pending).await)
-    }
-
-    /// Has a record taken for settled only if all payloads are here that the request lists: they need not be in memory
-    /// together.
-    async fn without_doubt(self: &Rc<Self>, mut request: Request) -> Result<Request> {
+    pub(super) async fn reserve_and_apply(self: &Rc<Self>, mut request: Request) -> Result<Reply> {
+        // The listed payloads are checked first, because their rows need not fit in memory together.
         if let Request::Certify { settled, listed, .. } = &mut request {
             let (here, _) = self.stored_payloads(&std::mem::take(listed)).await?;
             *settled &= !here.contains(&false);
         }
-        Ok(request)
+        let room = self.reserve(&needs_of(&request), |state| state.bound_of(&request)).await?;
+        let pending = self.apply_reserved(room, &request);
+        Ok(self.finish_uncontained(pending).await)
     }
 
     /// Room for what `request` appends, where that is there now, with all that the request needs in memory, and the

@@ -130,15 +130,7 @@ impl<R: Runtime> Space<R> {
                 let (least, most) = GROWTH_SEGMENTS;
                 segments.grown_length((segments.count() / 8).clamp(least, most))
             };
-            let result = async {
-                let has_several = drive.state.borrow().superblock.files.are_several;
-                if !has_several && length > drive.storage.first_file_max() {
-                    let allowed = drive.superblock_writer.allow_several_files(drive).await;
-                    allowed.inspect_err(|error| drive.fence(error.clone()))?;
-                }
-                drive.storage.grow(length).await
-            }
-            .await;
+            let result = drive.superblock_writer.grow(drive, length).await;
             if result.is_err() {
                 // What the machine cannot give counts as not there until it is measured again.
                 let length = drive.storage.geometry().length;

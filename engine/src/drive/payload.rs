@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
+use super::verify::verify_small;
 use super::{Drive, Selection, State};
 use crate::acceptor::KeyState;
 use crate::buffer::Buffer;
@@ -11,7 +12,7 @@ use crate::checksum::{RUN_BLOCKS, RunChecksums, checksum_block, split_by_run};
 use crate::error::{Error, Result};
 use crate::format::{Entry, Extent, StoredLocation};
 use crate::index::memory::RequiredRows;
-use crate::index::{Index, PayloadLocation, marks_relocated};
+use crate::index::{Index, PayloadLocation, StoredPayload, marks_relocated};
 use crate::journal::Mutation;
 use crate::record::COPY_BYTES_MAX;
 use crate::request::{Reply, RunRead, SmallShard};
@@ -84,12 +85,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(is_marked_relocated)
     }
 
-    /// Frees a relocated payload that is no longer needed, unless it is being read.
-    pub(super) async fn release(self: &Rc<Self>, payload: PayloadId) -> Result<Reply> {
-        self.free(payload, |_| true).await
-    }
-
-    async fn free(
+    /// Frees a payload if `allowed`, unless a record references it or it is being read.
+    pub(super) async fn free(
         self: &Rc<Self>,
         payload: PayloadId,
         allowed: impl FnOnce(&State) -> bool,
@@ -102,11 +99,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 return Err(Error::Unavailable { reason: "the payload is being read" });
             }
         }
-        let free =
-            |state: &mut State, number| match !state.index.is_named(payload) && allowed(state) {
-                true => state.free(payload, number),
-                false => Mutation::default(),
-            };
+        let free = |state: &mut State, number| {
+            let mut mutation = Mutation::default();
+            if !state.index.is_named(payload) && allowed(state) {
+                let freed = state.index.free(payload).map(|held| (payload, held));
+                state.release(freed, &mut mutation, number);
+            }
+            mutation
+        };
         self.change(&RequiredRows::payload(&payload), |_| (1, 0), free).await
     }
 
@@ -172,7 +172,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         if mutation.is_empty() {
             return Ok(Reply::Done);
         }
-        self.append_if_any(reservation, mutation, number);
+        self.append_if_any(reservation, mutation, number, true);
         self.durable(number).await?;
         Ok(Reply::Done)
     }
@@ -212,6 +212,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             false => Bytes::from_owner(buffer).slice(offset..offset + bytes),
         };
         Ok(SmallShard { checksum, bytes })
+    }
+
+    /// Reads a small shard, and verifies its checksum.
+    pub(super) async fn read_verified(self: &Rc<Self>, payload: PayloadId) -> Result<SmallShard> {
+        let shard = self.read_small(payload).await?;
+        verify_small(payload, &shard, BlockIndex(0)).map(|_| shard)
     }
 
     pub(super) async fn read_run(
@@ -316,14 +322,19 @@ pub(super) fn place_of_run(extents: &[Extent], run: u64, length: BlockCount) -> 
 }
 
 impl State {
-    fn free(&mut self, payload: PayloadId, number: u64) -> Mutation {
-        let mut mutation = Mutation::default();
-        let Some(held) = self.index.free(payload) else { return mutation };
-        mutation.push(&Entry::Freed { payload });
-        if let PayloadLocation::Stored(stored) = held.place {
-            self.release_stored(&stored, number);
+    /// Adds the freed payloads to mutation `number`. Their space is reusable once that is durable.
+    pub(super) fn release(
+        &mut self,
+        freed: impl IntoIterator<Item = (PayloadId, StoredPayload)>,
+        mutation: &mut Mutation,
+        number: u64,
+    ) {
+        for (payload, held) in freed {
+            mutation.push(&Entry::Freed { payload });
+            if let PayloadLocation::Stored(stored) = held.place {
+                self.release_stored(&stored, number);
+            }
         }
-        mutation
     }
 
     fn mark_corrupt_bound(&self, needed_by: &[Key]) -> (usize, usize) {

@@ -12,7 +12,7 @@ use crate::acceptor::KeyState;
 use crate::error::Result;
 use crate::format::{Entry, Origin};
 use crate::index::memory::RequiredRows;
-use crate::index::{FreedPayloads, KeyUpdate, PayloadLocation, StoredPayload};
+use crate::index::{KeyUpdate, PayloadLocation, StoredPayload};
 use crate::journal::{Mutation, Reservation};
 use crate::record::{Kind, Layout, Record};
 use crate::request::{Certificate, Digest, Refusal, Reply, SmallShard};
@@ -143,14 +143,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             }
             let row_bytes = state.index.key(key).map_or(0, KeyState::encoded_bytes);
             mutation.push(&Entry::Certified { key: key.clone(), certificate, settled });
-            push_freed(&mut mutation, &updated.freed);
-            state.release(updated.freed, number);
+            state.release(updated.freed, &mut mutation, number);
             row_bytes
         };
         // The entry is short, but the whole row is rewritten.
         self.merger.note_change(self, row_bytes);
-        let appended = self.append(room, mutation, false);
-        assert_eq!(appended, number, "nothing came between");
+        self.append_if_any(room, mutation, number, false);
     }
 
     /// Drops the records that a decided one supersedes. The reply does not wait for durability.
@@ -165,11 +163,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 return Ok(Reply::Done);
             }
             state.index.push_key_entry(&key, &mut mutation);
-            push_freed(&mut mutation, &updated.freed);
-            state.release(updated.freed, number);
+            state.release(updated.freed, &mut mutation, number);
         }
-        let appended = self.append(room, mutation, false);
-        assert_eq!(appended, number, "nothing came between");
+        self.append_if_any(room, mutation, number, false);
         Ok(Reply::Done)
     }
 
@@ -225,7 +221,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let mut mutation = self.journal.new_mutation();
         let result = state.apply(&step, change, (&mut mutation, number), &self.runtime);
         drop(state);
-        self.append_if_any(room, mutation, number);
+        self.append_if_any(room, mutation, number, true);
         result
     }
 
@@ -233,12 +229,6 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     async fn copy_of(self: &Rc<Self>, record: Option<&Record>) -> Option<SmallShard> {
         let payload = co_staged(record?)?;
         self.read_small(payload).await.ok()
-    }
-}
-
-pub(super) fn push_freed(mutation: &mut Mutation, freed: &FreedPayloads) {
-    for (payload, _) in freed {
-        mutation.push(&Entry::Freed { payload: *payload });
     }
 }
 
@@ -356,8 +346,7 @@ impl State {
         if updated.changed {
             self.index.set_mutation(step.key, number);
             self.index.push_key_entry(step.key, mutation);
-            push_freed(mutation, &updated.freed);
-            self.release(updated.freed, number);
+            self.release(updated.freed, mutation, number);
         }
         updated.result
     }
@@ -382,8 +371,7 @@ impl State {
                 operation: record.operation(),
                 life: self.superblock.life,
             };
-            mutation.push(&place.entry(payload, origin.clone()));
-            self.hold(payload, StoredPayload { origin, place, mutation: number });
+            self.hold(payload, StoredPayload { origin, place, mutation: number }, mutation);
         }
     }
 

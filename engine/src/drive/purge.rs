@@ -10,7 +10,6 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use super::protocol::push_freed;
 use super::scan::{Selection, page_limit, scan_entry};
 use super::{Drive, State};
 use crate::acceptor::KeyState;
@@ -99,11 +98,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 let freed = state.index.purge(key);
                 state.index.set_mutation(key, number);
                 mutation.push(&Entry::KeySet { key: key.clone(), state: Bytes::new() });
-                push_freed(&mut mutation, &freed);
-                state.release(freed, number);
+                state.release(freed, &mut mutation, number);
             }
         }
-        self.append_if_any(room, mutation, number);
+        self.append_if_any(room, mutation, number, true);
         self.yield_now().await;
         Ok(())
     }

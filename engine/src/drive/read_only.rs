@@ -5,23 +5,16 @@
 
 use std::time::Duration;
 
+use super::State;
 use super::opening::LoadedDrive;
 use super::page_loader::Reader;
 use super::rebuild::read_apart;
-use super::{Drive, State};
 use crate::error::{Class, Result};
 use crate::index::journal_overlay::JournalOverlay;
 use crate::index::memory::RequiredRows;
 use crate::seam::{Runtime, Storage};
 use crate::superblock::Superblock;
 use crate::yielding::ITEMS_PER_YIELD;
-
-impl<R: Runtime, S: Storage> Drive<R, S> {
-    /// Whether the drive is damaged, and still answers reads of the keys whose pages it can read.
-    pub fn is_read_only(&self) -> bool {
-        self.state.borrow().is_read_only
-    }
-}
 
 impl LoadedDrive {
     /// Does nothing for a healthy drive, one that has peers, or one that has lost more than index pages.

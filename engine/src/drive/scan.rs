@@ -55,19 +55,6 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(page)
     }
 
-    async fn keys_until_failure(
-        &self,
-        selection: Selection,
-        after: Option<&Key>,
-        count: usize,
-    ) -> (Vec<Key>, Result<()>) {
-        let is_settled = self.state.borrow().index.counts.totals().unsettled == 0;
-        if selection == Selection::Unsettled && is_settled {
-            return (Vec::new(), Ok(()));
-        }
-        self.reader().next_until_failure(&mut selection.after(after), count, key_of).await
-    }
-
     /// A page that reaches a lost page of the index ends before it and says that there is more. The next one fails.
     pub(super) async fn scan(
         self: &Rc<Self>,
@@ -79,8 +66,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let (mut entries, mut wait_for, mut read) = (Vec::new(), 0, Ok(()));
         while entries.len() < limit {
             let count = ITEMS_PER_YIELD.min(limit - entries.len());
-            let mut keys;
-            (keys, read) = self.keys_until_failure(selection, after.as_ref(), count).await;
+            let mut keys = Vec::new();
+            let has_unsettled = self.state.borrow().index.counts.totals().unsettled > 0;
+            if has_unsettled || selection != Selection::Unsettled {
+                let mut rows = selection.after(after.as_ref());
+                (keys, read) = self.reader().next_until_failure(&mut rows, count, key_of).await;
+            }
             let recalled =
                 self.load_rows(&RequiredRows { digests: &keys, ..RequiredRows::default() }).await;
             for key in &keys {

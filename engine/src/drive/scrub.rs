@@ -18,7 +18,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::payload::{Pin, block_of};
-use super::verify::{small_is_intact, verified_run};
+use super::verify::verified_run;
 use super::{Drive, State};
 use crate::checksum::{RUN_BLOCKS, checksum_block};
 use crate::error::{Error, Result};
@@ -348,11 +348,9 @@ impl ScrubTarget {
         if let Some(Run { number, at, blocks, .. }) = self.run {
             return verified_run(&*drive.storage, payload, number, at, blocks).await.map(drop);
         }
-        match drive.read_small(payload).await {
-            Ok(shard) if small_is_intact(payload, &shard) => Ok(()),
-            Ok(_) => Err(Error::Corrupt { what: "small payload", at: BlockIndex(0) }),
+        match drive.read_verified(payload).await {
             Err(Error::PayloadMissing { .. }) => Ok(()),
-            Err(error) => Err(error),
+            read => read.map(drop),
         }
     }
 }

@@ -117,7 +117,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
         state.discard_staging(payload);
         let life = state.superblock.life;
-        let number = state.next_staging();
+        state.stagings += 1;
         if state.staging.contains_key(&payload) || state.index.sound(payload).is_some() {
             state.release_frames(extents);
             return Err(Error::Unavailable { reason: "the payload is being staged" });
@@ -129,7 +129,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             written: vec![false; length_blocks.div_ceil(RUN_BLOCKS) as usize],
             in_flight: 0,
             sealing: false,
-            number,
+            number: state.stagings,
             failure: None,
             touched: self.runtime.now(),
             discarded: false,
@@ -211,7 +211,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 None => state.seal(payload, staging, number)?,
             }
         };
-        self.append_if_any(reservation, mutation, number);
+        self.append_if_any(reservation, mutation, number, true);
         let wait_for = self.state.borrow().index.held(payload).map_or(number, |held| held.mutation);
         self.durable(wait_for).await?;
         Ok(Reply::Done)
@@ -251,13 +251,13 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                     let origin = Origin { key, operation, life };
                     let place =
                         PayloadLocation::Journal { checksum: shard.checksum, bytes: shard.bytes };
-                    mutation.push(&place.entry(payload, origin.clone()));
-                    state.hold(payload, StoredPayload { origin, place, mutation: number });
+                    let held = StoredPayload { origin, place, mutation: number };
+                    state.hold(payload, held, &mut mutation);
                     number
                 }
             }
         };
-        self.append_if_any(room, mutation, number);
+        self.append_if_any(room, mutation, number, true);
         Ok(wait_for)
     }
 }
@@ -291,11 +291,6 @@ impl Staging {
 }
 
 impl State {
-    fn next_staging(&mut self) -> u64 {
-        self.stagings += 1;
-        self.stagings
-    }
-
     /// The data blocks and extents of an unsealed shard, if run `run` of it is written.
     pub(super) fn staged_run(&self, payload: PayloadId, run: u64) -> Option<(&u64, &[Extent])> {
         let staging = self.staging.get(&payload).filter(|staging| !staging.discarded)?;
@@ -376,8 +371,14 @@ impl State {
         Ok(staging.number)
     }
 
-    /// The payload is here now. It may take the place of one that was found to be wrong.
-    pub(super) fn hold(&mut self, payload: PayloadId, held: StoredPayload) {
+    /// Adds a payload to the index and to `mutation`. It may replace a corrupt one.
+    pub(super) fn hold(
+        &mut self,
+        payload: PayloadId,
+        held: StoredPayload,
+        mutation: &mut Mutation,
+    ) {
+        mutation.push(&held.place.entry(payload, held.origin.clone()));
         let number = held.mutation;
         if let Some(StoredPayload { place: PayloadLocation::Stored(stored), .. }) =
             self.index.hold(payload, held)
@@ -398,8 +399,8 @@ impl State {
             StoredLocation::Runs { data_blocks: staging.data_blocks, extents: staging.extents };
         let place = PayloadLocation::Stored(stored);
         let mut mutation = Mutation::default();
-        mutation.push(&place.entry(payload, staging.origin.clone()));
-        self.hold(payload, StoredPayload { origin: staging.origin, place, mutation: number });
+        let held = StoredPayload { origin: staging.origin, place, mutation: number };
+        self.hold(payload, held, &mut mutation);
         Ok(mutation)
     }
 }

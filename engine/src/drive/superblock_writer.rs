@@ -10,7 +10,7 @@ use crate::error::{Error, Result};
 use crate::removed_pools::RemovedPools;
 use crate::seam::{Runtime, Storage};
 use crate::superblock::{self, Copies, Superblock};
-use crate::units::{BlockIndex, DriveId};
+use crate::units::{BlockCount, BlockIndex, DriveId};
 
 /// Reads after which the superblock counts as overwritten.
 const READ_ATTEMPTS: usize = 3;
@@ -75,17 +75,22 @@ impl<S: Storage> SuperblockWriter<S> {
         Ok(next)
     }
 
-    /// Switches to a format that releases with one data file reject: they would miss the other files.
-    pub(super) async fn allow_several_files(&self, drive: &Drive<impl Runtime, S>) -> Result<()> {
-        let next = self.rewrite(drive, |superblock| superblock.files.are_several = true).await?;
-        tracing::info!(
-            set = next.set.0,
-            position = next.position,
-            "drive extended with an additional data file and upgraded to format {}: releases \
-             before 0.2.0 can no longer open it",
-            next.stored_format()
-        );
-        Ok(())
+    /// Grows the storage. Before a second data file is created, the superblock switches to a format
+    /// that releases with one data file reject: they would miss the data in the others.
+    pub(super) async fn grow(&self, drive: &Drive<impl Runtime, S>, to: BlockCount) -> Result<()> {
+        let has_several = drive.state.borrow().superblock.files.are_several;
+        if !has_several && to > self.storage.first_file_max() {
+            let next = self.rewrite(drive, |superblock| superblock.files.are_several = true).await;
+            let next = next.inspect_err(|error| drive.fence(error.clone()))?;
+            tracing::info!(
+                set = next.set.0,
+                position = next.position,
+                "drive extended with an additional data file and upgraded to format {}: releases \
+                 before 0.2.0 can no longer open it",
+                next.stored_format()
+            );
+        }
+        self.storage.grow(to).await
     }
 }
 

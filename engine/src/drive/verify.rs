@@ -41,7 +41,7 @@ pub(super) async fn verify_payload<S: Storage>(
     }
 }
 
-fn verify_small(payload: PayloadId, shard: &SmallShard, at: BlockIndex) -> Result<u64> {
+pub(super) fn verify_small(payload: PayloadId, shard: &SmallShard, at: BlockIndex) -> Result<u64> {
     match small_is_intact(payload, shard) {
         true => Ok(shard.bytes.len() as u64),
         false => Err(Error::Corrupt { what: "small payload", at }),
