@@ -14,6 +14,7 @@ mod many_versions;
 mod missing_set;
 mod paused_nodes;
 mod purge;
+mod races;
 mod restarts;
 mod skipped_items;
 mod truncated;

@@ -177,8 +177,12 @@ impl TestStore {
 
     /// Two initial sets, and an added set to which nothing has moved yet.
     pub fn grown(seed: u64) -> Self {
-        Self::of_sets(seed, WALL_START_MS, PART_BYTES_MIN, BlockCount(1 << 18), (2, 3), DEPLOYMENT)
-            .upgraded()
+        Self::grown_with_drives(seed, BlockCount(1 << 18))
+    }
+
+    /// As [`Self::grown`], on drives of that length. Small drives are formatted faster.
+    pub fn grown_with_drives(seed: u64, length: BlockCount) -> Self {
+        Self::of_sets(seed, WALL_START_MS, PART_BYTES_MIN, length, (2, 3), DEPLOYMENT).upgraded()
     }
 
     fn of_sets(

@@ -1,0 +1,268 @@
+//! Races that lost or misreported data in random runs (`tests/seeds.txt`). The store has no background
+//! workers here, so the script alone orders the operations.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use basalt_engine::record::Kind;
+use basalt_engine::request::{Digest, Reply, Request, SmallShard};
+use basalt_engine::seam::Clock;
+use basalt_engine::units::{Ballot, BlockCount, DriveIndex, Key, Keyspace, SetIndex, Slot};
+use basalt_jobs::Jobs;
+use basalt_store::testing::{DRIVES, TestStore, bare_record};
+use basalt_store::{
+    Condition, Deletion, ListVersions, ListedVersion, Store, VersionName, Versioning,
+    VersioningExclusions,
+};
+use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, put_on};
+use bytes::Bytes;
+use futures_util::future::poll_immediate;
+
+/// The first move takes this key away from [`SOURCE`].
+const NAME: &str = "key1";
+static KEY: Bytes = Bytes::from_static(NAME.as_bytes());
+const SOURCE: SetIndex = SetIndex(0);
+/// Too large to be stored with the record.
+const BYTES: usize = 20_000;
+/// Virtual time in which the drives answer all requests in flight.
+const ROUND_TRIP: Duration = Duration::from_millis(20);
+
+/// Runs `script` on a new deployment with an empty bucket and an added set.
+fn run<T: 'static>(script: impl AsyncFnOnce(&Store) -> T + 'static) -> T {
+    let world = TestStore::grown_with_drives(1, BlockCount(1 << 14));
+    let store = world.store.for_records();
+    world.simulation.block_on(&world.runtime, async move {
+        store.buckets().create(BUCKET).await.unwrap();
+        script(&store).await
+    })
+}
+
+/// Runs `script` with 1, 2, 3... as the steps for [`interrupt`], until it returns `None`.
+fn at_every_step(script: impl AsyncFn(&Store, u32) -> Option<()> + Copy + 'static) {
+    let is_interrupted = |&steps: &u32| {
+        println!("interrupting after {steps} steps");
+        run(async move |store| script(store, steps).await).is_some()
+    };
+    assert!((1..).take_while(is_interrupted).count() > 1);
+}
+
+/// Suspends `request` after `steps` round trips while all of `other` runs. Returns `None` if
+/// `request` needs fewer.
+async fn interrupt<T>(
+    store: &Store,
+    steps: u32,
+    request: impl Future<Output = T>,
+    other: impl Future,
+) -> Option<T> {
+    let mut request = pin!(request);
+    for _ in 0..steps {
+        if poll_immediate(&mut request).await.is_some() {
+            return None;
+        }
+        store.runtime().sleep(ROUND_TRIP).await;
+    }
+    other.await;
+    store.runtime().sleep(ROUND_TRIP).await;
+    Some(request.await)
+}
+
+async fn put(store: &Store, bytes: usize) -> VersionName {
+    put_on(store, BUCKET, NAME, bytes).await.unwrap().name.unwrap_or(VersionName::Null)
+}
+
+async fn delete(store: &Store, name: VersionName) {
+    let (key, version, condition) = (KEY.clone(), Some(name), Condition::None);
+    let deletion = Deletion { key, version, condition, may_bypass_governance: false };
+    store.objects().delete(BUCKET, &deletion).await.unwrap();
+}
+
+async fn set_versioning(store: &Store, state: Versioning) {
+    store.buckets().set_versioning(BUCKET, state, VersioningExclusions::default()).await.unwrap();
+}
+
+/// Lists the versions, oldest first.
+async fn versions(store: &Store) -> Vec<VersionName> {
+    let (bucket, prefix) = (BUCKET.to_owned(), Bytes::new());
+    let list = ListVersions { bucket, prefix, delimiter: None, after: None, limit: 100 };
+    let name = |entry| match entry {
+        ListedVersion::Version { name, .. } => name,
+        ListedVersion::CommonPrefix(_) => unreachable!("there is no delimiter"),
+    };
+    store.lister().list_versions(list).await.unwrap().entries.into_iter().rev().map(name).collect()
+}
+
+async fn open_move(store: &Store) {
+    let is_at_source = || store.registers().place(BUCKET, &KEY).set == SOURCE;
+    assert!(is_at_source());
+    store.rebalancer().begin_moves().await.unwrap();
+    let seen = store.registers().current_assignment().await.unwrap();
+    store.rebalancer().open_move(&seen, &seen.moves()[0]).await.unwrap();
+    assert!(!is_at_source());
+}
+
+async fn move_logs(store: &Store) {
+    let open = store.registers().current_assignment().await.unwrap();
+    assert_eq!(store.rebalancer().move_logs(&open.moves()[0], drop).await.unwrap().failed, 0);
+}
+
+async fn move_key(store: &Store) {
+    open_move(store).await;
+    move_logs(store).await;
+}
+
+/// One pass over the source. Returns the number of forwarding records that it found.
+async fn move_payloads(store: &Store) -> u64 {
+    store.rebalancer().rebalance_payloads(SOURCE, drop).await.unwrap().seals
+}
+
+async fn drain_source(store: &Store) {
+    while move_payloads(store).await > 0 {}
+}
+
+/// Exactly these drives of the source are offline from now on.
+fn set_offline(store: &Store, drives: std::ops::Range<u8>) {
+    store.test_mailbox().off.replace(drives.map(DriveIndex).collect());
+}
+
+async fn stored_key(store: &Store) -> Key {
+    Key::new(Keyspace::Objects, store.buckets().get(BUCKET).await.unwrap().incarnation, &KEY)
+}
+
+async fn ask(store: &Store, drive: u8, request: Request) -> Reply {
+    store.test_mailbox().drives[usize::from(drive)].handle(request).await
+}
+
+async fn digest(store: &Store, drive: u8) -> Digest {
+    match ask(store, drive, Request::Digest { key: stored_key(store).await, payload: true }).await {
+        Reply::Digest(digest) => digest,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn each_version_is_listed_once_while_its_key_moves() {
+    at_every_step(async |store, steps| {
+        set_versioning(store, Versioning::Enabled).await;
+        let written = [put(store, 1).await, put(store, 2).await];
+        assert_eq!(interrupt(store, steps, versions(store), move_key(store)).await?, written);
+        Some(())
+    });
+}
+
+#[test]
+fn a_listing_and_the_rebalance_take_over_the_same_version() {
+    at_every_step(async |store, steps| {
+        set_versioning(store, Versioning::Enabled).await;
+        let mut written = vec![put(store, 1).await, put(store, 2).await];
+        open_move(store).await;
+        written.push(put(store, 3).await);
+        assert_eq!(interrupt(store, steps, versions(store), move_logs(store)).await?, written);
+        Some(())
+    });
+}
+
+#[test]
+fn tagging_and_a_payload_move_do_not_undo_each_other() {
+    for interrupts_tagging in [true, false] {
+        at_every_step(async move |store, steps| {
+            put(store, BYTES).await;
+            move_key(store).await;
+            let tags = vec![("name".to_owned(), "value".to_owned())];
+            let tag = async { store.objects().set_tags(BUCKET, &KEY, None, &tags).await.unwrap() };
+            if interrupts_tagging {
+                interrupt(store, steps, tag, drain_source(store)).await?;
+            } else {
+                interrupt(store, steps, move_payloads(store), tag).await?;
+            }
+            drain_source(store).await;
+            set_offline(store, 0..DRIVES);
+            assert_eq!(ScriptedCluster::read_on(store, NAME, 1, BYTES).await, Ok(()));
+            assert_eq!(store.objects().head(BUCKET, &KEY, None).await.unwrap().tags, tags);
+            Some(())
+        });
+    }
+}
+
+#[test]
+fn deleting_a_null_version_that_is_being_replaced_affects_no_other_record() {
+    for head_is_removal in [true, false] {
+        at_every_step(async move |store, steps| {
+            let null = put(store, 1).await;
+            set_versioning(store, Versioning::Enabled).await;
+            let kept = put(store, 2).await;
+            if head_is_removal {
+                delete(store, put(store, 3).await).await;
+            }
+            set_versioning(store, Versioning::Suspended).await;
+            interrupt(store, steps, delete(store, null), put(store, 4)).await?;
+            let listed = versions(store).await;
+            assert!(listed == [kept] || listed == [kept, null], "{listed:?}");
+            for name in listed {
+                delete(store, name).await;
+            }
+            store.buckets().delete(BUCKET).await.unwrap();
+            Some(())
+        });
+    }
+}
+
+#[test]
+fn the_rebalance_finds_a_forwarding_record_on_which_drives_disagree() {
+    run(async |store| {
+        put(store, BYTES).await;
+        open_move(store).await;
+        set_offline(store, 0..1);
+        move_logs(store).await;
+        store.runtime().sleep(ROUND_TRIP).await;
+        // The only read quorum includes the drive that missed the forwarding record.
+        set_offline(store, 2..DRIVES);
+        assert_eq!(move_payloads(store).await, 1);
+    });
+}
+
+#[test]
+fn a_move_leaves_no_undecided_write_at_the_source() {
+    for drive in 0..DRIVES {
+        run(async move |store| {
+            let accept = Request::Accept {
+                epoch: store.sets().map(SOURCE).epoch,
+                key: stored_key(store).await,
+                slot: Slot::first(store.sets().generation(SOURCE)),
+                ballot: Ballot::FAST,
+                base: None,
+                record: bare_record(store, Kind::Data),
+                copy: None,
+                fresh: true,
+            };
+            assert!(matches!(ask(store, drive, accept).await, Reply::Accepted { .. }));
+            move_key(store).await;
+            store.runtime().sleep(ROUND_TRIP).await;
+            let last = digest(store, drive).await.slots.pop().and_then(|slot| slot.accepted);
+            assert_ne!(last.map(|(_, record)| record.kind()), Some(Kind::Data));
+        });
+    }
+}
+
+#[test]
+fn a_drive_stores_no_corrupt_copy_of_a_small_object() {
+    let (slot, record) = run(async |store| {
+        put(store, 4).await;
+        let head = digest(store, 0).await.slots.remove(0);
+        (head.slot, head.accepted.unwrap().1)
+    });
+    run(async move |store| {
+        let (payload, drive) = (record.payload(0).payload, record.payload(0).order[0]);
+        let (epoch, operation) = (store.sets().map(SOURCE).epoch, record.operation());
+        let intact = SmallShard::copy(payload, Bytes::from_static(b"data"));
+        let corrupt = SmallShard { bytes: Bytes::from_static(b"dat!"), ..intact };
+        for (shard, is_intact) in [(corrupt, false), (intact, true)] {
+            let (key, record) = (stored_key(store).await, record.clone());
+            let copy = Some(shard.clone());
+            let learn = Request::Learn { epoch, key: key.clone(), slot, record, copy };
+            for request in [learn, Request::StageSmall { payload, key, operation, shard }] {
+                ask(store, drive, request).await;
+                assert_eq!(digest(store, drive).await.slots[0].has_shards, is_intact);
+            }
+        }
+    });
+}
