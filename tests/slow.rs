@@ -136,6 +136,7 @@ fn run(state: State) -> Latencies {
         quorums: Quorums::of,
         frames: false,
         mends: false,
+        first_level: Default::default(),
         purge_pause: None,
         syncs_records: false,
         compare_interval: basalt_cluster::workers::comparison::INTERVAL,

@@ -261,6 +261,7 @@ fn machine(
         minio: None,
         mends: true,
         compare_interval: basalt_cluster::workers::comparison::INTERVAL,
+        first_level: options.first_level,
         purge_pause: options.purge_pause,
         syncs_records: options.purge_pause.is_some(),
         eviction: options.eviction,

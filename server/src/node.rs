@@ -44,6 +44,7 @@ use basalt_cluster::supervisor::liveness::StallDetector;
 use basalt_cluster::workers::upgrade;
 use basalt_config::error::CommandError;
 use basalt_engine::Error;
+use basalt_engine::level::FeatureLevel;
 use basalt_engine::runtime::balancer::{ConnectionBalancer, ConnectionHandoff};
 use basalt_engine::runtime::core_queue::{CoreReceiver, Outbox, outbox};
 use basalt_engine::runtime::signals::Signals;
@@ -200,6 +201,7 @@ pub fn run(
         clients,
         peers,
         inlets: Mutex::new(inlets.collect()),
+        drive_level: Mutex::default(),
         opened: Barrier::new(usize::from(cores)),
         signals,
         reach: Reachability::new(config.cluster.as_ref().map_or(1, |cluster| cluster.nodes.len())),
@@ -231,6 +233,8 @@ struct Shared {
     clients: ConnectionBalancer,
     peers: ConnectionBalancer,
     inlets: Mutex<Vec<Option<CoreReceivers>>>,
+    /// The highest feature level of this node's drives. It is complete once they are open.
+    drive_level: Mutex<FeatureLevel>,
     /// No core asks another core's drives anything before they are open.
     opened: Barrier,
     signals: Arc<Signals>,
@@ -326,8 +330,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
         let mailbox = mailbox.clone();
         move |envelope| mailbox.receive(envelope)
     });
-    local_drives::open(&hosts, &shared.plan).await;
-    shared.opened.wait();
+    let level = drives::open(&hosts, &shared).await;
     let deployment = Deployment {
         id: shared.plan.deployment,
         founded_sets: shared.plan.founded_sets,
@@ -345,6 +348,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let witness = ActivityFeed::new(gathering.clone(), shared.plan.deployment, places.clone());
     let freeze = FreezeControl::new(gathering.clone(), nodes.clone(), places.clone());
     let store = Store::new(mailbox.clone(), runtime.clone(), deployment);
+    store.sets().learn_stored_level(level);
     let minio = takeover::attach(&runtime, &shared, &store, peers.clone(), &mailbox);
     let adjusted = Rc::new(RefCell::new(shared.config.adjustable.clone()));
     upgrade::refuse_earlier_releases(&store, &shared.reach);

@@ -1,9 +1,12 @@
 //! Tests that a new deployment is fully usable as soon as it serves, as a set-up script expects. No
 //! request is retried.
 
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::thread;
 use std::time::Duration;
 
+use basalt_engine::level::NEWEST_FORMAT;
 use basalt_harness::{Client, Cluster, expect_ok, text};
 use serde_json::Value;
 
@@ -29,6 +32,12 @@ fn set_up(client: &Client, bucket: &str) {
 
 fn start_and_set_up(mut cluster: Cluster, arguments: &[&str]) {
     cluster.start(arguments);
+    for drive in 1..=8 {
+        let data = File::open(cluster.path(&format!("d{drive}/basalt.data"))).expect("a drive");
+        let mut format = [0; 2];
+        data.read_exact_at(&mut format, 8).expect("a superblock");
+        assert_eq!(u16::from_le_bytes(format), NEWEST_FORMAT, "drive {drive}");
+    }
     let nodes = cluster.addresses.len();
     thread::scope(|scope| {
         for number in 0..SCRIPTS * nodes {
@@ -37,7 +46,6 @@ fn start_and_set_up(mut cluster: Cluster, arguments: &[&str]) {
         }
     });
     let log = cluster.stop_all();
-    // The requests above needed the first generation, which is also the last step of an upgrade.
     assert!(log.contains("deployment formatted") && !log.contains("upgrade"), "{log}");
 }
 
@@ -50,7 +58,7 @@ fn a_new_node_of_two_sets_can_do_everything_at_once() {
 fn a_new_cluster_can_do_everything_at_once() {
     let mut cluster = Cluster::new(BASALT, 2).with(&VARIABLES);
     cluster.drives =
-        (0..8).map(|drive| cluster.drive_url(drive % 2, &format!("d{drive}"))).collect();
+        (1..=8).map(|drive| cluster.drive_url(drive % 2, &format!("d{drive}"))).collect();
     start_and_set_up(cluster, &[]);
 }
 

@@ -55,6 +55,8 @@ pub struct Machine {
     /// Drives are scrubbed and compare what they hold.
     pub mends: bool,
     pub compare_interval: Duration,
+    /// The level at which the deployment is formatted. From a lower one, it upgrades to the newest.
+    pub first_level: FeatureLevel,
     /// Between two rounds of the purge; `None`: sets get no generation, as during an upgrade.
     pub purge_pause: Option<Duration>,
     /// Whether the cluster records are copied to all sets, which needs generations.
@@ -205,7 +207,10 @@ impl Node {
             store
         };
         let stores: Vec<SimStore> = cores.iter().map(store).collect();
-        stores.iter().for_each(|store| store.sets().learn_supported_level(FeatureLevel::NEWEST));
+        for sets in stores.iter().map(Store::sets) {
+            hosts.values().for_each(|(_, host)| sets.learn_stored_level(host.level()));
+            sets.learn_supported_level(FeatureLevel::NEWEST);
+        }
         let node = Self { number, cores, stores, hosts };
         node.start_workers(machine, &owners);
         if machine.syncs_records {

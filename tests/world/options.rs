@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use basalt_cluster::workers::eviction::Limits;
+use basalt_engine::level::FeatureLevel;
 use basalt_engine::sim::{Prng, WallSkew};
 
 use super::clients::{Weights, Workload};
@@ -38,6 +39,7 @@ pub struct Options {
     pub decommission: Option<Scenario>,
     /// Operators say of every empty place that its drive is gone for good.
     pub hasty_operators: bool,
+    pub first_level: FeatureLevel,
     /// See [`super::node::Machine::purge_pause`].
     pub purge_pause: Option<Duration>,
     pub eviction: Limits,
@@ -83,6 +85,8 @@ impl Options {
             hasty_operators: false,
             eviction: Limits::default(),
             lost_after: Duration::from_secs(20),
+            first_level: [FeatureLevel::Initial, FeatureLevel::NEWEST]
+                [Prng::new(prng.clone().next_u64()).index(2)],
             purge_pause: [None, Some(500), Some(500), Some(2_000), Some(2_000)]
                 [prng.clone().index(5)]
             .map(Duration::from_millis),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use basalt_cluster::supervisor::Sizes;
 use basalt_cluster::workers::eviction::Limits;
+use basalt_engine::level::FeatureLevel;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{Latency, SimRuntime, Simulation, WallSkew};
 use basalt_net::quorum::Quorums;
@@ -47,6 +48,7 @@ pub struct Setting {
     pub segments: u64,
     pub latency: Latency,
     pub lost_after: Duration,
+    pub first_level: FeatureLevel,
     pub purge_pause: Option<Duration>,
     pub syncs_records: bool,
     pub eviction: Limits,
@@ -67,6 +69,7 @@ impl Default for Setting {
             segments: 100,
             latency: Latency::default(),
             lost_after: Duration::from_secs(6 * 3600),
+            first_level: FeatureLevel::Initial,
             purge_pause: Some(basalt_cluster::workers::purge::PAUSE),
             syncs_records: true,
             eviction: Limits::default(),
@@ -121,6 +124,7 @@ pub fn tell<T: 'static>(
         minio: None,
         mends: true,
         compare_interval: basalt_cluster::workers::comparison::INTERVAL,
+        first_level: setting.first_level,
         purge_pause: setting.purge_pause,
         syncs_records: setting.syncs_records && setting.purge_pause.is_some(),
         eviction: setting.eviction,

@@ -10,6 +10,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use basalt_cluster::workers::rebalance::moved::RebalanceTotals;
+use basalt_engine::level::FeatureLevel;
 use basalt_engine::record::RetentionMode;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::sim::Prng;
@@ -123,6 +124,7 @@ pub fn run(seed: u64, canary: Option<Canary>) -> Report {
     let added = if prng.coin() && canary.is_none() { 1 + prng.index(sets - 1) } else { 0 };
     let growth = Growth { sets: added, after: Duration::ZERO };
     let mut setting = Setting { nodes: NODES, sets: sets - added, growth, ..Setting::default() };
+    setting.first_level = [FeatureLevel::Initial, FeatureLevel::NEWEST][(seed % 2) as usize];
     setting.syncs_records = canary != Some(Canary::KeepsRecordsOnFirstSet);
     tell(seed, setting, async move |cluster| {
         let buckets = cluster.store().buckets();

@@ -78,7 +78,7 @@ impl Starting {
                         return Ok(plan);
                     }
                 }
-                Decision::Form(plan) => match self.form(ticket, &plan).await {
+                Decision::Form(plan) => match self.form(ticket, plan).await {
                     // Now to see what has become of it.
                     Ok(()) => continue,
                     Err(trouble) => tracing::info!(trouble, "not formed yet"),
@@ -122,7 +122,11 @@ impl Starting {
     }
 
     /// Forms the sets that the plan wants formed.
-    async fn form(&self, ticket: BootstrapRound, plan: &Plan) -> Result<(), String> {
+    async fn form(&self, ticket: BootstrapRound, mut plan: Plan) -> Result<(), String> {
+        // Without these workers, the machine models an upgrade that does not end.
+        if self.machine.purge_pause.is_some() && self.machine.syncs_records {
+            plan.start_at(self.machine.first_level);
+        }
         let (deployment, founded_sets) = (plan.deployment, plan.founded_sets);
         let first = plan.forms.expect("a plan to form sets");
         let maps = plan.maps[usize::from(first.0)..].to_vec();

@@ -29,6 +29,7 @@ pub mod initialize;
 use std::collections::BTreeSet;
 
 use basalt_engine::generation::turned;
+use basalt_engine::level::FeatureLevel;
 use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::request::{Member, SetMap};
 use basalt_engine::superblock::SetCount;
@@ -138,6 +139,14 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Makes a new deployment start at `level`, which all its nodes must support. It starts at the
+    /// initial level instead, and upgrades itself, if `level` has no first generation.
+    pub fn start_at(&mut self, level: FeatureLevel) {
+        if let (Some(SetIndex(0)), Some(generation)) = (self.forms, level.first_generation()) {
+            self.maps.iter_mut().for_each(|map| map.generation = generation);
+        }
+    }
+
     /// The set count that drives record once the plan is carried out.
     pub fn set_count(&self) -> SetCount {
         SetCount {
@@ -159,6 +168,15 @@ impl Plan {
             .map(SetIndex)
             .filter(|set| !self.removed.contains(*set) && !self.has_quorum(*set))
     }
+}
+
+/// The level at which the drives of a new set are formatted, given its first map. The generation of
+/// an added set proves no level, so its drives get theirs once they serve.
+pub(crate) fn first_level(sets: SetCount, map: &SetMap) -> FeatureLevel {
+    let is_first_start = sets.formed == sets.founded;
+    FeatureLevel::highest(|level| {
+        is_first_start && level.first_generation() == Some(map.generation)
+    })
 }
 
 /// The node that coordinates formatting: the first on the command line.

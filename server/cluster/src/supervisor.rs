@@ -167,7 +167,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
 
     /// Formats the drive as one of the first members of its set, still forming.
     pub async fn found(&self, drive: DriveId, map: SetMap) -> Result<(), Error> {
-        self.format(drive, map).await
+        self.format(drive, crate::format::first_level(self.sets, &map), map).await
     }
 
     /// Carries out this position's step of the node's start.

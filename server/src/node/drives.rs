@@ -60,6 +60,19 @@ pub(super) fn own_supervisors(runtime: &GlommioRuntime, shared: &Shared) -> Core
     Rc::new(hosts)
 }
 
+/// Opens this core's drives and waits for the other cores. Returns the feature level that the node's
+/// drives prove, so that every core knows it before its first request.
+pub(super) async fn open(supervisors: &CoreSupervisors, shared: &Shared) -> FeatureLevel {
+    local_drives::open(supervisors, &shared.plan).await;
+    let highest = || shared.drive_level.lock().expect("no core panicked here");
+    for supervisor in supervisors.values() {
+        let mut level = highest();
+        *level = supervisor.level().max(*level);
+    }
+    shared.opened.wait();
+    *highest()
+}
+
 /// Starts the background tasks for this core's drives.
 pub(super) fn start_drive_workers(
     runner: &Runner,
@@ -91,7 +104,7 @@ pub(super) fn start_drive_workers(
 
         let workers = SetWorkers::new(runner, store, set, seats);
         let finish = workers.finish_upgrade(shared.reach.clone(), supported_level(peers));
-        // A set that this start formatted also gets its first generation, but that is no upgrade.
+        // A set that this start formatted at the initial level gets a generation too, but that is no upgrade.
         let was_formatted = config.sets[usize::from(set.0)]
             .iter()
             .any(|seat| seat.here().is_some_and(|drive| drive.was_formatted()));

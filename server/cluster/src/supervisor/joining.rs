@@ -137,7 +137,8 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         }
         let text = |error: &dyn std::fmt::Display| error.to_string();
         let drive = DriveId(self.runtime.random_u128());
-        self.format(drive, store.sets().map(self.set)).await.map_err(|error| text(&error))?;
+        let (level, map) = (store.sets().level(), store.sets().map(self.set));
+        self.format(drive, level, map).await.map_err(|error| text(&error))?;
         self.open_under(None, Freshness::Current).await.map_err(|error| text(&error))?;
         self.join(drive, store).await.map_err(|error| text(&error))
     }
@@ -166,7 +167,12 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         Ok(())
     }
 
-    pub async fn format(&self, drive: DriveId, map: SetMap) -> Result<(), Error> {
+    pub(super) async fn format(
+        &self,
+        drive: DriveId,
+        level: FeatureLevel,
+        map: SetMap,
+    ) -> Result<(), Error> {
         let storage = self.location.create().await?;
         let format = FormatOptions {
             drive,
@@ -176,8 +182,8 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             sets: self.sets,
             map,
             level: match crate::takeover::is_takeover(self.deployment) {
-                true => FeatureLevel::Migrations,
-                false => FeatureLevel::Initial,
+                true => level.max(FeatureLevel::Migrations),
+                false => level,
             },
             journal_blocks: self.sizes.journal_blocks,
             segment_blocks: self.sizes.segment_blocks,

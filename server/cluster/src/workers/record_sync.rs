@@ -9,7 +9,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use basalt_engine::level::FeatureLevel;
-use basalt_engine::seam::Clock;
+use basalt_engine::seam::{Clock, Moment};
 use basalt_net::cross_set::Members;
 use basalt_net::reachability::Reachability;
 use basalt_store::{Store, SyncCounts};
@@ -21,6 +21,9 @@ use crate::runner::{
 
 /// Between two checks, until the records are on all sets.
 const GROWTH_INTERVAL: Duration = Duration::from_millis(500);
+/// For this long after the first attempt to copy the records, other nodes may still be opening their
+/// drives, so a failure is retried quickly and not reported.
+const START_GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// Between two passes: at least the interval, and this many times as long as a pass takes.
 const INTERVAL: Duration = Duration::from_secs(60);
 const REST_FACTOR: u32 = 50;
@@ -32,6 +35,7 @@ struct RecordSync {
     reach: Reachability,
     supported_level: SupportedLevel,
     is_replicated: bool,
+    first_attempt: Option<Moment>,
     has_warned: bool,
 }
 
@@ -47,6 +51,7 @@ pub fn task(
         reach,
         supported_level,
         is_replicated: false,
+        first_attempt: None,
         has_warned: false,
     };
     runner.task(Scope::Deployment, ownership, move |_| worker)
@@ -113,6 +118,12 @@ impl Worker for RecordSync {
             if self.is_replicated { records.sync(&progress) } else { records.grow(&progress) };
         let counts = pass.await;
         self.follow_members();
+        let is_starting =
+            began.since(*self.first_attempt.get_or_insert(began)) < START_GRACE_PERIOD;
+        let is_complete = counts.as_ref().is_ok_and(|counts| counts.failed == 0);
+        if is_starting && !is_complete && !self.is_replicated {
+            return Ok(Next::After(GROWTH_INTERVAL));
+        }
         if let Err(error) = &counts
             && !self.is_replicated
             && self.store.sets().count() > 1

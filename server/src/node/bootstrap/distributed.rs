@@ -275,6 +275,8 @@ impl ClusterBootstrap {
         let router = takeover::router(config, self.here.minio.clone(), Some(self.peers.clone()));
         let prepared = takeover::prepare(&self.here.runtime, config, &router, plan).await;
         prepared.map_err(|obstacle| obstacle.to_string())?;
+        // A node that has restarted since the query, perhaps as an older release, rejects the ticket.
+        plan.start_at(self.peers.supported_level());
         let (deployment, founded_sets) = (plan.deployment, plan.founded_sets);
         let first = plan.forms.expect("a plan to form sets");
         let maps = plan.maps[usize::from(first.0)..].to_vec();

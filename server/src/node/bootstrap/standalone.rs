@@ -6,6 +6,7 @@ use basalt_cluster::format::command_line::{Planner, Reports};
 use basalt_cluster::format::{Decision, LocationContents, Plan, Step};
 use basalt_cluster::local_drives;
 use basalt_cluster::supervisor::{DriveLocation, DriveSupervisor};
+use basalt_engine::level::FeatureLevel;
 use basalt_engine::runtime::GlommioRuntime;
 use basalt_engine::seam::{Clock, Random};
 use futures_util::future::{join_all, try_join_all};
@@ -47,6 +48,7 @@ pub(crate) async fn form(
     log_misplaced(config, &found, &plan);
     if plan.forms.is_some() {
         super::takeover::prepare_alone(runtime, config, &mut plan).await?;
+        plan.start_at(FeatureLevel::NEWEST);
         found_drives(runtime, &super::drive_paths::by_position(config, &plan), &plan).await?;
         log_formatted(config, &plan);
     }

@@ -247,3 +247,19 @@ fn nothing_is_taken_for_new_before_enough_others_have_shown_themselves() {
     let decision = decided([replaced, blank()], 0);
     assert!(matches!(decision, Decision::Wait(BootstrapWait::Identities { shown: 1, .. })));
 }
+
+#[test]
+fn only_a_first_start_without_older_nodes_formats_at_the_newest_level() {
+    let level = |found: &[Vec<LocationContents>], supported| {
+        let mut plan = planned(found);
+        plan.start_at(supported);
+        first_level(plan.set_count(), &plan.maps[1])
+    };
+    let (initial, newest) = (FeatureLevel::Initial, FeatureLevel::NEWEST);
+    assert_eq!(level(&[blank(), blank()], newest), newest);
+    assert_eq!(level(&[forming(0, (2, 2)), blank()], newest), newest);
+    assert_eq!(level(&[blank(), blank()], FeatureLevel::Generations), initial);
+    assert_eq!(level(&[formed(0, (1, 1)), blank()], newest), initial);
+    // An added pool inherits its generation, even while nodes of release 0.1.0 remain.
+    assert_eq!(first_level(SetCount::new(1, 2), &SetMap { generation: 1, ..map(1) }), initial);
+}
