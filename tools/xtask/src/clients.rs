@@ -51,6 +51,9 @@ pub(crate) struct Options {
     /// Only this client (may be repeated); an unknown name lists them all
     #[arg(long, value_name = "CLIENT")]
     only: Vec<String>,
+    /// Install the clients, and run nothing
+    #[arg(long)]
+    install_only: bool,
     /// A running server, `http://127.0.0.1:9000`, instead of one started for the purpose
     #[arg(long, requires = "access_key", requires = "secret_key")]
     endpoint: Option<String>,
@@ -151,6 +154,9 @@ impl Subject {
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
     let clients = catalogue::chosen(&options.only, options.short)?;
     let subjects: Vec<Subject> = clients.into_iter().map(Subject::prepare).collect();
+    if options.install_only {
+        return Ok(Verdict::of(subjects.iter().all(|subject| subject.installed.is_ok())));
+    }
     let mut table = Table::default();
     let verdict = match &options.endpoint {
         Some(endpoint) => against_running(&subjects, endpoint, options, &mut table)?,

@@ -60,12 +60,15 @@ impl Step {
     }
 }
 
+const SHORT_CLIENTS: &str = "--only boto3 --only minio-py --only mc";
 /// The further arguments of the short forms. Seeded tests read `BASALT_SHORT` instead.
 const SHORT_FORMS: &[(&str, &str)] = &[
     ("chaos", "--cycles 3"),
     ("chaos-of-nodes", "--phase quorum --phase heal --phase faults"),
     ("chaos-of-nodes", "--fault kill-all --fault cut-off --fault remove-drive"),
-    ("clients", "--only boto3 --only minio-py --only mc --drives 4 --scheme https"),
+    ("install", SHORT_CLIENTS),
+    ("clients", SHORT_CLIENTS),
+    ("clients", "--drives 4 --scheme https"),
     ("console", "--only operation --only session --only versions"),
 ];
 
@@ -93,7 +96,7 @@ pub(super) fn all(is_full: bool) -> Result<Vec<Step>> {
 
     let mut steps = vec![
         tests("build", Build, &format!("--no-run {programs}")),
-        Step::new("fmt", Early, with(command::cargo(), "fmt --all --check")),
+        Step::new("install", Early, task("clients --short --install-only")),
         Step::new("lint", Early, task("lint")),
         tests("programs", Load, &format!("{programs} --")),
         on_server("chaos", Load, "chaos --short"),
@@ -104,7 +107,8 @@ pub(super) fn all(is_full: bool) -> Result<Vec<Step>> {
         on_server("clients", Waiting, "clients --short"),
         on_server("proxies", Waiting, "proxies").unless(clients::proxies::missing_program()),
         on_server("package", Waiting, "package --test").unless(package::hindrance()),
-        // This step has its own target folder, so `programs` does not wait for cargo's lock.
+        // These two leave cargo's lock to `programs`.
+        Step::new("fmt", Background, with(command::cargo(), "fmt --all --check")),
         Step::new("aarch64", Background, aarch64::tests()).unless(aarch64::missing()),
         tests("unit", Background, &format!("--lib --example xtask {others} --")),
     ];
@@ -129,8 +133,11 @@ pub(super) fn all(is_full: bool) -> Result<Vec<Step>> {
         ),
         Step::new("clippy", Background, with(command::cargo(), clippy)),
     ]);
-    if !is_full {
-        steps.iter_mut().for_each(Step::shorten);
+    for step in &mut steps {
+        step.command.env_remove("BASALT_SHORT");
+        if !is_full {
+            step.shorten();
+        }
     }
     Ok(steps)
 }

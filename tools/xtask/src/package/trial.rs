@@ -61,5 +61,6 @@ fn make(root: &Path) -> Result<()> {
     let mut make = Command::new("unshare");
     make.args(["--mount", "mmdebstrap", "--mode=root", "--variant=apt"]);
     make.args(["--include=systemd,dbus,passwd,curl,openssl,rpm", "--dpkgopt=force-unsafe-io"]);
+    command::lower_priority(&mut make);
     said(make.args(["--aptopt=Acquire::Retries \"5\"", "bookworm"]).arg(root)).map(drop)
 }
