@@ -51,6 +51,7 @@ mod walk;
 #[path = "model/world.rs"]
 mod world;
 
+use basalt_engine::sim::scaled;
 use explore::{explore, told_both_ways};
 use rules::Rules;
 use walk::walk_all;
@@ -95,7 +96,7 @@ fn faults() {
 #[test]
 fn walks() {
     let number = |name: &str| std::env::var(name).ok().and_then(|number| number.parse().ok());
-    let usual = if is_long() { WALKS_LONG } else { WALKS };
+    let usual = if is_long() { WALKS_LONG } else { scaled(WALKS) };
     let (first, walks) = match number("BASALT_WALK") {
         Some(seed) => (seed, 1),
         None => (number("BASALT_WALK_FIRST").unwrap_or(0), number("BASALT_WALKS").unwrap_or(usual)),
@@ -154,7 +155,8 @@ fn canaries() {
 #[test]
 fn purges() {
     let number = |name: &str| std::env::var(name).ok().and_then(|number| number.parse().ok());
-    let walks = number("BASALT_WALKS").unwrap_or(if is_long() { WALKS_LONG } else { WALKS } / 10);
+    let walks =
+        number("BASALT_WALKS").unwrap_or(if is_long() { WALKS_LONG } else { scaled(WALKS) } / 10);
     let mut purges = 0;
     for seed in number("BASALT_WALK").map_or(0..walks, |seed| seed..seed + 1) {
         purges +=

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use basalt_cluster::workers::eviction::Limits;
 use basalt_config::pacing::UploadExpiry;
-use basalt_engine::sim::{Prng, WallSkew, check_seeds, check_seeds_on_all_cores};
+use basalt_engine::sim::{Prng, WallSkew, check_seeds, check_seeds_on_all_cores, scaled};
 use basalt_net::quorum::Quorums;
 use basalt_tests::world::degraded::{self, Scenario};
 use basalt_tests::world::nemesis::Fault;
@@ -37,6 +37,7 @@ const EVICTING: u64 = 100;
 const HEALING: u64 = 12;
 const RESTORED: u64 = 30;
 const OUTAGES: u64 = 4;
+const LOSSES: u64 = 150;
 const SET_OUTAGES: u64 = 40;
 /// Seeds that have failed once, and in which test.
 const FOUND: &str = include_str!("seeds.txt");
@@ -62,7 +63,7 @@ fn hold(test: &str, count: u64, run: impl Fn(u64) -> Ran + Sync) -> Totals {
         ran
     };
     let name = format!("-p basalt-tests --test simulation {test}");
-    check_seeds_on_all_cores(&name, count, check, |ran| totals.add(ran));
+    check_seeds_on_all_cores(&name, scaled(count), check, |ran| totals.add(ran));
     println!("{test}: {totals}");
     let Ran { checked, given_up, .. } = totals.all;
     assert!(given_up <= checked / GIVEN_UP_ONE_IN, "too many histories were not checked");
@@ -231,25 +232,30 @@ fn space_is_freed_during_a_long_outage() {
     hold("space_is_freed_during_a_long_outage", OUTAGES, run);
 }
 
-/// Five nodes of eight drives each, and thirty-two of twenty-four: short runs.
+/// A short run of `sets` erasure sets with `drives` drives each.
+fn large_cluster(seed: u64, nodes: usize, sets: usize, drives: usize) -> Ran {
+    world::run_cluster_with(seed, None, Quorums::of, |options| {
+        options.shape(nodes, sets, drives, 4);
+        options.cores = 1;
+        options.slow_disks = false;
+        options.workload.keys = 10;
+        options.workload.clients = 3;
+        options.workload.pause = Duration::from_millis(300);
+        options.faults = Fault::OF_CLUSTERS.to_vec();
+        options.strikes = 5;
+        options.strike_interval = Duration::from_secs(1);
+        options.shaky_start = false;
+    })
+}
+
 #[test]
-fn large_clusters_hold_the_invariants() {
-    for (nodes, sets, drives, seeds) in [(5, 4, 10, 6), (32, 48, 16, 1)] {
-        hold("large_clusters_hold_the_invariants", seeds, |seed| {
-            world::run_cluster_with(seed, None, Quorums::of, |options| {
-                options.shape(nodes, sets, drives, 4);
-                options.cores = 1;
-                options.slow_disks = false;
-                options.workload.keys = 10;
-                options.workload.clients = 3;
-                options.workload.pause = Duration::from_millis(300);
-                options.faults = Fault::OF_CLUSTERS.to_vec();
-                options.strikes = 5;
-                options.strike_interval = Duration::from_secs(1);
-                options.shaky_start = false;
-            })
-        });
-    }
+fn five_nodes_hold_the_invariants() {
+    hold("five_nodes_hold_the_invariants", 6, |seed| large_cluster(seed, 5, 4, 10));
+}
+
+#[test]
+fn thirty_two_nodes_hold_the_invariants() {
+    hold("thirty_two_nodes_hold_the_invariants", 1, |seed| large_cluster(seed, 32, 48, 16));
 }
 
 /// Pools are added while nodes die, at every stage of it.
@@ -257,14 +263,14 @@ fn large_clusters_hold_the_invariants() {
 fn pools_are_added_once_and_whole() {
     trace();
     let left = RefCell::new(Vec::new());
-    check_seeds("pools_are_added_once_and_whole", POOLS, |seed| {
+    check_seeds("pools_are_added_once_and_whole", scaled(POOLS), |seed| {
         left.borrow_mut().push(pools::run(seed));
     });
     let count = |wanted| left.borrow().iter().filter(|left| **left == wanted).count();
     let all = [Left::Untouched, Left::Forming, Left::HalfMarked, Left::Formed];
     let counts = all.map(|left| (left, count(left)));
     println!("a crash left the new sets {counts:?}");
-    let few = std::env::var("BASALT_SEED").is_ok() || std::env::var("BASALT_SEEDS").is_ok();
+    let few = (left.borrow().len() as u64) < POOLS;
     assert!(few || counts.iter().all(|(_, count)| *count > 0), "not every stage was cut");
 }
 
@@ -299,7 +305,7 @@ fn seeds_that_were_found_stay_good() {
 /// acknowledged is gone for good. It is decided to be lost, and everything comes to rest.
 #[test]
 fn what_is_lost_is_decided_so() {
-    let totals = hold("what_is_lost_is_decided_so", 150, |seed| {
+    let totals = hold("what_is_lost_is_decided_so", LOSSES, |seed| {
         world::run_with(seed, None, Quorums::of, |options| {
             options.drives = if seed % 2 == 0 { 3 } else { 4 };
             options.sets = 1;
@@ -313,7 +319,7 @@ fn what_is_lost_is_decided_so() {
             options.strike_interval = Duration::from_millis(200);
         })
     });
-    assert!(totals.all.lost > 0 || std::env::var("BASALT_SEED").is_ok(), "nothing was ever lost");
+    assert!(totals.all.lost > 0 || totals.seeds < LOSSES, "nothing was ever lost");
 }
 
 /// Writers die under their writes while their bucket is deleted and made again, drives are away: whoever
@@ -354,34 +360,30 @@ fn forgotten_uploads_end() {
     });
 }
 
-/// What is judged, and found wrong, of users that come and go while nodes fail.
-#[expect(clippy::print_stdout, reason = "it says what the seeds came to")]
-fn rights(test: &str, publishes: bool) -> Came {
-    trace();
-    let mut all = Came::default();
-    let name = format!("-p basalt-tests --test simulation {test}");
-    let run = |seed| revocation::run(seed, publishes);
-    check_seeds_on_all_cores(&name, RIGHTS, run, |came: Came| {
-        all.acknowledged += came.acknowledged;
-        all.judged += came.judged;
-        all.wrong.extend(came.wrong);
-    });
-    println!("{test}: {} changes, {} requests judged", all.acknowledged, all.judged);
-    all
-}
-
+/// A user's access is granted and revoked while nodes fail.
 #[test]
 fn rights_end_and_begin_everywhere_when_that_is_acknowledged() {
-    let came = rights("rights_end_and_begin_everywhere_when_that_is_acknowledged", true);
-    assert!(came.wrong.is_empty(), "{:#?}", came.wrong);
-    assert!(came.acknowledged > 0 && came.judged > came.acknowledged, "hardly anything was judged");
+    trace();
+    let run = |seed| {
+        let came = revocation::run(seed, true);
+        assert!(came.wrong.is_empty(), "{:#?}", came.wrong);
+        came
+    };
+    let (mut acknowledged, mut judged) = (0, 0);
+    let name = "-p basalt-tests --test simulation rights_end_and_begin";
+    check_seeds_on_all_cores(name, scaled(RIGHTS), run, |came: Came| {
+        acknowledged += came.acknowledged;
+        judged += came.judged;
+    });
+    println!("{acknowledged} changes of rights, {judged} requests checked");
+    assert!(acknowledged > 0 && judged > acknowledged, "hardly anything was judged");
 }
 
 /// A canary: changes that are acknowledged once they are stored.
 #[test]
 fn a_change_that_does_not_bind_yet_is_noticed() {
-    let came = rights("a_change_that_does_not_bind_yet_is_noticed", false);
-    assert!(!came.wrong.is_empty(), "nobody noticed");
+    let is_noticed = |seed| !revocation::run(seed, false).wrong.is_empty();
+    assert!((0..RIGHTS).any(is_noticed), "no seed detected the canary");
 }
 
 #[test]
@@ -393,7 +395,7 @@ fn no_erasure_set_is_needed_for_the_keys_of_others() {
         assert!(report.acknowledged >= 3 && report.checked > 50, "hardly anything was checked");
     };
     let name = "-p basalt-tests --test simulation no_erasure_set_is_needed";
-    check_seeds_on_all_cores(name, SET_OUTAGES, check, drop);
+    check_seeds_on_all_cores(name, scaled(SET_OUTAGES), check, drop);
 }
 
 #[test]
@@ -420,7 +422,7 @@ fn what_nobody_reads_is_mended() {
         assert!(wrong.is_empty(), "not whole again:\n{}", wrong.join("\n"));
     };
     let name = "-p basalt-tests --test simulation what_nobody_reads_is_mended";
-    check_seeds_on_all_cores(name, DECAYING, check, drop);
+    check_seeds_on_all_cores(name, scaled(DECAYING), check, drop);
 }
 
 /// With `BASALT_TRACE=1` the log of the node is printed.

@@ -27,7 +27,7 @@ pub use faults::{Faults, Latency};
 pub use prng::Prng;
 pub use recording::{Recording, RecordingCursor};
 pub use runtime::{SimRuntime, WallSkew};
-pub use seeds::{check_seeds, check_seeds_on_all_cores};
+pub use seeds::{check_seeds, check_seeds_on_all_cores, scaled};
 pub use storage::SimStorage;
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Runs a test for many seeds. A failing seed is named together with the command that runs it
 //! alone; `BASALT_SEED` picks one seed, `BASALT_SEEDS` another number of them and `BASALT_FIRST`
 //! the one to begin with. With `BASALT_GO_ON` every failing seed is named before the test fails.
-//! `BASALT_MINUTES` begins no seed later than that, and says with which to go on.
+//! No further seed starts after `BASALT_SECONDS`.
 
 use std::any::Any;
 use std::collections::BTreeSet;
@@ -13,6 +13,11 @@ use std::time::{Duration, Instant};
 
 /// Between two lines that say how far a long run is.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The size of a slow test: `full`, or a tenth of it in a short test run, which sets `BASALT_SHORT`.
+pub fn scaled(full: u64) -> u64 {
+    if std::env::var_os("BASALT_SHORT").is_some() { full.div_ceil(10) } else { full }
+}
 
 /// Runs `test` with the seeds `0..count`. `name` is what `cargo test` takes to run it alone.
 pub fn check_seeds(name: &str, count: u64, test: impl Fn(u64)) {
@@ -73,7 +78,7 @@ impl<'a> Run<'a> {
             go_on: std::env::var("BASALT_GO_ON").is_ok(),
             began,
             reported_at: began,
-            limit: number("BASALT_MINUTES").map(|minutes| Duration::from_secs(60 * minutes)),
+            limit: number("BASALT_SECONDS").map(Duration::from_secs),
             done: 0,
             failed: Vec::new(),
             first_panic: None,
@@ -82,7 +87,7 @@ impl<'a> Run<'a> {
 
     fn next(&mut self) -> Option<u64> {
         let is_late = self.limit.is_some_and(|limit| self.began.elapsed() >= limit);
-        if is_late || (!self.failed.is_empty() && !self.go_on) {
+        if (is_late && self.done > 0) || (!self.failed.is_empty() && !self.go_on) {
             return None;
         }
         let seed = self.seeds.next()?;
@@ -113,9 +118,10 @@ impl<'a> Run<'a> {
     fn report(&self) {
         let left = self.seeds.end - self.seeds.start;
         let rate = self.done as f64 / self.began.elapsed().as_secs_f64();
-        let minutes = left as f64 / rate / 60.0;
+        let limit = self.limit.unwrap_or(Duration::MAX).saturating_sub(self.began.elapsed());
+        let minutes = (left as f64 / rate).min(limit.as_secs_f64()) / 60.0;
         println!(
-            "{} seeds done, all below {}; {} failed; {rate:.1} a second, {minutes:.0} min for the {left} left",
+            "{} seeds done, all below {}; {} failed; {rate:.1} a second, {minutes:.1} min left",
             self.done,
             self.reached(),
             self.failed.len(),
@@ -124,11 +130,10 @@ impl<'a> Run<'a> {
 
     #[expect(clippy::print_stdout, reason = "what failed is easily lost in a long output")]
     fn finish(self) {
-        if !self.seeds.is_empty() {
-            println!("seeds {} to {} were not begun", self.seeds.start, self.seeds.end - 1);
-        }
+        let Self { done, failed, seeds: Range { start: next, .. }, .. } = self;
+        let failed = if failed.is_empty() { "none".to_owned() } else { format!("{failed:?}") };
+        println!("finished seeds {}..{next} ({done}), failed: {failed}", next - done);
         if let Some(panic) = self.first_panic {
-            println!("{} of {} seeds failed: {:?}", self.failed.len(), self.done, self.failed);
             resume_unwind(panic);
         }
     }

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use basalt_engine::drive::Drive;
 use basalt_engine::format::FORMAT;
 use basalt_engine::request::{Digest, Reply, Request};
-use basalt_engine::sim::{Prng, Recording, RecordingCursor, SimDisk, check_seeds};
+use basalt_engine::sim::{Prng, Recording, RecordingCursor, SimDisk, check_seeds, scaled};
 use basalt_engine::units::{Key, PayloadId};
 use futures_util::future::join_all;
 
@@ -205,7 +205,7 @@ fn cut_twice(disk: &SimDisk, seed: u64, histories: &Rc<Vec<History>>, point: usi
 fn cut_everywhere(name: &str, mix: Mix) {
     let [runs, points, disks] = [Cell::new(0u64), Cell::new(0u64), Cell::new(0u64)];
     let add = |count: &Cell<u64>| count.set(count.get() + 1);
-    check_seeds(name, SEEDS, |seed| {
+    check_seeds(name, scaled(SEEDS), |seed| {
         let (recording, histories) = recorded_run(seed, mix);
         let histories = Rc::new(histories);
         let mut prng = Prng::new(seed);

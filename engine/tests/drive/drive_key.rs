@@ -12,7 +12,7 @@ use basalt_engine::format::{FORMAT, FORMAT_WITHOUT_DRIVE_KEY};
 use basalt_engine::record::Kind;
 use basalt_engine::request::{Certificate, ListRequest, Reply, Request};
 use basalt_engine::seam::Clock;
-use basalt_engine::sim::{Prng, SimDisk, check_seeds};
+use basalt_engine::sim::{Prng, SimDisk, check_seeds, scaled};
 use basalt_engine::superblock::COPIES;
 use basalt_engine::units::{
     Ballot, DriveId, Incarnation, KEY_PREFIX_BYTES, Key, Keyspace, OperationId, Slot,
@@ -142,7 +142,7 @@ fn a_veiled_key_is_listed_and_compared_like_any_other() {
 #[test]
 fn no_power_cut_leaves_a_secret_readable_that_has_gone() {
     const LAST: u8 = 6;
-    check_seeds("no_power_cut_leaves_a_secret_readable_that_has_gone", 6, |seed| {
+    check_seeds("no_power_cut_leaves_a_secret_readable_that_has_gone", scaled(6), |seed| {
         let disk = formatted_disk(seed);
         disk.record();
         let clock = disk.clone();

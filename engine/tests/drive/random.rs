@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use basalt_engine::record::Kind;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::sim::{Prng, check_seeds};
+use basalt_engine::sim::{Prng, check_seeds, scaled};
 use basalt_engine::units::{Incarnation, Keyspace};
 use basalt_engine::usage::Usage;
 use futures_util::future::join_all;
@@ -55,7 +55,7 @@ async fn check_model(drive: &Rc<SimDrive>, model: &Model) {
 
 #[test]
 fn the_drive_knows_what_the_model_knows() {
-    check_seeds("the_drive_knows_what_the_model_knows", 60, |seed| {
+    check_seeds("the_drive_knows_what_the_model_knows", scaled(60), |seed| {
         let disk = formatted_disk(seed);
         let mut clients: Vec<Client> =
             (0..3).map(|number| Client::new(number, seed, EVERYTHING, Rc::new(|| 0))).collect();

@@ -1,84 +1,116 @@
-//! `cargo xtask sim`: runs more simulation seeds than CI has time for, on all cores.
+//! `cargo xtask sim`: runs every kind of simulation from a random first seed, and reports the commit and the ranges.
 //!
-//! The tests run the seeds and report progress. A failing seed is printed with the command that
-//! reproduces it, and the run continues.
+//! The tests run the seeds and report progress. A failing seed does not end the run.
 
-use anyhow::{Context, Result};
-use clap::{Args, ValueEnum};
+mod kinds;
 
-use crate::command;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use clap::builder::PossibleValuesParser;
+
 use crate::verdict::Verdict;
+use crate::{command, random, workspace};
+use kinds::{KINDS, Kind};
+
+const DEFAULT_MINUTES: u32 = 20;
+/// A test hangs if its last seeds take longer than this.
+const OVERRUN_LIMIT: Duration = Duration::from_secs(15 * 60);
 
 #[derive(Args)]
 pub(crate) struct Options {
-    /// How many seeds to run
-    #[arg(long, default_value_t = 100_000)]
-    seeds: u64,
-    /// The first seed; to resume an interrupted run, use the progress that it printed
-    #[arg(long, default_value_t = 0)]
-    first: u64,
-    /// Start no new seed after this many minutes [default: run all]
+    /// The time for all kinds together, without the build [default: 20, or no limit with --seeds]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    minutes: Option<u32>,
+    /// At most so many seeds of each kind
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    seeds: Option<u32>,
+    /// The first seed [default: random]
     #[arg(long)]
-    minutes: Option<u64>,
-    /// The kind of simulation
-    #[arg(long, value_enum, default_value_t = Of::Clusters)]
-    of: Of,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Of {
-    /// One node
-    Node,
-    /// Clusters that serve and convert MinIO's files
-    Takeover,
-    /// Two to four nodes
-    Clusters,
-    /// Clusters under continuous faults
-    Besieged,
-    /// Deployments that gain erasure sets and rebalance
-    Growing,
-    /// Deployments that decommission a pool
-    Decommission,
-    /// Two or three deployments that replicate to each other
-    Deployments,
-}
-
-impl Of {
-    /// The package and test target.
-    fn target(self) -> (&'static str, &'static str) {
-        match self {
-            Self::Deployments => ("basalt-services", "http"),
-            _ => ("basalt-tests", "simulation"),
-        }
-    }
-
-    fn test(self) -> &'static str {
-        match self {
-            Self::Node => "every_seed_holds_the_invariants",
-            Self::Takeover => "a_takeover_from_minio_keeps_every_version",
-            Self::Clusters => "every_seed_of_a_cluster_holds_the_invariants",
-            Self::Besieged => "a_besieged_cluster_holds_the_invariants",
-            Self::Decommission => "a_decommissioned_pool_is_not_needed",
-            Self::Growing => "a_growing_deployment_holds_the_invariants",
-            Self::Deployments => "simulation::deployments_converge",
-        }
-    }
+    first: Option<u64>,
+    /// Only this kind (may be repeated) [default: all]
+    #[arg(long, value_name = "KIND", value_parser = PossibleValuesParser::new(KINDS.iter().map(|kind| kind.name)))]
+    of: Vec<String>,
 }
 
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
-    let (package, target) = options.of.target();
-    let mut command = command::cargo();
-    command
-        .args(["test", "--release", "--quiet", "--package", package])
-        .args(["--test", target, options.of.test()])
-        .args(["--", "--exact", "--nocapture"])
-        .env("BASALT_SEEDS", options.seeds.to_string())
-        .env("BASALT_FIRST", options.first.to_string())
-        .env("BASALT_GO_ON", "1");
-    if let Some(minutes) = options.minutes {
-        command.env("BASALT_MINUTES", minutes.to_string());
+    let is_chosen = |kind: &&Kind| options.of.is_empty() || options.of.contains(&kind.name.into());
+    let kinds = Vec::from_iter(KINDS.iter().filter(is_chosen));
+    let (commit, first) = (commit(), options.first.unwrap_or_else(random::fresh_seed));
+    println!("commit {commit}, first seed {first}; building the simulations");
+    let mut programs = BTreeMap::new();
+    for (package, target) in BTreeSet::from_iter(kinds.iter().map(|kind| kind.program)) {
+        programs.insert((package, target), workspace::test_program(package, target)?);
     }
-    // The child shares the terminal, so interrupting this tool also stops the simulation.
-    let status = command.status().context("starting cargo")?;
-    Ok(Verdict::of(status.success()))
+
+    let minutes = options.minutes.or(options.seeds.is_none().then_some(DEFAULT_MINUTES));
+    let start = Instant::now();
+    let mut outcomes = Vec::new();
+    for (index, kind) in kinds.iter().enumerate() {
+        let left = minutes.map(|it| (Duration::from_secs(60) * it).saturating_sub(start.elapsed()));
+        let weights: u32 = kinds[index..].iter().map(|kind| kind.weight).sum();
+        let share = left.map(|left| left * kind.weight / weights);
+        let time = left.map(|left| format!(", {} min left", left.as_secs().div_ceil(60)));
+        println!("== {} ({} of {}{})", kind.name, index + 1, kinds.len(), time.unwrap_or_default());
+        outcomes.push(run_kind(kind, &programs[&kind.program], first, options.seeds, share));
+    }
+
+    println!("\ncommit {commit}, {:.1} minutes", start.elapsed().as_secs_f64() / 60.0);
+    let mut verdict = Verdict::default();
+    kinds.iter().zip(outcomes).for_each(|(kind, outcome)| verdict.check(kind.name, outcome));
+    if verdict.failed > 0 {
+        println!("to repeat a seed: cargo xtask sim --of KIND --first SEED --seeds 1");
+    }
+    println!("{verdict}");
+    Ok(verdict)
+}
+
+/// Returns the range of seeds, as `engine/src/sim/seeds.rs` reports it.
+fn run_kind(
+    kind: &Kind,
+    program: &Path,
+    first: u64,
+    seeds: Option<u32>,
+    time: Option<Duration>,
+) -> Result<String> {
+    let mut test = Command::new(program);
+    test.args([kind.test, "--exact", "--nocapture"]).env_remove("BASALT_SEED");
+    test.env("BASALT_GO_ON", "1").env("BASALT_FIRST", first.to_string());
+    test.env("BASALT_SEEDS", seeds.unwrap_or(u32::MAX).to_string());
+    test.envs(time.map(|time| ("BASALT_SECONDS", time.as_secs().to_string())));
+    let limit = time.map_or(Duration::MAX, |time| time + OVERRUN_LIMIT);
+    let mut range = None;
+    let status = command::lines(&mut test, limit, |line| {
+        println!("{line}");
+        if let Some((_, rest)) = line.split_once("finished seeds ") {
+            range = Some(format!("seeds {rest}"));
+        }
+    })?;
+    let range = range.with_context(|| format!("{} reported no seeds ({status})", kind.test))?;
+    ensure!(status.success(), "{range}; the output above has the assertion that failed");
+    Ok(range)
+}
+
+fn commit() -> String {
+    let mut git = Command::new("git");
+    git.args(["describe", "--always", "--exclude=*", "--dirty= with uncommitted changes"]);
+    match command::output(git.current_dir(command::repository()), Duration::from_secs(60)) {
+        Ok(output) => String::from_utf8_lossy(&output).trim().to_owned(),
+        Err(_) => "unknown (not a git checkout)".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_test_that_runs_no_seed_fails() {
+        let error = run_kind(&KINDS[0], Path::new("true"), 0, None, None).expect_err("no range");
+        assert!(error.to_string().contains("reported no seeds"), "{error}");
+    }
 }

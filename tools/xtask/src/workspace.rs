@@ -2,13 +2,16 @@
 //! because cargo chooses the features of dependencies by that selection, and compiles them again when it differs.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use crate::command;
+
+const BUILD_LIMIT: Duration = Duration::from_secs(60 * 60);
 
 /// `cargo test` on the shared build. `arguments` are separated by spaces.
 pub(crate) fn tests(arguments: &str) -> Command {
@@ -17,6 +20,21 @@ pub(crate) fn tests(arguments: &str) -> Command {
     let wrapper = command::repository().join("tools/xtask/rustc-for-tests.sh");
     cargo.env("RUSTC_WORKSPACE_WRAPPER", wrapper).args(arguments.split_whitespace());
     cargo
+}
+
+/// Builds the integration test `target` of `package`, and returns its program.
+pub(crate) fn test_program(package: &str, target: &str) -> Result<PathBuf> {
+    let mut build = tests("--quiet --no-run --message-format=json-render-diagnostics --test");
+    let mut program = None;
+    let status = command::lines(build.arg(target), BUILD_LIMIT, |line| {
+        let artifact: Value = serde_json::from_str(line).unwrap_or_default();
+        let is_of_package = text(&artifact["package_id"]).contains(&format!("#{package}@"));
+        if is_of_package && artifact["target"]["name"] == target {
+            program = artifact["executable"].as_str().map(PathBuf::from);
+        }
+    })?;
+    ensure!(status.success(), "the test {target} of {package} does not compile");
+    program.with_context(|| format!("{package} has no test {target}"))
 }
 
 pub(crate) struct Workspace {

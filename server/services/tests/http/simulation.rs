@@ -18,7 +18,7 @@ mod tier;
 mod webhook;
 mod world;
 
-use basalt_engine::sim::{check_seeds, check_seeds_on_all_cores};
+use basalt_engine::sim::{check_seeds, check_seeds_on_all_cores, scaled};
 
 use options::Options;
 use rounds::run;
@@ -32,7 +32,7 @@ fn deployments_converge() {
         (report.acknowledged, report.virtual_time.as_secs())
     };
     let (mut seeds, mut acknowledged, mut seconds) = (0, 0, 0);
-    check_seeds_on_all_cores("-p basalt-services deployments_converge", 32, test, |run| {
+    check_seeds_on_all_cores("-p basalt-services deployments_converge", scaled(32), test, |run| {
         seeds += 1;
         acknowledged += run.0;
         seconds += run.1;
@@ -43,7 +43,7 @@ fn deployments_converge() {
 
 #[test]
 fn one_seed_replays_one_run() {
-    check_seeds("-p basalt-services one_seed_replays_one_run", 6, |seed| {
+    check_seeds("-p basalt-services one_seed_replays_one_run", scaled(6), |seed| {
         let [first, second] = [(); 2].map(|()| run(seed, Options::draw(seed), None));
         assert_eq!(first.fingerprint, second.fingerprint, "{first}");
     });

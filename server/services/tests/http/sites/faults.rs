@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use basalt_engine::seam::Random;
-use basalt_engine::sim::check_seeds;
+use basalt_engine::sim::{check_seeds, scaled};
 use basalt_s3::testing::TestRequest;
 
 use super::{ROOTS, Sites};
@@ -154,5 +154,5 @@ fn run(seed: u64) {
 
 #[test]
 fn sites_end_with_what_was_written_and_not_removed() {
-    check_seeds("sites_end_with_what_was_written", SEEDS, run);
+    check_seeds("sites_end_with_what_was_written", scaled(SEEDS), run);
 }

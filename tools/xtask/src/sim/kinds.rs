@@ -1,0 +1,70 @@
+//! The kinds of simulation: the test that runs each, and its share of a timed run.
+
+pub(super) struct Kind {
+    pub(super) name: &'static str,
+    pub(super) weight: u32,
+    /// The package and its test target.
+    pub(super) program: (&'static str, &'static str),
+    pub(super) test: &'static str,
+}
+
+const fn store(name: &'static str, weight: u32, test: &'static str) -> Kind {
+    Kind { name, weight, program: ("basalt-tests", "simulation"), test }
+}
+
+const fn sites(name: &'static str, weight: u32, test: &'static str) -> Kind {
+    Kind { name, weight, program: ("basalt-services", "http"), test }
+}
+
+const fn drive(name: &'static str, weight: u32, test: &'static str) -> Kind {
+    Kind { name, weight, program: ("basalt-engine", "drive"), test }
+}
+
+pub(super) const KINDS: &[Kind] = &[
+    store("node", 6, "every_seed_holds_the_invariants"),
+    store("clusters", 12, "every_seed_of_a_cluster_holds_the_invariants"),
+    store("besieged", 6, "a_besieged_cluster_holds_the_invariants"),
+    store("growing", 6, "a_growing_deployment_holds_the_invariants"),
+    store("decommission", 4, "a_decommissioned_pool_is_not_needed"),
+    store("takeover", 4, "a_takeover_from_minio_keeps_every_version"),
+    store("churning", 2, "what_is_purged_stays_away"),
+    store("evicting", 2, "an_evicted_drive_brings_nothing_back"),
+    store("late", 1, "drives_that_are_mounted_late_keep_everything"),
+    store("misreading", 1, "wrong_reads_that_pass_lose_nothing"),
+    store("slow-requests", 2, "what_lasts_for_minutes_holds_the_invariants"),
+    store("healing", 1, "a_node_is_healed_under_load"),
+    store("restored", 1, "restored_drives_serve_no_old_data"),
+    store("long-outage", 1, "space_is_freed_during_a_long_outage"),
+    store("5-nodes", 1, "five_nodes_hold_the_invariants"),
+    store("32-nodes", 1, "thirty_two_nodes_hold_the_invariants"),
+    store("pools", 1, "pools_are_added_once_and_whole"),
+    store("lost-versions", 1, "what_is_lost_is_decided_so"),
+    store("deleted-buckets", 1, "a_deleted_bucket_stays_empty"),
+    store("abandoned-uploads", 1, "forgotten_uploads_end"),
+    store("revocation", 1, "rights_end_and_begin_everywhere_when_that_is_acknowledged"),
+    store("set-outages", 2, "no_erasure_set_is_needed_for_the_keys_of_others"),
+    store("bit-rot", 1, "what_nobody_reads_is_mended"),
+    sites("deployments", 6, "simulation::deployments_converge"),
+    sites("sites", 1, "sites::faults::sites_end_with_what_was_written_and_not_removed"),
+    drive("drive", 1, "random::the_drive_knows_what_the_model_knows"),
+    drive("full-drive", 1, "full::all_keys_of_a_full_drive_are_deleted_in_any_order"),
+    drive("power-cuts", 1, "crash::power_cuts_lose_nothing_of_anything"),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_test_of_the_simulation_is_a_kind_or_has_fixed_seeds() {
+        let source = include_str!("../../../../tests/simulation.rs");
+        let tests = source.split("#[test]\nfn ").skip(1).filter_map(|rest| rest.split('(').next());
+        let others = tests.filter(|test| KINDS.iter().all(|kind| kind.test != *test));
+        let with_fixed_seeds = [
+            "seeds_that_were_found_stay_good",
+            "a_change_that_does_not_bind_yet_is_noticed",
+            "stale_caches_and_a_special_first_set_are_noticed",
+        ];
+        assert_eq!(Vec::from_iter(others), with_fixed_seeds);
+    }
+}
