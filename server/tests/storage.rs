@@ -143,6 +143,10 @@ fn a_drive_continues_in_further_files_whatever_the_limit_is_later() {
 fn a_missing_or_truncated_further_file_is_reported_and_healed() {
     const BYTES: usize = 9 << 20;
     let mut cluster = new_node(&SMALL_FILES);
+    // The checkpoint of this stop gives the index the first segment, so the shards go to later files.
+    cluster.start(&["d{1...2}"]);
+    cluster.client(0).put("/first", &[]);
+    cluster.stop(0);
     cluster.start(&["d{1...2}"]);
     put(&cluster, BYTES);
     cluster.stop(0);
@@ -160,7 +164,8 @@ fn a_missing_or_truncated_further_file_is_reported_and_healed() {
                 .count()
         };
         // The first two files have the journal and the index.
-        harm(files[2..].iter().max_by_key(written_mebibytes).expect("a file with shards"));
+        let fullest = files[2..].iter().max_by_key(written_mebibytes);
+        harm(fullest.filter(|file| written_mebibytes(file) > 1).expect("a file with shards"));
         let (is_sound, said) = inspected(&cluster, "d1");
         assert!(!is_sound && said.contains("truncated or missing"), "{said}");
 
