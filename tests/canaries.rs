@@ -26,10 +26,7 @@ use basalt_tests::world::{Options, Ran, late_mounts, run_cluster_with, run_with}
 
 const SEEDS: u64 = 10_000;
 /// Where some were found last, after many seeds: they are looked for there first.
-const FOUND_LAST: [(&str, u64); 2] = [
-    ("a bucket that is opened again only once", 971),
-    ("a blank drive that counts in R and F", 105),
-];
+const FOUND_LAST: [(&str, u64); 1] = [("a bucket that is opened again only once", 312)];
 
 type Adjust = fn(&mut Options);
 

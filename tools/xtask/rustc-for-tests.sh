@@ -9,6 +9,7 @@ esac
 case $CARGO_PKG_NAME/$CARGO_CRATE_NAME in
   # These tests spend their time in code that is compiled into the test program.
   basalt-engine/* | basalt-net/* | basalt-tests/model) level=1 ;;
+  basalt-server/images | basalt-server/takeover) level=3 ;;
   *) level=0 ;;
 esac
 exec "$@" -C opt-level=$level -C debug-assertions=off

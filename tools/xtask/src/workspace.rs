@@ -12,6 +12,11 @@ use serde_json::Value;
 use crate::command;
 
 const BUILD_LIMIT: Duration = Duration::from_secs(60 * 60);
+/// Has glibc keep freed memory. Tests on simulated drives otherwise spend up to half their time in page faults.
+pub(crate) const KEEP_FREED_MEMORY: (&str, &str) = (
+    "GLIBC_TUNABLES",
+    "glibc.malloc.trim_threshold=0x40000000:glibc.malloc.mmap_threshold=0x2000000:glibc.malloc.top_pad=0x4000000",
+);
 
 /// `cargo test` on the shared build. `arguments` are separated by spaces.
 pub(crate) fn tests(arguments: &str) -> Command {

@@ -56,13 +56,15 @@ impl Step {
     fn shorten(&mut self) {
         let arguments = SHORT_FORMS.iter().filter(|(name, _)| *name == self.name);
         self.command.args(arguments.flat_map(|(_, arguments)| arguments.split(' ')));
-        self.command.env("BASALT_SHORT", "1");
+        self.command.env("BASALT_SHORT", "1").env("BASALT_MODEL_ONLY", "D = 2,");
     }
 }
 
 const SHORT_CLIENTS: &str = "--only boto3 --only minio-py --only mc";
 /// The further arguments of the short forms. Seeded tests read `BASALT_SHORT` instead.
 const SHORT_FORMS: &[(&str, &str)] = &[
+    ("programs", "--skip with_any_one_missing --skip of_four_sets --skip unfinished_anonymous"),
+    ("programs", "--skip 90_percent_full --skip images::four_drives --skip images::plain_files"),
     ("chaos", "--cycles 3"),
     ("chaos-of-nodes", "--phase quorum --phase heal --phase faults"),
     ("chaos-of-nodes", "--fault kill-all --fault cut-off --fault remove-drive"),
@@ -70,6 +72,15 @@ const SHORT_FORMS: &[(&str, &str)] = &[
     ("clients", SHORT_CLIENTS),
     ("clients", "--drives 4 --scheme https"),
     ("console", "--only operation --only session --only versions"),
+    (
+        "unit",
+        "--skip a_locked_null_version_outlasts --skip no_request_fails_and_no_write_is_repeated",
+    ),
+    ("unit", "--skip no_leap_passes_a_row --skip concurrent_increments_apply_once"),
+    ("canaries", "--skip for_an_offline_drive --skip a_drive_that_does_not_purge"),
+    ("model", "--skip reductions --skip walking_canaries"),
+    ("scenarios", "--skip a_put_waits_for_a_node --skip a_node_that_stays_away"),
+    ("simulation", "--skip during_a_long_outage --skip thirty_two_nodes"),
 ];
 
 pub(super) fn all(is_full: bool) -> Result<Vec<Step>> {
@@ -134,7 +145,8 @@ pub(super) fn all(is_full: bool) -> Result<Vec<Step>> {
         Step::new("clippy", Background, with(command::cargo(), clippy)),
     ]);
     for step in &mut steps {
-        step.command.env_remove("BASALT_SHORT");
+        step.command.env_remove("BASALT_SHORT").env_remove("BASALT_MODEL_ONLY");
+        step.command.envs((step.queue == Background).then_some(workspace::KEEP_FREED_MEMORY));
         if !is_full {
             step.shorten();
         }
