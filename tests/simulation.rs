@@ -50,9 +50,14 @@ const GIVEN_UP_ONE_IN: u64 = 1_000;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// As [`hold_exactly`], with fewer seeds in a short test run.
+fn hold(test: &str, count: u64, run: impl Fn(u64) -> Ran + Sync) -> Totals {
+    hold_exactly(test, scaled(count), run)
+}
+
 /// Runs seeds on all cores, and says what they came to.
 #[expect(clippy::print_stdout, reason = "it says what the seeds came to")]
-fn hold(test: &str, count: u64, run: impl Fn(u64) -> Ran + Sync) -> Totals {
+fn hold_exactly(test: &str, count: u64, run: impl Fn(u64) -> Ran + Sync) -> Totals {
     trace();
     let mut totals = Totals::default();
     let check = |seed| {
@@ -63,7 +68,7 @@ fn hold(test: &str, count: u64, run: impl Fn(u64) -> Ran + Sync) -> Totals {
         ran
     };
     let name = format!("-p basalt-tests --test simulation {test}");
-    check_seeds_on_all_cores(&name, scaled(count), check, |ran| totals.add(ran));
+    check_seeds_on_all_cores(&name, count, check, |ran| totals.add(ran));
     println!("{test}: {totals}");
     let Ran { checked, given_up, .. } = totals.all;
     assert!(given_up <= checked / GIVEN_UP_ONE_IN, "too many histories were not checked");
@@ -326,7 +331,8 @@ fn what_is_lost_is_decided_so() {
 /// recovers what they left behind must not bring it to life in a bucket that is gone.
 #[test]
 fn a_deleted_bucket_stays_empty() {
-    hold("a_deleted_bucket_stays_empty", 300, |seed| {
+    // The checker gives up on some of these histories, and its limit is a rate per thousand.
+    hold_exactly("a_deleted_bucket_stays_empty", scaled(300).max(100), |seed| {
         world::run_with(seed, None, Quorums::of, |options| {
             options.drives = [5, 6, 7][seed as usize % 3];
             options.sets = 1;
