@@ -140,6 +140,20 @@ async fn digest(store: &Store, drive: u8) -> Digest {
 }
 
 #[test]
+fn no_version_is_omitted_when_a_whole_move_overtakes_a_listing() {
+    at_every_step(async |store, steps| {
+        set_versioning(store, Versioning::Enabled).await;
+        let written = [put(store, 1).await, put(store, 2).await];
+        let whole_move = async {
+            move_key(store).await;
+            drain_source(store).await;
+        };
+        assert_eq!(interrupt(store, steps, versions(store), whole_move).await?, written);
+        Some(())
+    });
+}
+
+#[test]
 fn each_version_is_listed_once_while_its_key_moves() {
     at_every_step(async |store, steps| {
         set_versioning(store, Versioning::Enabled).await;

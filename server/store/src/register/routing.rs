@@ -247,8 +247,8 @@ impl Registers {
         }
     }
 
-    /// Runs a scan of several sets. Scans read older sets first, so they could miss a key that moves to an
-    /// older set. Such a scan is repeated if a move began or ended meanwhile.
+    /// Runs a scan of several sets, and repeats it if a move began or ended meanwhile. Such a scan could miss a
+    /// key that moved to a set that it had already read, or whose forwarding record is already deleted.
     pub(crate) async fn with_stable_assignment<T>(
         &self,
         scan: impl AsyncFn() -> Result<T>,
@@ -256,11 +256,11 @@ impl Registers {
         loop {
             let before = self.assignment().await?;
             let result = scan().await?;
-            let after = match before.has_moved_back() && !before.moves().is_empty() {
-                true => self.current_assignment().await?,
-                false => self.assignment().await?,
+            let after = match before.moves().is_empty() {
+                true => self.assignment().await?,
+                false => self.current_assignment().await?,
             };
-            if !after.has_moved_back() || after.number == before.number {
+            if after.number == before.number {
                 return Ok(result);
             }
         }
