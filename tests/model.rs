@@ -68,6 +68,7 @@ fn is_long() -> bool {
 fn explore_all(short: Vec<Rules>, long: Vec<Rules>) {
     let only = std::env::var("BASALT_MODEL_ONLY").unwrap_or_default();
     let long = if is_long() { long } else { Vec::new() };
+    let mut has_explored = false;
     for rules in short.into_iter().chain(long) {
         let name = format!("D = {}, {}", rules.drives, rules.name);
         if !name.contains(&only) {
@@ -79,7 +80,9 @@ fn explore_all(short: Vec<Rules>, long: Vec<Rules>) {
             panic!("{name}: {}", violation.what);
         }
         println!("{name}: {explored}");
+        has_explored = true;
     }
+    assert!(has_explored, "BASALT_MODEL_ONLY={only} matches no configuration of this test");
 }
 
 #[test]

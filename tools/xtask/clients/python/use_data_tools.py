@@ -1,4 +1,4 @@
-"""Runs the examples that docs/clients/data-tools.md marks as tested in CI, each in its own process."""
+"""Runs the examples that docs/clients/data-tools.md marks for the full test run, one per process."""
 
 import os
 import re
@@ -16,7 +16,7 @@ from manual import DOCS, block, substitute
 
 PAGE = "clients/data-tools.md"
 # A row of the page's table: the heading, the package if its name differs, and the version.
-TESTED = re.compile(r"^\| \[(.+)\]\S+ \| (?:(\w+) )?([\d.]+) \| In CI", re.MULTILINE)
+TESTED = re.compile(r"^\| \[(.+)\]\S+ \| (?:(\w+) )?([\d.]+) \| In the full test run", re.MULTILINE)
 
 
 def execute(heading: str) -> str:
@@ -51,5 +51,5 @@ duckdb.install_extension(str(extensions / "httpfs.duckdb_extension"))
 
 page = (DOCS / PAGE).read_text()
 rows = TESTED.findall(page)
-assert rows and len(rows) == page.count("| In CI"), f"cannot read the table of {PAGE}"
+assert rows and len(rows) == page.count("| In the full test run"), f"cannot read the table of {PAGE}"
 run(*(example(*row) for row in rows))
