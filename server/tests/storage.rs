@@ -5,6 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use basalt_engine::record::SMALL_SHARD_BYTES_MAX;
 use basalt_engine::runtime::files::{capacity_bytes, further_files};
 use basalt_harness::{Cluster, ROOT, Variables, text};
 
@@ -143,11 +144,11 @@ fn a_drive_continues_in_further_files_whatever_the_limit_is_later() {
 fn a_missing_or_truncated_further_file_is_reported_and_healed() {
     const BYTES: usize = 9 << 20;
     let mut cluster = new_node(&SMALL_FILES);
-    // The checkpoint of this stop gives the index the first segment, so the shards go to later files.
     cluster.start(&["d{1...2}"]);
-    cluster.client(0).put("/first", &[]);
-    cluster.stop(0);
-    cluster.start(&["d{1...2}"]);
+    // Small objects fill the journal, so a checkpoint places the index before the large shards.
+    let (client, small) = (cluster.client(0), body(0, SMALL_SHARD_BYTES_MAX as usize));
+    client.put("/small", &[]);
+    (0..FILE_BYTES).step_by(small.len()).for_each(|_| client.put("/small/object", &small));
     put(&cluster, BYTES);
     cluster.stop(0);
     let harms: [fn(&Path); 2] = [
@@ -163,7 +164,7 @@ fn a_missing_or_truncated_further_file_is_reported_and_healed() {
                 .filter(|at| file.read_exact_at(&mut bytes, *at).is_ok() && bytes != [0; 64])
                 .count()
         };
-        // The first two files have the journal and the index.
+        // The first files have the journal and the index.
         let fullest = files[2..].iter().max_by_key(written_mebibytes);
         harm(fullest.filter(|file| written_mebibytes(file) > 1).expect("a file with shards"));
         let (is_sound, said) = inspected(&cluster, "d1");
