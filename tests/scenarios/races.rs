@@ -2,6 +2,7 @@
 //! workers here, so the script alone orders the operations.
 
 use std::pin::pin;
+use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::record::Kind;
@@ -9,6 +10,10 @@ use basalt_engine::request::{Digest, Reply, Request, SmallShard};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Ballot, BlockCount, DriveIndex, Key, Keyspace, SetIndex, Slot};
 use basalt_jobs::Jobs;
+use basalt_minio::testing::{Generator, keys, layout};
+use basalt_minio::{DriveError, DriveId};
+use basalt_store::minio::{FileRemover, Removal};
+use basalt_store::testing::minio::import;
 use basalt_store::testing::{DRIVES, TestStore, bare_record};
 use basalt_store::{
     Condition, Deletion, ListVersions, ListedVersion, Store, VersionName, Versioning,
@@ -16,7 +21,7 @@ use basalt_store::{
 };
 use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, put_on};
 use bytes::Bytes;
-use futures_util::future::poll_immediate;
+use futures_util::future::{LocalBoxFuture, poll_immediate};
 
 /// The first move takes this key away from [`SOURCE`].
 const NAME: &str = "key1";
@@ -139,17 +144,38 @@ async fn digest(store: &Store, drive: u8) -> Digest {
     }
 }
 
+async fn overtake_a_listing_with_a_whole_move(store: &Store, steps: u32) -> Option<()> {
+    set_versioning(store, Versioning::Enabled).await;
+    let written = [put(store, 1).await, put(store, 2).await];
+    let whole_move = async {
+        move_key(store).await;
+        drain_source(store).await;
+    };
+    assert_eq!(interrupt(store, steps, versions(store), whole_move).await?, written);
+    Some(())
+}
+
 #[test]
 fn no_version_is_omitted_when_a_whole_move_overtakes_a_listing() {
+    at_every_step(overtake_a_listing_with_a_whole_move);
+}
+
+struct NoRemovals;
+
+impl FileRemover for NoRemovals {
+    fn remove(&self, _: DriveId, _: Removal) -> LocalBoxFuture<'static, Result<(), DriveError>> {
+        unreachable!("no conversion runs")
+    }
+}
+
+#[test]
+fn no_version_is_omitted_from_a_bucket_that_was_taken_over_from_minio() {
     at_every_step(async |store, steps| {
-        set_versioning(store, Versioning::Enabled).await;
-        let written = [put(store, 1).await, put(store, 2).await];
-        let whole_move = async {
-            move_key(store).await;
-            drain_source(store).await;
-        };
-        assert_eq!(interrupt(store, steps, versions(store), whole_move).await?, written);
-        Some(())
+        store.buckets().delete(BUCKET).await.unwrap();
+        let minio = Generator::new(1, layout(&[(2, 4)]), keys());
+        store.minio().attach(minio.deployment().0, Rc::new(NoRemovals));
+        import(store, &[(BUCKET, Versioning::Enabled)]).await.unwrap();
+        overtake_a_listing_with_a_whole_move(store, steps).await
     });
 }
 

@@ -118,10 +118,7 @@ impl<'a> Merge<'a> {
             list.after = Some(VersionsFrom::Key(key.slice(..OBJECT_KEY_BYTES_MAX)));
         }
         if self.has_all_versions {
-            return self
-                .lister
-                .list_versions_on(None, self.bucket, list, self.skip_log.as_ref())
-                .await;
+            return self.lister.list_versions_in(self.bucket, list, self.skip_log.as_ref()).await;
         }
         let ListVersions { bucket, prefix, delimiter, after, .. } = list;
         let list = List { bucket, prefix, delimiter, after: after.map(list_from), limit };

@@ -47,6 +47,16 @@ impl Lister {
         if self.minio().backs(&list.bucket, incarnation) {
             return self.list_versions_with_minio(incarnation, list, skip_log).await;
         }
+        self.list_versions_in(incarnation, list, skip_log).await
+    }
+
+    /// The versions that all erasure sets hold, without MinIO's files.
+    pub(super) async fn list_versions_in(
+        &self,
+        incarnation: Incarnation,
+        list: ListVersions,
+        skip_log: Option<&SkippedItems>,
+    ) -> Result<VersionListing> {
         let scan = async || self.list_versions_on(None, incarnation, list.clone(), skip_log).await;
         self.registers().with_stable_assignment(scan).await
     }
