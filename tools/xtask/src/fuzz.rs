@@ -84,7 +84,8 @@ fn tests(options: &Options, name: &str) -> Command {
 /// Their full names, as the test program knows them.
 fn targets(options: &Options) -> Result<Vec<String>> {
     let mut list = tests(options, "fuzz::");
-    list.args(["--", "--list"]);
+    // The drive format's decoders have a seeded unit test of that name, which reads other variables.
+    list.args(["--", "--list", "--skip", "documented::fuzz::"]);
     let output = command::output(&mut list, BUILD_LIMIT)?;
     let text = String::from_utf8(output).context("the list of tests")?;
     let names = text.lines().filter_map(|line| line.strip_suffix(": test"));
