@@ -36,7 +36,6 @@ pub(super) const KINDS: &[Kind] = &[
     store("restored", 1, "restored_drives_serve_no_old_data"),
     store("long-outage", 1, "space_is_freed_during_a_long_outage"),
     store("5-nodes", 1, "five_nodes_hold_the_invariants"),
-    store("32-nodes", 1, "thirty_two_nodes_hold_the_invariants"),
     store("pools", 1, "pools_are_added_once_and_whole"),
     store("lost-versions", 1, "what_is_lost_is_decided_so"),
     store("deleted-buckets", 1, "a_deleted_bucket_stays_empty"),
@@ -49,6 +48,8 @@ pub(super) const KINDS: &[Kind] = &[
     drive("drive", 1, "random::the_drive_knows_what_the_model_knows"),
     drive("full-drive", 1, "full::all_keys_of_a_full_drive_are_deleted_in_any_order"),
     drive("power-cuts", 1, "crash::power_cuts_lose_nothing_of_anything"),
+    // One seed takes minutes. As the last kind, it cannot use up the time of others.
+    store("32-nodes", 1, "thirty_two_nodes_hold_the_invariants"),
 ];
 
 #[cfg(test)]
