@@ -39,9 +39,10 @@ fn check(Deployment { fleet, target, .. }: &Deployment, minutes: u64) -> Result<
     let signed =
         |work: Work| Workload::new(Case { verb: Verb::PutSigned, ..work.case(CONNECTIONS) });
     let (large, small) = (signed(Work::GetLarge), signed(Work::GetSmall));
-    large.fill(target)?;
+    let read = Workload::new(Work::GetLarge.case(CONNECTIONS));
+    read.fill(target)?;
     small.fill(target)?;
-    let of_large = [Verb::Put, Verb::PutSigned, Verb::Get].map(|verb| (&large, verb));
+    let of_large = [(&large, Verb::Put), (&large, Verb::PutSigned), (&read, Verb::Get)];
     let of_small = [Verb::PutSigned, Verb::Get, Verb::Head].map(|verb| (&small, verb));
     let mix = [of_large, of_small].concat();
     // Each cycle ends with one page of a listing.

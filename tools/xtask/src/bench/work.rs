@@ -259,6 +259,11 @@ impl Workload {
             }
             Verb::List => return list_bucket(client, case.keys),
         }?;
+        let allowed = if matches!(verb, Verb::Put | Verb::PutSigned) { 3 } else { 0 };
+        ensure!(
+            case.scenario.is_none() || retries <= allowed,
+            "{case}: {retries} retries after status 503"
+        );
         if 0 < retries {
             println!("  {case}: {retries} retries after status 503");
         }
