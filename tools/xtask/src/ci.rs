@@ -101,8 +101,13 @@ fn choose(steps: Vec<Step>, only: &[String]) -> Result<Vec<Step>> {
         return Ok(steps);
     }
     let names: Vec<&str> = steps.iter().map(|step| step.name.as_str()).collect();
-    let unknown = only.iter().find(|name| !names.contains(&name.as_str()));
-    ensure!(unknown.is_none(), "no step {unknown:?}; there are: {}", names.join(", "));
+    for name in only {
+        ensure!(
+            names.contains(&name.as_str()),
+            "no step {name:?}; there are: {}",
+            names.join(", ")
+        );
+    }
     let (named, mut chosen): (Vec<_>, _) =
         steps.into_iter().partition(|it| only.contains(&it.name));
     chosen.retain(|build| named.iter().any(|step| step.needs(build)));

@@ -30,7 +30,7 @@ pub(crate) struct Options {
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     seeds: Option<u32>,
     /// The first seed [default: random]
-    #[arg(long)]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(..=u64::MAX - u64::from(u32::MAX)))]
     first: Option<u64>,
     /// Only this kind (may be repeated) [default: all]
     #[arg(long, value_name = "KIND", value_parser = PossibleValuesParser::new(KINDS.iter().map(|kind| kind.name)))]
