@@ -17,6 +17,10 @@ pub(crate) fn default_cores() -> u16 {
     u16::try_from(read().usable_cpus()).unwrap_or(u16::MAX)
 }
 
+pub(crate) fn usable_memory() -> Option<u64> {
+    basalt_machine::usable_memory(&SystemFiles::of_this_machine())
+}
+
 /// Reads only sysfs, so a hung drive cannot block it.
 pub(crate) fn disks_behind(device: u64) -> Vec<Disk> {
     let number = DeviceNumber { major: major(device), minor: minor(device) };

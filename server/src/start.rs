@@ -137,7 +137,8 @@ pub(crate) fn memory_budget(config: &ServerConfig) -> Result<memory::Budget, Com
     let cores =
         parse_or_warn(&config.environment, "CORES", number).unwrap_or_else(machine::default_cores);
     let here = config.sets.iter().flatten().filter(|seat| matches!(seat, DriveSlot::Here(_)));
-    let memory = memory::Budget::of(memory::given(&config.environment)?, cores, here.count())?;
+    let given = memory::given(&config.environment)?;
+    let memory = memory::Budget::of(given, machine::usable_memory(), cores, here.count())?;
     if memory.cores < cores {
         tracing::warn!(
             "memory suffices for {} of {cores} cores: raise BASALT_MEMORY to use all",

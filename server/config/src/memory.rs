@@ -4,9 +4,6 @@
 //! minimum. If the budget is too small for all cores, fewer are used; a budget too small for one
 //! core is rejected.
 
-use std::fs;
-use std::path::Path;
-
 use crate::environment::{Environment, Variable};
 use crate::error::CommandError;
 use crate::topology::capacity;
@@ -44,12 +41,17 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// Divides the `given` or default budget among `cores` and `drives`.
-    pub fn of(given: Option<u64>, cores: u16, drives: usize) -> Result<Self, CommandError> {
+    /// Divides the `given` budget, or the default share of the `usable` memory, among `cores` and `drives`.
+    pub fn of(
+        given: Option<u64>,
+        usable: Option<u64>,
+        cores: u16,
+        drives: usize,
+    ) -> Result<Self, CommandError> {
         let (cores, drives) = (u64::from(cores.max(1)), drives.max(1) as u64);
-        let bytes = given.unwrap_or_else(|| match available_bytes() {
-            0 => least_bytes(cores, drives),
-            available => (available / NODE_OF_MEMORY).max(least_bytes(1, drives)),
+        let bytes = given.unwrap_or_else(|| match usable {
+            None => least_bytes(cores, drives),
+            Some(usable) => (usable / NODE_OF_MEMORY).max(least_bytes(1, drives)),
         });
         Self::within(bytes, cores, drives).ok_or_else(|| {
             let [one, all] = [1, cores].map(|cores| least_bytes(cores, drives) >> 20);
@@ -121,32 +123,6 @@ pub fn parse(text: &str) -> Option<u64> {
     number.parse::<u64>().ok()?.checked_mul(1 << shift)
 }
 
-/// What the machine has, or the control group allows. Nothing where neither can be read.
-fn available_bytes() -> u64 {
-    let machine = fs::read_to_string("/proc/meminfo").ok().and_then(|text| total_of(&text));
-    let machine = machine.unwrap_or(0);
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    limit_of(&groups, Path::new("/sys/fs/cgroup")).map_or(machine, |limit| limit.min(machine))
-}
-
-/// From the text of /proc/meminfo.
-fn total_of(meminfo: &str) -> Option<u64> {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    Some(kib * 1024)
-}
-
-/// The least limit of the group of version 2 that /proc/self/cgroup names, and those above it.
-fn limit_of(groups: &str, root: &Path) -> Option<u64> {
-    let group = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
-    let limits = root.join(group);
-    let limits = limits.ancestors().take_while(|directory| directory.starts_with(root));
-    limits
-        .filter_map(|directory| fs::read_to_string(directory.join("memory.max")).ok())
-        .filter_map(|text| text.trim().parse().ok())
-        .min()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -169,7 +145,7 @@ mod tests {
 
     #[test]
     fn little_memory_means_fewer_cores_and_too_little_is_refused() {
-        let cores = |mib: u64| Budget::of(Some(mib << 20), 64, 4).map(|budget| budget.cores);
+        let cores = |mib: u64| Budget::of(Some(mib << 20), None, 64, 4).map(|budget| budget.cores);
         assert_eq!([184, 256, 8192].map(|mib| cores(mib).ok()), [Some(1), Some(2), Some(64)]);
         let refusal = cores(183).expect_err("too little").to_string();
         assert!(refusal.contains("set it to 184MiB or more"), "{refusal}");
@@ -190,24 +166,8 @@ mod tests {
     }
 
     #[test]
-    fn memory_of_the_machine() {
-        assert_eq!(
-            total_of("MemTotal:       24684084 kB\nMemFree: 1 kB\n"),
-            Some(24_684_084 << 10)
-        );
-        assert_eq!(total_of("nonsense"), None);
-    }
-
-    #[test]
-    fn the_least_limit_of_the_groups_above() {
-        let root = tempfile::tempdir().unwrap();
-        let inner = root.path().join("system.slice/basalt.service");
-        fs::create_dir_all(&inner).unwrap();
-        fs::write(inner.join("memory.max"), "max\n").unwrap();
-        fs::write(inner.parent().unwrap().join("memory.max"), "1073741824\n").unwrap();
-        let limit = limit_of("0::/system.slice/basalt.service\n", root.path());
-        assert_eq!(limit, Some(1 << 30));
-        assert_eq!(limit_of("0::/\n", root.path()), None);
-        assert_eq!(limit_of("12:memory:/x\n", root.path()), None);
+    fn the_default_is_half_of_the_usable_memory_but_enough_for_one_core() {
+        let mib = |usable| Budget::of(None, usable, 2, 4).unwrap().bytes >> 20;
+        assert_eq!([Some(600 << 20), Some(200 << 20), None].map(mib), [300, 184, 256]);
     }
 }

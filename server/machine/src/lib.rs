@@ -16,6 +16,7 @@ pub mod placement;
 #[cfg(test)]
 mod trees;
 
+pub use cgroup::usable_memory;
 pub use cpus::{CpuSet, NumaNode};
 pub use disks::{DeviceNumber, Disk};
 pub use files::SystemFiles;
