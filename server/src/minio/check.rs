@@ -194,7 +194,7 @@ async fn connect(
     cluster: &Cluster,
     local: &LocalService,
 ) -> NodePeers {
-    let dial = NodeDial::new(Rc::new(cluster.clone()), config.certificates.clone());
+    let dial = NodeDial::new(runtime, Rc::new(cluster.clone()), config.certificates.clone());
     let (identity, reach) =
         (connection::identity(cluster, None), Reachability::new(cluster.nodes.len()));
     let peers = Peers::new(runtime.clone(), dial, identity, reach, false);

@@ -36,7 +36,7 @@ use super::{DriveSlot, NodeConfig, Shared, layout};
 
 /// Creates this core's connections to other nodes.
 pub(super) fn peers(runtime: &GlommioRuntime, shared: &Shared, cluster: &Cluster) -> NodePeers {
-    let dial = NodeDial::new(Rc::new(cluster.clone()), shared.config.certificates.clone());
+    let dial = NodeDial::new(runtime, Rc::new(cluster.clone()), shared.config.certificates.clone());
     let identity = connection::identity(cluster, Some(shared.plan.deployment));
     let tells = runtime.core() == CoreId(0);
     Peers::new(runtime.clone(), dial, identity, shared.reach.clone(), tells)
@@ -167,7 +167,7 @@ pub(super) fn serve_s3(
         poll_nodes: Rc::new(look),
         probes: shared.probes.clone(),
         transport: http_transport::transport(runtime, config.authorities.clone()),
-        lines: tcp_dialer::dialer(config.authorities.clone()),
+        lines: tcp_dialer::dialer(runtime, config.authorities.clone()),
     };
     let server = server::Server::new(store.clone(), config.settings.clone(), node);
     if runtime.core() == CoreId(0) {

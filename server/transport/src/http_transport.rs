@@ -14,7 +14,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use basalt_engine::runtime::GlommioRuntime;
-use basalt_engine::runtime::net::{self, TcpStream};
+use basalt_engine::runtime::net::TcpStream;
 use basalt_engine::seam::{Clock, Spawn};
 use futures_util::FutureExt;
 use futures_util::future::{Either, LocalBoxFuture, select};
@@ -25,6 +25,7 @@ use crate::certificates::TrustRoots;
 use crate::outbound::{
     Cause, Fault, Origin, OutboundRequest, Pool, Proxies, Proxy, Response, Route, Scope, Transport,
 };
+use crate::resolver::Resolver;
 use crate::stream::HttpStream;
 use crate::tls::SecureStream;
 use connection::Connection;
@@ -52,6 +53,7 @@ struct Connections {
     runtime: GlommioRuntime,
     authorities: TrustRoots,
     proxies: Proxies,
+    resolver: Resolver,
     /// Read once: all that a machine trusts is much to read.
     trust: RefCell<Option<Arc<ClientConfig>>>,
     idle: Rc<Idle>,
@@ -89,7 +91,8 @@ impl Transport for Connections {
 impl Connections {
     fn new(runtime: &GlommioRuntime, authorities: TrustRoots, proxies: Proxies) -> Self {
         let (trust, idle) = Default::default();
-        Self { runtime: runtime.clone(), authorities, proxies, trust, idle }
+        let resolver = Resolver::new(runtime.clone().into());
+        Self { runtime: runtime.clone(), authorities, proxies, resolver, trust, idle }
     }
 
     async fn exchange(&self, request: &OutboundRequest, route: Route) -> Result<Response, Fault> {
@@ -159,11 +162,11 @@ impl Connections {
         scope: Scope,
     ) -> Result<(TcpStream, Option<&Proxy>), Fault> {
         let Some(proxy) = self.proxies.choose(origin) else {
-            let stream = connect_within(&origin.host, origin.port, scope).await;
+            let stream = connect_within(&self.resolver, &origin.host, origin.port, scope).await;
             return Ok((stream.map_err(not_connected)?, None));
         };
         let through = async {
-            let stream = connect(&proxy.origin.host, proxy.origin.port).await?;
+            let stream = connect(&self.resolver, &proxy.origin.host, proxy.origin.port).await?;
             if origin.is_secure {
                 tunnel(&stream, proxy, origin).await?;
             }
@@ -195,17 +198,22 @@ fn not_connected(error: io::Error) -> Fault {
     Fault::new(if is_final { Cause::Final } else { Cause::NotSent }, connection::reason(&error))
 }
 
-pub(crate) async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
-    connect_within(host, port, Scope::Any).await
+pub(crate) async fn connect(resolver: &Resolver, host: &str, port: u16) -> io::Result<TcpStream> {
+    connect_within(resolver, host, port, Scope::Any).await
 }
 
-async fn connect_within(host: &str, port: u16, scope: Scope) -> io::Result<TcpStream> {
+async fn connect_within(
+    resolver: &Resolver,
+    host: &str,
+    port: u16,
+    scope: Scope,
+) -> io::Result<TcpStream> {
     let mut last_error = io::Error::new(
         io::ErrorKind::PermissionDenied,
         format!("it redirects to {host}, a loopback or link-local address, which is not followed"),
     );
     let is_permitted = |address: &SocketAddr| scope.permits(address.ip());
-    for address in net::resolve(host, port).await?.into_iter().filter(is_permitted) {
+    for address in resolver.resolve(host, port).await?.into_iter().filter(is_permitted) {
         match TcpStream::connect(address, CONNECT).await {
             Ok(stream) => return Ok(stream),
             Err(error) => last_error = error,

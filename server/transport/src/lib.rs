@@ -3,6 +3,7 @@
 pub mod certificates;
 pub mod http_transport;
 pub mod outbound;
+pub mod resolver;
 pub mod stream;
 pub mod tcp_dialer;
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use basalt_engine::runtime::GlommioRuntime;
 use basalt_engine::runtime::net::TcpStream;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -16,17 +17,20 @@ use rustls::ClientConfig;
 use crate::certificates::{TrustRoots, insecure_client_config};
 use crate::http_transport::connect;
 use crate::outbound::{Destination, Dialer, RawConnection};
+use crate::resolver::Resolver;
 use crate::tls::SecureStream;
 
 /// Taken off a connection at once.
 const RECEIVED_BYTES: usize = 16 << 10;
 
 /// A dialer for one core.
-pub fn dialer(authorities: TrustRoots) -> Dialer {
+pub fn dialer(runtime: &GlommioRuntime, authorities: TrustRoots) -> Dialer {
+    let resolver = Resolver::new(runtime.clone().into());
     Rc::new(move |to| {
-        let authorities = authorities.clone();
+        let (authorities, resolver) = (authorities.clone(), resolver.clone());
         async move {
-            let plain = Plain { stream: connect(&to.host, to.port).await?, to, authorities };
+            let plain =
+                Plain { stream: connect(&resolver, &to.host, to.port).await?, to, authorities };
             match plain.to.is_secure {
                 true => Box::new(plain).secure().await,
                 false => Ok(Box::new(plain) as Box<dyn RawConnection>),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use basalt_engine::runtime::GlommioRuntime;
-use basalt_engine::runtime::net::{self, TcpStream};
+use basalt_engine::runtime::net::TcpStream;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::DeploymentId;
 use basalt_net::link::Stream;
@@ -18,6 +18,7 @@ use basalt_net::node::NodeIndex;
 use basalt_net::peers::{Dial, Peers};
 use basalt_net::wire::handshake::{Identity, MAGIC, Secret};
 use basalt_transport::certificates::{Certificates, FileStamps};
+use basalt_transport::resolver::Resolver;
 use basalt_transport::stream::HttpStream;
 use basalt_transport::tls::{SecurePeer, SecureStream};
 use futures_util::future::{Either, select};
@@ -122,6 +123,7 @@ impl Caller {
 /// Reaches the other nodes.
 pub struct NodeDial {
     cluster: Rc<Cluster>,
+    resolver: Resolver,
     certificates: Option<Certificates>,
     /// What was made of the certificates, and of which files: reading all that a machine trusts takes
     /// long.
@@ -129,8 +131,13 @@ pub struct NodeDial {
 }
 
 impl NodeDial {
-    pub fn new(cluster: Rc<Cluster>, certificates: Option<Certificates>) -> Self {
-        Self { cluster, certificates, loaded: RefCell::default() }
+    pub fn new(
+        runtime: &GlommioRuntime,
+        cluster: Rc<Cluster>,
+        certificates: Option<Certificates>,
+    ) -> Self {
+        let resolver = Resolver::new(runtime.clone().into());
+        Self { cluster, resolver, certificates, loaded: RefCell::default() }
     }
 
     fn client_config(&self, certificates: &Certificates) -> io::Result<Arc<ClientConfig>> {
@@ -153,7 +160,7 @@ impl Dial for NodeDial {
     async fn dial(&self, to: NodeIndex) -> io::Result<OutboundPeerStream> {
         let address = self.cluster.peer(to);
         let mut trouble = io::Error::from(io::ErrorKind::NotFound);
-        for found in net::resolve(&address.host, address.port).await? {
+        for found in self.resolver.resolve_peer(&address.host, address.port).await? {
             let stream = match TcpStream::connect(found, CONNECT).await {
                 Ok(stream) => stream,
                 Err(error) => {

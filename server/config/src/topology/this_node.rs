@@ -85,20 +85,26 @@ pub fn find(
     }
 }
 
-/// Looks up the hosts, each once.
+/// Looks up all hosts concurrently, each once, so that unanswered names cost one timeout in total.
 fn look(nodes: &[NodeAddress]) -> Vec<ResolvedHost> {
-    let mut hosts = BTreeMap::new();
-    for node in nodes {
-        hosts.entry(&node.host).or_insert_with(|| match node.resolve() {
-            Err(error) => ResolvedHost { addresses: Err(error.to_string()), is_here: false },
-            Ok(found) => {
-                let addresses: Vec<IpAddr> = found.iter().map(SocketAddr::ip).collect();
-                let is_here = addresses.iter().any(|address| is_of_this_machine(*address));
-                ResolvedHost { addresses: Ok(addresses), is_here }
-            }
-        });
-    }
+    let hosts = BTreeMap::from_iter(nodes.iter().map(|node| (&node.host, node)));
+    let hosts: BTreeMap<_, _> = std::thread::scope(|scope| {
+        let start = |(host, node)| (host, scope.spawn(move || resolve(node)));
+        let lookups = Vec::from_iter(hosts.into_iter().map(start)).into_iter();
+        lookups.map(|(host, lookup)| (host, lookup.join().expect("it does not panic"))).collect()
+    });
     nodes.iter().map(|node| hosts[&node.host].clone()).collect()
+}
+
+fn resolve(node: &NodeAddress) -> ResolvedHost {
+    match node.resolve() {
+        Err(error) => ResolvedHost { addresses: Err(error.to_string()), is_here: false },
+        Ok(found) => {
+            let addresses: Vec<IpAddr> = found.iter().map(SocketAddr::ip).collect();
+            let is_here = addresses.iter().any(|address| is_of_this_machine(*address));
+            ResolvedHost { addresses: Ok(addresses), is_here }
+        }
+    }
 }
 
 /// The route to a local address has that address as its source. Nothing is sent. Binding would

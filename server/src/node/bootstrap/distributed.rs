@@ -77,7 +77,7 @@ pub(crate) async fn agree(
         turns: Rc::default(),
     };
     let listening = here.listen(config, cluster)?;
-    let dial = NodeDial::new(Rc::new(cluster.clone()), config.certificates.clone());
+    let dial = NodeDial::new(runtime, Rc::new(cluster.clone()), config.certificates.clone());
     let identity = connection::identity(cluster, None);
     let reach = Reachability::new(cluster.nodes.len());
     let peers = Peers::new(runtime.clone(), dial, identity, reach, false);

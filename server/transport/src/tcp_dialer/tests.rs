@@ -16,9 +16,9 @@ use crate::testing::Stranger;
 fn say(to: SocketAddr, is_secure: bool, trusts_anybody: bool) -> io::Result<Vec<u8>> {
     let (sender, receiver) = mpsc::channel();
     let to = Destination { host: to.ip().to_string(), port: to.port(), is_secure, trusts_anybody };
-    let running = start(&Options::new(1, 1 << 20), move |_| {
+    let running = start(&Options::new(1, 1 << 20), move |runtime| {
         let (to, sender) = (to.clone(), sender.clone());
-        let dial = dialer(TrustRoots::default());
+        let dial = dialer(&runtime, TrustRoots::default());
         async move {
             let talk = async {
                 let mut line = dial(to).await?;
