@@ -158,6 +158,9 @@ fn lost_before_accept(error: &io::Error) -> bool {
     )
 }
 
+/// See [`TcpStream::traffic_counter`].
+pub type TrafficCounter = Rc<dyn Fn() -> Option<u64>>;
+
 /// A connection. Reading and writing take `&self`, so that one task reads while another writes;
 /// at most one task may wait in each direction.
 pub struct TcpStream {
@@ -218,6 +221,13 @@ impl TcpStream {
 
     pub fn peer_address(&self) -> SocketAddr {
         self.peer
+    }
+
+    /// Returns a counter of the bytes that have arrived in either direction. Unlike completed writes, it also
+    /// advances while the kernel drains its buffer. It returns `None` once the stream is closed.
+    pub fn traffic_counter(&self) -> TrafficCounter {
+        let stream = Rc::downgrade(&self.stream);
+        Rc::new(move || syscalls::transferred_bytes(stream.upgrade()?.borrow().as_raw_fd()).ok())
     }
 
     /// Lets the kernel find out that the peer is gone although nothing is sent.

@@ -1,7 +1,7 @@
 //! Signs, sends and retries requests to a replication target or tier, and classifies the responses.
 //! Redirects are not followed, because a signature is valid for one host.
 //!
-//! Invariant: a request whose body stalls times out, whatever the body's length.
+//! Invariant: a request that carries data times out when it stalls, and not because it is slow.
 
 mod addressing;
 
@@ -23,8 +23,8 @@ use basalt_s3::protocol::signature::sigv4::{
 use basalt_s3::protocol::target::Target;
 use basalt_s3::xml;
 use basalt_transport::outbound::{
-    self, Cause, Fault, OutboundRequest, Response, Retries, Route, StreamingBody, Transport,
-    is_transient, within_limit,
+    self, Cause, Fault, OutboundRequest, Progress, Response, Retries, Route, StreamingBody,
+    Transport, is_transient, within_limit,
 };
 use basalt_wire::date;
 use basalt_wire::hex::hex_into;
@@ -42,6 +42,7 @@ pub(super) use addressing::region_of_location;
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// For an answer that a target may have to work for: after a long body, or to a completion or a copy.
 const LONG_TIMEOUT: Duration = Duration::from_secs(120);
+/// Bounds a transfer that never stops making progress.
 const BODY_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 /// A body up to this length does not count as long.
 const SHORT_BODY_BYTES: u64 = 64 << 10;
@@ -88,6 +89,14 @@ impl RemoteCall {
             body,
             answer_bytes_max: ANSWER_BYTES_MAX,
         }
+    }
+
+    fn writes(&self) -> bool {
+        matches!(self.method, Method::PUT | Method::POST)
+    }
+
+    fn carries_data(&self) -> bool {
+        self.writes() || self.answer_bytes_max > ANSWER_BYTES_MAX
     }
 
     pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<(), RemoteError> {
@@ -211,7 +220,7 @@ impl Remote<'_> {
                 }
             });
             let outcome =
-                self.send(self.outbound_request(call.clone(), flow.clone())?, is_idempotent).await;
+                self.send(self.outbound_request(call.clone(), flow.clone())?, &call).await;
             if outcome.as_ref().is_ok_and(|answer| !answer.status.is_server_error()) {
                 unknown_outcome.done();
             }
@@ -238,30 +247,25 @@ impl Remote<'_> {
     async fn send(
         &self,
         outbound_request: OutboundRequest,
-        is_idempotent: bool,
+        call: &RemoteCall,
     ) -> Result<Response, Fault> {
-        let (flow, runtime) = (outbound_request.flow.clone(), &self.client.runtime);
-        let stall = async {
-            let Some(flow) = &flow else { return std::future::pending().await };
-            let response_timeout =
-                if flow.left() > SHORT_BODY_BYTES { LONG_TIMEOUT } else { TIMEOUT };
-            loop {
-                let before = flow.left();
-                runtime.sleep(if before == 0 { response_timeout } else { TIMEOUT }).await;
-                if flow.left() == before {
-                    return;
-                }
-            }
+        let (flow, progress) = (outbound_request.flow.clone(), outbound_request.progress.clone());
+        let is_short = flow.as_ref().is_some_and(|flow| flow.left() <= SHORT_BODY_BYTES);
+        let timeout = || match &flow {
+            Some(flow) if flow.left() > 0 => TIMEOUT,
+            _ if is_short => 2 * TIMEOUT,
+            _ => LONG_TIMEOUT,
         };
-        let (route, bytes_max) = (
-            Route { scope: outbound::Scope::Any, is_idempotent },
-            outbound_request.answer_bytes_max,
-        );
-        match select(self.client.transport.send(outbound_request, route), pin!(stall)).await {
-            Either::Left((answer, _)) => within_limit(answer?, bytes_max),
-            Either::Right(_) => Err(Fault::new(
+        let stalled = pin!(progress.stalled(&self.client.runtime, flow.as_ref(), timeout));
+        let route = Route { scope: outbound::Scope::Any, is_idempotent: call.is_idempotent };
+        match select(self.client.transport.send(outbound_request, route), stalled).await {
+            Either::Left((answer, _)) => within_limit(answer?, call.answer_bytes_max),
+            Either::Right((idle, _)) => Err(Fault::new(
                 Cause::Final,
-                "the remote server stopped reading the request body, or did not respond",
+                format!(
+                    "the request timed out: no data was sent or received for {} s",
+                    idle.as_secs()
+                ),
             )),
         }
     }
@@ -305,20 +309,16 @@ impl Remote<'_> {
         let key = SigningKey::derive(target.secret.reveal(), &scope);
         hex_into(&key.sign(&signed.string_to_sign(&scope)), &mut authorization);
         call.set(AUTHORIZATION.as_str(), &authorization)?;
+        let timeout = if call.carries_data() { BODY_TIMEOUT } else { TIMEOUT };
+        let (writes, progress) = (call.writes(), Progress::default());
         let RemoteCall { method, mut headers, body, answer_bytes_max, .. } = call;
-        let writes = matches!(method, Method::PUT | Method::POST);
         if writes {
             headers.insert(
                 CONTENT_LENGTH,
                 flow.as_ref().map_or(body.len() as u64, StreamingBody::left).into(),
             );
         }
-        let timeout = match flow {
-            Some(_) => BODY_TIMEOUT,
-            None if writes || answer_bytes_max > ANSWER_BYTES_MAX => LONG_TIMEOUT,
-            None => TIMEOUT,
-        };
-        Ok(OutboundRequest { method, to, headers, body, flow, answer_bytes_max, timeout })
+        Ok(OutboundRequest { method, to, headers, body, flow, answer_bytes_max, timeout, progress })
     }
 }
 

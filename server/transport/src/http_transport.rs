@@ -148,11 +148,12 @@ impl Connections {
     async fn open(&self, origin: &Origin, scope: Scope) -> Result<Connection, Fault> {
         let (stream, proxy) = self.dial(origin, scope).await?;
         let peer = proxy.is_none().then(|| stream.peer_address().ip());
+        let traffic = stream.traffic_counter();
         if !origin.is_secure {
-            return Connection::new(HttpStream::new(stream), peer, proxy.cloned()).await;
+            return Connection::new(HttpStream::new(stream), traffic, peer, proxy.cloned()).await;
         }
         let secured = async { SecureStream::connect(stream, self.trust()?, &origin.host).await };
-        Connection::new(secured.await.map_err(not_connected)?, peer, None).await
+        Connection::new(secured.await.map_err(not_connected)?, traffic, peer, None).await
     }
 
     /// A stream to the origin, or to the proxy that forwards plain HTTP to it.

@@ -5,6 +5,7 @@
 
 mod client;
 mod pool;
+mod progress;
 mod proxy;
 mod redirect;
 mod retry;
@@ -25,6 +26,7 @@ use http::{HeaderMap, Method, StatusCode, Uri};
 
 pub use client::{Service, client, within_limit};
 pub use pool::Pool;
+pub use progress::Progress;
 pub use proxy::{Proxies, Proxy};
 pub use redirect::Scope;
 pub use retry::{Retries, is_transient, retry_after};
@@ -44,6 +46,7 @@ pub struct OutboundRequest {
     pub answer_bytes_max: usize,
     /// The time-out of one attempt, from the look-up of the name to the end of the response.
     pub timeout: Duration,
+    pub progress: Progress,
 }
 
 #[derive(Clone, Debug)]

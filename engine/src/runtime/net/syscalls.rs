@@ -1,4 +1,4 @@
-//! The system calls for sending that neither glommio nor socket2 offers. None of them blocks.
+//! The system calls on sockets that neither glommio nor socket2 offers. None of them blocks.
 
 use std::io::{self, IoSlice};
 use std::os::fd::RawFd;
@@ -36,6 +36,20 @@ pub(super) fn allow_zero_copy(socket: RawFd) -> io::Result<()> {
     // SAFETY: `value` is valid for `length` bytes.
     match unsafe { libc::setsockopt(socket, libc::SOL_SOCKET, libc::SO_ZEROCOPY, value, length) } {
         0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+/// The bytes that the peer has acknowledged, plus those received from it.
+pub(super) fn transferred_bytes(socket: RawFd) -> io::Result<u64> {
+    // The front of `struct tcp_info`, up to `tcpi_bytes_acked` and `tcpi_bytes_received`, which glibc's version lacks.
+    let mut info = [0u64; 17];
+    let (value, mut length) = (info.as_mut_ptr().cast(), size_of_val(&info) as libc::socklen_t);
+    // SAFETY: `value` is valid for writing `length` bytes.
+    match unsafe {
+        libc::getsockopt(socket, libc::IPPROTO_TCP, libc::TCP_INFO, value, &raw mut length)
+    } {
+        0 => Ok(info[15] + info[16]),
         _ => Err(io::Error::last_os_error()),
     }
 }

@@ -404,5 +404,6 @@ fn outbound_request(target: &Target, documents: &[Bytes]) -> OutboundRequest {
         flow: None,
         answer_bytes_max: ANSWER_BYTES_MAX,
         timeout: target.timeout,
+        progress: Default::default(),
     }
 }

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
+use basalt_engine::runtime::net::TrafficCounter;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use futures_util::future::{Either, Fuse, FusedFuture, LocalBoxFuture, select};
@@ -31,12 +32,14 @@ pub(super) struct Connection {
     peer: Option<IpAddr>,
     /// The proxy that reads and forwards the requests; none for a tunnel.
     forwarder: Option<Proxy>,
+    traffic: TrafficCounter,
     has_responded: bool,
 }
 
 impl Connection {
     pub(super) async fn new(
         stream: impl Read + Write + Unpin + 'static,
+        traffic: TrafficCounter,
         peer: Option<IpAddr>,
         forwarder: Option<Proxy>,
     ) -> Result<Self, Fault> {
@@ -44,7 +47,7 @@ impl Connection {
         let (sender, driver) =
             handshake.await.map_err(|error| Fault::new(Cause::NotSent, reason(&error)))?;
         let driver = driver.map(drop).boxed_local().fuse();
-        Ok(Self { sender, driver, peer, forwarder, has_responded: false })
+        Ok(Self { sender, driver, peer, forwarder, traffic, has_responded: false })
     }
 
     pub(super) fn is_within(&self, scope: Scope) -> bool {
@@ -64,6 +67,7 @@ impl Connection {
 
     pub(super) async fn exchange(&mut self, request: &OutboundRequest) -> Result<Response, Fault> {
         let message = self.message(request).map_err(|error| Fault::new(Cause::Final, error))?;
+        request.progress.attach(self.traffic.clone());
         let Self { sender, driver, has_responded, .. } = self;
         *has_responded = false;
         let response = async {

@@ -261,3 +261,22 @@ fn a_probe_goes_through_the_proxy_and_reports_its_refusal() {
     assert_eq!(outcomes, [fault("it returned 407 to CONNECT hook.test:443"), Ok(()), too_long]);
     proxy.join().expect("served");
 }
+
+#[test]
+fn progress_counts_both_directions_on_new_and_pooled_connections() {
+    let (address, server) = server(|listener| {
+        let mut stream = accept(&listener);
+        let [_, second] = [OK; 2].map(|response| serve(&mut stream, response));
+        await_close(stream);
+        (second.len() + OK.len()) as u64
+    });
+    let counted = directly(async move |transport| {
+        let exchange = async |request: OutboundRequest| {
+            body(&transport, request.clone()).await;
+            request.progress.bytes().expect("the connection is in the pool")
+        };
+        let before = exchange(post(address)).await;
+        exchange(post(address)).await - before
+    });
+    assert_eq!(counted, server.join().expect("served"));
+}

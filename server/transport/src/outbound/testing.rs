@@ -67,6 +67,7 @@ pub fn request(method: Method, url: &str) -> OutboundRequest {
         flow: None,
         answer_bytes_max: 100,
         timeout: Duration::from_secs(30),
+        progress: Default::default(),
     }
 }
 

@@ -260,6 +260,7 @@ fn outbound_request(at: &Uri, authorization: Option<HeaderValue>) -> OutboundReq
         flow: None,
         answer_bytes_max: DOCUMENT_BYTES_MAX,
         timeout: TIMEOUT,
+        progress: Default::default(),
     }
 }
 

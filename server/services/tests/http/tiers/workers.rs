@@ -203,6 +203,36 @@ fn a_hung_tier_delays_nothing_else() {
 }
 
 #[test]
+fn a_transfer_times_out_only_when_it_stops_making_progress() {
+    const TRANSFER: Duration = Duration::from_secs(600);
+    for (stalls_after, class) in [(TRANSFER, "COLD"), (TRANSFER / 2, "STANDARD")] {
+        let (world, other) = with_other();
+        add(&world, AS_IT_IS).is_done();
+        put(&world, "/bucket/key", &bytes(1000));
+        put(&world, "/bucket?lifecycle", RULE.as_bytes());
+        let clock = world.runtime.clone();
+        world.connect_to_slow(move |request| {
+            // Only the upload of the object is slow, and not the probe of the tier.
+            if request.body.len() < 1000 {
+                return Box::pin(std::future::ready(other.answer(request)));
+            }
+            let (began, meter, clock) = (clock.now(), clock.clone(), clock.clone());
+            let bytes = move || Some(meter.now().since(began).min(stalls_after).as_secs());
+            request.progress.attach(Rc::new(bytes));
+            let (response, timeout) = (other.answer(request), request.timeout);
+            Box::pin(async move {
+                clock.sleep(TRANSFER.min(timeout)).await;
+                response.filter(|_| TRANSFER < timeout)
+            })
+        });
+        start_all(&world);
+        run(&world, 700);
+        let listed = world.ask("GET", "/bucket", &[], b"");
+        assert_eq!(listed.element("StorageClass"), class);
+    }
+}
+
+#[test]
 fn the_chunks_of_one_object_are_transferred_concurrently() {
     let ((world, other), body) = (with_other(), bytes(17 << 20));
     add(&world, AS_IT_IS).is_done();
