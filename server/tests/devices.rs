@@ -3,6 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::Write;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -197,4 +198,38 @@ fn a_device_gives_up_what_is_discarded_and_a_file_does_not() {
         let content = fs::read(backing.path()).expect("read");
         assert_eq!([content[4095], content[1023 * 4096]], [7, 7]);
     }
+}
+
+#[test]
+fn a_data_file_on_a_full_btrfs_can_be_overwritten() {
+    let Some([device]) = loops() else { return };
+    let point = tempfile::tempdir().expect("a directory");
+    let script = r#"mkfs.btrfs --quiet --mixed "$0" && mount "$0" "$1" && chattr +c "$1""#;
+    let mounted = Command::new("sh").args(["-c", script, &device.path]).arg(point.path()).output();
+    if !mounted.is_ok_and(|output| output.status.success()) {
+        let _ =
+            writeln!(std::io::stdout(), "SKIPPED: Btrfs. It needs btrfs-progs and kernel support.");
+        return;
+    }
+    // The mount lasts as long as this descriptor, however the test ends.
+    let root = File::open(point.path()).expect("mounted");
+    run(Command::new("umount").arg("--lazy").arg(point.path()));
+    let path = PathBuf::from(format!("/proc/self/fd/{}/data", root.as_raw_fd()));
+    let core = start(&Options::new(1, 8 << 20), move |runtime| {
+        let (path, length) = (path.clone(), BlockCount::covering(BYTES / 4 * 3));
+        async move {
+            let storage = DirectStorage::create(&runtime, &path, length).await.expect("created");
+            storage.grow(length).await.expect("there is room");
+            // With copy-on-write, the block that the second pass omits keeps its whole extent allocated.
+            for blocks in [256, 255].map(BlockCount) {
+                for at in (0..length.0).step_by(256).map(BlockIndex) {
+                    let written =
+                        storage.write(at, Buffer::zeroed(blocks), WriteSync::Cached).await;
+                    assert_eq!(written, Ok(()), "{at:?}");
+                }
+                storage.flush().await.expect("flushed");
+            }
+        }
+    });
+    core.expect("it starts").join().expect("it ends well");
 }

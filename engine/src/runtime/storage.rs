@@ -9,6 +9,7 @@
 //! A device has all of its length from the start, and is opened exclusively in place of the lock:
 //! it cannot be mounted or formatted meanwhile. A discard in flight keeps it open, like a write.
 
+mod btrfs;
 mod device;
 
 use std::cell::Cell;
@@ -171,14 +172,19 @@ impl DirectStorage {
     }
 }
 
-/// Bytes free and in all of the file system that `file` is on.
-fn space_of(file: &OwnedFd) -> io::Result<(u64, u64)> {
+fn statfs(file: &impl AsRawFd) -> io::Result<libc::statfs> {
     // SAFETY: an all-zero statfs is a valid value.
     let mut answer: libc::statfs = unsafe { std::mem::zeroed() };
     // SAFETY: `answer` is a valid place for the answer.
     if unsafe { libc::fstatfs(file.as_raw_fd(), &raw mut answer) } != 0 {
         return Err(io::Error::last_os_error());
     }
+    Ok(answer)
+}
+
+/// Bytes free and in all of the file system that `file` is on.
+fn space_of(file: &OwnedFd) -> io::Result<(u64, u64)> {
+    let answer = statfs(file)?;
     let unit = u64::try_from(answer.f_bsize).unwrap_or(0);
     Ok((answer.f_bavail.saturating_mul(unit), answer.f_blocks.saturating_mul(unit)))
 }
@@ -337,6 +343,7 @@ fn open_file(path: &Path, options: &mut OpenOptions) -> Result<(File, FileProper
         device::length_bytes(&file).map_err(unknown)?
     } else if metadata.is_file() {
         lock(&file, path)?;
+        btrfs::disable_copy_on_write(&file, path);
         metadata.len()
     } else {
         let reason = "is not a regular file, nor a block device".to_owned();
