@@ -179,6 +179,7 @@ pub(crate) fn node_config(config: &ServerConfig, memory: memory::Budget) -> Node
             host_id: host_id(),
             timeouts: timeouts::ConnectionTimeouts::default(),
             request_bytes: memory.request_bytes(),
+            import_memory: basalt_admin::api::ImportMemory::of_node(memory.bytes),
             spool: spool::Spool::default(),
             throttle: throttle::Throttle::new(
                 config.cluster.as_ref().map_or(1, |all| all.nodes.len()),

@@ -6,6 +6,7 @@ mod buckets;
 mod errors;
 mod heal;
 mod identities;
+mod import_memory;
 mod pool_commands;
 mod remotes;
 mod services;
@@ -52,6 +53,7 @@ use crate::status::takeover::TakeoverCall;
 use crate::status::usage_cache::UsageCache;
 use crate::status::{NodeQueries, StatusQuery, degraded, pools};
 use bodies::AdminBody;
+pub use import_memory::ImportMemory;
 use signed::SignedAdminRequest;
 
 /// The admin API of one core.
@@ -74,8 +76,9 @@ pub struct AdminApi {
     /// The scheme and host of every webhook target, by name.
     pub endpoints: RefCell<BTreeMap<String, String>>,
     pub usage_cache: UsageCache,
-    /// Held while a thread encrypts or decrypts the body of an admin call.
-    pub key_derivation: Arc<Mutex<()>>,
+    /// Held while a thread encrypts, decrypts or measures the body of an admin call.
+    pub body_thread: Arc<Mutex<()>>,
+    pub import_memory: ImportMemory,
 }
 
 impl AdminApi {
@@ -122,7 +125,11 @@ impl AdminApi {
         }
         let form = authorize_body(&administrator, &asked, &target.query)?;
         let sent = AdminBody { headers, payload: administrator.payload.clone(), body, watch };
-        let body = self.carried(form, sent, &administrator.secret).await?;
+        let mut body = self.carried(form, sent, &administrator.secret).await?;
+        let _import = match form {
+            BodyFormat::Archive => Some(self.admit_import(&asked, &target.query, &mut body).await?),
+            _ => None,
+        };
         if form != BodyFormat::Nothing {
             administrator = self.administrator(&signed).await?;
             authorize_body(&administrator, &asked, &target.query)?;

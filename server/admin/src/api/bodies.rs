@@ -61,7 +61,7 @@ impl AdminApi {
             BodyFormat::Sealed => {
                 let (secret, body) = (secret.clone(), sent.read(BODY_BYTES_MAX).await?.into());
                 let work = move || encryption::decrypt_admin_body(secret.reveal(), body);
-                let unsealed = self.derive_key(work).await?;
+                let unsealed = self.run_in_turn(work).await?;
                 unsealed.map_err(|error| AdminError::because(Reason::BodyUnreadable, error).into())
             }
         }
@@ -69,11 +69,11 @@ impl AdminApi {
 
     /// Runs `work` on another thread, for one request of this core at a time. A client that disconnects cannot stop the
     /// thread, so the turn ends with the work and not with the request.
-    async fn derive_key<T: Send + 'static>(
+    pub(super) async fn run_in_turn<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
-        let turn = Arc::clone(&self.key_derivation).lock_owned().await;
+        let turn = Arc::clone(&self.body_thread).lock_owned().await;
         let (runtime, (finish, finished)) = (self.store.runtime().clone(), oneshot::channel());
         self.store.runtime().spawn(async move {
             drop(finish.send(runtime.spawn_blocking(work).await));
@@ -100,7 +100,7 @@ impl AdminApi {
             BodyFormat::Sealed => {
                 let secret = secret.clone();
                 let work = move || encryption::encrypt_admin_body(secret.reveal(), &document);
-                response::json(self.derive_key(work).await?)
+                response::json(self.run_in_turn(work).await?)
             }
         })
     }

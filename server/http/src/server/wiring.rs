@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use basalt_admin::api::AdminApi;
+use basalt_admin::api::{AdminApi, ImportMemory};
 use basalt_admin::bench::Probes;
 use basalt_admin::monitoring::{Metrics, Monitoring};
 use basalt_admin::status::usage_cache::UsageCache;
@@ -67,6 +67,7 @@ pub struct ServerSettings {
     pub timeouts: ConnectionTimeouts,
     /// What the requests of one core may hold in memory, apart from object data.
     pub request_bytes: u64,
+    pub import_memory: ImportMemory,
     pub spool: Spool,
     pub throttle: Throttle,
     /// The domains of virtual-hosted buckets.
@@ -105,7 +106,7 @@ impl Server {
         let audits = Rc::new(webhooks(node.part.clone()));
         let reports = Rc::new(webhooks(CoreShare { core: 0, cores: 1, ..node.part.clone() }));
         let api = s3_api(&auth, &settings, &configured, &node);
-        let administration = Rc::new(admin_api(&api, &settings, &node));
+        let administration = Rc::new(admin_api(&api, &settings, &configured, &node));
         store.payload_io().set_tier_transport(administration.tiers.carrier());
         let endpoint = Rc::clone(&api.objects.endpoint);
         let providers = basalt_transport::outbound::client(
@@ -214,7 +215,12 @@ fn s3_api(
     S3Api { auth: Rc::clone(auth), limit, events, replication, buckets, objects }
 }
 
-fn admin_api(api: &S3Api, settings: &basalt_settings::Settings, node: &NodeServices) -> AdminApi {
+fn admin_api(
+    api: &S3Api,
+    settings: &basalt_settings::Settings,
+    configured: &ServerSettings,
+    node: &NodeServices,
+) -> AdminApi {
     let (store, identities) = (&api.auth.store, &api.auth.identities);
     let client = RemoteClient {
         runtime: store.runtime().clone(),
@@ -260,6 +266,7 @@ fn admin_api(api: &S3Api, settings: &basalt_settings::Settings, node: &NodeServi
         probes: node.probes.clone(),
         endpoints: RefCell::default(),
         usage_cache: UsageCache::default(),
-        key_derivation: Arc::default(),
+        body_thread: Arc::default(),
+        import_memory: configured.import_memory.clone(),
     }
 }

@@ -218,3 +218,16 @@ fn who_may_see_no_bucket_is_refused_their_list() {
     attach(&world, ROOT, ("user", "ann"), "readonly").is_done();
     assert_eq!(list(ANN), 200);
 }
+
+#[test]
+fn a_small_archive_that_would_exhaust_the_memory_is_rejected_before_it_is_parsed() {
+    let (world, text) = (world(), format!(r#"{{"p":[{}0]}}"#, "0,".repeat(600_000)));
+    for (call, file) in
+        [("import-iam", "iam-assets/policies.json"), ("import-bucket-metadata", "lake/policy.json")]
+    {
+        let archive = basalt_admin::calls::archive::write([(file.to_owned(), text.clone().into())]);
+        let response = answer(&world, ROOT, ("PUT", call), &archive);
+        assert_eq!(response.status, 400, "{call}");
+        assert!(response.text().contains("Raise BASALT_MEMORY"), "{}", response.text());
+    }
+}

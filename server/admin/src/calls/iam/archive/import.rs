@@ -4,6 +4,7 @@
 //! Invariant: a failed item, which may have contained a denial, never widens a user's permissions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::pin::pin;
 
 use basalt_iam::identity::{AccessKey, DirectoryEntry, Group, User};
@@ -33,9 +34,30 @@ const NOT_IMPORTED: &str = "not-imported";
 /// The outcome of each item, grouped by madmin's names for the item kinds.
 #[derive(Debug, Default)]
 struct IamImportReport {
-    added: BTreeMap<&'static str, Vec<Value>>,
-    skipped: BTreeMap<&'static str, Vec<Value>>,
-    failed: BTreeMap<&'static str, Vec<Value>>,
+    added: ItemLists,
+    skipped: ItemLists,
+    failed: ItemLists,
+}
+
+/// A JSON object of lists. The items are kept as text, because a [`Value`] takes ten times the memory.
+#[derive(Debug, Default)]
+struct ItemLists(BTreeMap<&'static str, String>);
+
+impl ItemLists {
+    fn push(&mut self, kind: &'static str, item: &Value) {
+        let list = self.0.entry(kind).and_modify(|list| list.push(',')).or_default();
+        list.push_str(&item.to_string());
+    }
+}
+
+impl fmt::Display for ItemLists {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("{")?;
+        for (index, (kind, list)) in self.0.iter().enumerate() {
+            write!(f, r#"{}"{kind}":[{list}]"#, if index == 0 { "" } else { "," })?;
+        }
+        f.write_str("}")
+    }
 }
 
 impl IamImportReport {
@@ -48,11 +70,11 @@ impl IamImportReport {
         done: Result<()>,
     ) -> Result<()> {
         match done {
-            Ok(()) => self.added.entry(kind).or_default().push(item),
+            Ok(()) => self.added.push(kind, &item),
             // The reason stands with the name: clients show that alone.
             Err(Error::Refused(refusal)) => {
                 let failed = json!({ "name": format!("{name}: {refusal}") });
-                self.failed.entry(kind).or_default().push(failed);
+                self.failed.push(kind, &failed);
             }
             Err(error @ (Error::Failed(_) | Error::Aside(_))) => return Err(error),
         }
@@ -139,7 +161,7 @@ pub(crate) async fn read(context: &Context<'_>, archive: Vec<u8>) -> Result<Stri
     for (name, entry) in &documents.keys {
         match parse_key_expiration(entry.expiration.as_deref()) {
             Ok(Some(expires_ms)) if expires_ms <= context.now_ms => {
-                told.skipped.entry("serviceAccounts").or_default().push(name.as_str().into());
+                told.skipped.push("serviceAccounts", &name.as_str().into());
             }
             // Root has its user's name here, and it would be root's.
             _ if context.identities.is_root(&entry.parent)
@@ -163,15 +185,13 @@ pub(crate) async fn read(context: &Context<'_>, archive: Vec<u8>) -> Result<Stri
         told.note("serviceAccounts", name, name.into(), put)?;
     }
     let others = documents.of_others.iter().filter(|(name, _)| Dn::parse(name).is_none());
-    let others: Vec<Value> =
-        others.map(|(name, mapping)| json!({ name: [&mapping.policy] })).collect();
-    if !others.is_empty() {
-        told.skipped.insert("stsPolicies", others);
+    for (name, mapping) in others {
+        told.skipped.push("stsPolicies", &json!({ name: [&mapping.policy] }));
     }
     forget_vanished(context, &documents, &known).await?;
     context.publish().await?;
     let IamImportReport { added, skipped, failed } = told;
-    Ok(json!({"skipped": skipped, "removed": {}, "added": added, "failed": failed}).to_string())
+    Ok(format!(r#"{{"added":{added},"failed":{failed},"removed":{{}},"skipped":{skipped}}}"#))
 }
 
 async fn put_policy(context: &Context<'_>, name: &str, document: &Json) -> Result<()> {
