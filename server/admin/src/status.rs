@@ -19,7 +19,9 @@ mod usage;
 pub mod usage_cache;
 mod workers;
 
+use std::pin::pin;
 use std::rc::Rc;
+use std::time::Duration;
 
 use basalt_cluster::health::Overview;
 use basalt_cluster::shutdown::{Outcomes, ShutdownHandle, stop_all_nodes};
@@ -28,12 +30,15 @@ use basalt_engine::seam::Clock;
 use basalt_engine::units::DeploymentId;
 use basalt_iam::policy::action::Action;
 use basalt_store::Store;
-use futures_util::future::{LocalBoxFuture, join};
+use futures_util::future::{LocalBoxFuture, join, select};
 use serde_json::json;
 
 use crate::freeze::FreezeControl;
 use crate::metrics::MetricPages;
 use usage_cache::UsageCache;
+
+/// After this long, the heal status reports the last known usage, so that a hung drive does not delay it.
+const USAGE_WAIT_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum StatusQuery {
@@ -151,13 +156,13 @@ impl ClusterStatus {
             StatusQuery::Info => {
                 let nodes = self.overview.nodes.ask(places.all_nodes()).await;
                 // The rest is worth knowing when too few drives answer to say what there is.
-                let (used, region) =
-                    join(self.store.buckets().list_with_usage(), self.region()).await;
+                let (usage, region) = join(self.usage_cache.take(&self.store), self.region()).await;
                 let about = info::InfoInputs {
                     nodes: &nodes,
                     deployment: self.deployment,
                     region: region.as_deref(),
-                    used: used.as_deref().map_err(ToString::to_string),
+                    used: usage.failure.map_or(Ok(&usage.used[..]), |error| Err(error.to_string())),
+                    by_set: self.usage_cache.by_set(self.store.sets().indexes()),
                 };
                 let mut info = self.overview.look(|sets| info::message(places, sets, &about));
                 let reporter = self.metrics.activity_reporter();
@@ -173,7 +178,13 @@ impl ClusterStatus {
             }
             StatusQuery::Healing => {
                 let nodes = self.overview.nodes.ask(places.all_nodes()).await;
-                Ok(self.overview.look(|sets| healing::message(places, sets, &nodes)).to_string())
+                let limit = pin!(self.store.runtime().sleep(USAGE_WAIT_MAX));
+                select(pin!(self.usage_cache.take(&self.store)), limit).await;
+                let by_set = self.usage_cache.by_set(self.store.sets().indexes());
+                Ok(self
+                    .overview
+                    .look(|sets| healing::message(places, sets, &nodes, &by_set))
+                    .to_string())
             }
             StatusQuery::Degraded(query) => {
                 Ok(degraded::page(&self.store, places, query).await?.to_string())

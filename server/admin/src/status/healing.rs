@@ -1,9 +1,13 @@
 //! Builds the response to `mc admin heal` without a bucket: erasure sets, their drives, and which
 //! drives are healing. Drive healing starts automatically.
 
+use std::collections::BTreeMap;
+
 use basalt_cluster::health::SetState;
 use basalt_cluster::layout::DeploymentInventory;
 use basalt_cluster::peers::nodes::NodeState;
+use basalt_engine::units::SetIndex;
+use basalt_engine::usage::Usage;
 use serde_json::{Value, json};
 
 use super::drives;
@@ -12,6 +16,7 @@ pub(crate) fn message(
     places: &DeploymentInventory,
     sets: &[SetState],
     nodes: &[NodeState],
+    by_set: &BTreeMap<SetIndex, Usage>,
 ) -> Value {
     let away = places.all_nodes().zip(nodes).filter(|(_, state)| **state == NodeState::Away);
     let away: Vec<&str> = away.map(|(node, _)| places.endpoint(node)).collect();
@@ -29,8 +34,7 @@ pub(crate) fn message(
             "set_index": id,
             "heal_status": if set.healing() > 0 { "Healing" } else { "" },
             "heal_priority": "",
-            // What nothing counts.
-            "total_objects": 0,
+            "total_objects": by_set.get(&set.set).map_or(0, |usage| usage.objects),
             "disks": disks,
         })
     });

@@ -1,5 +1,7 @@
 //! Builds the response to `mc admin info`: nodes, drives, erasure sets and pools.
 
+use std::collections::BTreeMap;
+
 use basalt_cluster::health::{SetState, State, state_of};
 use basalt_cluster::layout::DeploymentInventory;
 use basalt_cluster::peers::nodes::NodeState;
@@ -21,6 +23,8 @@ pub(crate) struct InfoInputs<'a> {
     pub region: Option<&'a str>,
     /// The usage of each bucket, or why it is unavailable.
     pub used: Result<&'a [(Bucket, Usage)], String>,
+    /// The last known usage of each set.
+    pub by_set: BTreeMap<SetIndex, Usage>,
 }
 
 pub(crate) fn message(
@@ -50,7 +54,7 @@ pub(crate) fn message(
         "usage": usage,
         "backend": backend(places, sets),
         "servers": servers,
-        "pools": pools(places, sets),
+        "pools": pools(places, sets, &about.by_set),
     })
 }
 
@@ -117,9 +121,14 @@ fn backend(places: &DeploymentInventory, sets: &[SetState]) -> Value {
 }
 
 /// By pool, then by set, numbers as text.
-fn pools(places: &DeploymentInventory, sets: &[SetState]) -> Value {
+fn pools(
+    places: &DeploymentInventory,
+    sets: &[SetState],
+    by_set: &BTreeMap<SetIndex, Usage>,
+) -> Value {
     let set = |number: usize, id: usize| {
         let known = state_of(sets, SetIndex(number as u16));
+        let usage = by_set.get(&SetIndex(number as u16)).copied().unwrap_or_default();
         let sum = |figure: fn(&DriveStatus) -> u64| -> u64 {
             known.map_or(0, |set| set.drives.iter().map(|(_, drive)| figure(drive)).sum())
         };
@@ -133,11 +142,10 @@ fn pools(places: &DeploymentInventory, sets: &[SetState]) -> Value {
             "rawUsage": sum(drives::used_bytes),
             "rawCapacity": sum(|drive| drive.capacity_bytes),
             "healDisks": known.map_or(0, SetState::healing),
-            // What nothing counts by set.
-            "usage": 0,
-            "objectsCount": 0,
-            "versionsCount": 0,
-            "deleteMarkersCount": 0,
+            "usage": usage.bytes,
+            "objectsCount": usage.objects,
+            "versionsCount": usage.versions + usage.markers,
+            "deleteMarkersCount": usage.markers,
         })
     };
     let pools = places.pools.iter().enumerate().map(|(index, pool)| {

@@ -1,3 +1,5 @@
+use std::collections::BTreeMap;
+
 use basalt_cluster::health::SetState;
 use basalt_cluster::health::testing::{drawn, set};
 use basalt_cluster::layout::DeploymentInventory;
@@ -40,8 +42,28 @@ fn sets() -> Vec<SetState> {
 
 fn info(places: &DeploymentInventory, sets: &[SetState], nodes: &[NodeState]) -> Value {
     let (deployment, region, used) = (DeploymentId(7), Some("eu-west-1"), used());
-    let about = super::info::InfoInputs { nodes, deployment, region, used: Ok(&used) };
+    let about =
+        super::info::InfoInputs { nodes, deployment, region, used: Ok(&used), by_set: by_set() };
     super::info::message(places, sets, &about)
+}
+
+/// Only the last set has objects. It also has rows of a deleted bucket.
+fn by_set() -> BTreeMap<SetIndex, Usage> {
+    let (cache, (bucket, usage)) = (UsageCache::default(), used().remove(0));
+    let last = BTreeMap::from([(bucket.incarnation, usage), (Incarnation(9), usage)]);
+    cache.sum(Ok(vec![bucket]), vec![Ok([].into()), Ok([].into()), Ok(last)], WallMs(0));
+    cache.by_set((0..3).map(SetIndex))
+}
+
+#[test]
+fn each_set_reports_its_own_objects() {
+    let nodes = [serving(&[]), NodeState::Away];
+    let pool = &info(&places(2), &sets(), &nodes)["pools"]["1"];
+    let fields = ["usage", "objectsCount", "versionsCount", "deleteMarkersCount"];
+    assert_eq!(fields.map(|name| pool["0"][name].clone()), [0; 4]);
+    assert_eq!(fields.map(|name| pool["1"][name].clone()), [700, 3, 7, 2]);
+    let healing = super::healing::message(&places(2), &sets(), &nodes, &by_set());
+    assert_eq!(healing["sets"][2]["total_objects"], 3);
 }
 
 fn used() -> Vec<(Bucket, Usage)> {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use basalt_engine::seam::{Clock, WallMs};
-use basalt_engine::units::Incarnation;
+use basalt_engine::units::{Incarnation, SetIndex};
 use basalt_engine::usage::Usage;
 use basalt_store::{Bucket, Error, Result, Store};
 use futures_util::future::{join, join_all};
@@ -37,6 +37,17 @@ impl UsageCache {
         let sets = join_all(store.sets().indexes().map(|set| buckets.usage_of_set(set)));
         let (buckets, sets) = join(buckets.list(), sets).await;
         self.sum(buckets, sets, store.runtime().wall())
+    }
+
+    /// The last known usage of each of the `sets` in use, over all buckets.
+    pub(super) fn by_set(&self, sets: impl Iterator<Item = SetIndex>) -> BTreeMap<SetIndex, Usage> {
+        let last = self.0.borrow();
+        let total = |(at, set)| {
+            let (_, usages) = last.sets.get(&at)?;
+            let parts = last.buckets.iter().filter_map(|bucket| usages.get(&bucket.incarnation));
+            Some((set, parts.fold(Usage::default(), |sum, part| sum.plus(*part))))
+        };
+        sets.enumerate().filter_map(total).collect()
     }
 
     pub fn sum(
