@@ -352,7 +352,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let minio = takeover::attach(&runtime, &shared, &store, peers.clone(), &mailbox);
     let adjusted = Rc::new(RefCell::new(shared.config.adjustable.clone()));
     upgrade::refuse_earlier_releases(&store, &shared.reach);
-    let runner = Runner::new(runtime.clone());
+    let runner = Runner::new(runtime.clone()).with_connectivity(nodes.connectivity());
     start_drive_workers(&runner, &hosts, &store.for_records(), &shared, peers.as_ref(), &adjusted);
     if let Some(peers) = &peers {
         peers.connect_all(&[ChannelKind::Steps, ChannelKind::Payload]);

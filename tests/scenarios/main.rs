@@ -12,6 +12,7 @@ mod durability;
 mod generation_changes;
 mod many_versions;
 mod missing_set;
+mod partitions;
 mod paused_nodes;
 mod purge;
 mod races;

@@ -153,6 +153,16 @@ impl Network {
         Ok(())
     }
 
+    /// The nodes that `node` is connected to, if `from` can ask it.
+    pub fn connections_of(&self, from: usize, node: usize) -> Option<impl Iterator<Item = usize>> {
+        let is_connected = move |to: &usize| {
+            let link = &self.links[&(node, *to)];
+            link.up.get() || link.suspect.get()
+        };
+        let responds = from == node || self.links[&(from, node)].up.get();
+        responds.then(|| self.others(node).filter(is_connected))
+    }
+
     /// Whether the node cannot be asked, but may be back in a moment.
     pub fn may_return(&self, pair: (usize, usize)) -> bool {
         let link = &self.links[&pair];

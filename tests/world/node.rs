@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_cluster::connectivity::Connectivity;
 use basalt_cluster::core_assignment;
 use basalt_cluster::format::{LayoutMismatch, Plan};
 use basalt_cluster::positions::{SetPositions, deployment_ownership};
@@ -214,15 +215,28 @@ impl Node {
         let node = Self { number, cores, stores, hosts };
         node.start_workers(machine, &owners);
         if machine.syncs_records {
-            node.start_record_sync(nodes, reach);
+            node.start_record_sync(machine, nodes, reach);
         }
         Ok(node)
     }
 
-    fn start_record_sync(&self, nodes: Vec<Vec<NodeIndex>>, reach: Reachability) {
+    fn runner(&self, machine: &Machine, core: &SimRuntime) -> Runner {
+        let (network, here) = (machine.wires.fleet.network.clone(), self.number);
+        Runner::new(core.clone()).with_connectivity(Connectivity::new(move |node| {
+            let others = network.connections_of(here, node.0.into());
+            std::future::ready(others.map(|all| all.map(|node| NodeIndex(node as u16)).collect()))
+        }))
+    }
+
+    fn start_record_sync(
+        &self,
+        machine: &Machine,
+        nodes: Vec<Vec<NodeIndex>>,
+        reach: Reachability,
+    ) {
         let (core, store) = (&self.cores[0], self.stores[0].for_records());
-        let ownership = deployment_ownership(&store, nodes, NodeIndex(self.number as u16));
-        let runner = Runner::new(core.clone());
+        let runner = self.runner(machine, core);
+        let ownership = deployment_ownership(&runner, &store, nodes, NodeIndex(self.number as u16));
         core.spawn(record_sync::task(
             (&runner, ownership),
             &store,
@@ -245,7 +259,7 @@ impl Node {
             let nodes = machine.wires.fleet.seats.of_set(set);
             let seats = SetPositions::new(nodes, NodeIndex(self.number as u16));
             let (core, store) = (&self.cores[core], self.stores[core].for_records());
-            let workers = SetWorkers::new(&Runner::new(core.clone()), &store, set, seats);
+            let workers = SetWorkers::new(&self.runner(machine, core), &store, set, seats);
             core.spawn(workers.healing());
             core.spawn(workers.orphan_sweep());
             core.spawn(workers.relocation_sweep());

@@ -5,6 +5,7 @@
 //! [`runner`]. [`peers`] connects to the other nodes, and [`health`] reports the state of all sets.
 //! [`takeover`] fences, reads and returns the drives of a MinIO deployment.
 
+pub mod connectivity;
 pub mod core_assignment;
 pub mod drives;
 pub mod format;

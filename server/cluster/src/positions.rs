@@ -7,7 +7,8 @@ use basalt_engine::units::{DriveIndex, Key, SET_DRIVES_MAX, SetIndex};
 use basalt_net::node::NodeIndex;
 use basalt_store::Store;
 
-use crate::runner::Ownership;
+use crate::connectivity::SetView;
+use crate::runner::{Ownership, Runner};
 
 /// An odd multiplier that spreads the bits of a hash: 2^64 divided by the golden ratio.
 const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -43,23 +44,33 @@ impl SetPositions {
         drives.filter(|(_, node)| **node == self.here).map(|(drive, _)| drive).collect()
     }
 
-    /// Gives work to the node that has the first online drive of `set`.
-    pub fn ownership(&self, store: &Store, set: SetIndex) -> Ownership {
-        let (store, positions) = (store.clone(), self.clone());
-        Ownership::when(async move || owns_first_online_drive(&store, set, &positions).await)
+    /// Gives work to the node that has the first online drive of `set`, unless that node is cut off.
+    pub fn ownership(&self, runner: &Runner, store: &Store, set: SetIndex) -> Ownership {
+        self.ownership_from(0, runner, store, set)
     }
 
     /// As [`Self::ownership`], but set N starts the search at its Nth drive, so that sets on the same
     /// nodes have different owners.
-    pub fn spread_ownership(&self, store: &Store, set: SetIndex) -> Ownership {
+    pub fn spread_ownership(&self, runner: &Runner, store: &Store, set: SetIndex) -> Ownership {
         if self.are_all_here() {
             return Ownership::Local;
         }
-        let (store, own, start) = (store.clone(), self.drives(), usize::from(set.0) % self.count());
+        self.ownership_from(usize::from(set.0) % self.count(), runner, store, set)
+    }
+
+    fn ownership_from(
+        &self,
+        start: usize,
+        runner: &Runner,
+        store: &Store,
+        set: SetIndex,
+    ) -> Ownership {
+        let (store, own, connectivity) = (store.clone(), self.clone(), runner.connectivity());
         Ownership::when(async move || {
-            let online = online_drives(&store, set).await;
-            let first = online.iter().min_by_key(|drive| usize::from(drive.0) < start);
-            first.is_some_and(|drive| own.contains(drive))
+            own.are_all_here()
+                || connectivity
+                    .is_owner(&view(&store, set, &own.nodes, own.here, start).await)
+                    .await
         })
     }
 
@@ -78,17 +89,28 @@ impl SetPositions {
     }
 }
 
-/// Whether the first drive of the set that answers is on this node.
-async fn owns_first_online_drive(store: &Store, set: SetIndex, positions: &SetPositions) -> bool {
-    if positions.are_all_here() {
-        return true;
-    }
-    first_online_drive(store, set).await.is_some_and(|first| positions.drives().contains(first))
+/// Queries the drives of `set`, which are on `nodes`. The order of preference begins at position `start`.
+async fn view(
+    store: &Store,
+    set: SetIndex,
+    nodes: &[NodeIndex],
+    here: NodeIndex,
+    start: usize,
+) -> SetView {
+    let drives = online_drives(store, set).await;
+    let nodes_where = |is_online| {
+        let positions = (start..nodes.len()).chain(0..start);
+        let matching = positions.filter(|at| drives.contains(DriveIndex(*at as u8)) == is_online);
+        matching.map(|at| nodes[at]).collect()
+    };
+    let write_quorum = store.sets().quorums(set).accept;
+    SetView { here, online: nodes_where(true), offline: nodes_where(false), write_quorum }
 }
 
-/// Gives work for the whole deployment to the node that has its first online drive. `nodes` has the
+/// Gives work for the whole deployment to the owner of the first set that has an online drive. `nodes` has the
 /// node of each drive, by set and then by position.
 pub fn deployment_ownership(
+    runner: &Runner,
     store: &Store,
     nodes: Vec<Vec<NodeIndex>>,
     here: NodeIndex,
@@ -96,10 +118,15 @@ pub fn deployment_ownership(
     if nodes.iter().flatten().all(|node| *node == here) {
         return Ownership::Local;
     }
-    let store = store.clone();
+    let (store, connectivity) = (store.clone(), runner.connectivity());
     Ownership::when(async move || {
-        let first = first_online_drive_of_deployment(&store).await;
-        first.is_some_and(|(set, drive)| nodes[usize::from(set.0)][usize::from(drive.0)] == here)
+        for set in store.sets().indexes() {
+            let view = view(&store, set, &nodes[usize::from(set.0)], here, 0).await;
+            if !view.online.is_empty() {
+                return connectivity.is_owner(&view).await;
+            }
+        }
+        false
     })
 }
 
@@ -170,11 +197,13 @@ mod tests {
     #[test]
     fn one_node_owns_the_deployments_work_whichever_sets_are_offline() {
         let test = TestStore::grown(1);
+        let runner = Runner::new(test.runtime.clone());
         let nodes = [[0; 4], [1, 2, 1, 2], [3; 4]].map(|set| set.map(NodeIndex).to_vec());
         for (offline, owner) in [(0, 0), (3, 0), (4, 1), (5, 2), (8, 3)] {
             test.mailbox.off.replace((0..offline).map(DriveIndex).collect());
             for here in 0..4 {
-                let ownership = deployment_ownership(&test.store, nodes.to_vec(), NodeIndex(here));
+                let ownership =
+                    deployment_ownership(&runner, &test.store, nodes.to_vec(), NodeIndex(here));
                 let check = async move { ownership.is_owner().await };
                 let is_owner = test.simulation.block_on(&test.runtime, check);
                 assert_eq!(is_owner, here == owner, "node {here}, {offline} drives offline");

@@ -20,6 +20,7 @@ use basalt_engine::handle::RuntimeHandle;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 
+use crate::connectivity::Connectivity;
 pub use context::{Context, Ownership, Reporter};
 pub use pacing::{Budget, Next, Schedule, Setting, SettingWatch};
 pub use status::{Progress, Scope, WorkerState, WorkerStatus};
@@ -70,11 +71,25 @@ pub trait Worker: 'static {
 pub struct Runner {
     runtime: RuntimeHandle,
     workers: Rc<RefCell<Vec<Reporter>>>,
+    connectivity: Connectivity,
 }
 
 impl Runner {
     pub fn new(runtime: impl Into<RuntimeHandle>) -> Self {
-        Self { runtime: runtime.into(), workers: Rc::default() }
+        Self {
+            runtime: runtime.into(),
+            workers: Rc::default(),
+            connectivity: Connectivity::default(),
+        }
+    }
+
+    /// Lets ownership checks pass over nodes that are cut off.
+    pub fn with_connectivity(self, connectivity: Connectivity) -> Self {
+        Self { connectivity, ..self }
+    }
+
+    pub(crate) fn connectivity(&self) -> Connectivity {
+        self.connectivity.clone()
     }
 
     pub fn statuses(&self) -> Vec<WorkerStatus> {

@@ -123,7 +123,7 @@ impl SetWorkers {
     }
 
     fn one_node(&self) -> Ownership {
-        self.positions.ownership(&self.store, self.set)
+        self.positions.ownership(&self.runner, &self.store, self.set)
     }
 
     fn task<W: Worker>(

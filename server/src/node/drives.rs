@@ -156,8 +156,12 @@ fn start_set_services(
         }
         let set = SetIndex(index as u16);
         let positions = || SetPositions::new(nodes[index].clone(), here);
-        server.replicator().start_for_set(runner, set, positions().spread_ownership(store, set));
-        let ownership = positions().ownership(store, set);
+        server.replicator().start_for_set(
+            runner,
+            set,
+            positions().spread_ownership(runner, store, set),
+        );
+        let ownership = positions().ownership(runner, store, set);
         let adjusted = Rc::clone(adjusted);
         let pace = Setting::new(move || adjusted.borrow().expiry);
         basalt_services::events::start(runner, ownership.clone(), store, set, &server.notifier());
@@ -181,7 +185,8 @@ pub(super) fn start_deployment_workers(
         return;
     }
     let here = shared.config.this();
-    let ownership = deployment_ownership(store, distributed::nodes(&shared.config, here), here);
+    let ownership =
+        deployment_ownership(runner, store, distributed::nodes(&shared.config, here), here);
     store.runtime().spawn(record_sync::task(
         (runner, ownership.clone()),
         &store.for_records(),
@@ -202,7 +207,8 @@ fn start_deployment_services(
         return;
     }
     let here = shared.config.this();
-    let ownership = deployment_ownership(store, distributed::nodes(&shared.config, here), here);
+    let ownership =
+        deployment_ownership(runner, store, distributed::nodes(&shared.config, here), here);
     let ldap = ownership.clone();
     store
         .runtime()

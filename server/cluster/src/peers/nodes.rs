@@ -1,7 +1,10 @@
 //! One core's view of the deployment's nodes: their connection state and the status that they
 //! report to admin calls.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::pin::pin;
+use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::runtime::GlommioRuntime;
@@ -13,6 +16,7 @@ use basalt_net::wire::message::{
 use futures_util::future::{Either, join_all, select};
 
 use super::connection::NodePeers;
+use crate::connectivity::Connectivity;
 
 /// How long a node may take to say how it is.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -117,6 +121,20 @@ impl Nodes {
     /// Queries the status of each of `nodes`.
     pub async fn ask(&self, nodes: impl Iterator<Item = NodeIndex>) -> Vec<NodeState> {
         join_all(nodes.map(|node| self.ask_one(node))).await
+    }
+
+    /// A node that does not respond in time counts with its last response, so that one late reply moves no work.
+    pub fn connectivity(&self) -> Connectivity {
+        let (nodes, last) = (self.clone(), Rc::new(RefCell::new(BTreeMap::new())));
+        Connectivity::new(move |node| {
+            let (nodes, last) = (nodes.clone(), Rc::clone(&last));
+            async move {
+                if let NodeState::Serving(description) = nodes.ask_one(node).await {
+                    last.borrow_mut().insert(node, description.connected);
+                }
+                last.borrow().get(&node).cloned()
+            }
+        })
     }
 
     async fn ask_one(&self, node: NodeIndex) -> NodeState {

@@ -1,5 +1,5 @@
 //! The daily comparison of a set's drives, which finds keys that they hold differently without knowing it. Of several
-//! nodes, the one with the first drive that answers runs it.
+//! nodes, the set's owner runs it.
 //!
 //! The time of the last comparison and the position of the current one are stored on the set, so restarts neither
 //! postpone a comparison nor send it back to its beginning.
