@@ -64,7 +64,7 @@ pub use options::Options;
 const REST_MAX: Duration = Duration::from_secs(400);
 /// Nodes that serve and hear each other are connected within this.
 const LINKS_STAND: Duration = Duration::from_secs(4);
-/// Steps of one run; far above what the longest takes.
+/// Steps of one run for every eight nodes. A run that takes more is stuck in a loop.
 const STEPS_MAX: u64 = 60_000_000;
 
 /// What a run came to.
@@ -163,7 +163,7 @@ fn run_script(
     let told = Told(format!("{options:?}"));
     let quiet = options.faults.is_empty();
     let simulation = Simulation::new(seed);
-    simulation.set_step_budget(STEPS_MAX);
+    simulation.set_step_budget(STEPS_MAX * options.nodes.div_ceil(8) as u64);
     let root = simulation.group();
     let shared = Shared::new(options.workload.clone(), options.nodes);
     let wires = wires(&root, &options, &shared, tamper);
