@@ -94,10 +94,10 @@ struct ImportedUser<'a> {
 /// Answers what was done.
 pub(crate) async fn read(context: &Context<'_>, archive: Vec<u8>) -> Result<String> {
     let documents = context.spawn_blocking(move || Documents::read(&archive)).await??;
-    let mut told = IamImportReport::default();
+    let mut report = IamImportReport::default();
     for (name, document) in &documents.policies {
         let put = put_policy(context, name, document).await;
-        told.note("policies", name, name.as_str().into(), put)?;
+        report.note("policies", name, name.as_str().into(), put)?;
     }
     let known: BTreeSet<String> =
         policies::all_policy_documents(context).await?.into_keys().collect();
@@ -105,7 +105,7 @@ pub(crate) async fn read(context: &Context<'_>, archive: Vec<u8>) -> Result<Stri
         let (mut names, unknown): (Vec<String>, Vec<String>) =
             mapping.names().map(str::to_owned).partition(|name| known.contains(name));
         if unknown.is_empty() {
-            return told.note(kind, name, json!({ name: &names }), Ok(())).map(|()| Some(names));
+            return report.note(kind, name, json!({ name: &names }), Ok(())).map(|()| Some(names));
         }
         // Any other stood for nothing there either.
         if unknown.iter().any(|name| documents.policies.contains_key(name)) {
@@ -113,7 +113,12 @@ pub(crate) async fn read(context: &Context<'_>, archive: Vec<u8>) -> Result<Stri
         }
         let message =
             format!("The policies {unknown:?} do not exist; attaching only {names:?}.").into();
-        told.note(kind, name, Value::Null, Err(AdminError { message, ..no_such_policy() }.into()))?;
+        report.note(
+            kind,
+            name,
+            Value::Null,
+            Err(AdminError { message, ..no_such_policy() }.into()),
+        )?;
         Ok(Some(names).filter(|names| !names.is_empty()))
     };
     let mut of_groups = BTreeMap::new();
@@ -143,14 +148,14 @@ pub(crate) async fn read(context: &Context<'_>, archive: Vec<u8>) -> Result<Stri
             person.groups.extend(put.is_ok().then_some(name.as_str()));
             person.lacks_group |= put.is_err();
         }
-        told.note("groups", name, name.as_str().into(), put)?;
+        report.note("groups", name, name.as_str().into(), put)?;
     }
     let put = people
         .iter()
         .map(|(name, person)| async { (*name, put_person(context, name, person).await) });
     let mut done = pin!(stream::iter(put).buffered(ITEMS_AT_ONCE));
     while let Some((name, put)) = done.next().await {
-        told.note("users", name, name.into(), put)?;
+        report.note("users", name, name.into(), put)?;
     }
     // Of groups that are not in the archive themselves.
     let groups = of_groups.into_iter().filter_map(|(name, held)| Some((name, true, held?)));
@@ -161,13 +166,13 @@ pub(crate) async fn read(context: &Context<'_>, archive: Vec<u8>) -> Result<Stri
     for (name, entry) in &documents.keys {
         match parse_key_expiration(entry.expiration.as_deref()) {
             Ok(Some(expires_ms)) if expires_ms <= context.now_ms => {
-                told.skipped.push("serviceAccounts", &name.as_str().into());
+                report.skipped.push("serviceAccounts", &name.as_str().into());
             }
             // Root has its user's name here, and it would be root's.
             _ if context.identities.is_root(&entry.parent)
                 && documents.users.contains_key(&entry.parent) =>
             {
-                told.note(
+                report.note(
                     "serviceAccounts",
                     name,
                     name.as_str().into(),
@@ -182,15 +187,15 @@ pub(crate) async fn read(context: &Context<'_>, archive: Vec<u8>) -> Result<Stri
     });
     let mut done = pin!(stream::iter(put).buffered(ITEMS_AT_ONCE));
     while let Some((name, put)) = done.next().await {
-        told.note("serviceAccounts", name, name.into(), put)?;
+        report.note("serviceAccounts", name, name.into(), put)?;
     }
     let others = documents.of_others.iter().filter(|(name, _)| Dn::parse(name).is_none());
     for (name, mapping) in others {
-        told.skipped.push("stsPolicies", &json!({ name: [&mapping.policy] }));
+        report.skipped.push("stsPolicies", &json!({ name: [&mapping.policy] }));
     }
     forget_vanished(context, &documents, &known).await?;
     context.publish().await?;
-    let IamImportReport { added, skipped, failed } = told;
+    let IamImportReport { added, skipped, failed } = report;
     Ok(format!(r#"{{"added":{added},"failed":{failed},"removed":{{}},"skipped":{skipped}}}"#))
 }
 
