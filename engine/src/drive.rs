@@ -14,6 +14,7 @@
 //! - An unreadable index page fails only the requests that need it, so the drive never votes on a
 //!   key whose state it cannot read.
 
+mod backpressure;
 mod checkpointing;
 mod compaction;
 mod deferred_segments;
@@ -38,9 +39,11 @@ mod rebuild;
 mod salvage;
 mod scan;
 mod scrub;
+mod segment_drain;
 mod segment_writer;
 mod staging;
 mod superblock_writer;
+mod survey;
 mod truncation;
 mod verify;
 
@@ -79,12 +82,14 @@ use superblock_writer::SuperblockWriter;
 use truncation::TruncationCheck;
 
 pub use fast_path::{FastPathResult, PendingReply};
+pub use free_space::SegmentSpace;
 pub use opening::FormatOptions;
 pub use read_leases::READ_GRACE_PERIOD;
 pub use rebuild::{KeyRange, LostRanges, Peers, RebuildReport};
 pub use salvage::SalvageProgress;
 pub use scan::Selection;
 pub use scrub::{CorruptShard, ScrubOutcome, ScrubRate};
+pub use staging::{SPOOL_KEY_NAME, STAGING_RENEWAL};
 
 /// How often a drive that closes looks whether all is over.
 const CLOSE_POLL: Duration = Duration::from_millis(5);
@@ -177,11 +182,12 @@ impl<R: Runtime, S: Storage> Drop for Drive<R, S> {
 impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Checks that the drive is still at its path and that the superblock has its id. Fails once
     /// the drive is fenced.
-    pub async fn probe(&self) -> Result<()> {
+    pub async fn probe(self: &Rc<Self>) -> Result<()> {
         self.journal.check()?;
         self.storage.probe().await?;
-        self.space.follow_capacity(self).await;
-        self.superblock_writer.check(&self.state, self.id()).await
+        self.superblock_writer.check(&self.state, self.id()).await?;
+        self.space.maintain(self).await;
+        Ok(())
     }
 
     /// Whether the drive is in format 1 and no map has triggered its upgrade yet.
@@ -218,6 +224,16 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Memory that the index takes, about.
     pub fn index_memory_bytes(&self) -> u64 {
         self.state.borrow().index.memory_bytes()
+    }
+
+    /// Unlike the status, this counts whole segments, and so shows what compaction has done.
+    pub fn segment_space(&self) -> SegmentSpace {
+        let mut state = self.state.borrow_mut();
+        state.segments.collect(self.journal.durable_reached());
+        SegmentSpace {
+            total_bytes: state.segments.capacity().bytes(),
+            empty_bytes: state.headroom().bytes(),
+        }
     }
 
     /// Whether a checkpoint or a merge is under way.

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use crate::buffer::{Buffer, SharedBuffer};
 use crate::error::Result;
+use crate::format::Extent;
 use crate::units::{BlockCount, BlockIndex};
 
 /// Nanoseconds of a clock that never goes back, from an arbitrary start.
@@ -100,6 +101,8 @@ pub struct Geometry {
     pub length: BlockCount,
     /// Blocks that [`Storage::grow`] can reach, as of the last [`Storage::free`].
     pub length_max: BlockCount,
+    /// The part of `length` that has no space reserved, as of the last [`Storage::free`].
+    pub unreserved: BlockCount,
     /// Whether [`Storage::discard`] does anything.
     pub discards: bool,
 }
@@ -134,6 +137,27 @@ pub trait Storage: 'static {
     /// must not be written until the future resolves.
     fn discard(&self, at: BlockIndex, length: BlockCount) -> impl Future<Output = Result<()>>;
 
+    /// Whether [`Self::unreserve`] is supported. Such a storage does not discard.
+    fn is_sparse(&self) -> bool {
+        false
+    }
+
+    /// Like [`Self::discard`], and gives the blocks' space back to the file system. A later write to
+    /// them fails if the file system is full.
+    fn unreserve(&self, _range: Extent) -> impl Future<Output = Result<()>> {
+        std::future::ready(Ok(()))
+    }
+
+    /// Reserves space for the blocks, without changing their content.
+    fn reserve(&self, _range: Extent) -> impl Future<Output = Result<()>> {
+        std::future::ready(Ok(()))
+    }
+
+    /// The ranges that have no space reserved.
+    fn unreserved(&self) -> impl Future<Output = Result<Vec<Extent>>> {
+        std::future::ready(Ok(Vec::new()))
+    }
+
     /// Whether what the operator sees at the drive's place is still this storage: fails when the
     /// directory was renamed, deleted or replaced.
     fn probe(&self) -> impl Future<Output = Result<()>>;
@@ -142,6 +166,6 @@ pub trait Storage: 'static {
     /// already submitted to the device may still complete.
     fn give_up(&self) {}
 
-    /// Blocks that are free for growth below `length_max`, as the machine sees it now.
+    /// Blocks that growth and reservations can still get, as the machine sees it now.
     fn free(&self) -> impl Future<Output = Result<BlockCount>>;
 }

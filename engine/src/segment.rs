@@ -1,23 +1,32 @@
-//! The segments of a drive: large regions, filled append-only and reclaimed whole.
+//! The segments of a drive: large regions that are filled in order. The space of a deleted shard
+//! is reused in place ([`holes`]); other dead space is reclaimed by emptying its segment.
 //!
 //! This state is not persisted. The counts of the index and its manifest record the live data; from
 //! them [`Segments::take_over`] derives everything when a drive opens, and resumes filling segments
 //! after their last live byte, so that a kill leaks no space.
 //!
 //! Invariants:
-//! - Blocks are reused only when nothing in their segment is live, no read of it is in flight, no
-//!   write into it failed, and the mutation that freed it is durable.
+//! - Blocks are reused only when all earlier reads of their segment have ended,
+//!   no write into it failed, and the mutation that freed them is durable.
 //! - An extent lies within one segment. Segments that do not exist yet (`max` counts those that
 //!   growth can reach) are never handed out.
 //! - A truncated storage lacks segments in which something is live. They stay allocated, also after
 //!   the storage has grown back, until everything in them is released.
 
-use std::collections::BTreeSet;
+mod holes;
+mod provisioning;
+mod selection;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::checksum::{RUN_BLOCKS, extent_blocks};
 use crate::error::{Error, Result};
 use crate::format::Extent;
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex};
+use holes::Holes;
+
+pub(crate) use provisioning::Provision;
+pub(crate) use selection::{Effort, Victim};
 
 /// A class of data with similar lifetime. Each class appends to its own segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,8 +39,10 @@ pub(crate) enum Stream {
     Index = 2,
     /// Long runs of the index, which last, and the second copies of manifests.
     Merged = 3,
+    /// Chunks of slow uploads. They cannot be moved, and last only minutes.
+    Spool = 4,
 }
-const STREAMS: usize = 4;
+const STREAMS: usize = 5;
 
 /// A segment behind whose last live byte less than this part of it is free is not filled up.
 const WORTH_FILLING: u64 = 16;
@@ -52,16 +63,12 @@ struct Segment {
     open: bool,
     /// What lives in it is moved elsewhere: nothing is added.
     draining: bool,
-}
-
-impl Segment {
-    /// Whether it is worth emptying: less than half of its `length` lives, or `dead` has died. What was never filled may
-    /// stay empty wherever its content goes.
-    fn is_sparse(&self, length: BlockCount, dead: BlockCount) -> bool {
-        let taken = self.open || self.spoiled || self.draining;
-        let has_died = self.live_bytes + dead.bytes() <= BlockCount(self.filled).bytes();
-        !taken && self.live_bytes > 0 && (self.live_bytes * 2 < length.bytes() || has_died)
-    }
+    /// The file system has not reserved all of its blocks.
+    unreserved: bool,
+    /// Dead bytes that a copy of its content would have too.
+    padding_bytes: u32,
+    /// Counts allocations and releases, and wraps around.
+    changes: u32,
 }
 
 /// The result of an allocation.
@@ -84,7 +91,7 @@ pub(crate) struct Segments {
     existing: usize,
     /// Segments that do not exist, and are allocated nevertheless.
     truncated: BTreeSet<usize>,
-    /// Segments that growth can reach, those that exist included.
+    /// Segments that the storage has space for, those in use included.
     max: usize,
     empty: BTreeSet<usize>,
     /// Closed segments with room behind their last live byte.
@@ -95,6 +102,16 @@ pub(crate) struct Segments {
     emptied: BTreeSet<usize>,
     discarding: Option<usize>,
     open: [Option<usize>; STREAMS],
+    /// Empty segments whose space has gone back to the file system. Only growth makes them usable.
+    returned: BTreeSet<usize>,
+    /// See [`provisioning`].
+    is_thin: bool,
+    holes: Holes,
+    /// By segment, the extents that become holes once they may be reused.
+    freed: BTreeMap<usize, Vec<Extent>>,
+    /// Segments that may have holes which are not listed.
+    unsurveyed: BTreeSet<usize>,
+    live_bytes: u64,
 }
 
 impl Segments {
@@ -112,10 +129,16 @@ impl Segments {
             emptied: BTreeSet::new(),
             discarding: None,
             open: [None; STREAMS],
+            returned: BTreeSet::new(),
+            is_thin: false,
+            holes: Holes::default(),
+            freed: BTreeMap::new(),
+            unsurveyed: BTreeSet::new(),
+            live_bytes: 0,
         }
     }
 
-    /// The storage now has `length` blocks and can be grown to `length_max`.
+    /// The storage now has `length` blocks and can get space for `length_max`.
     pub(crate) fn set_capacity(&mut self, length: BlockCount, length_max: BlockCount) {
         let segments =
             |blocks: BlockCount| (blocks.0.saturating_sub(self.start.0) / self.length.0) as usize;
@@ -128,7 +151,7 @@ impl Segments {
             }
         }
         self.existing = self.existing.max(segments(length));
-        self.max = segments(length_max).max(self.existing);
+        self.max = segments(length_max).max(self.provisioned());
     }
 
     /// Length of the storage with `count` more segments than now, within what growth can reach.
@@ -159,8 +182,10 @@ impl Segments {
         let filled = at.0 + 1 - self.start_of(index).0;
         let segment = &mut self.table[index];
         segment.live_bytes += bytes;
+        self.live_bytes += bytes;
         segment.filled = segment.filled.max(filled);
         self.empty.remove(&index);
+        self.unsurveyed.insert(index);
         Ok(())
     }
 
@@ -204,18 +229,18 @@ impl Segments {
             return Err(Error::Limit { what: "extent length in blocks", limit: self.length.0 });
         }
         self.collect(durable);
-        let total = extent_blocks(BlockCount(data_blocks));
-        if self.available(Stream::Payload).0 < total.0 + reserve.0 {
+        let (mut extents, mut left) = self.take_holes(data_blocks);
+        if self.available(Stream::Payload).0 < extent_blocks(BlockCount(left)).0 + reserve.0 {
+            extents.into_iter().for_each(|extent| self.list_hole(extent));
             return Ok(AllocationResult::Full);
         }
-        let mut extents = Vec::new();
-        let mut left = data_blocks;
+        extents.iter().for_each(|extent| self.occupy(*extent));
         while left > 0 {
             let run = extent_blocks(BlockCount(left.min(RUN_BLOCKS))).0;
             let index = match self.open_with_room(Stream::Payload, run) {
                 AllocationResult::Here(index) => index,
                 other => {
-                    extents.into_iter().for_each(|extent| self.release_extent(extent, 0));
+                    extents.into_iter().for_each(|extent| self.release_runs(extent, 0));
                     return Ok(if other == AllocationResult::Grow {
                         AllocationResult::Grow
                     } else {
@@ -248,6 +273,8 @@ impl Segments {
         let segment = &mut self.table[index];
         assert!(segment.live_bytes >= bytes, "segment {index} has fewer live bytes");
         segment.live_bytes -= bytes;
+        self.live_bytes -= bytes;
+        segment.changes = segment.changes.wrapping_add(1);
         segment.freed_by = segment.freed_by.max(freed_by);
         if bytes > 0 && segment.live_bytes == 0 {
             self.dying.insert(index);
@@ -256,6 +283,12 @@ impl Segments {
 
     pub(crate) fn release_extent(&mut self, extent: Extent, freed_by: u64) {
         self.release(extent.start, extent.length.bytes(), freed_by);
+    }
+
+    /// Notes that `bytes` released bytes at `at` only fill the last block of a pack.
+    pub(crate) fn note_padding(&mut self, at: BlockIndex, bytes: u32) {
+        let index = self.segment_of(at).expect("a written block lies in a segment");
+        self.table[index].padding_bytes += bytes;
     }
 
     /// A read of the segment that holds `at` begins. Returns false, and pins nothing, if no segment does.
@@ -273,50 +306,19 @@ impl Segments {
         let index = self.segment_of(at).expect("a written block lies in a segment");
         self.table[index].spoiled = true;
         self.partial.remove(&index);
-    }
-
-    /// Whether there is a segment that is mostly empty or dead, or of which so much is `dead`.
-    pub(crate) fn has_sparse(&self, dead: BlockCount) -> bool {
-        self.table.iter().any(|segment| segment.is_sparse(self.length, dead))
-    }
-
-    /// Withdraws up to `count` of the sparsest segments from allocation, except those for which
-    /// `stays` holds.
-    pub(crate) fn drain_sparse(
-        &mut self,
-        dead: BlockCount,
-        count: usize,
-        stays: impl Iterator<Item = Extent>,
-    ) -> Vec<Extent> {
-        let held: BTreeSet<usize> =
-            stays.filter_map(|extent| self.segment_of(extent.start)).collect();
-        let mut sparse: Vec<usize> = (0..self.table.len())
-            .filter(|&index| self.table[index].is_sparse(self.length, dead))
-            .collect();
-        sparse.retain(|index| !held.contains(index));
-        sparse.sort_by_key(|&index| self.table[index].live_bytes);
-        sparse.truncate(count);
-        for &index in &sparse {
-            self.table[index].draining = true;
-            self.partial.remove(&index);
-        }
-        let whole = |index| Extent { start: self.start_of(index), length: self.length };
-        sparse.into_iter().map(whole).collect()
-    }
-
-    pub(crate) fn end_drain(&mut self, segments: &[Extent]) {
-        for segment in segments {
-            let index = self.segment_of(segment.start).expect("it was taken from the table");
-            assert!(self.table[index].draining, "segment {index} was not being drained");
-            self.table[index].draining = false;
-            self.note_partial(index);
-        }
+        self.forget_holes(index);
     }
 
     /// Segments that nothing uses, those that growth can reach included.
     pub(crate) fn empty_count(&self) -> usize {
-        self.empty_here() + (self.max - self.existing) - self.truncated.range(..self.max).count()
+        self.empty_here() + (self.max - self.provisioned())
+            - self.truncated.range(..self.max).count()
     }
+    /// Whether freed space only waits for a read to end, or for its mutation to become durable.
+    pub(crate) fn has_pending_space(&self) -> bool {
+        !self.freed.is_empty() || self.dying.iter().any(|index| !self.table[*index].spoiled)
+    }
+
     /// Empty segments that exist.
     pub(crate) fn empty_here(&self) -> usize {
         self.empty.len() + usize::from(self.discarding.is_some())
@@ -326,7 +328,16 @@ impl Segments {
         self.existing
     }
     pub(crate) fn can_grow(&self) -> bool {
-        self.existing < self.max
+        self.provisioned() < self.max
+    }
+
+    /// Segments that are in use, or ready for it.
+    fn provisioned(&self) -> usize {
+        self.existing - self.returned.len()
+    }
+
+    pub(crate) fn live(&self) -> BlockCount {
+        BlockCount::covering(self.live_bytes)
     }
     pub(crate) fn segment_length(&self) -> BlockCount {
         self.length
@@ -346,8 +357,11 @@ impl Segments {
         })
     }
 
-    /// Makes segments reusable whose last content was freed durably.
+    /// Makes holes and segments reusable whose content was freed durably.
     pub(crate) fn collect(&mut self, durable: u64) {
+        if !self.freed.is_empty() {
+            self.collect_holes(durable);
+        }
         let table = &mut self.table;
         let (empty, partial) = (&mut self.empty, &mut self.partial);
         self.dying.retain(|&index| {
@@ -355,10 +369,13 @@ impl Segments {
             if segment.live_bytes > 0 {
                 return false;
             }
-            if segment.pins > 0 || segment.spoiled || segment.freed_by > durable {
+            if segment.pins > 0 || segment.spoiled || segment.draining || segment.freed_by > durable
+            {
                 return true;
             }
-            segment.filled = 0;
+            (segment.filled, segment.padding_bytes) = (0, 0);
+            self.holes.clear(index);
+            self.unsurveyed.remove(&index);
             segment.open = false;
             self.open = self.open.map(|open| open.filter(|open| *open != index));
             partial.remove(&index);
@@ -368,20 +385,6 @@ impl Segments {
             }
             false
         });
-    }
-
-    /// A segment that has become empty, unless it is about to be needed. It is not used until [`Self::end_discard`].
-    pub(crate) fn begin_discard(&mut self, durable: u64) -> Option<Extent> {
-        assert!(self.discarding.is_none(), "one segment is discarded at a time");
-        self.collect(durable);
-        let index = (self.empty.len() > STREAMS).then(|| self.emptied.pop_last())??;
-        assert!(self.empty.remove(&index), "segment {index} is to be discarded, and is in use");
-        assert_eq!(self.table[index].live_bytes, 0, "segment {index} is discarded with live data");
-        self.discarding = Some(index);
-        Some(Extent { start: self.start_of(index), length: self.length })
-    }
-    pub(crate) fn end_discard(&mut self) {
-        self.empty.insert(self.discarding.take().expect("a discard is in flight"));
     }
 
     fn available(&self, stream: Stream) -> BlockCount {
@@ -426,9 +429,23 @@ impl Segments {
         let extent =
             Extent { start: start.plus(BlockCount(segment.filled)), length: BlockCount(blocks) };
         segment.filled += blocks;
-        segment.live_bytes += extent.length.bytes();
         assert!(segment.filled <= self.length.0, "segment {index} is overfilled");
+        self.occupy(extent);
         extent
+    }
+
+    fn occupy(&mut self, extent: Extent) {
+        let index = self.segment_of(extent.start).expect("an allocation lies in a segment");
+        let end = self.start_of(index).plus(BlockCount(self.table[index].filled));
+        assert!(extent.end() <= end, "{extent:?} lies in the filled part of its segment");
+        let segment = &mut self.table[index];
+        segment.live_bytes += extent.length.bytes();
+        segment.changes = segment.changes.wrapping_add(1);
+        self.live_bytes += extent.length.bytes();
+    }
+
+    fn whole(&self, index: usize) -> Extent {
+        Extent { start: self.start_of(index), length: self.length }
     }
 
     /// A closed segment: worth filling up, waiting to be reused, or neither.
@@ -456,104 +473,4 @@ impl Segments {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const NO_RESERVE: BlockCount = BlockCount(0);
-
-    fn segments(existing: u64, max: u64) -> Segments {
-        let mut segments = Segments::new(BlockIndex(100), BlockCount(600));
-        segments.set_capacity(BlockCount(100 + existing * 600), BlockCount(100 + max * 600));
-        segments
-    }
-
-    fn here<T>(room: Result<AllocationResult<T>>) -> T {
-        match room {
-            Ok(AllocationResult::Here(extent)) => extent,
-            Ok(_) => panic!("no room"),
-            Err(error) => panic!("{error}"),
-        }
-    }
-
-    #[test]
-    fn extents_follow_each_other_and_streams_keep_apart() {
-        let mut segments = segments(4, 4);
-        let one = here(segments.allocate(Stream::Packed, BlockCount(10), NO_RESERVE, 0));
-        let two = here(segments.allocate(Stream::Index, BlockCount(10), NO_RESERVE, 0));
-        let three = here(segments.allocate(Stream::Packed, BlockCount(10), NO_RESERVE, 0));
-        assert_eq!((one.start.0, two.start.0, three.start.0), (100, 700, 110));
-    }
-
-    #[test]
-    fn a_long_shard_is_cut_between_runs() {
-        let mut segments = segments(4, 4);
-        here(segments.allocate_runs(9, NO_RESERVE, 0));
-        let extents = here(segments.allocate_runs(600, NO_RESERVE, 0));
-        let lengths: Vec<_> = extents.iter().map(|extent| extent.length.0).collect();
-        assert_eq!(lengths, [2 * 257, 89]);
-        assert_eq!(extents[0].start.0, 110);
-    }
-
-    #[test]
-    fn a_segment_is_reused_only_when_all_is_over() {
-        let mut segments = segments(1, 1);
-        let first = here(segments.allocate_runs(500, NO_RESERVE, 0));
-        assert_eq!(segments.allocate_runs(500, NO_RESERVE, 0), Ok(AllocationResult::Full));
-        segments.pin(first[0].start);
-        for extent in &first {
-            segments.release_extent(*extent, 7);
-        }
-        assert_eq!(segments.allocate_runs(500, NO_RESERVE, 6), Ok(AllocationResult::Full));
-        assert_eq!(segments.allocate_runs(500, NO_RESERVE, 7), Ok(AllocationResult::Full));
-        segments.unpin(first[0].start);
-        assert_eq!(here(segments.allocate_runs(500, NO_RESERVE, 7)), first);
-    }
-
-    #[test]
-    fn growth_is_asked_for_and_the_reserve_is_kept() {
-        let mut segments = segments(1, 3);
-        here(segments.allocate_runs(590, NO_RESERVE, 0));
-        assert_eq!(segments.allocate_runs(100, NO_RESERVE, 0), Ok(AllocationResult::Grow));
-        assert_eq!(segments.grown_length(1), BlockCount(1300));
-        segments.set_capacity(BlockCount(1300), BlockCount(1900));
-        assert_eq!(segments.allocate_runs(100, BlockCount(1200), 0), Ok(AllocationResult::Full));
-        here(segments.allocate_runs(100, BlockCount(600), 0));
-    }
-
-    fn rebuild(segments: &mut Segments, spans: &[(u64, u64)]) -> Result<()> {
-        spans.iter().try_for_each(|(from, bytes)| segments.take_over(from + bytes, *bytes))?;
-        segments.go_on();
-        Ok(())
-    }
-
-    #[test]
-    fn a_rebuilt_drive_goes_on_behind_what_is_live_and_finds_what_is_in_no_segment() {
-        let byte = |block: u64| block * BLOCK_BYTES as u64;
-        let mut first = segments(3, 3);
-        rebuild(&mut first, &[(byte(710), byte(1)), (byte(100) + 5, 10)]).expect("sound");
-        assert_eq!(first.empty_here(), 1);
-        let next = here(first.allocate(Stream::Packed, BlockCount(1), NO_RESERVE, 0));
-        assert_eq!(next.start.0, 101);
-        for wrong in [&[(byte(699), byte(2))], &[(byte(99), 1)], &[(byte(1 << 40), 1)]] {
-            assert!(rebuild(&mut segments(3, 3), wrong).is_err(), "{wrong:?}");
-        }
-    }
-
-    #[test]
-    fn a_truncated_segment_is_used_only_once_it_exists_and_is_released() {
-        let byte = |block: u64| block * BLOCK_BYTES as u64;
-        let mut segments = segments(0, 3);
-        rebuild(&mut segments, &[(byte(100), byte(1)), (byte(1300), byte(1))]).expect("sound");
-        assert_eq!((segments.end(), segments.empty_count()), (BlockCount(1900), 1));
-        let next = |segments: &mut Segments| {
-            segments.allocate(Stream::Index, BlockCount(600), NO_RESERVE, 0)
-        };
-        segments.release(BlockIndex(1300), byte(1), 0);
-        assert_eq!(next(&mut segments), Ok(AllocationResult::Grow));
-        segments.set_capacity(BlockCount(1900), BlockCount(1900));
-        assert_eq!([(); 2].map(|()| here(next(&mut segments)).start.0), [700, 1300]);
-        assert_eq!(next(&mut segments), Ok(AllocationResult::Full));
-        segments.release(BlockIndex(100), byte(1), 0);
-        assert_eq!(here(next(&mut segments)).start.0, 100);
-    }
-}
+mod tests;

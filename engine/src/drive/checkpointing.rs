@@ -263,6 +263,8 @@ impl<'a, R: Runtime, S: Storage> Checkpoint<'a, R, S> {
             };
             let Some((last, ..)) = items.last() else { return Ok(()) };
             from = Bound::Excluded(*last);
+            let bytes = items.iter().map(|(.., shard)| shard.bytes.len() as u64).sum();
+            self.drive.compactor.note_written(bytes);
             let mut result = Ok(());
             let packed = SegmentWriter::new(self.drive, Stream::Packed).write_packs(items).await?;
             for some in packed.chunks(2 * ITEMS_PER_YIELD) {

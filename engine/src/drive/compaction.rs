@@ -1,443 +1,269 @@
-//! Compaction: moves live data out of mostly dead segments so that they can be reused.
+//! Compaction: decides when segments are emptied so that they can be reused, and paces writes to it.
 //!
-//! The index lists each segment's contents, and only segments less than half live are chosen, so
-//! compaction copies less than it frees at any drive size. A full or nearly full drive copies more:
-//! up to three times the space freed.
-//!
-//! A payload is verified, copied, flushed and then journaled at its new location. The old location
-//! is freed once that entry is durable. A payload that changed in the meantime is left alone. A
-//! corrupt or unreadable payload stays in place and is reported for healing
-//! ([`Drive::take_corrupt_shards`]). The rest of its segment is moved, and the segment is deferred while
-//! compaction continues with others.
+//! The longer compaction waits, the less it copies. It therefore keeps only a small headroom of empty
+//! segments at any cost. While that is short, each copied group admits a little less new data than it
+//! frees, so writes slow down before they would have to stop.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-
-use futures_util::future::join_all;
+use std::time::Duration;
 
 use super::deferred_segments::DeferredSegments;
 use super::job::Job;
-use super::payload::{block_of, place_of_run};
-use super::segment_writer::SegmentWriter;
-use super::verify::verified_run;
-use super::{Drive, RETRY, State};
-use crate::buffer::Buffer;
-use crate::checksum::{RUN_BLOCKS, checksum_block};
-use crate::error::{Class, Error, Result};
-use crate::format::{Extent, StoredLocation};
-use crate::index::memory::RequiredRows;
-use crate::index::rows::{payload_of, segment_name};
-use crate::journal::Mutation;
-use crate::seam::{Runtime, Storage, WriteSync};
-use crate::segment::Stream;
-use crate::tree::Table;
-use crate::tree::scan::Scan;
-use crate::units::{BLOCK_BYTES, BlockCount, PayloadId};
-use crate::yielding;
+use super::{Drive, RETRY, State, segment_drain, survey};
+use crate::error::Result;
+use crate::format::Extent;
+use crate::seam::{Moment, Runtime, Storage};
+use crate::segment::{Effort, Victim};
+use crate::units::BlockCount;
 
-/// Segments that one round empties, at most.
+/// Segments that one round empties, and surveys, at most.
 const SEGMENTS_AT_ONCE: usize = 4;
-/// Payloads that are moved before others are looked for, and small ones that are read side by side.
-const MOVED_AT_ONCE: usize = 512;
-const CONCURRENT_READS: usize = 16;
+const SURVEYS_AT_ONCE: usize = 16;
 /// Where there are more segments, sparse ones are not looked for with every allocation.
 const SOON_LOOKED_AT: usize = 1024;
-/// Bytes copied between two flushes, about.
-const COPY_BYTES: u64 = 8 << 20;
-/// Compaction begins when fewer than one segment of so many is empty.
-const WANTED_EMPTY: usize = 4;
-/// A drive is nearly full with less than this part of it left for new objects.
-const NEARLY_FULL: u64 = 32;
-
-/// A copy of a payload that nothing points to yet.
-struct PayloadCopy {
-    payload: PayloadId,
-    from: StoredLocation,
-    to: StoredLocation,
-}
+/// Cheap compaction and surveys begin when less than the capacity divided by this is empty.
+const WANTED_EMPTY: u64 = 4;
+/// Cheap compaction also begins when dead data exceeds live data by this many segments.
+const DEAD_SEGMENTS_MAX: u64 = 16;
+/// The headroom is the capacity divided by this, but within these numbers of segments.
+const HEADROOM_DIVISOR: u64 = 96;
+const HEADROOM_SEGMENTS: (u64, u64) = (2, 256);
+/// The pause before urgent compaction starts again after it found nothing that it could move.
+const BLOCKED_PAUSE: Duration = Duration::from_millis(50);
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Compacts until segments are not short any more, or nothing is to be gained.
     pub async fn compact(self: &Rc<Self>) -> Result<()> {
         self.check_writable()?;
-        self.compactor.start(self);
-        self.compactor.job.next_step().await?;
+        self.compactor.start(self, Some(Effort::Cheap));
+        while self.compactor.job.is_running() {
+            self.compactor.job.next_step().await?;
+        }
         self.compactor.job.failure().map_or(Ok(()), Err)
     }
 }
 
-/// Decides when to compact, and which segments.
 pub(super) struct Compactor<R> {
     job: Rc<Job<R>>,
     deferred: RefCell<DeferredSegments>,
+    /// During urgent compaction, how far writes are ahead of it.
+    ahead_bytes: Cell<Option<u64>>,
+    /// The largest allocation that waits, in blocks.
+    awaited: Cell<u64>,
+    /// Whether the last run found no segment that it could empty.
+    is_blocked: Cell<bool>,
+    /// The bytes that writes have added since the last [`Self::start_if_idle`].
+    written_bytes: Cell<u64>,
 }
 
 impl<R: Runtime> Compactor<R> {
     pub(super) fn new(job: Rc<Job<R>>) -> Self {
-        Self { job, deferred: RefCell::default() }
+        let (deferred, ahead_bytes, awaited, is_blocked, written_bytes) = Default::default();
+        Self { job, deferred, ahead_bytes, awaited, is_blocked, written_bytes }
+    }
+
+    pub(super) fn is_urgent(&self) -> bool {
+        self.ahead_bytes.get().is_some()
+    }
+
+    /// Waits until a write of `bytes` is due, or until the first step after `deadline`.
+    pub(super) async fn pace(
+        &self,
+        drive: &Drive<R, impl Storage>,
+        bytes: u64,
+        deadline: Moment,
+    ) -> Result<()> {
+        let is_too_far = |ahead| ahead > drive.state.borrow().headroom().bytes() / 4;
+        while self.ahead_bytes.get().is_some_and(is_too_far) && drive.runtime.now() < deadline {
+            self.job.next_step().await?;
+        }
+        self.ahead_bytes.update(|ahead| ahead.map(|ahead| ahead + bytes));
+        Ok(())
+    }
+
+    /// Counts a request's data, to tell whether the drive is idle.
+    pub(super) fn note_written(&self, bytes: u64) {
+        self.written_bytes.update(|written| written.saturating_add(bytes));
+    }
+
+    /// Admits writes for a part of the `bytes` that a drain has gained.
+    pub(super) fn note_freed(&self, bytes: u64) {
+        self.ahead_bytes.update(|ahead| ahead.map(|ahead| ahead.saturating_sub(bytes / 4 * 3)));
+        self.job.report_step();
+    }
+
+    /// Waits for one step towards space for `blocks`. Returns false if no further step can help.
+    pub(super) async fn make_room(
+        &self,
+        drive: &Rc<Drive<R, impl Storage>>,
+        blocks: BlockCount,
+    ) -> Result<bool> {
+        if self.is_blocked.get() && !self.job.is_running() {
+            drive.runtime.sleep(BLOCKED_PAUSE).await;
+        }
+        let can_start = || {
+            self.job.recent_failure().is_none()
+                && drive.state.borrow().segments.is_worth_compacting(Effort::Urgent)
+        };
+        if !self.job.is_running() && !can_start() {
+            let is_pending = drive.state.borrow().segments.has_pending_space();
+            drive.runtime.sleep(BLOCKED_PAUSE * is_pending.into()).await;
+            return Ok(is_pending);
+        }
+        self.awaited.update(|awaited| awaited.max(blocks.0));
+        self.start(drive, Some(Effort::Urgent));
+        self.job.next_step().await?;
+        // Unsealed shards block their segments only until their uploads end.
+        Ok(!self.is_blocked.get() || !drive.state.borrow().staging.is_empty())
     }
 
     /// Begins to compact where segments run short and there is something to gain.
     pub(super) fn start_if_short(&self, drive: &Rc<Drive<R, impl Storage>>) {
-        let is_due = self.job.idle_time() >= RETRY;
-        if is_due && drive.check_writable().is_ok() && drive.state.borrow().needs_compaction() {
-            self.start(drive);
-        } else if is_due && drive.state.borrow().segments.count() > SOON_LOOKED_AT {
+        let state = drive.state.borrow();
+        let is_urgent = state.lacks_headroom(0) && self.job.failure().is_none();
+        let is_due = self.job.idle_time() >= if is_urgent { BLOCKED_PAUSE } else { RETRY };
+        if !is_due || self.job.is_running() || drive.check_writable().is_err() {
+            return;
+        }
+        let (is_needed, count) =
+            (state.needed_effort(0).is_some() || state.needs_survey(), state.segments.count());
+        drop(state);
+        if is_needed {
+            self.start(drive, None);
+        } else if count > SOON_LOOKED_AT {
             self.job.reset_idle_time();
         }
     }
 
-    fn start(&self, drive: &Rc<Drive<R, impl Storage>>) {
-        self.job.start(drive, async |drive| {
-            let mut result = drive.compactor.round(drive).await;
-            while result.is_ok()
-                && drive.state.borrow().needs_compaction()
-                && drive.check_writable().is_ok()
-            {
-                let before = drive.state.borrow().segments.empty_count();
-                result = drive.compactor.round(drive).await;
-                if result == Ok(0) && drive.state.borrow().segments.empty_count() <= before {
-                    break;
-                }
-            }
-            if let Err(error) = &result {
-                tracing::warn!(%error, "a compaction failed");
-            }
-            result.map(drop)
+    /// Begins to compact for the file system's sake, if little was written since the last call.
+    pub(super) fn start_if_idle(&self, drive: &Rc<Drive<R, impl Storage>>) {
+        if self.idle_effort(drive).is_some() {
+            self.start(drive, Some(Effort::Idle));
+        }
+        self.written_bytes.set(0);
+    }
+
+    fn idle_effort(&self, drive: &Drive<R, impl Storage>) -> Option<Effort> {
+        let segments = &drive.state.borrow().segments;
+        let is_idle = self.written_bytes.get() < segments.segment_length().bytes() / 16;
+        (is_idle && segments.is_worth_compacting(Effort::Idle)).then_some(Effort::Idle)
+    }
+
+    /// The first round has the `requested` effort if none is needed.
+    fn start(&self, drive: &Rc<Drive<R, impl Storage>>, requested: Option<Effort>) {
+        self.job.start(drive, async move |drive| {
+            let result = drive.compactor.run(drive, requested).await;
+            drive.compactor.ahead_bytes.set(None);
+            drive.compactor.awaited.set(0);
+            result.inspect_err(|error| tracing::warn!(%error, "a compaction failed"))
         });
     }
 
-    /// Empties the segments in which least is alive. Returns how many of them it had to set aside.
-    async fn round(&self, drive: &Rc<Drive<R, impl Storage>>) -> Result<usize> {
-        let draining = {
-            let dead = drive.state.borrow().dead_enough();
-            let State { segments, format1, .. } = &mut *drive.state.borrow_mut();
-            let format1 = format1.iter().flat_map(|format1| format1.manifest.pages());
-            let deferred = self.deferred.borrow();
-            let skipped = format1.chain(deferred.skipped(drive.runtime.now()));
-            segments.drain_sparse(dead, SEGMENTS_AT_ONCE, skipped)
-        };
-        let result = self.drain(drive, &draining).await;
-        drive.state.borrow_mut().segments.end_drain(&draining);
-        drive.state.borrow_mut().segments.collect(drive.journal.durable_reached());
-        result
-    }
-
-    /// Moves what stands in `draining`, durably. Returns how many segments keep something that cannot be read.
-    async fn drain(
+    async fn run(
         &self,
         drive: &Rc<Drive<R, impl Storage>>,
-        draining: &[Extent],
-    ) -> Result<usize> {
-        let mut deferred = 0;
-        for segment in draining {
-            let drain = SegmentDrain { drive, segment: *segment };
-            let payloads = drain.move_payloads().await?;
-            // It is the room for what the next one has.
-            drive.durable(drive.journal.last()).await?;
-            match drain.move_pieces().await? && payloads {
-                true => self.deferred.borrow_mut().remove(*segment),
-                false => {
-                    let delay = self.deferred.borrow_mut().add(*segment, drive.runtime.now());
-                    let superblock = &drive.state.borrow().superblock;
-                    tracing::warn!(
-                        set = superblock.set.0,
-                        position = superblock.position,
-                        first_block = segment.start.0,
-                        retry_s = delay.as_secs(),
-                        "compaction skips a segment that holds unreadable data, and retries it later"
-                    );
-                    deferred += 1;
-                }
+        mut requested: Option<Effort>,
+    ) -> Result<()> {
+        self.is_blocked.set(false);
+        // Copies may be as sparse as their sources, so a run visits no more segments than exist.
+        let rounds = drive.state.borrow().segments.count().div_ceil(SEGMENTS_AT_ONCE);
+        for _ in (0..rounds).take_while(|_| drive.check_writable().is_ok()) {
+            for _ in (0..SURVEYS_AT_ONCE).take_while(|_| drive.state.borrow().needs_survey()) {
+                survey::survey_next(drive).await?;
             }
+            let needed = drive.state.borrow().needed_effort(self.awaited.take());
+            let Some(effort) = needed.or(requested) else { break };
+            self.ahead_bytes.update(|ahead| (effort == Effort::Urgent).then(|| ahead.unwrap_or(0)));
+            if !self.round(drive, effort).await? {
+                self.is_blocked.set(effort == Effort::Urgent);
+                break;
+            }
+            requested =
+                requested.filter(|it| *it == Effort::Idle).and_then(|_| self.idle_effort(drive));
         }
-        let is_drained = |extent: Extent| draining.iter().any(|it| it.contains(extent.start));
-        let is_named = {
-            let state = drive.state.borrow();
-            state.index.tree.retired().iter().chain(&state.manifest).copied().any(is_drained)
+        Ok(())
+    }
+
+    /// Empties the segments with the least live data. Returns whether there were any.
+    async fn round(&self, drive: &Rc<Drive<R, impl Storage>>, effort: Effort) -> Result<bool> {
+        let victims = {
+            let mut state = drive.state.borrow_mut();
+            let format1 = state.format1.iter().flat_map(|format1| format1.manifest.pages());
+            let mut unmovable: Vec<Extent> = format1.chain(state.unsealed_extents()).collect();
+            unmovable.extend(self.deferred.borrow().skipped(drive.runtime.now()));
+            state.segments.begin_drain(effort, SEGMENTS_AT_ONCE, unmovable.into_iter())
         };
-        if is_named {
+        let mut result = Ok(());
+        for victim in &victims {
+            if result.is_ok() {
+                result = self.drain(drive, *victim).await;
+            }
+            drive.state.borrow_mut().segments.end_drain(*victim);
+            drive.state.borrow_mut().segments.collect(drive.journal.durable_reached());
+            self.job.report_step();
+        }
+        result.map(|()| !victims.is_empty())
+    }
+
+    async fn drain(&self, drive: &Rc<Drive<R, impl Storage>>, victim: Victim) -> Result<()> {
+        let segment = victim.extent;
+        if segment_drain::drain(drive, victim).await? {
+            self.deferred.borrow_mut().remove(segment);
+        } else {
+            let delay = self.deferred.borrow_mut().add(segment, drive.runtime.now());
+            let superblock = &drive.state.borrow().superblock;
+            tracing::warn!(
+                set = superblock.set.0,
+                position = superblock.position,
+                first_block = segment.start.0,
+                retry_s = delay.as_secs(),
+                "compaction skips a segment that holds unreadable data, and retries it later"
+            );
+        }
+        let is_in_checkpoint = {
+            let state = drive.state.borrow();
+            state
+                .index
+                .tree
+                .retired()
+                .iter()
+                .chain(&state.manifest)
+                .any(|it| segment.contains(it.start))
+        };
+        if is_in_checkpoint {
             drive.checkpoint().await?;
         }
-        Ok(deferred)
-    }
-}
-
-/// Moves the live data out of one segment.
-struct SegmentDrain<'a, R: Runtime, S: Storage> {
-    drive: &'a Rc<Drive<R, S>>,
-    segment: Extent,
-}
-
-impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
-    /// Returns whether all pieces of the index in the segment could be read.
-    async fn move_pieces(&self) -> Result<bool> {
-        let (mut pieces, mut all) = (self.drive.state.borrow().pieces(), true);
-        pieces.retain(|piece| self.segment.contains(piece.extent().start));
-        for piece in &pieces {
-            match self.drive.reader().read_piece(piece).await {
-                Ok(Some(pages)) => pages.relocate(self.drive).await?,
-                Ok(None) => {}
-                Err(error) if error.class() == Class::Drive => all = false,
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(all)
-    }
-
-    /// Returns whether all payloads in the segment, and their rows, could be read.
-    async fn move_payloads(&self) -> Result<bool> {
-        let number = self.drive.state.borrow().superblock.regions.segment_of(self.segment.span());
-        let name = segment_name(number.expect("it is a segment"));
-        let mut places =
-            Scan::of(&[Table::Places], &name).within(&name).skipping_deleted().lenient();
-        let mut all = true;
-        loop {
-            self.drive.check_writable()?;
-            let payloads = self.drive.reader().next(&mut places, MOVED_AT_ONCE, payload_of).await?;
-            if payloads.is_empty() {
-                return Ok(all && places.lost_until().is_none());
-            }
-            // Side by side first. Where a page is lost, that costs only the payloads in it.
-            let are_recalled =
-                self.drive.reader().try_load_rows(&RequiredRows::payloads(&payloads)).await?;
-            let mut lengths = Vec::new();
-            for payload in payloads {
-                if are_recalled
-                    || self.drive.reader().try_load_rows(&RequiredRows::payload(&payload)).await?
-                {
-                    let stored = self.drive.state.borrow().stored(payload);
-                    lengths.extend(stored.map(|stored| (payload, bytes_in(&stored, self.segment))));
-                } else {
-                    all = false;
-                }
-            }
-            all &= self.move_all(&lengths).await?;
-        }
-    }
-
-    async fn move_all(&self, payloads: &[(PayloadId, u64)]) -> Result<bool> {
-        let (mut rest, mut all) = (payloads, true);
-        while !rest.is_empty() {
-            let mut bytes = 0;
-            let group = rest.iter().take_while(|(_, length)| {
-                let fits = bytes < COPY_BYTES;
-                bytes += length;
-                fits
-            });
-            let (group, after) = rest.split_at(group.count());
-            rest = after;
-            all &= self.move_group(group).await?;
-        }
-        Ok(all)
-    }
-
-    async fn move_group(&self, group: &[(PayloadId, u64)]) -> Result<bool> {
-        let mut copied = Vec::new();
-        let all = self.copy_group(group, &mut copied).await.inspect_err(|_| {
-            let mut state = self.drive.state.borrow_mut();
-            copied.iter().for_each(|copy| state.release_beyond(&copy.to, &copy.from, 0));
-        })?;
-        let (mut copies, mut turns) = (copied.into_iter(), yielding::on(&self.drive.runtime));
-        while let Some(copy) = copies.next() {
-            turns.tick().await;
-            if let Err(error) = self.switch_place(copy).await {
-                let mut state = self.drive.state.borrow_mut();
-                copies.for_each(|copy| state.release_beyond(&copy.to, &copy.from, 0));
-                return Err(error);
-            }
-        }
-        Ok(all)
-    }
-
-    /// Returns whether every payload of the group could be read.
-    async fn copy_group(
-        &self,
-        group: &[(PayloadId, u64)],
-        copied: &mut Vec<PayloadCopy>,
-    ) -> Result<bool> {
-        let (mut small, mut packing, mut corrupt) = (Vec::new(), Vec::new(), Vec::new());
-        let mut all = true;
-        for (payload, _) in group {
-            if !self.drive.reader().try_load_rows(&RequiredRows::payload(payload)).await? {
-                all = false;
-                continue;
-            }
-            let Some(from) = self.drive.state.borrow().stored(*payload) else { continue };
-            let StoredLocation::Runs { data_blocks, extents } = &from else {
-                small.push((*payload, from));
-                continue;
-            };
-            let Some(number) = extents.iter().position(|it| self.segment.contains(it.start)) else {
-                continue;
-            };
-            let runs_before = extents[..number].iter().map(runs_in).sum();
-            match self.copy_runs(*payload, runs_before, extents[number]).await? {
-                Ok(copy) => {
-                    let extents = [&extents[..number], &copy, &extents[number + 1..]].concat();
-                    let to =
-                        StoredLocation::Runs { data_blocks: *data_blocks, extents: extents.into() };
-                    copied.push(PayloadCopy { payload: *payload, from, to });
-                }
-                Err(error) => corrupt.push((*payload, from, error)),
-            }
-        }
-        for some in small.chunks(CONCURRENT_READS) {
-            let read = |payload| read_twice(async move || self.drive.read_verified(payload).await);
-            let shards = join_all(some.iter().map(|(payload, _)| read(*payload))).await;
-            for ((payload, from), shard) in some.iter().zip(shards) {
-                match shard {
-                    Ok(shard) => packing.push((*payload, from.clone(), shard)),
-                    Err(Error::PayloadMissing { .. }) => {}
-                    Err(error) if error.class() != Class::Drive => return Err(error),
-                    Err(error) => corrupt.push((*payload, from.clone(), error)),
-                }
-            }
-        }
-        all &= corrupt.is_empty();
-        for (payload, from, error) in corrupt {
-            self.drive.load_payload_row(payload).await?;
-            let state = self.drive.state.borrow();
-            // Healing may have replaced it meanwhile.
-            if state.stored(payload) == Some(from) {
-                self.drive.scrubber.report_corrupt(&state, payload, error);
-            }
-        }
-        let writer = SegmentWriter::new(self.drive, Stream::Packed).leaving(State::room_to_grow);
-        for (payload, from, to) in writer.write_packs(packing).await? {
-            copied.push(PayloadCopy { payload, from, to });
-        }
-        self.drive.flush().await.map(|()| all)
-    }
-
-    /// Copies one extent of a shard, and says where the copy is. The inner error says why the extent is corrupt.
-    async fn copy_runs(
-        &self,
-        payload: PayloadId,
-        runs_before: u64,
-        from: Extent,
-    ) -> Result<Result<Box<[Extent]>>> {
-        let _pin = self.drive.pin(&mut self.drive.state.borrow_mut(), from.start);
-        let data_blocks = from.length.0 - runs_in(&from);
-        let allocate = |state: &mut State, durable| {
-            let reserve = state.room_to_grow();
-            state.segments.allocate_runs(data_blocks, reserve, durable)
-        };
-        let to = self.drive.space.allocate(self.drive, allocate).await?;
-        for run in 0..data_blocks.div_ceil(RUN_BLOCKS) {
-            let blocks = (data_blocks - run * RUN_BLOCKS).min(RUN_BLOCKS);
-            let at = block_of(&[from], checksum_block(run));
-            let read = async || {
-                verified_run(&*self.drive.storage, payload, runs_before + run, at, blocks).await
-            };
-            let failed = match read_twice(read).await {
-                Ok(buffer) => match self.write_run(&to, run, buffer).await {
-                    Ok(()) => continue,
-                    Err(error) => Err(error),
-                },
-                Err(error) if error.class() == Class::Drive => Ok(Err(error)),
-                Err(error) => Err(error),
-            };
-            self.drive.state.borrow_mut().release_frames(to);
-            return failed;
-        }
-        Ok(Ok(to))
-    }
-
-    async fn write_run(&self, to: &[Extent], run: u64, buffer: Buffer) -> Result<()> {
-        let at = place_of_run(to, run, buffer.length_blocks());
-        let written = self.drive.storage.write(at, buffer, WriteSync::Cached).await;
-        written.inspect_err(|_| self.drive.state.borrow_mut().segments.spoil(at))
-    }
-
-    /// Points to the copy, if the payload is still what was copied.
-    async fn switch_place(&self, copy: PayloadCopy) -> Result<()> {
-        let PayloadCopy { payload, from, to } = copy;
-        let bound = |state: &State| state.placed_bound(payload, &to);
-        let release = |_: &Error| self.drive.state.borrow_mut().release_beyond(&to, &from, 0);
-        let needs = RequiredRows::payload(&payload);
-        let reservation = self.drive.reserve(&needs, bound).await.inspect_err(release)?;
-        let number = self.drive.journal.last() + 1;
-        let mut mutation = Mutation::default();
-        {
-            let mut state = self.drive.state.borrow_mut();
-            match state.index.move_to(payload, &from, to.clone()) {
-                false => state.release_beyond(&to, &from, 0),
-                true => {
-                    let held = state.index.held(payload).expect("it was moved");
-                    mutation.push(&held.place.entry(payload, held.origin.clone()));
-                    state.release_beyond(&from, &to, number);
-                }
-            }
-        }
-        self.drive.append_if_any(reservation, mutation, number, false);
         Ok(())
     }
 }
 
 impl State {
-    fn needs_compaction(&self) -> bool {
+    /// Whether the empty segments would be too few after an allocation of `awaited` blocks.
+    fn lacks_headroom(&self, awaited: u64) -> bool {
+        let (segment, (least, most)) = (self.segments.segment_length().0, HEADROOM_SEGMENTS);
+        let wanted =
+            (self.segments.capacity().0 / HEADROOM_DIVISOR).clamp(least * segment, most * segment);
+        self.headroom().0 < wanted + awaited
+    }
+
+    pub(super) fn has_few_empty_segments(&self) -> bool {
+        self.segments.free().0 * WANTED_EMPTY < self.segments.capacity().0
+    }
+
+    fn needs_survey(&self) -> bool {
+        self.has_few_empty_segments() && self.segments.wants_survey()
+    }
+
+    fn needed_effort(&self, awaited: u64) -> Option<Effort> {
         let segments = &self.segments;
-        let total = (segments.capacity().0 / segments.segment_length().0) as usize;
-        segments.empty_count() * WANTED_EMPTY < total && segments.has_sparse(self.dead_enough())
-    }
-
-    /// A segment of which so much is dead is emptied, though half of it lives.
-    fn dead_enough(&self) -> BlockCount {
-        let wanted = self.put_reserve().0 + self.segments.capacity().0 / NEARLY_FULL;
-        let part = if self.segments.free().0 < wanted { 4 } else { 1 };
-        BlockCount(self.segments.segment_length().0 / part)
-    }
-
-    /// Where a payload stands in segments.
-    fn stored(&self, payload: PayloadId) -> Option<StoredLocation> {
-        self.index.payload(payload).stored().cloned()
-    }
-
-    /// Gives up what `stored` takes and `kept` does not, once mutation `freed_by` is durable.
-    fn release_beyond(&mut self, stored: &StoredLocation, kept: &StoredLocation, freed_by: u64) {
-        let (StoredLocation::Runs { extents, .. }, StoredLocation::Runs { extents: kept, .. }) =
-            (stored, kept)
-        else {
-            return self.release_stored(stored, freed_by);
+        let used_max = 2 * segments.live().0 + DEAD_SEGMENTS_MAX * segments.segment_length().0;
+        let is_mostly_dead = segments.capacity().0 - segments.free().0 > used_max;
+        let effort = match () {
+            () if self.lacks_headroom(awaited) => Effort::Urgent,
+            () if self.has_few_empty_segments() || is_mostly_dead => Effort::Cheap,
+            () => return None,
         };
-        for extent in &extents[differing(extents, kept)] {
-            self.segments.release_extent(*extent, freed_by);
-        }
+        segments.is_worth_compacting(effort).then_some(effort)
     }
-
-    fn placed_bound(&self, payload: PayloadId, stored: &StoredLocation) -> (usize, usize) {
-        let key = self.index.held(payload).map_or(0, |held| held.origin.key.as_bytes().len());
-        let extents = match stored {
-            StoredLocation::Runs { extents, .. } => extents.len(),
-            StoredLocation::Packed { .. } => 0,
-        };
-        (1, key + 16 * extents)
-    }
-}
-
-/// One bad read may be the fault of a cable or a controller.
-async fn read_twice<T>(read: impl AsyncFn() -> Result<T>) -> Result<T> {
-    match read().await {
-        Err(error) if error.class() == Class::Drive => read().await,
-        read => read,
-    }
-}
-
-fn runs_in(extent: &Extent) -> u64 {
-    extent.length.0.div_ceil(RUN_BLOCKS + 1)
-}
-
-/// The extents between those with which both begin and those with which both end.
-fn differing(extents: &[Extent], others: &[Extent]) -> std::ops::Range<usize> {
-    let start = extents.iter().zip(others).take_while(|(one, other)| one == other).count();
-    let ends = extents[start..].iter().rev().zip(others[start..].iter().rev());
-    start..extents.len() - ends.take_while(|(one, other)| one == other).count()
-}
-
-/// What is copied of a payload; for a small one at least what it takes to find it.
-fn bytes_in(stored: &StoredLocation, segment: Extent) -> u64 {
-    let (start, length) = segment.span();
-    let within = stored.spans().filter(|(from, _)| (start..start + length).contains(from));
-    within.map(|(_, bytes)| bytes).sum::<u64>().max(BLOCK_BYTES as u64 / 8)
 }

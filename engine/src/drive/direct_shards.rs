@@ -59,7 +59,7 @@ impl DirectWriter {
         if let Some(mutation) = stored_by {
             return drive.durable(mutation).await.map(|()| Reply::Done);
         }
-        if small_is_intact(payload, &shard) {
+        if drive.state.borrow().announced_free().0 > 0 && small_is_intact(payload, &shard) {
             self.in_flight.update(|count| count + 1);
             let in_flight = AbortGuard::new(|| self.in_flight.update(|count| count - 1));
             let writer = SegmentWriter::new(drive, Stream::Packed).leaving(State::put_reserve);

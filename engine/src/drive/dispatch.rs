@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use super::backpressure::Demand;
 use super::direct_shards::is_direct;
 use super::{Drive, FastPathResult, Selection};
 use crate::error::Result;
@@ -29,7 +30,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             Request::Digest { key, payload } => self.digest(&key, payload).await,
             Request::ReadSmall { payload } => self.read_small(payload).await.map(Reply::Small),
             // Their futures are long, and every read would be moved about with room for them.
-            request => Box::pin(self.dispatch(request)).await,
+            request => match Demand::of(&request) {
+                Some(demand) => Box::pin(demand.serve(self, request)).await,
+                None => Box::pin(self.dispatch(request)).await,
+            },
         };
         // A drive that was fenced in the meantime must not return the reply.
         reply.and_then(|reply| self.journal.check().map(|()| reply)).unwrap_or_else(Reply::Failed)
@@ -50,7 +54,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         if is_served_if_damaged { self.check_open() } else { self.check_writable() }
     }
 
-    async fn dispatch(self: &Rc<Self>, request: Request) -> Result<Reply> {
+    pub(super) async fn dispatch(self: &Rc<Self>, request: Request) -> Result<Reply> {
         let reply = match request {
             Request::Digest { .. } | Request::ReadSmall { .. } => unreachable!("it was answered"),
             Request::Prepare { epoch, key, slot, ballot, base } => {

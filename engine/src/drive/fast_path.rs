@@ -1,11 +1,12 @@
 //! The fast path for the most common drive requests. They execute in memory within the call, and at
 //! most wait for durability afterwards. They need no task, future or copy of the request.
 //!
-//! A request falls back to the slow path, without side effects, if it must wait for journal space,
+//! A request falls back to the slow path, without side effects, if it must wait for space,
 //! reads the storage, or is refused in the drive's current state.
 
 use std::rc::Rc;
 
+use super::backpressure::{Demand, is_full};
 use super::direct_shards::is_direct;
 use super::protocol::{co_staged, newest};
 use super::{Drive, State};
@@ -57,8 +58,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             Request::Digest { key, payload } => self.try_digest(key, *payload),
             Request::ReadSmall { payload } => self.state.borrow().try_read_small(*payload),
             Request::StageSmall { shard, .. } if is_direct(shard) => None,
+            _ if self.compactor.is_urgent() && Demand::of(request).is_some() => None,
             Request::Accept { .. } | Request::StageSmall { .. } | Request::Certify { .. } => {
-                Some(self.apply_reserved(self.try_reserve_for(request)?, request))
+                let pending = self.apply_reserved(self.try_reserve_for(request)?, request);
+                (!is_full(&pending.reply)).then_some(pending)
             }
             _ => None,
         }

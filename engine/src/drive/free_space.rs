@@ -17,7 +17,7 @@ use super::merging::RUNS;
 use super::{Drive, RETRY, State};
 use crate::error::{Error, Result};
 use crate::seam::{Moment, Runtime, Storage};
-use crate::segment::AllocationResult;
+use crate::segment::{AllocationResult, Provision};
 use crate::tree::run::GROWTH;
 use crate::units::BlockCount;
 
@@ -29,17 +29,34 @@ const GROWTH_SEGMENTS: (usize, usize) = (1, 16);
 /// a part is done with.
 const MERGE_SEGMENTS: u64 = 2 * (RUNS.1 as u64 + 2);
 
+/// The capacity divided by this is left to dead data, which limits what compaction has to copy.
+const SLACK_DIVISOR: u64 = 24;
+/// [`State::put_reserve`] of an empty drive, in segments.
+const RESERVE_SEGMENTS: u64 = 4;
+
+/// The space of a drive in whole segments.
+#[derive(Clone, Copy, Debug)]
+pub struct SegmentSpace {
+    pub total_bytes: u64,
+    /// Excludes the reserve.
+    pub empty_bytes: u64,
+}
+
 /// Allocates blocks, and keeps the storage and its known capacity in step with the segments.
 pub(super) struct Space<R> {
     growth: Rc<Job<R>>,
     discards: Rc<Job<R>>,
     /// When the capacity was last measured.
     measured_at: Cell<Moment>,
+    maintained_at: Cell<Moment>,
+    /// The fewest empty segments that the storage has had since then: so many were not needed.
+    unneeded: Cell<usize>,
 }
 
 impl<R: Runtime> Space<R> {
     pub(super) fn new(growth: Rc<Job<R>>, discards: Rc<Job<R>>) -> Self {
-        Self { growth, discards, measured_at: Cell::default() }
+        let (measured_at, maintained_at, unneeded) = Default::default();
+        Self { growth, discards, measured_at, maintained_at, unneeded }
     }
 
     pub(super) fn growth_just_failed(&self) -> bool {
@@ -65,6 +82,10 @@ impl<R: Runtime> Space<R> {
                     if drive.state.borrow().lacks_room_here() {
                         self.start_growth(drive);
                     }
+                    if drive.state.borrow().segments.has_outgrown_thin() {
+                        self.growth.start(drive, async |drive| Self::provision(drive, 0).await);
+                    }
+                    self.unneeded.update(|it| it.min(drive.state.borrow().segments.empty_here()));
                     drive.compactor.start_if_short(drive);
                     return Ok(here);
                 }
@@ -101,12 +122,70 @@ impl<R: Runtime> Space<R> {
         });
     }
 
-    /// Measures the capacity, unless that was done recently.
-    pub(super) async fn follow_capacity(&self, drive: &Drive<R, impl Storage>) {
-        let is_due = drive.runtime.now().since(self.measured_at.get()) >= MEASURE_INTERVAL;
-        if is_due && !self.growth.is_running() {
-            self.measure(drive).await;
+    /// Measures the capacity and gives up unneeded space, unless that was done recently.
+    pub(super) async fn maintain(&self, drive: &Rc<Drive<R, impl Storage>>) {
+        let now = drive.runtime.now();
+        if now.since(self.maintained_at.get()) < MEASURE_INTERVAL || self.growth.is_running() {
+            return;
         }
+        self.maintained_at.set(now);
+        self.measure(drive).await;
+        if drive.check_writable().is_err() {
+            return;
+        }
+        if drive.state.borrow().has_few_empty_segments() {
+            drive.state.borrow_mut().discard_abandoned(now);
+        }
+        drive.state.borrow_mut().segments.collect(drive.journal.durable_reached());
+        drive.compactor.start_if_short(drive);
+        if drive.storage.is_sparse() {
+            let unneeded = self.unneeded.replace(drive.state.borrow().segments.empty_here());
+            self.growth.start(drive, async move |drive| {
+                let provisioned = Self::provision(drive, unneeded).await;
+                drive.compactor.start_if_idle(drive);
+                provisioned
+            });
+        }
+    }
+
+    /// Makes the file system's reservations match the segments. Of the `unneeded` empty segments, it
+    /// returns those that exceed the reserve and one step of growth.
+    async fn provision(drive: &Drive<R, impl Storage>, unneeded: usize) -> Result<()> {
+        while drive.storage.is_sparse() && drive.check_writable().is_ok() {
+            let next = {
+                let mut state = drive.state.borrow_mut();
+                let kept = state.reserve_segments() + state.growth_segments();
+                state.segments.begin_provision(if unneeded > kept { kept } else { usize::MAX })
+            };
+            let Some(next) = next else { break };
+            Self::apply(drive, next).await?;
+        }
+        Ok(())
+    }
+
+    async fn apply(drive: &Drive<R, impl Storage>, provision: Provision) -> Result<()> {
+        let result = match provision {
+            Provision::Reserve(segment) => drive.storage.reserve(segment).await,
+            Provision::Unreserve(segment) | Provision::Return(segment) => {
+                drive.storage.unreserve(segment).await
+            }
+        };
+        drive.state.borrow_mut().segments.end_provision(provision, result.is_ok());
+        result
+    }
+
+    /// Takes back returned segments, or else extends the storage.
+    async fn grow(drive: &Drive<R, impl Storage>) -> Result<()> {
+        let count = drive.state.borrow().growth_segments();
+        if drive.state.borrow().segments.next_returned().is_none() {
+            let length = drive.state.borrow().segments.grown_length(count);
+            return drive.superblock_writer.grow(drive, length).await;
+        }
+        for _ in (0..count).take_while(|_| drive.state.borrow().segments.can_grow()) {
+            let Some(segment) = drive.state.borrow().segments.next_returned() else { break };
+            Self::apply(drive, Provision::Reserve(segment)).await?;
+        }
+        Ok(())
     }
 
     /// Refreshes the capacity in the background, for a caller that ran out of space and cannot
@@ -125,16 +204,15 @@ impl<R: Runtime> Space<R> {
             return;
         }
         self.growth.start(drive, async |drive| {
-            let length = {
-                let segments = &drive.state.borrow().segments;
-                let (least, most) = GROWTH_SEGMENTS;
-                segments.grown_length((segments.count() / 8).clamp(least, most))
-            };
-            let result = drive.superblock_writer.grow(drive, length).await;
+            let mut result = Self::grow(drive).await;
+            if result.is_ok() {
+                drive.space.measure(drive).await;
+                result = Self::provision(drive, 0).await;
+            }
             if result.is_err() {
                 // What the machine cannot give counts as not there until it is measured again.
                 let length = drive.storage.geometry().length;
-                drive.state.borrow_mut().segments.set_capacity(length, length);
+                drive.state.borrow_mut().segments.set_capacity(length, BlockCount(0));
                 let (runtime, weak) = (drive.runtime.clone(), Rc::downgrade(drive));
                 drive.spawn_contained(async move {
                     runtime.sleep(RETRY).await;
@@ -142,8 +220,6 @@ impl<R: Runtime> Space<R> {
                         drive.space.measure(&drive).await;
                     }
                 });
-            } else {
-                drive.space.measure(drive).await;
             }
             result
         });
@@ -155,7 +231,8 @@ impl<R: Runtime> Space<R> {
         self.measured_at.set(drive.runtime.now());
         let free = drive.storage.free().await;
         let geometry = drive.storage.geometry();
-        let within = |free: BlockCount| BlockCount(geometry.length.0 + free.0);
+        let within =
+            |free: BlockCount| BlockCount(geometry.length.0 - geometry.unreserved.0 + free.0);
         let reachable =
             free.map_or(geometry.length_max, |free| within(free).min(geometry.length_max));
         drive.state.borrow_mut().segments.set_capacity(geometry.length, reachable);
@@ -165,9 +242,36 @@ impl<R: Runtime> Space<R> {
 impl State {
     pub(super) fn full(&self) -> Error {
         Error::Full {
-            free_bytes: self.segments.free().bytes(),
-            capacity_bytes: self.segments.capacity().bytes(),
+            free_bytes: self.announced_free().bytes(),
+            capacity_bytes: self.announced_capacity().bytes(),
         }
+    }
+
+    /// The space for live data: objects, the index, and the reserve that grows with the index.
+    pub(super) fn announced_capacity(&self) -> BlockCount {
+        let (capacity, segment) = (self.segments.capacity().0, self.segments.segment_length().0);
+        BlockCount((capacity - capacity / SLACK_DIVISOR).saturating_sub(RESERVE_SEGMENTS * segment))
+    }
+
+    /// The space that new objects can get, if need be by compaction.
+    pub(super) fn announced_free(&self) -> BlockCount {
+        self.free_beside(self.put_reserve())
+    }
+
+    fn free_beside(&self, reserve: BlockCount) -> BlockCount {
+        let grown = reserve.0 - RESERVE_SEGMENTS * self.segments.segment_length().0;
+        BlockCount(self.announced_capacity().0.saturating_sub(self.segments.live().0 + grown))
+    }
+
+    /// The space in empty segments that new objects may take.
+    pub(super) fn headroom(&self) -> BlockCount {
+        BlockCount(self.segments.free().0.saturating_sub(self.put_reserve().0))
+    }
+
+    /// Whether a new object may enter the journal, from where a checkpoint moves it to a segment.
+    pub(super) fn takes_small_objects(&self) -> bool {
+        let reserve = self.put_reserve();
+        self.segments.free() >= reserve && self.free_beside(reserve).0 > 0
     }
 
     /// Blocks that a merge leaves free, for the next checkpoint; and for the manifest of one that is under way.
@@ -197,7 +301,8 @@ impl State {
         self.segments.free() < wanted && 2 * blocks > self.segments.segment_length().0
     }
     pub(super) fn is_full_with_index(&self) -> bool {
-        self.index_is_short_of(self.put_reserve())
+        let is_full = self.announced_free().0 == 0;
+        self.index_is_short_of(if is_full { BlockCount(u64::MAX) } else { self.put_reserve() })
     }
     pub(super) fn lacks_merge_space(&self) -> bool {
         self.index_is_short_of(self.room_to_merge())
@@ -217,8 +322,17 @@ impl State {
     /// Whether the storage should grow ahead of need. What is kept for checkpoints has to exist: others may take
     /// the room that the machine still has.
     fn lacks_room_here(&self) -> bool {
-        let reserve = self.checkpoint_reserve().0.div_ceil(self.segments.segment_length().0);
-        (self.segments.empty_here() as u64) < reserve
+        self.segments.empty_here() < self.reserve_segments()
+    }
+
+    fn reserve_segments(&self) -> usize {
+        self.checkpoint_reserve().0.div_ceil(self.segments.segment_length().0) as usize
+    }
+
+    fn growth_segments(&self) -> usize {
+        let used = (self.segments.capacity().0 - self.segments.free().0)
+            / self.segments.segment_length().0;
+        (used as usize / 8).clamp(GROWTH_SEGMENTS.0, GROWTH_SEGMENTS.1)
     }
 
     /// Blocks kept free for deletes and repair as well: what a new object must leave.

@@ -18,6 +18,7 @@ use super::{
 use crate::buffer::Buffer;
 use crate::checkpoint::format1::Manifest;
 use crate::checkpoint::{LoadedManifest, read_copies};
+use crate::checksum::extent_blocks;
 use crate::drive_key::DriveKeys;
 use crate::error::{Class, Error, Result};
 use crate::flush::Flushes;
@@ -41,7 +42,7 @@ use crate::units::{BlockCount, BlockIndex, DeploymentId, DriveId, SetIndex};
 use crate::yielding::Yielder;
 
 /// Journal of a drive that is large enough for it.
-const JOURNAL_BLOCKS: BlockCount = BlockCount(32 << 20 >> 12);
+const JOURNAL_BLOCKS: BlockCount = BlockCount(24 << 20 >> 12);
 /// Least journal: an entry with the longest small payload fits a batch.
 const JOURNAL_BLOCKS_MIN: BlockCount = BlockCount(2 << 20 >> 12);
 /// Segments of a drive that is large enough for them.
@@ -226,6 +227,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         if let Some(damage) = self.damaged() {
             tracing::error!(%damage, "the drive is damaged and serves reads only");
             return Ok(());
+        }
+        if self.storage.is_sparse() {
+            let ranges = self.storage.unreserved().await?;
+            let segments = &mut self.state.borrow_mut().segments;
+            ranges.into_iter().for_each(|range| segments.note_unreserved(range));
         }
         self.space.measure(self).await;
         let life = {
@@ -458,8 +464,9 @@ fn plan_regions(
     let journal_max = BlockCount(first_file.0 / 2).clamp(JOURNAL_BLOCKS_MIN, JOURNAL_BLOCKS);
     let journal_length =
         format.journal_blocks.unwrap_or(scaled(32, JOURNAL_BLOCKS_MIN, journal_max));
-    let segment_length =
-        format.segment_blocks.unwrap_or(scaled(64, SEGMENT_BLOCKS_MIN, SEGMENT_BLOCKS));
+    // A short segment holds whole runs, or much of it would stay empty.
+    let whole_runs = extent_blocks(scaled(64, SEGMENT_BLOCKS_MIN, SEGMENT_BLOCKS));
+    let segment_length = format.segment_blocks.unwrap_or(whole_runs.min(SEGMENT_BLOCKS));
     let journal = Extent { start: REGION_END, length: journal_length };
     let regions = Regions { journal, segments_start: journal.end(), segment_length };
     let least = journal.end().0 + SEGMENTS_MIN * segment_length.0;

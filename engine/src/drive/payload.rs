@@ -130,12 +130,13 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok((here, wait_for))
     }
 
-    /// Retains payloads that are about to be read, and reports which are stored.
+    /// Retains payloads that are about to be read or are still being written, and reports which are stored.
     pub(super) async fn keep(self: &Rc<Self>, payloads: &[PayloadId]) -> Result<Reply> {
         let now = self.runtime.now();
-        {
-            let readers = &mut self.state.borrow_mut().readers;
-            payloads.iter().for_each(|payload| readers.note(*payload, now));
+        for payload in payloads {
+            let mut state = self.state.borrow_mut();
+            state.readers.note(*payload, now);
+            state.staging.entry(*payload).and_modify(|staging| staging.touched = now);
         }
         self.holds(payloads).await
     }
@@ -368,7 +369,7 @@ impl State {
         match stored {
             StoredLocation::Runs { extents, .. } => {
                 for extent in extents {
-                    self.segments.release_extent(*extent, freed_by);
+                    self.segments.release_runs(*extent, freed_by);
                 }
             }
             StoredLocation::Packed { at, bytes, .. } => {

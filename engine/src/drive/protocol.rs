@@ -403,7 +403,7 @@ impl State {
         }
         let brings_nothing =
             || record.payload_count() > 0 && self.index.has_shards(record, &Cell::new(0));
-        let room = self.segments.free() >= self.put_reserve() || brings_nothing();
+        let room = self.takes_small_objects() || brings_nothing();
         (!room).then_some(Refusal::Full)
     }
 }

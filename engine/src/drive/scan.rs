@@ -249,12 +249,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     pub(super) fn status(&self) -> DriveStatus {
         let mut state = self.state.borrow_mut();
         state.segments.collect(self.journal.durable_reached());
-        let reserve = state.put_reserve().bytes();
         DriveStatus {
             drive: state.superblock.drive,
             map: state.superblock.map.clone(),
-            capacity_bytes: state.segments.capacity().bytes(),
-            free_bytes: state.segments.free().bytes().saturating_sub(reserve),
+            capacity_bytes: state.announced_capacity().bytes(),
+            free_bytes: state.announced_free().bytes(),
             keys: state.index.counts.totals().keys,
             unsettled: state.index.counts.totals().unsettled,
             journal_used_bytes: self.journal.used().bytes(),

@@ -127,7 +127,11 @@ impl<'a, R: Runtime, S: Storage> SegmentWriter<'a, R, S> {
         buffer[end..].fill(0);
         self.write_frame(extent, buffer).await?;
         let unused = extent.length.bytes() - bytes as u64;
-        self.drive.state.borrow_mut().segments.release(extent.start, unused, 0);
+        let segments = &mut self.drive.state.borrow_mut().segments;
+        segments.release(extent.start, unused, 0);
+        if group.len() > 1 {
+            segments.note_padding(extent.start, unused as u32);
+        }
         Ok(places)
     }
 }

@@ -19,7 +19,7 @@ use super::payload::place_of_run;
 use super::verify::small_is_intact;
 use super::{Drive, State};
 use crate::buffer::SharedBuffer;
-use crate::checksum::RUN_BLOCKS;
+use crate::checksum::{RUN_BLOCKS, extent_blocks};
 use crate::error::{Error, Result};
 use crate::format::{Extent, Origin, StoredLocation};
 use crate::index::memory::RequiredRows;
@@ -29,7 +29,8 @@ use crate::progress::Progress;
 use crate::record::SMALL_SHARD_BYTES_MAX;
 use crate::request::{Reply, SmallShard};
 use crate::seam::{Moment, Runtime, Storage, WriteSync};
-use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex, Key, OperationId, PayloadId};
+use crate::segment::{AllocationResult, Stream};
+use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex, Key, Keyspace, OperationId, PayloadId};
 
 /// Longest shard: the longest part of an object on one data shard.
 const SHARD_BLOCKS_MAX: u64 = (5 << 30) / BLOCK_BYTES as u64 + 1;
@@ -39,6 +40,21 @@ const SHARD_BLOCKS_MAX: u64 = (5 << 30) / BLOCK_BYTES as u64 + 1;
 const DRAIN_MAX: Duration = Duration::from_secs(10);
 const DRAIN_IDLE: Duration = Duration::from_secs(3);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A writer that waits for its client renews its unsealed shards at this interval, with `Keep`.
+pub const STAGING_RENEWAL: Duration = Duration::from_secs(60);
+/// A drive that is short of space gives up an unsealed shard after this time without a write or renewal.
+const ABANDONED_AFTER: Duration = STAGING_RENEWAL.saturating_mul(5);
+
+/// It does so sooner if nothing was written: a writer opens a shard only once it has the first run.
+const UNWRITTEN_AFTER: Duration = Duration::from_secs(30);
+
+/// The name of the system key under which the chunks of slow uploads are staged. No record has it.
+pub const SPOOL_KEY_NAME: &[u8] = b"spool";
+
+fn is_spool(key: &Key) -> bool {
+    key.space() == Keyspace::System && key.name() == SPOOL_KEY_NAME
+}
 
 /// A shard that is being staged.
 pub(super) struct Staging {
@@ -53,7 +69,7 @@ pub(super) struct Staging {
     /// Distinguishes stagings with the same payload id.
     number: u64,
     failure: Option<Error>,
-    /// When it was opened, or last written.
+    /// When it was opened, or last written or renewed.
     pub(super) touched: Moment,
     /// It was given up; its extents are released when the last write is over.
     pub(super) discarded: bool,
@@ -104,22 +120,34 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         if self.state.borrow().index.sound(payload).is_some() {
             return Ok(Reply::Done);
         }
-        let reserve = self.state.borrow().reserve_for(payload, &key, operation);
+        let is_repair = self.state.borrow().is_repair(payload, &key, operation);
         let allocate = |state: &mut State, durable| {
-            state.segments.allocate_runs(length_blocks, reserve, durable)
+            if !is_repair && state.announced_free() < extent_blocks(BlockCount(length_blocks)) {
+                return Ok(AllocationResult::Full);
+            }
+            let reserve = if is_repair { state.checkpoint_reserve() } else { state.put_reserve() };
+            if !is_spool(&key) {
+                return state.segments.allocate_runs(length_blocks, reserve, durable);
+            }
+            let length = extent_blocks(BlockCount(length_blocks));
+            Ok(match state.segments.allocate(Stream::Spool, length, reserve, durable)? {
+                AllocationResult::Here(extent) => AllocationResult::Here([extent].into()),
+                AllocationResult::Grow => AllocationResult::Grow,
+                AllocationResult::Full => AllocationResult::Full,
+            })
         };
         let extents = self.space.allocate(self, allocate).await?;
         let recalled = self.load_payload_row(payload).await;
         let mut state = self.state.borrow_mut();
         if let Err(error) = recalled {
-            state.release_frames(extents);
+            state.release_unsealed(extents);
             return Err(error);
         }
         state.discard_staging(payload);
         let life = state.superblock.life;
         state.stagings += 1;
         if state.staging.contains_key(&payload) || state.index.sound(payload).is_some() {
-            state.release_frames(extents);
+            state.release_unsealed(extents);
             return Err(Error::Unavailable { reason: "the payload is being staged" });
         }
         let staging = Staging {
@@ -243,8 +271,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 Some(held) => held.mutation,
                 None => {
                     state.segments.collect(self.journal.durable_reached());
-                    let reserve = state.reserve_for(payload, &key, operation);
-                    if state.segments.free() < reserve {
+                    let has_room = match state.is_repair(payload, &key, operation) {
+                        true => state.segments.free() >= state.checkpoint_reserve(),
+                        false => state.takes_small_objects(),
+                    };
+                    if !has_room {
                         return Err(state.full());
                     }
                     let life = state.superblock.life;
@@ -316,13 +347,31 @@ impl State {
         Ok(StagingStatus::Writing(Rc::clone(&staging.over), staging.over.reached()))
     }
 
-    /// Blocks that a payload must leave free. One that a record names is repair, and so is one that comes after the
-    /// record of its operation: a part that a manifest lists.
-    fn reserve_for(&self, payload: PayloadId, key: &Key, operation: OperationId) -> BlockCount {
+    /// Whether the payload may use the reserve: a record names it, or it comes after the record of
+    /// its operation, as a part that a manifest lists does.
+    fn is_repair(&self, payload: PayloadId, key: &Key, operation: OperationId) -> bool {
         let mut records = self.index.key(key).into_iter().flat_map(|state| state.records());
-        let is_repair =
-            self.index.is_named(payload) || records.any(|record| record.operation() == operation);
-        if is_repair { self.checkpoint_reserve() } else { self.put_reserve() }
+        self.index.is_named(payload) || records.any(|record| record.operation() == operation)
+    }
+
+    /// The extents of unsealed shards, which compaction cannot move.
+    pub(super) fn unsealed_extents(&self) -> impl Iterator<Item = Extent> {
+        self.staging.values().flat_map(|staging| staging.extents.iter().copied())
+    }
+
+    pub(super) fn release_unsealed(&mut self, extents: Box<[Extent]>) {
+        extents.iter().for_each(|extent| self.segments.release_runs(*extent, 0));
+    }
+
+    /// Discards the unsealed shards that their writers have abandoned, ahead of the orphan sweep.
+    pub(super) fn discard_abandoned(&mut self, now: Moment) {
+        let abandoned = self.staging.iter().filter(|(_, it)| {
+            now.since(it.touched)
+                >= if it.written.contains(&true) { ABANDONED_AFTER } else { UNWRITTEN_AFTER }
+        });
+        for payload in abandoned.map(|(payload, _)| *payload).collect::<Vec<_>>() {
+            self.discard_staging(payload);
+        }
     }
 
     fn write_over(
@@ -359,7 +408,11 @@ impl State {
 
     fn release_staging(&mut self, payload: PayloadId) {
         let staging = self.staging.remove(&payload).expect("it is there");
-        self.release_frames(staging.extents);
+        match is_spool(&staging.origin.key) {
+            // Shards in its holes would keep the segment from becoming empty.
+            true => self.release_frames(staging.extents),
+            false => self.release_unsealed(staging.extents),
+        }
     }
 
     /// Stops accepting writes to a complete shard, and returns its staging number.

@@ -17,6 +17,7 @@ use futures_util::future::{join_all, try_join_all};
 use super::{DirectStorage, GlommioRuntime};
 use crate::buffer::{Buffer, SharedBuffer};
 use crate::error::{Error, Result};
+use crate::format::Extent;
 use crate::seam::{Geometry, SpawnBlocking, Storage, WriteSync};
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex};
 
@@ -251,6 +252,15 @@ impl DriveStorage {
         parts
     }
 
+    /// The parts of `range`, each with its file and in that file's blocks.
+    fn ranges(&self, range: Extent) -> impl Iterator<Item = (Rc<DataFile>, Extent)> {
+        let parts = self.parts(range.start, range.length.bytes() as usize);
+        parts.into_iter().map(|(file, from, bytes)| {
+            let (start, length) = (file.within(from), BlockCount::covering(bytes.len() as u64));
+            (file, Extent { start, length })
+        })
+    }
+
     /// A read that crosses the end of a file. It is rare, so its parts are copied.
     async fn read_across(&self, at: BlockIndex, mut buffer: Buffer) -> (Buffer, Result<()>) {
         for (file, from, bytes) in self.parts(at, buffer.len()) {
@@ -292,7 +302,10 @@ impl Storage for DriveStorage {
     fn geometry(&self) -> Geometry {
         let length = self.length.get();
         let discards = self.files.borrow()[0].storage.geometry().discards;
-        Geometry { length, length_max: self.length_max.get().max(length), discards }
+        let unreserved =
+            self.files.borrow().iter().map(|it| it.storage.geometry().unreserved.0).sum();
+        let unreserved = BlockCount(unreserved).min(length);
+        Geometry { length, length_max: self.length_max.get().max(length), unreserved, discards }
     }
 
     fn first_file_max(&self) -> BlockCount {
@@ -354,6 +367,34 @@ impl Storage for DriveStorage {
         }
     }
 
+    fn is_sparse(&self) -> bool {
+        self.files.borrow().iter().all(|file| file.storage.is_sparse())
+    }
+
+    async fn unreserve(&self, range: Extent) -> Result<()> {
+        for (file, part) in self.ranges(range) {
+            file.located(file.storage.unreserve(part).await)?;
+        }
+        Ok(())
+    }
+
+    async fn reserve(&self, range: Extent) -> Result<()> {
+        for (file, part) in self.ranges(range) {
+            file.located(file.storage.reserve(part).await)?;
+        }
+        Ok(())
+    }
+
+    async fn unreserved(&self) -> Result<Vec<Extent>> {
+        let mut ranges = Vec::new();
+        for file in self.all() {
+            let of_drive =
+                |range: Extent| Extent { start: BlockIndex(file.start.0 + range.start.0), ..range };
+            ranges.extend(file.storage.unreserved().await?.into_iter().map(of_drive));
+        }
+        Ok(ranges)
+    }
+
     async fn probe(&self) -> Result<()> {
         try_join_all(self.all().iter().map(|file| file.storage.probe())).await.map(drop)
     }
@@ -366,10 +407,15 @@ impl Storage for DriveStorage {
         if self.is_device() {
             return Ok(BlockCount(0));
         }
-        let free = self.file_at(BlockIndex(0)).0.storage.free().await?;
-        let held = self.all().iter().map(|file| file.storage.geometry().length.bytes()).sum();
+        let (mut free, mut held) = (BlockCount(0), 0);
+        for file in self.all() {
+            free = file.storage.free().await?;
+            let Geometry { length, unreserved, .. } = file.storage.geometry();
+            held += length.bytes() - unreserved.bytes();
+        }
         let capacity = capacity_bytes(held, free.bytes(), self.sharing) / BLOCK_BYTES as u64;
         self.length_max.set(BlockCount(capacity));
-        Ok(BlockCount(capacity.saturating_sub(self.length.get().0)))
+        let Geometry { length, unreserved, .. } = self.geometry();
+        Ok(BlockCount(capacity.saturating_sub(length.0 - unreserved.0)))
     }
 }

@@ -11,6 +11,7 @@
 
 mod btrfs;
 mod device;
+mod sparse;
 
 use std::cell::Cell;
 use std::ffi::CString;
@@ -26,6 +27,7 @@ use super::GlommioRuntime;
 use super::ring::{Finished, Operation, Ring};
 use crate::buffer::{Buffer, SharedBuffer};
 use crate::error::{Error, Result};
+use crate::format::Extent;
 use crate::seam::{Geometry, SpawnBlocking, Storage, WriteSync};
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex};
 
@@ -45,6 +47,8 @@ struct Inner {
     file_max: BlockCount,
     is_device: bool,
     discards: Cell<bool>,
+    is_sparse: Cell<bool>,
+    unreserved: Cell<BlockCount>,
 }
 
 /// File properties determined at open.
@@ -111,6 +115,8 @@ impl DirectStorage {
                 file_max,
                 is_device,
                 discards: Cell::new(discards),
+                is_sparse: Cell::new(!is_device),
+                unreserved: Cell::new(BlockCount(0)),
             }),
         })
     }
@@ -130,6 +136,19 @@ impl DirectStorage {
 
     async fn run(&self, operation: Operation) -> Finished {
         self.inner.ring.begin(operation).await
+    }
+
+    async fn fallocate(&self, operation: &'static str, range: Extent, mode: i32) -> Result<()> {
+        self.check_within(operation, range.start, range.length)?;
+        let (from_bytes, length_bytes) = range.span();
+        match self.run(Operation::Allocate { from_bytes, length_bytes, mode }).await.result {
+            Ok(()) => Ok(()),
+            Err(libc::EOPNOTSUPP) => {
+                self.inner.is_sparse.set(false);
+                Ok(())
+            }
+            Err(errno) => Err(self.io_error(operation, range.start, errno).await),
+        }
     }
 
     /// Block numbers come from the drive, and the file may have been truncated since they were written.
@@ -172,6 +191,13 @@ impl DirectStorage {
     }
 }
 
+fn call_failed(operation: &'static str) -> impl Fn(io::Error) -> Error {
+    move |error| {
+        let errno = error.raw_os_error().unwrap_or(libc::EIO);
+        Error::Io { operation, at: BlockIndex(0), errno }
+    }
+}
+
 fn statfs(file: &impl AsRawFd) -> io::Result<libc::statfs> {
     // SAFETY: an all-zero statfs is a valid value.
     let mut answer: libc::statfs = unsafe { std::mem::zeroed() };
@@ -194,6 +220,7 @@ impl Storage for DirectStorage {
         Geometry {
             length: self.inner.length.get(),
             length_max: self.inner.length_max,
+            unreserved: self.inner.unreserved.get(),
             discards: self.inner.discards.get(),
         }
     }
@@ -241,7 +268,7 @@ impl Storage for DirectStorage {
         let at = BlockIndex(present.0);
         let from_bytes = present.bytes();
         let length_bytes = length.bytes() - from_bytes;
-        let allocated = self.run(Operation::Allocate { from_bytes, length_bytes }).await;
+        let allocated = self.run(Operation::Allocate { from_bytes, length_bytes, mode: 0 }).await;
         if let Err(errno) = allocated.result {
             return Err(self.io_error("grow", at, errno).await);
         }
@@ -256,7 +283,6 @@ impl Storage for DirectStorage {
         if self.inner.ring.is_closed() {
             return Err(self.io_error("discard", at, libc::ESHUTDOWN).await);
         }
-        // A hole in a data file would give away room that is reserved.
         if !self.inner.discards.get() || length.0 == 0 {
             return Ok(());
         }
@@ -269,6 +295,24 @@ impl Storage for DirectStorage {
             }
             Err(errno) => Err(Error::Io { operation: "discard", at, errno }),
         }
+    }
+
+    fn is_sparse(&self) -> bool {
+        self.inner.is_sparse.get()
+    }
+
+    async fn unreserve(&self, range: Extent) -> Result<()> {
+        let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
+        self.fallocate("hole punching", range, mode).await
+    }
+
+    async fn reserve(&self, range: Extent) -> Result<()> {
+        // Unlike growth, this must not hide that the file was truncated.
+        self.fallocate("space reservation", range, libc::FALLOC_FL_KEEP_SIZE).await
+    }
+
+    async fn unreserved(&self) -> Result<Vec<Extent>> {
+        self.spawn_blocking(sparse::unreserved_ranges).await.map_err(call_failed("fiemap"))
     }
 
     async fn probe(&self) -> Result<()> {
@@ -300,11 +344,11 @@ impl Storage for DirectStorage {
     }
 
     async fn free(&self) -> Result<BlockCount> {
-        let (free_bytes, _) = self.space().await.map_err(|error| {
-            let errno = error.raw_os_error().unwrap_or(libc::EIO);
-            Error::Io { operation: "statfs", at: BlockIndex(0), errno }
-        })?;
-        let growth = self.inner.length_max.0 - self.inner.length.get().0;
+        let measured =
+            self.spawn_blocking(|file| Ok((space_of(file)?.0, sparse::unreserved_blocks(file)?)));
+        let (free_bytes, unreserved) = measured.await.map_err(call_failed("statfs"))?;
+        self.inner.unreserved.set(unreserved.min(self.inner.length.get()));
+        let growth = self.inner.length_max.0 - self.inner.length.get().0 + unreserved.0;
         Ok(BlockCount(growth.min(free_bytes / BLOCK_BYTES as u64)))
     }
 }

@@ -45,6 +45,8 @@ pub(super) struct State {
     pub(super) length_max: u64,
     pub(super) first_file_max: u64,
     pub(super) discards: bool,
+    /// The blocks of a sparse file that have no space. `None` for other storage.
+    pub(super) unreserved: Option<BTreeSet<u64>>,
     prng: Prng,
     faults: Faults,
     latency: Latency,
@@ -107,6 +109,7 @@ impl SimDisk {
             length_max,
             first_file_max: u64::MAX,
             discards: true,
+            unreserved: None,
             prng: Prng::new(seed),
             faults: Faults::default(),
             latency: Latency::default(),
@@ -161,6 +164,15 @@ impl SimDisk {
     /// Without discards it is like a data file: what is not needed any more stays until it is overwritten.
     pub fn set_discards(&self, discards: bool) {
         self.state.borrow_mut().discards = discards;
+    }
+    /// Makes the disk a data file that can give space back to its file system.
+    pub fn make_sparse(&self) {
+        self.set_discards(false);
+        self.state.borrow_mut().unreserved.get_or_insert_default();
+    }
+    /// The space that the disk takes on its file system.
+    pub fn taken(&self) -> BlockCount {
+        BlockCount(self.state.borrow().taken())
     }
     pub fn set_latency(&self, latency: Latency) {
         self.state.borrow_mut().latency = latency;
@@ -281,6 +293,7 @@ impl SimDisk {
         }
         mem::swap(&mut mine.medium, &mut theirs.medium);
         mem::swap(&mut mine.length_max, &mut theirs.length_max);
+        mem::swap(&mut mine.unreserved, &mut theirs.unreserved);
         mem::swap(&mut mine.condition.unreadable, &mut theirs.condition.unreadable);
     }
 
@@ -397,8 +410,24 @@ impl State {
         delay
     }
 
+    pub(super) fn taken(&self) -> u64 {
+        let length = self.medium.length();
+        length - self.unreserved.as_ref().map_or(0, |all| all.range(..length).count() as u64)
+    }
+
+    /// Gets space for those of `blocks` that have none.
+    pub(super) fn reserve(&mut self, blocks: Range<u64>) -> Result<()> {
+        let Some(unreserved) = &mut self.unreserved else { return Ok(()) };
+        let needed = unreserved.range(blocks.clone()).count() as u64;
+        if self.condition.free_max.is_some_and(|free| free < needed) {
+            return Err(Error::Full { free_bytes: 0, capacity_bytes: 0 });
+        }
+        unreserved.extract_if(blocks, |_| true).for_each(drop);
+        Ok(())
+    }
+
     pub(super) fn free(&self) -> u64 {
-        let free = self.length_max - self.medium.length();
+        let free = self.length_max - self.taken();
         free.min(self.condition.free_max.unwrap_or(u64::MAX))
     }
 
@@ -435,7 +464,7 @@ impl State {
             self.apply(Step::Scatter { id, seed });
             return failed(bad, EIO);
         }
-        if self.condition.is_out_of_space {
+        if self.condition.is_out_of_space || self.reserve(blocks.clone()).is_err() {
             let seed = self.prng.next_u64();
             self.apply(Step::Scatter { id, seed });
             return Err(Error::Full { free_bytes: 0, capacity_bytes: 0 });

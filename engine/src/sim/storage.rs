@@ -18,6 +18,7 @@ use super::runtime::SimRuntime;
 use crate::buffer::{Buffer, SharedBuffer};
 use crate::checksum::crc64;
 use crate::error::Result;
+use crate::format::Extent;
 use crate::seam::{Geometry, Storage, WriteSync};
 use crate::units::{BlockCount, BlockIndex};
 
@@ -75,6 +76,7 @@ impl Storage for SimStorage {
         Geometry {
             length: BlockCount(state.medium.length()),
             length_max: BlockCount(state.length_max),
+            unreserved: BlockCount(state.medium.length() - state.taken()),
             discards: state.discards,
         }
     }
@@ -150,14 +152,38 @@ impl Storage for SimStorage {
         let write =
             Write { at: at.0, blocks: (0..length.0).map(|_| None).collect(), is_durable: false };
         self.runtime.note(at.0 ^ length.0);
-        let id = match self.runtime.is_alive() && self.geometry().discards {
+        let id = match self.runtime.is_alive() && (self.geometry().discards || self.is_sparse()) {
             true => self.disk.state.borrow_mut().submit_write(self.opening, write),
             false => None,
         };
         self.operation(delay, move |state, presence| {
             let Some(id) = id else { return presence };
             presence.inspect_err(|_| state.abandon_write(id))?;
+            state.unreserved.iter_mut().for_each(|all| all.extend(at.0..at.0 + length.0));
             state.end_discard(id, at)
+        })
+    }
+
+    fn is_sparse(&self) -> bool {
+        self.disk.state.borrow().unreserved.is_some()
+    }
+
+    fn unreserve(&self, range: Extent) -> impl Future<Output = Result<()>> {
+        self.discard(range.start, range.length)
+    }
+
+    fn reserve(&self, range: Extent) -> impl Future<Output = Result<()>> {
+        let delay = self.delay(|latency| latency.flush.clone());
+        self.operation(delay, move |state, presence| {
+            presence.and_then(|()| state.reserve(range.start.0..range.end().0))
+        })
+    }
+
+    fn unreserved(&self) -> impl Future<Output = Result<Vec<Extent>>> {
+        let delay = self.delay(|latency| latency.read.clone());
+        let block = |at: &u64| Extent { start: BlockIndex(*at), length: BlockCount(1) };
+        self.operation(delay, move |state, presence| {
+            presence.map(|()| state.unreserved.iter().flatten().map(block).collect())
         })
     }
 

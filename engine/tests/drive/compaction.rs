@@ -1,6 +1,5 @@
 //! Compaction around payloads that cannot be read.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::format::StoredLocation;
@@ -10,20 +9,13 @@ use basalt_engine::seam::Clock;
 use basalt_engine::sim::SimDisk;
 use basalt_engine::units::{OperationId, PayloadId};
 
-use crate::support::{SimDrive, audit, check_run, inspect, key, stage_run, with_drive};
+use crate::support::{audit, check_run, inspect, key, stage_run, with_drive};
 
 /// With its checksum block, a shard takes a sixteenth of a segment.
 const BLOCKS: u64 = 31;
 const PER_SEGMENT: u128 = 16;
 /// More segments than compaction drains in one round.
 const CORRUPT: usize = 6;
-
-async fn free_bytes(drive: &Rc<SimDrive>) -> u64 {
-    match drive.handle(Request::Status).await {
-        Reply::Status(status) => status.free_bytes,
-        other => panic!("{other:?}"),
-    }
-}
 
 /// A drive that is full of shards. Returns how many there are.
 fn full_disk() -> (SimDisk, u128) {
@@ -66,9 +58,9 @@ fn corrupt_shards_are_reported_and_the_other_segments_are_compacted() {
         for id in (0..count).filter(|id| !is_kept(id)) {
             drive.handle(Request::Discard { payload: PayloadId(id) }).await;
         }
-        let before = free_bytes(&drive).await;
+        let before = drive.segment_space().empty_bytes;
         drive.compact().await.expect("corrupt shards fail no compaction");
-        assert!(free_bytes(&drive).await > before, "no space came back");
+        assert!(drive.segment_space().empty_bytes > before, "no space came back");
         let reported = drive.take_corrupt_shards();
         assert!(reported.iter().map(|it| it.payload.0).eq(corrupt), "{reported:?}");
         assert!(reported.iter().all(|corrupt| corrupt.key == key("k")));

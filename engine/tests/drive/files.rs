@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::format::{FORMAT, SEVERAL_FILES_FORMAT};
-use basalt_engine::request::{Reply, Request};
+use basalt_engine::request::Reply;
 use basalt_engine::seam::{Clock, Storage};
 use basalt_engine::sim::SimDisk;
 use basalt_engine::units::{BlockCount, OperationId, PayloadId};
@@ -79,9 +79,8 @@ fn a_drive_with_a_checkpoint_of_format_1_may_have_several_files() {
     assert_eq!(formats(&disk), (FORMAT, SEVERAL_FILES_FORMAT));
 }
 
-async fn capacity_segments(drive: &Rc<SimDrive>) -> u64 {
-    let Reply::Status(status) = drive.handle(Request::Status).await else { panic!("no status") };
-    status.capacity_bytes / BlockCount(SEGMENT_BLOCKS).bytes()
+fn capacity_segments(drive: &Rc<SimDrive>) -> u64 {
+    drive.segment_space().total_bytes / BlockCount(SEGMENT_BLOCKS).bytes()
 }
 
 #[test]
@@ -90,12 +89,12 @@ fn the_capacity_of_an_idle_drive_follows_the_free_space() {
     disk.limit_free(Some(10 * SEGMENT_BLOCKS));
     let device = disk.clone();
     with_drive(&disk, 2, |drive, runtime| async move {
-        assert_eq!(capacity_segments(&drive).await, 10);
+        assert_eq!(capacity_segments(&drive), 10);
         for (free, capacity) in [(Some(4 * SEGMENT_BLOCKS), 4), (None, SEGMENTS)] {
             device.limit_free(free);
             runtime.sleep(Duration::from_secs(11)).await;
             drive.probe().await.expect("the disk is well");
-            assert_eq!(capacity_segments(&drive).await, capacity);
+            assert_eq!(capacity_segments(&drive), capacity);
         }
         put_ok(&drive, "key", 1).await;
     });

@@ -89,8 +89,9 @@ fn all_keys_of_a_full_drive_are_deleted_in_any_order() {
                 panic!("a status")
             };
             // Four are the reserve of an empty drive, and two are open for the index.
+            let space = drive.segment_space();
             let taken =
-                (status.capacity_bytes - status.free_bytes) / BlockCount(SEGMENT_BLOCKS).bytes();
+                (space.total_bytes - space.empty_bytes) / BlockCount(SEGMENT_BLOCKS).bytes();
             assert!(
                 objects.len() > 500 && status.keys == 0 && taken <= 7,
                 "{taken} segments after {} keys",

@@ -2,6 +2,7 @@
 //! cuts at any point, and faults of the device.
 
 mod calls;
+mod capacity;
 mod client;
 mod compaction;
 mod crash;

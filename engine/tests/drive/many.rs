@@ -222,14 +222,11 @@ fn compaction_reads_what_it_moves_and_no_other_payloads() {
         for number in (1..100).filter(|number| number % 10 != 0) {
             drive.handle(Request::Discard { payload: id(number) }).await;
         }
-        let free = async || match drive.handle(Request::Status).await {
-            Reply::Status(status) => status.free_bytes,
-            other => panic!("{other:?}"),
-        };
-        let (reads, before) = (device.reads(), free().await);
+        let free = || drive.segment_space().empty_bytes;
+        let (reads, before) = (device.reads(), free());
         drive.compact().await.expect("there is room");
         assert!(device.reads() - reads < 60, "{} reads", device.reads() - reads);
-        assert!(free().await > before + 2 * SEGMENT.bytes());
+        assert!(free() > before + 2 * SEGMENT.bytes());
         for number in (10..100).step_by(10) {
             check_run(drive, id(number), 50).await;
         }
@@ -290,12 +287,9 @@ fn keys_that_were_deleted_and_purged_leave_memory_and_room_as_they_were() {
     let disk = disk();
     // With memory for everything.
     with_drive(&disk, 2, |drive, runtime| async move {
-        let free = async || match drive.handle(Request::Status).await {
-            Reply::Status(status) => status.free_bytes,
-            other => panic!("{other:?}"),
-        };
+        let free = || drive.segment_space().empty_bytes;
         drive.mark_formed().await.expect("the disk is well");
-        let before = free().await;
+        let before = free();
         write(&drive, &runtime, 1..3 * KEYS).await;
         delete(&drive, 1..3 * KEYS).await;
         let spent = |id| (key(&format!("key {id}")), Slot::first(0).next());
@@ -305,7 +299,7 @@ fn keys_that_were_deleted_and_purged_leave_memory_and_room_as_they_were() {
         }
         runtime.sleep(Duration::from_secs(60)).await;
         assert!(digest(&drive, &key("key 1")).await.slots.is_empty());
-        let (memory, taken) = (drive.index_memory_bytes(), before - free().await);
+        let (memory, taken) = (drive.index_memory_bytes(), before - free());
         assert!(memory < 256 << 10 && taken == 0, "{memory} bytes of memory, {taken} of the drive");
     });
     audit(&disk);

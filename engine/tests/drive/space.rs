@@ -175,12 +175,12 @@ fn compaction_empties_what_is_mostly_dead() {
         for id in (1..37).chain(100..130).filter(|&id| !is_kept(id)) {
             drive.handle(Request::Discard { payload: PayloadId(id) }).await;
         }
-        let before = empty_segments(&drive).await;
+        let before = empty_segments(&drive);
         for _ in 0..6 {
             drive.compact().await.expect("there is room");
             drive.checkpoint().await.expect("the disk is well");
         }
-        let after = empty_segments(&drive).await;
+        let after = empty_segments(&drive);
         assert!(after >= before + 5, "{before} empty before, {after} after");
         for id in (1..37).filter(|&id| is_kept(id)) {
             check_run(&drive, PayloadId(id), 8).await;
@@ -225,7 +225,6 @@ fn a_full_drive_takes_objects_again_when_a_third_of_each_segment_is_dead() {
     });
 }
 
-async fn empty_segments(drive: &Rc<SimDrive>) -> u64 {
-    let Reply::Status(status) = drive.handle(Request::Status).await else { panic!("a status") };
-    status.free_bytes / (SEGMENT_BLOCKS * BLOCK_BYTES as u64)
+fn empty_segments(drive: &Rc<SimDrive>) -> u64 {
+    drive.segment_space().empty_bytes / (SEGMENT_BLOCKS * BLOCK_BYTES as u64)
 }

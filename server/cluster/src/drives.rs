@@ -559,7 +559,11 @@ fn share_space(drives: &mut [Drive]) {
         }
         let first = drive.path.join(DATA_FILE);
         let further = further_files(&first).into_iter().flatten().map(|(_, path)| path);
-        let held = further.chain([first]).flat_map(fs::metadata).map(|file| file.len()).sum();
+        let held = further
+            .chain([first])
+            .flat_map(fs::metadata)
+            .map(|file| file.len().min(file.blocks() * 512))
+            .sum();
         let free =
             rustix::fs::statvfs(&drive.path).map_or(0, |space| space.f_bavail * space.f_frsize);
         drive.space_bytes = capacity_bytes(held, free, drive.sharing);

@@ -240,7 +240,11 @@ impl DriveLocation for SimDriveLocation {
             return Err(Error::Unavailable { reason: "the directory is not there" });
         }
         self.place.given_up.set(false);
-        let disk = SimDisk::new(self.place.next_seed(&self.runtime), self.place.length_max);
+        let seed = self.place.next_seed(&self.runtime);
+        let disk = SimDisk::new(seed, self.place.length_max);
+        if seed.is_multiple_of(2) {
+            disk.make_sparse();
+        }
         disk.set_latency(self.place.latency.clone());
         *self.place.contents.borrow_mut() = Contents::Disk(disk.clone());
         Ok(disk.open(&self.runtime))

@@ -32,6 +32,8 @@ pub(in crate::runtime) enum Operation {
     Allocate {
         from_bytes: u64,
         length_bytes: u64,
+        /// The flags of fallocate.
+        mode: i32,
     },
     Stat {
         path: CString,
@@ -75,8 +77,8 @@ impl Operation {
                 let flags = if *metadata { FsyncFlags::empty() } else { FsyncFlags::DATASYNC };
                 opcode::Fsync::new(fd).flags(flags).build()
             }
-            Self::Allocate { from_bytes, length_bytes } => {
-                opcode::Fallocate::new(fd, *length_bytes).offset(*from_bytes).build()
+            Self::Allocate { from_bytes, length_bytes, mode } => {
+                opcode::Fallocate::new(fd, *length_bytes).offset(*from_bytes).mode(*mode).build()
             }
             Self::Stat { path, answer } => {
                 let answer: *mut libc::statx = &raw mut **answer;

@@ -1,0 +1,326 @@
+//! Moves the live data out of one segment, for compaction.
+//!
+//! A payload is verified, copied, flushed and then journaled at its new location. The old location
+//! is freed once that entry is durable. A payload that changed in the meantime is left alone. A
+//! corrupt or unreadable payload stays in place and is reported for healing
+//! ([`Drive::take_corrupt_shards`]). The rest of its segment is moved, and the segment is deferred while
+//! compaction continues with others.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use futures_util::future::join_all;
+
+use super::payload::{block_of, place_of_run};
+use super::segment_writer::SegmentWriter;
+use super::verify::verified_run;
+use super::{Drive, State, survey};
+use crate::buffer::Buffer;
+use crate::checksum::{RUN_BLOCKS, checksum_block};
+use crate::error::{Class, Error, Result};
+use crate::format::{Extent, StoredLocation};
+use crate::index::memory::RequiredRows;
+use crate::index::rows::payload_of;
+use crate::journal::Mutation;
+use crate::seam::{Runtime, Storage, WriteSync};
+use crate::segment::{Stream, Victim};
+use crate::units::PayloadId;
+use crate::yielding;
+
+/// Payloads that are moved before others are looked for, and small ones that are read side by side.
+const MOVED_AT_ONCE: usize = 512;
+const CONCURRENT_READS: usize = 16;
+/// Bytes copied between two flushes, about.
+const COPY_BYTES: u64 = 4 << 20;
+
+/// A copy of a payload that nothing points to yet.
+struct PayloadCopy {
+    payload: PayloadId,
+    from: StoredLocation,
+    to: StoredLocation,
+}
+
+/// Moves everything out of `victim`, durably. Returns whether all of it could be read.
+pub(super) async fn drain(
+    drive: &Rc<Drive<impl Runtime, impl Storage>>,
+    victim: Victim,
+) -> Result<bool> {
+    let drain = SegmentDrain { drive, segment: victim.extent, live_bytes: victim.live_bytes };
+    let payloads = drain.move_payloads().await?;
+    // The next segment's data may need this one's space.
+    drive.durable(drive.journal.last()).await?;
+    Ok(drain.move_pieces().await? && payloads)
+}
+
+struct SegmentDrain<'a, R: Runtime, S: Storage> {
+    drive: &'a Rc<Drive<R, S>>,
+    segment: Extent,
+    live_bytes: u64,
+}
+
+impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
+    /// Returns whether all pieces of the index in the segment could be read.
+    async fn move_pieces(&self) -> Result<bool> {
+        let (mut pieces, mut all) = (self.drive.state.borrow().pieces(), true);
+        pieces.retain(|piece| self.segment.contains(piece.extent().start));
+        for piece in &pieces {
+            match self.drive.reader().read_piece(piece).await {
+                Ok(Some(pages)) => pages.relocate(self.drive).await?,
+                Ok(None) => {}
+                Err(error) if error.class() == Class::Drive => all = false,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(all)
+    }
+
+    /// Returns whether all payloads in the segment, and their rows, could be read.
+    async fn move_payloads(&self) -> Result<bool> {
+        let mut places = survey::contents(self.drive, self.segment);
+        let mut all = true;
+        loop {
+            self.drive.check_writable()?;
+            let payloads = self.drive.reader().next(&mut places, MOVED_AT_ONCE, payload_of).await?;
+            if payloads.is_empty() {
+                return Ok(all && places.lost_until().is_none());
+            }
+            // Side by side first. Where a page is lost, that costs only the payloads in it.
+            let are_recalled =
+                self.drive.reader().try_load_rows(&RequiredRows::payloads(&payloads)).await?;
+            // A pass moves one extent of each payload.
+            let mut passes = BTreeMap::<usize, Vec<_>>::new();
+            for payload in payloads {
+                if are_recalled
+                    || self.drive.reader().try_load_rows(&RequiredRows::payload(&payload)).await?
+                {
+                    let stored = self.drive.state.borrow().stored(payload);
+                    for (pass, bytes) in
+                        stored.iter().flat_map(|it| lengths_in(it, self.segment)).enumerate()
+                    {
+                        passes.entry(pass).or_default().push((payload, bytes));
+                    }
+                } else {
+                    all = false;
+                }
+            }
+            for lengths in passes.values() {
+                all &= self.move_all(lengths).await?;
+            }
+        }
+    }
+
+    async fn move_all(&self, payloads: &[(PayloadId, u64)]) -> Result<bool> {
+        let (mut rest, mut all) = (payloads, true);
+        while !rest.is_empty() {
+            let mut bytes = 0;
+            let group = rest.iter().take_while(|(_, length)| {
+                let fits = bytes < COPY_BYTES;
+                bytes += length;
+                fits
+            });
+            let (group, after) = rest.split_at(group.count());
+            rest = after;
+            all &= self.move_group(group).await?;
+            let moved: u64 = group.iter().map(|(_, length)| length).sum();
+            let gain = self.segment.length.bytes().saturating_sub(self.live_bytes);
+            self.drive.compactor.note_freed(gain * moved.min(self.live_bytes) / self.live_bytes);
+        }
+        Ok(all)
+    }
+
+    async fn move_group(&self, group: &[(PayloadId, u64)]) -> Result<bool> {
+        let mut copied = Vec::new();
+        let all = self.copy_group(group, &mut copied).await.inspect_err(|_| {
+            let mut state = self.drive.state.borrow_mut();
+            copied.iter().for_each(|copy| state.release_beyond(&copy.to, &copy.from, 0));
+        })?;
+        let (mut copies, mut turns) = (copied.into_iter(), yielding::on(&self.drive.runtime));
+        while let Some(copy) = copies.next() {
+            turns.tick().await;
+            if let Err(error) = self.switch_place(copy).await {
+                let mut state = self.drive.state.borrow_mut();
+                copies.for_each(|copy| state.release_beyond(&copy.to, &copy.from, 0));
+                return Err(error);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Returns whether every payload of the group could be read.
+    async fn copy_group(
+        &self,
+        group: &[(PayloadId, u64)],
+        copied: &mut Vec<PayloadCopy>,
+    ) -> Result<bool> {
+        let (mut small, mut packing, mut corrupt) = (Vec::new(), Vec::new(), Vec::new());
+        let mut all = true;
+        for (payload, _) in group {
+            if !self.drive.reader().try_load_rows(&RequiredRows::payload(payload)).await? {
+                all = false;
+                continue;
+            }
+            let Some(from) = self.drive.state.borrow().stored(*payload) else { continue };
+            let StoredLocation::Runs { data_blocks, extents } = &from else {
+                small.push((*payload, from));
+                continue;
+            };
+            let Some(number) = extents.iter().position(|it| self.segment.contains(it.start)) else {
+                continue;
+            };
+            let runs_before = extents[..number].iter().map(runs_in).sum();
+            match self.copy_runs(*payload, runs_before, extents[number]).await? {
+                Ok(copy) => {
+                    let extents = [&extents[..number], &copy, &extents[number + 1..]].concat();
+                    let to =
+                        StoredLocation::Runs { data_blocks: *data_blocks, extents: extents.into() };
+                    copied.push(PayloadCopy { payload: *payload, from, to });
+                }
+                Err(error) => corrupt.push((*payload, from, error)),
+            }
+        }
+        for some in small.chunks(CONCURRENT_READS) {
+            let read = |payload| read_twice(async move || self.drive.read_verified(payload).await);
+            let shards = join_all(some.iter().map(|(payload, _)| read(*payload))).await;
+            for ((payload, from), shard) in some.iter().zip(shards) {
+                match shard {
+                    Ok(shard) => packing.push((*payload, from.clone(), shard)),
+                    Err(Error::PayloadMissing { .. }) => {}
+                    Err(error) if error.class() != Class::Drive => return Err(error),
+                    Err(error) => corrupt.push((*payload, from.clone(), error)),
+                }
+            }
+        }
+        all &= corrupt.is_empty();
+        for (payload, from, error) in corrupt {
+            self.drive.load_payload_row(payload).await?;
+            let state = self.drive.state.borrow();
+            // Healing may have replaced it meanwhile.
+            if state.stored(payload) == Some(from) {
+                self.drive.scrubber.report_corrupt(&state, payload, error);
+            }
+        }
+        let writer = SegmentWriter::new(self.drive, Stream::Packed).leaving(State::room_to_grow);
+        for (payload, from, to) in writer.write_packs(packing).await? {
+            copied.push(PayloadCopy { payload, from, to });
+        }
+        self.drive.flush().await.map(|()| all)
+    }
+
+    /// Copies one extent of a shard, and says where the copy is. The inner error says why the extent is corrupt.
+    async fn copy_runs(
+        &self,
+        payload: PayloadId,
+        runs_before: u64,
+        from: Extent,
+    ) -> Result<Result<Box<[Extent]>>> {
+        let _pin = self.drive.pin(&mut self.drive.state.borrow_mut(), from.start);
+        let data_blocks = from.length.0 - runs_in(&from);
+        let allocate = |state: &mut State, durable| {
+            let reserve = state.room_to_grow();
+            state.segments.allocate_runs(data_blocks, reserve, durable)
+        };
+        let to = self.drive.space.allocate(self.drive, allocate).await?;
+        for run in 0..data_blocks.div_ceil(RUN_BLOCKS) {
+            let blocks = (data_blocks - run * RUN_BLOCKS).min(RUN_BLOCKS);
+            let at = block_of(&[from], checksum_block(run));
+            let read = async || {
+                verified_run(&*self.drive.storage, payload, runs_before + run, at, blocks).await
+            };
+            let failed = match read_twice(read).await {
+                Ok(buffer) => match self.write_run(&to, run, buffer).await {
+                    Ok(()) => continue,
+                    Err(error) => Err(error),
+                },
+                Err(error) if error.class() == Class::Drive => Ok(Err(error)),
+                Err(error) => Err(error),
+            };
+            self.drive.state.borrow_mut().release_unsealed(to);
+            return failed;
+        }
+        Ok(Ok(to))
+    }
+
+    async fn write_run(&self, to: &[Extent], run: u64, buffer: Buffer) -> Result<()> {
+        let at = place_of_run(to, run, buffer.length_blocks());
+        let written = self.drive.storage.write(at, buffer, WriteSync::Cached).await;
+        written.inspect_err(|_| self.drive.state.borrow_mut().segments.spoil(at))
+    }
+
+    /// Points to the copy, if the payload is still what was copied.
+    async fn switch_place(&self, copy: PayloadCopy) -> Result<()> {
+        let PayloadCopy { payload, from, to } = copy;
+        let bound = |state: &State| state.placed_bound(payload, &to);
+        let release = |_: &Error| self.drive.state.borrow_mut().release_beyond(&to, &from, 0);
+        let needs = RequiredRows::payload(&payload);
+        let reservation = self.drive.reserve(&needs, bound).await.inspect_err(release)?;
+        let number = self.drive.journal.last() + 1;
+        let mut mutation = Mutation::default();
+        {
+            let mut state = self.drive.state.borrow_mut();
+            match state.index.move_to(payload, &from, to.clone()) {
+                false => state.release_beyond(&to, &from, 0),
+                true => {
+                    let held = state.index.held(payload).expect("it was moved");
+                    mutation.push(&held.place.entry(payload, held.origin.clone()));
+                    state.release_beyond(&from, &to, number);
+                }
+            }
+        }
+        self.drive.append_if_any(reservation, mutation, number, false);
+        Ok(())
+    }
+}
+
+impl State {
+    /// Where a payload stands in segments.
+    fn stored(&self, payload: PayloadId) -> Option<StoredLocation> {
+        self.index.payload(payload).stored().cloned()
+    }
+
+    /// Gives up what `stored` takes and `kept` does not, once mutation `freed_by` is durable.
+    fn release_beyond(&mut self, stored: &StoredLocation, kept: &StoredLocation, freed_by: u64) {
+        let (StoredLocation::Runs { extents, .. }, StoredLocation::Runs { extents: kept, .. }) =
+            (stored, kept)
+        else {
+            return self.release_stored(stored, freed_by);
+        };
+        for extent in &extents[differing(extents, kept)] {
+            self.segments.release_runs(*extent, freed_by);
+        }
+    }
+
+    fn placed_bound(&self, payload: PayloadId, stored: &StoredLocation) -> (usize, usize) {
+        let key = self.index.held(payload).map_or(0, |held| held.origin.key.as_bytes().len());
+        let extents = match stored {
+            StoredLocation::Runs { extents, .. } => extents.len(),
+            StoredLocation::Packed { .. } => 0,
+        };
+        (1, key + 16 * extents)
+    }
+}
+
+/// One bad read may be the fault of a cable or a controller.
+async fn read_twice<T>(read: impl AsyncFn() -> Result<T>) -> Result<T> {
+    match read().await {
+        Err(error) if error.class() == Class::Drive => read().await,
+        read => read,
+    }
+}
+
+fn runs_in(extent: &Extent) -> u64 {
+    extent.length.0.div_ceil(RUN_BLOCKS + 1)
+}
+
+/// The extents between those with which both begin and those with which both end.
+fn differing(extents: &[Extent], others: &[Extent]) -> std::ops::Range<usize> {
+    let start = extents.iter().zip(others).take_while(|(one, other)| one == other).count();
+    let ends = extents[start..].iter().rev().zip(others[start..].iter().rev());
+    start..extents.len() - ends.take_while(|(one, other)| one == other).count()
+}
+
+/// The lengths of a payload's extents in `segment`.
+fn lengths_in(stored: &StoredLocation, segment: Extent) -> impl Iterator<Item = u64> {
+    let (start, length) = segment.span();
+    let within = stored.spans().filter(move |(from, _)| (start..start + length).contains(from));
+    within.map(|(_, bytes)| bytes)
+}

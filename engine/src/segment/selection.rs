@@ -1,0 +1,110 @@
+//! Selects the segments that compaction empties: those with the least live data, among the ones
+//! that are worth the effort.
+
+use std::collections::BTreeSet;
+
+use super::{Segment, Segments};
+use crate::format::Extent;
+use crate::units::{BLOCK_BYTES, BlockCount};
+
+/// Even urgent compaction skips a segment of which less than its length divided by this is dead.
+const DEAD_DIVISOR: u64 = 128;
+/// A segment of a thin drive may waste its length divided by this.
+const THIN_WASTE_DIVISOR: u64 = 32;
+
+/// How much compaction may copy for the space that it frees.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Effort {
+    /// Less than it frees.
+    Cheap,
+    /// Up to three times as much, because the drive has nothing else to write.
+    Idle,
+    /// Whatever it takes, because writes need the space.
+    Urgent,
+}
+
+/// A segment that is withdrawn from allocation until [`Segments::end_drain`].
+#[derive(Clone, Copy)]
+pub(crate) struct Victim {
+    pub(crate) extent: Extent,
+    pub(crate) live_bytes: u64,
+}
+
+impl Segment {
+    /// Excludes the part that was never filled, which may stay empty wherever the content goes.
+    pub(super) fn dead_bytes(&self) -> u64 {
+        let kept = self.live_bytes + u64::from(self.padding_bytes);
+        BlockCount(self.filled).bytes().saturating_sub(kept)
+    }
+}
+
+impl Segments {
+    /// The bytes that emptying the segment frees, if that is worth `effort`.
+    fn gain(&self, segment: &Segment, effort: Effort) -> Option<u64> {
+        let (length, live, dead) = (self.length.bytes(), segment.live_bytes, segment.dead_bytes());
+        if live == 0 || segment.spoiled || segment.draining {
+            return None;
+        }
+        if self.is_thin && effort == Effort::Idle {
+            let waste = if segment.unreserved { dead } else { length - live };
+            let is_worth = waste >= (live / 3).max(length / THIN_WASTE_DIVISOR);
+            return is_worth.then_some(length);
+        }
+        let dead_min = match effort {
+            Effort::Cheap => length / 2 + 1,
+            Effort::Idle => length / 4,
+            Effort::Urgent => (length / DEAD_DIVISOR).max(BLOCK_BYTES as u64),
+        };
+        match () {
+            () if segment.open => None,
+            () if live * 2 < length => Some(length - live),
+            () => (dead >= dead_min).then_some(dead),
+        }
+    }
+
+    /// Whether compaction with `effort` can free more than half a segment.
+    pub(crate) fn is_worth_compacting(&self, effort: Effort) -> bool {
+        let mut total = 0;
+        self.table.iter().filter_map(|segment| self.gain(segment, effort)).any(|gain| {
+            total += gain;
+            total > self.length.bytes() / 2
+        })
+    }
+
+    /// Withdraws up to `count` segments from allocation, except those that hold one of `unmovable`.
+    pub(crate) fn begin_drain(
+        &mut self,
+        effort: Effort,
+        count: usize,
+        unmovable: impl Iterator<Item = Extent>,
+    ) -> Vec<Victim> {
+        let held: BTreeSet<usize> = unmovable.filter_map(|it| self.segment_of(it.start)).collect();
+        let mut best = BTreeSet::new();
+        for (index, segment) in self.table.iter().enumerate() {
+            let rank = (segment.live_bytes, index);
+            let is_better = best.len() < count || best.last().is_some_and(|worst| rank < *worst);
+            if is_better && self.gain(segment, effort).is_some() && !held.contains(&index) {
+                best.insert(rank);
+                if best.len() > count {
+                    best.pop_last();
+                }
+            }
+        }
+        let withdraw = |(live_bytes, index): (u64, usize)| {
+            (self.table[index].draining, self.table[index].open) = (true, false);
+            self.open = self.open.map(|open| open.filter(|open| *open != index));
+            self.partial.remove(&index);
+            self.forget_holes(index);
+            Victim { extent: self.whole(index), live_bytes }
+        };
+        best.into_iter().map(withdraw).collect()
+    }
+
+    pub(crate) fn end_drain(&mut self, victim: Victim) {
+        let index = self.segment_of(victim.extent.start).expect("it was taken from the table");
+        assert!(self.table[index].draining, "segment {index} was not being drained");
+        self.table[index].draining = false;
+        self.unsurveyed.insert(index);
+        self.note_partial(index);
+    }
+}

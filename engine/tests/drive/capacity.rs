@@ -1,0 +1,235 @@
+//! The announced capacity stays usable under overwrites, and deleted space returns to the file system.
+
+use std::cell::RefCell;
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::Error;
+use basalt_engine::drive::{Drive, FormatOptions};
+use basalt_engine::request::{DriveStatus, Reply, Request};
+use basalt_engine::seam::Clock;
+use basalt_engine::sim::{Prng, SimDisk, SimRuntime, check_seeds};
+use basalt_engine::units::{BlockCount, OperationId, PayloadId};
+use futures_util::future::join_all;
+
+use crate::client::check_payload;
+use crate::model::Shape;
+use crate::support::{
+    SEGMENTS_START, SimDrive, audit, format, in_world, key, small, stage_run, with_drive,
+};
+
+const SEGMENT: BlockCount = BlockCount(256);
+/// In KiB. Up to 16 KiB a shard is packed.
+const SMALL: Range<u64> = 8..16;
+const LARGE: Range<u64> = 24..48;
+const MIXED: Range<u64> = 4..40;
+
+type Shard = (PayloadId, Shape);
+
+fn disk(seed: u64) -> SimDisk {
+    let disk = SimDisk::new(seed, BlockCount(SEGMENTS_START + 96 * SEGMENT.0));
+    disk.make_sparse();
+    in_world(&disk, seed, |storage, runtime| async move {
+        let format = FormatOptions { segment_blocks: Some(SEGMENT), ..format() };
+        Drive::format(&runtime, &storage, &format).await.expect("the disk is well");
+    });
+    disk
+}
+
+async fn status(drive: &Rc<SimDrive>) -> Box<DriveStatus> {
+    let Reply::Status(status) = drive.handle(Request::Status).await else { panic!("no status") };
+    status
+}
+
+fn draw(prng: &mut Prng, kib: &Range<u64>) -> Shard {
+    let shape = match kib.start + prng.below(kib.end - kib.start) {
+        kib @ ..16 => Shape::Small { bytes: kib as usize * 1000 },
+        kib => Shape::Run { blocks: kib / 4 },
+    };
+    (PayloadId(prng.next_u64().into()), shape)
+}
+
+fn bytes_of((_, shape): &Shard) -> u64 {
+    match *shape {
+        Shape::Small { bytes } => bytes as u64,
+        Shape::Run { blocks } => BlockCount(1 + blocks).bytes(),
+    }
+}
+
+/// Returns false if the drive is full.
+async fn write(drive: &Rc<SimDrive>, (payload, shape): Shard) -> bool {
+    let (key, operation) = (key("k"), OperationId(payload.0));
+    let reply = match shape {
+        Shape::Run { blocks } => stage_run(drive, payload, &key, operation, blocks).await,
+        Shape::Small { bytes } => {
+            drive
+                .handle(Request::StageSmall {
+                    payload,
+                    key,
+                    operation,
+                    shard: small(payload, bytes),
+                })
+                .await
+        }
+    };
+    assert!(matches!(reply, Reply::Done | Reply::Failed(Error::Full { .. })), "{reply:?}");
+    matches!(reply, Reply::Done)
+}
+
+async fn delete(drive: &Rc<SimDrive>, (payload, _): Shard) {
+    assert!(matches!(drive.handle(Request::Discard { payload }).await, Reply::Done));
+}
+
+/// Adds shards until they take `percent` of the announced capacity, or the drive is full.
+async fn fill(drive: &Rc<SimDrive>, prng: &mut Prng, kib: &Range<u64>, percent: u64) -> Vec<Shard> {
+    let (mut shards, mut left) = (Vec::new(), status(drive).await.capacity_bytes / 100 * percent);
+    while let shard = draw(prng, kib)
+        && left >= bytes_of(&shard)
+        && write(drive, shard).await
+    {
+        left -= bytes_of(&shard);
+        shards.push(shard);
+    }
+    shards
+}
+
+async fn check(drive: &Rc<SimDrive>, shards: &[Shard]) {
+    for (payload, shape) in shards {
+        check_payload(drive, *payload, *shape).await;
+    }
+}
+
+/// Replaces each shard once on average, from eight writers.
+async fn overwrite(
+    drive: &Rc<SimDrive>,
+    seed: u64,
+    kib: &Range<u64>,
+    shards: Vec<Shard>,
+) -> Vec<Shard> {
+    let (count, shards) = (shards.len(), RefCell::new(shards));
+    let writer = async |number| {
+        let mut prng = Prng::new(seed << 8 | number);
+        for _ in 0..count / 8 {
+            let new = draw(&mut prng, kib);
+            assert!(write(drive, new).await, "full with {:?}", status(drive).await);
+            let old = std::mem::replace(&mut shards.borrow_mut()[prng.index(count)], new);
+            delete(drive, old).await;
+        }
+    };
+    join_all((1..=8).map(writer)).await;
+    shards.into_inner()
+}
+
+#[test]
+fn overwrites_at_nine_tenths_of_the_capacity_succeed_across_kills() {
+    check_seeds("overwrites_at_nine_tenths_of_the_capacity_succeed_across_kills", 3, |seed| {
+        let (disk, kib) = (disk(seed), [&SMALL, &LARGE, &MIXED][seed as usize % 3]);
+        let mut shards = with_drive(&disk, 2, move |drive, _| async move {
+            fill(&drive, &mut Prng::new(seed << 16), kib, 90).await
+        });
+        for round in 1..=4 {
+            shards = with_drive(&disk, 2, move |drive, _| async move {
+                check(&drive, &shards).await;
+                overwrite(&drive, seed << 8 | round, kib, shards).await
+            });
+        }
+        audit(&disk);
+    });
+}
+
+#[test]
+fn a_full_drive_takes_again_what_was_deleted_however_it_is_scattered() {
+    for (before, after) in [(&SMALL, &SMALL), (&SMALL, &LARGE), (&LARGE, &SMALL)] {
+        let disk = disk(1);
+        with_drive(&disk, 2, move |drive, _| async move {
+            let mut prng = Prng::new(1);
+            let (shards, mut deleted) = (fill(&drive, &mut prng, before, 200).await, 0);
+            let full = status(&drive).await;
+            assert!(full.free_bytes < full.capacity_bytes / 100, "{full:?}");
+            for shard in shards.iter().step_by(10) {
+                delete(&drive, *shard).await;
+                deleted += bytes_of(shard);
+            }
+            let added = fill(&drive, &mut prng, after, 200).await;
+            check(&drive, &added).await;
+            // The index has grown meanwhile.
+            let added: u64 = added.iter().map(bytes_of).sum();
+            assert!(added > deleted / 10 * 9, "{added} bytes fit after {deleted} were deleted");
+        });
+        audit(&disk);
+    }
+}
+
+#[test]
+fn holes_are_reused_without_moving_their_neighbours_even_after_a_restart() {
+    const SIZE: Range<u64> = 124..125;
+    let disk = disk(1);
+    let kept = with_drive(&disk, 2, |drive, _| async move {
+        let mut shards = fill(&drive, &mut Prng::new(1), &SIZE, 90).await;
+        for shard in shards.extract_if(.., |(payload, _)| payload.0 % 4 == 0) {
+            delete(&drive, shard).await;
+        }
+        shards
+    });
+    let device = disk.clone();
+    with_drive(&disk, 2, move |drive, runtime| async move {
+        runtime.sleep(Duration::from_secs(2)).await;
+        let before = device.counts().written_bytes;
+        let added = fill(&drive, &mut Prng::new(2), &SIZE, 22).await;
+        let (written, bytes) =
+            (device.counts().written_bytes - before, added.iter().map(bytes_of).sum::<u64>());
+        assert!(bytes > 18 * SEGMENT.bytes() && written < bytes / 10 * 13, "{written} for {bytes}");
+        check(&drive, &[kept, added].concat()).await;
+    });
+    audit(&disk);
+}
+
+/// Probes the drive for two minutes, as its node does.
+async fn idle(drive: &Rc<SimDrive>, runtime: &SimRuntime) {
+    for _ in 0..24 {
+        runtime.sleep(Duration::from_secs(5)).await;
+        drive.probe().await.expect("the disk is well");
+    }
+}
+
+#[test]
+fn deleted_space_returns_to_the_file_system_and_is_reserved_again_before_use() {
+    let disk = disk(1);
+    let device = disk.clone();
+    let kept = with_drive(&disk, 2, move |drive, runtime| async move {
+        let segments = || (device.taken().0 - SEGMENTS_START) as f64 / SEGMENT.0 as f64;
+        drive.mark_formed().await.expect("the disk is well");
+        idle(&drive, &runtime).await;
+        assert!(segments() < 0.1, "an empty drive takes {} segments", segments());
+        let empty = status(&drive).await;
+        let mut shards = fill(&drive, &mut Prng::new(1), &MIXED, 70).await;
+        for (every, most) in [(2, 42.0), (1024, 1.0)] {
+            for shard in shards.extract_if(.., |(payload, _)| payload.0 % every != 0) {
+                delete(&drive, shard).await;
+            }
+            idle(&drive, &runtime).await;
+            assert!(segments() < most, "{} shards take {} segments", shards.len(), segments());
+        }
+        assert!(empty.free_bytes - status(&drive).await.free_bytes < SEGMENT.bytes());
+        shards.extend(fill(&drive, &mut Prng::new(2), &MIXED, 10).await);
+        idle(&drive, &runtime).await;
+        shards
+    });
+    // Other files take all that was returned.
+    disk.limit_free(Some(0));
+    with_drive(&disk, 2, |drive, _| async move {
+        let left = status(&drive).await;
+        assert!(
+            left.free_bytes < 4 * SEGMENT.bytes() && left.capacity_bytes < 16 * SEGMENT.bytes(),
+            "{left:?}"
+        );
+        fill(&drive, &mut Prng::new(3), &MIXED, 100).await;
+        check(&drive, &kept).await;
+        for shard in kept {
+            delete(&drive, shard).await;
+        }
+        drive.close().await.expect("checkpoints have space");
+    });
+    audit(&disk);
+}
