@@ -18,6 +18,7 @@ mod purge;
 mod races;
 mod restarts;
 mod skipped_items;
+mod slow_clients;
 mod truncated;
 
 #[global_allocator]

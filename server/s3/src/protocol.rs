@@ -19,6 +19,7 @@ pub mod incoming;
 pub mod lock;
 pub(crate) mod multipart;
 pub(crate) mod notification;
+mod object_stream;
 pub mod operation;
 pub mod payload;
 pub mod replication;

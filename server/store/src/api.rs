@@ -563,6 +563,12 @@ pub struct ListedPart {
 pub trait Body {
     fn next(&mut self) -> impl Future<Output = Result<Option<Bytes>>>;
 
+    /// Gives back the memory of what was read ahead, while the client takes nothing. Returns whether
+    /// the body holds none now.
+    fn release(&mut self) -> impl Future<Output = bool> {
+        std::future::ready(false)
+    }
+
     /// A callback that makes drives keep the remaining bytes for a while, if needed. For readers
     /// that pause.
     fn keep_alive(&self) -> Option<Box<dyn Fn()>> {

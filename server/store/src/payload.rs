@@ -1,15 +1,17 @@
 //! Stored payloads: their layout, reading them from drives and tiers, and rebuilding their shards.
 //! This layer owns the read memory budget. [`crate::staging`] writes new payloads.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::Moment;
 
 use crate::handle::Handle;
 use crate::sets::ErasureSets;
 use admission::Admission;
+use pace::Pace;
 use read::WindowCounts;
 use tier::TierTransport;
 use tier::budgets::TierBudgets;
@@ -22,6 +24,7 @@ pub(crate) mod heal;
 pub(crate) mod layout;
 mod manifests;
 pub mod minio;
+pub mod pace;
 pub mod read;
 pub(crate) mod rebuild;
 pub mod tier;
@@ -35,8 +38,10 @@ pub struct PayloadState {
     sets: ErasureSets,
 
     read_budget: Admission,
-    /// Half of the budget above: a client that stalls holds its share for a minute.
+    /// Half of the budget above, so that anonymous clients cannot take all of it.
     anonymous_budget: Admission,
+    /// When a slow download last gave back its memory.
+    released_at: Cell<Option<Moment>>,
     windows: RefCell<WindowCounts>,
     tier_transport: RefCell<Option<TierTransport>>,
     tier_budgets: TierBudgets,
@@ -45,10 +50,11 @@ pub struct PayloadState {
 
 impl PayloadState {
     pub(crate) fn new(sets: &ErasureSets, budget_bytes: u64) -> Rc<Self> {
-        let read_budget = Admission::new(budget_bytes);
+        let read_budget = Admission::for_transfers(budget_bytes);
         Rc::new(Self {
             sets: sets.clone(),
             anonymous_budget: read_budget.half(),
+            released_at: Cell::default(),
             windows: RefCell::default(),
             tier_transport: RefCell::default(),
             tier_budgets: TierBudgets::new(budget_bytes),
@@ -78,7 +84,12 @@ impl PayloadIo {
 
     /// Whether a reader is blocked because the read memory budget is exhausted.
     pub fn is_read_budget_exhausted(&self) -> bool {
-        self.state.read_budget.is_waited_for() || self.state.anonymous_budget.is_waited_for()
+        self.state.read_budget.is_waited_for()
+    }
+
+    /// Tracks the rate of the downloads on one connection.
+    pub fn download_pace(&self) -> Pace {
+        Pace::new(&self.state.read_budget, 2 * read::NARROW_BYTES)
     }
 
     /// This core's read window counters.

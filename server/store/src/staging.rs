@@ -24,11 +24,13 @@ use hashing::Hashing;
 mod catch_up;
 mod encrypt;
 pub(crate) mod hashing;
+pub(crate) mod intake;
 pub mod restage;
 mod shards;
+mod spool;
 pub mod stage;
 
-/// Bodies of unknown size get an additional budget: the write budget divided by this.
+/// Bodies of unknown size and slow bodies each get an additional budget: the write budget divided by this.
 pub(crate) const BUFFER_BUDGET_DIVISOR: u64 = 4;
 
 /// Writes payloads to drives.
@@ -41,9 +43,13 @@ pub struct StagerState {
     registers: Rc<RegisterState>,
 
     write_budget: Admission,
-    /// Half of the budget above: a client that stalls holds its share for a minute.
+    /// Half of the budget above, so that anonymous clients cannot take all of it.
     anonymous_budget: Admission,
     buffer_budget: Admission,
+    /// For the chunks that slow uploads are filling.
+    spool_budget: Rc<Admission>,
+    /// Limits the part of the write budget that spooled windows take, or queue for.
+    replay_budget: Admission,
     hashing: Hashing,
 }
 
@@ -54,13 +60,15 @@ impl StagerState {
         registers: &Rc<RegisterState>,
         budget_bytes: u64,
     ) -> Rc<Self> {
-        let write_budget = Admission::new(budget_bytes);
+        let write_budget = Admission::for_transfers(budget_bytes);
         Rc::new(Self {
             sets: sets.clone(),
             payload_io: payload_io.clone(),
             registers: registers.clone(),
             anonymous_budget: write_budget.half(),
             buffer_budget: Admission::new(budget_bytes / BUFFER_BUDGET_DIVISOR),
+            spool_budget: Rc::new(Admission::new(budget_bytes / BUFFER_BUDGET_DIVISOR)),
+            replay_budget: Admission::new(budget_bytes / BUFFER_BUDGET_DIVISOR),
             hashing: Hashing::default(),
             write_budget,
         })
@@ -85,7 +93,9 @@ impl Stager {
     }
 
     pub(crate) fn admitted_bytes(&self) -> u64 {
-        self.state.write_budget.admitted_bytes() + self.state.buffer_budget.admitted_bytes()
+        self.state.write_budget.admitted_bytes()
+            + self.state.buffer_budget.admitted_bytes()
+            + self.state.spool_budget.admitted_bytes()
     }
 
     /// The memory budget for payload that is written to drives.

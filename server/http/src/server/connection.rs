@@ -8,6 +8,8 @@
 //! and Transfer-Encoding, and rejects obsolete line folding, conflicting lengths and malformed
 //! chunks.
 
+mod suspension;
+
 use std::convert::Infallible;
 use std::future::{Future, poll_fn};
 use std::io;
@@ -19,8 +21,11 @@ use std::task::{Context, Poll, ready};
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::Clock;
 use basalt_s3::limits::memory::MemoryAccount;
-use basalt_s3::limits::timeouts::{ConnectionTimeouts, ConnectionWatchdog, TimeoutAction};
+use basalt_s3::limits::timeouts::{
+    ConnectionTimeouts, ConnectionWatchdog, Download, TimeoutAction,
+};
 use basalt_s3::stats::RequestCounters;
+use basalt_store::payload::pace::Pace;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hyper::body::{Body, Incoming};
 use hyper::rt::{Read, ReadBuf, ReadBufCursor, Write};
@@ -28,6 +33,7 @@ use hyper::server::conn::http1;
 use hyper::service::{HttpService, service_fn};
 
 use super::Server;
+use suspension::SuspendingStream;
 
 /// What is longer is not read to its end, and refused without S3's words. S3's own limits, which
 /// are lower, are the service's.
@@ -65,6 +71,7 @@ impl Server {
         StreamObservers {
             watch: Rc::clone(watch),
             counters: Rc::clone(&self.inner.counters),
+            pace: self.store().payload_io().download_pace(),
             lacks_room: Box::new(move || store.payload_io().is_read_budget_exhausted()),
         }
     }
@@ -98,6 +105,7 @@ impl Server {
         let observers = StreamObservers {
             watch: Rc::clone(&watch),
             counters: Rc::clone(&self.inner.counters),
+            pace: self.store().payload_io().download_pace(),
             lacks_room: Box::new(|| true),
         };
         serve(stream, &self.inner.runtime, observers, 2 * HEAD_BYTES_MAX, service, stop).await;
@@ -117,8 +125,9 @@ pub(crate) async fn serve<S, F, B>(
     B: Body + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let StreamObservers { watch, counters, lacks_room } = observers;
+    let StreamObservers { watch, counters, pace, lacks_room } = observers;
     let stream = MonitoredStream { stream, watch: Rc::clone(&watch), counters, is_shut: false };
+    let stream = SuspendingStream::new(stream, Rc::clone(&watch), runtime.clone(), pace);
     let mut connection = pin!(
         http1::Builder::new()
             .max_buf_size(buffer_bytes)
@@ -159,7 +168,10 @@ pub(crate) async fn serve<S, F, B>(
                 let closes = match watch.verdict() {
                     TimeoutAction::Close => true,
                     TimeoutAction::Paused => {
-                        lacks_room() || watch.memory().is_some_and(MemoryAccount::is_in_the_way)
+                        let holds_data =
+                            watch.download().get() != Download::Suspended { has_released: true };
+                        (holds_data && lacks_room())
+                            || watch.memory().is_some_and(MemoryAccount::is_in_the_way)
                     }
                     TimeoutAction::Wait | TimeoutAction::BodyTimedOut => false,
                 };
@@ -183,6 +195,7 @@ enum Event {
 pub(crate) struct StreamObservers {
     watch: Rc<ConnectionWatchdog>,
     counters: Rc<RequestCounters>,
+    pace: Pace,
     /// Whether other requests need the memory that a paused response holds.
     lacks_room: Box<dyn Fn() -> bool>,
 }

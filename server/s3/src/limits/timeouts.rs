@@ -76,6 +76,18 @@ pub enum TimeoutAction {
     Close,
 }
 
+/// The state of a response that streams an object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Download {
+    /// The response is of another kind.
+    None,
+    Flowing,
+    /// The client is slow. Until it has taken what was written, the body releases its memory and reads no more.
+    Suspended {
+        has_released: bool,
+    },
+}
+
 pub struct ConnectionWatchdog {
     runtime: RuntimeHandle,
     timeouts: ConnectionTimeouts,
@@ -92,6 +104,7 @@ pub struct ConnectionWatchdog {
     /// Makes drives retain the rest of the response. The next field is the time of its last call.
     keep_alive: RefCell<Option<Box<dyn Fn()>>>,
     kept: Cell<Moment>,
+    download: Cell<Download>,
     /// The peer may still be sending a body that will not be read.
     has_rest: Cell<bool>,
     linger_since: Cell<Option<Moment>>,
@@ -115,6 +128,7 @@ impl ConnectionWatchdog {
             write_allowance: Cell::new(timeouts.write),
             keep_alive: RefCell::new(None),
             kept: Cell::new(runtime.now()),
+            download: Cell::new(Download::None),
             has_rest: Cell::new(false),
             linger_since: Cell::new(None),
             is_stopping: Cell::new(false),
@@ -182,7 +196,18 @@ impl ConnectionWatchdog {
     }
 
     pub(crate) fn answer_begins(&self, keep_alive: Option<Box<dyn Fn()>>) {
+        self.download.set(if keep_alive.is_some() { Download::Flowing } else { Download::None });
         self.keep_alive.replace(keep_alive);
+    }
+
+    /// The connection's stream and the response body both change the state.
+    pub fn download(&self) -> &Cell<Download> {
+        &self.download
+    }
+
+    /// How long the current write has waited for the client.
+    pub fn write_wait(&self) -> Option<Duration> {
+        self.write_since.get().map(|since| self.runtime.now().since(since))
     }
 
     /// Periodically renews the hold on the remaining response data while the client is not reading.

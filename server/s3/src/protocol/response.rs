@@ -1,7 +1,6 @@
 //! Builds response headers and bodies. If an object cannot be read to its end, the connection is
 //! aborted, so a truncated body never appears complete.
 
-use std::future::Future;
 use std::io::{Cursor, Write};
 use std::pin::Pin;
 use std::rc::Rc;
@@ -16,14 +15,12 @@ use http::header::{CONTENT_TYPE, ETAG, HeaderName};
 use http::{HeaderValue, Response, StatusCode};
 use http_body::{Frame, SizeHint};
 
+use super::object_stream::ObjectStream;
 use super::version_id::set_written_version;
 use super::{checksum, response};
 use crate::limits::timeouts::ConnectionWatchdog;
 use crate::names;
 use crate::stats::InFlightRequest;
-
-/// So many bytes of an object are sent before more are verified: they are still in the processor's second cache then.
-const WARM_BYTES: usize = 256 << 10;
 
 pub type S3Response = Response<S3ResponseBody<ObjectBody>>;
 
@@ -42,18 +39,14 @@ enum Content<S> {
     /// `None` once it was taken.
     Whole(Option<Bytes>),
     Streamed {
-        next: Next<S>,
+        stream: ObjectStream<S>,
         remaining: u64,
-        /// Bytes since the connection was last made to send.
-        warm: usize,
     },
     /// What happens, as it does, until the client leaves or the server stops.
     Endless(LocalBoxStream<'static, Bytes>),
     /// The stream ended, well or not.
     Ended,
 }
-
-type Next<S> = Pin<Box<dyn Future<Output = (S, basalt_store::Result<Option<Bytes>>)>>>;
 
 /// Why a body was cut off.
 #[derive(Debug, thiserror::Error)]
@@ -96,8 +89,8 @@ impl<S: basalt_store::Body + 'static> S3ResponseBody<S> {
             return Ok(Self::whole(first));
         }
         let keep_alive = source.keep_alive();
-        let next = Box::pin(std::future::ready((source, Ok(Some(first)))));
-        let content = Content::Streamed { next, remaining: length, warm: 0 };
+        let content =
+            Content::Streamed { stream: ObjectStream::new(source, first), remaining: length };
         Ok(Self { content, document_bytes: 0, keep_alive, watch: None, flight: None })
     }
 
@@ -163,7 +156,7 @@ impl<S: basalt_store::Body + 'static> S3ResponseBody<S> {
         &mut self,
         task: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, ResponseBodyError>>> {
-        let (next, remaining, warm) = match &mut self.content {
+        let (stream, remaining) = match &mut self.content {
             Content::Whole(bytes) => return Poll::Ready(bytes.take().map(Ok)),
             Content::Ended => return Poll::Ready(None),
             Content::Endless(news) => {
@@ -174,16 +167,10 @@ impl<S: basalt_store::Body + 'static> S3ResponseBody<S> {
                 }
                 return Poll::Ready(next.map(Ok));
             }
-            Content::Streamed { next, remaining, warm } => (next, remaining, warm),
+            Content::Streamed { stream, remaining } => (stream, remaining),
         };
-        if *warm >= WARM_BYTES {
-            // hyper sends what it has when a body pauses.
-            *warm = 0;
-            task.waker().wake_by_ref();
-            return Poll::Pending;
-        }
-        let (mut source, outcome) = ready!(next.as_mut().poll(task));
-        let outcome = match outcome {
+        let download = self.watch.as_deref().map(ConnectionWatchdog::download);
+        let outcome = match ready!(stream.poll_next(task, download)) {
             Ok(Some(bytes)) => match remaining.checked_sub(bytes.len() as u64) {
                 Some(left) => Ok((bytes, left)),
                 None => Err(ResponseBodyError::Length),
@@ -198,11 +185,6 @@ impl<S: basalt_store::Body + 'static> S3ResponseBody<S> {
             }
             Ok((bytes, left)) => {
                 *remaining = left;
-                *warm += bytes.len();
-                *next = Box::pin(async move {
-                    let outcome = source.next().await;
-                    (source, outcome)
-                });
                 Poll::Ready(Some(Ok(bytes)))
             }
             Err(broken) => {

@@ -141,6 +141,11 @@ pub(crate) struct ChunkDecryptor {
 }
 
 impl ChunkDecryptor {
+    /// Copies the input that is not decrypted yet, which may be a slice of a much larger buffer.
+    pub(crate) fn detach_input(&mut self) {
+        self.pending = Bytes::copy_from_slice(&self.pending);
+    }
+
     pub(crate) fn new(cipher: LessSafeKey) -> Self {
         let (ahead, pending, chunk) = Default::default();
         Self { cipher, ahead, first_nonce: None, pending, chunk }

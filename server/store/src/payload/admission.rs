@@ -1,5 +1,6 @@
 //! Admission control for payload memory. Each core has a fixed budget for bytes in transit to or
-//! from drives, granted first come, first served.
+//! from drives, granted first come, first served. A part of it is kept for small requests, so that they
+//! never wait behind large ones. Slow transfers give their memory back ([`super::pace`]).
 //!
 //! Invariants: admitted bytes never exceed the limit (I20). A waiter holds no permit of the same
 //! budget, so permit holders always finish. A body takes a permit for one window when its first
@@ -7,9 +8,10 @@
 //! only after returning the previous one. No task waits in both queues: the read side of a copy
 //! takes no permit, nor do manifests and settings, on which other tasks wait.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
@@ -21,6 +23,9 @@ use crate::error::{Error, Result};
 
 /// A request that has waited this long is rejected: the core is overloaded.
 const WAIT_MAX: Duration = Duration::from_secs(20);
+/// The budget divided by this is kept for small requests.
+const SMALL_DIVISOR: u64 = 16;
+const SMALL_BYTES_MAX: u64 = 2 << 20;
 
 /// One core's memory budget for one direction. Clones share it.
 #[derive(Clone)]
@@ -29,6 +34,10 @@ pub struct Admission {
     /// The room that this one is a part of. A permit is taken here first and then there, so those who wait for this part
     /// delay nobody else.
     whole: Option<Rc<Admission>>,
+    /// Further memory with its own queue, which only small requests may use.
+    small: Option<Rc<Admission>>,
+    /// The requests that wait for any part of the whole budget.
+    waiters: Rc<Cell<usize>>,
 }
 
 struct State {
@@ -49,19 +58,36 @@ impl Admission {
     pub fn new(limit_bytes: u64) -> Self {
         let (line, next_ticket) = (VecDeque::new(), 0);
         let state = State { limit_bytes, admitted_bytes: 0, line, next_ticket };
-        Self { state: Rc::new(RefCell::new(state)), whole: None }
+        Self {
+            state: Rc::new(RefCell::new(state)),
+            whole: None,
+            small: None,
+            waiters: Rc::default(),
+        }
+    }
+
+    /// A budget for transfers, which keeps a part for small ones.
+    pub(crate) fn for_transfers(limit_bytes: u64) -> Self {
+        let small = limit_bytes / SMALL_DIVISOR;
+        Self { small: Some(Rc::new(Self::new(small))), ..Self::new(limit_bytes - small) }
     }
 
     /// A way into this room that admits up to half of it.
     pub(crate) fn half(&self) -> Self {
-        Self { whole: Some(Rc::new(self.clone())), ..Self::new(self.limit_bytes() / 2) }
+        let (whole, waiters) = (Some(Rc::new(self.clone())), self.waiters.clone());
+        Self { whole, waiters, ..Self::for_transfers(self.limit_bytes() / 2) }
+    }
+
+    fn small_for(&self, bytes: u64) -> Option<&Self> {
+        self.small.as_deref().filter(|small| bytes <= small.limit_bytes().min(SMALL_BYTES_MAX))
     }
 
     /// Room for `bytes`, if there is some and nobody waits. What is larger than all of the room counts
     /// as all of it.
     pub(crate) fn try_admit(&self, bytes: u64) -> Option<Permit> {
         let nobody_waits = self.state.borrow().line.is_empty();
-        let mut permit = nobody_waits.then(|| self.take(bytes)).flatten()?;
+        let permit = nobody_waits.then(|| self.take(bytes)).flatten();
+        let mut permit = permit.or_else(|| self.small_for(bytes)?.try_admit(bytes))?;
         if let Some(whole) = &self.whole {
             permit.of_whole = Some(Box::new(whole.try_admit(bytes)?));
         }
@@ -81,8 +107,8 @@ impl Admission {
         if let Some(permit) = self.try_admit(bytes) {
             return Ok(permit);
         }
-        let turn = std::pin::pin!(self.admit_at_last(bytes));
-        match select(turn, std::pin::pin!(clock.sleep(WAIT_MAX))).await {
+        let turn = pin!(self.admit_at_last(bytes));
+        match select(turn, pin!(clock.sleep(WAIT_MAX))).await {
             Either::Left((permit, _)) => Ok(permit),
             Either::Right(_) => Err(Error::Busy),
         }
@@ -93,14 +119,23 @@ impl Admission {
         if let Some(permit) = self.try_admit(bytes) {
             return permit;
         }
-        let mut permit = self.wait_in_line(bytes).await;
+        let mut permit = self.wait_in_lines(bytes).await;
         if let Some(whole) = &self.whole {
-            permit.of_whole = Some(Box::new(whole.wait_in_line(bytes).await));
+            permit.of_whole = Some(Box::new(whole.wait_in_lines(bytes).await));
         }
         permit
     }
 
+    async fn wait_in_lines(&self, bytes: u64) -> Permit {
+        let Some(small) = self.small_for(bytes) else { return self.wait_in_line(bytes).await };
+        select(pin!(self.wait_in_line(bytes)), pin!(small.wait_in_line(bytes)))
+            .await
+            .factor_first()
+            .0
+    }
+
     async fn wait_in_line(&self, bytes: u64) -> Permit {
+        self.waiters.update(|count| count + 1);
         let mut place = QueuePosition { admission: self, ticket: None };
         poll_fn(|context| {
             place.stand(context.waker());
@@ -114,21 +149,21 @@ impl Admission {
 
     /// Whether half of the room would be left after so many bytes.
     pub(crate) fn has_plenty(&self, bytes: u64) -> bool {
-        let state = self.state.borrow();
-        state.admitted_bytes + bytes <= state.limit_bytes / 2
+        self.admitted_bytes() + bytes <= self.limit_bytes() / 2
             && self.whole.as_ref().is_none_or(|whole| whole.has_plenty(bytes))
     }
 
     pub(crate) fn is_waited_for(&self) -> bool {
-        !self.state.borrow().line.is_empty()
+        self.waiters.get() > 0
     }
 
     pub fn limit_bytes(&self) -> u64 {
-        self.state.borrow().limit_bytes
+        self.state.borrow().limit_bytes + self.small.as_ref().map_or(0, |small| small.limit_bytes())
     }
 
     pub(crate) fn admitted_bytes(&self) -> u64 {
         self.state.borrow().admitted_bytes
+            + self.small.as_ref().map_or(0, |small| small.admitted_bytes())
     }
 
     fn take(&self, bytes: u64) -> Option<Permit> {
@@ -191,6 +226,7 @@ impl QueuePosition<'_> {
 impl Drop for QueuePosition<'_> {
     fn drop(&mut self) {
         let ticket = self.ticket;
+        self.admission.waiters.update(|count| count - 1);
         self.admission.state.borrow_mut().line.retain(|(other, _)| Some(*other) != ticket);
         // The next waiter may fit now, and nothing else would wake it.
         self.admission.wake_first();
@@ -238,5 +274,20 @@ mod tests {
         });
         drop(held);
         assert!(room.try_admit(10).is_some());
+    }
+
+    #[test]
+    fn a_small_request_passes_the_large_ones_that_wait() {
+        let budget = Admission::for_transfers(160);
+        let _all = budget.try_admit(1000).expect("as much as there is");
+        let mut large = Box::pin(budget.admit_at_last(11));
+        assert!((&mut large).now_or_never().is_none());
+        let small = budget.try_admit(10).expect("a part is kept for it");
+        let mut next = Box::pin(budget.admit_at_last(10));
+        assert!((&mut next).now_or_never().is_none());
+        assert_eq!(budget.admitted_bytes(), 160);
+        drop(small);
+        assert!(next.now_or_never().is_some() && large.now_or_never().is_none());
+        assert!(!budget.is_waited_for());
     }
 }

@@ -37,6 +37,8 @@ pub struct ObjectBody {
     later: VecDeque<(Layout, Span)>,
     /// When drives were last asked to keep the remaining payloads. `None` before the first read.
     kept: Option<Moment>,
+    /// When they last confirmed it.
+    confirmed: Option<Moment>,
     turn: ReadAdmission,
     /// Where what is read is encrypted.
     decryptor: Option<Box<ChunkDecryptor>>,
@@ -72,6 +74,7 @@ impl ObjectBody {
             current: None,
             later: VecDeque::new(),
             kept: None,
+            confirmed: None,
             turn: ReadAdmission::default(),
             decryptor: None,
             fetching: None,
@@ -266,6 +269,24 @@ impl PayloadIo {
 }
 
 impl Body for ObjectBody {
+    async fn release(&mut self) -> bool {
+        if let Some(decryptor) = &mut self.decryptor {
+            decryptor.detach_input();
+        }
+        if let Some(minio) = &mut self.minio {
+            return minio.release().await;
+        }
+        let now = self.payload_io.runtime().now();
+        if self.confirmed.is_none_or(|confirmed| now.since(confirmed) >= KEEP_AGAIN) {
+            // Drives do not keep a payload that was read to its end, so memory may have the last copy.
+            if !self.keep().await {
+                return false;
+            }
+            (self.kept, self.confirmed) = (Some(now), Some(now));
+        }
+        self.current.as_mut().map(PayloadReader::release).is_some()
+    }
+
     fn keep_alive(&self) -> Option<Box<dyn Fn()>> {
         let (payload_io, payloads) = (self.payload_io.clone(), self.payloads());
         let keep = move || {

@@ -18,6 +18,8 @@ use crate::span::Span;
 
 /// A reader gives up its memory after this many bytes. It is a multiple of MinIO's block sizes.
 const WINDOW_BYTES: u64 = 10 << 20;
+/// The window after a release. It doubles while the client keeps up.
+const WINDOW_BYTES_MIN: u64 = 1 << 20;
 
 /// Opens a range of the stored bytes in the payloads; `None` if the version is not converted.
 pub(crate) type OpenConverted =
@@ -35,12 +37,13 @@ pub(crate) struct MinioBody {
     remaining: Range<u64>,
     decoder: Decoder,
     window: Option<StoredReader>,
+    window_bytes: u64,
     permit: Option<Permit>,
 }
 
 impl MinioBody {
     pub(crate) fn new(source: StoredBytes, remaining: Range<u64>, decoder: Decoder) -> Self {
-        Self { source, remaining, decoder, window: None, permit: None }
+        Self { source, remaining, decoder, window: None, window_bytes: WINDOW_BYTES, permit: None }
     }
 
     pub(super) fn payloads(&self) -> Option<&ObjectBody> {
@@ -69,9 +72,23 @@ impl MinioBody {
         })
     }
 
+    /// See [`Body::release`].
+    pub(super) fn release(&mut self) -> LocalBoxFuture<'_, bool> {
+        Box::pin(async move {
+            match &mut self.source {
+                StoredBytes::Payloads(body) => body.release().await,
+                StoredBytes::Tier { .. } => false,
+                StoredBytes::Files { .. } => {
+                    (self.window, self.permit, self.window_bytes) = (None, None, WINDOW_BYTES_MIN);
+                    true
+                }
+            }
+        })
+    }
+
     async fn next_stored(&mut self, payload_io: &PayloadIo, turn: &ReadAdmission) -> Result<Bytes> {
         let start = self.remaining.start;
-        let end = self.remaining.end.min((start + 1).next_multiple_of(WINDOW_BYTES));
+        let end = self.remaining.end.min((start + 1).next_multiple_of(self.window_bytes));
         if start >= end {
             return Err(truncated().into());
         }
@@ -107,6 +124,7 @@ impl MinioBody {
                     self.permit =
                         turn.wait(reader.buffer_bytes() as u64, payload_io.runtime()).await?;
                     self.window = Some(reader);
+                    self.window_bytes = WINDOW_BYTES.min(2 * self.window_bytes);
                 }
                 (StoredBytes::Files { converted, .. }, Some(reader)) => {
                     let failure = match reader.next().await {

@@ -4,6 +4,9 @@
 //! sent. If all shards are intact, the drives' buffers become the body without a copy
 //! ([`WindowShards`]). A shard that is missing, corrupt or on a slow drive is rebuilt from k others. A
 //! corrupt shard is also reported to its drive for healing.
+//!
+//! A reader whose client is slow drops its windows ([`PayloadReader::release`]). It then starts again
+//! with one piece, and its windows grow for as long as the client keeps up.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -26,7 +29,11 @@ use crate::span::Span;
 
 /// Object bytes that a window aims at where memory is scarce. Elsewhere it is a run: one read of each drive, with the
 /// checksums.
-const NARROW_BYTES: u64 = 4 << 20;
+pub(super) const NARROW_BYTES: u64 = 4 << 20;
+/// A growing window is the bytes that the client has taken without a pause, divided by this.
+const GROWTH_DIVISOR: u64 = 4;
+/// New readers expect a slow client for this long after another one was slow.
+const EXPECT_SLOW: Duration = Duration::from_secs(1);
 /// So much is verified before anything is given out: until then a failure can be answered with a status.
 const FIRST_BYTES: usize = 1 << 20;
 /// Each wait for a drive that is late is so many times as long as the one before.
@@ -60,6 +67,10 @@ pub struct PayloadReader {
     layout: Layout,
     /// What is still to be asked for, in bytes of the payload.
     ahead: Span,
+    /// The next byte to return.
+    position: u64,
+    /// The position at which the windows were last released.
+    resumed_at: Option<u64>,
     /// The window that is given out, and the one after it.
     current: Option<Box<WindowRead>>,
     following: Option<Box<WindowRead>>,
@@ -123,6 +134,8 @@ impl PayloadReader {
             key,
             layout,
             ahead: span,
+            position: span.start,
+            resumed_at: None,
             current: None,
             following: None,
             ready: VecDeque::new(),
@@ -138,6 +151,32 @@ impl PayloadReader {
 
     /// The next bytes; `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
+        let bytes = self.next_piece().await?;
+        self.position += bytes.as_ref().map_or(0, |bytes| bytes.len() as u64);
+        Ok(bytes)
+    }
+
+    /// Drops what was read ahead. The drives must keep the payload, because it is read again.
+    pub(super) fn release(&mut self) {
+        (self.current, self.following, self.ready) = (None, None, VecDeque::new());
+        (self.ahead.start, self.resumed_at) = (self.position, Some(self.position));
+        self.payload_io.state.released_at.set(Some(self.payload_io.runtime().now()));
+    }
+
+    /// The limit of the next window while the client has not shown that it is fast.
+    fn slow_start_bytes(&self) -> Option<u64> {
+        let taken = self.resumed_at.map(|resumed| (self.position - resumed) / GROWTH_DIVISOR);
+        let first = || {
+            let budget = self.turn.admission.as_ref().filter(|_| !self.turn.has_begun)?;
+            let since =
+                self.payload_io.runtime().now().since(self.payload_io.state.released_at.get()?);
+            (since < EXPECT_SLOW && !budget.has_plenty(2 * NARROW_BYTES))
+                .then_some(FIRST_BYTES as u64)
+        };
+        taken.filter(|bytes| *bytes < FIRST_BYTES as u64).or_else(first)
+    }
+
+    async fn next_piece(&mut self) -> Result<Option<Bytes>> {
         if let Some(bytes) = self.ready.pop_front() {
             return Ok(Some(bytes));
         }
@@ -196,7 +235,8 @@ impl PayloadReader {
             self.following = Some(self.begin(window, room));
         }
         let next = self.following.take();
-        if let Some(window) = self.window_ahead()
+        if self.slow_start_bytes().is_none()
+            && let Some(window) = self.window_ahead()
             && let Some(room) = self.turn.at_once(window.bytes(&self.layout))
         {
             self.following = Some(self.begin(window, room));
@@ -207,6 +247,9 @@ impl PayloadReader {
     fn window_ahead(&self) -> Option<Window> {
         if self.ahead.start == self.ahead.end {
             return None;
+        }
+        if let Some(bytes) = self.slow_start_bytes() {
+            return Some(Window::first(&self.layout, self.ahead, bytes));
         }
         let run = Window::first(&self.layout, self.ahead, u64::MAX);
         let has_plenty = |admission: &Admission| admission.has_plenty(run.bytes(&self.layout));

@@ -115,7 +115,12 @@ impl Window {
         let aim = (aim_bytes / stripe).max(1);
         let run_end = (first / run_stripes + 1) * run_stripes;
         let end = (first + aim).min(run_end).min(last + 1);
-        let span = Span { start: ahead.start, end: ahead.end.min(end * stripe) };
+        // Less than a stripe is cut between pieces.
+        let limit = match aim_bytes < stripe {
+            true => (ahead.start + aim_bytes.max(1)).next_multiple_of(unit),
+            false => ahead.end,
+        };
+        let span = Span { start: ahead.start, end: ahead.end.min(end * stripe).min(limit) };
         if end == first + 1 {
             return Self { span, shard: Self::within_stripe(layout, first, span) };
         }

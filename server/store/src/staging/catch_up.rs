@@ -13,6 +13,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use basalt_engine::Error as DriveError;
+use basalt_engine::drive::STAGING_RENEWAL;
 use basalt_engine::record::Layout;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Clock, Moment};
@@ -97,7 +98,7 @@ impl Target<'_> {
         let clock = self.stager.runtime();
         let mut backoff = BTreeMap::<DriveIndex, (Duration, Moment)>::new();
         let (mut runs_seen, mut seen_at) = (0, clock.now());
-        let mut has_rebuilt = false;
+        let (mut has_rebuilt, mut renewed) = (false, clock.now());
         loop {
             if !has_rebuilt {
                 clock.sleep(INTERVAL).await;
@@ -105,6 +106,12 @@ impl Target<'_> {
             let (runs, now) = (self.recipients.runs_sent.get(), clock.now());
             if runs == 0 {
                 continue;
+            }
+            if now.since(renewed) >= STAGING_RENEWAL {
+                let keep = |drive| (drive, Request::Keep { payloads: vec![self.layout.payload] });
+                let requests = self.recipients.alive().iter().map(keep).collect();
+                self.stager.sets().mailbox().notify(self.set(), requests);
+                renewed = now;
             }
             if runs != runs_seen {
                 (runs_seen, seen_at) = (runs, now);

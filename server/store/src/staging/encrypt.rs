@@ -3,7 +3,9 @@
 //! Invariant: the signature and checksums are verified against the bytes that the client sent, as
 //! for an unencrypted body.
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Layout;
+use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{Key, OperationId};
 use bytes::Bytes;
 
@@ -14,6 +16,7 @@ use crate::api::{BodyDigests, Checksum, Source};
 use crate::encryption::chunks::{ChunkEncryptor, EncryptedChunks, stored_bytes};
 use crate::encryption::envelope::ObjectKey;
 use crate::error::{Result, SourceError};
+use crate::payload::pace::Pace;
 
 /// So much of a body is kept in the clear until it is hashed, beside other bodies.
 const UNHASHED_BYTES_MAX: u64 = 256 << 10;
@@ -52,6 +55,8 @@ impl Stager {
             hash,
             taken: 0,
             hashed: 0,
+            clock: self.runtime(),
+            hash_at: self.runtime().now().plus(Pace::GRACE),
             sums,
         });
         let staged =
@@ -72,6 +77,9 @@ struct Encrypted<'a, S> {
     sums: Option<BodyDigests>,
     taken: u64,
     hashed: u64,
+    clock: &'a RuntimeHandle,
+    /// When a slow body is hashed, however little of it has arrived.
+    hash_at: Moment,
 }
 
 impl<S: Source> Source for Encrypted<'_, S> {
@@ -86,9 +94,9 @@ impl<S: Source> Source for Encrypted<'_, S> {
                     return Ok(Some(chunk));
                 }
             }
-            if self.taken - self.hashed > UNHASHED_BYTES_MAX {
+            if self.taken - self.hashed > UNHASHED_BYTES_MAX || self.clock.now() >= self.hash_at {
                 hash.reach(self.taken).await;
-                self.hashed = self.taken;
+                (self.hashed, self.hash_at) = (self.taken, self.clock.now().plus(Pace::GRACE));
             }
             match self.body.next().await? {
                 Some(bytes) => {

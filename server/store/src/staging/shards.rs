@@ -144,18 +144,13 @@ impl<'a> Shards<'a> {
         self.require(self.alive())
     }
 
-    /// Reserves memory for a window. Before waiting, it releases the memory of this write's own
-    /// windows.
-    pub(crate) async fn room_for(&mut self, bytes: u64, hash: &mut BodyHash) -> Result<Permit> {
-        if let Some(room) = self.stager.write_budget().try_admit(bytes) {
-            return Ok(room);
-        }
+    /// Waits until the windows that were sent have released their memory.
+    pub(crate) async fn release(&mut self, hash: &mut BodyHash) -> Result<()> {
         self.land(hash).await?;
         while !self.behind.is_empty() {
             self.end_oldest_behind().await;
         }
-        self.require(self.alive())?;
-        self.stager.write_budget().admit(bytes, self.stager.runtime()).await
+        self.require(self.alive())
     }
 
     /// Waits for all windows in flight. Afterwards everything that came so far is hashed.

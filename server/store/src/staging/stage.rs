@@ -8,6 +8,7 @@
 //!
 //! Dropping the future of [`stage`] frees what was staged so far.
 
+use std::ops::Range;
 use std::pin::pin;
 
 use basalt_engine::buffer::{Buffer, SharedBuffer};
@@ -19,11 +20,12 @@ use basalt_engine::units::{
     BLOCK_BYTES, BlockCount, DriveIndex, Key, OperationId, PayloadId, SetIndex,
 };
 use bytes::{Bytes, BytesMut};
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, LocalBoxFuture, select};
 
 use super::Stager;
 use super::catch_up::{Recipients, Target};
 use super::hashing::BodyHash;
+use super::intake::{Intake, stream_of};
 use super::restage::restage;
 use super::shards::{Durable, Shards, Window};
 use crate::api::{BodyDigests, Source};
@@ -81,31 +83,22 @@ async fn stage_once<'a>(
     body: &mut impl Source,
 ) -> Result<(Staged, Option<(Error, DiscardOnDrop<'a>)>)> {
     let mut hash = stager.hashing().begin_for(body);
-    let mut intake = IncomingBody::new(body, layout.bytes);
     if layout.is_co_staged() {
-        let bytes = intake.take_all().await?;
+        let bytes = receive_whole(stager, body, layout.bytes as usize).await?;
         hash.push(bytes.clone());
-        let (sums, checksums) = intake.finish(hash).await?;
-        let copy = Some(SmallShard::copy(layout.payload, bytes));
+        let sums = hash.finish().await;
+        let (checksums, copy) =
+            (body.finish(&sums)?, Some(SmallShard::copy(layout.payload, bytes)));
         return Ok((Staged { operation, layout: Some(layout), sums, checksums, copy }, None));
     }
     let discard = DiscardOnDrop::new(stager, &layout);
     let recipients = &Recipients::new(layout.drives());
     let target = Target { stager, key, operation, layout: &layout, recipients };
-    let mut shards = Shards::new(&target);
-    let (durable, (sums, checksums)) = if layout.is_small() {
-        let (whole, _room) = small_shards(stager, &layout, &mut intake).await?;
-        push_data(&mut hash, &layout, &whole, None, layout.bytes);
-        intake.end().await?;
-        // Bodies that share a journal write resume together, and then share the lanes of the hash.
-        (shards.write_small(whole).await?, intake.finish(hash).await?)
-    } else {
-        write_windows(&target, &mut shards, &mut intake, &mut hash).await?;
-        hash.go_ahead_if_alone().await;
-        let (durable, _room) = shards.seal().await?;
-        (durable, intake.finish(hash).await?)
+    let (durable, sums) = {
+        let source = pin!(stream_of(body));
+        write_shards(&target, &mut Intake::new(stager, source), hash).await?
     };
-    drop(shards);
+    let checksums = body.finish(&sums)?;
     let staged = Staged { operation, layout: Some(layout), sums, checksums, copy: None };
     match durable {
         Durable::Enough => {
@@ -116,25 +109,64 @@ async fn stage_once<'a>(
     }
 }
 
+/// Receives a body that is too short to need a reservation.
+async fn receive_whole(stager: &Stager, body: &mut impl Source, length: usize) -> Result<Bytes> {
+    let (source, mut bytes) = (pin!(stream_of(body)), BytesMut::zeroed(length));
+    let mut intake = Intake::new(stager, source);
+    assert!(intake.fill(&mut bytes).await?, "only the holder of a reservation is interrupted");
+    intake.end().await?;
+    Ok(bytes.freeze())
+}
+
+fn write_shards<'a>(
+    target: &'a Target<'_>,
+    intake: &'a mut Intake<'_>,
+    mut hash: BodyHash,
+) -> LocalBoxFuture<'a, Result<(Durable, BodyDigests)>> {
+    Box::pin(async move {
+        let (layout, mut shards) = (target.layout, Shards::new(target));
+        // Memory is taken only once there is something to put into it.
+        intake.receive().await?;
+        if layout.is_small() {
+            let (whole, _room) = small_shards(layout, intake).await?;
+            push_data(&mut hash, layout, &whole, None, layout.bytes);
+            intake.end().await?;
+            // Bodies that share a journal write resume together, and then share the lanes of the hash.
+            return Ok((shards.write_small(whole).await?, hash.finish().await));
+        }
+        write_windows(target, &mut shards, intake, &mut hash).await?;
+        hash.go_ahead_if_alone().await;
+        let (durable, _room) = shards.seal().await?;
+        Ok((durable, hash.finish().await))
+    })
+}
+
 /// Sends the whole body to the drives. If it has several windows, drives that drop out are caught up meanwhile.
 async fn write_windows(
     target: &Target<'_>,
     shards: &mut Shards<'_>,
-    intake: &mut IncomingBody<'_, impl Source>,
+    intake: &mut Intake<'_>,
     hash: &mut BodyHash,
 ) -> Result<()> {
     let writing = pin!(async {
         let mut windows = Windows::new(target.layout);
-        while let Some(bytes) = windows.next_bytes(intake) {
-            // Memory is taken only once there is something to put into it, room on the drives only
-            // once a window came: a length alone is no body.
-            intake.wait().await?;
-            let room = shards.room_for(bytes, hash).await?;
-            let window = windows.fill(intake, hash, room).await?;
+        while let Some((memory, length)) = windows.next_bytes(intake) {
+            let room = match intake.try_reserve(memory, length) {
+                Some(room) => room,
+                None => {
+                    shards.release(hash).await?;
+                    intake.reserve(memory, length).await?
+                }
+            };
+            let Some(window) = windows.fill(intake, hash, room).await? else { continue };
+            // Space on the drives is taken only once a window has arrived, not for a mere length.
             if window.run == 0 {
                 shards.open().await?;
             }
             shards.write_window(window, hash).await?;
+        }
+        if !intake.receive_in_time().await? {
+            shards.release(hash).await?;
         }
         intake.end().await
     });
@@ -151,7 +183,9 @@ pub(crate) async fn stage_nothing(
     operation: OperationId,
     body: &mut impl Source,
 ) -> Result<Staged> {
-    let (sums, checksums) = IncomingBody::new(body, 0).finish(stager.hashing().begin()).await?;
+    receive_whole(stager, body, 0).await?;
+    let sums = stager.hashing().begin().finish().await;
+    let checksums = body.finish(&sums)?;
     Ok(Staged { operation, layout: None, sums, checksums, copy: None })
 }
 
@@ -204,93 +238,55 @@ impl Drop for DiscardOnDrop<'_> {
     }
 }
 
-/// The body as it comes in.
-struct IncomingBody<'a, S: Source> {
-    source: &'a mut S,
-    size: u64,
-    taken: u64,
-    pending: Bytes,
-    has_ended: bool,
-}
-
-impl<'a, S: Source> IncomingBody<'a, S> {
-    fn new(source: &'a mut S, size: u64) -> Self {
-        Self { source, size, taken: 0, pending: Bytes::new(), has_ended: false }
-    }
-
-    fn remaining(&self) -> u64 {
-        self.size - self.taken
-    }
-
-    /// Fills `out` with the next bytes; the caller asks for no more than remain.
-    async fn fill(&mut self, mut out: &mut [u8]) -> Result<()> {
-        while !out.is_empty() {
-            self.wait().await?;
-            let length = out.len().min(self.pending.len());
-            let bytes = self.pending.split_to(length);
-            let (now, later) = out.split_at_mut(length);
-            now.copy_from_slice(&bytes);
-            out = later;
-            self.taken += length as u64;
-        }
-        Ok(())
-    }
-
-    /// Waits until the next bytes are there.
-    async fn wait(&mut self) -> Result<()> {
-        if self.pending.is_empty() {
-            self.pending = self.source.next().await?.ok_or(SourceError::Incomplete)?;
-        }
-        Ok(())
-    }
-
-    async fn take_all(&mut self) -> Result<Bytes> {
-        let length = usize::try_from(self.remaining()).expect("a small body fits memory");
-        let mut bytes = BytesMut::zeroed(length);
-        self.fill(&mut bytes).await?;
-        Ok(bytes.freeze())
-    }
-
-    /// After the last byte: nothing may follow.
-    async fn end(&mut self) -> Result<()> {
-        assert_eq!(self.remaining(), 0, "the whole body was taken");
-        if self.has_ended {
-            return Ok(());
-        }
-        if !self.pending.is_empty() || self.source.next().await?.is_some() {
-            return Err(SourceError::TooLong.into());
-        }
-        self.has_ended = true;
-        Ok(())
-    }
-
-    /// After the last byte: nothing may follow, and every check of the body must hold.
-    async fn finish(mut self, hash: BodyHash) -> Result<(BodyDigests, Vec<crate::api::Checksum>)> {
-        self.end().await?;
-        let sums = hash.finish().await;
-        let checksums = self.source.finish(&sums)?;
-        Ok((sums, checksums))
-    }
-}
-
-/// All shards of a payload with small shards.
-async fn small_shards(
-    stager: &Stager,
-    layout: &Layout,
-    intake: &mut IncomingBody<'_, impl Source>,
-) -> Result<(Vec<Bytes>, Permit)> {
-    intake.wait().await?;
-    let all = layout.shard_bytes() * layout.shards() as u64;
-    let room = stager.write_budget().admit(all, stager.runtime()).await?;
+/// All shards of a payload with small shards, which has one stripe.
+async fn small_shards(layout: &Layout, intake: &mut Intake<'_>) -> Result<(Vec<Bytes>, Permit)> {
+    assert!(
+        layout.bytes <= layout.stripe_bytes(),
+        "a small shard is no longer than the stripe unit"
+    );
     let shard_bytes = usize::try_from(layout.shard_bytes()).expect("small");
-    let mut shards = vec![BytesMut::zeroed(shard_bytes); layout.shards()];
-    let mut at = 0;
-    while intake.remaining() > 0 {
-        let piece = piece_bytes(layout, intake.remaining());
-        fill_stripe(layout, intake, &mut shards, at..at + piece).await?;
-        at += piece;
+    loop {
+        let room = intake.reserve((shard_bytes * layout.shards()) as u64, layout.bytes).await?;
+        let mut shards = vec![BytesMut::zeroed(shard_bytes); layout.shards()];
+        if fill_stripe(layout, intake, &mut shards, 0..shard_bytes).await?
+            && intake.receive_in_time().await?
+        {
+            return Ok((shards.into_iter().map(BytesMut::freeze).collect(), room));
+        }
+        put_back(layout, intake, &shards, 0).await?;
     }
-    Ok((shards.into_iter().map(BytesMut::freeze).collect(), room))
+}
+
+/// Returns to `intake` what an interrupted window has taken from byte `start` of the body on.
+async fn put_back(
+    layout: &Layout,
+    intake: &mut Intake<'_>,
+    shards: &[impl AsRef<[u8]>],
+    start: u64,
+) -> Result<()> {
+    for (shard, range) in data_pieces(layout, layout.bytes - start) {
+        let length = range.len().min((intake.taken() - start) as usize);
+        if length == 0 {
+            break;
+        }
+        intake.put_back(&shards[shard].as_ref()[range][..length]).await?;
+    }
+    Ok(())
+}
+
+/// The shard and range of each piece of the body, in a window that begins with `remaining` bytes to go.
+fn data_pieces(layout: &Layout, remaining: u64) -> impl Iterator<Item = (usize, Range<usize>)> {
+    let offsets = (0..RUN_DATA_BYTES).step_by(layout.unit_bytes as usize);
+    offsets.zip((0..remaining).step_by(layout.stripe_bytes() as usize)).flat_map(
+        move |(at, before)| {
+            let stripe = (remaining - before).min(layout.stripe_bytes()) as usize;
+            let piece = piece_bytes(layout, stripe as u64);
+            (0..stripe)
+                .step_by(piece)
+                .map(move |from| at..at + piece.min(stripe - from))
+                .enumerate()
+        },
+    )
 }
 
 /// Bytes of each shard's piece in the stripe that begins with `remaining` bytes to go.
@@ -299,19 +295,23 @@ fn piece_bytes(layout: &Layout, remaining: u64) -> usize {
     usize::try_from(layout.piece_bytes_of(stripe)).expect("a piece fits memory")
 }
 
-/// Takes one stripe: data into the first shards at `place`, parity into the others.
-async fn fill_stripe<S: Source, B: AsRef<[u8]> + AsMut<[u8]>>(
+/// Takes one stripe: data into the first shards at `place`, parity into the others. Returns false if
+/// `intake` was interrupted.
+async fn fill_stripe<B: AsRef<[u8]> + AsMut<[u8]>>(
     layout: &Layout,
-    intake: &mut IncomingBody<'_, S>,
+    intake: &mut Intake<'_>,
     shards: &mut [B],
-    place: std::ops::Range<usize>,
-) -> Result<()> {
+    place: Range<usize>,
+) -> Result<bool> {
     let (data, parity) = shards.split_at_mut(usize::from(layout.data_shards));
     for shard in data.iter_mut() {
         let piece = &mut shard.as_mut()[place.clone()];
-        let length = usize::try_from(intake.remaining().min(piece.len() as u64)).expect("fits");
+        let length =
+            usize::try_from((layout.bytes - intake.taken()).min(piece.len() as u64)).expect("fits");
         let (bytes, padding) = piece.split_at_mut(length);
-        intake.fill(bytes).await?;
+        if !intake.fill(bytes).await? {
+            return Ok(false);
+        }
         padding.fill(0);
     }
     let data: smallvec::SmallVec<[&[u8]; 16]> =
@@ -320,7 +320,7 @@ async fn fill_stripe<S: Source, B: AsRef<[u8]> + AsMut<[u8]>>(
         parity.iter_mut().map(|shard| &mut shard.as_mut()[place.clone()]).collect();
     let codec = codec::codec_for(layout.codec).expect("layouts name known codecs");
     codec.encode(&data, &mut parity);
-    Ok(())
+    Ok(true)
 }
 
 /// Has the body's bytes hashed that stand in the first of `shards`, stripe by stripe; from there on the
@@ -330,23 +330,15 @@ fn push_data(
     layout: &Layout,
     shards: &[Bytes],
     runs: Option<&[RunChecksums<'_>]>,
-    mut remaining: u64,
+    remaining: u64,
 ) {
-    let data = &shards[..usize::from(layout.data_shards)];
-    let mut at = 0;
-    while remaining > 0 && at < data[0].len() {
-        let piece = piece_bytes(layout, remaining);
-        for (index, shard) in data.iter().enumerate() {
-            let length = usize::try_from(remaining.min(piece as u64)).expect("fits");
-            let bytes = shard.slice(at..at + length);
-            match runs {
-                // Every piece begins with a block.
-                Some(runs) => hash.push_of_run(bytes, &runs[index], (at / BLOCK_BYTES) as u64),
-                None => hash.push(bytes),
-            }
-            remaining -= length as u64;
+    for (shard, range) in data_pieces(layout, remaining) {
+        // Every piece begins with a block.
+        let (block, bytes) = ((range.start / BLOCK_BYTES) as u64, shards[shard].slice(range));
+        match runs {
+            Some(runs) => hash.push_of_run(bytes, &runs[shard], block),
+            None => hash.push(bytes),
         }
-        at += piece;
     }
 }
 
@@ -376,10 +368,11 @@ impl<'a> Windows<'a> {
         Self { layout, run: 0 }
     }
 
-    /// Bytes of memory that the next window takes; `None` after the last byte.
-    fn next_bytes(&self, intake: &IncomingBody<'_, impl Source>) -> Option<u64> {
-        let bytes = || self.run_blocks().0 * BLOCK_BYTES as u64 * self.layout.shards() as u64;
-        (intake.remaining() > 0).then(bytes)
+    /// The bytes of memory and of the body that the next window takes; `None` after the last byte.
+    fn next_bytes(&self, intake: &Intake<'_>) -> Option<(u64, u64)> {
+        let whole = RUN_DATA_BYTES as u64 * u64::from(self.layout.data_shards);
+        let length = whole.min(self.layout.bytes - intake.taken());
+        (length > 0).then(|| (self.run_blocks().bytes() * self.layout.shards() as u64, length))
     }
 
     /// Blocks of the next run of a shard, with their checksums.
@@ -389,22 +382,24 @@ impl<'a> Windows<'a> {
         BlockCount(1 + BlockCount::covering(data_bytes).0)
     }
 
-    /// The next window, sealed.
+    /// The next window, sealed. `None` if `intake` was interrupted, and has the bytes again.
     async fn fill(
         &mut self,
-        intake: &mut IncomingBody<'_, impl Source>,
+        intake: &mut Intake<'_>,
         hash: &mut BodyHash,
         room: Permit,
-    ) -> Result<Window> {
+    ) -> Result<Option<Window>> {
         let layout = self.layout;
-        let remaining = intake.remaining();
+        let start = intake.taken();
         let blocks = self.run_blocks();
         let mut shards: Vec<RunData> =
             (0..layout.shards()).map(|_| RunData(Buffer::unwritten(blocks))).collect();
         let mut at = 0;
-        while intake.remaining() > 0 && at < RUN_DATA_BYTES {
-            let piece = piece_bytes(layout, intake.remaining());
-            fill_stripe(layout, intake, &mut shards, at..at + piece).await?;
+        while intake.taken() < layout.bytes && at < RUN_DATA_BYTES {
+            let piece = piece_bytes(layout, layout.bytes - intake.taken());
+            if !fill_stripe(layout, intake, &mut shards, at..at + piece).await? {
+                return put_back(layout, intake, &shards, start).await.map(|()| None);
+            }
             let made = at / BLOCK_BYTES..(at + piece).div_ceil(BLOCK_BYTES);
             at += piece;
             for (index, shard) in shards.iter_mut().enumerate() {
@@ -426,9 +421,9 @@ impl<'a> Windows<'a> {
             .iter()
             .map(|shard| RunChecksums::parse(&shard.as_ref()[..BLOCK_BYTES]).expect("just sealed"))
             .collect();
-        push_data(hash, layout, &data, Some(&runs), remaining);
+        push_data(hash, layout, &data, Some(&runs), layout.bytes - start);
         let run = self.run;
         self.run += 1;
-        Ok(Window { run, shards, room, body_end: intake.taken })
+        Ok(Some(Window { run, shards, room, body_end: intake.taken() }))
     }
 }

@@ -6,9 +6,8 @@
 //! like any abandoned upload. The resulting object looks like a single PUT, with the ETag and
 //! checksums of the whole body.
 //!
-//! Each body holds one piece in memory. The memory is reserved when the first bytes arrive and kept
-//! to the end, so a started body never waits for more of it. A body may wait for write admission
-//! while it holds this reservation, but never the reverse.
+//! A body holds one piece in memory, unless it is slow ([`Intake`]). It may wait for write admission
+//! while it holds that reservation, but never the reverse.
 
 use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::record::{ObjectLockState, RecordExtension};
@@ -21,6 +20,8 @@ use super::assembly::Outcome;
 use crate::api::{BodyDigests, Checksum, NewUpload, PartName, Put, Source, Written};
 use crate::error::{Result, SourceError};
 use crate::format::metadata::stored_checksums;
+use crate::payload::admission::{Admission, Permit};
+use crate::staging::intake::{Intake, stream_of};
 use crate::staging::stage::BytesSource;
 
 /// What a body of unknown length holds in memory.
@@ -45,7 +46,8 @@ impl Uploads {
         protection: ObjectLockState,
         body: &mut impl Source,
     ) -> Result<Written> {
-        self.write_pieces(Pieces::of(PIECE_BYTES, put.size, body), put, protection).await
+        let own = Admission::new(PIECE_BYTES as u64);
+        self.write_pieces(PIECE_BYTES, &own, put, protection, body).await
     }
 
     async fn put_in_parts_of(
@@ -55,28 +57,32 @@ impl Uploads {
         protection: ObjectLockState,
         body: &mut impl Source,
     ) -> Result<Written> {
-        let mut pieces = Pieces::of(piece_bytes, put.size, body);
-        pieces.wait().await?;
-        let _room = self.stager().buffer_budget().admit(piece_bytes as u64, self.runtime()).await?;
-        self.write_pieces(pieces, put, protection).await
+        let stager = self.stager();
+        self.write_pieces(piece_bytes, stager.buffer_budget(), put, protection, body).await
     }
 
     async fn write_pieces(
         &self,
-        mut pieces: Pieces<'_, impl Source>,
+        piece_bytes: usize,
+        budget: &Admission,
         put: Put,
         protection: ObjectLockState,
+        body: &mut impl Source,
     ) -> Result<Written> {
-        let mut piece = pieces.next().await?;
-        if pieces.has_ended {
-            let put = Put { size: pieces.taken, ..put };
+        let (stager, mut source) = (self.stager(), Box::pin(stream_of(body)));
+        let intake = Intake::within(&stager, budget, source.as_mut());
+        let mut pieces = Pieces { intake, piece_bytes, bytes_max: put.size };
+        let (mut piece, mut room) = pieces.next().await?;
+        if pieces.intake.is_drained() {
+            drop(source);
+            let put = Put { size: piece.len() as u64, ..put };
             let extension = RecordExtension { protection, ..RecordExtension::default() };
             return self
                 .objects()
                 .put_extended(
                     put,
                     extension,
-                    &mut BufferedSource { bytes: BytesSource::new(piece), body: pieces.body },
+                    &mut BufferedSource { bytes: BytesSource::new(piece), body },
                 )
                 .await;
         }
@@ -93,15 +99,17 @@ impl Uploads {
             let mut bytes = BytesSource::new(piece);
             let putting = self.put_part(&bucket, &key, &id, number, size, &mut bytes);
             // Both hashes go along with each other.
-            let (part, ()) = join(putting, hash.reach(pieces.taken)).await;
+            let (part, ()) = join(putting, hash.reach(pieces.intake.taken())).await;
             parts.push(PartName { number, etag: part?.etag.to_string(), checksums: Vec::new() });
-            if pieces.has_ended {
+            drop(room);
+            if pieces.intake.is_drained() {
                 break;
             }
-            piece = pieces.next().await?;
+            (piece, room) = pieces.next().await?;
         }
         let sums = hash.finish().await;
-        let checksums = pieces.body.finish(&sums)?;
+        drop(source);
+        let checksums = body.finish(&sums)?;
         let object_key = match envelope.filter(|envelope| envelope.is_of_customer()) {
             Some(envelope) => Some(self.keyring().unwrap_key(&envelope).await?),
             None => None,
@@ -124,48 +132,39 @@ impl Uploads {
 }
 
 /// A body, cut into pieces.
-struct Pieces<'a, S: Source> {
-    body: &'a mut S,
+struct Pieces<'a> {
+    intake: Intake<'a>,
     piece_bytes: usize,
     bytes_max: u64,
-    taken: u64,
-    pending: Bytes,
-    /// Everything was taken.
-    has_ended: bool,
 }
 
-impl<'a, S: Source> Pieces<'a, S> {
-    fn of(piece_bytes: usize, bytes_max: u64, body: &'a mut S) -> Self {
-        let pending = Bytes::new();
-        Self { body, piece_bytes, bytes_max, taken: 0, pending, has_ended: false }
-    }
-
-    /// Waits until the next bytes are there, or it is known that none are.
-    async fn wait(&mut self) -> Result<()> {
-        if self.pending.is_empty() && !self.has_ended {
-            match self.body.next().await? {
-                Some(bytes) => self.pending = bytes,
-                None => self.has_ended = true,
-            }
-        }
-        Ok(())
-    }
-
-    /// The next piece. Only the last is short, and after it the body has ended.
-    async fn next(&mut self) -> Result<Bytes> {
-        let mut piece = BytesMut::new();
+impl Pieces<'_> {
+    /// The next piece and its memory. Only the last is short, and after it the intake is drained.
+    async fn next(&mut self) -> Result<(Bytes, Permit)> {
+        self.intake.receive().await?;
         loop {
-            self.wait().await?;
-            if self.has_ended || piece.len() == self.piece_bytes {
-                return Ok(piece.freeze());
+            let room =
+                self.intake.reserve(self.piece_bytes as u64, self.piece_bytes as u64).await?;
+            let mut piece = BytesMut::new();
+            if self.fill(&mut piece).await? {
+                return Ok((piece.freeze(), room));
             }
-            let length = self.pending.len().min(self.piece_bytes - piece.len());
-            piece.extend_from_slice(&self.pending.split_to(length));
-            self.taken += length as u64;
-            if self.taken > self.bytes_max {
+            self.intake.put_back(&piece).await?;
+        }
+    }
+
+    /// Returns false if the intake was interrupted.
+    async fn fill(&mut self, piece: &mut BytesMut) -> Result<bool> {
+        while piece.len() < self.piece_bytes && !self.intake.is_drained() {
+            let Some(bytes) = self.intake.next(self.piece_bytes - piece.len()).await? else {
+                return Ok(false);
+            };
+            piece.extend_from_slice(&bytes);
+            if self.intake.taken() > self.bytes_max {
                 return Err(SourceError::TooLarge { bytes_max: self.bytes_max }.into());
             }
         }
+        self.intake.receive_in_time().await
     }
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 use basalt_s3::limits::timeouts::ConnectionTimeouts;
 use basalt_s3::protocol::response::S3ResponseBody;
 use basalt_s3::testing::{Pipe, TestRuntime, settle};
+use basalt_store::payload::admission::Admission;
 use bytes::Bytes;
 
 use super::*;
@@ -60,6 +61,7 @@ async fn connection(
     let seen = StreamObservers {
         watch: Rc::clone(&watch),
         counters: Rc::default(),
+        pace: Pace::new(&Admission::new(1), 1),
         lacks_room: Box::new(move || lacks_room.get()),
     };
     serve(pipe, &runtime.handle(), seen, 1 << 20, service, stop).await;
