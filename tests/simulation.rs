@@ -32,6 +32,8 @@ const TAKEOVERS: u64 = 40;
 const LATE: u64 = 150;
 const MISREADING: u64 = 150;
 const LASTING: u64 = 40;
+const SLOW_CLIENTS: u64 = 40;
+const NEARLY_FULL: u64 = 4;
 const RIGHTS: u64 = 60;
 const EVICTING: u64 = 100;
 const HEALING: u64 = 12;
@@ -158,6 +160,29 @@ fn lasting(seed: u64) -> Ran {
 #[test]
 fn what_lasts_for_minutes_holds_the_invariants() {
     hold("what_lasts_for_minutes_holds_the_invariants", LASTING, lasting);
+}
+
+/// Many clients send and read slowly with little memory, so uploads are spooled and downloads suspended.
+#[test]
+fn slow_clients_hold_the_invariants() {
+    let shape = |options: &mut world::Options| {
+        options.cores = 1;
+        options.workload.clients = 8;
+        options.workload.keys = 10;
+        options.workload.bytes_max = 4 << 20;
+        options.workload.rest_max = Duration::from_secs(1);
+        options.strike_interval = Duration::from_secs(3);
+    };
+    hold("slow_clients_hold_the_invariants", SLOW_CLIENTS, |seed| match seed.is_multiple_of(2) {
+        true => world::run_with(seed, None, Quorums::of, shape),
+        false => world::run_cluster_with(seed, None, Quorums::of, shape),
+    });
+}
+
+#[test]
+fn nearly_full_drives_take_every_overwrite() {
+    let name = "-p basalt-tests --test simulation nearly_full_drives_take_every_overwrite";
+    check_seeds_on_all_cores(name, scaled(NEARLY_FULL), world::nearly_full::run, drop);
 }
 
 /// Sets were added, and keys move to them while clients work and things go wrong.

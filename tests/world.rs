@@ -21,6 +21,7 @@ pub mod inspect;
 pub mod invariants;
 pub mod late_mounts;
 pub mod mailbox;
+pub mod nearly_full;
 pub mod nemesis;
 pub mod network;
 pub mod node;

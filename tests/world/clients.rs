@@ -311,6 +311,7 @@ impl Client {
     async fn get(&mut self, bucket: usize, key: Bytes, with_body: bool) {
         let name = key.clone();
         let draw = (self.prng.next_u64(), self.prng.next_u64(), self.prng.below(3));
+        let is_slow = !self.shared.options.rest_max.is_zero();
         let (start, answer) = self
             .ask(move |store| async move {
                 if !with_body {
@@ -329,7 +330,13 @@ impl Client {
                 let mut whole = Ok(());
                 loop {
                     match body.next().await {
-                        Ok(Some(piece)) => bytes.extend_from_slice(&piece),
+                        Ok(Some(piece)) => {
+                            bytes.extend_from_slice(&piece);
+                            if is_slow && (draw.0 ^ bytes.len() as u64).is_multiple_of(3) {
+                                body.release().await;
+                                store.runtime().sleep(Duration::from_millis(200)).await;
+                            }
+                        }
                         Ok(None) => break,
                         Err(error) => {
                             whole = Err(error);

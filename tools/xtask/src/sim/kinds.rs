@@ -32,6 +32,8 @@ pub(super) const KINDS: &[Kind] = &[
     store("late", 1, "drives_that_are_mounted_late_keep_everything"),
     store("misreading", 1, "wrong_reads_that_pass_lose_nothing"),
     store("slow-requests", 2, "what_lasts_for_minutes_holds_the_invariants"),
+    store("slow-clients", 3, "slow_clients_hold_the_invariants"),
+    store("nearly-full", 3, "nearly_full_drives_take_every_overwrite"),
     store("healing", 1, "a_node_is_healed_under_load"),
     store("restored", 1, "restored_drives_serve_no_old_data"),
     store("long-outage", 1, "space_is_freed_during_a_long_outage"),
@@ -47,6 +49,11 @@ pub(super) const KINDS: &[Kind] = &[
     sites("sites", 1, "sites::faults::sites_end_with_what_was_written_and_not_removed"),
     drive("drive", 1, "random::the_drive_knows_what_the_model_knows"),
     drive("full-drive", 1, "full::all_keys_of_a_full_drive_are_deleted_in_any_order"),
+    drive(
+        "overwrites",
+        2,
+        "capacity::overwrites_at_nine_tenths_of_the_capacity_succeed_across_kills",
+    ),
     drive("power-cuts", 1, "crash::power_cuts_lose_nothing_of_anything"),
     // One seed takes minutes. As the last kind, it cannot use up the time of others.
     store("32-nodes", 1, "thirty_two_nodes_hold_the_invariants"),
