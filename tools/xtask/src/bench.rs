@@ -14,9 +14,11 @@ mod keys;
 mod load;
 mod memory;
 mod messages;
+mod overwrites;
 mod profile;
 mod program;
 mod rebuild;
+mod slow_clients;
 mod space;
 mod table;
 mod user;
@@ -77,7 +79,13 @@ pub(crate) struct Options {
     /// after deletion
     #[arg(long, group = "crowd", conflicts_with = "nodes")]
     space: bool,
-    /// With --objects, --space and --conversion: the memory of each node
+    /// Instead, measure a fast client beside 1,000 slow downloads and 300 slow uploads
+    #[arg(long, group = "crowd", conflicts_with = "nodes")]
+    slow_clients: bool,
+    /// Instead, measure write amplification and latency on a drive that is 50, 80 and 90 % full; needs root
+    #[arg(long, group = "crowd", conflicts_with = "nodes")]
+    overwrites: bool,
+    /// With --objects, --space, --slow-clients, --overwrites and --conversion: the memory of each node
     #[arg(long, env = "BASALT_MEMORY", default_value = "1GiB")]
     budget: String,
     /// With --objects and --space: how long to wait for deleted keys to be purged
@@ -173,6 +181,8 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     let measure = match options {
         Options { objects, .. } if !objects.is_empty() => keys::run,
         Options { space: true, .. } => space::run,
+        Options { slow_clients: true, .. } => slow_clients::run,
+        Options { overwrites: true, .. } => overwrites::run,
         Options { nodes: true, .. } => cluster::run,
         Options { rebuild: true, .. } => rebuild::run,
         Options { healing: true, .. } => healing::run,

@@ -108,6 +108,8 @@ enum Phase {
     Damage,
     /// Nodes are restarted one by one during large PUTs
     Restart,
+    /// A few minutes of `cargo xtask soak`: nearly full drives, slow clients and background work
+    Soak,
 }
 
 impl Phase {
@@ -130,6 +132,10 @@ impl Phase {
 
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
     if options.nodes {
+        if options.includes(Phase::Soak) {
+            // The namespaces have no network to install it from.
+            crate::clients::mc_program()?;
+        }
         // Before anything is started, and with the seed that the inner run chooses.
         if let Some(verdict) = ground::run_apart()? {
             return Ok(verdict);
@@ -200,6 +206,7 @@ fn run_nodes(options: &Options, program: &Path, seed: u64) -> Result<Verdict> {
         Phase::Space,
         Phase::Damage,
         Phase::Restart,
+        Phase::Soak,
         Phase::Faults,
     ] {
         if !options.includes(phase) {
@@ -212,6 +219,9 @@ fn run_nodes(options: &Options, program: &Path, seed: u64) -> Result<Verdict> {
             continue;
         }
         verdict += in_folder(options, |folder| match phase {
+            Phase::Soak => {
+                crate::soak::phase(program, folder, seed, if options.short { 0 } else { 6 })
+            }
             Phase::Quorum => quorum::run(program, folder, seed),
             Phase::Neighbours => neighbours::run(program, folder, seed),
             Phase::Layouts => layouts::run(program, folder, seed, options.short),

@@ -151,6 +151,14 @@ impl Subject {
     }
 }
 
+/// MinIO's client, which is installed if need be.
+pub(crate) fn mc_program() -> Result<PathBuf> {
+    match catalogue::MC.install()? {
+        Installed::Ready(program) => Ok(program.path),
+        Installed::Absent(reason) => anyhow::bail!("mc is needed, but {reason}"),
+    }
+}
+
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
     let clients = catalogue::chosen(&options.only, options.short)?;
     let subjects: Vec<Subject> = clients.into_iter().map(Subject::prepare).collect();

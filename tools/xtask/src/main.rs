@@ -22,13 +22,17 @@ mod fleet;
 mod fuzz;
 mod images;
 mod lint;
+mod overwriter;
 mod package;
 mod proc;
 mod random;
 mod server;
 mod sim;
+mod slow;
+mod soak;
 mod upgrade;
 mod verdict;
+mod volume;
 mod workspace;
 
 use std::process::ExitCode;
@@ -57,6 +61,8 @@ enum Task {
     Console(console::Options),
     /// Lose drives and kill the server under load; nothing acknowledged may be lost
     Chaos(chaos::Options),
+    /// Run a nearly full cluster for an hour with slow clients, partitions and kills; needs root
+    Soak(soak::Options),
     /// Replace nodes of the released server by this one under load; no request may fail
     Upgrade(upgrade::Options),
     /// Have Prometheus evaluate dashboards and alerts against nodes under load
@@ -81,6 +87,7 @@ fn main() -> ExitCode {
         Task::Proxies(options) => clients::proxies::run(&options),
         Task::Console(options) => console::run(&options),
         Task::Chaos(options) => chaos::run(&options),
+        Task::Soak(options) => soak::run(&options),
         Task::Upgrade(options) => upgrade::run(&options),
         Task::Dashboards(options) => dashboards::run(&options),
         Task::Fuzz(options) => fuzz::run(&options),

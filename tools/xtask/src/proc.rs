@@ -30,6 +30,16 @@ pub(crate) fn peak_bytes(pid: u32) -> Result<u64> {
     status_bytes(pid, "VmHWM:")
 }
 
+/// What a process has written to block devices.
+pub(crate) fn written_bytes(pid: u32) -> Result<u64> {
+    let text = fs::read_to_string(format!("/proc/{pid}/io"))?;
+    Ok(text
+        .lines()
+        .find_map(|line| line.strip_prefix("write_bytes: "))
+        .context("no I/O accounting")?
+        .parse()?)
+}
+
 fn status_bytes(pid: u32, field: &str) -> Result<u64> {
     let path = format!("/proc/{pid}/status");
     let text = fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;

@@ -8,7 +8,7 @@
 //! Without permission for namespaces, nodes use loopback ports and cannot be partitioned.
 
 use std::fs;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
@@ -28,6 +28,7 @@ const RUN_LIMIT: Duration = Duration::from_secs(24 * 3600);
 const BRIDGE: &str = "nodes";
 /// Without one of its own it has that of a port, and changes it when a former network ends at last.
 const BRIDGE_HARDWARE: &str = "02:00:00:00:00:fe";
+const BRIDGE_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 254);
 const PORT: u16 = 9000;
 /// More than any layout has.
 const NODES_MAX: usize = 16;
@@ -103,7 +104,7 @@ impl Ground {
         }
         if !exists(BRIDGE)? {
             ip(&["link", "add", BRIDGE, "address", BRIDGE_HARDWARE, "type", "bridge"])?;
-            ip(&["address", "add", "10.77.0.254/24", "dev", BRIDGE])?;
+            ip(&["address", "add", &format!("{BRIDGE_ADDRESS}/24"), "dev", BRIDGE])?;
             ip(&["link", "set", BRIDGE, "up"])?;
         }
         let networks = (0..nodes).map(Network::create).collect::<Result<Vec<_>>>()?;
@@ -126,6 +127,11 @@ impl Ground {
             Self::Networks(_) => SocketAddr::from((own_address(node), PORT)),
             Self::Loopback(addresses) => addresses[node],
         }
+    }
+
+    /// The address at which the nodes reach this tool.
+    pub(crate) fn own_address(&self) -> IpAddr {
+        if self.can_be_cut() { BRIDGE_ADDRESS.into() } else { Ipv4Addr::LOCALHOST.into() }
     }
 
     /// What a node's program is started by.

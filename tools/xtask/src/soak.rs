@@ -1,0 +1,212 @@
+//! `cargo xtask soak`: four nodes whose drives stay 90 % full serve fast and slow clients, while
+//! two of the nodes take turns at being killed or cut off one way. No request to the other two may
+//! fail, background work must go on, and their memory, descriptors and dead space must level off.
+
+mod features;
+mod levels;
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+
+use crate::chaos::{Ground, run_apart};
+use crate::fleet::{Fleet, Shape};
+use crate::overwriter::{self, Overwriter};
+use crate::server::{self, Launch};
+use crate::slow::SlowClients;
+use crate::verdict::Verdict;
+use crate::volume::{Volume, drive_space};
+use crate::{clients, command, random};
+use features::Features;
+use levels::Levels;
+
+const SHAPE: Shape = Shape { nodes: 4, drives: 2, parity: 3 };
+/// Faults hit the nodes before this one, which own the background work. Clients use the others.
+const FIRST_SERVING: usize = 2;
+const VOLUME_BYTES: u64 = 1536 << 20;
+const FILL: f64 = 0.9;
+const OVERWRITERS: u64 = 4;
+/// The rate of each, once the drives are nearly full.
+const OVERWRITE_BYTES_PER_SECOND: f64 = (2 << 20) as f64;
+const SLOW_DOWNLOADS_AND_UPLOADS: (usize, usize) = (100, 30);
+const SLOW_OBJECT_BYTES: usize = 7 << 20;
+/// A fault lasts at least this long, and the cluster is then healthy for three times as long.
+const FAULT: Duration = Duration::from_secs(20);
+const LIMIT: Duration = Duration::from_secs(180);
+
+#[derive(Args)]
+pub(crate) struct Options {
+    /// Length of the run, once the drives are filled
+    #[arg(long, default_value_t = 60)]
+    minutes: u64,
+    /// Test this program instead of building the server
+    #[arg(long, value_name = "PROGRAM")]
+    server: Option<PathBuf>,
+}
+
+pub(crate) fn run(options: &Options) -> Result<Verdict> {
+    // Both may need the network, which the namespaces lack.
+    let program = server::program(options.server.as_deref())?;
+    clients::mc_program()?;
+    if let Some(verdict) = run_apart()? {
+        return Ok(verdict);
+    }
+    let folder = tempfile::Builder::new().prefix("soak").tempdir_in(command::target())?;
+    let verdict = phase(&program, folder.path(), random::fresh_seed(), options.minutes);
+    if !verdict.is_success() {
+        println!("the logs are in {}", folder.keep().display());
+    }
+    println!("{verdict}");
+    Ok(verdict)
+}
+
+/// Runs in the tool's namespaces, and injects each kind of fault at least once.
+pub(crate) fn phase(program: &Path, folder: &Path, seed: u64, minutes: u64) -> Verdict {
+    if File::open("/dev/loop-control").is_err() {
+        println!("SKIPPED: the soak. Its small drives need loop devices: run it as root.");
+        return Verdict::default();
+    }
+    let (mut verdict, mut levels) = (Verdict::default(), Levels::default());
+    let outcome = soak(program, folder, seed, Duration::from_secs(60 * minutes), &mut levels);
+    verdict.check("no request fails and background work goes on", outcome);
+    levels.judge(&mut verdict);
+    verdict
+}
+
+pub(crate) fn await_true(what: &str, mut is_so: impl FnMut() -> Result<bool>) -> Result<()> {
+    let began = Instant::now();
+    while !is_so()? {
+        ensure!(began.elapsed() < LIMIT, "waited {} s in vain until {what}", LIMIT.as_secs());
+        thread::sleep(Duration::from_millis(500));
+    }
+    Ok(())
+}
+
+/// What the overwriters share with the thread that injects faults.
+#[derive(Default)]
+struct Load {
+    is_filled: AtomicBool,
+    is_over: AtomicBool,
+    live_bytes: [AtomicU64; OVERWRITERS as usize],
+    written_bytes: AtomicU64,
+}
+
+fn soak(
+    program: &Path,
+    folder: &Path,
+    seed: u64,
+    length: Duration,
+    levels: &mut Levels,
+) -> Result<String> {
+    let mut fleet = Fleet::new(program, folder, SHAPE, Ground::prepare(SHAPE.nodes)?)?;
+    ensure!(fleet.ground.can_be_cut(), "partitions need network namespaces");
+    let mut volumes = Vec::new();
+    for launch in &mut fleet.launches {
+        launch.environment.extend(features::environment());
+        for drive in 0..SHAPE.drives {
+            volumes.push(Volume::mount(&launch.drive(drive), VOLUME_BYTES)?);
+        }
+    }
+    fleet.start(fleet.nodes())?;
+    fleet.await_ready(LIMIT)?;
+    let serving = fleet.launches[FIRST_SERVING..].to_vec();
+    Volume::enlarge(&volumes, &serving[0])?;
+    serving[0].client(LIMIT).make_bucket(overwriter::BUCKET)?;
+    let features =
+        Features::configure(&serving, &folder.join("target"), fleet.ground.own_address())?;
+    let (slow, load) = (SlowClients::prepare(&serving[0], SLOW_OBJECT_BYTES)?, &Load::default());
+    let mut inject_faults = || {
+        while !load.is_filled.load(Relaxed) && !load.is_over.load(Relaxed) {
+            thread::sleep(Duration::from_secs(1));
+        }
+        let (began, mut faults) = (Instant::now(), 0);
+        while (faults < 2 || began.elapsed() < length) && !load.is_over.load(Relaxed) {
+            let fault = inject(&mut fleet, &features, faults)?;
+            let live: u64 = load.live_bytes.iter().map(|bytes| bytes.load(Relaxed)).sum();
+            let sample = levels.sample(&fleet, &volumes, live)?;
+            println!("{} of {} s: {fault}; {sample}", began.elapsed().as_secs(), length.as_secs());
+            faults += 1;
+        }
+        Ok(faults)
+    };
+    let faults = slow.during(&serving, SLOW_DOWNLOADS_AND_UPLOADS, || {
+        thread::scope(|scope| {
+            let start = |number| {
+                let node = &serving[number as usize % serving.len()];
+                scope.spawn(move || {
+                    overwrite(node, seed, number, load)
+                        .inspect_err(|_| load.is_over.store(true, Relaxed))
+                })
+            };
+            let overwriters = Vec::from_iter((0..OVERWRITERS).map(start));
+            let faults = inject_faults();
+            load.is_over.store(true, Relaxed);
+            overwriters.into_iter().try_for_each(|it| it.join().expect("no client panics"))?;
+            faults
+        })
+    })?;
+    fleet.settle(LIMIT)?;
+    fleet.stop(fleet.nodes())?;
+    for launch in &fleet.launches {
+        let log = fs::read_to_string(launch.folder.join("server.log"))?;
+        ensure!(!log.contains("panicked"), "a node panicked in {}", launch.folder.display());
+    }
+    let [fast, slow] =
+        [&load.written_bytes, &slow.moved_bytes].map(|bytes| bytes.load(Relaxed) >> 20);
+    Ok(format!(
+        "{faults} faults, {fast} MiB written by fast clients, {slow} MiB moved by slow ones"
+    ))
+}
+
+/// Injects fault `number`, checks the background work during it, and lets the cluster heal.
+fn inject(fleet: &mut Fleet, features: &Features, number: usize) -> Result<String> {
+    let (node, is_cut, began) =
+        (number / 2 % FIRST_SERVING, number.is_multiple_of(2), Instant::now());
+    let name = format!("node {} {}", node + 1, if is_cut { "cut off one way" } else { "killed" });
+    match is_cut {
+        true => (FIRST_SERVING..SHAPE.nodes).try_for_each(|to| fleet.ground.cut(node, to))?,
+        false => fleet.kill([node])?,
+    }
+    features.check(number).context(name.clone())?;
+    thread::sleep(FAULT.saturating_sub(began.elapsed()));
+    match is_cut {
+        true => fleet.ground.heal()?,
+        false => fleet.start([node])?,
+    }
+    thread::sleep(3 * FAULT);
+    fleet.await_healed(SLOW_DOWNLOADS_AND_UPLOADS.1, LIMIT).context(name.clone())?;
+    fleet.ensure_alive()?;
+    Ok(name)
+}
+
+/// The share of its announced capacity that the node's fullest drive uses.
+fn fill_of(node: &Launch) -> Result<f64> {
+    Ok(drive_space(node)?.iter().map(|(total, used)| used / total).fold(0.0, f64::max))
+}
+
+/// Keeps the drives at [`FILL`] while it overwrites. At the end it reads all its objects.
+fn overwrite(node: &Launch, seed: u64, number: u64, load: &Load) -> Result<()> {
+    let mut client = Overwriter::new(node, seed, number, 4 << 10..12 << 20);
+    while !load.is_over.load(Relaxed) {
+        let (fill, began) = (fill_of(node)?, Instant::now());
+        load.is_filled.fetch_or(fill >= FILL, Relaxed);
+        if fill > FILL + 0.01 {
+            client.delete_newest()?;
+            client.delete_newest()?;
+        }
+        let written = client.put(fill < FILL)? + client.put(fill < FILL - 0.02)?;
+        load.written_bytes.fetch_add(written, Relaxed);
+        load.live_bytes[number as usize].store(client.live_bytes, Relaxed);
+        if fill > FILL - 0.08 {
+            client.check_one()?;
+            let due = Duration::from_secs_f64(written as f64 / OVERWRITE_BYTES_PER_SECOND);
+            thread::sleep(due.saturating_sub(began.elapsed()));
+        }
+    }
+    client.check_all()
+}
