@@ -40,14 +40,15 @@ use futures_util::future::LocalBoxFuture;
 use super::Repair;
 use crate::error::{Error, Result};
 use crate::format::tier_stub::{restore_of, set_restore};
+use crate::sets::query::STEP_DEADLINE;
 use crate::version::{VersionSelector, archived_in};
 
 /// How long a version must be unreachable, with all drives responding, before it counts as lost.
 pub const LOST_AFTER: Duration = Duration::from_secs(6 * 3600);
-/// For how long an object with too many corrupt shards keeps a new drive from voting.
-const CORRUPT_AFTER: Duration = Duration::from_secs(600);
-/// Records that are kept in mind; the others wait for their turn.
-const MISSED_MAX: usize = 65_536;
+/// How many decided records are tracked. The others return 503 too, and are marked as lost later.
+const DECIDED_MAX: usize = 65_536;
+/// Further room for undecided records, which block their keys and the healing of a drive.
+const UNDECIDED_MAX: usize = 4_096;
 
 /// The records that were found without enough shards.
 #[derive(Default)]
@@ -58,7 +59,6 @@ struct LossCandidate {
     /// The record, and the map under which it was found so first.
     what: SuspectedLoss,
     since: Moment,
-    is_gone: bool,
 }
 
 /// Whether enough shards of a payload remain on all drives together.
@@ -71,23 +71,23 @@ enum RemainingShards {
 }
 
 impl LossCandidates {
-    /// Notes the record, and answers what is known of it by now.
-    fn note(&mut self, place: (SetIndex, Key), now: LossCandidate) -> Option<LossCandidate> {
-        match self.0.get_mut(&place) {
-            Some(known) if known.what.is_same(&now.what) => {
-                known.is_gone = now.is_gone;
-                Some(*known)
-            }
-            known => {
-                if known.is_some() || self.0.len() < MISSED_MAX {
-                    self.0.insert(place, now);
-                }
-                None
-            }
+    /// Tracks the record if there is room, and returns its first observation.
+    fn note(
+        &mut self,
+        place: (SetIndex, Key),
+        now: LossCandidate,
+        is_decided: bool,
+    ) -> LossCandidate {
+        let known = self.0.remove(&place).filter(|known| known.what.is_same(&now.what));
+        let first = known.unwrap_or(now);
+        let room = if is_decided { DECIDED_MAX } else { DECIDED_MAX + UNDECIDED_MAX };
+        if known.is_some() || self.0.len() < room {
+            self.0.insert(place, first);
         }
+        first
     }
 
-    fn forget(&mut self, set: SetIndex, key: &Key) {
+    pub(super) fn forget(&mut self, set: SetIndex, key: &Key) {
         self.0.remove(&(set, key.clone()));
     }
 
@@ -117,12 +117,15 @@ impl Repair {
             }
             let now = self.runtime().now();
             let what = SuspectedLoss::of(&newest.head, epoch);
-            let miss = LossCandidate { what, since: now, is_gone: left == RemainingShards::TooFew };
-            let known = self.state.loss_candidates.borrow_mut().note((set, key.clone()), miss);
-            let known = known.filter(|_| self.sets().map(set).epoch == epoch).unwrap_or(miss);
-            let is_fenced = known.what.is_certain(&what);
-            let has_lasted = now.since(known.since) >= self.state.lost_after;
-            match loss::judge(newest.decided, miss.is_gone, is_fenced, has_lasted) {
+            let miss = LossCandidate { what, since: now };
+            let candidates = &self.state.loss_candidates;
+            let first = candidates.borrow_mut().note((set, key.clone()), miss, newest.decided);
+            let is_fenced = self.sets().epoch(set) == epoch && first.what.is_certain(&what);
+            // A new drive cannot vote until the slot is decided, and no other record can take it.
+            let blocks_drive =
+                !newest.decided && self.sets().voting_drives(set) != self.sets().occupied(set);
+            let is_due = blocks_drive || now.since(first.since) >= self.state.lost_after;
+            match loss::judge(newest.decided, left == RemainingShards::TooFew, is_fenced, is_due) {
                 LossVerdict::Wait => return Ok(false),
                 LossVerdict::Decide => {
                     let operation = record.operation();
@@ -130,24 +133,31 @@ impl Repair {
                         .decide_without_payload(set, key, *slot, newest.base, operation)
                         .await?;
                 }
-                LossVerdict::Lost => {
-                    self.decide_lost(set, key, newest).await?;
-                    self.state.loss_candidates.borrow_mut().forget(set, key);
-                }
+                LossVerdict::Lost => self.decide_lost(set, key, newest).await?,
             }
+            candidates.borrow_mut().forget(set, key);
             Ok(true)
         })
     }
 
-    /// Whether that record of the key cannot be had back from the drives that are there: its shards are missing, or
-    /// have been corrupt for too long to blame a passing read error.
-    pub(crate) fn is_gone(&self, set: SetIndex, key: &Key, head: &Head) -> bool {
-        let missed = self.state.loss_candidates.borrow();
-        let known = missed.0.get(&(set, key.clone()));
-        known.is_some_and(|known| {
-            let has_lasted = self.runtime().now().since(known.since) >= CORRUPT_AFTER;
-            (known.is_gone || has_lasted) && known.what.is_same(&SuspectedLoss::of(head, Epoch(0)))
-        })
+    /// Whether a payload of the record has too few intact shards on `set`, even if every drive that
+    /// does not reply has its own.
+    pub(super) async fn is_unrecoverable(&self, set: SetIndex, key: &Key, record: &Record) -> bool {
+        let listed = self.payload_io().payloads_of(key, record).await;
+        let mut layouts = listed.unwrap_or_else(|_| record.payloads().collect());
+        layouts.retain(|layout| layout.set == set.0);
+        let drives = DriveSet::all(self.sets().drive_count(set));
+        let holds = || Request::Holds { payloads: layouts.iter().map(|one| one.payload).collect() };
+        let replies = self.sets().poll(set, drives, STEP_DEADLINE, holds).await;
+        let assumed = vec![true; layouts.len()];
+        let mut census = ShardCensus::of(layouts);
+        for drive in drives.iter() {
+            match replies.iter().find(|(from, _)| *from == drive) {
+                Some((_, Reply::Holds(holds))) => census.take(drive, holds),
+                _ => census.take(drive, &assumed),
+            }
+        }
+        census.too_few(drives) == Some(true)
     }
 
     /// Renews the map if records were found without enough shards under the current one.
@@ -338,5 +348,33 @@ fn first_of(layout: &Layout) -> Request {
     match layout.is_small() {
         true => Request::ReadSmall { payload: layout.payload },
         false => Request::ReadRun { payload: layout.payload, first_block: 0, blocks: 1 },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use basalt_engine::units::{Incarnation, Keyspace};
+
+    use super::*;
+    use crate::register::records::blank;
+
+    #[test]
+    fn decided_records_leave_room_for_those_that_block_healing() {
+        let head = (Slot::first(1), blank(Kind::Tombstone, OperationId(1), 0));
+        let mut candidates = LossCandidates::default();
+        let mut first_seen = |number: usize, epoch, is_decided| {
+            let key = Key::new(Keyspace::Objects, Incarnation(1), number.to_string().as_bytes());
+            let now = LossCandidate {
+                what: SuspectedLoss::of(&head, Epoch(epoch)),
+                since: Moment::default(),
+            };
+            candidates.note((SetIndex(0), key), now, is_decided).what.since.0
+        };
+        for number in 0..=DECIDED_MAX {
+            first_seen(number, 1, true);
+        }
+        assert_eq!(first_seen(DECIDED_MAX, 2, false), 2);
+        assert_eq!(first_seen(DECIDED_MAX, 3, false), 2);
+        assert_eq!(first_seen(0, 3, true), 1);
     }
 }

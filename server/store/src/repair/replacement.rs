@@ -21,7 +21,7 @@ use futures_util::stream::{self, StreamExt};
 use super::Repair;
 use super::differences::{Differences, DriveKeyStates, rest_of};
 use super::settle::{LARGE_BYTES, LARGE_IN_FLIGHT_MAX, SettleOutcome};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::payload::admission::Admission;
 use crate::sets::query::STEP_DEADLINE;
 
@@ -255,8 +255,16 @@ impl Repair {
         let held = digests.get(&drive).and_then(|digest| {
             digest.slots.iter().find(|held| held.slot >= slot && held.certified)
         });
-        // What nobody has cannot be brought to anybody, and keeps no drive from voting.
-        let is_whole = |has_shards| has_shards || self.is_gone(set, key, &(slot, record.clone()));
-        Ok(held.is_some_and(|held| held.slot > slot || is_whole(held.has_shards)))
+        let Some(held) = held else { return Ok(false) };
+        if held.slot > slot || held.has_shards {
+            return Ok(true);
+        }
+        // Voting needs only the record. The key stays pending heal, in case its shards return.
+        let is_unrecoverable = self.is_unrecoverable(set, key, &record).await;
+        if is_unrecoverable {
+            let error = Error::Unreadable { set, short_by: 1 };
+            self.registers().report_skipped_key("drive healing", key, &error).await;
+        }
+        Ok(is_unrecoverable)
     }
 }

@@ -73,6 +73,9 @@ impl Repair {
             if matches!(settled, Ok(SettleOutcome::Fully)) {
                 self.note_settled();
             }
+            if matches!(settled, Ok(SettleOutcome::Fully | SettleOutcome::Absent)) {
+                self.state.loss_candidates.borrow_mut().forget(set, key);
+            }
             settled
         })
     }
