@@ -61,6 +61,9 @@ pub enum Command {
     /// Mark drives as lost and heal onto their empty replacements
     #[command(after_help = REPLACE_NOTES)]
     Replace(Replace),
+    /// Give up a lost erasure set and its objects, and start it again on empty drives
+    #[command(after_help = GIVE_UP_SET_NOTES)]
+    GiveUpSet(GiveUpSet),
     /// Check, revert or convert a takeover of MinIO's drives
     #[command(subcommand, after_help = crate::minio::NOTES)]
     Minio(crate::minio::Minio),
@@ -143,6 +146,20 @@ pub struct Replace {
     #[arg(value_name = "DIR", required = true)]
     pub drives: Vec<PathBuf>,
 }
+
+#[derive(Args, Clone, Debug)]
+pub struct GiveUpSet {
+    /// Empty directories or block devices at all of the set's paths on this machine
+    #[arg(value_name = "DIR", required = true)]
+    pub drives: Vec<PathBuf>,
+    /// Accept that the set's objects are lost
+    #[arg(long, value_name = "WORD", value_parser = ["data-loss"])]
+    pub confirm: Option<String>,
+}
+
+const GIVE_UP_SET_NOTES: &str = "\
+Use this only if more than half of a set's drives are permanently lost; otherwise use `basalt
+replace`. Run it on every node of the set. It cannot be undone. See docs/operating/lost-set.md.";
 
 const REPLACE_NOTES: &str = "\
 The server heals a swapped drive automatically. If several drives are missing, or the server has

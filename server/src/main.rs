@@ -49,6 +49,7 @@ fn run(cli: &Cli) -> Result<(), CommandError> {
         Command::Doctor(doctor) => doctor::run(doctor, &environment?)?,
         Command::Inspect(inspect) => inspect::run(inspect)?,
         Command::Replace(replace) => replace::run(replace)?,
+        Command::GiveUpSet(command) => replace::give_up_set(command)?,
         Command::Minio(command) => minio::run(command, &cli.global, &environment?)?,
         Command::Version => manual::print_version(),
         Command::Bench(options) => bench::run(options, &cli.global, &environment?)?,

@@ -182,6 +182,17 @@ fn only_an_empty_directory_is_given_to_a_new_drive() {
 }
 
 #[test]
+fn a_set_is_given_up_only_with_confirmation() {
+    let cluster = Cluster::new(BASALT, 1);
+    std::fs::create_dir(cluster.path("empty")).unwrap();
+    let marker = cluster.path("empty").join("basalt.replace");
+    let (code, said) = cluster.refusal(&["give-up-set", "empty"], &[]);
+    assert!(code == 2 && said.contains("--confirm data-loss") && !marker.exists(), "{said}");
+    let output = cluster.run(&["give-up-set", "--confirm", "data-loss", "empty"], &[]);
+    assert!(text(&output.stdout).contains("are lost") && marker.exists(), "{output:?}");
+}
+
+#[test]
 fn a_server_starts_stops_starts_again_and_its_drives_can_be_inspected() {
     let mut cluster = Cluster::new(BASALT, 1);
     cluster.environment.clear();

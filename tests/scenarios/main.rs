@@ -10,6 +10,7 @@ mod degraded;
 mod delayed;
 mod durability;
 mod generation_changes;
+mod lost_set;
 mod many_versions;
 mod missing_set;
 mod partitions;
@@ -20,6 +21,7 @@ mod restarts;
 mod skipped_items;
 mod slow_clients;
 mod truncated;
+mod unrecoverable;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

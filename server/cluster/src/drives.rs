@@ -12,6 +12,7 @@ mod contents;
 pub mod device;
 mod label;
 pub mod location;
+mod marker;
 mod mounts;
 mod notice;
 pub mod unmounted;
@@ -33,6 +34,7 @@ use contents::{Contents, permission_remedy};
 use device::Device;
 
 pub use label::Label;
+pub use marker::Loss;
 pub(crate) use notice::FILE as NOTICE_FILE;
 
 /// The first data file of a drive, in its directory.

@@ -15,7 +15,8 @@
 //! start, because every drive was formatted with a count that includes it. An added set stores
 //! nothing until the layout assigns it partitions. That takes W drives of every set, opened with
 //! the higher count, and any R drives include one of them (R + W > D). So an unrecorded set is
-//! empty, and a recorded set whose drives are all blank is reported and left untouched.
+//! empty, and a recorded set whose drives are all blank is reported and left untouched, until the
+//! operator gives it up.
 //!
 //! A cluster node polls its peers and calls [`decide`] until the decision is not to wait. A single
 //! node decides at once ([`plan`]). [`grace`] limits the wait for sets whose nodes are down.
@@ -37,6 +38,7 @@ use basalt_engine::units::{DeploymentId, DriveId, DriveIndex, Epoch, SetIndex};
 use basalt_net::node::NodeIndex;
 use basalt_net::quorum::Quorums;
 use basalt_net::wire::message::PositionState;
+use basalt_store::format::epoch;
 
 pub use error::{BootstrapWait, FormatReason, LayoutMismatch};
 
@@ -398,9 +400,10 @@ fn with_new_sets(
     plan.forms = Some(SetIndex(count(plan.maps.len())));
     // Logs bring their slots along, so no set is behind one whose keys it takes over.
     let generation = plan.maps.iter().map(|map| turned(map.generation)).max().unwrap_or(0);
+    let term = plan.maps.iter().map(|map| epoch::term(map.epoch)).max().unwrap_or(0);
     for ids in sets {
         let drives = ids.iter().map(|&drive| Member { drive, voting: true }).collect();
-        plan.maps.push(SetMap { epoch: Epoch(1), generation, drives });
+        plan.maps.push(SetMap { epoch: epoch::raised_to(Epoch(1), term), generation, drives });
         plan.steps.push(ids.into_iter().map(Step::Found).collect());
     }
     plan
@@ -465,6 +468,8 @@ fn resume(
 ) -> Result<Plan, LayoutMismatch> {
     let mut maps = Vec::new();
     let mut steps = Vec::new();
+    let own = identities(found).filter(|(_, _, identity)| identity.deployment == deployment);
+    let newest = own.map(|(_, _, identity)| identity.map.epoch).fold(Epoch(0), Epoch::max);
     for (drives, set) in found.iter().zip(0u16..).map(|(drives, set)| (drives, SetIndex(set))) {
         let map = match newest_map(found, set, deployment).filter(|_| !drives.is_empty()) {
             Some(map) if map.drives.len() != drives.len() => {
@@ -478,8 +483,9 @@ fn resume(
                 SetMap { epoch: Epoch(0), generation: 0, drives: vec![nobody; drives.len()] }
             }
         };
+        let newest = if removed.contains(set) { map.epoch } else { newest };
         let step = |(position, found): (u8, &LocationContents)| {
-            step((deployment, set, DriveIndex(position)), found, &map)
+            step((deployment, set, DriveIndex(position)), found, &map, newest)
         };
         steps.push((0u8..).zip(drives).map(step).collect());
         maps.push(map);
@@ -546,13 +552,14 @@ fn step(
     (deployment, set, position): ExpectedIdentity,
     found: &LocationContents,
     map: &SetMap,
+    newest: Epoch,
 ) -> Step {
     match found {
         LocationContents::Unreached => Step::Leave,
         LocationContents::Unusable(reason) => Step::Refuse(reason.clone()),
         LocationContents::Blank if map.epoch == Epoch(0) => Step::Refuse(format!(
             "all drives of set {} are missing, so this empty drive cannot be healed and is not \
-             formatted. Put the drives of the set back",
+             formatted. Put the drives of the set back, or see docs/operating/lost-set.md",
             set.0 + 1
         )),
         LocationContents::Blank => Step::Join,
@@ -575,6 +582,11 @@ fn step(
                 set.0 + 1,
                 position.0
             ))
+        }
+        LocationContents::Ours(identity)
+            if epoch::is_given_up(identity.map.epoch, map.epoch, newest) =>
+        {
+            Step::Refuse(crate::lost_set::OLD_DRIVE.to_owned())
         }
         LocationContents::Ours(identity) => {
             let member = map.drives[usize::from(position.0)];

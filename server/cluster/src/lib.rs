@@ -12,6 +12,7 @@ pub mod format;
 pub mod health;
 pub mod layout;
 pub mod local_drives;
+mod lost_set;
 pub mod peers;
 pub mod positions;
 pub mod runner;

@@ -36,6 +36,8 @@ pub struct Place {
     pub forgets: Cell<bool>,
     /// The operator says that what stood here is gone for good.
     given_up: Cell<bool>,
+    /// The operator has given up the whole erasure set.
+    pub set_given_up: Cell<bool>,
     /// The operator says so whenever the place is empty.
     pub hasty_operator: Cell<bool>,
 }
@@ -60,6 +62,7 @@ impl Place {
             may_fail: Cell::new(false),
             forgets: Cell::new(false),
             given_up: Cell::new(false),
+            set_given_up: Cell::new(false),
             hasty_operator: Cell::new(false),
         }
     }
@@ -226,13 +229,20 @@ impl DriveLocation for SimDriveLocation {
             self.place.exchange();
         }
         match self.place.disk() {
-            Some(disk) => Ok(disk.open(&self.runtime)),
+            Some(disk) => {
+                self.place.set_given_up.set(false);
+                Ok(disk.open(&self.runtime))
+            }
             None => Err(Error::Unavailable { reason: "the directory is empty" }),
         }
     }
 
     async fn is_given_up(&self) -> bool {
         self.place.given_up.get() || self.place.hasty_operator.get()
+    }
+
+    async fn is_set_given_up(&self) -> bool {
+        self.place.set_given_up.get()
     }
 
     async fn create(&self) -> Result<SimStorage, Error> {

@@ -18,6 +18,7 @@ mod quorum_wait;
 pub mod replacement;
 mod rollback;
 mod scrub;
+mod set_replacement;
 
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;
@@ -60,6 +61,9 @@ pub trait DriveLocation: 'static {
     fn create(&self) -> impl Future<Output = Result<Self::Storage, Error>>;
     /// Whether the operator has declared this location's previous drive permanently lost.
     fn is_given_up(&self) -> impl Future<Output = bool>;
+
+    /// Whether the operator has declared its whole erasure set permanently lost.
+    fn is_set_given_up(&self) -> impl Future<Output = bool>;
     /// Leaves word that the drive has a format which they cannot read, where the place has room for that.
     fn write_format_notice(&self) {}
 }
@@ -90,7 +94,7 @@ pub struct DriveSupervisor<B: DriveLocation, R: Runtime> {
     position: DriveIndex,
     sizes: Sizes,
     state: RefCell<State<R, B::Storage>>,
-    /// The set has had no read quorum since the node started.
+    /// The set has had no read quorum since the node started, or is being replaced.
     awaits_quorum: Cell<bool>,
     /// A compare of this drive is under way.
     comparing: Cell<bool>,
@@ -108,6 +112,7 @@ pub struct DriveSupervisor<B: DriveLocation, R: Runtime> {
     /// Corrupt shards are being handed to healing.
     is_reporting: Cell<bool>,
     index_repair: index_repair::IndexRepair,
+    set_replacement: set_replacement::SetReplacement,
     meter: Meter,
 }
 
@@ -156,6 +161,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             rollback: RollbackCheck::default(),
             is_reporting: Cell::new(false),
             index_repair: Default::default(),
+            set_replacement: Default::default(),
             meter: Meter::default(),
         })
     }
@@ -203,6 +209,9 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         }
         if let Some(map) = map {
             drive.rejoin(map).await?;
+        }
+        if drive.map().epoch == crate::lost_set::WAITING {
+            self.awaits_quorum.set(true);
         }
         self.was_open.set(true);
         self.has_warned.set(false);
@@ -373,7 +382,12 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         }
         self.runtime.spawn(self.clone().guard_against_rollback(store.clone()));
         loop {
+            if self.awaits_quorum.get() {
+                Box::pin(self.await_quorum(&store, grace_period, &stalls)).await;
+            }
             self.runtime.sleep(DRIVE_CHECK_INTERVAL).await;
+            self.fence_if_of_lost_set(&store).await;
+            self.restore_records(&store);
             self.report_corrupt_shards(&store);
             self.repair_index(&store, grace_period).await;
             match self.drive() {
@@ -528,6 +542,9 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         let result = match found {
             LocationContents::Unusable(reason) => Err(reason),
             LocationContents::Ours(identity) => self.take_back(&identity, store).await,
+            LocationContents::Blank if self.location.is_set_given_up().await => {
+                self.format_for_new_set(store).await
+            }
             LocationContents::Blank => {
                 let empty_for = since.map_or(Duration::ZERO, |since| now.since(since));
                 self.format_replacement(empty_for, grace_period, store).await

@@ -4,6 +4,7 @@
 pub(crate) mod bucket;
 pub(crate) mod copy_state;
 pub mod envelope;
+pub mod epoch;
 pub mod forwarding;
 pub mod manifest;
 pub mod metadata;

@@ -19,11 +19,12 @@ use basalt_engine::units::{BLOCK_BYTES, BlockCount, BlockIndex};
 use rustix::fs::OFlags;
 
 use super::location::{LOCK_POLL_INTERVAL, LOCK_RELEASE_TIMEOUT};
-use super::{Fault, State};
+use super::{Fault, Loss, State};
 
 /// The block of a blank device that holds the replacement marker.
 pub const REPLACE_MARKER_BLOCK: BlockIndex = BlockIndex(1);
 const REPLACE_MARKER: &[u8] = b"Basalt: the drive that stood here is gone for good.\n";
+const LOST_SET_MARKER: &[u8] = b"Basalt: the erasure set of this drive is given up.\n";
 
 const LENGTH_MIN: BlockCount = BlockCount(64 << 20 >> 12);
 /// Read at each end, where file systems, volumes and arrays keep their labels.
@@ -125,18 +126,18 @@ impl Device {
         Ok(())
     }
 
-    pub fn is_given_up(&self) -> bool {
-        self.read(REPLACE_MARKER_BLOCK, BlockCount(1)).is_ok_and(|block| says_given_up(&block))
+    pub(super) fn marked_loss(&self) -> Option<Loss> {
+        loss_in(&self.read(REPLACE_MARKER_BLOCK, BlockCount(1)).ok()?)
     }
 
     /// Durably writes the replacement marker.
-    pub fn give_up(&self) -> Result<(), Fault> {
+    pub(super) fn mark(&self, loss: Loss) -> Result<(), Fault> {
         let claimed = self.claim()?;
         if self.contents()? != State::Blank {
             return Err(Fault::new("it now contains a drive", "leave it as it is"));
         }
         let mut block = Buffer::zeroed(BlockCount(1));
-        block[..REPLACE_MARKER.len()].copy_from_slice(REPLACE_MARKER);
+        block[..marker(loss).len()].copy_from_slice(marker(loss));
         claimed.write_all_at(&block, REPLACE_MARKER_BLOCK.offset_bytes()).map_err(unusable)?;
         claimed.sync_all().map_err(unusable)
     }
@@ -178,7 +179,7 @@ fn head_of(head: &[u8]) -> Result<State, String> {
     let is_ours = |at: BlockIndex, block: &[u8]| match at {
         // A partition table leaves the first bytes of its block as they were.
         BlockIndex(0) => block.starts_with(MAGIC) && (is_whole(block) || signed.is_none()),
-        REPLACE_MARKER_BLOCK => says_given_up(block),
+        REPLACE_MARKER_BLOCK => loss_in(block).is_some(),
         _ => is_drive && COPIES.contains(&at),
     };
     match blocks().find(|(at, block)| !is_zero(block) && !is_ours(*at, block)) {
@@ -193,8 +194,17 @@ fn is_whole(superblock: &[u8]) -> bool {
     checksum == crc64(content).to_le_bytes()
 }
 
-fn says_given_up(block: &[u8]) -> bool {
-    block.strip_prefix(REPLACE_MARKER).is_some_and(is_zero)
+fn marker(loss: Loss) -> &'static [u8] {
+    match loss {
+        Loss::Drive => REPLACE_MARKER,
+        Loss::Set => LOST_SET_MARKER,
+    }
+}
+
+fn loss_in(block: &[u8]) -> Option<Loss> {
+    [Loss::Drive, Loss::Set]
+        .into_iter()
+        .find(|loss| block.strip_prefix(marker(*loss)).is_some_and(is_zero))
 }
 
 fn is_zero(bytes: &[u8]) -> bool {

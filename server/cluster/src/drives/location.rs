@@ -18,7 +18,7 @@ use basalt_engine::units::{BlockCount, DriveIndex};
 use futures_util::future::{Either, join_all, select};
 
 use super::device::{self, Device};
-use super::{DATA_FILE, Drive, Fault, REPLACE_MARKER_FILE, State, mounts, notice};
+use super::{DATA_FILE, Drive, Fault, Loss, REPLACE_MARKER_FILE, State, mounts, notice};
 use crate::drives;
 use crate::format::{Identity, LocationContents};
 use crate::supervisor::DriveLocation;
@@ -259,11 +259,11 @@ impl DriveLocation for LocalDriveLocation {
     }
 
     async fn is_given_up(&self) -> bool {
-        let is_given_up = |path: &Path| match device::is_device_path(path) {
-            true => Ok(Device::open(path).is_ok_and(|device| device.is_given_up())),
-            false => Ok(path.join(REPLACE_MARKER_FILE).exists()),
-        };
-        self.ask(is_given_up).await.unwrap_or(false)
+        self.ask(|path| Ok(Loss::marked_at(path))).await == Ok(Some(Loss::Drive))
+    }
+
+    async fn is_set_given_up(&self) -> bool {
+        self.ask(|path| Ok(Loss::marked_at(path))).await == Ok(Some(Loss::Set))
     }
 
     async fn create(&self) -> Result<DriveStorage, Error> {

@@ -43,6 +43,9 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         }
         // A drive installs decided maps only; this one may be the first to show a newer one.
         store.sets().learn_map(self.set, identity.map.clone());
+        if self.is_of_lost_set(identity.map.epoch, store).await {
+            return Err(crate::lost_set::OLD_DRIVE.to_owned());
+        }
         let text = |error: &dyn std::fmt::Display| error.to_string();
         if self.awaits_quorum.get() {
             self.open().await.map_err(|error| text(&error))?;
@@ -112,7 +115,9 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         store: &Store,
     ) -> Result<(), String> {
         if !store.sets().knows_map(self.set) {
-            return Err("no drive of its erasure set is available to heal it from".to_owned());
+            return Err("no drive of its erasure set is available to heal it from. If they are \
+                        permanently lost, see docs/operating/lost-set.md"
+                .to_owned());
         }
         let QuorumCount { missing, spare, deciding_without, majority_without } =
             store.membership().count_quorum(self.set).await;

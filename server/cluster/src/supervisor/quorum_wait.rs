@@ -6,9 +6,8 @@
 
 use std::time::Duration;
 
-use basalt_engine::request::{Reply, Request, SetMap};
+use basalt_engine::request::{Request, SetMap};
 use basalt_engine::seam::Runtime;
-use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveId, DriveIndex};
 use basalt_net::quorum::Quorums;
 use basalt_store::Store;
@@ -16,10 +15,9 @@ use basalt_store::Store;
 use super::liveness::StallDetector;
 use super::rollback::reads_watermark;
 use super::{DriveLocation, DriveSupervisor};
+use crate::lost_set::poll_drives;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Longer than a newly opened drive holds requests for its rollback check.
-const STATUS_DEADLINE: Duration = Duration::from_secs(5);
 
 impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     /// Returns once a read quorum of the set is online. Until then the drive is opened when it
@@ -30,7 +28,13 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         grace_period: Duration,
         stalls: &StallDetector,
     ) {
-        while !self.finds_read_quorum(store).await {
+        loop {
+            let has_quorum = self.finds_read_quorum(store).await;
+            self.fence_if_of_lost_set(store).await;
+            self.take_first_map(store).await;
+            if has_quorum {
+                break;
+            }
             if let Some(drive) = self.drive() {
                 if let Err(reason) = self.probe(&drive, stalls).await {
                     stalls.leave(self.seat());
@@ -52,19 +56,10 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
 
     /// Learns the newest map from the set's drives, and returns whether R of its members replied.
     async fn finds_read_quorum(&self, store: &Store) -> bool {
-        let sets = store.sets();
-        let all = DriveSet::all(sets.mailbox().drive_count(self.set));
-        let replies = sets.poll(self.set, all, STATUS_DEADLINE, || Request::Status).await;
-        let mut online = Vec::new();
-        for (position, reply) in replies {
-            if let Reply::Status(status) = reply {
-                online.push((position, status.drive));
-                sets.learn_map(self.set, status.map);
-            }
-        }
-        let map = sets.map(self.set);
-        online.retain(|(position, drive)| is_member(&map, *position, *drive));
-        online.len() >= Quorums::of(all.len()).read
+        let mut online = poll_drives(store, self.set).await;
+        let map = store.sets().map(self.set);
+        online.retain(|(position, drive, _)| is_member(&map, *position, *drive));
+        online.len() >= Quorums::of(map.drive_count()).read
     }
 }
 

@@ -40,7 +40,8 @@ pub struct EmptyLocation {
 pub enum ReplacementBlocker {
     #[error(
         "it is empty, and {missing} drives of its set are offline or empty: too few remain to \
-         heal it. Mount them, or put them back"
+         heal it. Mount them, or put them back. If they are permanently lost, see \
+         docs/operating/lost-set.md"
     )]
     NothingToFillFrom { missing: usize },
     #[error(

@@ -7,6 +7,7 @@ mod copy;
 mod gather;
 mod membership;
 mod read;
+mod restore;
 mod scan;
 mod sync;
 #[cfg(test)]

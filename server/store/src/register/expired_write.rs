@@ -56,7 +56,7 @@ impl PossibleAccepts {
     /// Whether every map since the write began was a step of a turn, and all drives vote.
     fn has_only_turned(&self, map: &SetMap) -> bool {
         let (epoch, generation) = self.began;
-        map.epoch.0 - epoch.0 == u64::from(map.generation - generation)
+        map.epoch.0 - epoch.0 == u64::from(map.generation.saturating_sub(generation))
             && map.drives.iter().all(|member| member.voting)
     }
 }

@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::future::LocalBoxFuture;
 
 use super::ClusterRecords;
+use super::restore::require_records;
 use crate::api::{Body, Condition};
 use crate::error::{Error, Result};
 use crate::format::copy_state;
@@ -36,6 +37,11 @@ impl SetCopy {
             Some(record) => copy_state::decode(&record.checksums()),
         };
         Ok(Self { set, state: state.ok_or(Error::Unreadable { set, short_by: 1 })?, read })
+    }
+
+    fn of_member(set: SetIndex, read: KeyRead) -> Result<Self> {
+        read.epoch.map_or(Ok(()), |epoch| require_records(set, epoch))?;
+        Self::of(set, read)
     }
 
     /// The record, if it holds a value.
@@ -106,7 +112,10 @@ impl ClusterRecords {
         Box::pin(async move {
             let start = self.runtime().random_u64() % self.sets().drive_count(set) as u64;
             let (start, with_payload) = (DriveIndex(start as u8), self.payload_writer.is_some());
-            SetCopy::of(set, self.registers.read_head_here(set, key, start, with_payload).await?)
+            SetCopy::of_member(
+                set,
+                self.registers.read_head_here(set, key, start, with_payload).await?,
+            )
         })
     }
 
@@ -116,7 +125,9 @@ impl ClusterRecords {
         set: SetIndex,
         key: &'a Key,
     ) -> LocalBoxFuture<'a, Result<SetCopy>> {
-        Box::pin(async move { SetCopy::of(set, self.registers.read_key_here(set, key).await?) })
+        Box::pin(
+            async move { SetCopy::of_member(set, self.registers.read_key_here(set, key).await?) },
+        )
     }
 
     /// Fails if too few drives of the copy's set replied for a write to succeed.
@@ -184,7 +195,7 @@ impl ClusterRecords {
     }
 
     /// A lost value stays lost, so that it can be replaced.
-    async fn load_content(
+    pub(super) async fn load_content(
         &self,
         key: &Key,
         copy: &SetCopy,

@@ -23,7 +23,7 @@ use crate::placement::LEGACY_RECORD_SET;
 /// How often a core checks whether an upgrade has ended, if no operation needs to know sooner.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
-fn members_key() -> Key {
+pub(super) fn members_key() -> Key {
     Key::new(Keyspace::System, Incarnation::default(), RECORD_MEMBERS.as_bytes())
 }
 
@@ -140,7 +140,7 @@ impl ClusterRecords {
         self.write_plain(&key, &before, before.unchanged(), Some(&content)).await
     }
 
-    fn learn_stored_members(&self, copy: &SetCopy) -> Result<StoredMembership> {
+    pub(super) fn learn_stored_members(&self, copy: &SetCopy) -> Result<StoredMembership> {
         let Some(record) = copy.record() else { return Ok((Members::LEGACY, false)) };
         let (membership, removals) = decode_membership(&record.metadata())
             .filter(|((members, _), _)| members.count() <= self.sets().count())

@@ -13,7 +13,9 @@ use super::ClusterRecords;
 use super::copy::{SetCopy, states};
 use super::gather::Targets;
 use super::read::{Consistency, RecordRead};
+use super::restore::require_records;
 use crate::error::Result;
+use crate::format::epoch::{first_term, lacks_records};
 use crate::format::set_keys::belongs_to_set;
 use crate::register::head::KeyRead;
 use crate::register::range::{ConfirmedEntry, Range};
@@ -37,7 +39,7 @@ pub(super) struct MergedPage {
     pub next: Option<Key>,
 }
 
-struct SetPage {
+pub(super) struct SetPage {
     set: SetIndex,
     heads: BTreeMap<Key, Head>,
     next: Option<Key>,
@@ -106,10 +108,7 @@ impl ClusterRecords {
         skip_log: Option<&'a SkippedItems>,
     ) -> LocalBoxFuture<'a, Result<MergedPage>> {
         Box::pin(async move {
-            let query = |set| {
-                let range = Range::from(set, prefix.clone(), after.clone().map(ListAfter::Key));
-                self.set_page(set, range.skipping_failures(skip_log)).boxed_local()
-            };
+            let query = |set| self.set_page(set, prefix, after.clone(), skip_log).boxed_local();
             let suffice = |pages: &[SetPage]| {
                 members.is_read_quorum(pages.iter().map(|page| self.sets().rank(members, page.set)))
                     && consistency.allows(members, pages.len())
@@ -123,8 +122,24 @@ impl ClusterRecords {
         })
     }
 
-    async fn set_page(&self, set: SetIndex, mut range: Range) -> Result<SetPage> {
-        let entries = range.next_page(&self.registers).await?;
+    pub(super) async fn set_page(
+        &self,
+        set: SetIndex,
+        prefix: &Key,
+        after: Option<Key>,
+        skip_log: Option<&SkippedItems>,
+    ) -> Result<SetPage> {
+        let (range, entries) = loop {
+            let range = Range::from(set, prefix.clone(), after.clone().map(ListAfter::Key));
+            let (mut range, before) = (range.skipping_failures(skip_log), self.sets().epoch(set));
+            let entries = range.next_page(&self.registers).await?;
+            let now = self.sets().epoch(set);
+            require_records(set, now)?;
+            // Otherwise the page may be from before the set had all records.
+            if !lacks_records(before) && first_term(before) == first_term(now) {
+                break (range, entries);
+            }
+        };
         let next = entries.back().filter(|_| range.has_more()).map(|entry| entry.key().clone());
         let heads = entries.into_iter().filter_map(|entry| match entry {
             ConfirmedEntry::Live(key, slot, record) if !belongs_to_set(&key) => {
@@ -137,7 +152,7 @@ impl ClusterRecords {
 }
 
 /// The merged page ends where the shortest page does.
-fn merge(pages: &[SetPage]) -> Result<MergedPage> {
+pub(super) fn merge(pages: &[SetPage]) -> Result<MergedPage> {
     let next = pages.iter().filter_map(|page| page.next.clone()).min();
     let keys: BTreeSet<&Key> = pages.iter().flat_map(|page| page.heads.keys()).collect();
     let mut records = Vec::new();
