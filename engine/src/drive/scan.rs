@@ -234,8 +234,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.durable(number).await?;
         // Before a drive is opened, set membership is read from its superblock alone. A map with
         // unchanged members is checkpointed in the background, because writers may be waiting for
-        // this reply.
-        let is_renewed = self.installed.borrow().drives == map.drives;
+        // this reply. The high half of the epoch records lost sets, and is read there too.
+        let is_renewed = self.installed.borrow().drives == map.drives
+            && self.installed.borrow().epoch.0 >> 32 == epoch.0 >> 32;
         match is_renewed {
             true => self.checkpointer.start(self),
             false => self.checkpoint().await?,
