@@ -42,7 +42,7 @@ use crate::register::cluster::{Consistency, RecordRead};
 use crate::register::skipped::SkippedItems;
 use crate::register::{RegisterState, Registers};
 use crate::sets::{ErasureSets, Feature};
-use crate::shared_read::PerBucket;
+use crate::shared_read::{LEASE_EXPIRY, PerBucket};
 use crate::value::{SystemValues, ValuesState};
 use quota::QuotaCache;
 use rules::LifecycleRulesCache;
@@ -133,7 +133,7 @@ impl Buckets {
     }
 
     /// Enables versioning (except for excluded keys) or suspends it. The change applies to every
-    /// write that starts after this returns, because each write reads the register.
+    /// request that starts after this returns.
     pub fn set_versioning<'a>(
         &'a self,
         name: &'a str,
@@ -145,9 +145,16 @@ impl Buckets {
                 versioning != Versioning::Unset,
                 "versions that are there cannot be made unseen"
             );
-            self.change_bucket(name, &|value| Value { versioning, exempt: exempt.clone(), ..value })
-                .await
-                .map(drop)
+            self.change_bucket(name, &|value| Value {
+                versioning,
+                exempt: exempt.clone(),
+                ..value
+            })
+            .await?;
+            // Reads use a cached state. A call that changes nothing waits too, because another may
+            // have only just made the change.
+            self.runtime().sleep(LEASE_EXPIRY).await;
+            Ok(())
         })
     }
 

@@ -3,6 +3,8 @@
 //! The request reads that set's copy of the record, and uses the core's cached state if the copy is
 //! no newer. Invariant: a change of a bucket is acknowledged only once every set has it, or every
 //! cached state from before it has expired. No clock matters unless a set has missed a change.
+//!
+//! A GET or HEAD uses the cached state until it expires, without reading the copy.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -13,7 +15,7 @@ use basalt_net::cross_set::Ballot;
 use futures_util::FutureExt;
 
 use super::Registers;
-use super::bucket_record::bucket_key;
+use super::bucket_record::{CachedBucket, bucket_key};
 use crate::api::Bucket;
 use crate::error::Result;
 use crate::shared_read::{Fetched, Leased, Read, SharedRead};
@@ -29,6 +31,20 @@ impl Registers {
     /// The bucket, with every change that was acknowledged before this call.
     pub async fn bucket_for_key(&self, name: &str, key: &[u8]) -> Result<Rc<Bucket>> {
         self.bucket_on(self.place(name, key).set, name).await
+    }
+
+    /// The cached state of the bucket, unless it has expired. Renews it in the background.
+    pub(crate) fn leased_bucket(&self, name: &str) -> Option<CachedBucket> {
+        let fetch = || fetch(self.clone(), name.to_owned()).boxed_local();
+        let (_, bucket) = self.state.bucket_lookups.of(name).cached.get(self.runtime(), fetch)?;
+        Some(CachedBucket::of(&bucket))
+    }
+
+    /// Reads the bucket for [`Self::leased_bucket`].
+    pub(crate) async fn lease_bucket(&self, name: &str) -> Result<CachedBucket> {
+        let fetch = || fetch(self.clone(), name.to_owned()).boxed_local();
+        let lookups = self.state.bucket_lookups.of(name);
+        Ok(CachedBucket::of(&lookups.cached.read(self.runtime(), fetch).await?.1))
     }
 
     /// As [`Self::bucket_for_key`], for a key of `set`.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
-use futures_util::future::join;
+use futures_util::future::join3;
 
 use super::*;
 use crate::Store;
@@ -109,9 +109,16 @@ async fn race(store: &Tested, slow: &Tested, writer: Writer, after: Duration) ->
         };
         (outcome, store.runtime().now())
     };
-    let lock = async {
+    let enable = async {
         store.runtime().sleep(after).await;
         set_versioning(store, Versioning::Enabled).await;
+    };
+    let lock = async {
+        store.runtime().sleep(after).await;
+        // The change applies to writes long before it is acknowledged.
+        while store.buckets().get(BUCKET).await.unwrap().versioning != Versioning::Enabled {
+            store.runtime().sleep(Duration::from_millis(1)).await;
+        }
         store.buckets().set_lock(BUCKET, Lock::default()).await.unwrap();
         Box::pin(store.objects().set_legal_hold(BUCKET, &KEY, NULL, true)).await?;
         let at = store.runtime().now();
@@ -120,7 +127,7 @@ async fn race(store: &Tested, slow: &Tested, writer: Writer, after: Duration) ->
             at,
         ))
     };
-    let ((written, written_at), held) = join(write, lock).await;
+    let ((written, written_at), held, ()) = join3(write, lock, enable).await;
     // A writer that was overtaken by several slots cannot tell whether it had won its own.
     let is_unknown = matches!(written, Err(Error::Unknown { .. }));
     let Ok((held, held_at)) = held else {
