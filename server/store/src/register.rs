@@ -30,6 +30,7 @@ pub(crate) mod bucket_confirmation;
 mod bucket_lookup;
 pub mod bucket_record;
 pub mod cluster;
+mod current;
 mod expired_write;
 pub mod head;
 pub(crate) mod moved_log;

@@ -334,13 +334,9 @@ impl WritableKey {
                 continue;
             }
             removed?;
-            // The version is gone; what follows only spares others a look.
-            let buried = match self.registers().read_key(self.place.set, key).await {
-                Ok(now) => self.registers().tombstone_if_empty(self.place.set, key, &now).await,
-                Err(error) => Err(error),
-            };
-            if let Err(error) = buried {
-                tracing::debug!(set = self.place.set.0, ?key, %error, "could not remove a key that has no versions");
+            // The version is gone even if this fails.
+            if let Err(error) = Box::pin(self.registers().update_head(self.place.set, key)).await {
+                tracing::debug!(set = self.place.set.0, ?key, %error, "could not update a key after deleting a version");
             }
             return Ok(Deleted { version: Some(name), marker, was_absent: false });
         }

@@ -6,9 +6,8 @@
 use std::cell::Cell;
 
 use basalt_engine::record::{
-    ExternalVersionId, Fields, Kind, Lineage, ObjectLockState, Record, RecordExtension,
+    ExternalVersionId, Fields, Kind, ObjectLockState, Record, RecordExtension,
 };
-use basalt_engine::request::Certificate;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex, Slot};
 use bytes::Bytes;
@@ -27,7 +26,7 @@ use crate::replication_queue::tasks::DeleteOrigin;
 use crate::replication_queue::{ReplicaOrigin, mark_change_pending};
 use crate::rules::merge::{Attributes, DeletedState, Merged, ReplicaUpdate, Stamps, shortens};
 use crate::rules::replication::{Rules, TargetId};
-use crate::version::{Removal, VersionName, VersionSelector, archive_slot, has_external_ids};
+use crate::version::{Removal, VersionName, VersionSelector, has_external_ids};
 
 /// Races against other writers of the key that are lost before it is given up for now.
 const RACES_MAX: u32 = 64;
@@ -334,25 +333,11 @@ impl WritableKey {
             let Some((_, highest)) = highest.filter(|(_, one)| Some(one.which) != named) else {
                 return Ok(());
             };
-            match self.make_current(key, &read, highest.which).await {
+            match registers.make_current(set, key, &read, Some(highest.which)).await {
                 Err(Error::Busy) => {}
                 outcome => return outcome,
             }
         }
         Err(Error::Busy)
-    }
-
-    /// By a removal of nothing: of the version of its own slot. Fails as [`Error::Busy`] where another write has that.
-    async fn make_current(&self, key: &Key, read: &KeyRead, which: VersionSelector) -> Result<()> {
-        let (set, slot) = (self.place.set, read.next_slot(key));
-        self.registers().preserve_head(set, key, read, false).await?;
-        let operation = OperationId(self.runtime().random_u128());
-        let at = Certificate { slot: archive_slot(slot), operation };
-        let removal = Removal { which: VersionSelector::Of(slot), at, current: Some(which) };
-        let has_external_ids = read.head().is_some_and(|(_, head)| has_external_ids(head));
-        let record = blank(Kind::Removed, operation, self.runtime().wall().0)
-            .with_metadata(removal.encode())
-            .with_lineage(Some(Lineage { has_external_ids, ..Lineage::default() }));
-        self.registers().write_key(set, Write::shared(key.clone(), record, read)).await
     }
 }

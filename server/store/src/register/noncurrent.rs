@@ -21,10 +21,9 @@ use futures_util::future::LocalBoxFuture;
 
 use super::Registers;
 use super::head::KeyRead;
-use super::order::is_late;
 use super::range::Range;
 use super::write::Write;
-use crate::api::{Condition, Versioning};
+use crate::api::Versioning;
 use crate::error::{Error, Result};
 use crate::format::tier_stub::tier_of;
 use crate::version::{
@@ -90,37 +89,6 @@ pub(crate) fn keeps_versions(versioning: Versioning, head: Option<&Head>) -> boo
 }
 
 impl Registers {
-    /// The key's current version: its head, or the one that the head names. It may be a delete marker.
-    pub(crate) async fn current_version(
-        &self,
-        set: SetIndex,
-        key: &Key,
-        read: &KeyRead,
-        copy: bool,
-    ) -> Result<Option<Version>> {
-        let Some(head) = read.head() else { return Ok(None) };
-        if is_late(&head.1) {
-            return Ok(self
-                .highest_version((set, key), head, None)
-                .await?
-                .map(|(_, version)| version));
-        }
-        let Some(removal) = Removal::of(&head.1) else { return Ok(Version::of_head(read)) };
-        let Some(current) = removal.current else { return Ok(None) };
-        let generation = read.slot().generation;
-        if let Some(version) = self.noncurrent_version(set, key, generation, current, copy).await? {
-            return Ok(Some(version));
-        }
-        if let Some(now) = self.head_since(set, key, read).await? {
-            return Box::pin(self.current_version(set, key, &now, copy)).await;
-        }
-        // It was removed as the record that names it was being decided.
-        match self.next_current((set, key), head, removal.which).await? {
-            Some(which) => self.noncurrent_version(set, key, generation, which, copy).await,
-            None => Ok(None),
-        }
-    }
-
     /// The archived version, if it is alive in its archive.
     pub(crate) fn noncurrent_version<'a>(
         &'a self,
@@ -223,7 +191,7 @@ impl Registers {
 
     /// The head of the key, if it is another one than when it was `read`: what was not found in an archive
     /// may have gone there, or ended there, since.
-    async fn head_since(
+    pub(super) async fn head_since(
         &self,
         set: SetIndex,
         key: &Key,
@@ -375,19 +343,6 @@ impl Registers {
             self.store_noncurrent(set, key, *slot, record, read.found.generation).await?;
         }
         Ok(())
-    }
-
-    /// Fails unless a write may follow what is current now.
-    pub(crate) async fn check_condition(
-        &self,
-        set: SetIndex,
-        key: &Key,
-        read: &KeyRead,
-        condition: &Condition,
-    ) -> Result<()> {
-        let current = self.current_version(set, key, read, false).await?;
-        let current = current.as_ref().map(|version| &version.record);
-        condition.check(current.filter(|record| record.kind().is_live()))
     }
 
     /// Archives what was decided in `slot` of `key`, and was its head under the generation `seen`, on W drives at least.

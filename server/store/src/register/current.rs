@@ -1,0 +1,167 @@
+//! Finds a key's current version, and checks preconditions against it. See
+//! `docs/internals/protocol.md`, "Deleting a version".
+//!
+//! Invariant: no request sees the current version change while a conditional write that was checked
+//! against the former one can still win its slot. A delete that began while its version was
+//! noncurrent takes no slot of the key, so the first request to notice it takes one.
+
+use basalt_engine::record::{Kind, Lineage};
+use basalt_engine::request::Certificate;
+use basalt_engine::seam::{Clock, Random};
+use basalt_engine::units::{Key, OperationId, SetIndex};
+use futures_util::future::LocalBoxFuture;
+
+use super::Registers;
+use super::head::KeyRead;
+use super::noncurrent::Version;
+use super::order::is_late;
+use super::records::blank;
+use super::write::Write;
+use crate::api::Condition;
+use crate::error::{Error, Result};
+use crate::version::{Removal, VersionSelector, archive_slot, has_external_ids};
+
+/// How often a lookup starts again because the version that the head names is gone.
+const ATTEMPTS: u32 = 64;
+
+/// The noncurrent version that the head names as current.
+fn named_by(read: &KeyRead) -> Option<VersionSelector> {
+    Removal::of(&read.head()?.1)?.current
+}
+
+impl Registers {
+    /// The key's current version: its head, or the one that the head names. It may be a delete marker.
+    pub(crate) async fn current_version(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        read: &KeyRead,
+        copy: bool,
+    ) -> Result<Option<Version>> {
+        match self.current_under(set, key, read, copy).await? {
+            None if named_by(read).is_some() => self.current_after_deletion(set, key, copy).await,
+            version => Ok(version),
+        }
+    }
+
+    /// Fails unless a write may follow what is current now.
+    pub(crate) async fn check_condition(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        read: &KeyRead,
+        condition: &Condition,
+    ) -> Result<()> {
+        let current = self.current_version(set, key, read, false).await?;
+        let current = current.as_ref().map(|version| &version.record);
+        condition.check(current.filter(|record| record.kind().is_live()))?;
+        if *condition != Condition::None && read.head().is_some_and(|(_, head)| is_late(head)) {
+            // This head names no version, so no request would notice its deletion. The caller loses
+            // its slot to a head that names one, and checks again.
+            self.name_current(set, key, read).await?;
+        }
+        Ok(())
+    }
+
+    /// Decides a head that names `current` and deletes nothing: it gives its own slot as the deleted
+    /// version. Fails with [`Error::Busy`] if another write takes the slot after `read`.
+    pub(crate) async fn make_current(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        read: &KeyRead,
+        current: Option<VersionSelector>,
+    ) -> Result<()> {
+        let slot = read.next_slot(key);
+        self.preserve_head(set, key, read, false).await?;
+        let operation = OperationId(self.runtime().random_u128());
+        let at = Certificate { slot: archive_slot(slot), operation };
+        let removal = Removal { which: VersionSelector::Of(slot), at, current };
+        let has_external_ids = read.head().is_some_and(|(_, head)| has_external_ids(head));
+        let record = blank(Kind::Removed, operation, self.runtime().wall().0)
+            .with_metadata(removal.encode())
+            .with_lineage(Some(Lineage { has_external_ids, ..Lineage::default() }));
+        self.write_key(set, Write::shared(key.clone(), record, read)).await
+    }
+
+    /// Brings the key's head up to date after a version was deleted, so that readers need not.
+    pub(crate) async fn update_head(&self, set: SetIndex, key: &Key) -> Result<()> {
+        for _ in 0..ATTEMPTS {
+            let read = self.read_key(set, key).await?;
+            match self.current_under(set, key, &read, false).await? {
+                Some(_) => return Ok(()),
+                None if named_by(&read).is_some() => self.name_current(set, key, &read).await?,
+                None => return self.tombstone_if_empty(set, key, &read).await,
+            }
+        }
+        Err(Error::Busy)
+    }
+
+    /// The current version according to one head. It is also `None` if the head names a deleted one.
+    async fn current_under(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        read: &KeyRead,
+        copy: bool,
+    ) -> Result<Option<Version>> {
+        let Some(head @ (slot, record)) = read.head() else { return Ok(None) };
+        if is_late(record) {
+            let highest = self.highest_version((set, key), head, None).await?;
+            return Ok(highest.map(|(_, version)| version));
+        }
+        match named_by(read) {
+            Some(named) => self.noncurrent_version(set, key, slot.generation, named, copy).await,
+            None => Ok(Version::of_head(read)),
+        }
+    }
+
+    /// Reads the key again, and replaces a head that still names a deleted version.
+    fn current_after_deletion<'a>(
+        &'a self,
+        set: SetIndex,
+        key: &'a Key,
+        copy: bool,
+    ) -> LocalBoxFuture<'a, Result<Option<Version>>> {
+        Box::pin(async move {
+            for _ in 0..ATTEMPTS {
+                let (home, read) = self.read_following_moves(set, key).await?;
+                let version = self.current_under(home, key, &read, copy).await?;
+                if version.is_some() || named_by(&read).is_none() {
+                    return Ok(version);
+                }
+                // Unlike a writer, a reader has not yet waited for a move to open.
+                if !self.wait_for_opening(home).await? && !read.is_elsewhere {
+                    self.name_current(home, key, &read).await?;
+                }
+            }
+            Err(Error::Busy)
+        })
+    }
+
+    /// Succeeds once the slot after `read` is decided: for a head that names the newest remaining
+    /// version, or for another write.
+    fn name_current<'a>(
+        &'a self,
+        set: SetIndex,
+        key: &'a Key,
+        read: &'a KeyRead,
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let head = read.head().expect("the key has had versions");
+            let current = match Removal::of(&head.1) {
+                Some(removal) => self.next_current((set, key), head, removal.which).await?,
+                None => self
+                    .highest_version((set, key), head, None)
+                    .await?
+                    .map(|(_, version)| version.which),
+            };
+            match self.make_current(set, key, read, current).await {
+                Err(Error::Busy | Error::Moved | Error::Unknown { .. }) => {
+                    self.head_since(set, key, read).await?.map(drop).ok_or(Error::Busy)
+                }
+                outcome => outcome,
+            }
+        })
+    }
+}
