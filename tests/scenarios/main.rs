@@ -4,6 +4,7 @@
 #![cfg(test)]
 
 mod busy;
+mod consistency;
 mod corrupt_index;
 mod decommission;
 mod degraded;

@@ -72,8 +72,7 @@ struct SetsState {
     quorums: Vec<Quorums>,
     maps: RefCell<Vec<SetMap>>,
     maps_learned: Cell<u64>,
-    generations_learned: Cell<u64>,
-    generation_learned_at: Vec<Cell<u64>>,
+    map_learned_at: Vec<Cell<u64>>,
     /// For each set, the positions whose drive waits to join it.
     candidates: RefCell<Vec<DriveSet>>,
     /// When the drives of each set were last found not to be out of date.
@@ -112,8 +111,7 @@ impl ErasureSets {
             quorums,
             maps: RefCell::new(deployment.maps.iter().map(removed::or_placeholder).collect()),
             maps_learned: Cell::new(0),
-            generations_learned: Cell::new(0),
-            generation_learned_at: vec![Cell::new(0); sets],
+            map_learned_at: vec![Cell::new(0); sets],
             candidates: RefCell::new(vec![DriveSet::EMPTY; sets]),
             confirmed_current: vec![Cell::new(None); sets],
             upgrade_wait_timed_out: Cell::new(false),
@@ -140,14 +138,9 @@ impl ErasureSets {
         self.state.maps_learned.get()
     }
 
-    /// How many new generations this core has learned, over all sets.
-    pub(crate) fn generations_learned(&self) -> u64 {
-        self.state.generations_learned.get()
-    }
-
-    /// The value of [`Self::generations_learned`] just after the set's generation was learned.
-    pub(crate) fn generation_learned_at(&self, set: SetIndex) -> u64 {
-        self.state.generation_learned_at[usize::from(set.0)].get()
+    /// The value of [`Self::maps_learned`] just after the set's map was learned.
+    pub(crate) fn map_learned_at(&self, set: SetIndex) -> u64 {
+        self.state.map_learned_at[usize::from(set.0)].get()
     }
 
     pub fn mailbox(&self) -> &dyn Mailbox {
@@ -220,13 +213,9 @@ impl ErasureSets {
                 true => tracing::debug!(set = set.0, epoch, generation, "erasure set map renewed"),
                 false => tracing::info!(set = set.0, epoch, "erasure set membership changed"),
             }
-            if generation != known.generation {
-                self.state.generations_learned.update(|count| count + 1);
-                self.state.generation_learned_at[usize::from(set.0)]
-                    .set(self.generations_learned());
-            }
             *known = map;
             self.state.maps_learned.update(|count| count + 1);
+            self.state.map_learned_at[usize::from(set.0)].set(self.maps_learned());
         }
     }
 

@@ -13,15 +13,17 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::Error;
-use basalt_engine::drive::{Drive, FormatOptions};
+use basalt_engine::drive::{Drive, FormatOptions, Peers};
 use basalt_engine::error::Class;
 use basalt_engine::generation::is_left_behind;
 use basalt_engine::level::FeatureLevel;
-use basalt_engine::request::{Member, SetMap};
+use basalt_engine::request::{Member, Reply, Request, SetMap};
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::DriveId;
 use basalt_store::Store;
 use basalt_store::membership::QuorumCount;
+use basalt_store::membership::other_drives::OtherDrives;
+use futures_util::future::join_all;
 
 use super::replacement::{self, EmptyLocation};
 use super::rollback::Freshness;
@@ -152,8 +154,30 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     /// it, the drive may already help to decide the map that admits it. Otherwise a set with fewer
     /// than W remaining drives could never be healed.
     pub async fn join(&self, drive: DriveId, store: &Store) -> Result<(), basalt_store::Error> {
+        self.copy_closed_buckets(store).await;
         let map = store.membership().join(self.set, self.position, drive).await?;
         self.announce_joined(&map, store).await
+    }
+
+    /// Closes the buckets that other drives have closed, before this drive counts towards a write
+    /// quorum. Otherwise healing could complete a failed write in a deleted bucket.
+    pub(super) async fn copy_closed_buckets(&self, store: &Store) {
+        /// Requests that share a flush.
+        const BATCH: usize = 64;
+        // Releases without generations cannot list their closed buckets.
+        let Some(drive) = self.drive().filter(|_| store.sets().generation(self.set) > 0) else {
+            return;
+        };
+        let mut others = OtherDrives::of(&store.membership(), self.set, self.position);
+        others.note_closed_buckets().await;
+        for buckets in others.closed().chunks(BATCH) {
+            let close = |&incarnation| drive.handle(Request::CloseBucket { incarnation });
+            for reply in join_all(buckets.iter().map(close)).await {
+                if let Reply::Failed(error) = reply {
+                    tracing::debug!(set = self.set.0, %error, "bucket not closed on a joining drive");
+                }
+            }
+        }
     }
 
     /// Installs the map in which the drive has joined.

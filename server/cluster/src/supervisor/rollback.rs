@@ -383,6 +383,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         drive: &Rc<Drive<R, B::Storage>>,
         store: &Store,
     ) -> Result<(), String> {
+        self.copy_closed_buckets(store).await;
         let joined = match store.membership().join(self.set, self.position, drive.id()).await {
             // Another drive has changed the map first. The watch tries again.
             Err(Error::Conflict | Error::PreconditionFailed) => return Ok(()),

@@ -17,6 +17,7 @@ use basalt_engine::seam::{Clock, Random};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveId, DriveIndex, Incarnation, Key, PayloadId, SetIndex, Slot};
 use basalt_engine::{Error as DriveError, Result as DriveResult};
+use futures_util::future::join_all;
 
 use super::{SetMembership, map_key};
 use crate::api::StorageClass;
@@ -168,16 +169,17 @@ impl OtherDrives {
 
     /// Notes the buckets that are closed on the drives that answer, this one included.
     pub async fn note_closed_buckets(&mut self) {
-        for drive in self.all().iter() {
-            let mut after = None;
-            while let Some(Reply::Closed(page)) = self
-                .ask(DriveSet::one(drive), Request::Closed { after, limit: PAGE })
-                .await
-                .remove(&drive)
-                && !page.is_empty()
-            {
-                after = page.last().copied();
-                self.closed.extend(page);
+        let closed = join_all(self.all().iter().map(|drive| self.closed_on(drive))).await;
+        self.closed.extend(closed.into_iter().flatten());
+    }
+
+    async fn closed_on(&self, drive: DriveIndex) -> Vec<Incarnation> {
+        let mut closed = Vec::new();
+        loop {
+            let request = Request::Closed { after: closed.last().copied(), limit: PAGE };
+            match self.ask(DriveSet::one(drive), request).await.remove(&drive) {
+                Some(Reply::Closed(page)) if !page.is_empty() => closed.extend(page),
+                _ => return closed,
             }
         }
     }

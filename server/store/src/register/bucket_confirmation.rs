@@ -1,12 +1,13 @@
 //! Tracks when a core last confirmed that a bucket exists. Drives eventually drop a deleted
-//! bucket's closed mark, so a slow writer must check for itself.
+//! bucket's closed mark, and a replacement drive may never get it, so a slow writer must check for
+//! itself. Both events change the set's map.
 //!
-//! Invariant: a core writes to a bucket under a set's generation only if it found the bucket in a
-//! read that started after it learned that generation. Usually this is the request's first read.
+//! Invariant: a core writes to a bucket under a set's map only if it found the bucket, and not
+//! closing, in a read that started after it learned that map. Usually this is the request's first read.
 
 use ahash::AHashMap;
 use basalt_engine::record::{Kind, Record};
-use basalt_engine::units::{Incarnation, Key, SetIndex};
+use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
 
 use super::Registers;
 use crate::api::Bucket;
@@ -15,7 +16,7 @@ use crate::format::set_keys::EVENTS_INCARNATION;
 
 const BUCKETS_MAX: usize = 10_000;
 
-/// The last confirmation of each bucket. Time is the number of generations that the core has
+/// The last confirmation of each bucket. Time is the number of maps that the core has
 /// learned, over all sets.
 #[derive(Default)]
 pub(crate) struct BucketConfirmations {
@@ -35,7 +36,7 @@ impl BucketConfirmations {
 }
 
 impl Registers {
-    /// To be called after `key` was read, and before `record` is proposed for it.
+    /// To be called before `record` is proposed for `key`, and after the map for that was chosen.
     pub(crate) async fn confirm_bucket(
         &self,
         set: SetIndex,
@@ -44,15 +45,21 @@ impl Registers {
     ) -> Result<()> {
         let adds = matches!(record.kind(), Kind::Data | Kind::Marker);
         let has_bucket = ![Incarnation::default(), EVENTS_INCARNATION].contains(&key.bucket());
-        if !adds || !has_bucket || self.sets().generation(set) <= 1 {
+        let needs_check = key.space() == Keyspace::Objects || self.sets().generation(set) > 1;
+        if !adds || !has_bucket || !needs_check {
             return Ok(());
         }
-        let is_confirmed = {
+        let learned_at = self.sets().map_learned_at(set);
+        let is_confirmed = || {
             let confirmed = self.state.bucket_confirmations.borrow();
-            let known = confirmed.buckets.get(&key.bucket());
-            known.is_some_and(|(begun, _)| *begun >= self.sets().generation_learned_at(set))
+            confirmed.buckets.get(&key.bucket()).is_some_and(|(begun, _)| *begun >= learned_at)
         };
-        if is_confirmed { Ok(()) } else { Box::pin(self.bucket_of(key)).await.map(drop) }
+        if is_confirmed() {
+            return Ok(());
+        }
+        Box::pin(self.bucket_of(key)).await?;
+        // A bucket that exists and is still not confirmed is closing.
+        if is_confirmed() { Ok(()) } else { Box::pin(self.reopen_bucket(key)).await }
     }
 
     /// Reads the bucket that `key` belongs to.

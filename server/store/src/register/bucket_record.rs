@@ -64,14 +64,16 @@ impl Registers {
     }
 
     pub(crate) async fn read_bucket_record(&self, name: &str) -> Result<BucketRead> {
-        let begun = self.sets().generations_learned();
+        let begun = self.sets().maps_learned();
         let (read, value) = self.bucket_value(name).await?;
-        let is_open = value.as_ref().is_some_and(|value| value.state == State::Open);
+        let state = value.as_ref().map(|value| value.state);
         let bucket = value.map(|value| value.bucket(name));
         self.cache_bucket(name, bucket.as_ref());
         let bucket = bucket.ok_or(Error::NoSuchBucket)?;
-        self.state.bucket_confirmations.borrow_mut().note_bucket(&bucket, begun);
-        Ok(BucketRead { bucket, ballot: read.ballot(), is_open })
+        if state != Some(State::Closing) {
+            self.state.bucket_confirmations.borrow_mut().note_bucket(&bucket, begun);
+        }
+        Ok(BucketRead { bucket, ballot: read.ballot(), is_open: state == Some(State::Open) })
     }
 
     pub async fn read_buckets(&self, consistency: Consistency) -> Result<Vec<Bucket>> {

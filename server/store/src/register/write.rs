@@ -246,8 +246,8 @@ impl Registers {
                 None if removes => WriteIntent::Nothing,
                 _ => WriteIntent::Write,
             };
-            self.confirm_bucket(set, &key, &own.record).await?;
             let context = self.proposal_context(set, &key).await?;
+            self.confirm_bucket(set, &key, &own.record).await?;
             self.sets().claim(set, &mut uncommitted, context.epoch).await?;
             let mut update = Update::new(context, key.clone(), own.clone(), &found, wish);
             if next_slot_only {
@@ -344,8 +344,8 @@ impl Registers {
                 head if head.map(certificate_of) == base => WriteIntent::Write,
                 _ => WriteIntent::Refuse,
             };
-            self.confirm_bucket(set, key, &own.record).await?;
             let (context, found) = (self.proposal_context(set, key).await?, read.found.clone());
+            self.confirm_bucket(set, key, &own.record).await?;
             self.sets().claim(set, &mut uncommitted, context.epoch).await?;
             let mut update = Update::new(context, key.clone(), own.clone(), &found, wish);
             let (outcome, asked) = self.run_write(set, key, &mut update, &mut uncommitted).await?;
@@ -461,6 +461,7 @@ impl Registers {
                         }
                         context = self.proposal_context(set, key).await.map_err(unknown)?;
                     }
+                    self.confirm_bucket(set, key, update.proposed().1).await.map_err(unknown)?;
                     self.sets().claim(set, uncommitted, context.epoch).await.map_err(unknown)?;
                     update.resume(context);
                     waiter = Waiter::Insistent;
