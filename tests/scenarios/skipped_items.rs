@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_cluster::workers::rebalance::moved::RebalanceTotals;
 use basalt_engine::Error as DriveError;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
@@ -177,6 +178,10 @@ fn a_rebalance_goes_on_and_returns_to_the_key() {
                     .rebalance_payloads(SET, |_| ())
                     .await
                     .expect("the walk ends");
+                assert_eq!(
+                    followed.failed + followed.unread,
+                    u64::from(corrupt.keys.borrow().is_some())
+                );
                 (ended, left) = (ended + followed.ended, followed.seals - followed.ended);
             }
             (ended as usize, left)
@@ -186,6 +191,66 @@ fn a_rebalance_goes_on_and_returns_to_the_key() {
         corrupt.keys.take();
         assert_eq!(follow().await, (1, 0));
     });
+}
+
+#[test]
+fn data_moves_and_failures_are_counted_while_keys_cannot_be_taken_over() {
+    const BYTES: usize = 20_000;
+    for (is_decommission, damaged) in [(false, "logs/01"), (true, "logs/007"), (true, "logs/01")] {
+        let corrupt = Rc::new(Corrupt::default());
+        let growth = Growth { sets: 1, after: 15 * SECOND };
+        let setting = Setting { growth, tamper: Some(corrupt.clone()), ..Setting::default() };
+        tell(1, setting, async move |story: &ScriptedCluster| {
+            for number in 0..KEYS {
+                story.put(&name(number), BYTES).await.unwrap();
+            }
+            story.restart().await;
+            story.pass(10 * SECOND).await;
+            corrupt.keys.replace(Some((Keyspace::Objects, damaged.to_owned())));
+            let store = story.store();
+            if is_decommission {
+                store.rebalancer().start_decommission(0..1).await.unwrap();
+            }
+            for number in 0..60 {
+                story.put(&format!("new/{}", number % 8), number).await.unwrap();
+                story.read(&format!("new/{}", number % 8), 1, number).await.unwrap();
+                story.pass(SECOND).await;
+            }
+            let totals = async || {
+                let store = story.store();
+                let assignment = store.registers().current_assignment().await.unwrap();
+                RebalanceTotals::read(&store, SET, &assignment).await.unwrap()
+            };
+            let stalled = totals().await;
+            let moved = (0..KEYS)
+                .map(name)
+                .filter(|name| store.registers().place(BUCKET, name.as_bytes()).set != SET);
+            let (stuck, others): (Vec<_>, Vec<_>) =
+                moved.partition(|name| name.starts_with(damaged));
+            assert!(!stuck.is_empty() && !others.is_empty());
+            for name in &others {
+                let key = Bytes::from(name.clone());
+                let object = store.objects().object(BUCKET, &key, None, false).await.unwrap();
+                assert_eq!(object.record.payload(0).set, 1, "{name}");
+            }
+            assert_eq!(stalled.failed_logs, stuck.len() as u64);
+            if stuck.len() == 1 {
+                assert_eq!(stalled.failed_payloads, 0);
+                assert!(stalled.bytes >= (others.len() * BYTES) as u64, "{stalled:?}");
+            }
+
+            corrupt.keys.take();
+            story.restart().await;
+            assert_eq!(objects(story).await.len(), KEYS + 8);
+            story.pass(90 * SECOND).await;
+            let ended = totals().await;
+            assert_eq!((ended.failed_logs, ended.failed_payloads, ended.failed_bytes), (0, 0, 0));
+            assert_eq!(story.store().sets().removed().contains(SET), is_decommission);
+            for number in 0..KEYS {
+                story.read(&name(number), 1, BYTES).await.unwrap();
+            }
+        });
+    }
 }
 
 #[test]

@@ -71,6 +71,11 @@ fn add_progress(info: &mut Value, decommission: &Decommission, moves: &Rebalance
         // Its drives are no longer polled.
         info["totalSize"] = decommission.capacity_bytes.into();
         info["currentSize"] = decommission.capacity_bytes.into();
+    } else {
+        info["objectsDecommissionedFailed"] =
+            totals().map(|set| set.failed_logs + set.failed_payloads).sum::<u64>().into();
+        info["bytesDecommissionedFailed"] =
+            totals().map(|set| set.failed_bytes).sum::<u64>().into();
     }
 }
 

@@ -169,20 +169,36 @@ impl SetRebalancer {
             return Ok(Activity::Idle);
         }
         if let Some(one) = assignment.moves().iter().find(|one| one.from == set) {
-            let unheard = if one.is_open {
-                self.move_logs(one, reporter).await?.unheard
-            } else {
-                DriveSet::EMPTY
-            };
-            if assignment.is_leaving(set) {
-                self.drop_offline_drives(unheard).await?;
-            }
-            return Ok(if unheard.is_empty() { Activity::Busy } else { Activity::Stalled });
+            return self.advance_move(&assignment, one, reporter).await;
         }
         if assignment.is_paused() {
             return Ok(Activity::Idle);
         }
         self.advance_between_moves(&assignment, reporter).await
+    }
+
+    async fn advance_move(
+        &mut self,
+        assignment: &Assignment,
+        one: &Move,
+        reporter: &Reporter,
+    ) -> Result<Activity> {
+        let walked = match one.is_open {
+            true => self.move_logs(one, reporter).await?,
+            false => LogMoveProgress::default(),
+        };
+        if assignment.is_leaving(self.set) {
+            self.drop_offline_drives(walked.unheard).await?;
+        }
+        if !walked.unheard.is_empty() {
+            return Ok(Activity::Stalled);
+        }
+        if walked.failed == 0 || walked.ended > 0 || assignment.is_paused() {
+            return Ok(Activity::Busy);
+        }
+        // Keys that keep failing must not delay the data of the others.
+        let followed = self.rebalance_payloads(reporter).await?;
+        Ok(if followed.ended > 0 { Activity::Busy } else { Activity::Stalled })
     }
 
     /// Lets the data follow the keys that have moved, and then begins the next move.
@@ -192,6 +208,8 @@ impl SetRebalancer {
         reporter: &Reporter,
     ) -> Result<Activity> {
         let (set, rebalancer) = (self.set, self.store.rebalancer());
+        // Another node may have ended the move.
+        self.note(|moved| RebalanceTotals { failed_logs: 0, ..moved });
         let state =
             assignment.has_decommissions().then(|| (assignment.plan(), assignment.surplus(set)));
         let followed = match state.is_some() && self.clean_at == state {
@@ -276,6 +294,7 @@ impl SetRebalancer {
             let left_ms = report.left_ms(now(), walked.keys);
             self.note(|moved| RebalanceTotals {
                 keys_of_open_move: walked.moving - walked.failed,
+                failed_logs: moved.failed_logs.max(walked.failed),
                 left_ms,
                 ..moved
             });
@@ -295,6 +314,12 @@ impl SetRebalancer {
         let walked = walked.await?;
         reporter.finish_pass();
         let (from, to, keys, failed) = (one.from.0, one.to.0, walked.moving, walked.failed);
+        self.note(|moved| RebalanceTotals {
+            keys: moved.keys + walked.ended,
+            keys_of_open_move: keys - failed - walked.ended,
+            failed_logs: failed,
+            ..moved
+        });
         if failed > 0 {
             tracing::info!(
                 from,
@@ -312,11 +337,6 @@ impl SetRebalancer {
                  bring them online, or replace them"
             );
         } else {
-            self.note(|moved| RebalanceTotals {
-                keys: moved.keys + keys,
-                keys_of_open_move: 0,
-                ..moved
-            });
             tracing::info!(from, to, keys, "rebalancing: keys have moved; object data moves next");
         }
         Ok(walked)
@@ -335,6 +355,8 @@ impl SetRebalancer {
             let left_ms = report.left_ms(now(), followed.seals);
             self.note(|moved| RebalanceTotals {
                 bytes: before.bytes + followed.bytes,
+                failed_payloads: moved.failed_payloads.max(followed.failed),
+                failed_bytes: moved.failed_bytes.max(followed.failed_bytes),
                 left_ms,
                 ..moved
             });
@@ -349,6 +371,12 @@ impl SetRebalancer {
             }
         });
         let followed = followed.await?;
+        self.note(|moved| RebalanceTotals {
+            // An unreadable key of an open move has been counted already.
+            failed_payloads: followed.failed + followed.unread.saturating_sub(moved.failed_logs),
+            failed_bytes: followed.failed_bytes,
+            ..moved
+        });
         reporter.finish_pass();
         if followed.ended > 0 {
             let (objects, bytes) = (followed.ended, followed.bytes);

@@ -21,31 +21,44 @@ use super::payloads::{ForwardedKey, JOB};
 /// After this long, no client is assumed to wait for a completion any more.
 const COMPLETION_TIMEOUT_MS: u64 = 60_000;
 
+#[derive(Default)]
+pub(super) struct MovedParts {
+    /// Parts whose old payloads nothing can refer to any more.
+    pub released: BTreeSet<Key>,
+    pub failed: BTreeSet<Key>,
+}
+
 impl Rebalancer {
-    /// Returns the parts among `seals` whose old payloads nothing can refer to any more.
+    /// Moves the parts among `seals`.
     pub(super) async fn move_open_parts(
         &self,
         home: SetIndex,
         seals: &[ForwardedKey],
-    ) -> BTreeSet<Key> {
+    ) -> MovedParts {
         let parts: Vec<&Key> = seals
             .iter()
             .filter(|(key, seal)| key.space() == Keyspace::Parts && seal.payload_count() > 0)
             .map(|(key, _)| key)
             .collect();
-        let mut released = BTreeSet::new();
+        let (mut released, mut failed) = (BTreeSet::new(), BTreeSet::new());
         for parts in parts.chunk_by(|one, next| upload_key(one) == upload_key(next)) {
-            match self.move_parts_of_upload(home, parts).await {
+            match self.move_parts_of_upload(home, parts, &mut failed).await {
                 Ok(moved) => released.extend(moved),
                 Err(error) => {
-                    self.store.registers().report_skipped_key(JOB, parts[0], &error).await
+                    failed.extend(parts.iter().copied().cloned());
+                    self.store.registers().report_skipped_key(JOB, parts[0], &error).await;
                 }
             }
         }
-        released
+        MovedParts { released, failed }
     }
 
-    async fn move_parts_of_upload(&self, home: SetIndex, parts: &[&Key]) -> Result<Vec<Key>> {
+    async fn move_parts_of_upload(
+        &self,
+        home: SetIndex,
+        parts: &[&Key],
+        failed: &mut BTreeSet<Key>,
+    ) -> Result<Vec<Key>> {
         let mut moved = Vec::new();
         let Some((name, id)) = names_in(parts[0].name()).filter(|(_, id)| !is_of_store(*id)) else {
             return Ok(moved);
@@ -87,7 +100,10 @@ impl Rebalancer {
         for part in parts {
             match self.move_part(home, part).await {
                 Ok(is_whole) => moved.extend(is_whole.then(|| Key::clone(part))),
-                Err(error) => self.store.registers().report_skipped_key(JOB, part, &error).await,
+                Err(error) => {
+                    failed.insert(Key::clone(part));
+                    self.store.registers().report_skipped_key(JOB, part, &error).await;
+                }
             }
         }
         if !moved.is_empty() {

@@ -2,6 +2,7 @@
 //! concurrently or repeatedly. The next step depends only on the assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use basalt_engine::generation::turned;
 use basalt_engine::request::{DriveStatus, Reply, Request};
@@ -31,6 +32,8 @@ pub struct LogMoveProgress {
     pub moving: u64,
     /// Those that could not be taken over yet.
     pub failed: u64,
+    /// Those of the partitions whose move this scan has ended.
+    pub ended: u64,
     /// Drives of the source that did not answer throughout.
     pub unheard: DriveSet,
 }
@@ -124,7 +127,8 @@ impl Rebalancer {
     }
 
     /// Takes over every log of an open move that is still on the source. Calls `progress` after
-    /// each page. The move ends if nothing failed and every drive replied.
+    /// each page. If every drive replied, the move ends, except for the range of partitions in
+    /// which keys failed.
     ///
     /// Every drive must reply, because a single drive may hold a write that began before the move
     /// and can still be decided. After the move no reader would look for that write, and its key
@@ -136,7 +140,8 @@ impl Rebalancer {
         mut progress: impl FnMut(LogMoveProgress),
     ) -> Result<LogMoveProgress> {
         let fenced = self.store.sets().install(one.from, &self.store.sets().map(one.from)).await?;
-        let moves = self.key_filter(one).await?;
+        let partition_of = self.moving_partitions(one).await?;
+        let (mut counts, mut failed) = (BTreeMap::<u16, u64>::new(), BTreeSet::new());
         let unheard = self.store.sets().voting_drives(one.from) - fenced;
         let mut walked = LogMoveProgress { unheard, ..LogMoveProgress::default() };
         let mut after: Option<Key> = None;
@@ -145,13 +150,17 @@ impl Rebalancer {
             walked.keys += keys.len() as u64;
             walked.unheard |= unheard;
 
-            let moving: Vec<Key> = keys.into_iter().filter(&moves).collect();
+            let moving: Vec<_> =
+                keys.iter().filter_map(|key| Some((key, partition_of(key)?))).collect();
             walked.moving += moving.len() as u64;
             for keys in moving.chunks(IN_FLIGHT) {
-                let taken = join_all(keys.iter().map(|key| self.end_at_source(one, key))).await;
-                for (key, taken) in keys.iter().zip(taken) {
+                let taken =
+                    join_all(keys.iter().map(|(key, _)| self.end_at_source(one, key))).await;
+                for (&(key, partition), taken) in keys.iter().zip(taken) {
+                    *counts.entry(partition).or_default() += 1;
                     if let Err(error) = taken {
                         walked.failed += 1;
+                        failed.insert(partition);
                         self.store.registers().report_skipped_key("rebalance", key, &error).await;
                     }
                 }
@@ -162,16 +171,27 @@ impl Rebalancer {
                 None => break,
             }
         }
-        if walked.failed == 0 && walked.unheard.is_empty() {
-            let ended =
-                |now: &Assignment| (now.move_to(one.to) == Some(one)).then(|| now.ended(one.to));
-            self.store.registers().change_assignment(ended).await?;
+        let left = failed.first().zip(failed.last()).map_or(0..0, |(first, last)| *first..last + 1);
+        if walked.unheard.is_empty() && self.end_move_except(one, &left).await? {
+            walked.ended = walked.moving - counts.range(left).map(|(_, keys)| keys).sum::<u64>();
         }
         Ok(walked)
     }
 
-    /// Selects the keys of the move's partitions.
-    async fn key_filter(&self, one: &Move) -> Result<impl Fn(&Key) -> bool> {
+    /// Returns whether this call changed the assignment.
+    async fn end_move_except(&self, one: &Move, left: &Range<u16>) -> Result<bool> {
+        let change = |now: &Assignment| {
+            let applies = now.move_to(one.to) == Some(one) && *left != one.partitions;
+            applies.then(|| match left.is_empty() {
+                true => now.ended(one.to),
+                false => now.narrowed(one.to, left.clone()),
+            })
+        };
+        self.store.registers().change_assignment(change).await
+    }
+
+    /// Maps a key to its partition, if that belongs to the move.
+    async fn moving_partitions(&self, one: &Move) -> Result<impl Fn(&Key) -> Option<u16>> {
         let buckets =
             self.store.registers().read_buckets(Consistency::Linearizable).await?.into_iter();
         let buckets: BTreeMap<Incarnation, String> =
@@ -180,7 +200,7 @@ impl Rebalancer {
             let partition = buckets
                 .get(&key.bucket())
                 .and_then(|bucket| self.store.registers().partition_of(bucket, key));
-            partition.is_some_and(|partition| one.partitions.contains(&partition.0))
+            Some(partition?.0).filter(|partition| one.partitions.contains(partition))
         })
     }
 
@@ -222,7 +242,7 @@ impl Rebalancer {
     /// Whether any drive of the destination still has a key from when the partitions were there before.
     /// Its forwarding record or tombstone would outrank the head that returns.
     async fn has_former_logs(&self, one: &Move) -> Result<bool> {
-        let (moves, set) = (self.key_filter(one).await?, one.to);
+        let (partition_of, set) = (self.moving_partitions(one).await?, one.to);
         let mut next = Some(None);
         while let Some(after) = next {
             let page = self.scan_page(set, after).await?;
@@ -235,7 +255,7 @@ impl Rebalancer {
                     short_by: unheard.len() as u32,
                 });
             }
-            if page.keys.iter().any(&moves) {
+            if page.keys.iter().any(|key| partition_of(key).is_some()) {
                 return Ok(true);
             }
             next = page.next.map(Some);

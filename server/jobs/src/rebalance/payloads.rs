@@ -32,6 +32,7 @@ use basalt_store::version::{VersionSelector, archived_in, archives_of, may_have_
 use futures_util::future::join_all;
 
 use super::Rebalancer;
+use super::open_uploads::MovedParts;
 use crate::Jobs;
 
 pub(super) const JOB: &str = "rebalance";
@@ -54,6 +55,32 @@ pub struct PayloadMoveProgress {
     pub ended: u64,
     /// What they had coded.
     pub bytes: u64,
+    /// Those that stay because of an error, and the size of their records' data.
+    pub failed: u64,
+    pub failed_bytes: u64,
+    /// Keys that could not be read, and may be seals.
+    pub unread: u64,
+}
+
+impl PayloadMoveProgress {
+    fn add(&mut self, seal: &Record, outcome: SealOutcome) {
+        self.seals += 1;
+        let (count, bytes) = match outcome {
+            SealOutcome::Kept => return,
+            SealOutcome::Ended => (&mut self.ended, &mut self.bytes),
+            SealOutcome::Failed => (&mut self.failed, &mut self.failed_bytes),
+        };
+        *count += 1;
+        *bytes += seal.size();
+    }
+}
+
+/// What a pass did with one forwarding record.
+#[derive(Clone, Copy)]
+enum SealOutcome {
+    Kept,
+    Ended,
+    Failed,
 }
 
 /// The payloads that the versions of an object list.
@@ -73,7 +100,7 @@ struct ForwardedKeys {
 }
 
 /// The key of the object that `key` belongs to.
-fn object_of(key: &Key) -> Option<Key> {
+pub(crate) fn object_of(key: &Key) -> Option<Key> {
     match key.space() {
         Keyspace::Versions => archived_in(key).map(|(object, _)| object),
         Keyspace::Uploads | Keyspace::Parts => object_key(key),
@@ -114,19 +141,17 @@ impl Rebalancer {
                     }
                     let ends =
                         objects.iter().map(|seals| self.delete_forwarding_records(set, seals));
-                    for (seals, ended) in objects.iter().zip(join_all(ends).await) {
-                        followed.seals += seals.len() as u64;
-                        match ended {
-                            Ok(ended) => {
-                                followed.ended += ended.len() as u64;
-                                followed.bytes += ended.iter().map(|seal| seal.size()).sum::<u64>();
-                            }
-                            Err(error) => {
-                                self.store
-                                    .registers()
-                                    .report_skipped_key(JOB, &seals[0].0, &error)
-                                    .await
-                            }
+                    for (seals, outcomes) in objects.iter().zip(join_all(ends).await) {
+                        if let Err(error) = &outcomes {
+                            self.store
+                                .registers()
+                                .report_skipped_key(JOB, &seals[0].0, error)
+                                .await;
+                        }
+                        let outcomes =
+                            outcomes.unwrap_or_else(|_| vec![SealOutcome::Failed; seals.len()]);
+                        for ((_, seal), outcome) in seals.iter().zip(outcomes) {
+                            followed.add(seal, outcome);
                         }
                     }
                     progress(followed);
@@ -134,7 +159,8 @@ impl Rebalancer {
             }
         }
         // What could not be listed may be seals, so the set is not at rest.
-        followed.seals += skip_log.count();
+        followed.unread = skip_log.count();
+        followed.seals += followed.unread;
         Ok(followed)
     }
 
@@ -168,29 +194,38 @@ impl Rebalancer {
         }
     }
 
-    /// Ends those seals of one object whose payload nothing needs any more, and answers them.
-    async fn delete_forwarding_records<'a>(
+    /// Ends those seals of one object whose payload nothing needs any more.
+    async fn delete_forwarding_records(
         &self,
         set: SetIndex,
-        seals: &'a [ForwardedKey],
-    ) -> Result<Vec<&'a Record>> {
-        let (mut at_home, mut listed, mut released) =
-            (vec![None; seals.len()], None, BTreeSet::new());
+        seals: &[ForwardedKey],
+    ) -> Result<Vec<SealOutcome>> {
+        let all_kept = || Ok(vec![SealOutcome::Kept; seals.len()]);
+        let (mut at_home, mut listed, mut parts) =
+            (vec![None; seals.len()], None, MovedParts::default());
         let mut home = None;
         if let Some(partition) = self.store.registers().partition_of_key(&seals[0].0).await? {
             let assignment = self.store.registers().assignment().await?;
-            if assignment.move_of(partition).is_some() {
-                return Ok(Vec::new());
+            let moving = assignment.move_of(partition);
+            if moving.is_some_and(|one| one.from != set || !one.is_open) {
+                return all_kept();
             }
             let set = assignment.set(partition);
             // Every step on the new set fails if the partition moves on.
             let routed =
                 self.store.with_scope(KeyScope::Request { partition, home: set }).rebalancer();
+            if moving.is_some() {
+                // Listings need the seals until the move ends, but the data can be copied now.
+                if seals[0].0.space() == Keyspace::Objects {
+                    Box::pin(routed.move_payloads(set, &seals[0].0)).await?;
+                }
+                return all_kept();
+            }
             for ((key, _), at_home) in seals.iter().zip(&mut at_home) {
                 let read = routed.store.registers().read_key(set, key).await?;
                 *at_home = read.head().map(|(_, record)| record.operation());
             }
-            released = Box::pin(routed.move_open_parts(set, seals)).await;
+            parts = Box::pin(routed.move_open_parts(set, seals)).await;
             if let Some(object) = &object_of(&seals[0].0) {
                 let has_parts = |(key, seal): &ForwardedKey| {
                     key.space() != Keyspace::Objects
@@ -205,7 +240,7 @@ impl Rebalancer {
                     false => Vec::new(),
                 };
                 if !routed.move_payloads(set, object).await? {
-                    return Ok(Vec::new());
+                    return all_kept();
                 }
                 for names in &rewritings {
                     routed.end_rewriting(names, &mut listed).await?;
@@ -213,12 +248,12 @@ impl Rebalancer {
             }
             home = Some((routed, set));
         }
-        let mut ended = Vec::new();
+        let mut outcomes = Vec::new();
         for (seal, at_home) in seals.iter().zip(at_home) {
             let ending = async {
                 match &home {
                     Some((routed, home))
-                        if !released.contains(&seal.0)
+                        if !parts.released.contains(&seal.0)
                             && routed
                                 .needs_forwarding_record(*home, seal, at_home, &mut listed)
                                 .await? =>
@@ -228,12 +263,17 @@ impl Rebalancer {
                     _ => self.delete_forwarding_record(set, &seal.0, &seal.1).await.map(|()| true),
                 }
             };
-            match ending.await {
-                Ok(has_ended) => ended.extend(has_ended.then_some(&seal.1)),
-                Err(error) => self.store.registers().report_skipped_key(JOB, &seal.0, &error).await,
-            }
+            outcomes.push(match ending.await {
+                Ok(true) => SealOutcome::Ended,
+                Ok(false) if parts.failed.contains(&seal.0) => SealOutcome::Failed,
+                Ok(false) => SealOutcome::Kept,
+                Err(error) => {
+                    self.store.registers().report_skipped_key(JOB, &seal.0, &error).await;
+                    SealOutcome::Failed
+                }
+            });
         }
-        Ok(ended)
+        Ok(outcomes)
     }
 
     /// Whether a seal has to stay, though all versions of its object are whole at `home`. `at_home` is the operation of
@@ -332,11 +372,11 @@ impl Rebalancer {
     }
 
     /// Writes payloads again that versions of an object have on other sets than the one where it lives. Returns
-    /// whether all of its versions are whole there.
+    /// whether all of its versions are whole there. An error is returned only after all were tried.
     async fn move_payloads(&self, home: SetIndex, object: &Key) -> Result<bool> {
         let read = self.store.registers().read_key(home, object).await?;
         let Some((slot, record)) = read.head() else { return Ok(true) };
-        let mut are_whole = true;
+        let mut are_whole: Result<bool> = Ok(true);
         if record.lineage().is_some() {
             self.store.registers().take_over_all(home, &archives_of(object)).await?;
             let mut archives =
@@ -346,15 +386,13 @@ impl Rebalancer {
                 let which = archived_in(&archive).map(|(_, which)| which);
                 if let (Some(which), Some((_, record))) = (which, archived.head()) {
                     let brought = self.move_payload(home, &archive, record, which, &archived).await;
-                    if let Err(error) = &brought {
-                        self.store.registers().report_skipped_key(JOB, &archive, error).await;
-                    }
-                    are_whole &= brought == Ok(true);
+                    are_whole = are_whole.and_then(|others| Ok(brought? && others));
                 }
             }
         }
         let which = VersionSelector::of(*slot, record);
-        Ok(self.move_payload(home, object, record, which, &read).await? && are_whole)
+        let is_whole = self.move_payload(home, object, record, which, &read).await?;
+        Ok(are_whole? && is_whole)
     }
 
     /// As [`Self::move_payloads`], of one version, whose record stands in `key`.

@@ -9,6 +9,7 @@
 
 pub mod control;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use basalt_engine::units::SetIndex;
@@ -200,6 +201,23 @@ impl Assignment {
         }
         runs.dedup_by_key(|(_, set)| *set);
         Self { number: self.number + 1, runs, moves, ..self.clone() }
+    }
+
+    /// Ends the move to `to` except for the partitions `left`, which still have logs on the source.
+    #[must_use]
+    pub fn narrowed(&self, to: SetIndex, left: Range<u16>) -> Self {
+        let one = self.move_to(to).expect("the move is open");
+        assert!(one.partitions.start <= left.start && left.end <= one.partitions.end);
+        let mut next = self.ended(to);
+        let mut runs: BTreeMap<u16, SetIndex> = next.runs.iter().copied().collect();
+        runs.insert(left.start, one.from);
+        if left.end < PARTITIONS {
+            runs.entry(left.end).or_insert(to);
+        }
+        next.runs = runs.into_iter().collect();
+        next.runs.dedup_by_key(|(_, set)| *set);
+        next.moves.push(Move { partitions: left, ..one.clone() });
+        next
     }
 
     /// Partitions of each set by its share.

@@ -22,6 +22,11 @@ pub struct RebalanceTotals {
     pub keys_of_open_move: u64,
     /// Of payload that the set has given up.
     pub bytes: u64,
+    /// Keys whose metadata the latest pass could not move.
+    pub failed_logs: u64,
+    /// Other keys whose data the latest pass could not move, and its size as far as it is known.
+    pub failed_payloads: u64,
+    pub failed_bytes: u64,
     /// What the walk that is under way will still take, about.
     pub left_ms: u64,
     /// The number of the assignment under which nothing was left to do, at `ended_ms`.
