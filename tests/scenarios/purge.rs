@@ -192,6 +192,37 @@ fn parts_stay_for_as_long_as_a_manifest_lists_them() {
     });
 }
 
+/// Hides all parts from a scan that begins at the start of their keyspace, as if it needed hours to reach them.
+struct EndlessScan;
+
+impl Tamper for EndlessScan {
+    fn early(&self, request: &Request) -> Option<Reply> {
+        let Request::Spent { after: Some(after), .. } = request else { return None };
+        (after.space() == Keyspace::Parts && after.name().is_empty())
+            .then(|| Reply::Scanned { entries: Vec::new(), more: false })
+    }
+}
+
+#[test]
+fn deleted_parts_do_not_wait_for_the_scan_of_all_parts() {
+    let setting = Setting { tamper: Some(Rc::new(EndlessScan)), ..Setting::default() };
+    tell(2, setting, async |story: &ScriptedCluster| {
+        story.pass(10 * SECOND).await;
+        let (keys, ..) = counts(story).await[0];
+        for (key, parts) in [("a", 130), ("aa", 20), ("b", 20)] {
+            story.upload(key, parts, 20_000).await;
+        }
+        story.store().for_records().uploads().sweep(SET, Duration::ZERO).await.unwrap();
+        story.pass(PAUSE).await;
+        for key in ["a", "b"] {
+            delete(story, key, None).await;
+        }
+        story.pass(2 * PAUSE + 20 * SECOND).await;
+        assert_eq!(counts(story).await, [(keys + 21, 21, 0); 4]);
+        assert_eq!(story.read("aa", 20, 20_000).await, Ok(()));
+    });
+}
+
 #[test]
 fn a_key_that_begins_anew_keeps_its_null_version() {
     // With the archives of before still there, and without.

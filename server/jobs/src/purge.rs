@@ -7,6 +7,7 @@
 //! losing them only restarts the process. Several purges may run concurrently.
 
 mod buckets;
+mod deleted_parts;
 mod exemptions;
 mod generation;
 pub(crate) mod scan;
@@ -22,7 +23,8 @@ use basalt_store::error::Result;
 use futures_util::future::LocalBoxFuture;
 
 use crate::Jobs;
-use scan::PurgeableKey;
+use deleted_parts::DeletedParts;
+use scan::{PAGE_KEYS, PurgeableKey};
 
 const SPACES: [Keyspace; 5] =
     [Keyspace::System, Keyspace::Objects, Keyspace::Uploads, Keyspace::Parts, Keyspace::Versions];
@@ -30,7 +32,8 @@ const SPACES: [Keyspace; 5] =
 /// and are kept for two rounds, so that all of them take less memory than that payload.
 const BYTES_FOR_NOTE: u64 = 128;
 const NOTED_MAX: u64 = 1 << 20;
-/// Keys of a keyspace that one round looks at only to find that they stay.
+/// Keys of a keyspace that one round looks at only to find that they stay. The parts of
+/// deleted objects do not wait behind them ([`deleted_parts`]).
 const KEPT_MAX: usize = 1 << 16;
 /// Keys that are looked up at the same time.
 pub(crate) const IN_FLIGHT: usize = 32;
@@ -54,6 +57,8 @@ pub struct Purge {
 /// The keys of a range that were purgeable on all drives.
 struct PurgeCandidates {
     generation: u32,
+    /// Found by the scan of the whole keyspace.
+    is_of_scan: bool,
     after: Key,
     last: Key,
     /// Of each key with its slot, ascending.
@@ -129,13 +134,16 @@ impl Purge {
     async fn note(&mut self, space: usize, generation: u32) -> Result<bool> {
         let after = self.after[space].clone();
         let is_of_round = |noted: &PurgeCandidates| {
-            noted.generation == generation && noted.after.space() == after.space()
+            noted.is_of_scan
+                && noted.generation == generation
+                && noted.after.space() == after.space()
         };
         if self.noted.iter().any(is_of_round) {
             return Ok(false);
         }
         let mut noted = PurgeCandidates {
             generation,
+            is_of_scan: true,
             last: after.clone(),
             after: after.clone(),
             hashes: Vec::new(),
@@ -143,9 +151,13 @@ impl Purge {
         let (most, start) = (self.notes_max, start_of(SPACES[space], Incarnation::default()));
         let is_resumed = after != start;
         let (mut next, mut kept) = (Some(after), 0);
-        while let Some(after) = next.take_if(|_| noted.hashes.len() < most && kept < KEPT_MAX) {
-            let mut page = self.purger.purgeable_page(self.set, generation, &after).await?;
-            page.keys.retain(|spent| !self.noted.iter().any(|noted| self.is_among(noted, spent)));
+        let mut parts = DeletedParts::new(generation);
+        while let Some(after) =
+            next.take_if(|_| noted.hashes.len() + parts.count() < most && kept < KEPT_MAX)
+        {
+            let mut page =
+                self.purger.purgeable_page(self.set, generation, &after, PAGE_KEYS).await?;
+            self.drop_noted(&mut page.keys);
             let count = page.keys.len();
             let going = self.purger.without_exempt(self.set, page.keys).await;
             kept += count - going.len();
@@ -153,12 +165,16 @@ impl Purge {
             if let Some(last) = going.last() {
                 noted.last = last.key.clone();
             }
+            if SPACES[space] != Keyspace::Parts {
+                parts.find(self, &going).await?;
+            }
             next = page.next;
         }
         let ends_a_walk = is_resumed && next.is_none();
         self.after[space] = next.unwrap_or(start);
-        let count = noted.hashes.len();
-        if count > 0 {
+        let count = noted.hashes.len() + parts.count();
+        for mut noted in parts.into_ranges().chain([noted]).filter(|noted| !noted.hashes.is_empty())
+        {
             noted.hashes.sort_unstable();
             noted.hashes.shrink_to_fit();
             self.noted.push(noted);
@@ -173,7 +189,7 @@ impl Purge {
         while let Some(noted) =
             self.noted.first().filter(|noted| has_expired(noted.generation, generation))
         {
-            let page = self.purger.purgeable_page(set, generation, &noted.after).await?;
+            let page = self.purger.purgeable_page(set, generation, &noted.after, PAGE_KEYS).await?;
             let keys = page.keys.into_iter().filter(|spent| self.is_among(noted, spent));
             let keys: Vec<_> = keys.map(|spent| (spent.key, spent.slot)).collect();
             if !keys.is_empty() {
@@ -188,6 +204,16 @@ impl Purge {
         }
         self.forget_buckets(generation).await?;
         Ok(purged)
+    }
+
+    /// Removes the keys that are noted already from an ascending list.
+    fn drop_noted(&self, keys: &mut Vec<PurgeableKey>) {
+        for noted in &self.noted {
+            let (Some(first), Some(last)) = (keys.first(), keys.last()) else { return };
+            if noted.after < last.key && first.key <= noted.last {
+                keys.retain(|spent| !self.is_among(noted, spent));
+            }
+        }
     }
 
     fn hash(&self, spent: &PurgeableKey) -> u64 {

@@ -55,12 +55,12 @@ impl Purger {
         set: SetIndex,
         generation: u32,
         after: &Key,
+        limit: u32,
     ) -> Result<Page> {
         if is_turning(generation) {
             return Err(Error::Busy);
         }
-        let request =
-            |epoch| Request::Spent { epoch, after: Some(after.clone()), limit: PAGE_KEYS };
+        let request = |epoch| Request::Spent { epoch, after: Some(after.clone()), limit };
         let pages = self.store.sets().ask_all(set, generation, request, scanned).await?;
         let next = end_of(&pages).filter(|end| end.space() == after.space());
         let is_within = |entry: &ScanEntry| {
