@@ -14,6 +14,7 @@ mod browsers;
 pub(crate) mod connection;
 mod cors;
 mod freeze;
+mod keep_alive;
 mod router;
 mod takeover;
 mod trace;

@@ -83,6 +83,15 @@ impl S3Api {
         let listener = SignedListenRequest::of(&head, arrival);
         let mut request = Request::new(method, target, headers, hoisted)?;
         request.is_anonymous = is_anonymous;
+        if matches!(
+            request.operation,
+            Operation::CopyObject
+                | Operation::CopyPart
+                | Operation::CompleteUpload
+                | Operation::DeleteObjects
+        ) {
+            request.keep_alive = std::mem::take(&mut body.keep_alive);
+        }
         body.flight.set_operation(request.operation.name(), request.target.bucket.as_deref());
         body.flight.hold_throttle_permit(self.limit.admit(is_anonymous && !body.ended)?);
         let needs = RequiredPermissions::of(&request)?;
@@ -298,7 +307,13 @@ impl S3Api {
             self.replication.count_received(request);
             self.replication.advertise_merging(&mut response);
         } else if let Some(version) = self.replication.replicated_version(request, &response) {
-            Box::pin(self.replication.await_synchronous_targets(request, version)).await;
+            let wait = Box::pin(self.replication.await_synchronous_targets(request, version));
+            let head = async || {
+                let mut head = response::empty(response.status());
+                head.headers_mut().clone_from(response.headers());
+                Some(head)
+            };
+            request.keep_alive.during(wait, head).await;
         } else if response
             .headers()
             .get(replication::STATUS)

@@ -2,6 +2,7 @@
 
 pub mod copy;
 pub(crate) mod delete;
+mod early_headers;
 mod encryption;
 pub mod expiration;
 pub mod get;

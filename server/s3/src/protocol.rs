@@ -16,6 +16,7 @@ pub(crate) mod extensions;
 pub(crate) mod form;
 pub(crate) mod headers;
 pub mod incoming;
+pub mod keep_alive;
 pub mod lock;
 pub(crate) mod multipart;
 pub(crate) mod notification;

@@ -6,6 +6,7 @@ use basalt_engine::units::SetIndex;
 
 use crate::encryption::RequestedEncryption;
 use crate::placement::Partition;
+use crate::preview::Preview;
 
 /// The keys on which a handle may run protocol steps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,6 +28,7 @@ pub struct Handle<S> {
     scope: KeyScope,
     encryption: Option<Rc<RequestedEncryption>>,
     is_anonymous: bool,
+    preview: Option<Rc<Preview>>,
 }
 
 impl<S> Clone for Handle<S> {
@@ -43,6 +45,7 @@ impl<S> Handle<S> {
             scope: KeyScope::System,
             encryption: None,
             is_anonymous: false,
+            preview: None,
         }
     }
 
@@ -53,6 +56,7 @@ impl<S> Handle<S> {
             scope: self.scope,
             encryption: self.encryption.clone(),
             is_anonymous: self.is_anonymous,
+            preview: self.preview.clone(),
         }
     }
 
@@ -78,6 +82,16 @@ impl<S> Handle<S> {
     #[must_use]
     pub fn for_client(self, is_anonymous: bool) -> Self {
         Self { is_anonymous, ..self }
+    }
+
+    /// A handle for one write, which offers its expected result to `preview`.
+    #[must_use]
+    pub fn with_preview(&self, preview: &Rc<Preview>) -> Self {
+        Self { preview: Some(Rc::clone(preview)), ..self.clone() }
+    }
+
+    pub(crate) fn preview(&self) -> Option<&Preview> {
+        self.preview.as_deref()
     }
 
     pub fn scope(&self) -> KeyScope {

@@ -1,5 +1,6 @@
 //! Writes XML documents, escaping every value.
 
+pub const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
 pub const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
 /// Writes one document.
@@ -11,7 +12,8 @@ pub struct Writer {
 impl Writer {
     pub fn document(root: &'static str, namespace: Option<&str>) -> Self {
         let mut out = String::with_capacity(512);
-        out.push_str("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<");
+        out.push_str(DECLARATION);
+        out.push('<');
         out.push_str(root);
         if let Some(namespace) = namespace {
             out.push_str(" xmlns=\"");

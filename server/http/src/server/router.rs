@@ -15,6 +15,7 @@ use basalt_s3::error::{Code, S3Error};
 use basalt_s3::limits::timeouts::ConnectionWatchdog;
 use basalt_s3::protocol::attributes;
 use basalt_s3::protocol::incoming::{Incoming, RawBody};
+use basalt_s3::protocol::keep_alive::KeepAlive;
 use basalt_s3::protocol::response::{self, S3Response, S3ResponseBody};
 use basalt_s3::protocol::target::Target;
 use basalt_s3::stats::InFlightRequest;
@@ -44,12 +45,26 @@ impl Server {
         peer: IpAddr,
         watch: &'a Rc<ConnectionWatchdog>,
     ) -> LocalBoxFuture<'a, S3Response> {
+        let id = self.inner.runtime.random_u64();
+        self.respond_as((id, KeepAlive::default()), parts, body, peer, watch)
+    }
+
+    /// As [`Self::respond`], with a request ID and a way to send the headers early.
+    pub(super) fn respond_as<'a>(
+        &'a self,
+        exchange: (u64, KeepAlive),
+        parts: Parts,
+        body: RawBody<'a>,
+        peer: IpAddr,
+        watch: &'a Rc<ConnectionWatchdog>,
+    ) -> LocalBoxFuture<'a, S3Response> {
         // Boxed, so that the request path is compiled once and an idle connection does not hold its state.
-        pin_in_place(|| self.handle(parts, body, peer, watch))
+        pin_in_place(|| self.handle(exchange, parts, body, peer, watch))
     }
 
     async fn handle(
         &self,
+        (id, keep_alive): (u64, KeepAlive),
         mut parts: Parts,
         body: RawBody<'_>,
         peer: IpAddr,
@@ -61,7 +76,6 @@ impl Server {
         {
             Box::pin(self.inner.settings.await_start()).await;
         }
-        let id = self.inner.runtime.random_u64();
         let request_id = format!("{id:016X}");
         let began = self.inner.runtime.now();
         let head_bytes = head_bytes(&parts);
@@ -73,6 +87,7 @@ impl Server {
         let flight = InFlightRequest::new(&self.inner.counters, traced);
         let (method, uri) = (parts.method, parts.uri);
         let mut body = Incoming::new(body, &flight);
+        body.keep_alive = keep_alive;
         let expects_continue = parts.headers.contains_key(EXPECT);
         let page =
             cors::CorsRequest::of(&method, &uri, &parts.headers, &self.inner.endpoint.domains);
@@ -139,14 +154,9 @@ impl Server {
             watch.leaves_rest();
         }
         self.complete_headers(&mut answer, &request_id);
-        if is_beside_console {
-            let apart = HeaderValue::from_static(browsers::SANDBOX_POLICY);
-            answer.headers_mut().append(CONTENT_SECURITY_POLICY, apart);
-        }
         // Responses that depend on a cookie are never shared with other origins.
-        if let Some(page) = page.filter(|_| !is_sign_in) {
-            self.add_cors_headers(&mut answer, &page).await;
-        }
+        let page = page.filter(|_| !is_sign_in);
+        self.add_browser_headers(&mut answer, is_beside_console, page).await;
         answer.body_mut().ends_request_of(Rc::clone(watch));
         flight.is_answered(answer.status(), self.inner.runtime.now().since(began));
         if let Some(traced) = flight.traced() {
@@ -172,7 +182,22 @@ impl Server {
         answer
     }
 
-    fn complete_headers(&self, answer: &mut S3Response, request_id: &str) {
+    pub(super) async fn add_browser_headers(
+        &self,
+        answer: &mut S3Response,
+        is_beside_console: bool,
+        page: Option<cors::CorsRequest>,
+    ) {
+        if is_beside_console {
+            let apart = HeaderValue::from_static(browsers::SANDBOX_POLICY);
+            answer.headers_mut().append(CONTENT_SECURITY_POLICY, apart);
+        }
+        if let Some(page) = page {
+            self.add_cors_headers(answer, &page).await;
+        }
+    }
+
+    pub(super) fn complete_headers(&self, answer: &mut S3Response, request_id: &str) {
         response::set(answer, const { HeaderName::from_static("x-amz-request-id") }, request_id);
         response::set(
             answer,

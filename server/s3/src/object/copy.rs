@@ -2,6 +2,8 @@
 //!
 //! The copy reads a single version of the source, so concurrent writes to its key are not visible.
 
+use std::rc::Rc;
+
 use basalt_engine::seam::Clock;
 use basalt_notify::events::{Kind, Version};
 use basalt_store::error::SourceError;
@@ -84,7 +86,12 @@ impl ObjectApi {
         };
         let kept = algorithm.or(info.checksums.first().map(|checksum| checksum.algorithm));
         let mut copied = CopyStream::new(body, kept.unwrap_or(Algorithm::DEFAULT));
-        let written = store.objects().put_extended(put, extension, &mut copied).await;
+        let preview = Rc::default();
+        let objects = store.objects().with_preview(&preview);
+        let write = Box::pin(objects.put_extended(put, extension, &mut copied));
+        let head =
+            async || Some(with_source_version(self.early_headers(request, &preview).await?, &info));
+        let written = request.keep_alive.during(write, head).await;
         let written = written.map_err(|error| copied.cause(error))?;
         self.events.announce(request, Kind::Copy, || {
             Version::written(&written, metadata().unwrap_or_default())
@@ -111,11 +118,18 @@ impl ObjectApi {
         check_size(size)?;
         let sum = upload.checksum.unwrap_or(UploadChecksum::DEFAULT);
         let mut copied = CopyStream::new(body, sum.algorithm);
-        let written = self
-            .store_to_write(&request.headers)?
-            .uploads()
-            .put_part(bucket, key, id, number, size, &mut copied)
-            .await;
+        let uploads = self.store_to_write(&request.headers)?.uploads();
+        let write = Box::pin(uploads.put_part(bucket, key, id, number, size, &mut copied));
+        let head = async || {
+            let mut head = response::xml(String::new());
+            encryption::set_encryption_headers(
+                &mut head,
+                upload.envelope.as_ref(),
+                &request.headers,
+            );
+            Some(with_source_version(head, &info))
+        };
+        let written = request.keep_alive.during(write, head).await;
         let written = written.map_err(|error| copied.cause(error))?;
         let mut answer = self.copied("CopyPartResult", &written, &info);
         encryption::set_encryption_headers(
@@ -199,13 +213,16 @@ impl ObjectApi {
             let text = checksum::text(one, written.etag.parts);
             xml.text(checksum::element_name(one.algorithm), &text);
         }
-        let mut answer = response::xml(xml.finish());
-        if let Some(version) = source.version {
-            let name = HeaderName::from_static("x-amz-copy-source-version-id");
-            response::set(&mut answer, name, &version.to_string());
-        }
-        answer
+        with_source_version(response::xml(xml.finish()), source)
     }
+}
+
+fn with_source_version(mut answer: S3Response, source: &ObjectInfo) -> S3Response {
+    if let Some(version) = source.version {
+        let name = HeaderName::from_static("x-amz-copy-source-version-id");
+        response::set(&mut answer, name, &version.to_string());
+    }
+    answer
 }
 
 fn replaces_metadata(headers: &HeaderMap) -> Result<bool, S3Error> {

@@ -138,7 +138,9 @@ impl ObjectApi {
                 traced.names(&entry.key, entry.version.as_deref());
             }
         }
-        let outcomes = self.delete_entries(request, &requester, &deletions.entries).await?;
+        let work = Box::pin(self.delete_entries(request, &requester, &deletions.entries));
+        let head = async || Some(response::xml(String::new()));
+        let outcomes = request.keep_alive.during(work, head).await?;
         Ok(response::xml(deletions.answer(&outcomes)))
     }
 

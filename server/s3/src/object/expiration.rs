@@ -45,7 +45,7 @@ impl ObjectApi {
 
 pub const EXPIRATION: HeaderName = HeaderName::from_static("x-amz-expiration");
 
-fn expiry(
+pub(super) fn expiry(
     rules: &Rules,
     request: &Request,
     size: u64,

@@ -1,5 +1,7 @@
 //! Multipart uploads: begin, parts, complete, abort.
 
+use std::rc::Rc;
+
 use basalt_store::PART_NUMBER_MAX;
 use basalt_store::{Algorithm, Checksum, CompletionClaims, NewUpload, PartName, Written};
 use basalt_wire::xml::Writer;
@@ -118,8 +120,11 @@ impl ObjectApi {
         let document = body.document_within(COMPLETION_BYTES_MAX, too_long).await?;
         let parts = parse_completion(&document)?;
         let (bucket, key, id) = (request.bucket(), request.key(), upload_id(request));
-        let written =
-            self.store.uploads().complete(bucket, key, id, &parts, condition, &claims).await?;
+        let preview = Rc::default();
+        let uploads = self.store.uploads().with_preview(&preview);
+        let write = uploads.complete(bucket, key, id, &parts, condition, &claims);
+        let head = async || self.early_headers(request, &preview).await;
+        let written = request.keep_alive.during(write, head).await?;
         if claims.original_ms.is_some() {
             self.store.objects().make_latest_current(bucket, key).await?;
         }

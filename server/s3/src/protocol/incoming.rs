@@ -14,6 +14,7 @@ use http_body::{Body, Frame};
 use sha2::{Digest, Sha256};
 
 use super::body::check_size;
+use super::keep_alive::KeepAlive;
 use crate::error::S3Error;
 use crate::limits::memory::UNRESERVED_BYTES;
 use crate::limits::spool::{PIECE_BYTES, Spool};
@@ -32,6 +33,7 @@ pub type RawBody<'a> = &'a mut (dyn Body<Data = Bytes, Error = hyper::Error> + U
 pub struct Incoming<'a> {
     body: RawBody<'a>,
     pub flight: &'a InFlightRequest,
+    pub keep_alive: KeepAlive,
     /// What was taken already, and is still to be given out.
     held: Option<LocalBoxStream<'static, Bytes>>,
     pub began_ended: bool,
@@ -42,7 +44,14 @@ pub struct Incoming<'a> {
 impl<'a> Incoming<'a> {
     pub fn new(body: RawBody<'a>, flight: &'a InFlightRequest) -> Self {
         let ended = body.is_end_stream();
-        Self { body, flight, held: None, began_ended: ended, ended }
+        Self {
+            body,
+            flight,
+            keep_alive: KeepAlive::default(),
+            held: None,
+            began_ended: ended,
+            ended,
+        }
     }
 
     /// Buffers the whole body for later reading and returns its SHA-256 in hexadecimal, or `None`

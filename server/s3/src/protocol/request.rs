@@ -7,6 +7,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use super::checksum;
 use super::context::EventContext;
 use super::copy_source::CopySourceObject;
+use super::keep_alive::KeepAlive;
 use super::operation::Operation;
 use super::target::Target;
 use crate::error::{Code, S3Error};
@@ -48,6 +49,7 @@ pub struct Request {
     pub(crate) origin: Option<CopySourceObject>,
     pub(crate) event_context: EventContext,
     pub(crate) is_anonymous: bool,
+    pub(crate) keep_alive: KeepAlive,
 }
 
 impl Request {
@@ -92,6 +94,7 @@ impl Request {
             origin,
             event_context: EventContext::default(),
             is_anonymous: false,
+            keep_alive: KeepAlive::default(),
         })
     }
 

@@ -3,7 +3,9 @@
 
 use std::rc::Rc;
 
-use basalt_engine::record::{Etag, Fields, Kind, PayloadForm, Record, RecordExtension};
+use basalt_engine::record::{
+    Etag, ExternalVersionId, Fields, Kind, PayloadForm, Record, RecordExtension,
+};
 use basalt_engine::seam::{Clock, Moment, Random};
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, Slot, VersionId};
 use bytes::Bytes;
@@ -13,14 +15,16 @@ use super::Objects;
 use super::extension::check_extension;
 use super::routed::{RoutedKey, WritableKey};
 use crate::api::bucket_config::DefaultEncryption;
-use crate::api::{Bucket, Put, Source, Written};
+use crate::api::{Bucket, Put, Source, Versioning, Written};
 use crate::bucket::quota::{QuotaReservation, replaced_bytes};
 use crate::encryption::envelope::ObjectKey;
 use crate::error::Result;
 use crate::format::envelope::enveloped;
 use crate::format::metadata::{check_length, encode_metadata, stored_checksums};
 use crate::placement::KeyLocation;
+use crate::preview::{Expected, Preview};
 use crate::register::head::KeyRead;
+use crate::register::records::own_id;
 use crate::register::write::Write;
 use crate::replication_queue::{ReplicaOrigin, mark_new_pending};
 use crate::rules::replication::Rules;
@@ -69,14 +73,41 @@ impl Objects {
         original: Option<ReplicaOrigin>,
         body: &mut impl Source,
     ) -> Result<Written> {
-        let prepared = self.prepare_put(&put, extension).await?;
+        let mut prepared = self.prepare_put(&put, extension).await?;
         let PreparedPut { home, key, before, object_key, .. } = &prepared;
         let (stager, object_key) = (self.stager(), object_key.as_ref());
         let operation = OperationId(self.runtime().random_u128());
         let bytes = ObjectKey::payload_bytes(object_key, put.size);
         let layout = stager.layout(operation, home.place, put.class, bytes, 0, before)?;
+        let offered_id = self.offer_preview(&put, &prepared, operation);
         let staged = stager.stage_body((key, operation), layout, object_key, body).await?;
+        if self.preview().is_some_and(Preview::withdraw) {
+            prepared.extension.external_id = offered_id;
+        }
         self.commit_put(put, prepared, staged, original).await
+    }
+
+    /// Offers the expected result to a caller that wants it, and returns the version ID in it. An
+    /// ordinary ID contains the slot, which only the commit decides, so this is an external one.
+    fn offer_preview(
+        &self,
+        put: &Put,
+        prepared: &PreparedPut,
+        operation: OperationId,
+    ) -> Option<ExternalVersionId> {
+        let preview = self.preview()?;
+        let has_id = prepared.bucket.versioning_of(&put.key) == Versioning::Enabled;
+        // A set without generations may have nodes that cannot read external IDs.
+        if has_id && self.sets().generation(prepared.home.place.set) == 0 {
+            return None;
+        }
+        let id = prepared.extension.external_id.or(has_id.then(|| own_id(VersionId(operation.0))));
+        preview.offer(Expected {
+            name: id.map(VersionName::Foreign),
+            envelope: prepared.object_key.as_ref().map(|key| key.envelope.clone()),
+            size_and_tags: Some((put.size, put.tags.clone())),
+        });
+        id
     }
 
     /// Reads the bucket and the key, checks the preconditions, and resolves encryption, replication

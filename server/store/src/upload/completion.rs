@@ -21,6 +21,7 @@ use crate::format::metadata::{decode_checksums, decode_metadata};
 use crate::format::upload::{State, Upload};
 use crate::object::put::response_version;
 use crate::object::routed::WritableKey;
+use crate::preview::Expected;
 use crate::register::head::KeyRead;
 use crate::register::slot::Winner;
 use crate::register::write::Write;
@@ -58,6 +59,9 @@ impl Uploads {
     ) -> Result<Written> {
         let begun = self.runtime().now();
         let (mut home, mut names) = self.upload_to_complete(bucket, key, id).await?;
+        if let Some(preview) = self.preview().filter(|_| names.versioning != Versioning::Enabled) {
+            preview.offer(Expected::default());
+        }
         if self.minio().is_attached() {
             self.copy_minio_parts((bucket, key, id), parts).await?;
         }
@@ -234,6 +238,9 @@ impl Uploads {
                 }
             }
         };
+        if let Some(preview) = self.preview() {
+            preview.offer(written(&record, slot).into());
+        }
         let (before, _) = self.upload_value(names).await?;
         let completed = Upload { state: State::Completed(record.clone(), slot), ..upload };
         self.write_upload(names, &before, &completed).await?;

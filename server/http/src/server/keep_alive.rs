@@ -1,0 +1,131 @@
+//! Keeps the connection of a long operation alive, as S3 does: status 200, then white space, then
+//! the result or an error document. The operation's handler decides when that begins.
+//!
+//! Invariant: a late error does not parse as a result, even in a client that expects no late errors.
+
+use std::net::IpAddr;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Clock, Random};
+use basalt_s3::limits::timeouts::ConnectionWatchdog;
+use basalt_s3::protocol::keep_alive::KeepAlive;
+use basalt_s3::protocol::response::{self, S3Response, S3ResponseBody};
+use basalt_wire::admin::paths;
+use basalt_wire::xml::DECLARATION;
+use bytes::Bytes;
+use futures_util::future::{Either, LocalBoxFuture, pending, select};
+use futures_util::{FutureExt, Stream, StreamExt, stream};
+use http::header::{CONNECTION, CONTENT_TYPE, EXPECT, HeaderName};
+use http::request::Parts;
+use http::{Method, Request};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+
+use super::{Server, cors};
+
+const INTERVAL: Duration = Duration::from_secs(5);
+/// Many releases of minio-go take any XML for the result of a copy, and `mc mv` would then delete
+/// the source. They do fail on a date that they cannot parse.
+const LATE_ERROR_END: &str = "<LastModified>never: the request failed</LastModified></Error>";
+
+impl Server {
+    /// Responds to a request from a connection.
+    pub(super) async fn respond_to_client(
+        &self,
+        request: Request<Incoming>,
+        peer: IpAddr,
+        watch: &Rc<ConnectionWatchdog>,
+    ) -> S3Response {
+        let (parts, mut body) = request.into_parts();
+        match may_take_long(&parts) {
+            true => Box::pin(self.respond_in_time(parts, body, peer, Rc::clone(watch))).await,
+            false => self.respond(parts, &mut body, peer, watch).await,
+        }
+    }
+
+    async fn respond_in_time(
+        &self,
+        parts: Parts,
+        mut body: Incoming,
+        peer: IpAddr,
+        watch: Rc<ConnectionWatchdog>,
+    ) -> S3Response {
+        let Parts { method, uri, headers, .. } = &parts;
+        let page = cors::CorsRequest::of(method, uri, headers, &self.endpoint().domains);
+        let is_beside_console = self.is_at_origin_of_console(headers);
+        let closes = headers.contains_key(EXPECT);
+        let (server, id) = (self.clone(), self.runtime().random_u64());
+        let (keep_alive, head) = KeepAlive::new(self.runtime());
+        let work = async move {
+            server.respond_as((id, keep_alive), parts, &mut body, peer, &watch).await
+        };
+        let head = pin!(async {
+            let Ok(mut head) = head.await else { return pending().await };
+            self.complete_headers(&mut head, &format!("{id:016X}"));
+            self.add_browser_headers(&mut head, is_beside_console, page).await;
+            head
+        });
+        let (mut head, work) = match select(work.boxed_local(), head).await {
+            Either::Left((response, _)) => return response,
+            Either::Right(running) => running,
+        };
+        response::set(&mut head, HeaderName::from_static("x-accel-buffering"), "no");
+        if closes {
+            response::set(&mut head, CONNECTION, "close");
+        }
+        // XML allows no white space before its declaration.
+        let first = stream::iter([Bytes::from(if is_xml(&head) { DECLARATION } else { " " })]);
+        let body = first.chain(spaces_then_result(work, self.runtime().clone()));
+        head.map(|_| S3ResponseBody::endless(body.boxed_local()))
+    }
+}
+
+/// Spares reads and uploads the cost of preparing an early response.
+fn may_take_long(head: &Parts) -> bool {
+    const COPY_SOURCE: &str = "x-amz-copy-source";
+    let names_source = |query: &str| {
+        let mut names = query.split(['&', '=']);
+        names.any(|name| name.eq_ignore_ascii_case(COPY_SOURCE))
+    };
+    match head.method {
+        Method::POST => true,
+        Method::PUT => {
+            head.headers.contains_key(COPY_SOURCE)
+                || head.uri.query().is_some_and(names_source)
+                || paths::operation(head.uri.path()).is_some()
+        }
+        _ => false,
+    }
+}
+
+fn is_xml(response: &S3Response) -> bool {
+    response.headers().get(CONTENT_TYPE).is_some_and(|kind| kind == "application/xml")
+}
+
+fn spaces_then_result(
+    work: LocalBoxFuture<'static, S3Response>,
+    runtime: RuntimeHandle,
+) -> impl Stream<Item = Bytes> {
+    stream::unfold(Some((work, runtime)), async |running| {
+        let (work, runtime) = running?;
+        Some(match select(work, pin!(runtime.sleep(INTERVAL))).await {
+            Either::Left((response, _)) => (late_document(response).await, None),
+            Either::Right(((), work)) => (Bytes::from(" "), Some((work, runtime.clone()))),
+        })
+    })
+}
+
+async fn late_document(response: S3Response) -> Bytes {
+    let (is_xml, is_success) = (is_xml(&response), response.status().is_success());
+    let body = response.into_body().collect().await.expect("a document is in memory").to_bytes();
+    let document = body.strip_prefix(DECLARATION.as_bytes()).unwrap_or(&body);
+    if is_success {
+        return body.slice_ref(document);
+    }
+    let error = String::from_utf8_lossy(document);
+    // Admin clients take any JSON object for a result, but not an array.
+    if is_xml { error.replace("</Error>", LATE_ERROR_END) } else { format!("[{error}]") }.into()
+}

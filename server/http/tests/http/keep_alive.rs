@@ -1,0 +1,121 @@
+//! Operations that take longer than a client's read timeout.
+
+use std::time::Duration;
+
+use basalt_admin::calls::archive;
+use basalt_engine::sim::RunEnd;
+use basalt_fixture::requests::{begin, content_md5, keyed, put_part};
+use basalt_fixture::world::{RequestSpec, World, etag, is_kept_alive, refused, world};
+use basalt_s3::testing::{Pipe, bytes};
+use basalt_wire::xml::DECLARATION;
+
+const SOURCE: (&str, &str) = ("x-amz-copy-source", "/bucket/source");
+const ENCRYPTION: (&str, &str) = ("x-amz-server-side-encryption", "AES256");
+const VERSION: &str = "x-amz-version-id";
+const SIZE: usize = 1 << 20;
+
+fn versioned() -> World {
+    let world = keyed();
+    let enable = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    assert_eq!(world.ask("PUT", "/bucket?versioning", &[], enable).status, 200);
+    assert_eq!(world.ask("PUT", "/bucket/source", &[], &bytes(SIZE)).status, 200);
+    world
+}
+
+fn await_bytes(world: &World, pipe: &Pipe, seconds: u64) {
+    let received = || pipe.peek(<[u8]>::len);
+    let before = received();
+    let ended = world.simulation.run_until(|| received() > before, Duration::from_secs(seconds));
+    assert_eq!(ended, RunEnd::Reached);
+}
+
+/// Holds a request back, and then runs it on slow drives until its response begins.
+fn begin_slowly(world: &World, (method, target, headers, body): RequestSpec<'_>) -> Pipe {
+    world.freeze(true);
+    let pipe = world.begin(method, target, headers, body);
+    world.simulation.run_for(Duration::from_secs(25));
+    world.delay_requests(Duration::from_millis(800));
+    world.freeze(false);
+    await_bytes(world, &pipe, 30);
+    world.delay_requests(Duration::ZERO);
+    pipe
+}
+
+#[test]
+fn a_long_copy_gets_the_announced_version_id_although_another_write_overtakes_it() {
+    let world = versioned();
+    let pipe = begin_slowly(&world, ("PUT", "/bucket/copy", &[SOURCE, ENCRYPTION], b""));
+    let other = world.ask("PUT", "/bucket/copy", &[], b"other");
+    let copied = world.end(pipe);
+    assert!(is_kept_alive(&copied) && copied.status == 200, "{copied:?}");
+    let result = copied.text().strip_prefix(DECLARATION).unwrap();
+    assert!(result.trim_start().starts_with("<CopyObjectResult"), "{result}");
+    assert_eq!(copied.header(ENCRYPTION.0), ENCRYPTION.1);
+    assert_ne!(copied.header("x-amz-copy-source-version-id"), "");
+    let last = world.ask("PUT", "/bucket/copy", &[], b"last");
+    let listed = world.ask("GET", "/bucket?prefix=copy&versions", &[], b"");
+    assert_eq!(listed.elements("VersionId"), [&last, &copied, &other].map(|it| it.header(VERSION)));
+    let target = format!("/bucket/copy?versionId={}", copied.header(VERSION));
+    assert!(world.ask("GET", &target, &[], b"").body == bytes(SIZE));
+}
+
+#[test]
+fn a_late_error_does_not_parse_as_the_result_of_a_copy() {
+    let world = versioned();
+    let pipe =
+        begin_slowly(&world, ("PUT", "/bucket/copy", &[SOURCE, ("if-none-match", "*")], b""));
+    assert_eq!(world.ask("PUT", "/bucket/copy", &[], b"other").status, 200);
+    let failed = world.end(pipe);
+    refused(&failed, 500, "PreconditionFailed");
+    assert!(failed.element("LastModified").starts_with("never"));
+    assert_eq!(world.ask("GET", "/bucket/copy", &[], b"").body, b"other");
+}
+
+#[test]
+fn an_invalid_request_keeps_its_status() {
+    let world = world();
+    let pipe = begin_slowly(&world, ("PUT", "/bucket/copy", &[SOURCE], b""));
+    refused(&world.end(pipe), 404, "NoSuchKey");
+}
+
+#[test]
+fn part_copies_and_completions_are_kept_alive() {
+    let world = versioned();
+    let id = begin(&world, "key", &[]);
+    assert_eq!(put_part(&world, "key", &id, 2, b"unused").status, 200);
+    let target = format!("/bucket/key?partNumber=1&uploadId={id}");
+    let part = world.end(begin_slowly(&world, ("PUT", &target, &[SOURCE], b"")));
+    assert!(is_kept_alive(&part) && part.status == 200, "{part:?}");
+    let parts = format!(
+        "<Complete><Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part></Complete>",
+        etag(&bytes(SIZE))
+    );
+    let target = format!("/bucket/key?uploadId={id}");
+    let completed = world.end(begin_slowly(&world, ("POST", &target, &[], parts.as_bytes())));
+    assert!(is_kept_alive(&completed) && completed.status == 200, "{completed:?}");
+    assert_eq!(
+        completed.header(VERSION),
+        world.ask("HEAD", "/bucket/key", &[], b"").header(VERSION)
+    );
+}
+
+#[test]
+fn long_deletes_and_imports_send_white_space_until_they_end() {
+    let keys = format!("<Delete>{}</Delete>", "<Object><Key>source</Key></Object>".repeat(100));
+    let md5 = content_md5(keys.as_bytes());
+    let files = (0..40).map(|number| (format!("bucket{number}/quota.json"), b"{}".to_vec()));
+    let requests: [(RequestSpec<'_>, _); 2] = [
+        (("POST", "/bucket?delete", &[("content-md5", &md5)], keys.as_bytes()), "  <DeleteResult"),
+        (("PUT", "/minio/admin/v3/import-bucket-metadata", &[], &archive::write(files)), "  {"),
+    ];
+    for ((method, target, headers, body), result) in requests {
+        let world = versioned();
+        world.delay_requests(Duration::from_millis(800));
+        let pipe = world.begin(method, target, headers, body);
+        for seconds in [26, 6, 6] {
+            await_bytes(&world, &pipe, seconds);
+        }
+        let response = world.end(pipe);
+        assert!(response.status == 200 && response.text().contains(result), "{response:?}");
+    }
+}
