@@ -15,7 +15,7 @@ use futures_channel::oneshot;
 
 /// What a connection takes beside the buffers that [`super::memory::Allowance`] grants.
 const CONNECTION_BYTES: u64 = 32 << 10;
-const SERVED_MIN: u64 = 640;
+const SERVED_MIN: u64 = 1024;
 const SERVED_MAX: u64 = 5120;
 const PENDING_MAX: usize = 256;
 /// All cores of all peers may connect at the same moment.
@@ -174,7 +174,7 @@ mod tests {
     fn limits_follow_memory_and_file_descriptors() {
         assert_eq!(Limits::of_clients(512 << 20, 1 << 20), LARGE);
         assert_eq!(Limits::of_clients(64 << 20, 1 << 20), Limits { served: 2048, pending: 256 });
-        assert_eq!(Limits::of_clients(16 << 20, 1 << 20), Limits { served: 640, pending: 256 });
+        assert_eq!(Limits::of_clients(16 << 20, 1 << 20), Limits { served: 1024, pending: 256 });
         assert_eq!(Limits::of_clients(512 << 20, 1024), Limits { served: 672, pending: 96 });
     }
 
